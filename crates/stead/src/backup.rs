@@ -13,11 +13,11 @@
 
 mod create;
 mod gaps;
-mod moment;
 mod objects;
+mod output;
 mod password;
 mod restore;
-mod rows;
+mod temporary_snapshot;
 
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
@@ -32,17 +32,17 @@ use crate::instance::Instance;
 use password::Password;
 
 /// The form of what is stored. Another one is not understood.
-const FORMAT: u32 = 1;
-const ABOUT: &str = "/about.json";
-const IMAGES: &str = "/images";
-const OBJECTS: &str = "/objects.jsonl";
-const PKI: &str = "/pki";
-const VOLUMES: &str = "/volumes";
-const SPEC: &str = "volume.json";
+const FORMAT_VERSION: u32 = 1;
+const METADATA_PATH: &str = "/about.json";
+const IMAGES_PATH: &str = "/images";
+const OBJECTS_PATH: &str = "/objects.jsonl";
+const PKI_PATH: &str = "/pki";
+const VOLUMES_PATH: &str = "/volumes";
+const SPEC_FILE: &str = "volume.json";
 
 /// Whose a backup is.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct About {
+struct BackupMetadata {
     format: u32,
     /// The stead that made it.
     version: String,
@@ -59,22 +59,22 @@ struct About {
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Backup {
     #[command(subcommand)]
-    verb: Verb,
+    verb: BackupCommand,
 }
 
 impl Backup {
     /// Returns whether the command only reads a repository, and so needs no data directory.
     pub(crate) fn only_lists(&self) -> bool {
-        matches!(self.verb, Verb::Ls { .. })
+        matches!(self.verb, BackupCommand::Ls { .. })
     }
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
-enum Verb {
+enum BackupCommand {
     /// Back up all objects and volumes; unchanged data is not stored again
     Create {
         #[command(flatten)]
-        repository: Where,
+        repository: RepositoryArgs,
         /// Begin a new repository when there is none: for the first backup
         #[arg(long)]
         init: bool,
@@ -85,15 +85,15 @@ enum Verb {
     /// List backups
     Ls {
         #[command(flatten)]
-        repository: Where,
+        repository: RepositoryArgs,
         /// Output format
         #[arg(short, long, value_name = "FORMAT", value_enum)]
-        output: Option<rows::Format>,
+        output: Option<output::Format>,
     },
     /// Restore a backup into a new data directory; then start it with `stead up`
     Restore {
         #[command(flatten)]
-        repository: Where,
+        repository: RepositoryArgs,
         /// The backup; by default the last one
         backup: Option<String>,
         /// The node's new name; by default the host's name
@@ -104,7 +104,7 @@ enum Verb {
 
 /// Where backups are, and what opens them.
 #[derive(Clone, Debug, clap::Args)]
-struct Where {
+struct RepositoryArgs {
     /// Where the backups are: a folder, s3://BUCKET/FOLDER or s3:HOST/BUCKET/FOLDER
     repository: String,
     /// A file with the password of the backups; by default `STEAD_BACKUP_PASSWORD` has it
@@ -112,13 +112,13 @@ struct Where {
     password_file: Option<PathBuf>,
 }
 
-impl Where {
+impl RepositoryArgs {
     fn open(&self, runtime: &Runtime, data_dir: &Path) -> Result<Repository> {
-        let place = RepositoryLocation::parse(&self.repository, runtime.handle())?;
+        let location = RepositoryLocation::parse(&self.repository, runtime.handle())?;
         let password = Password::find(self.password_file.as_deref(), data_dir)?;
-        let password =
-            password.with_context(|| format!("{} has a password: {}", self.repository, password::HOW))?;
-        Ok(Repository::open(&place, password.text())?.own_only(OBJECTS))
+        let password = password
+            .with_context(|| format!("{} has a password: {}", self.repository, password::USAGE_HINT))?;
+        Ok(Repository::open(&location, password.text())?.own_only(OBJECTS_PATH))
     }
 }
 
@@ -127,23 +127,23 @@ pub(crate) fn run(backup: &Backup, data_dir: &Path) -> Result<()> {
     // The repository asks from threads of its own, and is answered by these.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     match &backup.verb {
-        Verb::Create { repository, init, allow_partial } => {
+        BackupCommand::Create { repository, init, allow_partial } => {
             let instance = Instance::find(data_dir)?;
-            let _turn = create::turn(&instance)?;
-            let (opened, made) = open_or_create(repository, *init, &runtime, &instance)?;
+            let _lock = create::acquire_lock(&instance)?;
+            let (opened, notice) = open_or_create(repository, *init, &runtime, &instance)?;
             // Before what takes long, and may fail.
-            print!("{}", made.unwrap_or_default());
+            print!("{}", notice.unwrap_or_default());
             let (stored, gaps) = create::run(&instance, &opened, *allow_partial, &runtime)?;
-            say!("{}", rows::stored(&stored, &gaps));
+            say!("{}", output::format_summary(&stored, &gaps));
         }
-        Verb::Ls { repository, output } => {
-            let all = repository.open(&runtime, data_dir)?.list()?;
-            print!("{}", rows::show(&all, *output));
+        BackupCommand::Ls { repository, output } => {
+            let backups = repository.open(&runtime, data_dir)?.list()?;
+            print!("{}", output::format_list(&backups, *output));
         }
-        Verb::Restore { repository, backup, node_name } => {
+        BackupCommand::Restore { repository, backup, node_name } => {
             let opened = repository.open(&runtime, data_dir)?;
-            let found = opened.find(backup.as_deref())?;
-            restore::run(data_dir, &opened, &found, node_name.as_deref(), &runtime)?;
+            let selected = opened.find(backup.as_deref())?;
+            restore::run(data_dir, &opened, &selected, node_name.as_deref(), &runtime)?;
         }
     }
     Ok(())
@@ -152,42 +152,42 @@ pub(crate) fn run(backup: &Backup, data_dir: &Path) -> Result<()> {
 /// The repository, and what its user must know when it is a new one. Nobody gets a new one without asking: a disk that
 /// is not mounted looks like an empty folder, and backups would fill the disk that they are to outlive.
 fn open_or_create(
-    repository: &Where,
+    repository: &RepositoryArgs,
     init: bool,
     runtime: &Runtime,
     instance: &Instance,
 ) -> Result<(Repository, Option<String>)> {
     let text = &repository.repository;
     let prepare = if init { RepositoryLocation::prepare } else { RepositoryLocation::parse };
-    let place = prepare(text, runtime.handle());
-    let is_begun = match &place {
-        Ok(place) => Repository::exists(place)?,
+    let location = prepare(text, runtime.handle());
+    let exists = match &location {
+        Ok(location) => Repository::exists(location)?,
         Err(error) => !matches!(error, Error::Missing { .. }),
     };
-    if !is_begun && !init {
+    if !exists && !init {
         bail!(
             "there are no backups in {text}: mount its disk, or add --init if this is to be the first backup there"
         );
     }
-    let place = place?;
-    if is_begun {
+    let location = location?;
+    if exists {
         return Ok((repository.open(runtime, &instance.dir)?, None));
     }
     let password = match Password::find(repository.password_file.as_deref(), &instance.dir)? {
         Some(password) => password,
-        None => Password::make_up(&instance.dir)?,
+        None => Password::generate(&instance.dir)?,
     };
-    let made = Repository::create(&place, password.text())?;
-    Ok((made, Some(password.advice(&repository.repository))))
+    let created = Repository::create(&location, password.text())?;
+    Ok((created, Some(password.notice(&repository.repository))))
 }
 
 /// For whoever sits before it: large volumes take their time.
-fn tell(doing: &str, volume: &VolumeSpec) {
+fn print_progress(action: &str, volume: &VolumeSpec) {
     if std::io::stderr().is_terminal() {
-        eprintln!("{doing} {} of claim {}/{}", volume.name, volume.namespace, volume.claim);
+        eprintln!("{action} {} of claim {}/{}", volume.name, volume.namespace, volume.claim);
     }
 }
 
-fn counted(volumes: usize) -> String {
+fn format_volume_count(volumes: usize) -> String {
     if volumes == 1 { "1 volume".to_owned() } else { format!("{volumes} volumes") }
 }

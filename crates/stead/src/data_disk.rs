@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 
 use crate::files;
-use crate::instance::id_of;
+use crate::instance::instance_id;
 
 /// Holds one record for each data directory that is not entirely on the root file system.
-const RECORDS: &str = "/var/lib/stead-mounts";
+const RECORDS_DIR: &str = "/var/lib/stead-mounts";
 /// The folders of a data directory that may have a disk of their own.
-const FOLDERS: [&str; 3] = ["volumes", "etcd", "images"];
+const SUBDIRS: [&str; 3] = ["volumes", "etcd", "images"];
 
 /// Maps folders to the mount points that they were on.
 type Record = BTreeMap<PathBuf, PathBuf>;
@@ -35,12 +35,12 @@ pub(crate) fn check(dir: &Path) -> Result<()> {
     let path = record_path(&dir);
     let record: Record = serde_json::from_slice(&fs::read(&path).unwrap_or_default()).unwrap_or_default();
     // A folder with contents was moved to another disk on purpose.
-    if let Some((folder, mount)) =
-        record.iter().find(|(folder, mount)| !mounted.contains(mount) && is_empty(folder))
+    if let Some((directory, mount)) =
+        record.iter().find(|(directory, mount)| !mounted.contains(mount) && is_empty(directory))
     {
         bail!(
             "{} was on {}, which is not mounted: mount it, or run `rm {}` to continue without the data on that disk",
-            folder.display(),
+            directory.display(),
             mount.display(),
             path.display()
         );
@@ -49,41 +49,41 @@ pub(crate) fn check(dir: &Path) -> Result<()> {
 }
 
 /// Records the mounts that the canonical path `dir` is on now.
-pub(crate) fn remember(dir: &Path) -> Result<()> {
+pub(crate) fn record_mounts(dir: &Path) -> Result<()> {
     let mounted = mount_points().unwrap_or_default();
     let mut record = Record::new();
-    for folder in folders(dir) {
-        let resolved = resolve(&folder);
+    for directory in data_dirs(dir) {
+        let resolved = resolve(&directory);
         let mount = mounted.iter().filter(|mount| resolved.starts_with(mount)).max();
         if let Some(mount) = mount.filter(|mount| mount.parent().is_some() && record.get(dir) != Some(*mount))
         {
-            record.insert(folder, mount.clone());
+            record.insert(directory, mount.clone());
         }
     }
     if record.is_empty() {
-        forget(dir);
+        remove_record(dir);
         return Ok(());
     }
-    fs::create_dir_all(RECORDS).with_context(|| format!("cannot create {RECORDS}"))?;
+    fs::create_dir_all(RECORDS_DIR).with_context(|| format!("cannot create {RECORDS_DIR}"))?;
     files::replace(&record_path(dir), &serde_json::to_string(&record)?, 0o644)
 }
 
 /// Removes the record of the canonical path `dir`, if it has one.
-pub(crate) fn forget(dir: &Path) {
+pub(crate) fn remove_record(dir: &Path) {
     let _ = fs::remove_file(record_path(dir));
 }
 
 fn record_path(dir: &Path) -> PathBuf {
-    Path::new(RECORDS).join(id_of(dir))
+    Path::new(RECORDS_DIR).join(instance_id(dir))
 }
 
-fn folders(dir: &Path) -> impl Iterator<Item = PathBuf> {
-    std::iter::once(dir.to_owned()).chain(FOLDERS.map(|name| dir.join(name)))
+fn data_dirs(dir: &Path) -> impl Iterator<Item = PathBuf> {
+    std::iter::once(dir.to_owned()).chain(SUBDIRS.map(|name| dir.join(name)))
 }
 
 /// Returns the first entry of fstab(5) that `dir` needs and that is not `mounted`.
 fn unmounted_in_fstab(fstab: &str, dir: &Path, mounted: &[PathBuf]) -> Option<PathBuf> {
-    let folders: Vec<PathBuf> = folders(dir).map(|folder| resolve(&folder)).collect();
+    let directories: Vec<PathBuf> = data_dirs(dir).map(|directory| resolve(&directory)).collect();
     let entries = fstab.lines().filter(|line| !line.trim_start().starts_with('#'));
     let targets = entries.filter_map(|line| line.split_whitespace().nth(1)).map(unescape);
     // Mounted entries are not resolved: that would hang on an unrelated, dead NFS server.
@@ -91,7 +91,7 @@ fn unmounted_in_fstab(fstab: &str, dir: &Path, mounted: &[PathBuf]) -> Option<Pa
     unmounted.map(|target| resolve(&target)).find(|target| {
         target.parent().is_some()
             && !mounted.contains(target)
-            && folders.iter().any(|folder| folder.starts_with(target))
+            && directories.iter().any(|directory| directory.starts_with(target))
     })
 }
 
@@ -121,8 +121,8 @@ fn resolve(path: &Path) -> PathBuf {
 }
 
 /// Hidden entries do not count: listing volumes creates some.
-fn is_empty(folder: &Path) -> bool {
-    let mut entries = fs::read_dir(folder).into_iter().flatten().flatten();
+fn is_empty(directory: &Path) -> bool {
+    let mut entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries.all(|entry| entry.file_name().as_encoded_bytes().starts_with(b"."))
 }
 

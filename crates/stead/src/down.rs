@@ -20,7 +20,7 @@ use crate::join::Membership;
 use crate::{shutdown, state, stop};
 
 /// How long another server may take to answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Flags of `stead down`.
 #[derive(Clone, Debug, clap::Args)]
@@ -36,31 +36,31 @@ pub(crate) struct Down {
 /// Stops the pods of `data_dir`, then its stead.
 pub(crate) fn run(down: &Down, data_dir: &Path) -> Result<()> {
     let instance = Instance::find(data_dir)?;
-    if down.purge && !down.yes && !confirmed(&instance)? {
+    if down.purge && !down.yes && !confirm_purge(&instance)? {
         bail!("nothing was removed");
     }
-    if down.purge && others_answer(&instance)? {
+    if down.purge && other_servers_reachable(&instance)? {
         let name = instance.node_name()?.unwrap_or_default();
         bail!(
             "this machine is one of several servers, and has a part of their state: remove it first, with `{} {name}`",
             instance.command("node remove")
         );
     }
-    let is_member = instance.has_joined() || instance.is_one_of_servers();
+    let is_member = instance.has_joined() || instance.is_ha_server();
     // A purge deletes the data that the order protects, except for that of peers on other nodes.
-    let is_graceful = !down.purge || is_member && instance.holder().is_some();
+    let is_graceful = !down.purge || is_member && instance.lock_holder().is_some();
     if is_graceful
         && has_running_pods(&instance)
         && let Err(error) = shutdown::run(&instance)
     {
         eprintln!("warning: {error:#}: stopping the remaining pods without DNS and the API");
     }
-    stop::end(&instance)?;
+    stop::terminate(&instance)?;
     let _lock = instance.lock()?;
-    state::end_former(&instance);
+    state::stop_orphaned_etcd(&instance);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(stop_pods(&instance, if is_graceful { Order::Graceful } else { Order::Concurrent }))?;
-    if is_member && let Err(error) = runtime.block_on(tell_server(&instance, down.purge)) {
+    if is_member && let Err(error) = runtime.block_on(notify_server(&instance, down.purge)) {
         eprintln!("stead: {error:#}: run `stead node remove` there, if this machine is not to come back");
     }
     let dir = instance.dir.display();
@@ -68,66 +68,66 @@ pub(crate) fn run(down: &Down, data_dir: &Path) -> Result<()> {
         say!("stead is down; state and volumes stay in {dir}");
         return Ok(());
     }
-    if let Err(error) = runtime.block_on(state::remove_elsewhere(&instance)) {
+    if let Err(error) = runtime.block_on(state::remove_external(&instance)) {
         eprintln!("stead: the state in etcd stays there: {error:#}");
     }
     let others = instance.purge()?;
     if others.is_empty() {
         say!("stead is down, and {dir} is removed");
     } else {
-        say!("stead is down. {}", left(&instance.dir, &others));
+        say!("stead is down. {}", describe_leftovers(&instance.dir, &others));
     }
     Ok(())
 }
 
 /// Whether another server of the same state answers.
-fn others_answer(instance: &Instance) -> Result<bool> {
-    if !instance.is_one_of_servers() {
+fn other_servers_reachable(instance: &Instance) -> Result<bool> {
+    if !instance.is_ha_server() {
         return Ok(false);
     }
-    let places = instance.servers()?;
+    let addresses = instance.servers()?;
     // Only an address of this machine can be listened at.
-    let is_elsewhere = |at: &SocketAddr| TcpListener::bind((at.ip(), 0)).is_err();
-    let mut others = places.iter().filter_map(|place| place.parse().ok()).filter(is_elsewhere);
-    Ok(others.any(|at| TcpStream::connect_timeout(&at, PATIENCE).is_ok()))
+    let is_remote = |addr: &SocketAddr| TcpListener::bind((addr.ip(), 0)).is_err();
+    let mut others = addresses.iter().filter_map(|address| address.parse().ok()).filter(is_remote);
+    Ok(others.any(|addr| TcpStream::connect_timeout(&addr, CONNECT_TIMEOUT).is_ok()))
 }
 
 /// Tells the server that this machine has joined that no pod runs here any more, or that the machine is gone for good.
-async fn tell_server(instance: &Instance, is_for_good: bool) -> Result<()> {
+async fn notify_server(instance: &Instance, is_permanent: bool) -> Result<()> {
     let membership = Membership::open(instance).await?;
-    let told = async {
-        membership.rest().await?;
-        if is_for_good { membership.leave().await } else { Ok(()) }
+    let result = async {
+        membership.report_shutdown().await?;
+        if is_permanent { membership.leave().await } else { Ok(()) }
     };
-    match told.await {
+    match result.await {
         // There is no trace of it there any more.
         Err(_) if membership.removed.is_cancelled() => Ok(()),
-        told => told,
+        result => result,
     }
 }
 
 /// What a purge has left in the data directory, and what it is good for.
-fn left(dir: &Path, others: &[OsString]) -> String {
+fn describe_leftovers(dir: &Path, others: &[OsString]) -> String {
     let password = Instance::backup_password(dir);
-    let foreign = others.iter().map(|name| dir.join(name)).filter(|path| *path != password);
-    let foreign: Vec<String> = foreign.map(|path| path.display().to_string()).collect();
-    let is_kept = foreign.len() < others.len();
-    let kept = format!("{}, which you need to read your backups", password.display());
-    match (is_kept, foreign.join(", ")) {
-        (true, foreign) if foreign.is_empty() => format!("Everything was removed except {kept}"),
-        (true, foreign) => {
-            format!("Everything was removed except {kept}, and what is not stead's: {foreign}")
+    let unrelated = others.iter().map(|name| dir.join(name)).filter(|path| *path != password);
+    let unrelated: Vec<String> = unrelated.map(|path| path.display().to_string()).collect();
+    let has_password = unrelated.len() < others.len();
+    let password_note = format!("{}, which you need to read your backups", password.display());
+    match (has_password, unrelated.join(", ")) {
+        (true, unrelated) if unrelated.is_empty() => format!("Everything was removed except {password_note}"),
+        (true, unrelated) => {
+            format!("Everything was removed except {password_note}, and what is not stead's: {unrelated}")
         }
-        (false, foreign) => format!("Everything was removed except what is not stead's: {foreign}"),
+        (false, unrelated) => format!("Everything was removed except what is not stead's: {unrelated}"),
     }
 }
 
-fn confirmed(instance: &Instance) -> Result<bool> {
+fn confirm_purge(instance: &Instance) -> Result<bool> {
     print!("Remove {} with all volumes and their data? [y/N] ", instance.dir.display());
     std::io::stdout().flush()?;
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer)?;
-    Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
+    let mut response = String::new();
+    std::io::stdin().read_line(&mut response)?;
+    Ok(matches!(response.trim(), "y" | "Y" | "yes"))
 }
 
 /// The records of sandboxes survive a reboot, and the run directory does not.
@@ -138,7 +138,7 @@ fn has_running_pods(instance: &Instance) -> bool {
 /// Stops the remaining pods, and removes everything of them but their data. A failure is reported and does not
 /// affect the other pods.
 async fn stop_pods(instance: &Instance, order: Order) -> Result<()> {
-    let oci: Arc<dyn Runtime> = NativeRuntime::new(instance.runtime());
+    let container_runtime: Arc<dyn Runtime> = NativeRuntime::new(instance.runtime());
     let failures = AtomicUsize::new(0);
     let report = |pod: &str, stopped: Result<(), runtime::Error>| match stopped {
         Ok(()) => say!("stopped pod {pod}"),
@@ -147,14 +147,14 @@ async fn stop_pods(instance: &Instance, order: Order) -> Result<()> {
             failures.fetch_add(1, Ordering::Relaxed);
         }
     };
-    node::shutdown::stop_pods(&oci, order, &report).await?;
+    node::shutdown::stop_pods(&container_runtime, order, &report).await?;
     let failures = failures.into_inner();
     if failures > 0 {
         bail!("{failures} pods could not be ended: see above, and try again");
     }
     // Without a range it never had a node, and perhaps nobody who may touch the network.
     if instance.pod_cidr()?.is_some() {
-        Network::remove(&instance.id, &Instance::network_notes())?;
+        Network::remove(&instance.id, &Instance::sysctl_records())?;
     }
     // Their files stay: a pod that the next start begins anew finds them.
     volumes::unmount_below(&instance.dir.join("pods"))?;
@@ -171,13 +171,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_purge_leaves_is_told_with_what_it_is_good_for() {
-        let left =
-            |names: &[&str]| left(Path::new("/d"), &names.iter().map(OsString::from).collect::<Vec<_>>());
+    fn purge_lists_and_explains_remaining_files() {
+        let describe = |names: &[&str]| {
+            describe_leftovers(Path::new("/d"), &names.iter().map(OsString::from).collect::<Vec<_>>())
+        };
         assert_eq!(
-            left(&["backup-password"]),
+            describe(&["backup-password"]),
             "Everything was removed except /d/backup-password, which you need to read your backups"
         );
-        assert_eq!(left(&["lost+found"]), "Everything was removed except what is not stead's: /d/lost+found");
+        assert_eq!(
+            describe(&["lost+found"]),
+            "Everything was removed except what is not stead's: /d/lost+found"
+        );
     }
 }

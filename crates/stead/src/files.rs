@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 pub(crate) fn replace(path: &Path, text: &str, mode: u32) -> Result<()> {
     let has_mode = |meta: std::fs::Metadata| meta.permissions().mode() & 0o7777 == mode;
     if std::fs::symlink_metadata(path).is_ok_and(has_mode)
-        && std::fs::read(path).is_ok_and(|held| held == text.as_bytes())
+        && std::fs::read(path).is_ok_and(|existing| existing == text.as_bytes())
     {
         return Ok(());
     }

@@ -1,8 +1,8 @@
 //! `stead image`: the images of this machine.
 
 mod docker;
+mod output;
 mod progress;
-mod rows;
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -21,11 +21,11 @@ use crate::settings;
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Image {
     #[command(subcommand)]
-    verb: Verb,
+    verb: ImageCommand,
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
-enum Verb {
+enum ImageCommand {
     /// Import images from a `docker save` archive or an OCI layout
     #[command(after_help = "Example: docker save app | stead image import -")]
     Import {
@@ -43,14 +43,14 @@ enum Verb {
         #[arg(long, value_name = "HOST=URL")]
         registry_mirror: Vec<Mirror>,
         /// Registry login; by default from docker's configuration
-        #[arg(long, value_name = "USER:PASSWORD", value_parser = credentials)]
+        #[arg(long, value_name = "USER:PASSWORD", value_parser = parse_credentials)]
         creds: Option<Auth>,
     },
     /// List images
     Ls {
         /// Output format
         #[arg(short, long, value_name = "FORMAT", value_enum)]
-        output: Option<rows::Format>,
+        output: Option<output::Format>,
     },
     /// Remove images that no container uses
     Rm {
@@ -70,14 +70,14 @@ enum Verb {
 pub(crate) fn run(image: Image, data_dir: &Path) -> Result<()> {
     // Only what brings images in makes a data directory.
     let instance = match image.verb {
-        Verb::Import { .. } | Verb::Pull { .. } => Instance::open(data_dir)?,
+        ImageCommand::Import { .. } | ImageCommand::Pull { .. } => Instance::open(data_dir)?,
         _ => Instance::find(data_dir)?,
     };
     let store = ImageStore::open(&instance.dir.join("images"))?;
     store.set_disk_reserve(store::make_room, instance.state());
     match image.verb {
-        Verb::Import { file, names } => import(&store, file.as_deref(), &names),
-        Verb::Pull { reference, registry_mirror: mirrors, creds } => {
+        ImageCommand::Import { file, names } => import(&store, file.as_deref(), &names),
+        ImageCommand::Pull { reference, registry_mirror: mirrors, creds } => {
             let auth = match creds {
                 Some(auth) => auth,
                 None => docker::credentials(&reference)?,
@@ -94,17 +94,17 @@ pub(crate) fn run(image: Image, data_dir: &Path) -> Result<()> {
                 },
             )
         }
-        Verb::Ls { output } => {
-            print!("{}", rows::show(&store.list()?, output));
+        ImageCommand::Ls { output } => {
+            print!("{}", output::format_list(&store.list()?, output));
             Ok(())
         }
-        Verb::Rm { names } => remove(&store, &names, &in_use(&instance)?),
-        Verb::Prune { all } => prune(&store, &in_use(&instance)?, all),
+        ImageCommand::Rm { names } => remove(&store, &names, &used_layers(&instance)?),
+        ImageCommand::Prune { all } => prune(&store, &used_layers(&instance)?, all),
     }
 }
 
 /// What containers run from stays, whatever its name.
-fn in_use(instance: &Instance) -> Result<HashSet<PathBuf>> {
+fn used_layers(instance: &Instance) -> Result<HashSet<PathBuf>> {
     runtime::native::layers_in_use(&instance.runtime().root).context("cannot tell which images are in use")
 }
 
@@ -113,11 +113,11 @@ fn import(store: &ImageStore, file: Option<&Path>, names: &[String]) -> Result<(
         Some(file) if file != Path::new("-") => Source::Path(file),
         _ => Source::Open(standard_input()?, "standard input"),
     };
-    let line = progress::Line::on_terminal();
+    let line = progress::ProgressLine::on_terminal();
     let imported = store.import_from(source, names, &|progress| line.show(progress));
-    line.end();
+    line.clear();
     for image in imported? {
-        say!("imported {} ({})", image.names.join(", "), rows::short(&image.id));
+        say!("imported {} ({})", image.names.join(", "), output::short_id(&image.id));
     }
     Ok(())
 }
@@ -130,25 +130,25 @@ fn standard_input() -> Result<File> {
     Ok(input.as_fd().try_clone_to_owned().context("cannot read standard input")?.into())
 }
 
-fn credentials(text: &str) -> Result<Auth, &'static str> {
+fn parse_credentials(text: &str) -> Result<Auth, &'static str> {
     let (username, password) = text.split_once(':').ok_or("write USER:PASSWORD")?;
     Ok(Auth::Basic { username: username.to_owned(), password: password.to_owned() })
 }
 
 fn pull(store: &Arc<ImageStore>, reference: &str, options: &PullOptions) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let line = progress::Line::on_terminal();
+    let line = progress::ProgressLine::on_terminal();
     let pulled = runtime.block_on(async {
-        let shown = Arc::clone(&line);
-        let pulling = store.pull(reference, options, move |progress| shown.show(progress));
+        let progress_line = Arc::clone(&line);
+        let pulling = store.pull(reference, options, move |progress| progress_line.show(progress));
         tokio::select! {
             pulled = pulling => pulled.map_err(anyhow::Error::from),
             _ = tokio::signal::ctrl_c() => bail!("interrupted; complete layers are kept for the next pull"),
         }
     });
-    line.end();
+    line.clear();
     let pulled = pulled?;
-    say!("pulled {} ({})", pulled.names.join(", "), rows::short(&pulled.id));
+    say!("pulled {} ({})", pulled.names.join(", "), output::short_id(&pulled.id));
     Ok(())
 }
 

@@ -24,7 +24,7 @@ const NODE_NAME: &str = "node-name";
 /// The file below the data directory that holds all else that flags of `stead up` said.
 const SETTINGS: &str = "settings.yaml";
 /// Folders below the data directory. They hold Secrets, keys and set-user-id programs: root's alone.
-const FOLDERS: [&str; 6] = ["images", "network", "pki", "pods", "sandboxes", "volumes"];
+const SUBDIRS: [&str; 6] = ["images", "network", "pki", "pods", "sandboxes", "volumes"];
 /// The data of an etcd that stead looks after; only there while the state is in it.
 const ETCD: &str = "etcd";
 /// Files below the data directory.
@@ -44,19 +44,19 @@ const FILES: [&str; 16] = [
     STATE_RESERVE,
     STATE_JOURNAL,
     STORE,
-    RESTORING,
+    RESTORE_MARKER,
 ];
 const LOCK: &str = "lock";
 /// How long a stead that was killed may keep its lock: the processes that it had just begun have it until they run
 /// their own program.
-const LETTING_GO: Duration = Duration::from_secs(5);
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Is there while a backup is brought back: without the end of that all is worth nothing.
-const RESTORING: &str = "restoring";
+const RESTORE_MARKER: &str = "restoring";
 /// The password of backups that this machine made up. A purge leaves it: the backups are elsewhere, and stay.
 const BACKUP_PASSWORD: &str = "backup-password";
 /// What is gone after a reboot.
-const RUN: &str = "/run/stead";
+const RUN_DIR: &str = "/run/stead";
 /// What the node of a server asks with that is one of several; there, `kubeconfig` is the admin's.
 const NODE_KUBECONFIG: &str = "node-kubeconfig";
 /// Where the servers are that this machine knows, one a line.
@@ -85,7 +85,7 @@ pub(crate) struct Instance {
 }
 
 /// Returns the id of the instance whose data directory has this canonical path.
-pub(crate) fn id_of(dir: &Path) -> String {
+pub(crate) fn instance_id(dir: &Path) -> String {
     format!("{:016x}", fnv1a_64(dir.as_os_str().as_encoded_bytes().iter().copied()))
 }
 
@@ -93,42 +93,42 @@ impl Instance {
     /// The instance whose data is in `dir`, which is made if it is missing.
     pub(crate) fn open(dir: &Path) -> Result<Self> {
         data_disk::check(dir)?;
-        let private = |path: &Path| {
-            let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
-            made.with_context(|| {
+        let create_private_dir = |path: &Path| {
+            let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
+            created.with_context(|| {
                 format!(
                     "cannot make the data directory {}: choose another one with --data-dir",
                     path.display()
                 )
             })
         };
-        private(dir)?;
-        for folder in FOLDERS.map(|name| dir.join(name)) {
-            private(&folder)?;
+        create_private_dir(dir)?;
+        for directory in SUBDIRS.map(|name| dir.join(name)) {
+            create_private_dir(&directory)?;
             // One that an older stead made, or that the user's umask opened.
-            std::fs::set_permissions(&folder, Permissions::from_mode(0o700))
-                .with_context(|| format!("cannot use {}", folder.display()))?;
+            std::fs::set_permissions(&directory, Permissions::from_mode(0o700))
+                .with_context(|| format!("cannot use {}", directory.display()))?;
         }
         Self::find(dir)
     }
 
     /// The instance whose data is in `dir`, which exists.
     pub(crate) fn find(dir: &Path) -> Result<Self> {
-        let given = dir.display();
+        let display_path = dir.display();
         let dir = dir.canonicalize().map_err(|error| match error.kind() {
             ErrorKind::NotFound => {
-                anyhow!("there is no data directory {given}: name the right one with --data-dir, or make it with stead up")
+                anyhow!("there is no data directory {display_path}: name the right one with --data-dir, or make it with stead up")
             }
-            _ => anyhow!("cannot use the data directory {given}: {error}"),
+            _ => anyhow!("cannot use the data directory {display_path}: {error}"),
         })?;
         let images = std::fs::metadata(dir.join("images"));
         if images.as_ref().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
-            bail!("{given} is for its owner alone: become that user (try sudo)");
+            bail!("{display_path} is for its owner alone: become that user (try sudo)");
         }
         if !images.is_ok_and(|images| images.is_dir()) {
-            bail!("{given} is not a data directory of stead: name the right one with --data-dir");
+            bail!("{display_path} is not a data directory of stead: name the right one with --data-dir");
         }
-        Ok(Self { id: id_of(&dir), dir })
+        Ok(Self { id: instance_id(&dir), dir })
     }
 
     /// Removes a data directory in which nothing has been kept yet, as after a start that was refused at
@@ -137,12 +137,12 @@ impl Instance {
         if self.has_state() || self.has_joined() {
             return;
         }
-        data_disk::forget(&self.dir);
+        data_disk::remove_record(&self.dir);
         // Only what is empty goes: what fails to go holds something.
-        for folder in FOLDERS.map(|name| self.dir.join(name)) {
-            let _ = std::fs::remove_dir(folder);
+        for directory in SUBDIRS.map(|name| self.dir.join(name)) {
+            let _ = std::fs::remove_dir(directory);
         }
-        if !FOLDERS.iter().any(|name| self.dir.join(name).exists()) {
+        if !SUBDIRS.iter().any(|name| self.dir.join(name).exists()) {
             let _ = std::fs::remove_file(self.lock_path());
             let _ = std::fs::remove_dir(&self.dir);
         }
@@ -154,11 +154,11 @@ impl Instance {
         // The lock goes last: what is left of it is found again.
         let files = FILES.iter().filter(|name| **name != LOCK).map(|name| self.dir.join(name));
         let files = files.flat_map(files::with_leftovers);
-        for path in FOLDERS.iter().chain([&ETCD]).map(|name| self.dir.join(name)).chain(files) {
+        for path in SUBDIRS.iter().chain([&ETCD]).map(|name| self.dir.join(name)).chain(files) {
             volumes::tear_down(&path)?;
         }
         volumes::tear_down(&self.lock_path())?;
-        data_disk::forget(&self.dir);
+        data_disk::remove_record(&self.dir);
         let others = std::fs::read_dir(&self.dir)
             .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect::<Result<Vec<_>, _>>());
         let others = others.with_context(|| format!("cannot read {}", self.dir.display()))?;
@@ -172,8 +172,8 @@ impl Instance {
     }
 
     /// Refuses a directory in which a restore was cut short.
-    pub(crate) fn refuse_half_restored(&self) -> Result<()> {
-        if !self.dir.join(RESTORING).exists() {
+    pub(crate) fn reject_incomplete_restore(&self) -> Result<()> {
+        if !self.dir.join(RESTORE_MARKER).exists() {
             return Ok(());
         }
         bail!("a restore into {} was cut short: run it again, or {}", self.dir.display(), self.purge_advice())
@@ -183,26 +183,26 @@ impl Instance {
     /// of a restore that was cut short is removed. It is this process's, as long as the lock lives.
     pub(crate) fn begin_restore(dir: &Path) -> Result<(Self, Flock<File>)> {
         data_disk::check(dir)?;
-        if dir.join(RESTORING).exists() {
-            let cut_short = Self::open(dir)?;
-            let _lock = cut_short.lock()?;
-            cut_short.purge()?;
+        if dir.join(RESTORE_MARKER).exists() {
+            let interrupted = Self::open(dir)?;
+            let _lock = interrupted.lock()?;
+            interrupted.purge()?;
         }
-        let there = match std::fs::read_dir(dir) {
+        let existing = match std::fs::read_dir(dir) {
             Ok(entries) => entries.map(|entry| Ok(entry?.file_name())).collect::<std::io::Result<Vec<_>>>(),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
             Err(error) => Err(error),
         };
-        let there = there.with_context(|| format!("cannot read {}", dir.display()))?;
-        if let Some(other) = there.iter().find(|name| *name != BACKUP_PASSWORD && *name != "lost+found") {
+        let existing = existing.with_context(|| format!("cannot read {}", dir.display()))?;
+        if let Some(other) = existing.iter().find(|name| *name != BACKUP_PASSWORD && *name != "lost+found") {
             bail!(
                 "{} is not empty (it has {other:?}), and a restore replaces nothing: name another directory with \
                  --data-dir, or move this one away once stead and its pods are stopped",
                 dir.display()
             );
         }
-        let private = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
-        private.and_then(|()| File::create(dir.join(RESTORING))).with_context(|| {
+        let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
+        created.and_then(|()| File::create(dir.join(RESTORE_MARKER))).with_context(|| {
             format!("cannot use {}: choose another directory with --data-dir", dir.display())
         })?;
         let instance = Self::open(dir)?;
@@ -212,13 +212,13 @@ impl Instance {
 
     /// All is there, and on the disk.
     pub(crate) fn end_restore(&self) -> Result<()> {
-        let done = || {
-            let folder = File::open(&self.dir)?;
-            rustix::fs::syncfs(&folder)?;
-            std::fs::remove_file(self.dir.join(RESTORING))?;
-            folder.sync_all()
+        let finish = || {
+            let directory = File::open(&self.dir)?;
+            rustix::fs::syncfs(&directory)?;
+            std::fs::remove_file(self.dir.join(RESTORE_MARKER))?;
+            directory.sync_all()
         };
-        done().with_context(|| format!("cannot finish {}", self.dir.display()))
+        finish().with_context(|| format!("cannot finish {}", self.dir.display()))
     }
 
     /// The password that was made up for backups.
@@ -281,12 +281,12 @@ impl Instance {
 
     /// Sockets and locks; gone after a reboot.
     pub(crate) fn run_dir(&self) -> PathBuf {
-        PathBuf::from(RUN).join(&self.id)
+        PathBuf::from(RUN_DIR).join(&self.id)
     }
 
     /// What all instances of this machine know of its settings.
-    pub(crate) fn network_notes() -> PathBuf {
-        PathBuf::from(RUN).join("sysctls")
+    pub(crate) fn sysctl_records() -> PathBuf {
+        PathBuf::from(RUN_DIR).join("sysctls")
     }
 
     /// The parent of all this instance's cgroups.
@@ -319,52 +319,52 @@ impl Instance {
             shares_service_cidr: is_service_cidr_chosen || self.pod_cidr()?.is_some(),
             instance: self.id.clone(),
             mtu: None,
-            sysctl_state_file: Self::network_notes(),
+            sysctl_state_file: Self::sysctl_records(),
             host_ports,
         })
     }
 
     /// Keeps the pods' range for the next start, and for `stead down`, which is not told it again.
-    pub(crate) fn remember_pod_cidr(&self, pod_cidr: Ipv4Cidr) -> Result<()> {
-        self.remember(POD_CIDR, &pod_cidr.to_string())
+    pub(crate) fn save_pod_cidr(&self, pod_cidr: Ipv4Cidr) -> Result<()> {
+        self.save(POD_CIDR, &pod_cidr.to_string())
     }
 
     /// The pods' range; `None` when this instance never had a node.
     pub(crate) fn pod_cidr(&self) -> Result<Option<Ipv4Cidr>> {
-        self.recall_range(POD_CIDR)
+        self.load_cidr(POD_CIDR)
     }
 
     /// Keeps the services' range for the next start: pods know services by their addresses.
-    pub(crate) fn remember_service_cidr(&self, service_cidr: Ipv4Cidr) -> Result<()> {
-        self.remember(SERVICE_CIDR, &service_cidr.to_string())
+    pub(crate) fn save_service_cidr(&self, service_cidr: Ipv4Cidr) -> Result<()> {
+        self.save(SERVICE_CIDR, &service_cidr.to_string())
     }
 
     /// The services' range at the last start; `None` when there was none, or an older stead made it.
     pub(crate) fn service_cidr(&self) -> Result<Option<Ipv4Cidr>> {
-        self.recall_range(SERVICE_CIDR)
+        self.load_cidr(SERVICE_CIDR)
     }
 
     /// Keeps the node's name for the next start: the host's may change, and pods are bound to this one.
-    pub(crate) fn remember_node_name(&self, name: &str) -> Result<()> {
-        self.remember(NODE_NAME, name)
+    pub(crate) fn save_node_name(&self, name: &str) -> Result<()> {
+        self.save(NODE_NAME, name)
     }
 
     /// The node's name at the last start; `None` when this instance never had a node.
     pub(crate) fn node_name(&self) -> Result<Option<String>> {
-        self.recall(NODE_NAME)
+        self.load(NODE_NAME)
     }
 
-    fn recall_range(&self, name: &str) -> Result<Option<Ipv4Cidr>> {
-        let Some(text) = self.recall(name)? else { return Ok(None) };
+    fn load_cidr(&self, name: &str) -> Result<Option<Ipv4Cidr>> {
+        let Some(text) = self.load(name)? else { return Ok(None) };
         let range = text.parse().with_context(|| format!("{} is damaged", self.dir.join(name).display()));
         range.map(Some)
     }
 
-    fn remember(&self, name: &str, text: &str) -> Result<()> {
+    fn save(&self, name: &str, text: &str) -> Result<()> {
         files::replace(&self.dir.join(name), text, 0o644)
     }
 
-    fn recall(&self, name: &str) -> Result<Option<String>> {
+    fn load(&self, name: &str) -> Result<Option<String>> {
         let path = self.dir.join(name);
         match std::fs::read_to_string(&path) {
             // An empty one is what a full disk has left of an older stead's.
@@ -403,12 +403,12 @@ impl Instance {
     }
 
     /// Whether this machine is one of several servers: it has a state, and a node's kubeconfig besides the admin's.
-    pub(crate) fn is_one_of_servers(&self) -> bool {
+    pub(crate) fn is_ha_server(&self) -> bool {
         self.node_kubeconfig().exists() && self.has_state()
     }
 
     /// This machine runs pods for nobody any more.
-    pub(crate) fn forget_membership(&self) -> Result<()> {
+    pub(crate) fn remove_membership(&self) -> Result<()> {
         for path in [self.kubeconfig(), self.node_kubeconfig(), self.dir.join(SERVERS)] {
             volumes::tear_down(&path)?;
         }
@@ -416,7 +416,7 @@ impl Instance {
     }
 
     /// This machine is the only server from now on.
-    pub(crate) fn become_alone(&self) -> Result<()> {
+    pub(crate) fn become_standalone(&self) -> Result<()> {
         volumes::tear_down(&self.node_kubeconfig())?;
         Ok(())
     }
@@ -427,13 +427,13 @@ impl Instance {
     }
 
     /// Keeps where servers are, each an address and a port.
-    pub(crate) fn remember_servers(&self, servers: &[String]) -> Result<()> {
-        self.remember(SERVERS, &servers.join("\n"))
+    pub(crate) fn save_servers(&self, servers: &[String]) -> Result<()> {
+        self.save(SERVERS, &servers.join("\n"))
     }
 
     /// Where servers were when this machine heard of them last.
     pub(crate) fn servers(&self) -> Result<Vec<String>> {
-        Ok(self.recall(SERVERS)?.iter().flat_map(|text| text.lines()).map(str::to_owned).collect())
+        Ok(self.load(SERVERS)?.iter().flat_map(|text| text.lines()).map(str::to_owned).collect())
     }
 
     /// The kubeconfig that `stead up` writes, or `stead join`.
@@ -443,10 +443,10 @@ impl Instance {
 
     /// Claims the data directory for this process, for as long as the answer lives.
     pub(crate) fn lock(&self) -> Result<Flock<File>> {
-        let late = Instant::now() + LETTING_GO;
+        let deadline = Instant::now() + LOCK_RELEASE_TIMEOUT;
         self.lock_when_free(|| {
-            std::thread::sleep(LOOK_AGAIN);
-            Instant::now() < late
+            std::thread::sleep(LOCK_POLL_INTERVAL);
+            Instant::now() < deadline
         })
     }
 
@@ -470,9 +470,9 @@ impl Instance {
                 }
                 Err((file, _)) => file,
             };
-            let holder = self.holder();
-            let is_gone = holder.is_none_or(runtime::shim::is_exiting);
-            if !is_gone || !wait() {
+            let holder = self.lock_holder();
+            let is_exiting = holder.is_none_or(runtime::shim::is_exiting);
+            if !is_exiting || !wait() {
                 bail!(
                     "another stead (process {}) uses the data directory {}: stop it, or choose another --data-dir",
                     holder.map_or_else(|| "unknown".to_owned(), |pid| pid.to_string()),
@@ -483,7 +483,7 @@ impl Instance {
     }
 
     /// The process that holds the data directory, when one does.
-    pub(crate) fn holder(&self) -> Option<i32> {
+    pub(crate) fn lock_holder(&self) -> Option<i32> {
         let mut file = File::open(self.lock_path()).ok()?;
         let mut text = String::new();
         file.rewind().ok()?;
@@ -504,25 +504,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_steads_never_share_a_data_directory() {
+    fn data_dir_lock_is_exclusive() {
         let dir = tempfile::tempdir().unwrap();
         let instance = Instance::open(dir.path()).unwrap();
-        assert_eq!(instance.holder(), None);
-        let held = instance.lock().unwrap();
-        assert_eq!(instance.holder(), Some(std::process::id().cast_signed()));
+        assert_eq!(instance.lock_holder(), None);
+        let guard = instance.lock().unwrap();
+        assert_eq!(instance.lock_holder(), Some(std::process::id().cast_signed()));
         let error = instance.lock().unwrap_err().to_string();
         assert!(error.contains("choose another --data-dir"), "{error}");
-        drop(held);
+        drop(guard);
         assert!(instance.lock().is_ok());
     }
 
     #[test]
-    fn nothing_of_stead_is_for_other_users_whatever_was_there_before() {
+    fn open_restricts_permissions_to_owner() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("pods")).unwrap();
         std::fs::set_permissions(dir.path().join("pods"), Permissions::from_mode(0o777)).unwrap();
         let instance = Instance::open(dir.path()).unwrap();
-        let _held = instance.lock().unwrap();
+        let _guard = instance.lock().unwrap();
         for entry in std::fs::read_dir(dir.path()).unwrap() {
             let entry = entry.unwrap();
             let mode = entry.metadata().unwrap().permissions().mode();
@@ -531,7 +531,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_of_somebody_else_is_no_data_directory() {
+    fn unrelated_directory_is_rejected() {
         let home = tempfile::tempdir().unwrap();
         std::fs::write(home.path().join("thesis"), "four years").unwrap();
         let error = Instance::find(home.path()).err().unwrap().to_string();
@@ -541,22 +541,22 @@ mod tests {
     }
 
     #[test]
-    fn the_lock_of_a_stead_that_was_killed_is_waited_for_and_that_of_one_that_lives_is_not() {
+    fn lock_waits_only_if_holder_was_killed() {
         let home = tempfile::tempdir().unwrap();
         let instance = Instance::open(home.path()).unwrap();
-        let mut held = Some(instance.lock().unwrap());
-        let refusal = instance.lock_when_free(|| panic!("it lives")).unwrap_err().to_string();
-        assert!(refusal.contains(&format!("another stead (process {})", std::process::id())), "{refusal}");
-        let mut gone = std::process::Command::new("true").spawn().unwrap();
-        gone.wait().unwrap();
-        std::fs::write(instance.lock_path(), gone.id().to_string()).unwrap();
+        let mut guard = Some(instance.lock().unwrap());
+        let message = instance.lock_when_free(|| panic!("it lives")).unwrap_err().to_string();
+        assert!(message.contains(&format!("another stead (process {})", std::process::id())), "{message}");
+        let mut exited = std::process::Command::new("true").spawn().unwrap();
+        exited.wait().unwrap();
+        std::fs::write(instance.lock_path(), exited.id().to_string()).unwrap();
         assert!(instance.lock_when_free(|| false).is_err());
-        instance.lock_when_free(|| held.take().is_some()).unwrap();
-        assert!(held.is_none());
+        instance.lock_when_free(|| guard.take().is_some()).unwrap();
+        assert!(guard.is_none());
     }
 
     #[test]
-    fn a_purge_removes_what_is_steads_and_nothing_else() {
+    fn purge_keeps_unrelated_files() {
         let home = tempfile::tempdir().unwrap();
         let dir = home.path().join("stead");
         let instance = Instance::open(&dir).unwrap();
@@ -564,15 +564,15 @@ mod tests {
         std::fs::write(dir.join("volumes/row"), "1").unwrap();
         std::fs::write(dir.join("thesis"), "four years").unwrap();
         assert_eq!(instance.purge().unwrap(), ["thesis"]);
-        let left = std::fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().file_name());
-        assert_eq!(left.collect::<Vec<_>>(), ["thesis"]);
+        let remaining = std::fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().file_name());
+        assert_eq!(remaining.collect::<Vec<_>>(), ["thesis"]);
         std::fs::remove_file(dir.join("thesis")).unwrap();
         assert!(instance.purge().unwrap().is_empty());
         assert!(!dir.exists());
     }
 
     #[test]
-    fn a_restore_fills_an_empty_directory_and_begins_anew_when_it_was_cut_short() {
+    fn restore_needs_empty_directory_and_restarts_after_interruption() {
         let home = tempfile::tempdir().unwrap();
         let dir = home.path().join("stead");
         let (instance, lock) = Instance::begin_restore(&dir).unwrap();
@@ -580,26 +580,26 @@ mod tests {
         std::fs::write(instance.state(), "half of the objects").unwrap();
         std::fs::write(Instance::backup_password(&dir), "swordfish").unwrap();
         drop(lock);
-        let refusal = instance.refuse_half_restored().unwrap_err().to_string();
-        assert!(refusal.contains("was cut short: run it again"), "{refusal}");
+        let message = instance.reject_incomplete_restore().unwrap_err().to_string();
+        assert!(message.contains("was cut short: run it again"), "{message}");
         assert!(
-            refusal.contains("--purge --data-dir ") && refusal.contains("permanently deletes"),
-            "{refusal}"
+            message.contains("--purge --data-dir ") && message.contains("permanently deletes"),
+            "{message}"
         );
 
         let (instance, _lock) = Instance::begin_restore(&dir).unwrap();
         assert!(!instance.state().exists());
         instance.end_restore().unwrap();
-        instance.refuse_half_restored().unwrap();
-        let refusal = Instance::begin_restore(&dir).err().unwrap().to_string();
-        assert!(refusal.contains("is not empty") && refusal.contains("replaces nothing"), "{refusal}");
-        assert!(!refusal.contains("--purge"), "{refusal}");
+        instance.reject_incomplete_restore().unwrap();
+        let message = Instance::begin_restore(&dir).err().unwrap().to_string();
+        assert!(message.contains("is not empty") && message.contains("replaces nothing"), "{message}");
+        assert!(!message.contains("--purge"), "{message}");
         instance.purge().unwrap();
         assert_eq!(std::fs::read_to_string(Instance::backup_password(&dir)).unwrap(), "swordfish");
     }
 
     #[test]
-    fn a_start_that_is_refused_leaves_no_directory_but_never_takes_anything_away() {
+    fn failed_start_removes_only_unused_data_dir() {
         let home = tempfile::tempdir().unwrap();
         let dir = home.path().join("stead");
         let instance = Instance::open(&dir).unwrap();

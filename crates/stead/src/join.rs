@@ -1,15 +1,15 @@
 //! `stead join`: this machine runs pods for a stead elsewhere, and may become a server besides.
 //!
-//! [`invitation`] is what `stead node token` prints. With that, [`authority`] finds out whether the server is the right
-//! one, before anything secret is said; [`enter`] gets the node its certificate; [`membership`] keeps it. From then on
-//! the machine starts as any other does (`up::machine`), or is given by the others what makes it a
-//! server ([`server`]). It asks whichever server answers ([`connector`]).
+//! [`join_config`] is what `stead node token` prints. With that, [`ca_discovery`] finds out whether the server is the
+//! right one, before anything secret is said; [`bootstrap`] gets the node its certificate; [`membership`] keeps it.
+//! From then on the machine starts as any other does (`up::worker`), or is given by the others what makes it a server
+//! ([`server`]). It asks whichever server answers ([`connector`]).
 
-mod authority;
+mod bootstrap;
+mod ca_discovery;
 mod certificate;
 mod connector;
-mod enter;
-mod invitation;
+mod join_config;
 mod membership;
 mod server;
 #[cfg(test)]
@@ -19,11 +19,13 @@ use std::path::Path;
 
 use anyhow::{Result, bail};
 
-pub(crate) use self::connector::{Servers, acting_as, admin, is_unanswered, nearest, notice_loss};
-pub(crate) use self::enter::enter;
-pub(crate) use self::invitation::Invitation;
+pub(crate) use self::bootstrap::bootstrap_node;
+pub(crate) use self::connector::{
+    Servers, enable_keepalive, impersonate, is_retriable, local_first_client, reloading_client,
+};
+pub(crate) use self::join_config::JoinConfig;
 pub(crate) use self::membership::Membership;
-pub(crate) use self::server::{Asked, Given, become_server, enrol};
+pub(crate) use self::server::{ServerJoinRequest, ServerJoinResponse, become_server, enrol};
 use crate::up::{self, Up};
 
 /// Flags of `stead join`.
@@ -45,19 +47,19 @@ pub(crate) struct Join {
 /// Joins, or starts a machine again that has joined before.
 pub(crate) fn run(join: &Join, data_dir: &Path) -> Result<()> {
     let invitation = match (&join.server, &join.token) {
-        (Some(server), Some(token)) => Some(Invitation::parse(server, token)?),
+        (Some(server), Some(token)) => Some(JoinConfig::parse(server, token)?),
         _ => None,
     };
-    let invitation = invitation.map(|invitation| Invitation { as_server: join.control_plane, ..invitation });
-    let found = crate::instance::Instance::find(data_dir);
-    let is_server = found.as_ref().is_ok_and(|found| found.is_one_of_servers());
-    if invitation.is_none() && !is_server && !found.is_ok_and(|found| found.has_joined()) {
+    let invitation = invitation.map(|invitation| JoinConfig { as_server: join.control_plane, ..invitation });
+    let instance = crate::instance::Instance::find(data_dir);
+    let is_server = instance.as_ref().is_ok_and(|instance| instance.is_ha_server());
+    if invitation.is_none() && !is_server && !instance.is_ok_and(|instance| instance.has_joined()) {
         bail!(
             "this machine has not joined yet: run the line here that `stead node token` prints where the server is"
         );
     }
     let mut up = join.up.clone();
-    match (&invitation, up.of_servers()) {
+    match (&invitation, up.server_only_flag()) {
         (Some(invitation), None) if join.control_plane => up.listen_towards(invitation.host())?,
         (_, Some("listen")) if join.control_plane || is_server => {}
         (_, Some(flag)) => bail!("--{flag} is for the machine with the API: leave it out here"),

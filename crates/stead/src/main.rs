@@ -13,15 +13,15 @@ macro_rules! say {
 mod backup;
 mod data_disk;
 mod down;
-mod figures;
 mod files;
 mod image;
 mod instance;
 mod join;
-#[cfg(target_env = "gnu")]
-mod names;
+mod metrics;
 mod node_link;
 mod notify;
+#[cfg(target_env = "gnu")]
+mod nss;
 mod secrets;
 mod settings;
 mod shutdown;
@@ -66,7 +66,7 @@ enum Command {
     /// Change the key that encrypts Secrets
     Secrets(secrets::Secrets),
     /// Show where the state is kept, or move it to etcd and back
-    Store(state::StoreVerbs),
+    Store(state::StoreArgs),
     #[command(flatten)]
     Client(cli::Command),
 }
@@ -76,78 +76,80 @@ enum Command {
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let words: Vec<OsString> = std::env::args_os().collect();
+    let argv: Vec<OsString> = std::env::args_os().collect();
     // A pod's shim is this program too. It must be alone in its process: no threads, no runtime, no TLS.
-    if words.get(1).is_some_and(|word| word == "shim") {
-        return runtime::shim::main(&words[2..]);
+    if argv.get(1).is_some_and(|arg| arg == "shim") {
+        return runtime::shim::main(&argv[2..]);
     }
-    if words.get(1).is_some_and(|word| word == state::ETCD) {
-        return state::become_etcd(&words[2..]);
+    if argv.get(1).is_some_and(|arg| arg == state::ETCD) {
+        return state::exec_etcd(&argv[2..]);
     }
     #[cfg(target_env = "gnu")]
-    names::look_up_without_plug_ins();
+    nss::disable_nss_plugins();
     // Fails only when a provider is installed already: then there is one.
     let _ = tls::provider().install_default();
-    if let Some(answered) = cli::run_hidden_command(words.get(1..).unwrap_or_default(), Args::command) {
-        return answered;
+    if let Some(exit_code) = cli::run_hidden_command(argv.get(1..).unwrap_or_default(), Args::command) {
+        return exit_code;
     }
-    let args: Args = cli::parse(words).unwrap_or_else(|error| error.exit());
+    let args: Args = cli::parse(argv).unwrap_or_else(|error| error.exit());
     let target = || args.connection.local_target(apiserver::pki::has_same_key);
     // Errors of these commands advise other commands for the same data directory.
-    let with_advice = |result: anyhow::Result<()>, to: &cli::LocalTarget| {
-        result.map_err(|error| anyhow::anyhow!(cli::with_data_dir(&in_words(&error), &to.data_dir)))
+    let with_advice = |result: anyhow::Result<()>, local: &cli::LocalTarget| {
+        result.map_err(|error| anyhow::anyhow!(cli::with_data_dir(&format_error(&error), &local.data_dir)))
     };
     let result = match args.command {
         Command::Up(up) => up::run(&up, None, &args.connection.data_dir()),
         Command::Join(join) => join::run(&join, &args.connection.data_dir()),
-        Command::Stop => target().and_then(|to| stop::run(&to.data_dir)),
-        Command::Down(down) => target().and_then(|to| down::run(&down, &to.data_dir)),
-        Command::Image(image) => target().and_then(|to| with_advice(image::run(image, &to.data_dir), &to)),
-        Command::Volume(volume) => {
-            target().and_then(|to| with_advice(volume::run(&volume, &to.data_dir, &to.namespace), &to))
+        Command::Stop => target().and_then(|local| stop::run(&local.data_dir)),
+        Command::Down(down) => target().and_then(|local| down::run(&down, &local.data_dir)),
+        Command::Image(image) => {
+            target().and_then(|local| with_advice(image::run(image, &local.data_dir), &local))
         }
-        Command::Backup(backup) if backup.only_lists() => {
-            backup::run(&backup, &target().map_or_else(|_| args.connection.data_dir(), |to| to.data_dir))
-        }
-        Command::Backup(backup) => target().and_then(|to| backup::run(&backup, &to.data_dir)),
-        Command::Secrets(secrets) => target().and_then(|to| secrets::run(&secrets, &to.data_dir)),
-        Command::Store(verbs) => target().and_then(|to| state::run(&verbs, &to.data_dir)),
+        Command::Volume(volume) => target()
+            .and_then(|local| with_advice(volume::run(&volume, &local.data_dir, &local.namespace), &local)),
+        Command::Backup(backup) if backup.only_lists() => backup::run(
+            &backup,
+            &target().map_or_else(|_| args.connection.data_dir(), |local| local.data_dir),
+        ),
+        Command::Backup(backup) => target().and_then(|local| backup::run(&backup, &local.data_dir)),
+        Command::Secrets(secrets) => target().and_then(|local| secrets::run(&secrets, &local.data_dir)),
+        Command::Store(store_args) => target().and_then(|local| state::run(&store_args, &local.data_dir)),
         Command::Client(command) => {
-            let program = cli::Program { command: Args::command(), build: build() };
+            let program = cli::Program { command: Args::command(), build: build_info() };
             return cli::run(command, &args.connection, program);
         }
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("stead: {}", in_words(&error));
+            eprintln!("stead: {}", format_error(&error));
             ExitCode::FAILURE
         }
     }
 }
 
 /// How this program was built: `cargo xtask package` says so, for all others the compiler's settings do.
-fn build() -> cli::Build {
-    let is_quick = cfg!(debug_assertions) || matches!(env!("STEAD_OPT_LEVEL"), "0" | "1");
-    let (name, meaning) = match option_env!("STEAD_BUILD") {
+fn build_info() -> cli::Build {
+    let is_unoptimised = cfg!(debug_assertions) || matches!(env!("STEAD_OPT_LEVEL"), "0" | "1");
+    let (name, description) = match option_env!("STEAD_BUILD") {
         Some("shipped") => ("shipped", "as it ships: link-time optimisation and profile"),
-        _ if is_quick => ("first-look", "a first look: built quickly, runs slower"),
+        _ if is_unoptimised => ("first-look", "a first look: built quickly, runs slower"),
         _ => ("optimised", "optimised, without the link-time optimisation and profile of the one that ships"),
     };
-    cli::Build { name, meaning }
+    cli::Build { name, meaning: description }
 }
 
 /// An error with its causes, in one line. Of an answer of the API, its sentence: the rest says that again.
-fn in_words(error: &anyhow::Error) -> String {
-    let mut words = Vec::new();
+fn format_error(error: &anyhow::Error) -> String {
+    let mut messages = Vec::new();
     for cause in error.chain() {
         if let Some(kube::Error::Api(status)) = cause.downcast_ref() {
-            words.push(status.message.clone());
+            messages.push(status.message.clone());
             break;
         }
-        words.push(cause.to_string());
+        messages.push(cause.to_string());
     }
-    words.join(": ")
+    messages.join(": ")
 }
 
 #[cfg(test)]
@@ -155,15 +157,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_a_refusal_by_the_api_its_sentence_is_told() {
+    fn api_error_is_formatted_as_its_message() {
         let status = kube::core::Status::failure("volumesnapshots \"s\" already exists", "AlreadyExists");
         let error =
             anyhow::Error::new(kube::Error::Api(status.boxed())).context("cannot make volumesnapshot/s");
-        assert_eq!(in_words(&error), "cannot make volumesnapshot/s: volumesnapshots \"s\" already exists");
+        assert_eq!(
+            format_error(&error),
+            "cannot make volumesnapshot/s: volumesnapshots \"s\" already exists"
+        );
     }
 
     #[test]
-    fn an_address_without_its_port_is_refused_with_what_to_write() {
+    fn address_without_port_is_rejected_with_example() {
         for text in ["127.0.0.1", "localhost:6443"] {
             let error = Args::try_parse_from(["stead", "up", "--listen", text]).err().expect("no address");
             assert!(

@@ -18,12 +18,12 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tunnel::Answering;
 
-use crate::figures::OfNode;
+use crate::metrics::NodeMetrics;
 
 /// How long a pod may take to take a connection.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many changes of a terminal's size may wait.
-const SIZES_WAITING: usize = 8;
+const RESIZE_QUEUE_SIZE: usize = 8;
 
 /// A link to a node that may not have been started yet, or may have ended.
 #[derive(Clone, Default)]
@@ -54,15 +54,15 @@ impl NodeLink {
 }
 
 /// Lets a server elsewhere ask the node for logs, commands, connections and figures, for ever.
-pub(crate) async fn answer(server: Client, node: Node) {
+pub(crate) async fn serve_tunnel(server: Client, node: Node) {
     let link = NodeLink::default();
     link.connect(node);
-    let answering = Answering { streams: Arc::new(link.clone()), figures: Arc::new(OfNode(link)) };
+    let handler = Answering { streams: Arc::new(link.clone()), figures: Arc::new(NodeMetrics(link)) };
     let send = |request: http::Request<()>| server.send(request.map(|()| Body::empty()));
-    match tunnel::keep(send, answering).await {}
+    match tunnel::keep(send, handler).await {}
 }
 
-fn name(container: &ContainerRef) -> ContainerName {
+fn container_name(container: &ContainerRef) -> ContainerName {
     ContainerName {
         namespace: container.namespace.clone(),
         pod: container.pod.clone(),
@@ -73,7 +73,7 @@ fn name(container: &ContainerRef) -> ContainerName {
 
 impl NodeStreams for NodeLink {
     fn are_of(&self, node: &str) -> bool {
-        self.get().is_some_and(|here| here.name() == node)
+        self.get().is_some_and(|local| local.name() == node)
     }
 
     fn logs<'a>(
@@ -94,7 +94,7 @@ impl NodeStreams for NodeLink {
                     LogSource::Stderr => Some(node::LogStream::Stderr),
                 },
             };
-            let lines = self.node(container)?.logs(&name(container), options.previous, query).await;
+            let lines = self.node(container)?.logs(&container_name(container), options.previous, query).await;
             lines.map_err(|error| Status::bad_request(error.to_string()))
         })
     }
@@ -106,7 +106,7 @@ impl NodeStreams for NodeLink {
     ) -> BoxFuture<'a, Result<ExecSession, Status>> {
         Box::pin(async move {
             let node = self.node(container)?;
-            let exec = node.exec(&name(container), options.command, streams(options.streams)).await;
+            let exec = node.exec(&container_name(container), options.command, streams(options.streams)).await;
             Ok(session(exec.map_err(|error| Status::bad_request(error.to_string()))?))
         })
     }
@@ -117,7 +117,7 @@ impl NodeStreams for NodeLink {
         options: StreamOptions,
     ) -> BoxFuture<'a, Result<ExecSession, Status>> {
         Box::pin(async move {
-            let attached = self.node(container)?.attach(&name(container), streams(options)).await;
+            let attached = self.node(container)?.attach(&container_name(container), streams(options)).await;
             Ok(session(attached.map_err(|error| Status::bad_request(error.to_string()))?))
         })
     }
@@ -129,7 +129,7 @@ impl NodeStreams for NodeLink {
     ) -> BoxFuture<'a, io::Result<PodConnection>> {
         Box::pin(async move {
             let node = self.node(pod).map_err(|status| io::Error::other(status.message))?;
-            let connection = node.port_forward(&name(pod), port).await;
+            let connection = node.port_forward(&container_name(pod), port).await;
             Ok(Box::pin(connection.map_err(|error| io::Error::other(error.to_string()))?) as PodConnection)
         })
     }
@@ -158,7 +158,7 @@ fn streams(options: StreamOptions) -> Streams {
 
 fn session(exec: Exec) -> ExecSession {
     let resize = exec.resize.map(|sizes| {
-        let (sender, mut changes) = mpsc::channel::<TerminalSize>(SIZES_WAITING);
+        let (sender, mut changes) = mpsc::channel::<TerminalSize>(RESIZE_QUEUE_SIZE);
         tokio::spawn(async move {
             while let Some(size) = changes.recv().await {
                 if sizes.send((size.width, size.height)).await.is_err() {

@@ -8,22 +8,22 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
 /// Where the service manager listens: a path, or a name behind `@` that is in no file system.
-const SOCKET: &str = "NOTIFY_SOCKET";
+const SOCKET_ENV: &str = "NOTIFY_SOCKET";
 /// How long a service manager that reads nothing may hold stead up.
-const PATIENCE: Duration = Duration::from_secs(1);
+const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// stead answers at `url`.
 pub(crate) fn ready(url: &str) {
-    tell(&format!("READY=1\nSTATUS=The API answers at {url}"));
+    notify(&format!("READY=1\nSTATUS=The API answers at {url}"));
 }
 
 /// stead was told to end.
 pub(crate) fn stopping() {
-    tell("STOPPING=1\nSTATUS=Stopping; pods run on");
+    notify("STOPPING=1\nSTATUS=Stopping; pods run on");
 }
 
-fn tell(state: &str) {
-    let Some(socket) = std::env::var_os(SOCKET).filter(|socket| !socket.is_empty()) else { return };
+fn notify(state: &str) {
+    let Some(socket) = std::env::var_os(SOCKET_ENV).filter(|socket| !socket.is_empty()) else { return };
     // Whoever waits for this says so; pods need none of it.
     if let Err(error) = send(&socket, state) {
         tracing::warn!("cannot tell the service manager at {}: {error}", socket.display());
@@ -36,6 +36,6 @@ fn send(socket: &OsStr, state: &str) -> io::Result<()> {
         _ => SocketAddr::from_pathname(socket)?,
     };
     let sender = UnixDatagram::unbound()?;
-    sender.set_write_timeout(Some(PATIENCE))?;
+    sender.set_write_timeout(Some(SEND_TIMEOUT))?;
     sender.send_to_addr(state.as_bytes(), &address).map(drop)
 }

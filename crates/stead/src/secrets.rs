@@ -14,20 +14,20 @@ use crate::state::State;
 use crate::up::keys::{Progress, ROTATION};
 
 /// How long servers may take to get a new key that run.
-const PATIENCE: Duration = Duration::from_secs(10);
+const KEY_DISTRIBUTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long it may take until one of several servers leads.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
-const AGAIN: Duration = Duration::from_millis(250);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Flags of `stead secrets`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Secrets {
     #[command(subcommand)]
-    verb: Verb,
+    verb: SecretsCommand,
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
-enum Verb {
+enum SecretsCommand {
     /// Encrypt all Secrets with a new key and delete the old one; a stead without other servers is to be stopped first,
     /// and its pods keep running
     RotateKey,
@@ -35,24 +35,24 @@ enum Verb {
 
 /// Carries out `stead secrets …`.
 pub(crate) fn run(secrets: &Secrets, data_dir: &Path) -> Result<()> {
-    let Verb::RotateKey = secrets.verb;
+    let SecretsCommand::RotateKey = secrets.verb;
     let instance = Instance::find(data_dir)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let what = if instance.is_one_of_servers() {
+    let summary = if instance.is_ha_server() {
         runtime.block_on(rotate_on_all(&instance))?;
         "all Secrets are encrypted with a new key, which all servers have".to_owned()
     } else {
-        format!("{} Secrets are encrypted with a new key", rotate_alone(&instance, &runtime)?)
+        format!("{} Secrets are encrypted with a new key", rotate_standalone(&instance, &runtime)?)
     };
     say!(
-        "{what}; keep a copy of {} apart from backups of the data directory",
+        "{summary}; keep a copy of {} apart from backups of the data directory",
         instance.encryption_keys().display()
     );
     Ok(())
 }
 
-fn rotate_alone(instance: &Instance, runtime: &tokio::runtime::Runtime) -> Result<usize> {
-    if let Some(pid) = instance.holder() {
+fn rotate_standalone(instance: &Instance, runtime: &tokio::runtime::Runtime) -> Result<usize> {
+    if let Some(pid) = instance.lock_holder() {
         bail!(
             "stead (process {pid}) uses {}: stop it with `{}` (its pods run on), rotate, and start it again",
             instance.dir.display(),
@@ -74,18 +74,18 @@ fn rotate_alone(instance: &Instance, runtime: &tokio::runtime::Runtime) -> Resul
 
 /// Has the server that leads change the key, and waits until it has.
 async fn rotate_on_all(instance: &Instance) -> Result<()> {
-    let client = join::nearest(instance).await?;
-    let (path, begun) = (format!("/servers/{ROTATION}"), Instant::now());
+    let client = join::local_first_client(instance).await?;
+    let (path, started) = (format!("/servers/{ROTATION}"), Instant::now());
     let mut key = None;
     loop {
         match client::send_json(&client, Method::POST, &path, &json!({"key": key})).await {
-            Ok(answer) => {
-                let progress: Progress = serde_json::from_value(answer)?;
+            Ok(response) => {
+                let progress: Progress = serde_json::from_value(response)?;
                 if progress.is_done {
                     return Ok(());
                 }
-                if !progress.waits_for.is_empty() && begun.elapsed() > PATIENCE {
-                    return Err(waits(instance, &progress.waits_for));
+                if !progress.pending_servers.is_empty() && started.elapsed() > KEY_DISTRIBUTION_TIMEOUT {
+                    return Err(pending_servers_error(instance, &progress.pending_servers));
                 }
                 key = Some(progress.key);
             }
@@ -93,16 +93,16 @@ async fn rotate_on_all(instance: &Instance) -> Result<()> {
                 bail!("the server that leads is an older stead, which cannot do that yet: upgrade it first")
             }
             Err(kube::Error::Api(status)) if status.code < 500 => return Err(anyhow!("{}", status.message)),
-            Err(error) if begun.elapsed() > ANSWERS_WITHIN => {
+            Err(error) if started.elapsed() > LEADER_TIMEOUT => {
                 return Err(error).context("no server answers: start one");
             }
             // Another one begins to lead, and goes on with it.
-            Err(_) => tokio::time::sleep(AGAIN).await,
+            Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
         }
     }
 }
 
-fn waits(instance: &Instance, names: &[String]) -> anyhow::Error {
+fn pending_servers_error(instance: &Instance, names: &[String]) -> anyhow::Error {
     let (first, all) = (&names[0], names.join(" and "));
     anyhow!(
         "the new key is used as soon as {all} has it, too: start stead there, and the rest is done without you; if that \

@@ -4,8 +4,8 @@
 //! what flags said at earlier starts, the defaults. All of them speak in the names and values of the flags, so that one
 //! parser reads them, and a new setting is one field of [`Settings`].
 
+mod effective;
 mod file;
-mod in_force;
 mod pressure;
 
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use images::Mirror;
 use network::{Ipv4Cidr, Transport};
 use planner::scheduler::SysctlPattern;
 
-pub(crate) use self::in_force::{InForce, mirrors};
+pub(crate) use self::effective::{EffectiveSettings, mirrors};
 use self::pressure::Pressure;
 use crate::state;
 
@@ -36,12 +36,12 @@ const ALL: &str = "all";
 pub(crate) struct Settings {
     // The first: whoever reads a value takes it away.
     #[command(flatten)]
-    pub(crate) said: Said,
+    pub(crate) said: RawSettings,
     /// Settings file; by default /etc/stead/stead.yaml for the default data directory
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Address and port of the API
-    #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:6443", value_parser = address)]
+    #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:6443", value_parser = parse_address)]
     pub(crate) listen: SocketAddr,
     /// The node's name; by default the host's name
     #[arg(long, value_name = "NAME")]
@@ -58,7 +58,7 @@ pub(crate) struct Settings {
         require_equals = true,
         default_value = "false",
         default_missing_value = "true",
-        value_parser = truth,
+        value_parser = parse_bool,
         action = clap::ArgAction::Set,
         hide_default_value = true
     )]
@@ -73,7 +73,7 @@ pub(crate) struct Settings {
     #[arg(long, value_name = "HOW")]
     pub(crate) links: Option<Transport>,
     /// Another address and port for DNS, for the host to use
-    #[arg(long, value_name = "ADDR:PORT", value_parser = address)]
+    #[arg(long, value_name = "ADDR:PORT", value_parser = parse_address)]
     pub(crate) dns_listen: Option<SocketAddr>,
     /// Mirror to ask first for the images of a registry
     #[arg(long, value_name = "HOST=URL")]
@@ -92,23 +92,23 @@ pub(crate) struct Settings {
 
 /// Less than a few renewals would end pods for a hiccup.
 fn fence_after(text: &str) -> Result<Duration, &'static str> {
-    let words = "write a time of 10s or more, like 30s or 2m";
+    let hint = "write a time of 10s or more, like 30s or 2m";
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
     let seconds = match unit {
         "s" => 1,
         "m" => 60,
         "h" => 3600,
-        _ => return Err(words),
+        _ => return Err(hint),
     };
-    let time = number.parse::<u32>().ok().and_then(|number| number.checked_mul(seconds)).ok_or(words)?;
-    if time < 10 { Err(words) } else { Ok(Duration::from_secs(time.into())) }
+    let time = number.parse::<u32>().ok().and_then(|number| number.checked_mul(seconds)).ok_or(hint)?;
+    if time < 10 { Err(hint) } else { Ok(Duration::from_secs(time.into())) }
 }
 
-fn address(text: &str) -> Result<SocketAddr, &'static str> {
+fn parse_address(text: &str) -> Result<SocketAddr, &'static str> {
     text.parse().map_err(|_| "write an IP address and a port, like 127.0.0.1:6443")
 }
 
-fn truth(text: &str) -> Result<bool, &'static str> {
+fn parse_bool(text: &str) -> Result<bool, &'static str> {
     text.parse().map_err(|_| "write true or false")
 }
 
@@ -118,20 +118,20 @@ fn flags() -> Vec<Arg> {
 }
 
 /// The names of all settings.
-fn names() -> Vec<String> {
+fn setting_names() -> Vec<String> {
     flags().iter().filter_map(|flag| flag.get_long().map(str::to_owned)).collect()
 }
 
 /// What a settings file may name.
-fn file_names() -> Vec<String> {
-    names().into_iter().filter(|name| name != CONFIG).collect()
+fn file_setting_names() -> Vec<String> {
+    setting_names().into_iter().filter(|name| name != CONFIG).collect()
 }
 
 /// Reads a name for `stead up --forget`. The node keeps its own: volumes are bound to it. And the state stays where it
 /// is.
-pub(crate) fn forgettable(name: &str) -> Result<String, String> {
-    let mut known = names();
-    known.retain(|name| name != NODE_NAME && !state::NAMES.contains(&name.as_str()));
+pub(crate) fn parse_forget_name(name: &str) -> Result<String, String> {
+    let mut known = setting_names();
+    known.retain(|name| name != NODE_NAME && !state::FLAG_NAMES.contains(&name.as_str()));
     known.push(ALL.to_owned());
     if known.iter().any(|known| known == name) {
         return Ok(name.to_owned());
@@ -141,16 +141,16 @@ pub(crate) fn forgettable(name: &str) -> Result<String, String> {
 
 /// What one place says: values by the names of flags.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Said(BTreeMap<String, Vec<String>>);
+pub(crate) struct RawSettings(BTreeMap<String, Vec<String>>);
 
-impl FromArgMatches for Said {
+impl FromArgMatches for RawSettings {
     /// Keeps what the user has written, and no defaults.
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let values = |flag: &Arg| {
             let id = flag.get_id().as_str();
-            let is_written = matches.value_source(id) == Some(ValueSource::CommandLine);
-            let written = matches.get_raw(id).filter(|_| is_written)?;
-            Some((flag.get_long()?.to_owned(), written.map(|word| word.to_string_lossy().into()).collect()))
+            let is_explicit = matches.value_source(id) == Some(ValueSource::CommandLine);
+            let raw_values = matches.get_raw(id).filter(|_| is_explicit)?;
+            Some((flag.get_long()?.to_owned(), raw_values.map(|raw| raw.to_string_lossy().into()).collect()))
         };
         Ok(Self(flags().iter().filter_map(values).collect()))
     }
@@ -161,7 +161,7 @@ impl FromArgMatches for Said {
     }
 }
 
-impl Args for Said {
+impl Args for RawSettings {
     fn augment_args(command: clap::Command) -> clap::Command {
         command
     }
@@ -171,14 +171,14 @@ impl Args for Said {
     }
 }
 
-impl Said {
+impl RawSettings {
     /// Whether it names this setting.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.0.contains_key(name)
     }
 
     /// The settings that these words ask for.
-    fn read(&self) -> Result<Settings, clap::Error> {
+    fn parse(&self) -> Result<Settings, clap::Error> {
         let flag = |name: &str, value: &String| format!("--{name}={value}");
         let flags =
             self.0.iter().flat_map(|(name, values)| values.iter().map(move |value| flag(name, value)));

@@ -78,7 +78,7 @@ pub(crate) fn run(instance: &Instance) -> Result<()> {
     if let Ok(daemon) = UnixStream::connect(socket(instance)) {
         return follow(instance, &daemon);
     }
-    stop::end(instance)?;
+    stop::terminate(instance)?;
     if !instance.has_state() && !instance.has_joined() {
         bail!("this node no longer belongs to a cluster");
     }
@@ -96,7 +96,7 @@ fn follow(instance: &Instance, daemon: &UnixStream) -> Result<()> {
     daemon.set_read_timeout(None)?;
     for pod in lines {
         if pod.is_empty() {
-            return stop::end(instance).map(drop);
+            return stop::terminate(instance).map(drop);
         }
         say!("stopped pod {pod}");
     }

@@ -1,21 +1,21 @@
 //! Where the state lives: in a file of the data directory, in an etcd that stead looks after, or in somebody's.
 //!
 //! `DIR/store.json` says which ([`record`]); without it, it is the file. It is changed by `stead store move` alone
-//! ([`moving`]): the flags of `stead up` speak for a data directory that is new.
+//! ([`migration`]): the flags of `stead up` speak for a data directory that is new.
 //!
-//! Several servers can share a state in etcd ([`reached`]), and move it together ([`several`]).
+//! Several servers can share a state in etcd ([`shared_store`]), and move it together ([`tracker`]).
 
-mod authority;
+mod etcd_ca;
 mod flags;
-mod invitation;
+mod join_info;
+mod managed_etcd;
 mod member;
-mod moving;
-mod own;
+mod migration;
 mod quorum;
-mod reached;
 mod record;
-mod several;
+mod shared_store;
 mod show;
+mod tracker;
 
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -27,70 +27,73 @@ use futures::future::BoxFuture;
 use store::{Embedded, Endpoint, Etcd, EtcdOptions, Movable, Store, Term};
 use tokio::sync::{Mutex, Notify};
 
-use self::flags::Place;
-pub(crate) use self::flags::{Flags, NAMES};
-pub(crate) use self::invitation::{StateInvitation, accept};
-pub(crate) use self::moving::{MOVE, StoreVerbs, run};
-use self::own::Own;
-pub(crate) use self::own::{WORD as ETCD, become_etcd, end_former};
-pub(crate) use self::reached::Reached;
-use self::record::{Kept, Record};
-pub(crate) use self::several::{Goal, Several};
+use self::flags::Backend;
+pub(crate) use self::flags::{FLAG_NAMES, Flags};
+pub(crate) use self::join_info::{StoreJoinInfo, accept};
+use self::managed_etcd::ManagedEtcd;
+pub(crate) use self::managed_etcd::{SUBCOMMAND as ETCD, exec_etcd, stop_orphaned_etcd};
+pub(crate) use self::migration::{MOVE, StoreArgs, run};
+use self::record::{StoreConfig, StoreRecord};
+pub(crate) use self::shared_store::SharedStore;
+pub(crate) use self::tracker::{MigrationTarget, StoreTracker};
 use crate::instance::Instance;
 
 /// How long before what could not be removed from an etcd is tried again.
-const REMOVE_AGAIN: Duration = Duration::from_mins(1);
+const CLEANUP_RETRY_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The state of a running stead.
 pub(crate) struct State {
     store: Arc<Movable>,
-    opened: Mutex<Opened>,
+    opened: Mutex<OpenStore>,
     /// Told when somebody else has taken the state, or it is lost in another way.
     lost: Arc<Notify>,
     /// Only where other servers use it, too.
-    shared: Option<Arc<Several>>,
+    shared: Option<Arc<StoreTracker>>,
 }
 
 /// What is open, and has to be closed.
-enum Opened {
+enum OpenStore {
     Embedded(Arc<Embedded>),
-    Etcd { store: Arc<Etcd>, term: Option<Term>, _own: Option<Own> },
+    Etcd { store: Arc<Etcd>, term: Option<Term>, _managed: Option<ManagedEtcd> },
 }
 
 impl State {
     /// Opens the state for a server that is alone, and begins one where the data directory is new.
     pub(crate) async fn open(instance: &Instance, flags: Option<&Flags>) -> Result<Arc<Self>> {
-        let known = Record::read(instance)?;
-        if known.as_ref().is_some_and(|known| known.shared.is_some()) {
+        let saved = StoreRecord::read(instance)?;
+        if saved.as_ref().is_some_and(|saved| saved.shared.is_some()) {
             bail!(
                 "several servers share the state: remove the others first, with `{}` for each",
                 instance.command("node remove")
             );
         }
-        let is_new = known.is_none() && !instance.state().exists();
-        let asked = flags.filter(|flags| flags.are_given()).map(Flags::spot);
-        let state = match (known, &asked) {
-            (Some(known), _) => known.state,
-            (None, Some(asked)) if is_new => Kept::new(asked.clone()),
-            (None, _) => Kept::default(),
+        let is_new = saved.is_none() && !instance.state().exists();
+        let requested = flags.filter(|flags| flags.is_non_default()).map(Flags::location);
+        let state = match (saved, &requested) {
+            (Some(saved), _) => saved.state,
+            (None, Some(requested)) if is_new => StoreConfig::new(requested.clone()),
+            (None, _) => StoreConfig::default(),
         };
-        if let Some(asked) = asked.filter(|asked| *asked != state.spot) {
-            let (command, here) = (instance.command("store move"), &state.spot.place);
-            tracing::warn!("the state is in {here}, and stays there: `{command} {}` moves it", asked.place);
+        if let Some(requested) = requested.filter(|requested| *requested != state.location) {
+            let (command, current) = (instance.command("store move"), &state.location.backend);
+            tracing::warn!(
+                "the state is in {current}, and stays there: `{command} {}` moves it",
+                requested.backend
+            );
         }
-        let is_elsewhere = state.spot.place != Place::Embedded;
-        if is_new && is_elsewhere {
-            Record { state: state.clone(), ..Record::default() }.write(instance)?;
+        let is_etcd = state.location.backend != Backend::Embedded;
+        if is_new && is_etcd {
+            StoreRecord { state: state.clone(), ..StoreRecord::default() }.write(instance)?;
         }
-        let opened = Opened::open(instance, &state).await.inspect_err(|_| {
-            if is_new && is_elsewhere {
-                Record::forget(instance);
+        let opened = OpenStore::open(instance, &state).await.inspect_err(|_| {
+            if is_new && is_etcd {
+                StoreRecord::delete(instance);
             }
         })?;
         let store = Arc::new(Movable::new(opened.store()));
-        let taken = opened.taken();
+        let lost = opened.ownership_lost();
         let state = Arc::new(Self { store, lost: Arc::default(), opened: Mutex::new(opened), shared: None });
-        state.notice_loss(taken);
+        state.watch_ownership(lost);
         Ok(state)
     }
 
@@ -100,25 +103,22 @@ impl State {
     }
 
     /// Moves the state when somebody asks for it, and removes what moves have left, for ever.
-    pub(crate) fn look_after(
-        self: &Arc<Self>,
-        instance: Instance,
-    ) -> impl Future<Output = ()> + Send + use<> {
+    pub(crate) fn maintain(self: &Arc<Self>, instance: Instance) -> impl Future<Output = ()> + Send + use<> {
         let state = Arc::clone(self);
         async move {
-            tokio::join!(state.tidy_up(&instance), state.listen(&instance));
+            tokio::join!(state.clean_up(&instance), state.listen(&instance));
         }
     }
 
     /// Removes what moves have left elsewhere; waits for an etcd that does not answer.
-    async fn tidy_up(&self, instance: &Instance) {
+    async fn clean_up(&self, instance: &Instance) {
         // Where several servers share it, others may have to read there still.
         if self.shared.is_some() {
             return;
         }
         loop {
             {
-                let _alone = self.opened.lock().await;
+                let _guard = self.opened.lock().await;
                 match record::remove_remnants(instance).await {
                     Ok(()) => return,
                     Err(error) => {
@@ -126,7 +126,7 @@ impl State {
                     }
                 }
             }
-            tokio::time::sleep(REMOVE_AGAIN).await;
+            tokio::time::sleep(CLEANUP_RETRY_INTERVAL).await;
         }
     }
 
@@ -149,13 +149,13 @@ impl State {
     }
 
     /// Notices when the etcd that is open now is taken, and not when it was left for another place.
-    fn notice_loss(self: &Arc<Self>, taken: Option<(Weak<Etcd>, BoxFuture<'static, ()>)>) {
-        let Some((store, taken)) = taken else { return };
+    fn watch_ownership(self: &Arc<Self>, lost: Option<(Weak<Etcd>, BoxFuture<'static, ()>)>) {
+        let Some((store, lost)) = lost else { return };
         let state = Arc::downgrade(self);
         tokio::spawn(async move {
-            taken.await;
+            lost.await;
             let (Some(state), Some(store)) = (state.upgrade(), store.upgrade()) else { return };
-            if matches!(&*state.opened.lock().await, Opened::Etcd { store: open, .. } if Arc::ptr_eq(open, &store))
+            if matches!(&*state.opened.lock().await, OpenStore::Etcd { store: open, .. } if Arc::ptr_eq(open, &store))
             {
                 state.lost.notify_one();
             }
@@ -165,63 +165,63 @@ impl State {
 
 /// Whether other servers can use the state, too: it is not in a file of this machine.
 pub(crate) fn is_shared(instance: &Instance) -> Result<bool> {
-    Ok(Record::read(instance)?.is_some_and(|record| record.state.spot.place != Place::Embedded))
+    Ok(StoreRecord::read(instance)?.is_some_and(|record| record.state.location.backend != Backend::Embedded))
 }
 
 /// Removes what this server has of a state that others go on with. Nothing of it runs.
-pub(crate) fn forget(instance: &Instance) -> Result<()> {
-    own::remove(instance)?;
-    authority::remove(instance)?;
-    invitation::remove(instance)?;
-    Record::forget(instance);
+pub(crate) fn remove_local(instance: &Instance) -> Result<()> {
+    managed_etcd::remove(instance)?;
+    etcd_ca::remove(instance)?;
+    join_info::remove(instance)?;
+    StoreRecord::delete(instance);
     Ok(())
 }
 
 /// Removes what there is of the state outside the data directory.
-pub(crate) async fn remove_elsewhere(instance: &Instance) -> Result<()> {
-    let Some(record) = Record::read(instance)? else { return Ok(()) };
-    if record.shared.is_some() && reached::has_others(instance, &record.state).await? {
+pub(crate) async fn remove_external(instance: &Instance) -> Result<()> {
+    let Some(record) = StoreRecord::read(instance)? else { return Ok(()) };
+    if record.shared.is_some() && shared_store::has_other_servers(instance, &record.state).await? {
         return Ok(());
     }
-    for kept in record.remnants.iter().chain([&record.state]) {
-        if kept.spot.place.is_foreign() {
-            record::remove(instance, kept).await?;
+    for config in record.remnants.iter().chain([&record.state]) {
+        if config.location.backend.is_external() {
+            record::remove(instance, config).await?;
         }
     }
     Ok(())
 }
 
-impl Opened {
-    async fn open(instance: &Instance, kept: &Kept) -> Result<Self> {
-        match kept.spot.place {
-            Place::Embedded => Ok(Self::Embedded(Embedded::open(instance.state())?)),
-            Place::Own | Place::Etcd(_) => {
-                let (own, options) = reach(instance, kept)?;
-                Ok(Self::Etcd { store: Arc::new(Etcd::open(&options).await?), term: None, _own: own })
+impl OpenStore {
+    async fn open(instance: &Instance, config: &StoreConfig) -> Result<Self> {
+        match config.location.backend {
+            Backend::Embedded => Ok(Self::Embedded(Embedded::open(instance.state())?)),
+            Backend::Managed | Backend::Etcd(_) => {
+                let (managed, options) = prepare_etcd(instance, config)?;
+                Ok(Self::Etcd { store: Arc::new(Etcd::open(&options).await?), term: None, _managed: managed })
             }
         }
     }
 
-    /// Makes a state for what is at `from`, and brings everything there.
-    async fn fill(instance: &Instance, kept: &Kept, from: &dyn Store) -> Result<Self> {
-        let newest = from.revision();
-        if kept.spot.place == Place::Embedded {
+    /// Makes a state for what is at `source`, and brings everything there.
+    async fn create_from(instance: &Instance, config: &StoreConfig, source: &dyn Store) -> Result<Self> {
+        let newest = source.revision();
+        if config.location.backend == Backend::Embedded {
             Embedded::begin_after(instance.state(), newest)?;
             let next = Embedded::open(instance.state())?;
-            store::copy(from, &*next).await?;
+            store::copy(source, &*next).await?;
             next.close().await?;
             drop(next);
             return Ok(Self::Embedded(Embedded::open(instance.state())?));
         }
-        let (own, options) = reach(instance, kept)?;
+        let (managed, options) = prepare_etcd(instance, config)?;
         let next = Etcd::begin_after(&options, newest).await?;
-        store::copy(from, &next).await?;
+        store::copy(source, &next).await?;
         next.complete().await?;
-        Ok(Self::Etcd { store: Arc::new(Etcd::open(&options).await?), term: None, _own: own })
+        Ok(Self::Etcd { store: Arc::new(Etcd::open(&options).await?), term: None, _managed: managed })
     }
 
     /// The end of an etcd's use by us.
-    fn taken(&self) -> Option<(Weak<Etcd>, BoxFuture<'static, ()>)> {
+    fn ownership_lost(&self) -> Option<(Weak<Etcd>, BoxFuture<'static, ()>)> {
         let Self::Etcd { store, .. } = self else { return None };
         Some((Arc::downgrade(store), store.taken().boxed()))
     }
@@ -248,22 +248,24 @@ impl Opened {
 }
 
 /// How to speak to the etcd that has a state; one of our own is started for that.
-fn reach(instance: &Instance, kept: &Kept) -> Result<(Option<Own>, EtcdOptions)> {
-    let (own, endpoints) = match &kept.spot.place {
-        Place::Embedded => bail!("a file is no etcd"),
-        Place::Own => (Some(Own::start(instance, None)?), vec![own::endpoint(instance)]),
-        Place::Etcd(endpoints) => (None, endpoints.clone()),
+fn prepare_etcd(instance: &Instance, config: &StoreConfig) -> Result<(Option<ManagedEtcd>, EtcdOptions)> {
+    let (managed, endpoints) = match &config.location.backend {
+        Backend::Embedded => bail!("a file is no etcd"),
+        Backend::Managed => {
+            (Some(ManagedEtcd::start(instance, None)?), vec![managed_etcd::endpoint(instance)])
+        }
+        Backend::Etcd(endpoints) => (None, endpoints.clone()),
     };
-    Ok((own, options(instance, kept, endpoints)?))
+    Ok((managed, options(instance, config, endpoints)?))
 }
 
-fn options(instance: &Instance, kept: &Kept, endpoints: Vec<Endpoint>) -> Result<EtcdOptions> {
+fn options(instance: &Instance, config: &StoreConfig, endpoints: Vec<Endpoint>) -> Result<EtcdOptions> {
     let host = nix::unistd::gethostname().context("this machine has no name")?;
     Ok(EtcdOptions {
         endpoints: endpoints.into(),
-        tls: kept.spot.tls.clone(),
-        prefix: kept.spot.prefix.clone(),
-        holder: kept.name.clone(),
+        tls: config.location.tls.clone(),
+        prefix: config.location.prefix.clone(),
+        holder: config.name.clone(),
         place: format!("{} on {}", instance.dir.display(), Path::new(&host).display()),
     })
 }

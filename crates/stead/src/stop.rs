@@ -11,7 +11,7 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use crate::instance::Instance;
 
 /// How long stead may take to stop.
-const PATIENCE: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Stops the stead of `data_dir`, and says what became of it.
 pub(crate) fn run(data_dir: &Path) -> Result<()> {
@@ -23,7 +23,7 @@ pub(crate) fn run(data_dir: &Path) -> Result<()> {
     }
     let instance = Instance::find(data_dir)?;
     let start = instance.command("up");
-    match end(&instance)? {
+    match terminate(&instance)? {
         Some(_) if instance.has_sandboxes() => {
             say!("stead has stopped, and its pods run on; `{start}` starts it again");
         }
@@ -35,15 +35,15 @@ pub(crate) fn run(data_dir: &Path) -> Result<()> {
 
 /// Ends the stead that uses this data directory, and waits until it has ended. Answers with its process, or `None` when
 /// none runs.
-pub(crate) fn end(instance: &Instance) -> Result<Option<i32>> {
-    let Some(pid) = instance.holder() else { return Ok(None) };
+pub(crate) fn terminate(instance: &Instance) -> Result<Option<i32>> {
+    let Some(pid) = instance.lock_holder() else { return Ok(None) };
     let process = match pidfd_open(Pid::from_raw(pid).context("no such process")?, PidfdFlags::empty()) {
         Ok(process) => process,
         Err(Errno::SRCH) => return Ok(None),
         Err(error) => return Err(error).with_context(|| format!("cannot watch stead (process {pid}) end")),
     };
     // While it is looked up, a process may end and another one get its number.
-    if instance.holder() != Some(pid) {
+    if instance.lock_holder() != Some(pid) {
         return Ok(None);
     }
     match pidfd_send_signal(&process, Signal::TERM) {
@@ -51,10 +51,13 @@ pub(crate) fn end(instance: &Instance) -> Result<Option<i32>> {
         Err(Errno::SRCH) => return Ok(None),
         Err(error) => return Err(error).with_context(|| format!("cannot stop stead (process {pid})")),
     }
-    let timeout = Timespec { tv_sec: PATIENCE.as_secs().cast_signed(), tv_nsec: 0 };
+    let timeout = Timespec { tv_sec: STOP_TIMEOUT.as_secs().cast_signed(), tv_nsec: 0 };
     // A pidfd becomes readable when the process has ended.
     if poll(&mut [PollFd::new(&process, PollFlags::IN)], Some(&timeout))? == 0 {
-        bail!("stead (process {pid}) did not stop within {} s: end it, and try again", PATIENCE.as_secs());
+        bail!(
+            "stead (process {pid}) did not stop within {} s: end it, and try again",
+            STOP_TIMEOUT.as_secs()
+        );
     }
     Ok(Some(pid))
 }

@@ -1,22 +1,22 @@
 //! `stead up`: the API, the controllers, the node and DNS, in one process.
 
 mod admission;
-mod alone;
+mod advertise;
 mod api;
 mod catch_up;
+mod components;
 mod detach;
 pub(crate) mod keys;
 mod listener;
 mod log_rotation;
 mod lost_keys;
-mod machine;
 mod memory;
-mod parts;
 mod preflight;
-mod reach;
-mod seek;
 mod servers;
-mod spread;
+mod standalone;
+mod store_discovery;
+mod topdir;
+mod worker;
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -30,18 +30,18 @@ use rustix::thread::disable_transparent_huge_pages;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use self::parts::Group;
-pub(crate) use self::parts::node_name;
+use self::components::TaskGroup;
+pub(crate) use self::components::node_name;
 use crate::instance::Instance;
-use crate::join::{self, Invitation};
-use crate::settings::{self, InForce, Settings};
-use crate::state::{self, Reached, State};
+use crate::join::{self, JoinConfig};
+use crate::settings::{self, EffectiveSettings, Settings};
+use crate::state::{self, SharedStore, State};
 use crate::{data_disk, notify};
 
 /// How long work that cannot be interrupted may go on when all else has ended.
-const LAST_PATIENCE: Duration = Duration::from_secs(1);
+const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause of a machine whose servers were lost while it started.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Where a server listens that is told nothing else (`--listen`).
 const API_PORT: u16 = 6443;
 /// What is logged when nobody says otherwise. Of a server that does not answer, or ends, those tell who ask it.
@@ -56,7 +56,7 @@ pub(crate) struct Up {
     #[command(flatten)]
     settings: Settings,
     /// Forget flags of earlier starts, by name (listen), or all of them (all)
-    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = settings::forgettable)]
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = settings::parse_forget_name)]
     forget: Vec<String>,
     /// Return once stead is ready, and leave it running; its log is DIR/stead.log
     #[arg(long)]
@@ -83,16 +83,16 @@ impl Up {
     }
 
     /// A flag that is for a machine with an API, if there is one.
-    pub(crate) fn of_servers(&self) -> Option<&'static str> {
-        let said =
+    pub(crate) fn server_only_flag(&self) -> Option<&'static str> {
+        let flag =
             ["listen", "no-node", "service-cidr"].into_iter().find(|name| self.settings.said.has(name));
-        said.or_else(|| (!self.files.is_empty()).then_some("filename"))
+        flag.or_else(|| (!self.files.is_empty()).then_some("filename"))
     }
 }
 
 /// Starts stead and runs it until it is told to end. With an invitation the machine joins another one's, and without
 /// it does as it did before.
-pub(crate) fn run(up: &Up, invitation: Option<&Invitation>, data_dir: &Path) -> Result<()> {
+pub(crate) fn run(up: &Up, join_config: Option<&JoinConfig>, data_dir: &Path) -> Result<()> {
     // Where every process gets them, they would double what this one takes, and cost each pod's shim some megabytes. A
     // kernel that has none refuses.
     let _ = disable_transparent_huge_pages(true);
@@ -100,32 +100,32 @@ pub(crate) fn run(up: &Up, invitation: Option<&Invitation>, data_dir: &Path) -> 
         eprintln!("stead: cannot raise the limits on open files and processes: {error}");
     }
     if up.in_background {
-        detach::leave_terminal()?;
+        detach::detach_terminal()?;
     }
     if up.for_shutdown {
         rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))?;
     }
-    let asked = InForce::find(&up.settings.said, data_dir, &up.forget)?;
-    check(up, &asked.settings)?;
+    let effective = EffectiveSettings::resolve(&up.settings.said, data_dir, &up.forget)?;
+    check(up, &effective.settings)?;
     // What others must be able to read (a container's /etc/hosts) does not depend on who starts stead.
     umask(Mode::S_IWGRP | Mode::S_IWOTH);
     let is_new = !data_dir.exists();
     let instance = Instance::open(data_dir)?;
-    let is_member = invitation.is_some() || instance.has_joined() || instance.is_one_of_servers();
-    if is_member && instance.has_state() && !instance.is_one_of_servers() {
+    let is_member = join_config.is_some() || instance.has_joined() || instance.is_ha_server();
+    if is_member && instance.has_state() && !instance.is_ha_server() {
         bail!(
             "{} has a stead of its own: join with another --data-dir, or {}",
             instance.dir.display(),
             instance.purge_advice()
         );
     }
-    let ranges = if is_member { Ok(()) } else { check_ranges(&asked.settings, &instance) };
-    if ranges.is_err() && is_new {
+    let cidr_check = if is_member { Ok(()) } else { check_cidrs(&effective.settings, &instance) };
+    if cidr_check.is_err() && is_new {
         instance.remove_if_unused();
     }
-    ranges?;
+    cidr_check?;
     if up.detach {
-        let outcome = detach::run(up, &asked, &instance);
+        let outcome = detach::run(up, &effective, &instance);
         if outcome.is_err() && is_new {
             instance.remove_if_unused();
         }
@@ -147,13 +147,13 @@ pub(crate) fn run(up: &Up, invitation: Option<&Invitation>, data_dir: &Path) -> 
         // As the main thread has. The usual 2 MiB are too few for one of several servers in a debug build; only
         // what is used takes memory.
         .thread_stack_size(8 << 20)
-        .on_thread_park(memory::before_sleep)
+        .on_thread_park(memory::on_thread_park)
         .enable_all()
         .build()
         .context("cannot start the async runtime")?;
-    let outcome = runtime.block_on(serve(up, &asked, &instance, invitation));
+    let outcome = runtime.block_on(serve(up, &effective, &instance, join_config));
     // A thread may be unpacking an image, or reading a terminal: what it does survives a crash, too.
-    runtime.shutdown_timeout(LAST_PATIENCE);
+    runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
     if outcome.is_err() && is_new {
         instance.remove_if_unused();
     }
@@ -162,14 +162,14 @@ pub(crate) fn run(up: &Up, invitation: Option<&Invitation>, data_dir: &Path) -> 
 
 /// Checks that the locked data directory is complete, and records its disks for the next start.
 fn prepare_data_dir(up: &Up, instance: &Instance) -> Result<()> {
-    instance.refuse_half_restored()?;
+    instance.reject_incomplete_restore()?;
     if up.in_background {
         log_rotation::start(instance.previous_log()).context("cannot start the log rotation")?;
     }
     if let Some(warning) = lost_keys::check(instance, up.regenerate_missing_keys)? {
-        advise(up.in_background, &warning);
+        warn_user(up.in_background, &warning);
     }
-    if let Err(error) = data_disk::remember(&instance.dir) {
+    if let Err(error) = data_disk::record_mounts(&instance.dir) {
         tracing::warn!("an unmounted data disk is detected only if /etc/fstab lists it: {error:#}");
     }
     Ok(())
@@ -189,14 +189,14 @@ fn check(up: &Up, settings: &Settings) -> Result<()> {
 }
 
 /// Running pods know services by their addresses, so their range must stay what it was.
-fn check_ranges(settings: &Settings, instance: &Instance) -> Result<()> {
+fn check_cidrs(settings: &Settings, instance: &Instance) -> Result<()> {
     let (pods, services) = (settings.pod_cidr, settings.service_cidr);
-    if let Some(before) = instance.service_cidr()?
-        && before != services
+    if let Some(previous) = instance.service_cidr()?
+        && previous != services
         && instance.has_sandboxes()
     {
         bail!(
-            "pods run that know services by addresses of {before}: start with --service-cidr {before}, or end them \
+            "pods run that know services by addresses of {previous}: start with --service-cidr {previous}, or end them \
              first with `{}`",
             instance.command("down")
         );
@@ -212,16 +212,16 @@ fn check_ranges(settings: &Settings, instance: &Instance) -> Result<()> {
 
 /// What runs, in the order in which it is ended.
 #[derive(Default)]
-struct Running {
+struct Components {
     /// Controllers, node and DNS.
-    clients: Group,
+    clients: TaskGroup,
     /// The API on its socket, and its housekeeping.
-    server: Group,
+    server: TaskGroup,
     api: OnceLock<(ApiServer, Arc<State>)>,
     /// The pods' network, which stays.
     network: OnceLock<Arc<Network>>,
     /// The state that several servers share.
-    reached: OnceLock<Arc<Reached>>,
+    shared_store: OnceLock<Arc<SharedStore>>,
     /// Whether the node runs only to stop its pods.
     is_for_shutdown: bool,
     /// Cancelled when the pods have been stopped for `stead down`.
@@ -229,11 +229,11 @@ struct Running {
 }
 
 /// What becomes of a stead whose parts have ended by themselves.
-enum Next {
+enum ExitAction {
     /// It ends, too.
-    End,
+    Exit,
     /// It starts again as what its data directory says now: it has become one of several servers.
-    Again,
+    Restart,
     /// It is none of the servers any more, and does not need what it had of the state.
     Removed {
         /// It was so already when it started: somebody may have started it to join again.
@@ -244,47 +244,48 @@ enum Next {
 /// Runs stead until a signal comes or the start fails.
 async fn serve(
     up: &Up,
-    asked: &InForce,
+    effective: &EffectiveSettings,
     instance: &Instance,
-    mut invitation: Option<&Invitation>,
+    mut join_config: Option<&JoinConfig>,
 ) -> Result<()> {
-    let mut ends = Ends::listen()?;
-    let mut renewed = None;
+    let mut signals = ShutdownSignals::listen()?;
+    let mut reloaded = None;
     loop {
-        let asked = renewed.as_ref().unwrap_or(asked);
-        let running = Running { is_for_shutdown: up.for_shutdown, ..Running::default() };
+        let effective = reloaded.as_ref().unwrap_or(effective);
+        let components = Components { is_for_shutdown: up.for_shutdown, ..Components::default() };
         let outcome = tokio::select! {
-            outcome = run_parts(up, asked, instance, &running, invitation) => outcome,
-            () = ends.asked() => Ok(Next::End),
-            () = running.pods_stopped.cancelled() => Ok(Next::End),
+            outcome = run_components(up, effective, instance, &components, join_config) => outcome,
+            () = signals.recv() => Ok(ExitAction::Exit),
+            () = components.pods_stopped.cancelled() => Ok(ExitAction::Exit),
         };
-        if matches!(outcome, Ok(Next::End)) {
+        if matches!(outcome, Ok(ExitAction::Exit)) {
             tracing::info!("stopping{}", if instance.has_sandboxes() { "; pods run on" } else { "" });
             notify::stopping();
         }
         let closed = tokio::select! {
-            closed = running.end() => closed,
-            () = ends.asked() => Err(anyhow!("told to end twice: what was under way was cut off")),
+            closed = components.shutdown() => closed,
+            () = signals.recv() => Err(anyhow!("told to end twice: what was under way was cut off")),
         };
         // Of a failed start nothing stays that nobody uses.
-        if let (Err(_), false, Some(network)) = (&outcome, instance.has_sandboxes(), running.network.get()) {
+        if let (Err(_), false, Some(network)) = (&outcome, instance.has_sandboxes(), components.network.get())
+        {
             network.teardown().unwrap_or_else(|error| tracing::warn!("{error}"));
         }
         match outcome {
-            Ok(Next::Again) => {
+            Ok(ExitAction::Restart) => {
                 closed?;
-                invitation = None;
-                renewed = Some(InForce::find(&up.settings.said, &instance.dir, &[])?);
+                join_config = None;
+                reloaded = Some(EffectiveSettings::resolve(&up.settings.said, &instance.dir, &[])?);
             }
-            Ok(Next::Removed { at_start }) => {
+            Ok(ExitAction::Removed { at_start }) => {
                 closed?;
-                state::forget(instance)?;
-                instance.forget_membership()?;
+                state::remove_local(instance)?;
+                instance.remove_membership()?;
                 let removed = format!(
                     "the others have removed this server: join again with a new token, or {}",
                     instance.purge_advice()
                 );
-                match invitation {
+                match join_config {
                     _ if !at_start => {
                         tracing::warn!("{removed}");
                         return Ok(());
@@ -293,99 +294,99 @@ async fn serve(
                     Some(_) => {}
                 }
             }
-            Ok(Next::End) => return closed,
+            Ok(ExitAction::Exit) => return closed,
             Err(error) => return Err(error),
         }
     }
 }
 
 /// Starts what belongs to this machine, and runs it until it ends by itself.
-async fn run_parts(
+async fn run_components(
     up: &Up,
-    asked: &InForce,
+    effective: &EffectiveSettings,
     instance: &Instance,
-    running: &Running,
-    invitation: Option<&Invitation>,
-) -> Result<Next> {
-    let ended = if instance.is_one_of_servers() {
-        servers::run(up, asked, instance, running).await
-    } else if invitation.is_some() || instance.has_joined() {
-        machine::run(asked, instance, running, (invitation, up.in_background)).await
+    components: &Components,
+    join_config: Option<&JoinConfig>,
+) -> Result<ExitAction> {
+    let result = if instance.is_ha_server() {
+        servers::run(up, effective, instance, components).await
+    } else if join_config.is_some() || instance.has_joined() {
+        worker::run(effective, instance, components, (join_config, up.in_background)).await
     } else {
-        return alone::run(up, asked, instance, running).await;
+        return standalone::run(up, effective, instance, components).await;
     };
-    let is_member = instance.is_one_of_servers() || instance.has_joined();
-    match ended {
+    let is_member = instance.is_ha_server() || instance.has_joined();
+    match result {
         // Another server may take over just now: a machine that is switched on comes back without anybody's help.
-        Err(error) if is_member && join::is_unanswered(&error) => {
+        Err(error) if is_member && join::is_retriable(&error) => {
             tracing::warn!("{error:#}: trying again");
-            tokio::time::sleep(AGAIN).await;
-            Ok(Next::Again)
+            tokio::time::sleep(RETRY_DELAY).await;
+            Ok(ExitAction::Restart)
         }
-        ended => ended,
+        result => result,
     }
 }
 
 /// Says that stead is ready, to the service manager and to whoever has started it.
-fn say_ready(in_background: bool, running: &Running, url: &str, words: &str) {
+fn announce_ready(in_background: bool, components: &Components, url: &str, message: &str) {
     notify::ready(url);
     if in_background {
-        warn_of_firewalls(running);
+        warn_of_firewalls(components);
     }
     // Whoever does not want to read it (any more) does not keep stead from running.
-    say!("ready {words}");
+    say!("ready {message}");
 }
 
 /// Tells who started stead in the background which firewalls are in the way of pods. In the foreground that is logged.
-fn warn_of_firewalls(running: &Running) {
-    let obstacles = running.network.get().map(|network| network.obstacles()).unwrap_or_default();
+fn warn_of_firewalls(components: &Components) {
+    let obstacles = components.network.get().map(|network| network.obstacles()).unwrap_or_default();
     for obstacle in obstacles {
         warn(&format!("{obstacle}: {}", obstacle.fix));
     }
 }
 
 /// Tells something to whoever has started stead in the background.
-pub(crate) fn warn(words: &str) {
-    say!("{}{words}", detach::WARNING);
+pub(crate) fn warn(message: &str) {
+    say!("{}{message}", detach::WARNING_PREFIX);
 }
 
 /// Tells something to whoever has started stead, who in the foreground reads its log.
-fn advise(in_background: bool, words: &str) {
-    if in_background { warn(words) } else { tracing::warn!("{words}") }
+fn warn_user(in_background: bool, message: &str) {
+    if in_background { warn(message) } else { tracing::warn!("{message}") }
 }
 
-impl Running {
+impl Components {
     /// Ends those who ask before the one who answers, and closes the store last.
-    async fn end(&self) -> Result<()> {
-        self.clients.end().await;
+    async fn shutdown(&self) -> Result<()> {
+        self.clients.shutdown().await;
         if let Some((api, _)) = self.api.get() {
             api.end_streams();
         }
-        self.server.end().await;
+        self.server.shutdown().await;
         let closed = match self.api.get() {
             Some((_, state)) => state.close().await,
             None => Ok(()),
         };
-        if let Some(reached) = self.reached.get() {
-            reached.end().await;
+        if let Some(shared_store) = self.shared_store.get() {
+            shared_store.stop().await;
         }
         closed
     }
 }
 
 /// The signals that end stead.
-struct Ends {
+struct ShutdownSignals {
     terminate: Signal,
     interrupt: Signal,
 }
 
-impl Ends {
+impl ShutdownSignals {
     fn listen() -> Result<Self> {
         let listen = |kind| signal(kind).context("cannot listen to signals");
         Ok(Self { terminate: listen(SignalKind::terminate())?, interrupt: listen(SignalKind::interrupt())? })
     }
 
-    async fn asked(&mut self) {
+    async fn recv(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}
             _ = self.interrupt.recv() => {}
@@ -402,9 +403,9 @@ async fn apply_files(files: &[PathBuf], kubeconfig: &Path) -> Result<()> {
     // A task of its own: it may wait for standard input, and a signal must be heard meanwhile.
     let applied = tokio::spawn(async move { cli::apply_files(&files, &kubeconfig).await }).await?;
     applied.map_err(|error| {
-        let why = format!("{error:#}");
-        let why = why.strip_prefix("error: ").unwrap_or(&why);
-        anyhow!("not all manifests given with -f are applied: {why}; stead runs on")
+        let reason = format!("{error:#}");
+        let reason = reason.strip_prefix("error: ").unwrap_or(&reason);
+        anyhow!("not all manifests given with -f are applied: {reason}; stead runs on")
     })
 }
 
@@ -416,28 +417,31 @@ mod tests {
     fn services_keep_their_range_while_pods_run() {
         let home = tempfile::tempdir().unwrap();
         let instance = Instance::open(home.path()).unwrap();
-        let told = |flags: &[&str]| {
+        let resolve = |flags: &[&str]| {
             let up = <Up as clap::Args>::augment_args(clap::Command::new("up"));
-            let given = up.get_matches_from([&["up"], flags].concat());
-            let up = <Up as clap::FromArgMatches>::from_arg_matches(&given).unwrap();
-            let settings = InForce::find(&up.settings.said, home.path(), &up.forget).unwrap().settings;
-            let checked = check_ranges(&settings, &instance);
+            let matches = up.get_matches_from([&["up"], flags].concat());
+            let up = <Up as clap::FromArgMatches>::from_arg_matches(&matches).unwrap();
+            let settings =
+                EffectiveSettings::resolve(&up.settings.said, home.path(), &up.forget).unwrap().settings;
+            let checked = check_cidrs(&settings, &instance);
             checked.map(|()| settings.service_cidr.to_string()).map_err(|error| error.to_string())
         };
-        assert_eq!(told(&[]).unwrap(), "10.43.0.0/16");
-        instance.remember_service_cidr("10.96.0.0/12".parse().unwrap()).unwrap();
-        assert_eq!(told(&[]).unwrap(), "10.96.0.0/12");
-        assert_eq!(told(&["--service-cidr=10.50.0.0/16"]).unwrap(), "10.50.0.0/16");
-        assert_eq!(told(&["--forget=service-cidr"]).unwrap(), "10.43.0.0/16");
+        assert_eq!(resolve(&[]).unwrap(), "10.43.0.0/16");
+        instance.save_service_cidr("10.96.0.0/12".parse().unwrap()).unwrap();
+        assert_eq!(resolve(&[]).unwrap(), "10.96.0.0/12");
+        assert_eq!(resolve(&["--service-cidr=10.50.0.0/16"]).unwrap(), "10.50.0.0/16");
+        assert_eq!(resolve(&["--forget=service-cidr"]).unwrap(), "10.43.0.0/16");
         assert!(
-            told(&["--pod-cidr=10.97.0.0/16"]).unwrap_err().contains("overlaps service range 10.96.0.0/12")
+            resolve(&["--pod-cidr=10.97.0.0/16"])
+                .unwrap_err()
+                .contains("overlaps service range 10.96.0.0/12")
         );
 
         let sandbox = home.path().join("sandboxes/one");
         std::fs::create_dir(&sandbox).unwrap();
         std::fs::write(sandbox.join("sandbox.json"), "{}").unwrap();
-        assert_eq!(told(&["--service-cidr=10.96.0.0/12"]).unwrap(), "10.96.0.0/12");
-        let refusal = told(&["--service-cidr=10.50.0.0/16"]).unwrap_err();
-        assert!(refusal.contains("start with --service-cidr 10.96.0.0/12"), "{refusal}");
+        assert_eq!(resolve(&["--service-cidr=10.96.0.0/12"]).unwrap(), "10.96.0.0/12");
+        let message = resolve(&["--service-cidr=10.50.0.0/16"]).unwrap_err();
+        assert!(message.contains("start with --service-cidr 10.96.0.0/12"), "{message}");
     }
 }

@@ -6,13 +6,13 @@
 //! adopt.
 
 mod objects;
+mod output;
 mod removal;
-mod rows;
 mod snapshots;
 
-pub(crate) use objects::Objects;
-pub(crate) use rows::human;
-pub(crate) use snapshots::taken;
+pub(crate) use objects::ClusterView;
+pub(crate) use output::format_bytes;
+pub(crate) use snapshots::create_and_wait;
 
 use std::path::Path;
 use std::time::SystemTime;
@@ -28,16 +28,16 @@ use crate::instance::Instance;
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Volume {
     #[command(subcommand)]
-    verb: Verb,
+    verb: VolumeCommand,
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
-enum Verb {
+enum VolumeCommand {
     /// List volumes, including deleted ones, with their PVCs and sizes
     Ls {
         /// Output format
         #[arg(short, long, value_name = "FORMAT", value_enum)]
-        output: Option<rows::Format>,
+        output: Option<output::Format>,
     },
     /// Take a snapshot of a PVC, and wait until it is complete
     Snapshot {
@@ -110,35 +110,40 @@ pub(crate) fn run(volume: &Volume, data_dir: &Path, namespace: &str) -> Result<(
     let volumes = Volumes::open(&instance.dir.join("volumes"))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let objects = Objects::of(&instance).await?;
+        let objects = ClusterView::load(&instance).await?;
         match &volume.verb {
-            Verb::Ls { output } => ls(&instance, &volumes, objects.as_ref(), *output).await,
-            Verb::Snapshot { claim, name } => {
-                snapshots::take(running(objects.as_ref(), &instance)?, namespace, claim, name.as_deref())
-                    .await
+            VolumeCommand::Ls { output } => ls(&instance, &volumes, objects.as_ref(), *output).await,
+            VolumeCommand::Snapshot { claim, name } => {
+                snapshots::take(
+                    require_running(objects.as_ref(), &instance)?,
+                    namespace,
+                    claim,
+                    name.as_deref(),
+                )
+                .await
             }
-            Verb::Restore { snapshot, claim, size } => {
-                let objects = running(objects.as_ref(), &instance)?;
+            VolumeCommand::Restore { snapshot, claim, size } => {
+                let objects = require_running(objects.as_ref(), &instance)?;
                 snapshots::restore(&instance, objects, namespace, snapshot, claim, size.as_deref()).await
             }
-            Verb::Clone { from, claim, size } => {
-                let objects = running(objects.as_ref(), &instance)?;
+            VolumeCommand::Clone { from, claim, size } => {
+                let objects = require_running(objects.as_ref(), &instance)?;
                 snapshots::clone(&instance, objects, namespace, from, claim, size.as_deref()).await
             }
-            Verb::Resize { claim, size } => {
-                running(objects.as_ref(), &instance)?.grow_claim(namespace, claim, size).await?;
-                let why = why_claim(&instance, namespace, claim);
-                say!("PVC {namespace}/{claim} grows to {size}; `{why}` shows progress");
+            VolumeCommand::Resize { claim, size } => {
+                require_running(objects.as_ref(), &instance)?.expand_claim(namespace, claim, size).await?;
+                let command = why_command(&instance, namespace, claim);
+                say!("PVC {namespace}/{claim} grows to {size}; `{command}` shows progress");
                 Ok(())
             }
-            Verb::Rm { names, now, yes } => {
-                let request = removal::Request { now: *now, yes: *yes };
+            VolumeCommand::Rm { names, now, yes } => {
+                let request = removal::RemoveOptions { now: *now, yes: *yes };
                 removal::run(&instance, &volumes, objects.as_ref(), names, request).await
             }
-            Verb::Undelete { name } => undelete(&instance, &volumes, objects.as_ref(), name).await,
-            Verb::Adopt { name, claim, size } => {
-                let objects = running(objects.as_ref(), &instance)?;
-                let spec = described(&volumes, name, claim.as_deref(), size.as_deref())?;
+            VolumeCommand::Undelete { name } => undelete(&instance, &volumes, objects.as_ref(), name).await,
+            VolumeCommand::Adopt { name, claim, size } => {
+                let objects = require_running(objects.as_ref(), &instance)?;
+                let spec = resolve_spec(&volumes, name, claim.as_deref(), size.as_deref())?;
                 adopt(&instance, &volumes, objects, &spec).await
             }
         }
@@ -146,28 +151,28 @@ pub(crate) fn run(volume: &Volume, data_dir: &Path, namespace: &str) -> Result<(
 }
 
 /// Returns the command that explains a PVC.
-fn why_claim(instance: &Instance, namespace: &str, claim: &str) -> String {
+fn why_command(instance: &Instance, namespace: &str, claim: &str) -> String {
     instance.command(&format!("why pvc/{claim} -n {namespace}"))
 }
 
-fn running<'a>(objects: Option<&'a Objects>, instance: &Instance) -> Result<&'a Objects> {
+fn require_running<'a>(objects: Option<&'a ClusterView>, instance: &Instance) -> Result<&'a ClusterView> {
     objects.with_context(|| format!("stead is not running: start it with `{}` first", instance.command("up")))
 }
 
 async fn ls(
     instance: &Instance,
     volumes: &Volumes,
-    objects: Option<&Objects>,
-    format: Option<rows::Format>,
+    objects: Option<&ClusterView>,
+    format: Option<output::Format>,
 ) -> Result<()> {
-    let own = instance.node_name()?.unwrap_or_default();
-    let mut rows = rows::rows(volumes, objects.map(|objects| &objects.world), &own)?;
-    if rows.iter().any(rows::Row::is_odd) {
+    let local_node = instance.node_name()?.unwrap_or_default();
+    let mut rows = output::rows(volumes, objects.map(|objects| &objects.world), &local_node)?;
+    if rows.iter().any(output::Row::is_inconsistent) {
         // The objects were read before the disk, and something was created or deleted in between.
-        let again = Objects::of(instance).await?;
-        rows = rows::rows(volumes, again.as_ref().map(|objects| &objects.world), &own)?;
+        let refreshed = ClusterView::load(instance).await?;
+        rows = output::rows(volumes, refreshed.as_ref().map(|objects| &objects.world), &local_node)?;
     }
-    print!("{}", cli::with_data_dir(&rows::show(&rows, format, SystemTime::now()), &instance.dir));
+    print!("{}", cli::with_data_dir(&output::format_list(&rows, format, SystemTime::now()), &instance.dir));
     if objects.is_none() {
         eprintln!("stead is not running: CLAIM comes from each volume's own record and may be out of date");
     }
@@ -177,11 +182,11 @@ async fn ls(
 async fn undelete(
     instance: &Instance,
     volumes: &Volumes,
-    objects: Option<&Objects>,
+    objects: Option<&ClusterView>,
     name: &str,
 ) -> Result<()> {
-    let known = objects.and_then(|objects| objects.world.volumes.get("", name));
-    if let Some(volume) = known {
+    let existing = objects.and_then(|objects| objects.world.volumes.get("", name));
+    if let Some(volume) = existing {
         if volumes.trash()?.iter().any(|trashed| trashed.name == name) {
             bail!(
                 "persistentvolume/{name} exists: delete it, which can delete its current data, before you \
@@ -204,16 +209,21 @@ async fn undelete(
         );
         return Ok(());
     };
-    let spec = described(volumes, name, None, None)?;
+    let spec = resolve_spec(volumes, name, None, None)?;
     adopt(instance, volumes, objects, &spec).await
 }
 
 /// What is written down about a volume that is on the disk, as far as the user does not say otherwise.
-fn described(volumes: &Volumes, name: &str, claim: Option<&str>, size: Option<&str>) -> Result<VolumeSpec> {
-    let found = volumes.list()?.into_iter().find(|volume| volume.name == name);
-    let found = found
+fn resolve_spec(
+    volumes: &Volumes,
+    name: &str,
+    claim: Option<&str>,
+    size: Option<&str>,
+) -> Result<VolumeSpec> {
+    let on_disk = volumes.list()?.into_iter().find(|volume| volume.name == name);
+    let on_disk = on_disk
         .with_context(|| format!("volume {name} is not on this disk: `stead volume ls` lists all volumes"))?;
-    let mut spec = found.spec.unwrap_or_default();
+    let mut spec = on_disk.spec.unwrap_or_default();
     name.clone_into(&mut spec.name);
     if let Some(claim) = claim {
         let (namespace, claim) =
@@ -236,7 +246,7 @@ fn described(volumes: &Volumes, name: &str, claim: Option<&str>, size: Option<&s
 }
 
 /// Whether the volume's object is kept for the claim, which it has never been bound to.
-fn waits_for(volume: &PersistentVolume, spec: &VolumeSpec) -> bool {
+fn is_prebound(volume: &PersistentVolume, spec: &VolumeSpec) -> bool {
     let claim = volume.spec.as_ref().and_then(|volume| volume.claim_ref.as_ref());
     claim.is_some_and(|claim| {
         claim.uid.is_none()
@@ -251,14 +261,19 @@ fn is_released(volume: &PersistentVolume) -> bool {
 }
 
 /// Makes the objects of a volume: its own, and those of its claim where that is missing.
-async fn adopt(instance: &Instance, volumes: &Volumes, objects: &Objects, spec: &VolumeSpec) -> Result<()> {
+async fn adopt(
+    instance: &Instance,
+    volumes: &Volumes,
+    objects: &ClusterView,
+    spec: &VolumeSpec,
+) -> Result<()> {
     if spec.snapshot.is_some() {
         return snapshots::adopt(objects, spec).await;
     }
     let (name, claim) = (&spec.name, format!("{}/{}", spec.namespace, spec.claim));
-    let known = objects.world.volumes.get("", name);
+    let existing = objects.world.volumes.get("", name);
     // One that waits for a claim is what an attempt has left that could not make that, too.
-    if known.is_some_and(|volume| !waits_for(volume, spec) && !is_released(volume)) {
+    if existing.is_some_and(|volume| !is_prebound(volume, spec) && !is_released(volume)) {
         bail!("volume {name} is in use: `stead why pv/{name}` shows by what");
     }
     let node = instance.node_name()?.unwrap_or_default();
@@ -266,7 +281,7 @@ async fn adopt(instance: &Instance, volumes: &Volumes, objects: &Objects, spec: 
         format!("there is no node {node:?}: volumes belong to the node that runs in this data directory")
     })?;
     volumes.reassign(spec)?;
-    let found = OrphanedVolume {
+    let orphan = OrphanedVolume {
         name: name.clone(),
         path: volumes.place(name)?.display().to_string(),
         capacity_bytes: spec.capacity_bytes,
@@ -278,23 +293,23 @@ async fn adopt(instance: &Instance, volumes: &Volumes, objects: &Objects, spec: 
         fs_type: spec.fs_type.map(|fs_type| fs_type.name().to_owned()),
         mount_options: spec.mount_options.clone(),
     };
-    match known {
+    match existing {
         None => {
-            objects.create_volume(&found, node).await?;
+            objects.create_volume(&orphan, node).await?;
             say!("persistentvolume/{name} created for PVC {claim}");
         }
         Some(volume) if is_released(volume) => {
-            objects.keep_volume(&found, volume).await?;
+            objects.reserve_volume(&orphan, volume).await?;
             say!("persistentvolume/{name} reserved for PVC {claim}");
         }
         Some(_) => {}
     }
-    let held = objects.world.claims.get(&spec.namespace, &spec.claim);
-    match held
+    let existing_claim = objects.world.claims.get(&spec.namespace, &spec.claim);
+    match existing_claim
         .map(|claim| claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).unwrap_or_default())
     {
         Some("") => say!("PVC {claim} exists and will use it"),
-        Some(same) if same == name => say!("PVC {claim} uses it again"),
+        Some(bound) if bound == name => say!("PVC {claim} uses it again"),
         Some(other) => {
             say!(
                 "PVC {claim} uses volume {other}: to use {name} instead, delete the PVC and create it again; that \
@@ -307,7 +322,7 @@ async fn adopt(instance: &Instance, volumes: &Volumes, objects: &Objects, spec: 
             instance.command(&format!("volume adopt {name}"))
         ),
         None => {
-            objects.create_claim(&found).await?;
+            objects.create_claim(&orphan).await?;
             say!("PVC {claim} created; it will use the volume");
         }
     }

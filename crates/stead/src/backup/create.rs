@@ -17,21 +17,24 @@ use tokio_util::task::TaskTracker;
 use volumes::{Volume, VolumeSpec, Volumes};
 
 use super::gaps::{self, Gap};
-use super::moment::{self, Moments};
-use super::{ABOUT, About, FORMAT, IMAGES, OBJECTS, PKI, SPEC, VOLUMES, counted, objects, tell};
+use super::temporary_snapshot::{self, Snapshotter};
+use super::{
+    BackupMetadata, FORMAT_VERSION, IMAGES_PATH, METADATA_PATH, OBJECTS_PATH, PKI_PATH, SPEC_FILE,
+    VOLUMES_PATH, format_volume_count, objects, print_progress,
+};
 use crate::instance::Instance;
-use crate::volume::Objects;
+use crate::volume::ClusterView;
 
 /// A volume that is to be read.
-struct Reading {
+struct SourceVolume {
     volume: Volume,
     /// Whose it is now. Nobody writes to one that is nobody's.
     claim: Option<(String, String)>,
 }
 
-impl Reading {
+impl SourceVolume {
     /// Returns whether the volume can be read: a PVC that is being deleted cannot be snapshotted.
-    fn is_possible(&self, world: &World) -> bool {
+    fn is_readable(&self, world: &World) -> bool {
         let claim = self.claim.as_ref().and_then(|(namespace, name)| world.claims.get(namespace, name));
         claim.is_none_or(|claim| claim.metadata.deletion_timestamp.is_none())
     }
@@ -45,64 +48,74 @@ pub(super) fn run(
     runtime: &Runtime,
 ) -> Result<(Backup, Vec<Gap>)> {
     let volumes = Volumes::open(&instance.dir.join("volumes"))?;
-    let held = runtime.block_on(Objects::of(instance))?.context("stead has ended")?;
-    let (client, ending) = (held.client, TaskTracker::new());
-    let moments = Moments {
+    let cluster = runtime.block_on(ClusterView::load(instance))?.context("stead has ended")?;
+    let (client, cleanup_tasks) = (cluster.client, TaskTracker::new());
+    let snapshotter = Snapshotter {
         client: client.clone(),
         volumes: volumes.clone(),
         runtime: runtime.handle().clone(),
-        class: runtime.block_on(moment::class(&client))?,
-        turn: Arc::new(Semaphore::new(1)),
-        ending: ending.clone(),
+        class: runtime.block_on(temporary_snapshot::class(&client))?,
+        semaphore: Arc::new(Semaphore::new(1)),
+        cleanup_tasks: cleanup_tasks.clone(),
     };
-    runtime.block_on(moments.remove_leftovers())?;
+    runtime.block_on(snapshotter.remove_leftovers())?;
     // The stored objects before the disk: every volume that they refer to exists by then.
-    let (objects, revision) = runtime.block_on(objects::all(&client))?;
+    let (objects, revision) = runtime.block_on(objects::list_all(&client))?;
     // The disk before the claims: a volume that is made meanwhile must not be taken for nobody's.
-    let all = volumes.list()?;
-    let held = runtime.block_on(Objects::of(instance))?.context("stead has ended")?;
-    let readings: Vec<Reading> = all
+    let local_volumes = volumes.list()?;
+    let cluster = runtime.block_on(ClusterView::load(instance))?.context("stead has ended")?;
+    let sources: Vec<SourceVolume> = local_volumes
         .into_iter()
-        .map(|volume| Reading { claim: inventory::bound_claim(&held.world, &volume.name), volume })
-        .filter(|reading| reading.is_possible(&held.world))
+        .map(|volume| SourceVolume { claim: inventory::bound_claim(&cluster.world, &volume.name), volume })
+        .filter(|source| source.is_readable(&cluster.world))
         .collect();
     let node = instance.node_name()?.unwrap_or_default();
-    let gaps = gaps::find(&objects, &node, &readings.iter().map(|reading| &*reading.volume.name).collect());
+    let gaps = gaps::find(&objects, &node, &sources.iter().map(|source| &*source.volume.name).collect());
     if gaps::is_partial(&gaps) && !allow_partial {
         bail!(
             "no backup was made, because it would lack data: add --allow-partial to back up the rest{}",
             gaps::lines(&gaps)
         );
     }
-    let about = About { format: FORMAT, version: env!("CARGO_PKG_VERSION").to_owned(), node, revision, gaps };
-    let said = format!("{}, {} objects", counted(readings.len()), objects.len());
+    let metadata = BackupMetadata {
+        format: FORMAT_VERSION,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        node,
+        revision,
+        gaps,
+    };
+    let summary = format!("{}, {} objects", format_volume_count(sources.len()), objects.len());
 
-    let mut parts = vec![bytes(ABOUT, serde_json::to_vec_pretty(&about)?)];
-    parts.extend(images(instance)?);
-    parts.push(bytes(OBJECTS, lines(&objects)?));
-    parts.push(disk(Path::new(PKI).to_owned(), instance.dir.join("pki")));
-    let read = move |reading: Reading| -> Vec<Result<Part, Error>> {
-        match parts_of(&moments, &reading) {
+    let mut parts = vec![bytes_part(METADATA_PATH, serde_json::to_vec_pretty(&metadata)?)];
+    parts.extend(image_parts(instance)?);
+    parts.push(bytes_part(OBJECTS_PATH, to_json_lines(&objects)?));
+    parts.push(disk_part(Path::new(PKI_PATH).to_owned(), instance.dir.join("pki")));
+    let read = move |source: SourceVolume| -> Vec<Result<Part, Error>> {
+        match volume_parts(&snapshotter, &source) {
             Ok(parts) => parts.into_iter().map(Ok).collect(),
             Err(error) => vec![Err(Error::Source(format!("{error:#}")))],
         }
     };
-    let parts = parts.into_iter().map(Ok).chain(readings.into_iter().flat_map(read));
-    let stored =
-        repository.store_tagged(&about.node, &said, about.gaps.iter().map(Gap::tag).collect(), parts);
-    ending.close();
-    runtime.block_on(ending.wait());
-    Ok((stored?, about.gaps))
+    let parts = parts.into_iter().map(Ok).chain(sources.into_iter().flat_map(read));
+    let stored = repository.store_tagged(
+        &metadata.node,
+        &summary,
+        metadata.gaps.iter().map(Gap::tag).collect(),
+        parts,
+    );
+    cleanup_tasks.close();
+    runtime.block_on(cleanup_tasks.wait());
+    Ok((stored?, metadata.gaps))
 }
 
 /// One backup at a time is made of a stead that runs: each removes what others have left.
-pub(super) fn turn(instance: &Instance) -> Result<Flock<File>> {
+pub(super) fn acquire_lock(instance: &Instance) -> Result<Flock<File>> {
     if instance.has_joined() {
         bail!(
             "this node has no control plane, and its volumes cannot be backed up: run the backup on a server"
         );
     }
-    if instance.holder().is_none() {
+    if instance.lock_holder().is_none() {
         bail!(
             "stead does not run, and pods may write all the same: start it with `{}` first",
             instance.command("up")
@@ -114,15 +127,15 @@ pub(super) fn turn(instance: &Instance) -> Result<Flock<File>> {
         .map_err(|_| anyhow!("another backup of {} is being made: wait for its end", instance.dir.display()))
 }
 
-fn bytes(path: &str, bytes: Vec<u8>) -> Part {
+fn bytes_part(path: &str, bytes: Vec<u8>) -> Part {
     Part { path: path.into(), content: Content::Bytes(bytes), hold: None }
 }
 
-fn disk(path: PathBuf, from: PathBuf) -> Part {
+fn disk_part(path: PathBuf, from: PathBuf) -> Part {
     Part { path, content: Content::Disk(from), hold: None }
 }
 
-fn lines(objects: &[Value]) -> Result<Vec<u8>> {
+fn to_json_lines(objects: &[Value]) -> Result<Vec<u8>> {
     let mut lines = Vec::new();
     for object in objects {
         serde_json::to_writer(&mut lines, object)?;
@@ -132,40 +145,40 @@ fn lines(objects: &[Value]) -> Result<Vec<u8>> {
 }
 
 /// The images that no registry has.
-fn images(instance: &Instance) -> Result<Vec<Part>> {
+fn image_parts(instance: &Instance) -> Result<Vec<Part>> {
     let store = ImageStore::open(&instance.dir.join("images"))?;
     let (names, files) = store.imported()?;
     if files.is_empty() {
         return Ok(Vec::new());
     }
-    let below = Path::new(IMAGES);
+    let base = Path::new(IMAGES_PATH);
     let mut parts: Vec<Part> =
-        files.into_iter().map(|file| disk(below.join(&file), store.dir().join(&file))).collect();
-    parts.push(Part { path: below.join("refs.json"), content: Content::Bytes(names), hold: None });
+        files.into_iter().map(|file| disk_part(base.join(&file), store.dir().join(&file))).collect();
+    parts.push(Part { path: base.join("refs.json"), content: Content::Bytes(names), hold: None });
     Ok(parts)
 }
 
 /// What is in a volume, and what is written down about it.
-fn parts_of(moments: &Moments, reading: &Reading) -> Result<Vec<Part>> {
-    let (name, below) = (&reading.volume.name, Path::new(VOLUMES).join(&reading.volume.name));
-    let spec = VolumeSpec { name: name.clone(), ..reading.volume.spec.clone().unwrap_or_default() };
-    tell("reading", &spec);
-    let inside = below.join(if spec.is_device() { "image" } else { "data" });
-    let data = match &reading.claim {
+fn volume_parts(snapshotter: &Snapshotter, source: &SourceVolume) -> Result<Vec<Part>> {
+    let (name, base) = (&source.volume.name, Path::new(VOLUMES_PATH).join(&source.volume.name));
+    let spec = VolumeSpec { name: name.clone(), ..source.volume.spec.clone().unwrap_or_default() };
+    print_progress("reading", &spec);
+    let data_path = base.join(if spec.is_device() { "image" } else { "data" });
+    let data = match &source.claim {
         Some((namespace, claim)) => {
-            let taken = moments.runtime.block_on(moments.take(namespace, claim));
-            let moment = match taken {
-                Ok(moment) => moment,
-                Err(_) if !moments.runtime.block_on(moments.has_claim(namespace, claim))? => {
+            let result = snapshotter.runtime.block_on(snapshotter.take(namespace, claim));
+            let snapshot = match result {
+                Ok(snapshot) => snapshot,
+                Err(_) if !snapshotter.runtime.block_on(snapshotter.has_claim(namespace, claim))? => {
                     eprintln!("stead: claim {namespace}/{claim} was deleted meanwhile: it is left out");
                     return Ok(Vec::new());
                 }
                 Err(error) => return Err(error),
             };
-            Part { path: inside, content: Content::Disk(moment.place()?), hold: Some(moment) }
+            Part { path: data_path, content: Content::Disk(snapshot.data_path()?), hold: Some(snapshot) }
         }
-        None => disk(inside, moments.volumes.place(name)?),
+        None => disk_part(data_path, snapshotter.volumes.place(name)?),
     };
     let spec = Content::Bytes(serde_json::to_vec_pretty(&spec)?);
-    Ok(vec![data, Part { path: below.join(SPEC), content: spec, hold: None }])
+    Ok(vec![data, Part { path: base.join(SPEC_FILE), content: spec, hold: None }])
 }

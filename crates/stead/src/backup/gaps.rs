@@ -80,16 +80,16 @@ pub(super) fn find(objects: &[Value], node: &str, stored: &BTreeSet<&str>) -> Ve
         .collect();
     let volumes = of_kind("v1", "PersistentVolume").filter(|volume| !stored.contains(volume.name()));
     let volumes = volumes.filter_map(|volume| {
-        of_volume(volume, claims.get(text(&volume["spec"]["claimRef"]["uid"])).copied(), node)
+        volume_gap(volume, claims.get(text(&volume["spec"]["claimRef"]["uid"])).copied(), node)
     });
     let snapshots = of_kind("snapshot.storage.k8s.io/v1", "VolumeSnapshotContent");
     let mut gaps: Vec<Gap> =
-        volumes.chain(snapshots.filter_map(|content| of_snapshot(content, node))).collect();
+        volumes.chain(snapshots.filter_map(|content| snapshot_gap(content, node))).collect();
     gaps.sort_by(|a, b| a.name.cmp(&b.name));
     gaps
 }
 
-fn of_volume(volume: &Value, claim: Option<&Value>, local_node: &str) -> Option<Gap> {
+fn volume_gap(volume: &Value, claim: Option<&Value>, local_node: &str) -> Option<Gap> {
     let (name, spec) = (volume.name(), &volume["spec"]);
     let is_managed = volume["metadata"]["annotations"][PROVISIONED_BY] == PROVISIONER;
     let label = match claim {
@@ -113,7 +113,7 @@ fn of_volume(volume: &Value, claim: Option<&Value>, local_node: &str) -> Option<
     Some(Gap { kind, name: label, volume: name.to_owned(), node: node.to_owned(), reason })
 }
 
-fn of_snapshot(content: &Value, local_node: &str) -> Option<Gap> {
+fn snapshot_gap(content: &Value, local_node: &str) -> Option<Gap> {
     let node = content["metadata"]["labels"][MANAGED_BY].as_str().filter(|node| *node != local_node)?;
     let has_data = content["status"]["readyToUse"] == true && !is_terminating(content);
     let snapshot = &content["spec"]["volumeSnapshotRef"];

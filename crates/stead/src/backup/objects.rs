@@ -8,13 +8,13 @@ use registry::{Catalogue, DEFINITIONS, KINDS, Kind};
 use serde_json::Value;
 
 /// The API remembers some thousand changes; so often is begun anew when there were more meanwhile.
-const TRIES: usize = 5;
+const MAX_ATTEMPTS: usize = 5;
 
 /// The objects with their kinds and names of versions, and the revision that they are of. What only tells how things
 /// are at the moment (events, leases) is left out.
-pub(super) async fn all(client: &Client) -> Result<(Vec<Value>, u64)> {
-    for _ in 0..TRIES {
-        match at_one_revision(client).await {
+pub(super) async fn list_all(client: &Client) -> Result<(Vec<Value>, u64)> {
+    for _ in 0..MAX_ATTEMPTS {
+        match list_at_one_revision(client).await {
             Err(kube::Error::Api(status)) if status.code == 410 => {}
             outcome => return outcome.context("cannot list the objects"),
         }
@@ -22,40 +22,40 @@ pub(super) async fn all(client: &Client) -> Result<(Vec<Value>, u64)> {
     bail!("objects change faster than they can be listed: try again when less is going on")
 }
 
-async fn at_one_revision(client: &Client) -> kube::Result<(Vec<Value>, u64)> {
+async fn list_at_one_revision(client: &Client) -> kube::Result<(Vec<Value>, u64)> {
     let (mut all, mut revision) = (Vec::new(), 0);
     let mut custom = Catalogue::default();
     for kind in KINDS.iter().copied().filter(|kind| !kind.ephemeral) {
-        let objects = of_kind(client, kind, &mut revision).await?;
+        let objects = list_kind(client, kind, &mut revision).await?;
         if (kind.group, kind.plural) == DEFINITIONS {
             objects.iter().for_each(|object| custom.apply(object.name(), Some((object, revision))));
         }
         all.extend(objects);
     }
     for kind in custom.definitions().filter_map(|definition| definition.kinds().next()) {
-        all.extend(of_kind(client, kind, &mut revision).await?);
+        all.extend(list_kind(client, kind, &mut revision).await?);
     }
     Ok((all, revision))
 }
 
 /// The objects of a kind as of the revision; of the newest one, which is then the revision, when it is 0. Custom
 /// resources are in the versions that they are stored in: a webhook that is down keeps nobody from a backup.
-async fn of_kind(client: &Client, kind: &Kind, revision: &mut u64) -> kube::Result<Vec<Value>> {
-    let mut path = path_of(kind) + "?asStored=true";
+async fn list_kind(client: &Client, kind: &Kind, revision: &mut u64) -> kube::Result<Vec<Value>> {
+    let mut path = list_path(kind) + "?asStored=true";
     if *revision != 0 {
         path += &format!("&resourceVersion={revision}&resourceVersionMatch=Exact");
     }
     let request = Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?;
     let mut list: Value = client.request(request).await?;
     if *revision == 0 {
-        let said = list["metadata"]["resourceVersion"].as_str().and_then(|text| text.parse().ok());
-        *revision = said.unwrap_or(0);
+        let list_revision = list["metadata"]["resourceVersion"].as_str().and_then(|text| text.parse().ok());
+        *revision = list_revision.unwrap_or(0);
     }
     let items = list["items"].as_array_mut().map(std::mem::take).unwrap_or_default();
     Ok(items)
 }
 
-fn path_of(kind: &Kind) -> String {
+fn list_path(kind: &Kind) -> String {
     let Kind { group, version, plural, .. } = kind;
     if group.is_empty() {
         format!("/api/{version}/{plural}")

@@ -8,8 +8,8 @@ use anyhow::{Context, Result, bail};
 use crate::instance::Instance;
 
 /// How to give it.
-pub(super) const HOW: &str = "give it with --password-file FILE, or in STEAD_BACKUP_PASSWORD";
-const VARIABLE: &str = "STEAD_BACKUP_PASSWORD";
+pub(super) const USAGE_HINT: &str = "give it with --password-file FILE, or in STEAD_BACKUP_PASSWORD";
+const ENV_VAR: &str = "STEAD_BACKUP_PASSWORD";
 /// Letters and digits that nobody takes for others when a password is copied from paper.
 const ALPHABET: &[u8] = b"abcdefghjkmnpqrstuvwxyz23456789";
 /// In groups of four, with a line between them: 118 bits.
@@ -19,7 +19,7 @@ const GROUPS: usize = 6;
 pub(super) struct Password {
     text: String,
     /// The file that it was made up for.
-    kept: Option<PathBuf>,
+    saved_path: Option<PathBuf>,
 }
 
 impl Password {
@@ -28,29 +28,29 @@ impl Password {
         if let Some(file) = file {
             let text = std::fs::read_to_string(file);
             let text = text.with_context(|| format!("cannot read the password in {}", file.display()))?;
-            return Self::given(&text, &file.display().to_string()).map(Some);
+            return Self::from_user_input(&text, &file.display().to_string()).map(Some);
         }
-        if let Ok(text) = std::env::var(VARIABLE) {
-            return Self::given(&text, VARIABLE).map(Some);
+        if let Ok(text) = std::env::var(ENV_VAR) {
+            return Self::from_user_input(&text, ENV_VAR).map(Some);
         }
-        let kept = Instance::backup_password(data_dir);
-        match std::fs::read_to_string(&kept) {
-            Ok(text) => Ok(Some(Self { text: text.trim().to_owned(), kept: Some(kept) })),
+        let saved_path = Instance::backup_password(data_dir);
+        match std::fs::read_to_string(&saved_path) {
+            Ok(text) => Ok(Some(Self { text: text.trim().to_owned(), saved_path: Some(saved_path) })),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error).with_context(|| format!("cannot read {}", kept.display())),
+            Err(error) => Err(error).with_context(|| format!("cannot read {}", saved_path.display())),
         }
     }
 
-    fn given(text: &str, from: &str) -> Result<Self> {
+    fn from_user_input(text: &str, source: &str) -> Result<Self> {
         let text = text.trim_end_matches(['\r', '\n']);
         if text.is_empty() {
-            bail!("the password in {from} is empty: backups need one");
+            bail!("the password in {source} is empty: backups need one");
         }
-        Ok(Self { text: text.to_owned(), kept: None })
+        Ok(Self { text: text.to_owned(), saved_path: None })
     }
 
     /// Makes one up, and keeps it in the data directory.
-    pub(super) fn make_up(data_dir: &Path) -> Result<Self> {
+    pub(super) fn generate(data_dir: &Path) -> Result<Self> {
         let letter = |_| char::from(ALPHABET[rand::random_range(0..ALPHABET.len())]);
         let groups: Vec<String> = (0..GROUPS).map(|_| (0..4).map(letter).collect()).collect();
         let (text, path) = (groups.join("-"), Instance::backup_password(data_dir));
@@ -58,7 +58,7 @@ impl Password {
             bail!("{} already holds the password of other backups", path.display());
         }
         crate::files::replace(&path, &format!("{text}\n"), 0o600)?;
-        Ok(Self { text, kept: Some(path) })
+        Ok(Self { text, saved_path: Some(path) })
     }
 
     pub(super) fn text(&self) -> &str {
@@ -66,16 +66,16 @@ impl Password {
     }
 
     /// What whoever begins a repository must know, with a line break at the end of each line.
-    pub(super) fn advice(&self, repository: &str) -> String {
-        let lost = "without it nobody can read them";
-        match &self.kept {
+    pub(super) fn notice(&self, repository: &str) -> String {
+        let warning = "without it nobody can read them";
+        match &self.saved_path {
             Some(path) => format!(
                 "backups in {repository} are encrypted with this password:\n\n    {}\n\nWrite it down, away from this \
-                 machine: {lost}.\nHere it is kept in {}.\n\n",
+                 machine: {warning}.\nHere it is kept in {}.\n\n",
                 self.text,
                 path.display()
             ),
-            None => format!("backups in {repository} are encrypted with the password given: {lost}\n"),
+            None => format!("backups in {repository} are encrypted with the password given: {warning}\n"),
         }
     }
 }
@@ -85,20 +85,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_that_was_made_up_is_kept_and_shown_to_be_written_down() {
+    fn generated_password_is_saved_and_shown() {
         let dir = tempfile::tempdir().unwrap();
         assert!(Password::find(None, dir.path()).unwrap().is_none());
-        let made = Password::make_up(dir.path()).unwrap();
-        assert_eq!(made.text().len(), 29, "{}", made.text());
-        assert!(made.advice("/mnt/b").contains(made.text()));
-        assert_eq!(Password::find(None, dir.path()).unwrap().unwrap().text(), made.text());
-        assert!(Password::make_up(dir.path()).is_err(), "a password is never replaced");
+        let generated = Password::generate(dir.path()).unwrap();
+        assert_eq!(generated.text().len(), 29, "{}", generated.text());
+        assert!(generated.notice("/mnt/b").contains(generated.text()));
+        assert_eq!(Password::find(None, dir.path()).unwrap().unwrap().text(), generated.text());
+        assert!(Password::generate(dir.path()).is_err(), "a password is never replaced");
         // What the user gives comes first, without the line break that editors leave.
         let file = dir.path().join("mine");
         std::fs::write(&file, "correct horse\n").unwrap();
-        let given = Password::find(Some(&file), dir.path()).unwrap().unwrap();
-        assert_eq!(given.text(), "correct horse");
-        assert!(!given.advice("/mnt/b").contains("horse"));
+        let provided = Password::find(Some(&file), dir.path()).unwrap().unwrap();
+        assert_eq!(provided.text(), "correct horse");
+        assert!(!provided.notice("/mnt/b").contains("horse"));
         std::fs::write(&file, "\n").unwrap();
         assert!(
             Password::find(Some(&file), dir.path()).err().unwrap().to_string().ends_with("backups need one")

@@ -16,14 +16,17 @@ use tokio::runtime::Runtime;
 use volumes::{VolumeSpec, Volumes};
 
 use super::gaps::{self, Gap, Kind};
-use super::{ABOUT, About, FORMAT, IMAGES, OBJECTS, PKI, SPEC, VOLUMES};
+use super::{
+    BackupMetadata, FORMAT_VERSION, IMAGES_PATH, METADATA_PATH, OBJECTS_PATH, PKI_PATH, SPEC_FILE,
+    VOLUMES_PATH,
+};
 use crate::instance::Instance;
 
 /// The old machine went on counting after the backup, and its clients with it: revisions begin so far above the
 /// backup's (as `etcdutl snapshot restore --bump-revision` is told to).
-const AHEAD: u64 = 1_000_000_000;
+const REVISION_BUMP: u64 = 1_000_000_000;
 /// Writes that wait for the disk at a time.
-const AT_ONCE: usize = 256;
+const MAX_CONCURRENT_WRITES: usize = 256;
 
 /// Brings a backup back, as a whole or not at all.
 pub(super) fn run(
@@ -34,20 +37,20 @@ pub(super) fn run(
     runtime: &Runtime,
 ) -> Result<()> {
     let contents = repository.contents(backup)?;
-    let about: About = serde_json::from_slice(&contents.read(ABOUT.as_ref())?)
+    let metadata: BackupMetadata = serde_json::from_slice(&contents.read(METADATA_PATH.as_ref())?)
         .with_context(|| format!("backup {} was not made by stead", backup.id))?;
-    if about.format != FORMAT {
+    if metadata.format != FORMAT_VERSION {
         bail!(
-            "backup {} has format {}, and this stead knows format {FORMAT}: restore it with stead {}",
+            "backup {} has format {}, and this stead knows format {FORMAT_VERSION}: restore it with stead {}",
             backup.id,
-            about.format,
-            about.version
+            metadata.format,
+            metadata.version
         );
     }
     let (instance, _lock) = Instance::begin_restore(data_dir)?;
-    let brought = bring_back(&instance, &contents, &about, node_name, runtime);
-    let brought = brought.and_then(|counts| instance.end_restore().map(|()| counts));
-    let (volumes, objects, gaps) = match brought {
+    let restored = restore_contents(&instance, &contents, &metadata, node_name, runtime);
+    let restored = restored.and_then(|counts| instance.end_restore().map(|()| counts));
+    let (volumes, objects, gaps) = match restored {
         Ok(counts) => counts,
         Err(error) => {
             instance.purge().context("what was restored is worth nothing, and cannot be removed")?;
@@ -59,7 +62,7 @@ pub(super) fn run(
         if gaps::is_partial(&gaps) { "partial " } else { "" },
         backup.id,
         instance.dir.display(),
-        super::counted(volumes),
+        super::format_volume_count(volumes),
         instance.command("up")
     );
     if !gaps.is_empty() {
@@ -68,40 +71,41 @@ pub(super) fn run(
     Ok(())
 }
 
-fn bring_back(
+fn restore_contents(
     instance: &Instance,
     contents: &Contents,
-    about: &About,
+    metadata: &BackupMetadata,
     node_name: Option<&str>,
     runtime: &Runtime,
 ) -> Result<(usize, usize, Vec<Gap>)> {
     let node = crate::up::node_name(node_name, instance)?;
-    contents.restore(PKI.as_ref(), &instance.dir.join("pki"))?;
-    if !contents.list_dir(IMAGES.as_ref())?.is_empty() {
-        contents.restore(IMAGES.as_ref(), &instance.dir.join("images"))?;
+    contents.restore(PKI_PATH.as_ref(), &instance.dir.join("pki"))?;
+    if !contents.list_dir(IMAGES_PATH.as_ref())?.is_empty() {
+        contents.restore(IMAGES_PATH.as_ref(), &instance.dir.join("images"))?;
     }
-    let lines = contents.read(OBJECTS.as_ref())?;
+    let lines = contents.read(OBJECTS_PATH.as_ref())?;
     let lines = lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
     let objects = lines.map(serde_json::from_slice).collect::<Result<Vec<Value>, _>>()?;
-    let stored = contents.list_dir(VOLUMES.as_ref())?;
+    let stored = contents.list_dir(VOLUMES_PATH.as_ref())?;
     // Computed again, because earlier releases recorded no gaps.
-    let gaps = gaps::find(&objects, &about.node, &stored.iter().map(String::as_str).collect());
-    if node != about.node && objects.iter().any(|object| is_core(object, "Node") && object.name() == node) {
+    let gaps = gaps::find(&objects, &metadata.node, &stored.iter().map(String::as_str).collect());
+    if node != metadata.node && objects.iter().any(|object| is_core(object, "Node") && object.name() == node)
+    {
         bail!(
             "{node} is another node in this backup, which lacks its volumes: choose another name with --node-name"
         );
     }
-    let mut places = bring_back_volumes(instance, contents)?;
+    let mut data_paths = restore_volumes(instance, contents)?;
     // Keep these PVCs, so that their pods wait. A StatefulSet would replace a dropped PVC with an empty one.
-    for gap in about.gaps.iter().filter(|gap| gap.kind == Kind::Missing && gap.node == about.node) {
-        let place = instance.dir.join("volumes").join(&gap.volume).join("data");
-        places.insert(gap.volume.clone(), place.display().to_string());
+    for gap in metadata.gaps.iter().filter(|gap| gap.kind == Kind::Missing && gap.node == metadata.node) {
+        let data_path = instance.dir.join("volumes").join(&gap.volume).join("data");
+        data_paths.insert(gap.volume.clone(), data_path.display().to_string());
     }
-    let mut objects = Relocation { from: &about.node, to: &node, volumes: &places }.apply(objects);
+    let mut objects = Relocation { from: &metadata.node, to: &node, volumes: &data_paths }.apply(objects);
     objects.iter_mut().filter(|object| is_core(object, "Pod")).for_each(mark_unready);
-    runtime.block_on(fill(instance, &objects, about.revision))?;
-    if !about.node.is_empty() {
-        instance.remember_node_name(&node)?;
+    runtime.block_on(populate_store(instance, &objects, metadata.revision))?;
+    if !metadata.node.is_empty() {
+        instance.save_node_name(&node)?;
     }
     Ok((stored.len(), objects.len(), gaps))
 }
@@ -121,31 +125,31 @@ fn mark_unready(pod: &mut Value) {
 }
 
 /// Makes the volumes with what was in them; answers with where each has its data.
-fn bring_back_volumes(instance: &Instance, contents: &Contents) -> Result<BTreeMap<String, String>> {
+fn restore_volumes(instance: &Instance, contents: &Contents) -> Result<BTreeMap<String, String>> {
     let volumes = Volumes::open(&instance.dir.join("volumes"))?;
-    let mut places = BTreeMap::new();
-    for name in contents.list_dir(VOLUMES.as_ref())? {
-        let below = Path::new(VOLUMES).join(&name);
-        let spec: VolumeSpec = serde_json::from_slice(&contents.read(&below.join(SPEC))?)?;
+    let mut data_paths = BTreeMap::new();
+    for name in contents.list_dir(VOLUMES_PATH.as_ref())? {
+        let base = Path::new(VOLUMES_PATH).join(&name);
+        let spec: VolumeSpec = serde_json::from_slice(&contents.read(&base.join(SPEC_FILE))?)?;
         let spec = VolumeSpec { name: name.clone(), ..spec };
-        super::tell("restoring", &spec);
-        let place = volumes.provision(&spec)?;
-        contents.restore(&below.join(if spec.is_device() { "image" } else { "data" }), &place)?;
+        super::print_progress("restoring", &spec);
+        let data_path = volumes.provision(&spec)?;
+        contents.restore(&base.join(if spec.is_device() { "image" } else { "data" }), &data_path)?;
         // Unmounting it would not tell what could not be written.
         volumes.sync(&name)?;
-        places.insert(name, place.display().to_string());
+        data_paths.insert(name, data_path.display().to_string());
     }
     // This process leaves no mounts behind.
     volumes.close_all()?;
-    Ok(places)
+    Ok(data_paths)
 }
 
 /// Makes the store's file with these objects in it. Secrets get a new key.
-async fn fill(instance: &Instance, objects: &[Value], revision: u64) -> Result<()> {
-    Embedded::begin_after(instance.state(), revision + AHEAD)?;
+async fn populate_store(instance: &Instance, objects: &[Value], revision: u64) -> Result<()> {
+    Embedded::begin_after(instance.state(), revision + REVISION_BUMP)?;
     let database = Embedded::open(instance.state())?;
-    let below = Arc::clone(&database) as Arc<dyn Store>;
-    let store = Sealed::open(below, registry::encrypted_prefixes(), &instance.encryption_keys()).await?;
+    let inner = Arc::clone(&database) as Arc<dyn Store>;
+    let store = Sealed::open(inner, registry::encrypted_prefixes(), &instance.encryption_keys()).await?;
     let store = &store;
     let mut kinds = Catalogue::default();
     for definition in objects.iter().filter(|object| object["kind"] == "CustomResourceDefinition") {
@@ -168,7 +172,7 @@ async fn fill(instance: &Instance, objects: &[Value], revision: u64) -> Result<(
     });
     let written = futures::stream::iter(writes)
         .map(|write: Result<Write>| async move { Ok::<_, anyhow::Error>(store.write(write?).await?) })
-        .buffer_unordered(AT_ONCE);
+        .buffer_unordered(MAX_CONCURRENT_WRITES);
     written.try_for_each(|_| std::future::ready(Ok(()))).await?;
     Ok(database.close().await?)
 }

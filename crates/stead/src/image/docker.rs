@@ -12,14 +12,14 @@ use serde_json::Value;
 /// What docker calls Docker Hub where it stores credentials.
 const DOCKER_HUB: &str = "https://index.docker.io/v1/";
 /// The user's name beside a token.
-const TOKEN: &str = "<token>";
+const TOKEN_USERNAME: &str = "<token>";
 
 /// The credentials for an image's registry.
 pub(super) fn credentials(image: &str) -> Result<Auth> {
     let image = Reference::parse(image)?;
     let home = || std::env::var_os("HOME").map(|home| Path::new(&home).join(".docker"));
-    let folder = std::env::var_os("DOCKER_CONFIG").map(PathBuf::from).or_else(home);
-    let Some(file) = folder.map(|folder| folder.join("config.json")) else { return Ok(Auth::Anonymous) };
+    let dir = std::env::var_os("DOCKER_CONFIG").map(PathBuf::from).or_else(home);
+    let Some(file) = dir.map(|dir| dir.join("config.json")) else { return Ok(Auth::Anonymous) };
     let text = match std::fs::read(&file) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Auth::Anonymous),
@@ -33,8 +33,8 @@ pub(super) fn credentials(image: &str) -> Result<Auth> {
     match helper(&config, image.registry()) {
         None => Ok(Auth::Anonymous),
         Some(helper) => {
-            let asked = ask(helper, image.registry());
-            asked.with_context(|| format!("{} names {helper} for {}", file.display(), image.registry()))
+            let result = run_helper(helper, image.registry());
+            result.with_context(|| format!("{} names {helper} for {}", file.display(), image.registry()))
         }
     }
 }
@@ -42,16 +42,17 @@ pub(super) fn credentials(image: &str) -> Result<Auth> {
 /// The program that keeps a registry's credentials: its own, or that for all which docker has logged in to.
 fn helper<'c>(config: &'c Value, registry: &str) -> Option<&'c str> {
     let server = server(registry);
-    let own = config["credHelpers"][registry].as_str().or_else(|| config["credHelpers"][server].as_str());
+    let specific =
+        config["credHelpers"][registry].as_str().or_else(|| config["credHelpers"][server].as_str());
     let is_known = !config["auths"][server].is_null();
-    own.or_else(|| config["credsStore"].as_str().filter(|_| is_known)).filter(|name| !name.is_empty())
+    specific.or_else(|| config["credsStore"].as_str().filter(|_| is_known)).filter(|name| !name.is_empty())
 }
 
 fn server(registry: &str) -> &str {
     if registry == "docker.io" { DOCKER_HUB } else { registry }
 }
 
-fn ask(helper: &str, registry: &str) -> Result<Auth> {
+fn run_helper(helper: &str, registry: &str) -> Result<Auth> {
     let program = format!("docker-credential-{helper}");
     let mut child = Command::new(&program)
         .arg("get")
@@ -64,18 +65,18 @@ fn ask(helper: &str, registry: &str) -> Result<Auth> {
         let _ = input.write_all(server(registry).as_bytes());
     }
     let output = child.wait_with_output().with_context(|| format!("{program} does not answer"))?;
-    let said = String::from_utf8_lossy(&output.stdout);
+    let stdout = String::from_utf8_lossy(&output.stdout);
     if !output.status.success() {
-        if said.contains("credentials not found") {
+        if stdout.contains("credentials not found") {
             return Ok(Auth::Anonymous);
         }
-        bail!("{program} failed: {}", said.trim());
+        bail!("{program} failed: {}", stdout.trim());
     }
-    let answer: Value =
-        serde_json::from_str(&said).with_context(|| format!("{program} gives no credentials"))?;
-    let text = |field: &str| answer[field].as_str().unwrap_or_default().to_owned();
+    let response: Value =
+        serde_json::from_str(&stdout).with_context(|| format!("{program} gives no credentials"))?;
+    let text = |field: &str| response[field].as_str().unwrap_or_default().to_owned();
     let (username, password) = (text("Username"), text("Secret"));
-    Ok(if username == TOKEN {
+    Ok(if username == TOKEN_USERNAME {
         Auth::Identity { token: password }
     } else {
         Auth::Basic { username, password }
@@ -89,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_is_asked_for_what_it_keeps() {
+    fn credential_helper_is_selected_by_registry() {
         let config = json!({
             "auths": {"https://index.docker.io/v1/": {}, "r.test": {}},
             "credsStore": "pass", "credHelpers": {"a.test": "ecr-login", "b.test": ""},

@@ -6,15 +6,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use images::Progress;
 
 /// Letters of a full bar.
-const WIDTH: u64 = 30;
+const BAR_WIDTH: u64 = 30;
 
 /// A line that is written over and over; silent when nobody looks.
-pub(super) struct Line {
+pub(super) struct ProgressLine {
     visible: bool,
     last: Mutex<String>,
 }
 
-impl Line {
+impl ProgressLine {
     /// A line on standard error, if that is a terminal.
     pub(super) fn on_terminal() -> Arc<Self> {
         Arc::new(Self { visible: std::io::stderr().is_terminal(), last: Mutex::default() })
@@ -35,7 +35,7 @@ impl Line {
     }
 
     /// Leaves the line clean.
-    pub(super) fn end(&self) {
+    pub(super) fn clear(&self) {
         if self.visible && !self.last.lock().unwrap_or_else(PoisonError::into_inner).is_empty() {
             let _ = write!(std::io::stderr(), "\r\x1b[K");
         }
@@ -48,8 +48,8 @@ fn text(progress: Progress) -> String {
     if layers == 0 {
         return format!("reading: {} MB", megabytes(bytes_done));
     }
-    let mark = |at: u64| if bytes > 0 && bytes_done * WIDTH >= bytes * at { '#' } else { ' ' };
-    let bar: String = (1..=WIDTH).map(mark).collect();
+    let mark = |at: u64| if bytes > 0 && bytes_done * BAR_WIDTH >= bytes * at { '#' } else { ' ' };
+    let bar: String = (1..=BAR_WIDTH).map(mark).collect();
     format!("[{bar}] {} of {} MB, {layers_done} of {layers} layers", megabytes(bytes_done), megabytes(bytes))
 }
 

@@ -15,7 +15,7 @@ use serde_json::json;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// How long the API may take to answer a request.
-const PATIENCE: Duration = Duration::from_secs(30);
+const SIGNING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A certificate and its key, both PEM.
 pub(super) struct Certificate {
@@ -38,22 +38,22 @@ pub(super) async fn obtain(client: &Client, node: &str) -> Result<Certificate> {
         "request": k8s_openapi::ByteString(request.into_bytes()), "usages": ["digital signature", "client auth"],
         "signerName": "kubernetes.io/kube-apiserver-client-kubelet"}});
     let requests: Api<CertificateSigningRequest> = Api::all(client.clone());
-    let asked = requests.create(&PostParams::default(), &serde_json::from_value(request)?).await?;
-    let answered = tokio::time::timeout(PATIENCE, answer(&requests, asked)).await;
+    let csr = requests.create(&PostParams::default(), &serde_json::from_value(request)?).await?;
+    let result = tokio::time::timeout(SIGNING_TIMEOUT, wait_for_certificate(&requests, csr)).await;
     let certificate =
-        answered.map_err(|_| anyhow!("the server has not signed a certificate for this machine"))??;
+        result.map_err(|_| anyhow!("the server has not signed a certificate for this machine"))??;
     Ok(Certificate { certificate, key: key.serialize_pem() })
 }
 
 /// Waits until the request is answered.
-async fn answer(
+async fn wait_for_certificate(
     requests: &Api<CertificateSigningRequest>,
-    asked: CertificateSigningRequest,
+    csr: CertificateSigningRequest,
 ) -> Result<String> {
-    let name = asked.metadata.name.clone().unwrap_or_default();
-    let from = asked.metadata.resource_version.clone().unwrap_or_default();
+    let name = csr.metadata.name.clone().unwrap_or_default();
+    let resource_version = csr.metadata.resource_version.clone().unwrap_or_default();
     let params = WatchParams::default().fields(&format!("metadata.name={name}"));
-    let events = requests.watch(&params, &from).await?;
+    let events = requests.watch(&params, &resource_version).await?;
     pin_mut!(events);
     while let Some(event) = events.next().await {
         let (WatchEvent::Added(request) | WatchEvent::Modified(request)) = event? else { continue };
@@ -61,17 +61,18 @@ async fn answer(
         if let Some(certificate) = status.certificate {
             return String::from_utf8(certificate.0).context("the server has sent no certificate");
         }
-        let refused = |kind: &str| kind == "Denied" || kind == "Failed";
-        if let Some(refusal) = status.conditions.iter().flatten().find(|condition| refused(&condition.type_))
+        let is_rejected = |kind: &str| kind == "Denied" || kind == "Failed";
+        if let Some(rejection) =
+            status.conditions.iter().flatten().find(|condition| is_rejected(&condition.type_))
         {
-            bail!("{}", refusal.message.clone().unwrap_or_else(|| "a person has denied it".to_owned()));
+            bail!("{}", rejection.message.clone().unwrap_or_else(|| "a person has denied it".to_owned()));
         }
     }
     bail!("the server ended while it was to sign a certificate: try again")
 }
 
 /// When a certificate ends; long ago, when it cannot be read.
-pub(super) fn end(pem: &[u8]) -> Timestamp {
+pub(super) fn expiry(pem: &[u8]) -> Timestamp {
     let read = || {
         let der = CertificateDer::from_pem_slice(pem).ok()?;
         let (_, certificate) = X509Certificate::from_der(&der).ok()?;

@@ -25,17 +25,17 @@ use tokio::time::{sleep, timeout};
 use crate::instance::Instance;
 
 /// What every server goes by, whatever its address.
-const NAME: &str = "kubernetes.default.svc";
+const TLS_SERVER_NAME: &str = "kubernetes.default.svc";
 /// How long a connection may take.
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// After this time without an answer the next server is asked, too.
-const NEXT: Duration = Duration::from_millis(300);
+const FALLBACK_DELAY: Duration = Duration::from_millis(300);
 /// A server that says nothing for so long has lost the connection: watches hear something every minute.
-const SILENCE: Duration = Duration::from_secs(100);
+const READ_TIMEOUT: Duration = Duration::from_secs(100);
 /// A machine that is lost says nothing more: whoever is silent is asked for a sign of life after this time,
-const QUIET: Duration = Duration::from_secs(1);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// and given up after this one.
-const LOST: Duration = Duration::from_secs(2);
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Where the servers are, those first that answered last. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -43,8 +43,8 @@ pub(crate) struct Servers(Arc<Mutex<Vec<String>>>);
 
 impl Servers {
     /// These, each an address and a port.
-    pub(crate) fn new(places: Vec<String>) -> Self {
-        Self(Arc::new(Mutex::new(places)))
+    pub(crate) fn new(addresses: Vec<String>) -> Self {
+        Self(Arc::new(Mutex::new(addresses)))
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<String>> {
@@ -52,43 +52,43 @@ impl Servers {
     }
 
     /// There are these now. Whether that is news.
-    pub(crate) fn learn(&self, now: &[String]) -> bool {
-        let mut held = self.lock();
-        let before = held.len();
-        held.retain(|place| now.contains(place));
-        let new: Vec<String> = now.iter().filter(|place| !held.contains(place)).cloned().collect();
-        let is_news = held.len() != before || !new.is_empty();
-        held.extend(new);
-        is_news
+    pub(crate) fn update(&self, current: &[String]) -> bool {
+        let mut known = self.lock();
+        let before = known.len();
+        known.retain(|address| current.contains(address));
+        let new: Vec<String> = current.iter().filter(|address| !known.contains(address)).cloned().collect();
+        let changed = known.len() != before || !new.is_empty();
+        known.extend(new);
+        changed
     }
 
     /// All of them.
-    pub(crate) fn all(&self) -> Vec<String> {
+    pub(crate) fn addresses(&self) -> Vec<String> {
         self.lock().clone()
     }
 
     /// A connection to the first that takes one.
     async fn connect(&self) -> io::Result<Box<dyn Stream>> {
-        let mut places = self.all().into_iter();
-        let mut under_way = FuturesUnordered::new();
+        let mut addresses = self.addresses().into_iter();
+        let mut in_flight = FuturesUnordered::new();
         let mut failure = io::Error::from(io::ErrorKind::NotFound);
         loop {
-            if let Some(place) = places.next() {
-                let route = Route::within_cluster(&format!("https://{place}"));
-                under_way.push(async move { (route.connect(&place, notice_loss).await, place) });
-            } else if under_way.is_empty() {
+            if let Some(address) = addresses.next() {
+                let route = Route::within_cluster(&format!("https://{address}"));
+                in_flight.push(async move { (route.connect(&address, enable_keepalive).await, address) });
+            } else if in_flight.is_empty() {
                 return Err(failure);
             }
-            let has_more = places.len() > 0;
-            let answered = tokio::select! {
-                answered = under_way.next() => answered,
-                () = sleep(NEXT), if has_more => continue,
+            let has_more = addresses.len() > 0;
+            let result = tokio::select! {
+                result = in_flight.next() => result,
+                () = sleep(FALLBACK_DELAY), if has_more => continue,
             };
-            match answered {
-                Some((Ok(stream), place)) => {
-                    let mut held = self.lock();
-                    if let Some(at) = held.iter().position(|held| *held == place) {
-                        held[..=at].rotate_right(1);
+            match result {
+                Some((Ok(stream), address)) => {
+                    let mut known = self.lock();
+                    if let Some(index) = known.iter().position(|known| *known == address) {
+                        known[..=index].rotate_right(1);
                     }
                     return Ok(stream);
                 }
@@ -100,11 +100,11 @@ impl Servers {
 }
 
 /// Has the kernel end a connection whose other side has lost its machine or its network.
-pub(crate) fn notice_loss(stream: &TcpStream) -> io::Result<()> {
+pub(crate) fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
     sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, QUIET)?;
-    sockopt::set_tcp_keepintvl(stream, QUIET)?;
-    sockopt::set_tcp_user_timeout(stream, u32::try_from(LOST.as_millis()).unwrap_or(u32::MAX))?;
+    sockopt::set_tcp_keepidle(stream, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepintvl(stream, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_user_timeout(stream, u32::try_from(TCP_USER_TIMEOUT.as_millis()).unwrap_or(u32::MAX))?;
     Ok(())
 }
 
@@ -124,7 +124,7 @@ impl tower::Service<Uri> for Connector {
     fn call(&mut self, _: Uri) -> Self::Future {
         let servers = self.0.clone();
         Box::pin(async move {
-            let connected = timeout(CONNECT, servers.connect()).await;
+            let connected = timeout(CONNECT_TIMEOUT, servers.connect()).await;
             let stream = connected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
             Ok(TokioIo::new(stream))
         })
@@ -136,10 +136,10 @@ impl tower::Service<Uri> for Connector {
 /// # Errors
 /// When its certificates cannot be used.
 pub(crate) fn client(mut config: Config, servers: &Servers) -> Result<Client> {
-    config.tls_server_name = Some(NAME.to_owned());
+    config.tls_server_name = Some(TLS_SERVER_NAME.to_owned());
     let secure = config.rustls_https_connector_with_connector(Connector(servers.clone()));
     let mut connector = TimeoutConnector::new(secure.context("cannot use the certificates")?);
-    connector.set_read_timeout(Some(SILENCE));
+    connector.set_read_timeout(Some(READ_TIMEOUT));
     connector.set_reset_reader_on_write(true);
     let client = legacy::Client::builder(TokioExecutor::new()).build::<_, Body>(connector);
     let service = tower::ServiceBuilder::new().layer(config.base_uri_layer()).service(client);
@@ -150,7 +150,7 @@ pub(crate) fn client(mut config: Config, servers: &Servers) -> Result<Client> {
 ///
 /// # Errors
 /// When it cannot be read.
-pub(crate) async fn admin(kubeconfig: &Path, servers: &Servers) -> Result<Client> {
+pub(crate) async fn reloading_client(kubeconfig: &Path, servers: &Servers) -> Result<Client> {
     let version =
         |path: &Path| path.metadata().ok().map(|meta| (meta.ino(), meta.mtime(), meta.mtime_nsec()));
     let loaded = tokio::sync::Mutex::new((version(kubeconfig), load(kubeconfig, servers).await?));
@@ -176,27 +176,27 @@ pub(crate) async fn admin(kubeconfig: &Path, servers: &Servers) -> Result<Client
 }
 
 async fn load(kubeconfig: &Path, servers: &Servers) -> Result<Client> {
-    let held = Kubeconfig::read_from(kubeconfig);
-    let held = held.with_context(|| format!("cannot read {}", kubeconfig.display()))?;
-    client(proxy::load_kubeconfig(held, &KubeConfigOptions::default()).await?, servers)
+    let config = Kubeconfig::read_from(kubeconfig);
+    let config = config.with_context(|| format!("cannot read {}", kubeconfig.display()))?;
+    client(proxy::load_kubeconfig(config, &KubeConfigOptions::default()).await?, servers)
 }
 
 /// The same, with what this machine has: its own server is asked first, if it runs, and then the others.
 ///
 /// # Errors
-/// As [`admin`].
-pub(crate) async fn nearest(instance: &Instance) -> Result<Client> {
+/// As [`reloading_client`].
+pub(crate) async fn local_first_client(instance: &Instance) -> Result<Client> {
     let path = instance.kubeconfig();
-    let held = Kubeconfig::read_from(&path).with_context(|| format!("cannot read {}", path.display()))?;
-    let url = held.clusters.first().and_then(|named| named.cluster.as_ref()?.server.clone());
-    let own = url.unwrap_or_default().trim_start_matches("https://").trim_end_matches('/').to_owned();
-    let others = instance.servers()?.into_iter().filter(|place| *place != own);
-    let places = std::iter::once(own.clone()).chain(others).collect();
-    admin(&path, &Servers::new(places)).await
+    let config = Kubeconfig::read_from(&path).with_context(|| format!("cannot read {}", path.display()))?;
+    let url = config.clusters.first().and_then(|named| named.cluster.as_ref()?.server.clone());
+    let local = url.unwrap_or_default().trim_start_matches("https://").trim_end_matches('/').to_owned();
+    let others = instance.servers()?.into_iter().filter(|address| *address != local);
+    let addresses = std::iter::once(local.clone()).chain(others).collect();
+    reloading_client(&path, &Servers::new(addresses)).await
 }
 
 /// The same, taken for another user.
-pub(crate) fn acting_as(admin: &Client, user: &str) -> Client {
+pub(crate) fn impersonate(admin: &Client, user: &str) -> Client {
     let (admin, user) = (admin.clone(), HeaderValue::from_str(user).ok());
     let service = tower::service_fn(move |mut request: Request<Body>| {
         request
@@ -210,7 +210,7 @@ pub(crate) fn acting_as(admin: &Client, user: &str) -> Client {
 
 /// Whether something failed since no server answered, or the one that did was none to decide: another may, the next
 /// time.
-pub(crate) fn is_unanswered(error: &anyhow::Error) -> bool {
+pub(crate) fn is_retriable(error: &anyhow::Error) -> bool {
     error.chain().filter_map(|cause| cause.downcast_ref()).any(|cause| match cause {
         kube::Error::Api(status) => status.code >= 500,
         kube::Error::Service(_) | kube::Error::HyperError(_) => true,
@@ -225,31 +225,32 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_server_that_answers_is_found_behind_one_that_does_not_and_asked_first_from_then_on() {
-        let gone = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let there = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let [gone_at, there_at] = [&gone, &there].map(|one| one.local_addr().unwrap().to_string());
-        drop(gone);
-        let servers = Servers::new(vec![gone_at.clone(), there_at.clone()]);
+    async fn connect_fails_over_and_prefers_last_reachable_server() {
+        let closed = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listening = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let [closed_addr, listening_addr] =
+            [&closed, &listening].map(|listener| listener.local_addr().unwrap().to_string());
+        drop(closed);
+        let servers = Servers::new(vec![closed_addr.clone(), listening_addr.clone()]);
         servers.connect().await.unwrap();
-        assert_eq!(servers.all(), [there_at.clone(), gone_at.clone()]);
-        assert!(!servers.learn(&[gone_at, there_at.clone()]));
-        assert!(servers.learn(&["127.0.0.1:1".to_owned(), there_at.clone()]));
-        assert_eq!(servers.all(), [there_at, "127.0.0.1:1".to_owned()]);
-        drop(there);
+        assert_eq!(servers.addresses(), [listening_addr.clone(), closed_addr.clone()]);
+        assert!(!servers.update(&[closed_addr, listening_addr.clone()]));
+        assert!(servers.update(&["127.0.0.1:1".to_owned(), listening_addr.clone()]));
+        assert_eq!(servers.addresses(), [listening_addr, "127.0.0.1:1".to_owned()]);
+        drop(listening);
         assert!(servers.connect().await.is_err());
     }
 
     #[test]
-    fn a_server_that_is_cut_off_has_not_answered_and_one_that_refuses_has() {
-        let is_unanswered = |source| {
+    fn connection_and_server_errors_are_retriable_but_forbidden_is_not() {
+        let is_retriable = |source| {
             let error = node::Error::Register { name: "c".to_owned(), source };
-            super::is_unanswered(&anyhow::Error::new(error).context("the node does not start"))
+            super::is_retriable(&anyhow::Error::new(error).context("the node does not start"))
         };
-        let refused =
+        let api_error =
             |code| kube::Error::Api(Box::new(kube::core::Status { code, ..kube::core::Status::default() }));
-        assert!(is_unanswered(kube::Error::Service(io::Error::from(io::ErrorKind::ConnectionReset).into())));
-        assert!(is_unanswered(refused(503)));
-        assert!(!is_unanswered(refused(403)));
+        assert!(is_retriable(kube::Error::Service(io::Error::from(io::ErrorKind::ConnectionReset).into())));
+        assert!(is_retriable(api_error(503)));
+        assert!(!is_retriable(api_error(403)));
     }
 }

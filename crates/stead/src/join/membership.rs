@@ -24,16 +24,16 @@ use tokio_util::sync::CancellationToken;
 
 use super::certificate::{self, Certificate};
 use super::connector::{self, Servers};
-use super::invitation::Address;
+use super::join_config::Address;
 use crate::files;
 use crate::instance::Instance;
 
 /// A certificate with less time left than this is renewed: four months of a year.
-const RENEWED_BEFORE: SignedDuration = SignedDuration::from_hours(120 * 24);
+const RENEWAL_PERIOD: SignedDuration = SignedDuration::from_hours(120 * 24);
 /// How often somebody looks whether it is time.
-const LOOK_AGAIN: Duration = Duration::from_secs(10);
+const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause after a renewal that did not help.
-const RENEWAL_RETRY: Duration = Duration::from_secs(45);
+const RENEWAL_RETRY_INTERVAL: Duration = Duration::from_secs(45);
 
 /// This machine as a node of a server elsewhere.
 pub(crate) struct Membership {
@@ -53,18 +53,18 @@ pub(crate) struct Membership {
 
 impl Membership {
     /// Keeps what a machine was given that joins.
-    pub(super) async fn begin(
+    pub(super) async fn create(
         instance: &Instance,
         server: &Address,
-        authority: &CertificateDer<'_>,
+        ca: &CertificateDer<'_>,
         node: &str,
-        given: &Certificate,
+        issued: &Certificate,
     ) -> Result<Self> {
-        let authority = pem(authority);
-        let text = kubeconfig(&server.to_string(), authority.as_bytes(), node, given);
+        let ca = pem(ca);
+        let text = kubeconfig(&server.to_string(), ca.as_bytes(), node, issued);
         files::replace(&instance.kubeconfig(), &text, 0o600)?;
         // Those of an earlier one are no longer asked.
-        instance.remember_servers(&[place(&server.to_string())])?;
+        instance.save_servers(&[host_port(&server.to_string())])?;
         Self::open(instance).await
     }
 
@@ -73,32 +73,31 @@ impl Membership {
     /// # Errors
     /// When that cannot be read.
     pub(crate) async fn open(instance: &Instance) -> Result<Self> {
-        let path =
-            if instance.is_one_of_servers() { instance.node_kubeconfig() } else { instance.kubeconfig() };
+        let path = if instance.is_ha_server() { instance.node_kubeconfig() } else { instance.kubeconfig() };
         let url = read(&path)?.clusters.first().and_then(|named| named.cluster.as_ref()?.server.clone());
         let known = instance.servers()?;
-        let servers = if known.is_empty() { vec![place(&url.unwrap_or_default())] } else { known };
-        Self::of(instance, path, Servers::new(servers)).await
+        let servers = if known.is_empty() { vec![host_port(&url.unwrap_or_default())] } else { known };
+        Self::load(instance, path, Servers::new(servers)).await
     }
 
     /// The same on a server that is one of several, which is asked itself.
     ///
     /// # Errors
     /// As [`Membership::open`].
-    pub(crate) async fn of_server(instance: &Instance, address: SocketAddr) -> Result<Self> {
-        Self::of(instance, instance.node_kubeconfig(), Servers::new(vec![address.to_string()])).await
+    pub(crate) async fn open_on_server(instance: &Instance, address: SocketAddr) -> Result<Self> {
+        Self::load(instance, instance.node_kubeconfig(), Servers::new(vec![address.to_string()])).await
     }
 
-    async fn of(instance: &Instance, path: PathBuf, servers: Servers) -> Result<Self> {
+    async fn load(instance: &Instance, path: PathBuf, servers: Servers) -> Result<Self> {
         let config = read(&path)?;
         let user = config.auth_infos.first().map(|named| named.name.clone()).unwrap_or_default();
         let node = user
             .strip_prefix("system:node:")
             .with_context(|| format!("{} is not a node's", path.display()))?;
-        let (node, config) = (node.to_owned(), connection(config).await?);
+        let (node, config) = (node.to_owned(), client_config(config).await?);
         let server = Address(config.cluster_url.clone());
         let removed = CancellationToken::new();
-        let client = detect_removal(connector::admin(&path, &servers).await?, removed.clone());
+        let client = detect_removal(connector::reloading_client(&path, &servers).await?, removed.clone());
         Ok(Self { node, server, client, removed, servers, path, purge_advice: instance.purge_advice() })
     }
 
@@ -140,14 +139,14 @@ impl Membership {
     ///
     /// # Errors
     /// When the server does not say.
-    pub(crate) async fn others(&self) -> Result<Vec<(String, Ipv4Cidr)>> {
+    pub(crate) async fn other_pod_cidrs(&self) -> Result<Vec<(String, Ipv4Cidr)>> {
         let nodes = self.get("/api/v1/nodes").await?;
         let nodes = nodes["items"].as_array().into_iter().flatten();
         let range = |node: &Value| {
             let name = node["metadata"]["name"].as_str()?.to_owned();
             // What the server has given counts only until the machine says something else.
-            let said = node["metadata"]["annotations"][POD_CIDR].as_str();
-            Some((name, said.or(node["spec"]["podCIDR"].as_str())?.parse().ok()?))
+            let annotated = node["metadata"]["annotations"][POD_CIDR].as_str();
+            Some((name, annotated.or(node["spec"]["podCIDR"].as_str())?.parse().ok()?))
         };
         Ok(nodes.filter_map(range).filter(|(name, _)| *name != self.node).collect())
     }
@@ -157,7 +156,7 @@ impl Membership {
     ///
     /// # Errors
     /// When the server does not hear it.
-    pub(crate) async fn rest(&self) -> Result<()> {
+    pub(crate) async fn report_shutdown(&self) -> Result<()> {
         let path = format!("/api/v1/nodes/{}", self.node);
         let now = apimachinery::time::format_seconds(Timestamp::now());
         let unready = json!([{"type": "Ready", "status": "False", "reason": "SteadIsDown",
@@ -166,10 +165,10 @@ impl Membership {
         self.send(Method::PATCH, &format!("{path}/status"), &patch).await?;
         let pods = self.get(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{}", self.node)).await?;
         for pod in pods["items"].as_array().into_iter().flatten() {
-            let said = |field: &str| pod["metadata"][field].as_str().unwrap_or_default();
-            let path = format!("/api/v1/namespaces/{}/pods/{}", said("namespace"), said("name"));
-            let gone = json!({"gracePeriodSeconds": 0, "preconditions": {"uid": said("uid")}});
-            self.send(Method::DELETE, &path, &gone).await?;
+            let metadata = |field: &str| pod["metadata"][field].as_str().unwrap_or_default();
+            let path = format!("/api/v1/namespaces/{}/pods/{}", metadata("namespace"), metadata("name"));
+            let delete_options = json!({"gracePeriodSeconds": 0, "preconditions": {"uid": metadata("uid")}});
+            self.send(Method::DELETE, &path, &delete_options).await?;
         }
         Ok(())
     }
@@ -211,48 +210,51 @@ impl Membership {
     /// Renews the certificate whenever it is time, for ever.
     pub(crate) async fn renew(&self) {
         loop {
-            let is_due =
-                || read(&self.path).is_ok_and(|config| is_due(&own(&config).certificate, Timestamp::now()));
+            let is_due = || {
+                read(&self.path).is_ok_and(|config| {
+                    needs_renewal(&client_certificate(&config).certificate, Timestamp::now())
+                })
+            };
             if is_due()
                 && let Err(error) = self.renew_now().await
             {
                 tracing::warn!(
                     "cannot renew the certificate of node {}: {}",
                     self.node,
-                    crate::in_words(&error)
+                    crate::format_error(&error)
                 );
             }
-            tokio::time::sleep(if is_due() { RENEWAL_RETRY } else { LOOK_AGAIN }).await;
+            tokio::time::sleep(if is_due() { RENEWAL_RETRY_INTERVAL } else { RENEWAL_CHECK_INTERVAL }).await;
         }
     }
 
     /// Gets another certificate, and goes on with that.
     pub(super) async fn renew_now(&self) -> Result<()> {
-        let given = certificate::obtain(&self.client, &self.node).await?;
-        let known = String::from_utf8(authority(&read(&self.path)?))?;
+        let issued = certificate::obtain(&self.client, &self.node).await?;
+        let known = String::from_utf8(ca_data(&read(&self.path)?))?;
         // Servers of earlier releases refuse this request.
         let published =
             self.get("/api/v1/namespaces/kube-system/configmaps/kube-root-ca.crt").await.unwrap_or_default();
         let renewed = published["data"]["ca.crt"].as_str().filter(|ca| has_same_key(ca, &known));
         // Only the first certificate was compared.
         let renewed = renewed.and_then(|ca| CertificateDer::from_pem_slice(ca.as_bytes()).ok());
-        self.save(&given, &renewed.map_or(known, |ca| pem(&ca)))
+        self.save(&issued, &renewed.map_or(known, |ca| pem(&ca)))
     }
 
     /// Replaces the certificate of a server's node if it has expired, after a long downtime or a clock step.
     pub(crate) fn reissue_if_expired(&self, pki: &Pki) -> Result<()> {
-        let old = own(&read(&self.path)?).certificate;
-        if certificate::end(old.as_bytes()) > Timestamp::now() {
+        let old = client_certificate(&read(&self.path)?).certificate;
+        if certificate::expiry(old.as_bytes()) > Timestamp::now() {
             return Ok(());
         }
         let (certificate, key) = pki.reissue_node(&old)?;
         self.save(&Certificate { certificate, key }, &pki.ca_pem())
     }
 
-    fn save(&self, given: &Certificate, ca: &str) -> Result<()> {
+    fn save(&self, issued: &Certificate, ca: &str) -> Result<()> {
         let server =
             read(&self.path)?.clusters.first().and_then(|named| named.cluster.as_ref()?.server.clone());
-        let text = kubeconfig(&server.unwrap_or_default(), ca.as_bytes(), &self.node, given);
+        let text = kubeconfig(&server.unwrap_or_default(), ca.as_bytes(), &self.node, issued);
         files::replace(&self.path, &text, 0o600)
     }
 }
@@ -284,22 +286,22 @@ fn read(path: &std::path::Path) -> Result<Kubeconfig> {
 }
 
 /// Address and port of a URL.
-fn place(url: &str) -> String {
+fn host_port(url: &str) -> String {
     url.trim_start_matches("https://").trim_end_matches('/').to_owned()
 }
 
 /// As whom it connects.
-async fn connection(kubeconfig: Kubeconfig) -> Result<Config> {
+async fn client_config(kubeconfig: Kubeconfig) -> Result<Config> {
     let mut config = proxy::load_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
     config.default_retry = false;
     Ok(config)
 }
 
-fn is_due(certificate: &str, now: Timestamp) -> bool {
-    certificate::end(certificate.as_bytes()).duration_since(now) < RENEWED_BEFORE
+fn needs_renewal(certificate: &str, now: Timestamp) -> bool {
+    certificate::expiry(certificate.as_bytes()).duration_since(now) < RENEWAL_PERIOD
 }
 
-fn own(config: &Kubeconfig) -> Certificate {
+fn client_certificate(config: &Kubeconfig) -> Certificate {
     let info = config.auth_infos.first().and_then(|named| named.auth_info.clone()).unwrap_or_default();
     let text = |data: Option<String>| {
         let bytes = BASE64_STANDARD.decode(data.unwrap_or_default()).unwrap_or_default();
@@ -308,7 +310,7 @@ fn own(config: &Kubeconfig) -> Certificate {
     Certificate { certificate: text(info.client_certificate_data), key: String::new() }
 }
 
-fn authority(config: &Kubeconfig) -> Vec<u8> {
+fn ca_data(config: &Kubeconfig) -> Vec<u8> {
     let cluster = config.clusters.first().and_then(|named| named.cluster.clone()).unwrap_or_default();
     BASE64_STANDARD.decode(cluster.certificate_authority_data.unwrap_or_default()).unwrap_or_default()
 }
@@ -322,14 +324,14 @@ fn pem(der: &[u8]) -> String {
     text + "-----END CERTIFICATE-----\n"
 }
 
-pub(super) fn kubeconfig(server: &str, authority: &[u8], node: &str, given: &Certificate) -> String {
+pub(super) fn kubeconfig(server: &str, ca: &[u8], node: &str, issued: &Certificate) -> String {
     let user = format!("system:node:{node}");
     let data = |bytes: &[u8]| BASE64_STANDARD.encode(bytes);
     apimachinery::yaml::to_string(&json!({
         "apiVersion": "v1", "kind": "Config", "current-context": "stead",
-        "clusters": [{"name": "stead", "cluster": {"server": server, "certificate-authority-data": data(authority)}}],
+        "clusters": [{"name": "stead", "cluster": {"server": server, "certificate-authority-data": data(ca)}}],
         "users": [{"name": user, "user": {
-            "client-certificate-data": data(given.certificate.as_bytes()), "client-key-data": data(given.key.as_bytes())}}],
+            "client-certificate-data": data(issued.certificate.as_bytes()), "client-key-data": data(issued.key.as_bytes())}}],
         "contexts": [{"name": "stead", "context": {"cluster": "stead", "user": user, "namespace": "default"}}],
     }))
 }

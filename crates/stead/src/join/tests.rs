@@ -15,7 +15,7 @@ use crate::test_api::TestApi;
 struct Server {
     admin: Client,
     address: String,
-    authority: String,
+    ca_hash: String,
     _dir: tempfile::TempDir,
 }
 
@@ -26,9 +26,9 @@ impl Server {
         let address = format!("https://{}", listener.local_addr().expect("bound"));
         let (server, signer, certificates) = (api.clone(), api.clone(), Arc::clone(&pki));
         tokio::spawn(async move { signer.sign_certificates(&certificates).await });
-        let authority = authority::hash_of_pem(&pki.ca_pem());
+        let ca_hash = ca_discovery::hash_of_pem(&pki.ca_pem());
         tokio::spawn(async move { server.serve(listener, &pki, std::future::pending()).await });
-        Self { admin, address, authority, _dir: dir }
+        Self { admin, address, ca_hash, _dir: dir }
     }
 
     async fn send(&self, method: Method, path: &str, body: &Value) -> Value {
@@ -36,40 +36,39 @@ impl Server {
     }
 
     /// Makes a token that is good for so many minutes, and the invitation with it.
-    async fn invite(&self, id: &str, minutes: i64) -> Invitation {
-        let end = Timestamp::now() + SignedDuration::from_mins(minutes);
+    async fn create_token(&self, id: &str, minutes: i64) -> JoinConfig {
+        let expiry = Timestamp::now() + SignedDuration::from_mins(minutes);
         let secret = json!({"metadata": {"name": format!("bootstrap-token-{id}")}, "type": "bootstrap.kubernetes.io/token",
-            "stringData": {"token-id": id, "token-secret": "0123456789abcdef", "expiration": end.to_string(),
+            "stringData": {"token-id": id, "token-secret": "0123456789abcdef", "expiration": expiry.to_string(),
                 "usage-bootstrap-authentication": "true"}});
         self.send(Method::POST, "/api/v1/namespaces/kube-system/secrets", &secret).await;
-        self.invitation(id, &self.authority)
+        self.join_config(id, &self.ca_hash)
     }
 
-    fn invitation(&self, id: &str, authority: &str) -> Invitation {
-        Invitation::parse(&self.address, &format!("{id}.0123456789abcdef.{authority}"))
-            .expect("an invitation")
+    fn join_config(&self, id: &str, ca_hash: &str) -> JoinConfig {
+        JoinConfig::parse(&self.address, &format!("{id}.0123456789abcdef.{ca_hash}")).expect("an invitation")
     }
 }
 
-fn machine() -> (tempfile::TempDir, Instance) {
+fn new_instance() -> (tempfile::TempDir, Instance) {
     let dir = tempfile::tempdir().expect("a folder");
     let instance = Instance::open(dir.path()).expect("a data directory");
     (dir, instance)
 }
 
-async fn refusal(invitation: &Invitation, name: &str) -> String {
-    let (_dir, instance) = machine();
-    let refused = enter(invitation, name, &instance).await.err().expect("refused").to_string();
+async fn join_error(config: &JoinConfig, name: &str) -> String {
+    let (_dir, instance) = new_instance();
+    let message = bootstrap_node(config, name, &instance).await.err().expect("refused").to_string();
     assert!(!instance.has_joined(), "nothing is kept");
-    refused
+    message
 }
 
 #[tokio::test]
-async fn a_machine_joins_renews_its_certificate_and_counts_until_its_node_is_removed() {
+async fn node_joins_renews_certificate_and_is_rejected_after_removal() {
     let server = Server::start().await;
-    let invitation = server.invite("abcdef", 60).await;
-    let (_dir, instance) = machine();
-    let joined = enter(&invitation, "b", &instance).await.expect("joined");
+    let config = server.create_token("abcdef", 60).await;
+    let (_dir, instance) = new_instance();
+    let joined = bootstrap_node(&config, "b", &instance).await.expect("joined");
     assert!(instance.has_joined());
     joined.check().await.expect("known");
     assert_eq!(joined.service_cidr().await.expect("a range").to_string(), "10.43.0.0/16");
@@ -78,37 +77,37 @@ async fn a_machine_joins_renews_its_certificate_and_counts_until_its_node_is_rem
         matches!(secrets, Err(kube::Error::Api(status)) if status.code == 403),
         "not everybody's Secrets"
     );
-    assert!(refusal(&invitation, "b").await.contains("there is a node b already"));
+    assert!(join_error(&config, "b").await.contains("there is a node b already"));
 
     let before = std::fs::read(instance.kubeconfig()).expect("a file");
     joined.renew_now().await.expect("renewed");
     assert_ne!(std::fs::read(instance.kubeconfig()).expect("a file"), before);
     joined.check().await.expect("known by the new certificate, too");
 
-    let again = Membership::open(&instance).await.expect("what was kept");
+    let reopened = Membership::open(&instance).await.expect("what was kept");
     server.send(Method::DELETE, "/api/v1/nodes/b", &json!({})).await;
-    let removed = again.check().await.expect_err("removed").to_string();
+    let removed = reopened.check().await.expect_err("removed").to_string();
     assert!(removed.contains("node b was removed from"), "{removed}");
-    assert!(again.removed.is_cancelled());
+    assert!(reopened.removed.is_cancelled());
     // The name is free, and the old certificate does not come to life again.
-    let (_dir, other) = machine();
-    enter(&invitation, "b", &other).await.expect("joined");
-    again.check().await.expect_err("still removed");
+    let (_dir, other) = new_instance();
+    bootstrap_node(&config, "b", &other).await.expect("joined");
+    reopened.check().await.expect_err("still removed");
 }
 
 #[tokio::test]
-async fn each_reason_why_a_machine_cannot_join_is_one_sentence() {
+async fn join_failures_have_specific_messages() {
     let server = Server::start().await;
-    let invitation = server.invite("abcdef", 60).await;
-    let ended = server.invite("ghijkl", -1).await;
-    assert!(refusal(&ended, "b").await.contains("does not take this token any more"));
-    let unknown = server.invitation("mnopqr", &server.authority);
-    assert!(refusal(&unknown, "b").await.contains("does not take this token any more"));
-    let stranger = server.invitation("abcdef", &"ab".repeat(32));
-    assert!(refusal(&stranger, "b").await.contains("is not the server that the token is from"));
-    let mut nobody = invitation;
+    let config = server.create_token("abcdef", 60).await;
+    let expired = server.create_token("ghijkl", -1).await;
+    assert!(join_error(&expired, "b").await.contains("does not take this token any more"));
+    let unknown = server.join_config("mnopqr", &server.ca_hash);
+    assert!(join_error(&unknown, "b").await.contains("does not take this token any more"));
+    let wrong_ca = server.join_config("abcdef", &"ab".repeat(32));
+    assert!(join_error(&wrong_ca, "b").await.contains("is not the server that the token is from"));
+    let mut unreachable = config;
     let free =
         std::net::TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a free port");
-    nobody.server = invitation::Address(format!("https://{free}").parse().expect("an address"));
-    assert!(refusal(&nobody, "b").await.contains("nobody answers at"));
+    unreachable.server = join_config::Address(format!("https://{free}").parse().expect("an address"));
+    assert!(join_error(&unreachable, "b").await.contains("nobody answers at"));
 }

@@ -9,25 +9,25 @@ use apimachinery::spelling;
 use clap::ArgAction;
 use serde_json::{Map, Value};
 
-use super::{Said, flags};
+use super::{RawSettings, flags};
 
 /// How the file begins that stead writes.
-const HEAD: &str = "\
+const HEADER: &str = "\
 # What the flags of `stead up` said at earlier starts: the next one does the same without them. Another value of a flag
 # replaces what is here, and `stead up --forget NAME` removes it.
 ";
 
 /// Whether a file may name settings that this stead does not have.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Unknown {
+pub(super) enum UnknownSettings {
     /// A user wrote it, and made a mistake.
-    Refused,
+    Reject,
     /// A newer stead wrote it, and knows more.
-    Ignored,
+    Ignore,
 }
 
 /// What a settings file says; `None` when there is none. Every value is one that its flag takes.
-pub(super) fn read(path: &Path, names: &[String], unknown: Unknown) -> Result<Option<Said>> {
+pub(super) fn read(path: &Path, names: &[String], unknown: UnknownSettings) -> Result<Option<RawSettings>> {
     let bytes = match std::fs::read(path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -42,7 +42,7 @@ pub(super) fn read(path: &Path, names: &[String], unknown: Unknown) -> Result<Op
         .with_context(|| format!("cannot use the settings in {}", path.display()))
 }
 
-fn parse(text: &str, names: &[String], unknown: Unknown) -> Result<Said> {
+fn parse(text: &str, names: &[String], unknown: UnknownSettings) -> Result<RawSettings> {
     // As editors save it: with a mark in front, and lines that are indented by tabs, which YAML refuses.
     let text = text.trim_start_matches('\u{feff}').replace('\t', "  ");
     let mut documents = apimachinery::yaml::parse(&text)?.into_iter().filter(|document| !document.is_null());
@@ -51,38 +51,38 @@ fn parse(text: &str, names: &[String], unknown: Unknown) -> Result<Said> {
         (Some(Value::Object(fields)), None) => fields,
         _ => bail!("write one setting a line, like `listen: 127.0.0.1:6443`"),
     };
-    let mut said = Said::default();
+    let mut raw = RawSettings::default();
     for (name, value) in &fields {
-        let place = Place::of(&text, name);
+        let location = SourceLocation::find(&text, name);
         if names.contains(name) {
-            let values = values(name, value, &place).with_context(|| place.shown())?;
-            said.0.insert(name.clone(), values);
-        } else if unknown == Unknown::Refused {
+            let values = values(name, value, &location).with_context(|| location.describe())?;
+            raw.0.insert(name.clone(), values);
+        } else if unknown == UnknownSettings::Reject {
             let names = names.iter().map(String::as_str);
             let hint = match spelling::nearest(name, names.clone()) {
-                Some(near) => format!("did you mean {near:?}?"),
+                Some(suggestion) => format!("did you mean {suggestion:?}?"),
                 None => format!("there are {}", names.collect::<Vec<_>>().join(", ")),
             };
-            return Err(anyhow!("unknown setting {name:?}: {hint}").context(place.shown()));
+            return Err(anyhow!("unknown setting {name:?}: {hint}").context(location.describe()));
         }
     }
-    Ok(said)
+    Ok(raw)
 }
 
 /// Where in a text a setting stands.
-struct Place<'a> {
+struct SourceLocation<'a> {
     line: usize,
     /// From there on.
     text: &'a str,
 }
 
-impl<'a> Place<'a> {
+impl<'a> SourceLocation<'a> {
     /// Names stand at the beginning of a line, but for braces and quotes.
-    fn of(text: &'a str, name: &str) -> Self {
-        let begins = |line: &str| line.trim_start_matches([' ', '{', '"', '\'']).starts_with(name);
+    fn find(text: &'a str, name: &str) -> Self {
+        let starts_with_name = |line: &str| line.trim_start_matches([' ', '{', '"', '\'']).starts_with(name);
         let mut offset = 0;
         for (line, number) in text.split_inclusive('\n').zip(1..) {
-            if begins(line) {
+            if starts_with_name(line) {
                 return Self { line: number, text: &text[offset..] };
             }
             offset += line.len();
@@ -90,40 +90,40 @@ impl<'a> Place<'a> {
         Self { line: 1, text }
     }
 
-    fn shown(&self) -> String {
+    fn describe(&self) -> String {
         format!("line {}", self.line)
     }
 
     /// Whether the setting's own lines have this word.
-    fn has(&self, word: &str) -> bool {
+    fn contains_word(&self, word: &str) -> bool {
         let (first, rest) = self.text.split_once('\n').unwrap_or((self.text, ""));
         let rest = rest.lines().take_while(|line| line.starts_with([' ', '-']));
-        let is_between = |letter: char| letter.is_whitespace() || "[]{},".contains(letter);
-        std::iter::once(first).chain(rest).any(|line| line.split(is_between).any(|found| found == word))
+        let is_separator = |letter: char| letter.is_whitespace() || "[]{},".contains(letter);
+        std::iter::once(first).chain(rest).any(|line| line.split(is_separator).any(|token| token == word))
     }
 }
 
 /// The values of a setting as its flag is given them.
-fn values(name: &str, value: &Value, place: &Place<'_>) -> Result<Vec<String>> {
+fn values(name: &str, value: &Value, location: &SourceLocation<'_>) -> Result<Vec<String>> {
     let flag = flags().into_iter().find(|flag| flag.get_long() == Some(name)).context("no such flag")?;
     let values = match value {
         Value::Array(_) if !matches!(flag.get_action(), ArgAction::Append) => {
             bail!("{name} takes one value, and not a list")
         }
         Value::Array(items) => {
-            items.iter().map(|item| word(name, item, place)).collect::<Result<Vec<_>>>()?
+            items.iter().map(|item| scalar_text(name, item, location)).collect::<Result<Vec<_>>>()?
         }
-        one => vec![word(name, one, place)?],
+        single => vec![scalar_text(name, single, location)?],
     };
-    let said = Said([(name.to_owned(), values.clone())].into());
-    match said.read() {
+    let raw = RawSettings([(name.to_owned(), values.clone())].into());
+    match raw.parse() {
         Ok(_) => Ok(values),
         Err(error) => bail!("{name}: {}", reason(&error)),
     }
 }
 
 /// A value as text.
-fn word(name: &str, value: &Value, place: &Place<'_>) -> Result<String> {
+fn scalar_text(name: &str, value: &Value, location: &SourceLocation<'_>) -> Result<String> {
     match value {
         Value::String(text) => Ok(text.clone()),
         Value::Null => bail!("{name} has no value: write one, or put a # before the line"),
@@ -131,20 +131,20 @@ fn word(name: &str, value: &Value, place: &Place<'_>) -> Result<String> {
         other => {
             let text = other.to_string();
             // `yes` is a truth value, and 010 is 8: right only where nobody meant the letters.
-            let is_meant = name == "no-node" || place.has(&text);
-            if is_meant { Ok(text) } else { bail!("{name} reads as {text}: put quotes around the value") }
+            let is_literal = name == "no-node" || location.contains_word(&text);
+            if is_literal { Ok(text) } else { bail!("{name} reads as {text}: put quotes around the value") }
         }
     }
 }
 
 /// The settings as the text of a file.
-pub(super) fn write(said: &Said) -> String {
+pub(super) fn write(raw: &RawSettings) -> String {
     let value = |values: &Vec<String>| match values.as_slice() {
-        [one] => Value::from(one.as_str()),
+        [single] => Value::from(single.as_str()),
         several => Value::from(several.to_vec()),
     };
-    let fields = said.0.iter().map(|(name, values)| (name.clone(), value(values)));
-    HEAD.to_owned() + &apimachinery::yaml::to_string(&Value::Object(fields.collect()))
+    let fields = raw.0.iter().map(|(name, values)| (name.clone(), value(values)));
+    HEADER.to_owned() + &apimachinery::yaml::to_string(&Value::Object(fields.collect()))
 }
 
 /// What is wrong with a value, without clap's frame around it.

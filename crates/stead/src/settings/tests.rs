@@ -4,12 +4,12 @@ use super::*;
 use crate::instance::Instance;
 
 /// A data directory, and a settings file beside it.
-struct Home {
+struct Fixture {
     dir: tempfile::TempDir,
     instance: Instance,
 }
 
-impl Home {
+impl Fixture {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let instance = Instance::open(&dir.path().join("data")).unwrap();
@@ -21,33 +21,34 @@ impl Home {
     }
 
     /// What is in force when stead is started with these flags, which it remembers.
-    fn starts(&self, flags: &[&str]) -> Result<InForce, String> {
+    fn start(&self, flags: &[&str]) -> Result<EffectiveSettings, String> {
         let command = Settings::augment_args(clap::Command::new("up").no_binary_name(true));
         let mut matches = command.try_get_matches_from(flags).map_err(|error| error.to_string())?;
-        let said = Settings::from_arg_matches_mut(&mut matches).unwrap().said;
-        let asked = InForce::find(&said, &self.instance.dir, &[]).map_err(|error| format!("{error:#}"))?;
-        asked.remember(&self.instance).unwrap();
-        Ok(asked)
+        let raw = Settings::from_arg_matches_mut(&mut matches).unwrap().said;
+        let effective = EffectiveSettings::resolve(&raw, &self.instance.dir, &[])
+            .map_err(|error| format!("{error:#}"))?;
+        effective.save(&self.instance).unwrap();
+        Ok(effective)
     }
 
-    fn listens(&self, flags: &[&str]) -> String {
-        self.starts(flags).unwrap().settings.listen.to_string()
+    fn listen_address(&self, flags: &[&str]) -> String {
+        self.start(flags).unwrap().settings.listen.to_string()
     }
 
     /// What is said of a settings file with this text.
-    fn refuses(&self, text: &str) -> String {
+    fn file_error(&self, text: &str) -> String {
         std::fs::write(self.file(), text).unwrap();
-        let refusal = self.starts(&["--config", &self.file()]).unwrap_err();
-        let frame = format!("cannot use the settings in {}: ", self.file());
-        refusal.strip_prefix(&frame).unwrap_or_else(|| panic!("{refusal}")).to_owned()
+        let message = self.start(&["--config", &self.file()]).unwrap_err();
+        let prefix = format!("cannot use the settings in {}: ", self.file());
+        message.strip_prefix(&prefix).unwrap_or_else(|| panic!("{message}")).to_owned()
     }
 }
 
 #[test]
-fn a_start_without_flags_is_the_last_one_again() {
-    let home = Home::new();
-    assert_eq!(home.listens(&[]), "127.0.0.1:6443");
-    assert!(!home.instance.settings().exists(), "nothing is to be remembered");
+fn start_without_flags_reuses_saved_flags() {
+    let fixture = Fixture::new();
+    assert_eq!(fixture.listen_address(&[]), "127.0.0.1:6443");
+    assert!(!fixture.instance.settings().exists(), "nothing is to be remembered");
     let flags = [
         "--listen=0.0.0.0:7443",
         "--no-node",
@@ -57,13 +58,13 @@ fn a_start_without_flags_is_the_last_one_again() {
         "--eviction-hard=",
         "--image-gc-high-threshold=99",
     ];
-    let first = format!("{:?}", home.starts(&flags).unwrap().settings);
-    let again = home.starts(&[]).unwrap();
+    let first = format!("{:?}", fixture.start(&flags).unwrap().settings);
+    let second = fixture.start(&[]).unwrap();
     let without_source = |text: &str| text.split_once("config:").unwrap().1.to_owned();
-    assert_eq!(without_source(&format!("{:?}", again.settings)), without_source(&first));
-    assert!(again.settings.no_node && again.settings.registry_mirror.len() == 2);
+    assert_eq!(without_source(&format!("{:?}", second.settings)), without_source(&first));
+    assert!(second.settings.no_node && second.settings.registry_mirror.len() == 2);
     assert_eq!(
-        again.summary().unwrap(),
+        second.summary().unwrap(),
         "settings besides the defaults: listen 0.0.0.0:7443 (flag of an earlier start); no-node true (flag of an earlier \
          start); registry-mirror docker.io=http://127.0.0.1:5000,quay.io=http://…@127.0.0.1:5001 (flag of an earlier \
          start); eviction-hard \"\" (flag of an earlier start); image-gc-high-threshold 99 (flag of an earlier start); \
@@ -72,58 +73,63 @@ fn a_start_without_flags_is_the_last_one_again() {
 }
 
 #[test]
-fn a_default_that_is_asked_for_and_a_setting_that_is_to_be_forgotten_are_not_remembered() {
-    let home = Home::new();
-    home.starts(&["--listen=0.0.0.0:7443", "--no-node", "--dns-listen=127.0.0.1:53"]).unwrap();
-    let asked = home.starts(&["--listen=127.0.0.1:6443", "--no-node=false"]).unwrap();
-    assert!(!asked.settings.no_node);
+fn defaults_and_forgotten_settings_are_not_saved() {
+    let fixture = Fixture::new();
+    fixture.start(&["--listen=0.0.0.0:7443", "--no-node", "--dns-listen=127.0.0.1:53"]).unwrap();
+    let effective = fixture.start(&["--listen=127.0.0.1:6443", "--no-node=false"]).unwrap();
+    assert!(!effective.settings.no_node);
     assert_eq!(
-        asked.summary().unwrap(),
+        effective.summary().unwrap(),
         "settings besides the defaults: dns-listen 127.0.0.1:53 (flag of an earlier start)"
     );
     for forgotten in ["dns-listen", "all"] {
-        let asked = InForce::find(&Said::default(), &home.instance.dir, &[forgotten.to_owned()]).unwrap();
-        assert_eq!(asked.settings.dns_listen, None);
+        let effective = EffectiveSettings::resolve(
+            &RawSettings::default(),
+            &fixture.instance.dir,
+            &[forgotten.to_owned()],
+        )
+        .unwrap();
+        assert_eq!(effective.settings.dns_listen, None);
     }
-    assert_eq!(forgettable("dns-listen").unwrap(), "dns-listen");
-    let refusal = forgettable("node-name").unwrap_err();
+    assert_eq!(parse_forget_name("dns-listen").unwrap(), "dns-listen");
+    let message = parse_forget_name("node-name").unwrap_err();
     assert!(
-        refusal.starts_with("write config, listen, node-ip, no-node, ") && refusal.ends_with(", all"),
-        "{refusal}"
+        message.starts_with("write config, listen, node-ip, no-node, ") && message.ends_with(", all"),
+        "{message}"
     );
 }
 
 #[test]
-fn a_control_plane_alone_remembers_the_range_of_the_pods_that_it_may_get() {
-    let home = Home::new();
-    home.starts(&["--no-node", "--pod-cidr=10.50.0.0/16"]).unwrap();
-    let settings = home.starts(&["--no-node=false"]).unwrap().settings;
+fn pod_cidr_is_saved_without_a_node() {
+    let fixture = Fixture::new();
+    fixture.start(&["--no-node", "--pod-cidr=10.50.0.0/16"]).unwrap();
+    let settings = fixture.start(&["--no-node=false"]).unwrap().settings;
     assert_eq!((settings.no_node, settings.pod_cidr.to_string().as_str()), (false, "10.50.0.0/16"));
 }
 
 #[test]
-fn a_flag_goes_before_the_file_and_the_file_before_earlier_flags() {
-    let home = Home::new();
-    home.starts(&["--listen=127.0.0.1:1", "--dns-listen=127.0.0.1:53"]).unwrap();
-    std::fs::write(home.file(), "listen: 127.0.0.1:2\n").unwrap();
-    let config = home.file();
-    assert_eq!(home.listens(&["--config", &config]), "127.0.0.1:2");
+fn flag_overrides_file_and_file_overrides_saved_flags() {
+    let fixture = Fixture::new();
+    fixture.start(&["--listen=127.0.0.1:1", "--dns-listen=127.0.0.1:53"]).unwrap();
+    std::fs::write(fixture.file(), "listen: 127.0.0.1:2\n").unwrap();
+    let config = fixture.file();
+    assert_eq!(fixture.listen_address(&["--config", &config]), "127.0.0.1:2");
     // Which file it is need not be said again.
-    assert_eq!(home.listens(&[]), "127.0.0.1:2");
-    assert_eq!(home.listens(&["--listen=127.0.0.1:3"]), "127.0.0.1:3");
-    assert_eq!(home.listens(&[]), "127.0.0.1:2");
+    assert_eq!(fixture.listen_address(&[]), "127.0.0.1:2");
+    assert_eq!(fixture.listen_address(&["--listen=127.0.0.1:3"]), "127.0.0.1:3");
+    assert_eq!(fixture.listen_address(&[]), "127.0.0.1:2");
     std::fs::write(&config, "#listen: 127.0.0.1:2\n").unwrap();
-    let asked = home.starts(&[]).unwrap();
+    let effective = fixture.start(&[]).unwrap();
     assert_eq!(
-        asked.settings.listen.to_string(),
+        effective.settings.listen.to_string(),
         "127.0.0.1:6443",
         "what the file replaced does not come back"
     );
-    assert_eq!(asked.settings.dns_listen.unwrap().to_string(), "127.0.0.1:53");
+    assert_eq!(effective.settings.dns_listen.unwrap().to_string(), "127.0.0.1:53");
     std::fs::remove_file(&config).unwrap();
-    let refusal = home.starts(&[]).unwrap_err();
+    let message = fixture.start(&[]).unwrap_err();
     assert_eq!(
-        refusal,
+        message,
         format!(
             "there is no settings file {config}: name the right one with --config FILE, or do without it with --forget config"
         )
@@ -131,20 +137,20 @@ fn a_flag_goes_before_the_file_and_the_file_before_earlier_flags() {
 }
 
 #[test]
-fn a_file_is_read_as_people_save_it() {
-    let home = Home::new();
+fn file_may_have_bom_crlf_and_tabs() {
+    let fixture = Fixture::new();
     let text = "\u{feff}# mine\r\nlisten:\t127.0.0.1:7\r\nno-node: yes\r\nregistry-mirror:\r\n\t- docker.io=http://127.0.0.1:5000\r\n\
                 image-gc-high-threshold: 90\r\neviction-hard: \"\"\r\nallowed-unsafe-sysctls: kernel.msg*";
-    std::fs::write(home.file(), text).unwrap();
-    let settings = home.starts(&["--config", &home.file()]).unwrap().settings;
+    std::fs::write(fixture.file(), text).unwrap();
+    let settings = fixture.start(&["--config", &fixture.file()]).unwrap().settings;
     assert_eq!(settings.listen.to_string(), "127.0.0.1:7");
     assert!(settings.no_node);
     assert_eq!((settings.registry_mirror.len(), settings.allowed_unsafe_sysctls.len()), (1, 1));
 }
 
 #[test]
-fn what_is_wrong_in_a_file_is_told_with_its_line() {
-    let home = Home::new();
+fn file_errors_include_line_number() {
+    let fixture = Fixture::new();
     let cases = [
         ("# one\nlisten: localhost\n", "line 2: listen: write an IP address and a port, like 127.0.0.1:6443"),
         ("\n\nlisen: 127.0.0.1:1\n", "line 3: unknown setting \"lisen\": did you mean \"listen\"?"),
@@ -161,40 +167,42 @@ fn what_is_wrong_in_a_file_is_told_with_its_line() {
         ("listen 127.0.0.1:1\n", "write one setting a line, like `listen: 127.0.0.1:6443`"),
     ];
     for (text, expect) in cases {
-        assert_eq!(home.refuses(text), expect, "{text:?}");
+        assert_eq!(fixture.file_error(text), expect, "{text:?}");
     }
-    let refusal = home.refuses("data-dir: /elsewhere\n");
+    let message = fixture.file_error("data-dir: /elsewhere\n");
     assert!(
-        refusal.starts_with("line 1: unknown setting \"data-dir\": there are listen, node-name, "),
-        "{refusal}"
+        message.starts_with("line 1: unknown setting \"data-dir\": there are listen, node-name, "),
+        "{message}"
     );
-    assert!(!refusal.contains("config"), "{refusal}");
+    assert!(!message.contains("config"), "{message}");
 }
 
 #[test]
-fn what_a_newer_stead_remembers_keeps_no_older_one_from_starting() {
-    let home = Home::new();
-    std::fs::write(home.instance.settings(), "listen: 127.0.0.1:8\nteleport: on\n").unwrap();
-    assert_eq!(home.listens(&[]), "127.0.0.1:8");
+fn unknown_saved_settings_are_ignored() {
+    let fixture = Fixture::new();
+    std::fs::write(fixture.instance.settings(), "listen: 127.0.0.1:8\nteleport: on\n").unwrap();
+    assert_eq!(fixture.listen_address(&[]), "127.0.0.1:8");
 }
 
 #[test]
-fn the_file_that_is_installed_shows_every_setting_with_its_default() {
+fn packaged_file_lists_every_setting_with_default() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../packaging/stead.yaml");
-    let home = Home::new();
-    let asked = home.starts(&["--config", path.to_str().unwrap()]).unwrap();
-    assert_eq!(asked.summary().unwrap().matches(';').count(), 0, "it says nothing as it is");
+    let fixture = Fixture::new();
+    let effective = fixture.start(&["--config", path.to_str().unwrap()]).unwrap();
+    assert_eq!(effective.summary().unwrap().matches(';').count(), 0, "it says nothing as it is");
 
     let text = std::fs::read_to_string(path).unwrap();
-    let shown = |line: &str| {
+    let uncomment = |line: &str| {
         line.strip_prefix('#').filter(|rest| !rest.is_empty() && !rest.starts_with(' ')).map(str::to_owned)
     };
-    let text: Vec<String> = text.lines().filter_map(shown).collect();
-    std::fs::write(home.file(), text.join("\n")).unwrap();
-    let said = file::read(Path::new(&home.file()), &file_names(), file::Unknown::Refused).unwrap().unwrap();
+    let text: Vec<String> = text.lines().filter_map(uncomment).collect();
+    std::fs::write(fixture.file(), text.join("\n")).unwrap();
+    let raw = file::read(Path::new(&fixture.file()), &file_setting_names(), file::UnknownSettings::Reject)
+        .unwrap()
+        .unwrap();
     for flag in flags() {
         let name = flag.get_long().unwrap();
-        let Some(values) = said.0.get(name) else {
+        let Some(values) = raw.0.get(name) else {
             assert_eq!(name, CONFIG, "is missing");
             continue;
         };

@@ -7,38 +7,38 @@ use std::str::FromStr;
 use store::{Endpoint, TlsFiles};
 
 /// The names of the flags. What they say is kept in a file of its own.
-pub(crate) const NAMES: [&str; 5] =
+pub(crate) const FLAG_NAMES: [&str; 5] =
     ["store", "store-cafile", "store-certfile", "store-keyfile", "store-prefix"];
 
 /// What keys in etcd begin with, unless somebody says otherwise.
-const PREFIX: &str = "/stead";
+const DEFAULT_PREFIX: &str = "/stead";
 
 /// Where a state can be.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum Backend {
     /// In a file of the data directory.
     #[default]
     Embedded,
     /// In an etcd that stead starts and ends.
-    Own,
+    Managed,
     /// In one that somebody else looks after: its members.
     Etcd(Vec<Endpoint>),
 }
 
-impl Place {
+impl Backend {
     /// Whether it is outside the data directory.
-    pub(super) fn is_foreign(&self) -> bool {
+    pub(super) fn is_external(&self) -> bool {
         matches!(self, Self::Etcd(_))
     }
 }
 
-impl FromStr for Place {
+impl FromStr for Backend {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         match text {
             "embedded" => Ok(Self::Embedded),
-            "etcd" => Ok(Self::Own),
+            "etcd" => Ok(Self::Managed),
             urls if urls.contains("://") => {
                 urls.split(',').map(str::parse).collect::<Result<_, _>>().map(Self::Etcd)
             }
@@ -47,11 +47,11 @@ impl FromStr for Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Backend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Embedded => f.write_str("embedded"),
-            Self::Own => f.write_str("etcd"),
+            Self::Managed => f.write_str("etcd"),
             Self::Etcd(endpoints) => {
                 let endpoints: Vec<String> = endpoints.iter().map(ToString::to_string).collect();
                 f.write_str(&endpoints.join(","))
@@ -62,15 +62,15 @@ impl fmt::Display for Place {
 
 /// A place, and what it takes to get in.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Spot {
-    pub(crate) place: Place,
+pub(crate) struct StoreLocation {
+    pub(crate) backend: Backend,
     pub(crate) tls: TlsFiles,
     pub(crate) prefix: String,
 }
 
-impl Default for Spot {
+impl Default for StoreLocation {
     fn default() -> Self {
-        Self { place: Place::default(), tls: TlsFiles::default(), prefix: PREFIX.to_owned() }
+        Self { backend: Backend::default(), tls: TlsFiles::default(), prefix: DEFAULT_PREFIX.to_owned() }
     }
 }
 
@@ -79,14 +79,14 @@ impl Default for Spot {
 pub(crate) struct Flags {
     /// Where a new stead keeps its state: embedded (a file), etcd (stead looks after it), or the URLs of yours
     #[arg(long, value_name = "embedded|etcd|URL,…", default_value = "embedded", hide_default_value = true)]
-    store: Place,
+    store: Backend,
     #[command(flatten)]
-    access: Access,
+    access: EtcdAccess,
 }
 
 /// How to get into an etcd.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct Access {
+pub(super) struct EtcdAccess {
     /// Certificate of the authority that signed etcd's
     #[arg(long, value_name = "FILE")]
     store_cafile: Option<PathBuf>,
@@ -97,14 +97,14 @@ pub(super) struct Access {
     #[arg(long, value_name = "FILE")]
     store_keyfile: Option<PathBuf>,
     /// What the keys in etcd begin with
-    #[arg(long, value_name = "PREFIX", default_value = PREFIX)]
+    #[arg(long, value_name = "PREFIX", default_value = DEFAULT_PREFIX)]
     store_prefix: String,
 }
 
-impl Access {
-    pub(super) fn spot(&self, place: Place) -> Spot {
-        if !place.is_foreign() {
-            return Spot { place, ..Spot::default() };
+impl EtcdAccess {
+    pub(super) fn location(&self, backend: Backend) -> StoreLocation {
+        if !backend.is_external() {
+            return StoreLocation { backend, ..StoreLocation::default() };
         }
         // The next start may be made in another folder.
         let absolute = |path: &Option<PathBuf>| {
@@ -115,19 +115,19 @@ impl Access {
             certificate: absolute(&self.store_certfile),
             key: absolute(&self.store_keyfile),
         };
-        Spot { place, tls, prefix: self.store_prefix.clone() }
+        StoreLocation { backend, tls, prefix: self.store_prefix.clone() }
     }
 }
 
 impl Flags {
     /// What they ask for.
-    pub(crate) fn spot(&self) -> Spot {
-        self.access.spot(self.store.clone())
+    pub(crate) fn location(&self) -> StoreLocation {
+        self.access.location(self.store.clone())
     }
 
     /// Whether they ask for something else than everybody gets.
-    pub(super) fn are_given(&self) -> bool {
-        self.store != Place::Embedded
+    pub(super) fn is_non_default(&self) -> bool {
+        self.store != Backend::Embedded
     }
 }
 
@@ -136,15 +136,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_written_as_they_are_read() {
+    fn backend_round_trips_through_text() {
         for text in ["embedded", "etcd", "https://10.0.0.1:2379,https://10.0.0.2:2379"] {
-            assert_eq!(text.parse::<Place>().unwrap().to_string(), text);
+            assert_eq!(text.parse::<Backend>().unwrap().to_string(), text);
         }
-        for (text, refusal) in [
+        for (text, expected_error) in [
             ("consul", "write embedded, etcd, or the addresses of yours, like https://HOST:2379"),
             ("https://a:1,b:2", "\"b:2\" is no address of etcd: write https://HOST:2379"),
         ] {
-            assert_eq!(text.parse::<Place>().unwrap_err(), refusal);
+            assert_eq!(text.parse::<Backend>().unwrap_err(), expected_error);
         }
     }
 }

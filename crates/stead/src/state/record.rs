@@ -12,54 +12,55 @@ use anyhow::{Context, Result, anyhow};
 use serde::{Deserialize, Serialize};
 use store::{Etcd, OpenEtcdError, TlsFiles};
 
-use super::flags::{Place, Spot};
-use super::own;
+use super::flags::{Backend, StoreLocation};
+use super::managed_etcd;
 use crate::files;
 use crate::instance::Instance;
 
 /// See the module.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Record {
+pub(super) struct StoreRecord {
     #[serde(flatten)]
-    pub(super) state: Kept,
+    pub(super) state: StoreConfig,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) remnants: Vec<Kept>,
+    pub(super) remnants: Vec<StoreConfig>,
     /// Only where other servers use the state, too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) shared: Option<Shared>,
+    pub(super) shared: Option<EtcdMembership>,
 }
 
 /// What one of several servers knows of an etcd that they run themselves. For one of somebody else's it is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Shared {
+pub(super) struct EtcdMembership {
     /// The member to which the data in `DIR/etcd` belongs, as etcd calls it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) member: Option<u64>,
     /// Where clients reach the members of the others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) others: Vec<String>,
+    #[serde(rename = "others")]
+    pub(super) other_endpoints: Vec<String>,
 }
 
 /// A state, or a part of one, somewhere.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Kept {
+pub(super) struct StoreConfig {
     /// Its name, which says to an etcd whose it is.
     pub(super) name: String,
     #[serde(flatten)]
-    pub(super) spot: Spot,
+    pub(super) location: StoreLocation,
 }
 
-impl Kept {
+impl StoreConfig {
     /// One that is not there yet.
-    pub(super) fn new(spot: Spot) -> Self {
-        Self { name: format!("{:032x}", rand::random::<u128>()), spot }
+    pub(super) fn new(location: StoreLocation) -> Self {
+        Self { name: format!("{:032x}", rand::random::<u128>()), location }
     }
 }
 
 /// A spot as it stands in the file.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-struct Written {
+struct SerializedLocation {
     store: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cafile: Option<PathBuf>,
@@ -71,24 +72,26 @@ struct Written {
     prefix: String,
 }
 
-impl Serialize for Spot {
+impl Serialize for StoreLocation {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { place, tls, prefix } = self.clone();
+        let Self { backend, tls, prefix } = self.clone();
         let TlsFiles { authority: cafile, certificate: certfile, key: keyfile } = tls;
-        Written { store: place.to_string(), cafile, certfile, keyfile, prefix }.serialize(serializer)
+        SerializedLocation { store: backend.to_string(), cafile, certfile, keyfile, prefix }
+            .serialize(serializer)
     }
 }
 
-impl<'de> Deserialize<'de> for Spot {
+impl<'de> Deserialize<'de> for StoreLocation {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let Written { store, cafile, certfile, keyfile, prefix } = Written::deserialize(deserializer)?;
-        let place: Place = store.parse().map_err(serde::de::Error::custom)?;
+        let SerializedLocation { store, cafile, certfile, keyfile, prefix } =
+            SerializedLocation::deserialize(deserializer)?;
+        let backend: Backend = store.parse().map_err(serde::de::Error::custom)?;
         let tls = TlsFiles { authority: cafile, certificate: certfile, key: keyfile };
-        Ok(Self { place, tls, prefix })
+        Ok(Self { backend, tls, prefix })
     }
 }
 
-impl Record {
+impl StoreRecord {
     /// What the file says; `None` when there is none.
     pub(super) fn read(instance: &Instance) -> Result<Option<Self>> {
         let path = instance.store_record();
@@ -108,41 +111,42 @@ impl Record {
     }
 
     /// Changes what the file says now: others of this process may have written meanwhile.
-    pub(super) fn change(instance: &Instance, change: impl FnOnce(&mut Self)) -> Result<()> {
-        static ALONE: Mutex<()> = Mutex::new(());
-        let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(super) fn update(instance: &Instance, change: impl FnOnce(&mut Self)) -> Result<()> {
+        static LOCK: Mutex<()> = Mutex::new(());
+        let _guard = LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let mut record = Self::read(instance)?.unwrap_or_default();
         change(&mut record);
         record.write(instance)
     }
 
     /// Of a start that has failed, nothing stays.
-    pub(super) fn forget(instance: &Instance) {
+    pub(super) fn delete(instance: &Instance) {
         let _ = std::fs::remove_file(instance.store_record());
     }
 }
 
 /// Removes what moves have left where the state is not. Nobody may be moving it.
 pub(super) async fn remove_remnants(instance: &Instance) -> Result<()> {
-    let Some(record) = Record::read(instance)? else { return Ok(()) };
+    let Some(record) = StoreRecord::read(instance)? else { return Ok(()) };
     for remnant in &record.remnants {
         // There is one file, and one etcd of our own: where the state is there, it has taken the remnant's place.
-        let is_replaced = !remnant.spot.place.is_foreign() && remnant.spot.place == record.state.spot.place;
+        let is_replaced = !remnant.location.backend.is_external()
+            && remnant.location.backend == record.state.location.backend;
         if !is_replaced {
             remove(instance, remnant).await?;
         }
-        Record::change(instance, |record| record.remnants.retain(|held| held.name != remnant.name))?;
+        StoreRecord::update(instance, |record| record.remnants.retain(|entry| entry.name != remnant.name))?;
     }
     Ok(())
 }
 
 /// Removes what there is of a state.
-pub(super) async fn remove(instance: &Instance, kept: &Kept) -> Result<()> {
-    match kept.spot.place {
-        Place::Embedded => instance.remove_state(),
-        Place::Own => own::remove(instance),
-        Place::Etcd(_) => {
-            let (_, options) = super::reach(instance, kept)?;
+pub(super) async fn remove(instance: &Instance, config: &StoreConfig) -> Result<()> {
+    match config.location.backend {
+        Backend::Embedded => instance.remove_state(),
+        Backend::Managed => managed_etcd::remove(instance),
+        Backend::Etcd(_) => {
+            let (_, options) = super::prepare_etcd(instance, config)?;
             match Etcd::remove(&options).await {
                 // Another one has taken its place.
                 Ok(()) | Err(OpenEtcdError::InUse { .. }) => Ok(()),
@@ -157,19 +161,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_is_read_as_it_was_written() {
+    fn record_round_trips() {
         let home = tempfile::tempdir().unwrap();
         let instance = Instance::open(home.path()).unwrap();
-        assert_eq!(Record::read(&instance).unwrap(), None);
+        assert_eq!(StoreRecord::read(&instance).unwrap(), None);
         let tls = TlsFiles { authority: Some("/ca.crt".into()), ..TlsFiles::default() };
-        let place = "https://10.0.0.1:2379".parse().unwrap();
-        let state = Kept::new(Spot { place, tls, prefix: "/stead".into() });
-        let shared = Some(Shared { member: Some(u64::MAX), others: vec!["https://10.0.0.2:2379".into()] });
-        let record = Record { state, remnants: vec![Kept::new(Spot::default())], shared };
+        let backend = "https://10.0.0.1:2379".parse().unwrap();
+        let state = StoreConfig::new(StoreLocation { backend, tls, prefix: "/stead".into() });
+        let shared = Some(EtcdMembership {
+            member: Some(u64::MAX),
+            other_endpoints: vec!["https://10.0.0.2:2379".into()],
+        });
+        let record =
+            StoreRecord { state, remnants: vec![StoreConfig::new(StoreLocation::default())], shared };
         record.write(&instance).unwrap();
-        assert_eq!(Record::read(&instance).unwrap(), Some(record));
+        assert_eq!(StoreRecord::read(&instance).unwrap(), Some(record));
         std::fs::write(instance.store_record(), "{").unwrap();
-        let refusal = Record::read(&instance).unwrap_err().to_string();
-        assert!(refusal.contains("store.json does not say where the state is"), "{refusal}");
+        let message = StoreRecord::read(&instance).unwrap_err().to_string();
+        assert!(message.contains("store.json does not say where the state is"), "{message}");
     }
 }

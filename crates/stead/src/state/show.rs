@@ -8,32 +8,32 @@ use k8s_openapi::List;
 use k8s_openapi::api::core::v1::Node;
 use planner::servers::Servers;
 
-use super::flags::Place;
-use super::record::Record;
+use super::flags::Backend;
+use super::record::StoreRecord;
 use crate::instance::Instance;
 use crate::join;
 
 /// How long the servers may take to say who leads.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Prints it.
 pub(super) fn show(instance: &Instance) -> Result<()> {
     if instance.has_joined() {
         say!("the state is with the servers: this machine only runs pods");
     } else {
-        let record = Record::read(instance)?.unwrap_or_default();
-        say!("{}", described(&record.state.spot.place, instance));
-        if !instance.is_one_of_servers() {
+        let record = StoreRecord::read(instance)?.unwrap_or_default();
+        say!("{}", describe_backend(&record.state.location.backend, instance));
+        if !instance.is_ha_server() {
             return Ok(());
         }
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let asked = runtime.block_on(async {
-        let asked = tokio::time::timeout(PATIENCE, servers(instance)).await;
-        asked.unwrap_or_else(|_| bail!("no server answers"))
+    let result = runtime.block_on(async {
+        let result = tokio::time::timeout(REQUEST_TIMEOUT, servers(instance)).await;
+        result.unwrap_or_else(|_| bail!("no server answers"))
     });
-    match asked {
-        Ok(Some(servers)) => say!("{}", told(&servers)),
+    match result {
+        Ok(Some(servers)) => say!("{}", describe_servers(&servers)),
         // One that was alone when the others were asked.
         Ok(None) => {}
         Err(error) => say!("which server leads is not known: {error:#}"),
@@ -42,25 +42,25 @@ pub(super) fn show(instance: &Instance) -> Result<()> {
 }
 
 /// A place in words.
-pub(super) fn described(place: &Place, instance: &Instance) -> String {
-    match place {
-        Place::Embedded => format!("the state is in {}", instance.state().display()),
-        Place::Own => {
+pub(super) fn describe_backend(backend: &Backend, instance: &Instance) -> String {
+    match backend {
+        Backend::Embedded => format!("the state is in {}", instance.state().display()),
+        Backend::Managed => {
             format!("the state is in an etcd that stead looks after, in {}", instance.etcd_data().display())
         }
-        Place::Etcd(_) => format!("the state is in etcd at {place}"),
+        Backend::Etcd(_) => format!("the state is in etcd at {backend}"),
     }
 }
 
 /// The servers as any of them knows them.
 async fn servers(instance: &Instance) -> Result<Option<Servers>> {
-    let client = join::nearest(instance).await?;
+    let client = join::local_first_client(instance).await?;
     let nodes: List<Node> =
         client.request(Request::get("/api/v1/nodes").body(Vec::new())?).await.context("no server answers")?;
     Ok(Servers::from_nodes(&nodes.items))
 }
 
-fn told(servers: &Servers) -> String {
+fn describe_servers(servers: &Servers) -> String {
     let names: Vec<&str> = servers.ready.keys().map(String::as_str).collect();
     let leader = servers.leader.as_deref().unwrap_or("nobody");
     format!("{leader} leads the servers {}: {}", names.join(", "), servers.summary())

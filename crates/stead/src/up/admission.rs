@@ -10,28 +10,28 @@ use serde_json::Value;
 use store::Candidate;
 use tokio::sync::{Mutex, Notify, watch};
 
-use super::keys::{self, Keeper};
-use super::reach;
+use super::advertise;
+use super::keys::{self, KeyCoordinator};
 use crate::instance::Instance;
-use crate::join::{self, Asked, Given};
+use crate::join::{self, ServerJoinRequest, ServerJoinResponse};
 use crate::settings::Settings;
 use crate::state::{self, State};
 
 /// What a server asks below `/servers/` that was away: where the state is.
-pub(super) const WHEREABOUTS: &str = "whereabouts";
+pub(super) const STORE_LOCATION: &str = "whereabouts";
 /// After how many seconds to ask again when this server is not ready for others yet.
-const SOON: u64 = 1;
+const RETRY_AFTER_SECONDS: u64 = 1;
 
 /// A server that is alone: it becomes one of several when the first other one asks, which is told to ask again.
-pub(super) struct FirstOther {
+pub(super) struct StandaloneAdmission {
     instance: Instance,
     /// Nothing where no node runs.
     node: Option<String>,
     listen: SocketAddr,
-    wanted: Notify,
+    restart_requested: Notify,
 }
 
-impl FirstOther {
+impl StandaloneAdmission {
     pub(super) fn new(
         instance: &Instance,
         node: Option<String>,
@@ -39,18 +39,20 @@ impl FirstOther {
         settings: &Settings,
     ) -> Arc<Self> {
         let node = node.filter(|_| !settings.no_node);
-        Arc::new(Self { instance: instance.clone(), node, listen, wanted: Notify::new() })
+        Arc::new(Self { instance: instance.clone(), node, listen, restart_requested: Notify::new() })
     }
 
     /// Resolves when this server is to start again as one of several.
-    pub(super) async fn wanted(&self) {
-        self.wanted.notified().await;
+    pub(super) async fn restart_requested(&self) {
+        self.restart_requested.notified().await;
     }
 
     /// Machines that have joined know where this server is, if it was one of several before.
-    pub(super) async fn keep_address(&self, api: &ApiServer) -> anyhow::Result<()> {
+    pub(super) async fn update_address(&self, api: &ApiServer) -> anyhow::Result<()> {
         let known = api.peers().await.map_err(|status| anyhow::anyhow!("{status}"))?;
-        let (Some(known), Ok(address)) = (known.first(), reach::outward(self.listen)) else { return Ok(()) };
+        let (Some(known), Ok(address)) = (known.first(), advertise::advertise_address(self.listen)) else {
+            return Ok(());
+        };
         if Some(&known.name) == self.node.as_ref() && known.address != address {
             api.publish_address(&known.name, address).await.map_err(|status| anyhow::anyhow!("{status}"))?;
         }
@@ -58,7 +60,7 @@ impl FirstOther {
     }
 
     /// Who it is for the others.
-    fn me(&self) -> Result<Server, String> {
+    fn local_server(&self) -> Result<Server, String> {
         if !state::is_shared(&self.instance).map_err(|error| format!("{error:#}"))? {
             return Err(format!(
                 "the state is in a file of the server, which others cannot use: move it first, there, with `{} etcd`",
@@ -68,22 +70,22 @@ impl FirstOther {
         let name = self.node.clone().ok_or(
             "the server runs without a node (--no-node), and servers know each other by their nodes: start it with one",
         )?;
-        let address = reach::outward(self.listen).map_err(|error| error.to_string())?;
+        let address = advertise::advertise_address(self.listen).map_err(|error| error.to_string())?;
         Ok(Server { name, address, is_ready: true })
     }
 }
 
-impl Admission for FirstOther {
+impl Admission for StandaloneAdmission {
     fn admit<'a>(&'a self, api: &'a ApiServer, _: Value) -> BoxFuture<'a, Result<Value, Status>> {
         Box::pin(async move {
-            let me = self.me().map_err(Status::bad_request)?;
-            let enrolled = join::enrol(api, &me, &self.instance).await;
+            let local = self.local_server().map_err(Status::bad_request)?;
+            let enrolled = join::enrol(api, &local, &self.instance).await;
             enrolled.map_err(|error| Status::internal(format!("{error:#}")))?;
             tracing::info!("another server is to come in: starting again as one of several");
-            self.wanted.notify_one();
+            self.restart_requested.notify_one();
             let message = "the server gets ready for others: ask again";
             let mut status = Status::new(503, "ServiceUnavailable", message);
-            status.details = serde_json::json!({"retryAfterSeconds": SOON});
+            status.details = serde_json::json!({"retryAfterSeconds": RETRY_AFTER_SECONDS});
             Err(status)
         })
     }
@@ -93,21 +95,21 @@ impl Admission for FirstOther {
 pub(super) struct Peers {
     names: watch::Sender<Vec<String>>,
     /// Who looks later is heard later.
-    turn: Mutex<()>,
+    refresh_lock: Mutex<()>,
 }
 
 impl Peers {
     pub(super) async fn new(api: &ApiServer) -> Result<Self, Status> {
-        let peers = Self { names: watch::Sender::default(), turn: Mutex::default() };
-        peers.look(api).await.map(|_| peers)
+        let peers = Self { names: watch::Sender::default(), refresh_lock: Mutex::default() };
+        peers.refresh(api).await.map(|_| peers)
     }
 
     /// The servers as they are now.
-    pub(super) async fn look(&self, api: &ApiServer) -> Result<Vec<Server>, Status> {
-        let _turn = self.turn.lock().await;
+    pub(super) async fn refresh(&self, api: &ApiServer) -> Result<Vec<Server>, Status> {
+        let _guard = self.refresh_lock.lock().await;
         let servers = api.peers().await?;
-        let now: Vec<String> = servers.iter().map(|server| server.name.clone()).collect();
-        self.names.send_if_modified(|held| std::mem::replace(held, now) != *held);
+        let latest: Vec<String> = servers.iter().map(|server| server.name.clone()).collect();
+        self.names.send_if_modified(|current| std::mem::replace(current, latest) != *current);
         Ok(servers)
     }
 
@@ -121,53 +123,54 @@ impl Peers {
 pub(super) struct Leader {
     pub(super) instance: Instance,
     pub(super) peers: Arc<Peers>,
-    pub(super) keys: Arc<Keeper>,
+    pub(super) keys: Arc<KeyCoordinator>,
     /// The API has this, and ends before the state.
     pub(super) state: Weak<State>,
 }
 
 impl Leader {
     fn state(&self) -> Result<Arc<State>, Status> {
-        let ended =
+        let not_leader =
             || Status::new(503, "ServiceUnavailable", "this server does not lead any more: ask again");
-        self.state.upgrade().ok_or_else(ended)
+        self.state.upgrade().ok_or_else(not_leader)
     }
 }
 
 impl Admission for Leader {
-    fn admit<'a>(&'a self, api: &'a ApiServer, asked: Value) -> BoxFuture<'a, Result<Value, Status>> {
+    fn admit<'a>(&'a self, api: &'a ApiServer, request: Value) -> BoxFuture<'a, Result<Value, Status>> {
         Box::pin(async move {
-            let Asked { name, address } =
-                serde_json::from_value(asked).map_err(|error| Status::bad_request(error.to_string()))?;
-            let failed = |error: anyhow::Error| Status::bad_request(format!("{error:#}"));
+            let ServerJoinRequest { name, address } =
+                serde_json::from_value(request).map_err(|error| Status::bad_request(error.to_string()))?;
+            let bad_request = |error: anyhow::Error| Status::bad_request(format!("{error:#}"));
             let state = self.state()?;
             api.enrol_server(&Server { name: name.clone(), address, is_ready: true }).await?;
-            self.peers.look(api).await?;
+            self.peers.refresh(api).await?;
             let candidate = Candidate { name, address: address.to_string() };
-            let invitation = state.admit(&candidate).await.map_err(failed)?;
-            let given = Given::of(&self.instance, invitation).map_err(failed)?;
-            serde_json::to_value(given).map_err(|error| Status::internal(error.to_string()))
+            let store_info = state.admit(&candidate).await.map_err(bad_request)?;
+            let response = ServerJoinResponse::load(&self.instance, store_info).map_err(bad_request)?;
+            serde_json::to_value(response).map_err(|error| Status::internal(error.to_string()))
         })
     }
 
-    fn run_task<'a>(&'a self, task: &'a str, asked: Value) -> BoxFuture<'a, Result<Value, Status>> {
+    fn run_task<'a>(&'a self, task: &'a str, request: Value) -> BoxFuture<'a, Result<Value, Status>> {
         Box::pin(async move {
             match task {
-                keys::KEYS => self.keys.give(asked).await,
-                keys::ROTATION => self.keys.rotate(asked).await,
+                keys::KEYS => self.keys.handle_report(request).await,
+                keys::ROTATION => self.keys.rotate(request).await,
                 state::MOVE => {
-                    let goal = serde_json::from_value(asked)
+                    let target = serde_json::from_value(request)
                         .map_err(|error| Status::bad_request(error.to_string()))?;
-                    let said = self.state()?.relocate_all(goal).await;
-                    said.map(Value::from).map_err(|error| Status::bad_request(format!("{error:#}")))
+                    let message = self.state()?.relocate_all(target).await;
+                    message.map(Value::from).map_err(|error| Status::bad_request(format!("{error:#}")))
                 }
-                WHEREABOUTS => {
-                    let name = asked["name"].as_str().unwrap_or_default();
+                STORE_LOCATION => {
+                    let name = request["name"].as_str().unwrap_or_default();
                     if !self.peers.names().borrow().iter().any(|known| known == name) {
                         return Err(Status::bad_request(format!("{name} is no server any more")));
                     }
-                    let told = self.state()?.whereabouts().await;
-                    told.and_then(|told| Ok(serde_json::to_value(told)?))
+                    let location = self.state()?.current_location().await;
+                    location
+                        .and_then(|location| Ok(serde_json::to_value(location)?))
                         .map_err(|error| Status::internal(format!("{error:#}")))
                 }
                 _ => Err(Status::no_such_path()),

@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use network::{AddressWatch, Ipv4Cidr};
 use store::Sealed;
 
-use super::{Running, memory};
+use super::{Components, memory};
 use crate::instance::Instance;
 use crate::node_link::NodeLink;
 use crate::state::State;
@@ -26,34 +26,34 @@ pub(super) async fn open(
     instance: &Instance,
     services: Ipv4Cidr,
     (state, pki): (&Arc<State>, &Pki),
-    running: &Running,
+    components: &Components,
     link: &NodeLink,
 ) -> Result<(ApiServer, Arc<Sealed>)> {
-    let sealed =
+    let encrypted =
         Sealed::open(state.store(), registry::encrypted_prefixes(), &instance.encryption_keys()).await?;
-    let sealed = Arc::new(sealed);
+    let encrypted = Arc::new(encrypted);
     let api = ApiServer::new(apiserver::Config {
-        store: Arc::clone(&sealed) as _,
+        store: Arc::clone(&encrypted) as _,
         service_cidr: services.to_string(),
         streams: Arc::new(link.clone()),
         tokens: pki.tokens(),
         clock: Clock::new(Timestamp::now),
         random: Random::new(rand::random),
     });
-    let _ = running.api.set((api.clone(), Arc::clone(state)));
-    running.server.spawn_until_stop(state.look_after(instance.clone()));
+    let _ = components.api.set((api.clone(), Arc::clone(state)));
+    components.server.spawn_until_stop(state.maintain(instance.clone()));
     api.bootstrap().await.map_err(|status| anyhow!("cannot make the first objects: {status}"))?;
-    instance.remember_service_cidr(services)?;
-    let housekeeper = api.clone();
-    running.server.spawn_until_stop(async move { housekeeper.expire().await });
-    running.server.spawn_until_stop(memory::give_back());
-    Ok((api, sealed))
+    instance.save_service_cidr(services)?;
+    let expirer = api.clone();
+    components.server.spawn_until_stop(async move { expirer.expire().await });
+    components.server.spawn_until_stop(memory::release_periodically());
+    Ok((api, encrypted))
 }
 
 /// Knows other API servers, and lets machines and people have certificates.
-pub(super) fn look_after_others(api: &ApiServer, pki: &Arc<Pki>, running: &Running) {
+pub(super) fn start_aggregator_and_signer(api: &ApiServer, pki: &Arc<Pki>, components: &Components) {
     let (aggregator, certificates) = (api.clone(), Arc::clone(pki));
-    running.server.spawn_until_stop(async move {
+    components.server.spawn_until_stop(async move {
         // Nobody waits for it, who uses no other API servers.
         if let Err(status) = aggregator.publish_front_proxy(&certificates).await {
             tracing::warn!("other API servers will not know who asks them: {status}");
@@ -61,33 +61,33 @@ pub(super) fn look_after_others(api: &ApiServer, pki: &Arc<Pki>, running: &Runni
         tokio::join!(aggregator.watch_servers(), aggregator.renew_credentials(&certificates));
     });
     let (signer, certificates) = (api.clone(), Arc::clone(pki));
-    running.server.spawn_until_stop(async move { signer.sign_certificates(&certificates).await });
+    components.server.spawn_until_stop(async move { signer.sign_certificates(&certificates).await });
 }
 
 /// Where pods reach what they all need.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Ways {
+pub(super) struct ClusterEndpoints {
     pub(super) api: Vec<Ipv4Addr>,
     pub(super) port: u16,
     pub(super) dns: Option<Ipv4Addr>,
 }
 
 /// Leads pods to the API and to DNS, and lets them trust the API.
-pub(super) async fn publish(api: &ApiServer, pki: &Pki, ways: &Ways) -> Result<(), Status> {
+pub(super) async fn publish(api: &ApiServer, pki: &Pki, endpoints: &ClusterEndpoints) -> Result<(), Status> {
     api.ensure_system_namespaces().await?;
     api.publish_ca(&pki.ca_pem()).await?;
-    api.publish_port(ways.port).await?;
-    if !ways.api.is_empty() {
-        api.publish_endpoints(&ways.api, ways.port).await?;
+    api.publish_port(endpoints.port).await?;
+    if !endpoints.api.is_empty() {
+        api.publish_endpoints(&endpoints.api, endpoints.port).await?;
     }
-    if let Some(address) = ways.dns {
+    if let Some(address) = endpoints.dns {
         api.publish_dns(address).await?;
     }
     Ok(())
 }
 
 /// An address at which a client on this machine finds a server that listens on `address`.
-pub(super) fn reachable(address: SocketAddr) -> SocketAddr {
+pub(super) fn local_address(address: SocketAddr) -> SocketAddr {
     let ip = match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
@@ -116,7 +116,7 @@ fn listen_names(ip: IpAddr) -> Result<Vec<String>> {
 }
 
 /// Keeps the serving certificate valid for the host's current addresses, if the server listens on all of them.
-pub(super) async fn follow_addresses(pki: Arc<Pki>, pods: Ipv4Cidr, services: Ipv4Cidr, ip: IpAddr) {
+pub(super) async fn watch_addresses(pki: Arc<Pki>, pods: Ipv4Cidr, services: Ipv4Cidr, ip: IpAddr) {
     if !ip.is_unspecified() {
         return;
     }
@@ -138,11 +138,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_listens_on_all_addresses_is_reached_on_this_machine() {
-        let told = |address: &str| reachable(address.parse().unwrap()).to_string();
-        assert_eq!(told("0.0.0.0:6443"), "127.0.0.1:6443");
-        assert_eq!(told("[::]:6443"), "[::1]:6443");
-        assert_eq!(told("192.0.2.7:6443"), "192.0.2.7:6443");
+    fn wildcard_address_maps_to_loopback() {
+        let local = |address: &str| local_address(address.parse().unwrap()).to_string();
+        assert_eq!(local("0.0.0.0:6443"), "127.0.0.1:6443");
+        assert_eq!(local("[::]:6443"), "[::1]:6443");
+        assert_eq!(local("192.0.2.7:6443"), "192.0.2.7:6443");
         assert!(listen_names(Ipv4Addr::UNSPECIFIED.into()).unwrap().contains(&"127.0.0.1".to_owned()));
     }
 }

@@ -12,64 +12,64 @@ use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::{Running, advise};
-use crate::state::Reached;
+use super::{Components, warn_user};
+use crate::state::SharedStore;
 
 /// How long a start waits for this server's etcd, which the others can do without.
-const CATCHES_UP_WITHIN: Duration = Duration::from_secs(30);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often one that keeps up is looked at.
-const LOOK_AGAIN: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How long to wait after a failure.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Watches over this server's etcd from now on, and returns when it counts, or has had its time. Who upgrades stops the
 /// next server when this one is ready.
 pub(super) async fn start(
-    reached: Arc<Reached>,
+    shared_store: Arc<SharedStore>,
     (client, node): (Client, String),
-    running: &Running,
+    components: &Components,
     in_background: bool,
 ) {
-    let (found, is_behind) = watch::channel(None);
-    running
-        .clients
-        .spawn_until_stop(async move { follow(|| reached.is_behind(), &client, &node, &found).await });
-    wait(is_behind, CATCHES_UP_WITHIN, |words| advise(in_background, words)).await;
+    let (status_tx, is_behind) = watch::channel(None);
+    components.clients.spawn_until_stop(async move {
+        monitor(|| shared_store.is_behind(), &client, &node, &status_tx).await
+    });
+    wait(is_behind, CATCH_UP_TIMEOUT, |message| warn_user(in_background, message)).await;
 }
 
-async fn wait(mut is_behind: watch::Receiver<Option<bool>>, patience: Duration, mut tell: impl FnMut(&str)) {
+async fn wait(mut is_behind: watch::Receiver<Option<bool>>, max_wait: Duration, mut warn: impl FnMut(&str)) {
     let caught_up = async {
-        if is_behind.wait_for(Option::is_some).await.is_ok_and(|is| *is == Some(true)) {
-            tell(&format!(
+        if is_behind.wait_for(Option::is_some).await.is_ok_and(|status| *status == Some(true)) {
+            warn(&format!(
                 "this server's etcd is behind the others: waiting for up to {} s",
-                patience.as_secs()
+                max_wait.as_secs()
             ));
-            let _ = is_behind.wait_for(|is| *is == Some(false)).await;
+            let _ = is_behind.wait_for(|status| *status == Some(false)).await;
         }
     };
-    if timeout(patience, caught_up).await.is_err() {
-        tell(
+    if timeout(max_wait, caught_up).await.is_err() {
+        warn(
             "this server's etcd has not caught up with the others: stop no other server until `stead store show` says \
              that one can be lost",
         );
     }
 }
 
-/// Keeps the Node's annotation true, for ever, and tells `found` after it.
-async fn follow<F: Future<Output = Result<bool>>>(
-    look: impl Fn() -> F,
+/// Keeps the Node's annotation true, for ever, and tells `status_tx` after it.
+async fn monitor<F: Future<Output = Result<bool>>>(
+    check: impl Fn() -> F,
     client: &Client,
     node: &str,
-    found: &watch::Sender<Option<bool>>,
+    status_tx: &watch::Sender<Option<bool>>,
 ) {
     // An earlier start may have left one.
     let mut annotated = None;
     loop {
-        let is_behind = match look().await {
+        let is_behind = match check().await {
             Ok(is_behind) => is_behind,
             Err(error) => {
                 tracing::debug!("nobody says whether this server's etcd keeps up: {error:#}");
-                sleep(AGAIN).await;
+                sleep(RETRY_INTERVAL).await;
                 continue;
             }
         };
@@ -81,14 +81,14 @@ async fn follow<F: Future<Output = Result<bool>>>(
             let sent = sent.inspect_err(|error| tracing::debug!("node {node} is not annotated: {error}"));
             annotated = sent.is_ok().then_some(is_behind);
         }
-        match (found.send_replace(Some(is_behind)), is_behind) {
+        match (status_tx.send_replace(Some(is_behind)), is_behind) {
             (Some(false), true) => tracing::warn!("this server's etcd has fallen behind the others"),
             (Some(true), false) => tracing::info!("this server's etcd has caught up with the others"),
             _ => {}
         }
         // To find it behind has taken its time.
         if !is_behind {
-            sleep(LOOK_AGAIN).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 }
@@ -102,48 +102,48 @@ mod tests {
     use crate::test_api::TestApi;
 
     /// What a start tells whose etcd is found so at first, and so once that was told.
-    async fn told(first: Option<bool>, then: Option<bool>) -> Vec<String> {
-        let ((found, is_behind), mut told) = (watch::channel(first), Vec::new());
-        let tell = |words: &str| {
-            told.push(words.to_owned());
-            found.send_replace(then);
+    async fn warnings_for(first: Option<bool>, then: Option<bool>) -> Vec<String> {
+        let ((status_tx, is_behind), mut warnings) = (watch::channel(first), Vec::new());
+        let warn = |message: &str| {
+            warnings.push(message.to_owned());
+            status_tx.send_replace(then);
         };
-        wait(is_behind, Duration::from_secs(1), tell).await;
-        told
+        wait(is_behind, Duration::from_secs(1), warn).await;
+        warnings
     }
 
     #[tokio::test]
-    async fn a_start_says_that_it_waits_for_etcd_and_what_not_to_do_when_it_goes_on_without() {
-        let waits = "this server's etcd is behind the others: waiting for up to 1 s";
-        let goes_on = "this server's etcd has not caught up with the others: stop no other server until `stead store \
+    async fn startup_warns_while_etcd_is_behind_and_on_timeout() {
+        let waiting = "this server's etcd is behind the others: waiting for up to 1 s";
+        let timed_out = "this server's etcd has not caught up with the others: stop no other server until `stead store \
                        show` says that one can be lost";
-        assert_eq!(told(Some(false), None).await, [""; 0]);
-        assert_eq!(told(Some(true), Some(false)).await, [waits]);
-        assert_eq!(told(Some(true), Some(true)).await, [waits, goes_on]);
-        assert_eq!(told(None, None).await, [goes_on], "nobody says how it is");
+        assert_eq!(warnings_for(Some(false), None).await, [""; 0]);
+        assert_eq!(warnings_for(Some(true), Some(false)).await, [waiting]);
+        assert_eq!(warnings_for(Some(true), Some(true)).await, [waiting, timed_out]);
+        assert_eq!(warnings_for(None, None).await, [timed_out], "nobody says how it is");
     }
 
     #[tokio::test]
-    async fn a_refused_annotation_holds_nobody_up_and_is_sent_again() {
+    async fn failed_annotation_does_not_block_and_is_retried() {
         let TestApi { admin, .. } = TestApi::start().await;
-        let (looks, (found, mut is_behind)) = (Semaphore::new(1), watch::channel(None));
-        let look = || async {
-            looks.acquire().await?.forget();
+        let (checks, (status_tx, mut is_behind)) = (Semaphore::new(1), watch::channel(None));
+        let check = || async {
+            checks.acquire().await?.forget();
             Ok(true)
         };
-        let story = async {
+        let scenario = async {
             // There is no such node yet.
             is_behind.changed().await.expect("it looks");
             assert_eq!(*is_behind.borrow(), Some(true));
             let node = json!({"metadata": {"name": "b"}});
             client::send_json(&admin, Method::POST, "/api/v1/nodes", &node).await.expect("a node");
-            looks.add_permits(1);
+            checks.add_permits(1);
             is_behind.changed().await.expect("it looks again");
             kube::Api::<Node>::all(admin.clone()).get("b").await.expect("the node")
         };
         tokio::select! {
-            () = follow(look, &admin, "b", &found) => panic!("it goes on for ever"),
-            node = timeout(CATCHES_UP_WITHIN, story) => {
+            () = monitor(check, &admin, "b", &status_tx) => panic!("it goes on for ever"),
+            node = timeout(CATCH_UP_TIMEOUT, scenario) => {
                 let annotations = node.expect("it tells each time").metadata.annotations;
                 assert_eq!(annotations.unwrap_or_default().get(ETCD_LAGGING).map(String::as_str), Some("true"));
             }

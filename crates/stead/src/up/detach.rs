@@ -10,17 +10,17 @@ use anyhow::{Context, Result, bail};
 
 use super::{Up, apply_files};
 use crate::instance::Instance;
-use crate::settings::InForce;
+use crate::settings::EffectiveSettings;
 
 /// How lines begin that the process in the background has to say before it is ready.
-pub(super) const WARNING: &str = "warning: ";
+pub(super) const WARNING_PREFIX: &str = "warning: ";
 /// The flag that the process in the background is given in place of `--detach`.
 const IN_BACKGROUND: &str = "--in-background";
 /// How the sentence begins with which stead ends when it cannot go on (`main`).
-const LAST_WORD: &str = "stead: ";
+const ERROR_PREFIX: &str = "stead: ";
 
 /// Starts stead again without `--detach`, and returns once it has said that it is ready and the manifests are applied.
-pub(super) fn run(up: &Up, asked: &InForce, instance: &Instance) -> Result<()> {
+pub(super) fn run(up: &Up, effective: &EffectiveSettings, instance: &Instance) -> Result<()> {
     let log_path = instance.log();
     let log = File::options()
         .create(true)
@@ -29,10 +29,10 @@ pub(super) fn run(up: &Up, asked: &InForce, instance: &Instance) -> Result<()> {
         .open(&log_path)
         .with_context(|| format!("cannot open the log {}", log_path.display()))?;
     let start = log.metadata().map_or(0, |meta| meta.len());
-    let words = std::env::args_os().skip(1);
-    let words = words.map(|word| if word == "--detach" { IN_BACKGROUND.into() } else { word });
+    let args = std::env::args_os().skip(1);
+    let args = args.map(|arg| if arg == "--detach" { IN_BACKGROUND.into() } else { arg });
     let mut child = Command::new(std::env::current_exe().context("where is this program?")?)
-        .args(words)
+        .args(args)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(log)
@@ -43,13 +43,13 @@ pub(super) fn run(up: &Up, asked: &InForce, instance: &Instance) -> Result<()> {
     loop {
         line.clear();
         output.read_line(&mut line).context("reading from the background process")?;
-        if !line.starts_with(WARNING) {
+        if !line.starts_with(WARNING_PREFIX) {
             break;
         }
         eprint!("{line}");
     }
     if line.starts_with("ready") {
-        if let Some(summary) = asked.summary() {
+        if let Some(summary) = effective.summary() {
             eprintln!("{summary}");
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -58,33 +58,33 @@ pub(super) fn run(up: &Up, asked: &InForce, instance: &Instance) -> Result<()> {
         return applied;
     }
     let status = child.wait().context("waiting for the background process")?;
-    match last_word(&log_path, start) {
-        Some(sentence) => {
+    match last_error(&log_path, start) {
+        Some(message) => {
             // Where nothing has been kept yet, it was all that there is to tell.
             if !instance.has_state() && !instance.has_joined() {
                 let _ = std::fs::remove_file(&log_path);
             }
-            bail!("{sentence}")
+            bail!("{message}")
         }
         None => bail!("stead ended before it was ready ({status}): see {}", log_path.display()),
     }
 }
 
 /// Leaves the terminal: its interrupts and its end are not meant for a stead in the background.
-pub(super) fn leave_terminal() -> Result<()> {
+pub(super) fn detach_terminal() -> Result<()> {
     nix::unistd::setsid().context("cannot leave the terminal")?;
     Ok(())
 }
 
 /// The sentence that stead has ended with, in what was written to its log since `start`.
-fn last_word(path: &Path, start: u64) -> Option<String> {
+fn last_error(path: &Path, start: u64) -> Option<String> {
     let mut file = File::open(path).ok()?;
     // A shorter log has been rotated.
     let start = if file.metadata().ok()?.len() < start { 0 } else { start };
     file.seek(SeekFrom::Start(start)).ok()?;
     let mut text = String::new();
     file.read_to_string(&mut text).ok()?;
-    text.lines().rev().find_map(|line| line.strip_prefix(LAST_WORD)).map(str::to_owned)
+    text.lines().rev().find_map(|line| line.strip_prefix(ERROR_PREFIX)).map(str::to_owned)
 }
 
 #[cfg(test)]
@@ -92,14 +92,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reason_is_found_behind_what_was_logged_before_it() {
+    fn last_error_ignores_earlier_runs() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("stead.log");
         let earlier = "stead: an earlier start failed\n";
         std::fs::write(&log, format!("{earlier}2026 INFO set a sysctl\nstead: port 1 is taken\n")).unwrap();
         let start = earlier.len() as u64;
-        assert_eq!(last_word(&log, start).as_deref(), Some("port 1 is taken"));
+        assert_eq!(last_error(&log, start).as_deref(), Some("port 1 is taken"));
         std::fs::write(&log, format!("{earlier}2026 INFO killed here\n")).unwrap();
-        assert_eq!(last_word(&log, start), None);
+        assert_eq!(last_error(&log, start), None);
     }
 }

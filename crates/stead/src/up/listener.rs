@@ -2,8 +2,8 @@
 //! of here to the one that does, byte for byte. TLS ends there, so that certificates, watches and commands need nothing
 //! of the servers between. A stopping server first drains the connections that it forwards ([`forward`]).
 
+mod activity;
 mod forward;
-mod last_word;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -21,28 +21,28 @@ use tokio_util::task::TaskTracker;
 use self::forward::Upstream;
 
 /// How long a client waits while nobody leads.
-const HELD: Duration = Duration::from_secs(15);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The pause after the leader has refused a connection: it may have stopped a moment ago.
-const AGAIN: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long a stopping server holds clients for the next leader, counted from the end of its own term.
-const HELD_AT_SHUTDOWN: Duration = Duration::from_secs(3);
+const SHUTDOWN_LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Connections at once that wait or are passed on, as many as an API serves.
 const MAX_CONNECTIONS: usize = 4096;
 /// Connections that the API of this process has not taken yet.
-const WAITING: usize = 64;
+const ACCEPT_QUEUE_SIZE: usize = 64;
 
 /// Connections for the API of this process.
-pub(super) type Accepted = mpsc::Receiver<(TcpStream, SocketAddr)>;
+pub(super) type ConnectionReceiver = mpsc::Receiver<(TcpStream, SocketAddr)>;
 /// Where they are handed over.
-type Entrance = mpsc::Sender<(TcpStream, SocketAddr)>;
+type ConnectionSender = mpsc::Sender<(TcpStream, SocketAddr)>;
 
 /// Where connections go. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct Switch {
+pub(super) struct ConnectionRouter {
     name: Arc<str>,
     leader: watch::Receiver<Option<Candidate>>,
-    here: Arc<watch::Sender<Option<Entrance>>>,
-    answers: Arc<watch::Sender<bool>>,
+    local_api: Arc<watch::Sender<Option<ConnectionSender>>>,
+    serving: Arc<watch::Sender<bool>>,
     /// Cancelled when this process is to end: what its own node asks then is answered at once or never.
     stop: CancellationToken,
     /// Cancelled when this server neither leads nor is a candidate any longer.
@@ -52,13 +52,13 @@ pub(super) struct Switch {
 }
 
 /// Who answers now.
-enum Way {
-    Here(Entrance),
-    There(String),
-    Nobody,
+enum Destination {
+    Local(ConnectionSender),
+    Remote(String),
+    NoLeader,
 }
 
-impl Switch {
+impl ConnectionRouter {
     /// For the server of this name. Its own node is not kept waiting once `stop` is cancelled.
     pub(super) fn new(
         name: &str,
@@ -69,8 +69,8 @@ impl Switch {
         Self {
             name: name.into(),
             leader,
-            here: Arc::new(watch::Sender::new(None)),
-            answers: Arc::new(watch::Sender::new(false)),
+            local_api: Arc::new(watch::Sender::new(None)),
+            serving: Arc::new(watch::Sender::new(false)),
             stop,
             withdrawn: CancellationToken::new(),
             kubeconfig: kubeconfig.into(),
@@ -83,60 +83,60 @@ impl Switch {
     }
 
     /// This process answers from now on, and is given what comes.
-    pub(super) fn answer_here(&self) -> Accepted {
-        let (sender, accepted) = mpsc::channel(WAITING);
-        self.here.send_replace(Some(sender));
-        self.answers.send_replace(true);
+    pub(super) fn start_serving(&self) -> ConnectionReceiver {
+        let (sender, accepted) = mpsc::channel(ACCEPT_QUEUE_SIZE);
+        self.local_api.send_replace(Some(sender));
+        self.serving.send_replace(true);
         accepted
     }
 
     /// It answers no longer.
-    pub(super) fn end_here(&self) {
-        self.here.send_replace(None);
-        self.answers.send_if_modified(std::mem::take);
+    pub(super) fn stop_serving(&self) {
+        self.local_api.send_replace(None);
+        self.serving.send_if_modified(std::mem::take);
     }
 
     /// Whether this process answers.
-    pub(super) fn answers(&self) -> watch::Receiver<bool> {
-        self.answers.subscribe()
+    pub(super) fn serving(&self) -> watch::Receiver<bool> {
+        self.serving.subscribe()
     }
 
     /// Whether somebody answers.
-    pub(super) fn is_answered(&self) -> bool {
-        !matches!(self.way(), Way::Nobody)
+    pub(super) fn has_leader(&self) -> bool {
+        !matches!(self.destination(), Destination::NoLeader)
     }
 
     /// Waits until somebody does.
-    pub(super) async fn somebody_answers(&self) {
+    pub(super) async fn wait_for_leader(&self) {
         loop {
             let changed = self.changed();
-            if self.is_answered() {
+            if self.has_leader() {
                 return;
             }
             changed.await;
         }
     }
 
-    fn way(&self) -> Way {
-        if let Some(here) = &*self.here.borrow() {
-            return Way::Here(here.clone());
+    fn destination(&self) -> Destination {
+        if let Some(local) = &*self.local_api.borrow() {
+            return Destination::Local(local.clone());
         }
         match &*self.leader.borrow() {
             // It does not answer yet, or no longer.
-            Some(leader) if *leader.name == *self.name => Way::Nobody,
-            Some(leader) => Way::There(leader.address.clone()),
-            None => Way::Nobody,
+            Some(leader) if *leader.name == *self.name => Destination::NoLeader,
+            Some(leader) => Destination::Remote(leader.address.clone()),
+            None => Destination::NoLeader,
         }
     }
 
     /// Waits until there may be another way than at the time of the call.
     fn changed(&self) -> impl Future<Output = ()> + Send + use<> {
-        let (mut leader, mut here) = (self.leader.clone(), self.here.subscribe());
+        let (mut leader, mut local) = (self.leader.clone(), self.local_api.subscribe());
         leader.mark_unchanged();
         async move {
             tokio::select! {
                 Ok(()) = leader.changed() => {}
-                Ok(()) = here.changed() => {}
+                Ok(()) = local.changed() => {}
                 else => std::future::pending().await,
             }
         }
@@ -144,52 +144,56 @@ impl Switch {
 
     /// Takes connections until it is told to stop, and finishes what is under way then.
     pub(super) async fn listen(self, listener: TcpListener, stop: CancellationToken) {
-        let (places, open) = (Arc::new(Semaphore::new(MAX_CONNECTIONS)), TaskTracker::new());
-        let take = |(stream, from), place: OwnedSemaphorePermit| {
-            let (switch, stop) = (self.clone(), stop.clone());
-            open.spawn(async move {
-                switch.lead_on((stream, from), &stop).await;
-                drop(place);
+        let (permits, tasks) = (Arc::new(Semaphore::new(MAX_CONNECTIONS)), TaskTracker::new());
+        let spawn_handler = |(stream, peer), permit: OwnedSemaphorePermit| {
+            let (router, stop) = (self.clone(), stop.clone());
+            tasks.spawn(async move {
+                router.handle_connection((stream, peer), &stop).await;
+                drop(permit);
             });
         };
-        let taking = async {
-            while let Ok(place) = Arc::clone(&places).acquire_owned().await {
+        let accept_loop = async {
+            while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
                 match TcpListener::accept(&listener).await {
-                    Ok(accepted) => take(accepted, place),
+                    Ok(accepted) => spawn_handler(accepted, permit),
                     Err(error) => {
                         tracing::warn!(%error, "cannot accept a connection");
-                        sleep(AGAIN).await;
+                        sleep(RETRY_DELAY).await;
                     }
                 }
             }
         };
-        stop.run_until_cancelled(taking).await;
+        stop.run_until_cancelled(accept_loop).await;
         // The kernel has let clients in who would be turned away by the socket's end.
         for accepted in listener.into_backlog() {
-            if let Ok(place) = Arc::clone(&places).try_acquire_owned() {
-                take(accepted, place);
+            if let Ok(permit) = Arc::clone(&permits).try_acquire_owned() {
+                spawn_handler(accepted, permit);
             }
         }
-        open.close();
-        open.wait().await;
+        tasks.close();
+        tasks.wait().await;
     }
 
     /// Hands a connection to the leader, waiting for an election if necessary.
-    async fn lead_on(&self, client: (TcpStream, SocketAddr), stop: &CancellationToken) {
+    async fn handle_connection(&self, client: (TcpStream, SocketAddr), stop: &CancellationToken) {
         let shut_down = async {
             stop.cancelled().await;
             self.withdrawn.cancelled().await;
-            sleep(HELD_AT_SHUTDOWN).await;
+            sleep(SHUTDOWN_LEADER_TIMEOUT).await;
         };
         let routed = tokio::select! {
-            routed = timeout(HELD, self.route(client)) => routed.ok().flatten(),
+            routed = timeout(LEADER_TIMEOUT, self.route(client)) => routed.ok().flatten(),
             () = shut_down => None,
         };
         let Some((client, upstream, address)) = routed else { return };
         // A failed machine does not close its connections, so its clients would wait.
         let mut leader = self.leader.clone();
         let replaced = async {
-            drop(leader.wait_for(|now| now.as_ref().is_none_or(|leader| leader.address != address)).await);
+            drop(
+                leader
+                    .wait_for(|current| current.as_ref().is_none_or(|leader| leader.address != address))
+                    .await,
+            );
         };
         if let Err(error) = upstream.forward(client, replaced, stop, &self.kubeconfig).await {
             tracing::debug!(%error, "a forwarded connection broke");
@@ -200,21 +204,21 @@ impl Switch {
     /// is another server.
     async fn route(
         &self,
-        (mut stream, from): (TcpStream, SocketAddr),
+        (mut stream, peer): (TcpStream, SocketAddr),
     ) -> Option<(TcpStream, Upstream, String)> {
-        let is_own = stream.local_addr().is_ok_and(|here| here.ip() == from.ip());
+        let is_local = stream.local_addr().is_ok_and(|local| local.ip() == peer.ip());
         loop {
             let changed = self.changed();
             tokio::pin!(changed);
-            let way = self.way();
-            let retries = matches!(way, Way::There(_));
-            match way {
-                Way::Here(here) => match here.send((stream, from)).await {
+            let destination = self.destination();
+            let retries = matches!(destination, Destination::Remote(_));
+            match destination {
+                Destination::Local(local) => match local.send((stream, peer)).await {
                     Ok(()) => return None,
                     // It has ended in this moment.
-                    Err(mpsc::error::SendError((back, _))) => stream = back,
+                    Err(mpsc::error::SendError((returned, _))) => stream = returned,
                 },
-                Way::There(address) => {
+                Destination::Remote(address) => {
                     let opened = tokio::select! {
                         biased;
                         () = &mut changed => continue,
@@ -224,12 +228,12 @@ impl Switch {
                         return Some((stream, upstream, address));
                     }
                 }
-                Way::Nobody => {}
+                Destination::NoLeader => {}
             }
             tokio::select! {
                 () = changed => {}
-                () = sleep(AGAIN), if retries => {}
-                () = self.stop.cancelled(), if is_own => return None,
+                () = sleep(RETRY_DELAY), if retries => {}
+                () = self.stop.cancelled(), if is_local => return None,
             }
         }
     }
@@ -249,24 +253,24 @@ mod tests {
 
     async fn expect(stream: &mut TcpStream, expected: &str) {
         let mut received = vec![0; expected.len()];
-        timeout(HELD, stream.read_exact(&mut received)).await.unwrap().unwrap();
+        timeout(LEADER_TIMEOUT, stream.read_exact(&mut received)).await.unwrap().unwrap();
         assert_eq!(String::from_utf8_lossy(&received), expected);
     }
 
     /// A client of a follower. The leader has received the client's hello and has not replied.
     struct Forwarded {
-        follower: Switch,
+        follower: ConnectionRouter,
         election: watch::Sender<Option<Candidate>>,
         client: TcpStream,
         leader: TcpStream,
     }
 
     async fn forwarded() -> Forwarded {
-        let ((listener, me), (first, elected)) = (candidate("a").await, candidate("b").await);
+        let ((listener, local), (first, elected)) = (candidate("a").await, candidate("b").await);
         let (election, stop) = (watch::Sender::new(Some(elected)), CancellationToken::new());
-        let follower = Switch::new("a", election.subscribe(), Path::new(""), stop.clone());
+        let follower = ConnectionRouter::new("a", election.subscribe(), Path::new(""), stop.clone());
         tokio::spawn(follower.clone().listen(listener, stop));
-        let mut client = TcpStream::connect(me.address).await.unwrap();
+        let mut client = TcpStream::connect(local.address).await.unwrap();
         let (mut leader, _) = first.accept().await.unwrap();
         for segment in ["hel", "lo"] {
             client.write_all(segment.as_bytes()).await.unwrap();
@@ -284,7 +288,7 @@ mod tests {
             }
             let (next, elected) = candidate("c").await;
             test.election.send_replace(Some(elected));
-            let (mut next, _) = timeout(HELD, next.accept()).await.unwrap().unwrap();
+            let (mut next, _) = timeout(LEADER_TIMEOUT, next.accept()).await.unwrap().unwrap();
             expect(&mut next, "hello").await;
             next.write_all(b"welcome").await.unwrap();
             expect(&mut test.client, "welcome").await;
@@ -296,8 +300,9 @@ mod tests {
     #[tokio::test]
     async fn connection_that_the_former_leader_never_served_moves_to_this_server() {
         let test = forwarded().await;
-        let (mut here, _) = timeout(HELD, test.follower.answer_here().recv()).await.unwrap().unwrap();
-        expect(&mut here, "hello").await;
+        let (mut local, _) =
+            timeout(LEADER_TIMEOUT, test.follower.start_serving().recv()).await.unwrap().unwrap();
+        expect(&mut local, "hello").await;
     }
 
     #[tokio::test]
@@ -313,17 +318,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_for_a_leader_is_let_go_when_the_server_ends() {
+    async fn waiting_client_is_disconnected_on_shutdown() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (_leader, nobody) = watch::channel(None);
+        let (_leader, no_leader) = watch::channel(None);
         let stop = CancellationToken::new();
-        tokio::spawn(Switch::new("a", nobody, Path::new(""), stop.clone()).listen(listener, stop.clone()));
+        tokio::spawn(
+            ConnectionRouter::new("a", no_leader, Path::new(""), stop.clone()).listen(listener, stop.clone()),
+        );
         let mut client = TcpStream::connect(address).await.unwrap();
-        let mut answer = Vec::new();
-        let mut answered = Box::pin(client.read_to_end(&mut answer));
-        assert!(timeout(AGAIN, &mut answered).await.is_err(), "it waits");
+        let mut response = Vec::new();
+        let mut reading = Box::pin(client.read_to_end(&mut response));
+        assert!(timeout(RETRY_DELAY, &mut reading).await.is_err(), "it waits");
         stop.cancel();
-        timeout(Duration::from_secs(1), answered).await.expect("nobody waits any more").unwrap();
+        timeout(Duration::from_secs(1), reading).await.expect("nobody waits any more").unwrap();
     }
 }

@@ -5,7 +5,7 @@ use anyhow::{Context, Result, bail};
 use crate::instance::Instance;
 
 /// A file that cannot be regenerated without consequences.
-struct Required {
+struct RequiredFile {
     file: &'static str,
     /// Files that are written after it, and so prove that it has existed.
     evidence: &'static [&'static str],
@@ -13,36 +13,40 @@ struct Required {
     effect: &'static str,
 }
 
-const REQUIRED: [Required; 5] = [
-    Required {
+const REQUIRED: [RequiredFile; 5] = [
+    RequiredFile {
         file: "pki/ca.key",
         evidence: &["pki/ca.crt", "pki/admin.crt", "kubeconfig"],
         effect: "every copied kubeconfig stops working and every node must join again",
     },
-    Required {
+    RequiredFile {
         file: "pki/ca.crt",
         evidence: &["pki/admin.crt", "kubeconfig"],
         effect: "join tokens may stop working",
     },
-    Required {
+    RequiredFile {
         file: "pki/sa.key",
         evidence: &["pki/admin.crt", "kubeconfig"],
         effect: "every service account token stops working",
     },
-    Required {
+    RequiredFile {
         file: "pki/front-proxy-ca.key",
         evidence: &["pki/front-proxy-ca.crt", "pki/front-proxy-client.crt"],
         effect: RELOAD,
     },
-    Required { file: "pki/front-proxy-ca.crt", evidence: &["pki/front-proxy-client.crt"], effect: RELOAD },
+    RequiredFile {
+        file: "pki/front-proxy-ca.crt",
+        evidence: &["pki/front-proxy-client.crt"],
+        effect: RELOAD,
+    },
 ];
 const RELOAD: &str = "aggregated API servers must reload the front-proxy CA";
 
 /// Fails if a key has been lost. With `regenerate`, prepares its replacement instead and returns a warning.
 pub(super) fn check(instance: &Instance, regenerate: bool) -> Result<Option<String>> {
     let exists = |file: &&str| instance.dir.join(file).exists();
-    let is_lost = |required: &&Required| !exists(&required.file) && required.evidence.iter().any(exists);
-    let lost: Vec<&Required> = REQUIRED.iter().filter(is_lost).collect();
+    let is_lost = |required: &&RequiredFile| !exists(&required.file) && required.evidence.iter().any(exists);
+    let lost: Vec<&RequiredFile> = REQUIRED.iter().filter(is_lost).collect();
     // A joined node has a kubeconfig and no keys.
     if lost.is_empty() || instance.has_joined() {
         return Ok(None);
@@ -51,7 +55,7 @@ pub(super) fn check(instance: &Instance, regenerate: bool) -> Result<Option<Stri
     let mut effects: Vec<&str> = lost.iter().map(|required| required.effect).collect();
     effects.dedup();
     let (dir, effects) = (instance.dir.display(), effects.join(", and "));
-    if instance.is_one_of_servers() {
+    if instance.is_ha_server() {
         bail!("{dir} is missing {files}: copy the missing files from another server or a backup");
     }
     if !regenerate {

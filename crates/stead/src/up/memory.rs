@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 /// When memory is given back for the first time: what follows a start is over by then.
-const FIRST: Duration = Duration::from_secs(10);
+const INITIAL_DELAY: Duration = Duration::from_secs(10);
 /// How often after that.
-const ROUND: Duration = Duration::from_secs(60);
+const RELEASE_INTERVAL: Duration = Duration::from_secs(60);
 
 unsafe extern "C" {
     /// Of mimalloc, which gives back what was freed by and by, as long as somebody asks it for memory. Any thread may
@@ -24,24 +24,24 @@ static ROUNDS: AtomicU32 = AtomicU32::new(0);
 
 thread_local! {
     /// The last round in which this thread took part.
-    static LAST: Cell<u32> = const { Cell::new(0) };
+    static LAST_ROUND: Cell<u32> = const { Cell::new(0) };
 }
 
 /// Does it for ever.
-pub(super) async fn give_back() {
-    let mut pause = FIRST;
+pub(super) async fn release_periodically() {
+    let mut delay = INITIAL_DELAY;
     loop {
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(delay).await;
         ROUNDS.fetch_add(1, Ordering::Relaxed);
         runtime::release_binary_pages();
-        pause = ROUND;
+        delay = RELEASE_INTERVAL;
     }
 }
 
 /// A thread of the runtime has nothing to do. The first time after a round has begun, it gives back what nobody uses.
-pub(super) fn before_sleep() {
+pub(super) fn on_thread_park() {
     let round = ROUNDS.load(Ordering::Relaxed);
-    if LAST.replace(round) != round {
+    if LAST_ROUND.replace(round) != round {
         mi_collect(true);
     }
 }

@@ -10,7 +10,7 @@ use rustix::mount::{FsOpenFlags, fsopen};
 /// clone3(2) straight into a cgroup of version 2 (5.7), close_range(2) in the shim (5.9), mount_setattr(2)
 /// for the mounts of a container (5.12). What is newer has a way around it: `cgroup.kill` (5.14), `noswap` of
 /// a tmpfs (6.4), overlays by fsmount(2) (6.5).
-const OLDEST_KERNEL: (u32, u32) = (5, 12);
+const MIN_KERNEL: (u32, u32) = (5, 12);
 /// Where the kernel says whether packets inside a bridge pass the firewall, once it can do so.
 const BRIDGE_NETFILTER: &str = "/proc/sys/net/bridge";
 
@@ -48,8 +48,8 @@ fn load_bridge_netfilter() {
 fn check_kernel(release: &str) -> Result<()> {
     let mut numbers = release.split(['.', '-']).map(|part| part.parse::<u32>().unwrap_or(0));
     let version = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
-    if version < OLDEST_KERNEL {
-        let (major, minor) = OLDEST_KERNEL;
+    if version < MIN_KERNEL {
+        let (major, minor) = MIN_KERNEL;
         bail!("kernel {release} is too old for stead: it needs Linux {major}.{minor} or newer");
     }
     Ok(())
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_kernels_are_refused_by_number() {
+    fn old_kernel_versions_are_rejected() {
         for good in ["6.18.44-fc", "6.1.0-18-amd64", "5.12.0", "10.0"] {
             assert!(check_kernel(good).is_ok(), "{good}");
         }

@@ -15,14 +15,14 @@ use planner::World;
 use planner::volume_binder::inventory;
 use volumes::{Backing, Trashed, Volumes};
 
-use super::objects::Objects;
-use super::rows::{human, left};
-use super::running;
+use super::objects::ClusterView;
+use super::output::{format_bytes, trash_time_left};
+use super::require_running;
 use crate::instance::Instance;
 
 /// How volumes are to be deleted.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Request {
+pub(super) struct RemoveOptions {
     /// For good, and not by way of the trash.
     pub(super) now: bool,
     /// The user is not asked.
@@ -31,17 +31,17 @@ pub(super) struct Request {
 
 /// A volume that may be deleted.
 #[derive(Debug)]
-struct Unused {
+struct UnusedVolume {
     name: String,
     /// The PVC that had it, as far as anybody knows.
     claim: Option<String>,
     /// What it takes of the disk.
     bytes: u64,
-    place: Place,
+    location: Location,
 }
 
 #[derive(Debug)]
-enum Place {
+enum Location {
     /// On the disk, with its object if there is one.
     Disk(Option<Arc<PersistentVolume>>),
     /// In the trash, each time that it was deleted.
@@ -52,24 +52,24 @@ enum Place {
 pub(super) async fn run(
     instance: &Instance,
     volumes: &Volumes,
-    objects: Option<&Objects>,
+    objects: Option<&ClusterView>,
     names: &[String],
-    request: Request,
+    options: RemoveOptions,
 ) -> Result<()> {
-    let mut found: Vec<Unused> = Vec::new();
+    let mut targets: Vec<UnusedVolume> = Vec::new();
     for name in names {
-        if found.iter().all(|unused| unused.name != *name) {
-            found.push(find(instance, volumes, objects, name, request.now)?);
+        if targets.iter().all(|unused| unused.name != *name) {
+            targets.push(find(instance, volumes, objects, name, options.now)?);
         }
     }
-    if !request.yes && !is_confirmed(&found, request.now)? {
+    if !options.yes && !is_confirmed(&targets, options.now)? {
         bail!("nothing was deleted");
     }
-    for unused in found {
-        delete(volumes, objects, &unused, request.now).await?;
-        let Unused { name, bytes, .. } = &unused;
-        if request.now {
-            say!("volume {name} deleted, {} freed", human(*bytes));
+    for unused in targets {
+        delete(volumes, objects, &unused, options.now).await?;
+        let UnusedVolume { name, bytes, .. } = &unused;
+        if options.now {
+            say!("volume {name} deleted, {} freed", format_bytes(*bytes));
         } else {
             let undelete = instance.command(&format!("volume undelete {name}"));
             say!("volume {name} deleted; `{undelete}` restores it within a day");
@@ -81,21 +81,26 @@ pub(super) async fn run(
 fn find(
     instance: &Instance,
     volumes: &Volumes,
-    objects: Option<&Objects>,
+    objects: Option<&ClusterView>,
     name: &str,
     now: bool,
-) -> Result<Unused> {
+) -> Result<UnusedVolume> {
     let claim = |spec: &volumes::VolumeSpec| format!("{}/{}", spec.namespace, spec.claim);
     if let Some(volume) = volumes.list()?.into_iter().find(|volume| volume.name == name) {
-        let world = &running(objects, instance)?.world;
-        if let Some(user) = user(world, name) {
-            bail!("{user}");
+        let world = &require_running(objects, instance)?.world;
+        if let Some(reason) = in_use_reason(world, name) {
+            bail!("{reason}");
         }
         // An image takes its full size, whatever it holds.
         let image = volume.spec.as_ref().filter(|spec| spec.backing == Backing::Image);
         let bytes = image.map_or(volumes.used(name)?.unwrap_or_default(), |spec| spec.capacity_bytes);
-        let place = Place::Disk(world.volumes.get("", name).cloned());
-        return Ok(Unused { name: name.to_owned(), claim: volume.spec.as_ref().map(claim), bytes, place });
+        let location = Location::Disk(world.volumes.get("", name).cloned());
+        return Ok(UnusedVolume {
+            name: name.to_owned(),
+            claim: volume.spec.as_ref().map(claim),
+            bytes,
+            location,
+        });
     }
     let trashed: Vec<Trashed> = volumes.trash()?.into_iter().filter(|trashed| trashed.name == name).collect();
     if let Some(last) = trashed.last() {
@@ -103,17 +108,17 @@ fn find(
         if !now {
             bail!(
                 "volume {name} is in the trash, which deletes it in {}; to free its {} now, add --now",
-                left(last.since, SystemTime::now()),
-                human(bytes)
+                trash_time_left(last.since, SystemTime::now()),
+                format_bytes(bytes)
             );
         }
         let claim = last.spec.as_ref().map(claim);
-        return Ok(Unused { name: name.to_owned(), claim, bytes, place: Place::Trash(trashed) });
+        return Ok(UnusedVolume { name: name.to_owned(), claim, bytes, location: Location::Trash(trashed) });
     }
-    let own = instance.node_name()?.unwrap_or_default();
-    let home = objects.and_then(|objects| inventory::volume_node(&objects.world, name));
-    if let Some(home) = home.filter(|home| *home != own) {
-        bail!("volume {name} is on the disk of node {home}: run this there");
+    let local_node = instance.node_name()?.unwrap_or_default();
+    let owner_node = objects.and_then(|objects| inventory::volume_node(&objects.world, name));
+    if let Some(owner_node) = owner_node.filter(|owner_node| *owner_node != local_node) {
+        bail!("volume {name} is on the disk of node {owner_node}: run this there");
     }
     if objects.is_some_and(|objects| objects.world.volumes.get("", name).is_some()) {
         bail!("volume {name} has no data on this disk; `stead delete pv {name}` deletes its object");
@@ -122,24 +127,26 @@ fn find(
 }
 
 /// Who uses a volume, or is about to, and what to do about that: a sentence.
-fn user(world: &World, name: &str) -> Option<String> {
+fn in_use_reason(world: &World, name: &str) -> Option<String> {
     if let Some(snapshot) = inventory::snapshot_for_handle(world, name) {
-        let (ns, of) = snapshot.split_once('/').unwrap_or_default();
+        let (ns, reference) = snapshot.split_once('/').unwrap_or_default();
         return Some(format!(
-            "{name} is the data of volumesnapshot/{of}: delete that with `stead delete vs {of} -n {ns}`"
+            "{name} is the data of volumesnapshot/{reference}: delete that with `stead delete vs {reference} -n {ns}`"
         ));
     }
-    let held = world.volumes.get("", name);
-    let reserved = held.and_then(|volume| volume.spec.as_ref()?.claim_ref.as_ref());
+    let pv = world.volumes.get("", name);
+    let reserved = pv.and_then(|volume| volume.spec.as_ref()?.claim_ref.as_ref());
     let claim = world.claims.iter().find(|claim| {
         let meta = &claim.metadata;
-        let is_reserved = reserved.is_some_and(|of| {
-            of.namespace == meta.namespace && of.name == meta.name && (of.uid.is_none() || of.uid == meta.uid)
+        let is_reserved = reserved.is_some_and(|reference| {
+            reference.namespace == meta.namespace
+                && reference.name == meta.name
+                && (reference.uid.is_none() || reference.uid == meta.uid)
         });
-        let wants = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()) == Some(name);
+        let requests_volume = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()) == Some(name);
         // One that is being made for a PVC has no object yet.
-        let is_made = name.strip_prefix("pvc-").is_some_and(|uid| meta.uid.as_deref() == Some(uid));
-        is_reserved || (wants && reserved.is_none()) || is_made
+        let is_provisioning = name.strip_prefix("pvc-").is_some_and(|uid| meta.uid.as_deref() == Some(uid));
+        is_reserved || (requests_volume && reserved.is_none()) || is_provisioning
     })?;
     let (ns, claim) = (claim.metadata.namespace.as_deref()?, claim.metadata.name.as_deref()?);
     let pods: Vec<&str> = inventory::pods_using_claim(world, ns, claim)
@@ -152,36 +159,41 @@ fn user(world: &World, name: &str) -> Option<String> {
 }
 
 /// Asks on a terminal. Elsewhere nobody can answer, and the user has to say so beforehand.
-fn is_confirmed(found: &[Unused], now: bool) -> Result<bool> {
+fn is_confirmed(targets: &[UnusedVolume], now: bool) -> Result<bool> {
     if !std::io::stdin().is_terminal() {
-        let names: Vec<&str> = found.iter().map(|unused| unused.name.as_str()).collect();
-        let bytes = found.iter().map(|unused| unused.bytes).sum();
-        bail!("to delete {} with {} of data, confirm with --yes", names.join(" and "), human(bytes));
+        let names: Vec<&str> = targets.iter().map(|unused| unused.name.as_str()).collect();
+        let bytes = targets.iter().map(|unused| unused.bytes).sum();
+        bail!("to delete {} with {} of data, confirm with --yes", names.join(" and "), format_bytes(bytes));
     }
-    print!("{}? [y/N] ", question(found, now));
+    print!("{}? [y/N] ", prompt(targets, now));
     std::io::stdout().flush()?;
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer)?;
-    Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
+    let mut response = String::new();
+    std::io::stdin().read_line(&mut response)?;
+    Ok(matches!(response.trim(), "y" | "Y" | "yes"))
 }
 
-fn question(found: &[Unused], now: bool) -> String {
+fn prompt(targets: &[UnusedVolume], now: bool) -> String {
     let mut text = String::new();
-    for Unused { name, claim, bytes, .. } in found {
+    for UnusedVolume { name, claim, bytes, .. } in targets {
         let claim = claim.as_ref().map(|claim| format!(" of PVC {claim}")).unwrap_or_default();
         // Writing to a string cannot fail.
-        let _ = writeln!(text, "{name}{claim}: {}", human(*bytes));
+        let _ = writeln!(text, "{name}{claim}: {}", format_bytes(*bytes));
     }
-    let what = if found.len() == 1 { "this volume" } else { "these volumes" };
-    let how = if now { "for good, with all data" } else { "with all data (the trash keeps it for a day)" };
-    text + &format!("delete {what} {how}")
+    let subject = if targets.len() == 1 { "this volume" } else { "these volumes" };
+    let mode = if now { "for good, with all data" } else { "with all data (the trash keeps it for a day)" };
+    text + &format!("delete {subject} {mode}")
 }
 
-async fn delete(volumes: &Volumes, objects: Option<&Objects>, unused: &Unused, now: bool) -> Result<()> {
+async fn delete(
+    volumes: &Volumes,
+    objects: Option<&ClusterView>,
+    unused: &UnusedVolume,
+    now: bool,
+) -> Result<()> {
     let name = &unused.name;
-    let trashed = match &unused.place {
-        Place::Trash(trashed) => trashed.clone(),
-        Place::Disk(object) => {
+    let trashed = match &unused.location {
+        Location::Trash(trashed) => trashed.clone(),
+        Location::Disk(object) => {
             if let (Some(objects), Some(object)) = (objects, object) {
                 objects.delete_volume(object).await?;
             }
@@ -212,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_of_a_claim_is_not_deleted() {
+    fn volume_of_a_pvc_is_not_deleted() {
         let reserved = |uid: Value| {
             json!({"metadata": {"name": "pvc-1"},
                 "spec": {"claimRef": {"namespace": "shop", "name": "data", "uid": uid}}})
@@ -231,30 +243,31 @@ mod tests {
             (None, claim("1", Value::Null), true),
             (None, claim("b", json!("pvc-2")), false),
         ] {
-            let user = user(&world(volume.clone(), vec![claim.clone()]), "pvc-1");
-            assert_eq!(user.is_some(), is_used, "{volume:?} {claim}");
+            let reason = in_use_reason(&world(volume.clone(), vec![claim.clone()]), "pvc-1");
+            assert_eq!(reason.is_some(), is_used, "{volume:?} {claim}");
         }
-        let user = user(&world(Some(reserved(json!("a"))), vec![claim("a", json!("pvc-1"))]), "pvc-1");
+        let reason =
+            in_use_reason(&world(Some(reserved(json!("a"))), vec![claim("a", json!("pvc-1"))]), "pvc-1");
         assert_eq!(
-            user.unwrap(),
+            reason.unwrap(),
             "volume pvc-1 belongs to PVC shop/data: delete the PVC first, with `stead delete pvc data -n shop`"
         );
     }
 
     #[test]
-    fn the_user_reads_what_is_deleted_and_how_much() {
-        let unused = |name: &str, claim: Option<&str>| Unused {
+    fn prompt_lists_volumes_and_sizes() {
+        let unused = |name: &str, claim: Option<&str>| UnusedVolume {
             name: name.into(),
             claim: claim.map(str::to_owned),
             bytes: 17 << 20,
-            place: Place::Disk(None),
+            location: Location::Disk(None),
         };
         assert_eq!(
-            question(&[unused("pvc-1", Some("default/data"))], false),
+            prompt(&[unused("pvc-1", Some("default/data"))], false),
             "pvc-1 of PVC default/data: 17Mi\ndelete this volume with all data (the trash keeps it for a day)"
         );
         assert_eq!(
-            question(&[unused("pvc-1", None), unused("pvc-2", None)], true),
+            prompt(&[unused("pvc-1", None), unused("pvc-2", None)], true),
             "pvc-1: 17Mi\npvc-2: 17Mi\ndelete these volumes for good, with all data"
         );
     }

@@ -10,40 +10,45 @@ use planner::snapshot::types::{VolumeSnapshot, VolumeSnapshotContent};
 use serde_json::{Value, json};
 use volumes::VolumeSpec;
 
-use super::objects::Objects;
+use super::objects::ClusterView;
 use crate::instance::Instance;
 
 const GROUP: &str = "snapshot.storage.k8s.io";
 
 /// Takes a snapshot of a claim, and waits for it.
-pub(super) async fn take(objects: &Objects, namespace: &str, claim: &str, name: Option<&str>) -> Result<()> {
+pub(super) async fn take(
+    objects: &ClusterView,
+    namespace: &str,
+    claim: &str,
+    name: Option<&str>,
+) -> Result<()> {
     let now = jiff::Timestamp::now().strftime("%Y%m%d-%H%M%S").to_string();
     let name = name.map_or_else(|| format!("{claim}-{now}"), str::to_owned);
-    let wanted = json!({
+    let manifest = json!({
         "metadata": {"name": name, "namespace": namespace},
         "spec": {"source": {"persistentVolumeClaimName": claim}},
     });
-    taken(&objects.client, wanted).await?;
+    create_and_wait(&objects.client, manifest).await?;
     say!("volumesnapshot/{name} is ready to use");
     Ok(())
 }
 
 /// Makes a VolumeSnapshot, and answers when it is ready to use.
-pub(crate) async fn taken(client: &Client, wanted: Value) -> Result<VolumeSnapshot> {
-    let made = make::<VolumeSnapshot>(client, wanted).await?;
-    let (namespace, name) = (made.namespace().unwrap_or_default(), made.name_any());
+pub(crate) async fn create_and_wait(client: &Client, manifest: Value) -> Result<VolumeSnapshot> {
+    let created = create_object::<VolumeSnapshot>(client, manifest).await?;
+    let (namespace, name) = (created.namespace().unwrap_or_default(), created.name_any());
     let snapshots: Api<VolumeSnapshot> = Api::namespaced(client.clone(), &namespace);
-    let one = WatchParams::default().fields(&format!("metadata.name={name}"));
+    let params = WatchParams::default().fields(&format!("metadata.name={name}"));
     loop {
-        let mut changes = snapshots.watch(&one, "0").await?.boxed();
+        let mut changes = snapshots.watch(&params, "0").await?.boxed();
         while let Some(change) = changes.try_next().await? {
-            let (WatchEvent::Added(held) | WatchEvent::Modified(held)) = change else { continue };
-            let status = held.status.clone().unwrap_or_default();
+            let (WatchEvent::Added(current) | WatchEvent::Modified(current)) = change else { continue };
+            let status = current.status.clone().unwrap_or_default();
             if status.ready_to_use == Some(true) {
-                return Ok(held);
+                return Ok(current);
             }
-            if let Some(why) = status.error.and_then(|error| error.message) {
-                bail!("volumesnapshot/{name} failed, and is retried until you delete it: {why}");
+            if let Some(message) = status.error.and_then(|error| error.message) {
+                bail!("volumesnapshot/{name} failed, and is retried until you delete it: {message}");
             }
         }
     }
@@ -52,28 +57,31 @@ pub(crate) async fn taken(client: &Client, wanted: Value) -> Result<VolumeSnapsh
 /// Makes a claim from a snapshot.
 pub(super) async fn restore(
     instance: &Instance,
-    objects: &Objects,
+    objects: &ClusterView,
     namespace: &str,
     snapshot: &str,
     claim: &str,
     size: Option<&str>,
 ) -> Result<()> {
-    let held = objects.world.snapshots.get(namespace, snapshot);
-    let held = held.with_context(|| {
+    let current = objects.world.snapshots.get(namespace, snapshot);
+    let current = current.with_context(|| {
         format!("volumesnapshot/{snapshot} not found in namespace {namespace}: `stead get vs -n {namespace}` lists them")
     })?;
     let content = objects.world.snapshot_contents.iter().find(|content| {
-        let of = &content.spec.volume_snapshot_ref;
-        of.name.as_deref() == Some(snapshot) && of.namespace.as_deref() == Some(namespace)
+        let reference = &content.spec.volume_snapshot_ref;
+        reference.name.as_deref() == Some(snapshot) && reference.namespace.as_deref() == Some(namespace)
     });
-    let holds = held.status.as_ref().and_then(|status| status.restore_size.clone());
-    let source = held.spec.source.persistent_volume_claim_name.as_deref();
-    let like = source.and_then(|source| objects.world.claims.get(namespace, source));
-    let mut spec = like.map_or_else(|| json!({"accessModes": ["ReadWriteOnce"]}), |like| like_that(like));
+    let capacity = current.status.as_ref().and_then(|status| status.restore_size.clone());
+    let source = current.spec.source.persistent_volume_claim_name.as_deref();
+    let source_claim = source.and_then(|source| objects.world.claims.get(namespace, source));
+    let mut spec = source_claim.map_or_else(
+        || json!({"accessModes": ["ReadWriteOnce"]}),
+        |source_claim| inherited_spec(source_claim),
+    );
     if let Some(mode) = content.and_then(|content| content.spec.source_volume_mode.clone()) {
         spec["volumeMode"] = mode.into();
     }
-    let size = size.map(str::to_owned).or(holds);
+    let size = size.map(str::to_owned).or(capacity);
     let size = size.with_context(|| {
         format!(
             "volumesnapshot/{snapshot} is not ready, so its size is unknown: give one with --size, like 10Gi"
@@ -81,62 +89,62 @@ pub(super) async fn restore(
     })?;
     spec["resources"] = json!({"requests": {"storage": size}});
     spec["dataSource"] = json!({"apiGroup": GROUP, "kind": "VolumeSnapshot", "name": snapshot});
-    create(instance, objects, namespace, claim, spec).await
+    create_claim(instance, objects, namespace, claim, spec).await
 }
 
 /// Makes a claim from another one.
 pub(super) async fn clone(
     instance: &Instance,
-    objects: &Objects,
+    objects: &ClusterView,
     namespace: &str,
     from: &str,
     claim: &str,
     size: Option<&str>,
 ) -> Result<()> {
-    let like = objects.world.claims.get(namespace, from);
-    let like = like.with_context(|| {
+    let source_claim = objects.world.claims.get(namespace, from);
+    let source_claim = source_claim.with_context(|| {
         format!("PVC {from} not found in namespace {namespace}: `stead get pvc -n {namespace}` lists them")
     })?;
-    let mut spec = like_that(like);
-    let holds = like.status.as_ref().and_then(|status| status.capacity.as_ref()?.get("storage"));
-    let size = size.map(str::to_owned).or_else(|| holds.map(|amount| amount.0.clone()));
+    let mut spec = inherited_spec(source_claim);
+    let capacity = source_claim.status.as_ref().and_then(|status| status.capacity.as_ref()?.get("storage"));
+    let size = size.map(str::to_owned).or_else(|| capacity.map(|amount| amount.0.clone()));
     spec["resources"] =
         json!({"requests": {"storage": size.with_context(|| format!("PVC {from} has no volume yet"))?}});
     spec["dataSource"] = json!({"kind": "PersistentVolumeClaim", "name": from});
-    create(instance, objects, namespace, claim, spec).await
+    create_claim(instance, objects, namespace, claim, spec).await
 }
 
 /// What a claim that is to hold the same has in common with one that is there.
-fn like_that(claim: &PersistentVolumeClaim) -> Value {
+fn inherited_spec(claim: &PersistentVolumeClaim) -> Value {
     let spec = claim.spec.clone().unwrap_or_default();
     json!({
         "accessModes": spec.access_modes, "storageClassName": spec.storage_class_name, "volumeMode": spec.volume_mode,
     })
 }
 
-async fn create(
+async fn create_claim(
     instance: &Instance,
-    objects: &Objects,
+    objects: &ClusterView,
     namespace: &str,
     name: &str,
     spec: Value,
 ) -> Result<()> {
     let claim = json!({"metadata": {"name": name, "namespace": namespace}, "spec": spec});
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(objects.client.clone(), namespace);
-    let made = claims.create(&PostParams::default(), &serde_json::from_value(claim)?).await;
-    let made = made.with_context(|| format!("cannot create PVC {namespace}/{name}"))?;
-    let class = made.spec.and_then(|spec| spec.storage_class_name).unwrap_or_default();
+    let created = claims.create(&PostParams::default(), &serde_json::from_value(claim)?).await;
+    let created = created.with_context(|| format!("cannot create PVC {namespace}/{name}"))?;
+    let class = created.spec.and_then(|spec| spec.storage_class_name).unwrap_or_default();
     let class = objects.world.storage_classes.get("", &class);
-    let waits =
+    let is_delayed =
         class.is_some_and(|class| class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer"));
-    let when = if waits { "when the first pod mounts it" } else { "now" };
-    let why = super::why_claim(instance, namespace, name);
-    say!("PVC {namespace}/{name} created; its data is copied {when}, and `{why}` shows progress");
+    let when = if is_delayed { "when the first pod mounts it" } else { "now" };
+    let command = super::why_command(instance, namespace, name);
+    say!("PVC {namespace}/{name} created; its data is copied {when}, and `{command}` shows progress");
     Ok(())
 }
 
 /// Makes an object of the kind.
-async fn make<K: kube::Resource<DynamicType = ()>>(
+async fn create_object<K: kube::Resource<DynamicType = ()>>(
     client: &Client,
     mut object: Value,
 ) -> Result<DynamicObject> {
@@ -144,18 +152,18 @@ async fn make<K: kube::Resource<DynamicType = ()>>(
     object["apiVersion"] = resource.api_version.as_str().into();
     object["kind"] = resource.kind.as_str().into();
     let object: DynamicObject = serde_json::from_value(object)?;
-    let spoken = format!("{}/{}", resource.kind.to_lowercase(), object.name_any());
+    let display_name = format!("{}/{}", resource.kind.to_lowercase(), object.name_any());
     let client = client.clone();
-    let all: Api<DynamicObject> = match object.namespace() {
+    let api: Api<DynamicObject> = match object.namespace() {
         Some(namespace) => Api::namespaced_with(client, &namespace, &resource),
         None => Api::all_with(client, &resource),
     };
-    let made = all.create(&PostParams::default(), &object).await;
-    made.with_context(|| format!("cannot create {spoken}"))
+    let created = api.create(&PostParams::default(), &object).await;
+    created.with_context(|| format!("cannot create {display_name}"))
 }
 
 /// Makes the objects of a snapshot that is on the disk without them. Its data stays when they go again.
-pub(super) async fn adopt(objects: &Objects, spec: &VolumeSpec) -> Result<()> {
+pub(super) async fn adopt(objects: &ClusterView, spec: &VolumeSpec) -> Result<()> {
     let (name, namespace) = (&spec.name, &spec.namespace);
     if objects.world.snapshots.get(namespace, name).is_some() {
         bail!("volumesnapshot/{name} exists in namespace {namespace} already");
@@ -171,12 +179,12 @@ pub(super) async fn adopt(objects: &Objects, spec: &VolumeSpec) -> Result<()> {
                 "namespace": namespace, "name": name},
         },
     });
-    make::<VolumeSnapshotContent>(&objects.client, content).await?;
+    create_object::<VolumeSnapshotContent>(&objects.client, content).await?;
     let snapshot = json!({
         "metadata": {"name": name, "namespace": namespace},
         "spec": {"source": {"volumeSnapshotContentName": name}},
     });
-    make::<VolumeSnapshot>(&objects.client, snapshot).await?;
+    create_object::<VolumeSnapshot>(&objects.client, snapshot).await?;
     say!("volumesnapshot/{name} created in namespace {namespace}");
     Ok(())
 }

@@ -71,9 +71,9 @@ cases! {
 }
 
 /// The commands that `stead why ABOUT` names, in the order in which a reader meets them.
-pub(crate) fn advice(stead: &Stead, about: &str) -> Vec<String> {
-    let why = stead.run(&format!("why {about}"));
-    let fixes = why.lines().filter_map(|line| line.trim_start().strip_prefix("→ "));
+pub(crate) fn advice(stead: &Stead, object: &str) -> Vec<String> {
+    let cause = stead.run(&format!("why {object}"));
+    let fixes = cause.lines().filter_map(|line| line.trim_start().strip_prefix("→ "));
     let commands = fixes.filter_map(|fix| {
         let begin = [fix.find("echo "), fix.find("stead ")].into_iter().flatten().min()?;
         Some(&fix[begin..])
@@ -83,9 +83,9 @@ pub(crate) fn advice(stead: &Stead, about: &str) -> Vec<String> {
 
 /// Runs a line as somebody types it who has no KUBECONFIG.
 pub(crate) fn paste(line: &str) {
-    let programs = Path::new(env!("CARGO_BIN_EXE_stead")).parent().expect("a folder").to_owned();
+    let bin_dir = Path::new(env!("CARGO_BIN_EXE_stead")).parent().expect("a folder").to_owned();
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let path = std::env::join_paths(std::iter::once(programs).chain(std::env::split_paths(&path)));
+    let path = std::env::join_paths(std::iter::once(bin_dir).chain(std::env::split_paths(&path)));
     let mut shell = Command::new("sh");
     shell
         .args(["-ec", line])
@@ -107,7 +107,7 @@ const SET: &str = r#"{"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata"
                 "envFrom": [{"secretRef": {"name": "password"}}]}]}}}}"#;
 
 #[test]
-fn what_a_set_lacks_is_made_by_the_commands_that_why_names() {
+fn advised_commands_create_missing_dependencies() {
     let stead = Stead::start("advice", &["busybox"]);
     stead.run("create namespace shop");
     stead.apply(SET);
@@ -129,7 +129,7 @@ fn what_a_set_lacks_is_made_by_the_commands_that_why_names() {
 }
 
 #[test]
-fn a_stead_without_a_node_is_started_with_one_as_why_says() {
+fn advised_command_restarts_stead_with_a_node() {
     let mut stead = Stead::start_with("advice-node", &["busybox"], &["--no-node"]);
     stead.apply(
         r#"{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": {"terminationGracePeriodSeconds": 0,
@@ -139,7 +139,7 @@ fn a_stead_without_a_node_is_started_with_one_as_why_says() {
     let commands = advice(&stead, "pod/p");
     let (stop, start) = commands[0].split_once(" && ").expect("two commands");
     assert!(stop.contains(": stead stop "), "{stop}");
-    stead.stop_by("stop");
+    stead.stop_with("stop");
     paste(start);
     stead.wait("condition=Ready", "pod/p");
     stead.run("stop");

@@ -2,11 +2,11 @@
 
 use std::process::Command;
 
-use crate::harness::{REST, Stead, command};
+use crate::harness::{IDLE_SCRIPT, Stead, command};
 
 /// Bash as it is after `source <(stead completion bash)` and a press of the tab key at the end of `line`: what it would
 /// offer, and what it says besides. Its words end at `=` and `:`, too.
-fn offered(stead: &Stead, line: &str) -> (Vec<String>, String) {
+fn completions(stead: &Stead, line: &str) -> (Vec<String>, String) {
     let script = r#"
         PATH=${STEAD%/*}:$PATH
         source <("$STEAD" completion bash)
@@ -18,25 +18,25 @@ fn offered(stead: &Stead, line: &str) -> (Vec<String>, String) {
     let mut bash = Command::new("bash");
     bash.env("STEAD", env!("CARGO_BIN_EXE_stead")).env("KUBECONFIG", stead.kubeconfig());
     let output = command::run(bash.args(["-c", script, "bash", line]));
-    let said = String::from_utf8(output.stdout).expect("text");
-    let words = said.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect();
-    (words, String::from_utf8(output.stderr).expect("text"))
+    let stdout = String::from_utf8(output.stdout).expect("text");
+    let candidates = stdout.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect();
+    (candidates, String::from_utf8(output.stderr).expect("text"))
 }
 
 #[test]
-fn a_shell_knows_the_names_of_what_runs_and_nothing_of_a_stead_that_is_gone() {
+fn bash_completes_object_names_and_is_silent_when_stead_is_down() {
     let mut stead = Stead::start("completion", &["busybox"]);
     stead.run("create namespace shop");
     for (namespace, name) in [("default", "db-0"), ("default", "db-1"), ("shop", "web-0")] {
         stead.apply(&format!(
             "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}, namespace: {namespace}}}, spec: {{\
-             terminationGracePeriodSeconds: 0, containers: [{{name: main, image: busybox, command: [sh, -c, {REST:?}]}}, \
-             {{name: metrics, image: busybox, command: [sh, -c, {REST:?}]}}]}}}}\n"
+             terminationGracePeriodSeconds: 0, containers: [{{name: main, image: busybox, command: [sh, -c, {IDLE_SCRIPT:?}]}}, \
+             {{name: metrics, image: busybox, command: [sh, -c, {IDLE_SCRIPT:?}]}}]}}}}\n"
         ));
     }
     let check = |line: &str, expected: &[&str]| {
         assert_eq!(
-            offered(&stead, line),
+            completions(&stead, line),
             (expected.iter().map(|w| (*w).to_owned()).collect(), String::new()),
             "{line}"
         );
@@ -52,7 +52,7 @@ fn a_shell_knows_the_names_of_what_runs_and_nothing_of_a_stead_that_is_gone() {
     check("stead apply -f ex", &["(-o default)"]);
     check("stead logs nothing-", &[]);
     stead.stop();
-    let gone = offered(&stead, "stead logs d");
+    let while_stopped = completions(&stead, "stead logs d");
     stead.up();
-    assert_eq!(gone, (Vec::new(), String::new()));
+    assert_eq!(while_stopped, (Vec::new(), String::new()));
 }

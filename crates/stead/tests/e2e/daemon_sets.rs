@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{Pod, ReplicationController};
 use serde_json::json;
 
-use crate::harness::{Client, Home, Objects, Stead, is_ready};
+use crate::harness::{Client, Objects, Stead, TestNamespace, is_ready};
 
 const AGENT: &str = r#"{"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": {"name": "agent"},
     "spec": {"selector": {"matchLabels": {"app": "agent"}},
@@ -20,16 +20,16 @@ fn only_pod(stead: &Stead) -> String {
 
 /// The set's pod once it is Ready, and which version it runs.
 fn agent(stead: &Stead) -> (String, String) {
-    let said = stead.run("rollout status ds/agent --timeout=60s");
-    assert!(said.ends_with("daemon set \"agent\" successfully rolled out\n"), "{said}");
+    let output = stead.run("rollout status ds/agent --timeout=60s");
+    assert!(output.ends_with("daemon set \"agent\" successfully rolled out\n"), "{output}");
     let pod = only_pod(stead);
     let version = stead.shell(&pod, "echo $VERSION");
     (stead.field(&pod, ".metadata.uid"), version.trim().to_owned())
 }
 
 fn revisions(stead: &Stead) -> Vec<String> {
-    let said = stead.run("rollout history ds/agent");
-    let rows = said.lines().filter(|line| line.starts_with(|c: char| c.is_ascii_digit()));
+    let output = stead.run("rollout history ds/agent");
+    let rows = output.lines().filter(|line| line.starts_with(|c: char| c.is_ascii_digit()));
     rows.filter_map(|row| row.split_whitespace().next().map(str::to_owned)).collect()
 }
 
@@ -57,9 +57,9 @@ fn a_daemon_set_comes_up_is_updated_and_rolled_back_and_stays_on_a_cordoned_node
     let node = stead.run("get nodes -o name").trim().to_owned();
     stead.run(&format!("patch {node} -p '{{\"spec\":{{\"unschedulable\":true}}}}'"));
     if Client::all().contains(&Client::Kubectl) {
-        let said = stead.try_run_as(Client::Kubectl, &format!("drain {node} --ignore-daemonsets"));
-        let told = String::from_utf8_lossy(&said.stderr).into_owned();
-        assert!(said.status.success() && told.contains("ignoring DaemonSet-managed Pods"), "{told}");
+        let output = stead.try_run_as(Client::Kubectl, &format!("drain {node} --ignore-daemonsets"));
+        let text = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.success() && text.contains("ignoring DaemonSet-managed Pods"), "{text}");
     }
     let pod = only_pod(&stead);
     assert_eq!(stead.field(&pod, ".metadata.uid"), third, "it stays");
@@ -70,51 +70,51 @@ fn a_daemon_set_comes_up_is_updated_and_rolled_back_and_stays_on_a_cordoned_node
     while !pods.line().starts_with("True ") {}
     let (fourth, _) = agent(&stead);
     assert_ne!(fourth, third, "and is replaced there");
-    let why = stead.run("why ds/agent");
+    let cause = stead.run("why ds/agent");
     assert_eq!(
-        why,
+        cause,
         "daemonset/agent waits for nothing: its pod is available on the one node that it is for\n"
     );
-    let told = stead.run("describe ds agent");
-    assert!(told.contains("Number of Nodes Scheduled with Available Pods: 1\n"), "{told}");
-    assert!(told.contains("1 Running / 0 Waiting / 0 Succeeded / 0 Failed"), "{told}");
+    let text = stead.run("describe ds agent");
+    assert!(text.contains("Number of Nodes Scheduled with Available Pods: 1\n"), "{text}");
+    assert!(text.contains("1 Running / 0 Waiting / 0 Succeeded / 0 Failed"), "{text}");
     stead.run("delete ds agent");
     stead.wait("delete", "pod -l app=agent");
 }
 
 #[test]
 fn a_replication_controller_scales_and_is_exposed() {
-    let home = Home::new("replication-controller");
-    home.create::<ReplicationController>(json!({"apiVersion": "v1", "kind": "ReplicationController",
+    let fixture = TestNamespace::new("replication-controller");
+    fixture.create::<ReplicationController>(json!({"apiVersion": "v1", "kind": "ReplicationController",
         "metadata": {"name": "web"}, "spec": {"replicas": 2, "template": {
             "metadata": {"labels": {"app": "web"}}, "spec": {"terminationGracePeriodSeconds": 1, "containers": [{
                 "name": "web", "image": "busybox", "imagePullPolicy": "Never",
                 "command": ["sh", "-c", "mkdir /www; hostname > /www/index.html; exec httpd -f -p 8080 -h /www"],
                 "readinessProbe": {"tcpSocket": {"port": 8080}, "periodSeconds": 1}}]}}}}));
     let ready = |count: usize| {
-        home.until(&format!("{count} pods are there and Ready"), |all: &Objects<Pod>| {
+        fixture.watch_until(&format!("{count} pods are there and Ready"), |all: &Objects<Pod>| {
             all.len() == count && all.values().all(is_ready)
         })
     };
     let before = ready(2);
-    home.run("scale rc web --replicas=3");
+    fixture.run("scale rc web --replicas=3");
     let after = ready(3);
     assert!(before.keys().all(|pod| after.contains_key(pod)), "both stay");
-    home.until_one("web", "it counts them", |web: &ReplicationController| {
+    fixture.watch_object_until("web", "it counts them", |web: &ReplicationController| {
         web.status.as_ref().and_then(|status| status.available_replicas) == Some(3)
     });
-    let row = home.run("get rc web --no-headers");
+    let row = fixture.run("get rc web --no-headers");
     assert_eq!(row.split_whitespace().take(4).collect::<Vec<_>>(), ["web", "3", "3", "3"]);
-    assert!(home.fails("rollout status rc/web").to_lowercase().contains("replicationcontroller"));
+    assert!(fixture.expect_failure("rollout status rc/web").to_lowercase().contains("replicationcontroller"));
     if Client::all().contains(&Client::Kubectl) {
-        home.run("expose rc web --port=80 --target-port=8080");
+        fixture.run("expose rc web --port=80 --target-port=8080");
         let pod = after.keys().next().expect("a pod");
-        let answer =
-            home.run(&format!("exec {pod} -- sh -c 'until wget -qO- http://web/; do sleep 0.05; done'"));
-        assert!(after.contains_key(answer.trim()), "{answer}");
+        let response =
+            fixture.run(&format!("exec {pod} -- sh -c 'until wget -qO- http://web/; do sleep 0.05; done'"));
+        assert!(after.contains_key(response.trim()), "{response}");
     }
-    home.run("scale rc/web --replicas=1");
+    fixture.run("scale rc/web --replicas=1");
     ready(1);
-    home.run("delete rc web");
-    home.until("its pods go with it", |all: &Objects<Pod>| all.is_empty());
+    fixture.run("delete rc web");
+    fixture.watch_until("its pods go with it", |all: &Objects<Pod>| all.is_empty());
 }

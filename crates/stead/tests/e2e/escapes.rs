@@ -4,20 +4,20 @@ mod limits;
 
 use std::os::unix::fs::symlink;
 
-use crate::harness::{REST, Stead};
+use crate::harness::{IDLE_SCRIPT, Stead};
 
 /// A pod that rests; more of the container's spec and of the pod's, as flow YAML.
 fn pod(name: &str, container: &str, spec: &str) -> String {
     format!(
         "---\n{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{terminationGracePeriodSeconds: 1{spec}, \
          containers: [{{name: main, image: busybox{container}, \
-         command: [sh, -c, \"{REST}\"]}}]}}}}\n"
+         command: [sh, -c, \"{IDLE_SCRIPT}\"]}}]}}}}\n"
     )
 }
 
 /// What must fail, whoever tries it in a container with the usual rights. A line each; `$MARK` is a file of the
 /// machine, `$HOST` a process of it.
-const WAYS: &[&str] = &[
+const ESCAPE_ATTEMPTS: &[&str] = &[
     // The machine's files, by ways around the root.
     "cat $MARK",
     "cat /proc/1/root$MARK",
@@ -63,10 +63,10 @@ const WAYS: &[&str] = &[
 ];
 
 #[test]
-fn known_ways_out_of_a_container_lead_nowhere() {
-    let folder = tempfile::tempdir().unwrap();
-    let mark = folder.path().join("mark");
-    std::fs::write(&mark, "the machine's own\n").unwrap();
+fn known_container_escapes_fail() {
+    let dir = tempfile::tempdir().unwrap();
+    let marker_file = dir.path().join("mark");
+    std::fs::write(&marker_file, "the machine's own\n").unwrap();
     let stead = Stead::start("escapes", &["busybox"]);
     stead.apply(&pod("plain", "", ""));
     stead.apply(&pod(
@@ -76,24 +76,24 @@ fn known_ways_out_of_a_container_lead_nowhere() {
     ));
     for name in ["plain", "sees"] {
         stead.wait("condition=Ready", &format!("pod/{name}"));
-        for way in WAYS {
-            let script = format!("MARK={}; HOST={}; {way}", mark.display(), std::process::id());
-            let tried = stead.try_run(&format!("exec {name} -- sh -c '({script}) 2>&1'"));
-            let said = String::from_utf8_lossy(&tried.stdout);
-            assert!(!tried.status.success(), "{name}: `{way}` works: {said}");
-            assert!(!said.contains("the machine's own"), "{name}: `{way}`: {said}");
+        for attempt in ESCAPE_ATTEMPTS {
+            let script = format!("MARK={}; HOST={}; {attempt}", marker_file.display(), std::process::id());
+            let output = stead.try_run(&format!("exec {name} -- sh -c '({script}) 2>&1'"));
+            let stdout = String::from_utf8_lossy(&output.stdout);
+            assert!(!output.status.success(), "{name}: `{attempt}` works: {stdout}");
+            assert!(!stdout.contains("the machine's own"), "{name}: `{attempt}`: {stdout}");
         }
     }
     // Whoever kills everything kills what is its own.
-    let others = stead.field("pod sees", ".status.containerStatuses[0].containerID");
+    let other_container_id = stead.field("pod sees", ".status.containerStatuses[0].containerID");
     let _ = stead.try_run("exec plain -- sh -c 'kill -9 -1'");
-    assert_eq!(stead.field("pod sees", ".status.containerStatuses[0].containerID"), others);
+    assert_eq!(stead.field("pod sees", ".status.containerStatuses[0].containerID"), other_container_id);
     assert_eq!(stead.field("pod sees", ".status.containerStatuses[0].restartCount"), "0");
     assert_eq!(stead.shell("sees", "echo lives"), "lives\n");
 }
 
 #[test]
-fn names_in_a_spec_lead_nowhere() {
+fn path_traversal_in_sysctl_names_is_rejected() {
     const CORE_PATTERN: &str = "/proc/sys/kernel/core_pattern";
     let before = std::fs::read_to_string(CORE_PATTERN).unwrap();
     let stead = Stead::start("escapes-names", &["busybox"]);
@@ -104,16 +104,16 @@ fn names_in_a_spec_lead_nowhere() {
     ] {
         let sysctl =
             format!(", securityContext: {{sysctls: [{{name: {name}, value: \"{}\"}}]}}", before.trim());
-        let refusal = stead.refuses(&pod("out", "", &sysctl));
-        assert!(refusal.contains("sysctls[0].name") && refusal.contains("match regex"), "{refusal}");
+        let error = stead.expect_rejected(&pod("out", "", &sysctl));
+        assert!(error.contains("sysctls[0].name") && error.contains("match regex"), "{error}");
     }
     assert_eq!(std::fs::read_to_string(CORE_PATTERN).unwrap(), before);
 }
 
 #[test]
-fn links_in_volumes_lead_nowhere() {
-    let folder = tempfile::tempdir().unwrap();
-    let (shared, secret) = (folder.path().join("shared"), folder.path().join("secret"));
+fn symlinks_cannot_escape_volumes() {
+    let dir = tempfile::tempdir().unwrap();
+    let (shared, secret) = (dir.path().join("shared"), dir.path().join("secret"));
     std::fs::create_dir(&shared).unwrap();
     std::fs::create_dir(&secret).unwrap();
     std::fs::write(secret.join("mark"), "the machine's own\n").unwrap();
@@ -122,24 +122,24 @@ fn links_in_volumes_lead_nowhere() {
     symlink("../../../../../../../../../../etc", shared.join("far")).unwrap();
     let stead = Stead::start("escapes-links", &["busybox"]);
     let volume = format!(", volumes: [{{name: v, hostPath: {{path: {}}}}}]", shared.display());
-    let with = |name: &str, sub_path: &str| {
+    let pod_with_sub_path = |name: &str, sub_path: &str| {
         let mount = format!(", volumeMounts: [{{name: v, mountPath: /v, subPath: {sub_path}}}]");
         pod(name, &mount, &volume)
     };
     for link in ["absolute", "relative", "far"] {
-        stead.apply(&with(link, link));
-        let told = stead.event(&format!("pod/{link}"), "Failed");
-        assert!(told.contains(&format!("failed to prepare subPath \"{link}\"")), "{told}");
+        stead.apply(&pod_with_sub_path(link, link));
+        let event = stead.event(&format!("pod/{link}"), "Failed");
+        assert!(event.contains(&format!("failed to prepare subPath \"{link}\"")), "{event}");
     }
     // A link that a container makes means what it means inside: its own files.
     stead.apply(&pod("inside", ", volumeMounts: [{name: v, mountPath: /v}]", &volume));
     stead.wait("condition=Ready", "pod/inside");
-    let tried = stead.try_run("exec inside -- cat /v/absolute/mark /v/relative/mark");
-    assert!(!String::from_utf8_lossy(&tried.stdout).contains("the machine's own"));
+    let output = stead.try_run("exec inside -- cat /v/absolute/mark /v/relative/mark");
+    assert!(!String::from_utf8_lossy(&output.stdout).contains("the machine's own"));
 
     // Last words are read from the container's own file, whatever it makes of the name.
     let script = "rm -f /dev/termination-log; ln -s /etc/passwd /dev/termination-log; exit 3";
-    let last = pod("last", "", ", restartPolicy: Never").replace(REST, script);
+    let last = pod("last", "", ", restartPolicy: Never").replace(IDLE_SCRIPT, script);
     stead.apply(&last);
     stead.wait("jsonpath={.status.phase}=Failed", "pod/last");
     assert_eq!(stead.field("pod last", ".status.containerStatuses[0].state.terminated.message"), "");

@@ -32,14 +32,14 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use serde::Deserialize;
 use serde_yaml_ng::Value;
 
-use crate::harness::{PATIENCE, Stead, example, until};
-pub(crate) use writer::{Writer, missing, none_is_missing};
+use crate::harness::{Stead, TIMEOUT_SECS, example, until};
+pub(crate) use writer::{Writer, assert_no_lost_writes, missing};
 
 /// Set when images come from a registry, as they do for users.
-const ONLINE: &str = "STEAD_ONLINE";
+const ONLINE_ENV: &str = "STEAD_ONLINE";
 
 /// How many examples were started.
-static STARTED: AtomicU32 = AtomicU32::new(0);
+static EXAMPLE_COUNT: AtomicU32 = AtomicU32::new(0);
 
 /// An application that runs in a stead of its own, as its README says to start it.
 pub(crate) struct Example {
@@ -48,7 +48,7 @@ pub(crate) struct Example {
 
 /// Whether images come from a registry.
 fn is_online() -> bool {
-    std::env::var_os(ONLINE).is_some()
+    std::env::var_os(ONLINE_ENV).is_some()
 }
 
 impl Example {
@@ -57,36 +57,36 @@ impl Example {
         let images = if is_online() { BTreeSet::new() } else { images(name) };
         let images: Vec<&str> = images.iter().map(String::as_str).collect();
         // Tests of one example may run side by side.
-        let number = STARTED.fetch_add(1, Ordering::Relaxed);
+        let number = EXAMPLE_COUNT.fetch_add(1, Ordering::Relaxed);
         let stead = Stead::start(&format!("example-{name}-{number}"), &images);
         stead.apply_example(name);
         Self { stead }
     }
 
     /// Waits until a set is as its manifest says.
-    pub(crate) fn rolled_out(&self, set: &str) {
+    pub(crate) fn wait_for_rollout(&self, set: &str) {
         // Clusters of Java or Erlang take their time on a busy machine; images of a registry come as the network lets
         // them.
-        let patience = if is_online() { 20 * PATIENCE } else { 5 * PATIENCE };
-        self.stead.run(&format!("rollout status statefulset/{set} --timeout={patience}s"));
+        let timeout = if is_online() { 20 * TIMEOUT_SECS } else { 5 * TIMEOUT_SECS };
+        self.stead.run(&format!("rollout status statefulset/{set} --timeout={timeout}s"));
     }
 }
 
 /// What a script prints in a pod once it succeeds: an application may refuse for a moment after it lost a member.
-pub(crate) fn answer(stead: &Stead, pod: &str, script: &str) -> String {
-    let mut answer = String::new();
+pub(crate) fn exec_with_retry(stead: &Stead, pod: &str, script: &str) -> String {
+    let mut stdout = String::new();
     until(script, || {
         let output = stead.try_run(&format!("exec {pod} -- sh -c '{script}'"));
-        answer = String::from_utf8_lossy(&output.stdout).into_owned();
+        stdout = String::from_utf8_lossy(&output.stdout).into_owned();
         output.status.success()
     });
-    answer
+    stdout
 }
 
 /// Returns the text of an example's manifests, ordered by file name.
 fn manifests(name: &str) -> Vec<String> {
-    let folder = example(name);
-    let files = fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+    let dir = example(name);
+    let files = fs::read_dir(&dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     let files: BTreeSet<_> = files.map(|file| file.expect("a file").path()).collect();
     let files = files.iter().filter(|path| path.extension().is_some_and(|extension| extension == "yaml"));
     files.map(|file| fs::read_to_string(file).expect("a manifest")).collect()
@@ -105,12 +105,12 @@ fn images(name: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn every_folder_has_its_tests() {
+fn every_example_has_a_test_module() {
     let modules = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e/examples");
     let entries = fs::read_dir(example("")).expect("examples/").map(|entry| entry.expect("an entry").path());
-    for folder in entries.filter(|path| path.is_dir()) {
-        let module = folder.file_name().expect("a name").to_string_lossy().replace('-', "_");
-        assert!(modules.join(&module).with_extension("rs").exists(), "{module}.rs: {}", folder.display());
+    for dir in entries.filter(|path| path.is_dir()) {
+        let module = dir.file_name().expect("a name").to_string_lossy().replace('-', "_");
+        assert!(modules.join(&module).with_extension("rs").exists(), "{module}.rs: {}", dir.display());
     }
 }
 

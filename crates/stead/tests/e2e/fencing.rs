@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::harness::{Followed, Hosts, PATIENCE, Stead};
+use crate::harness::{Hosts, Stead, StreamingCommand, TIMEOUT_SECS};
 
 /// Each member writes where and when it runs, ten times a second, in the time since the boot of the machine that all
 /// hosts of a test are on.
@@ -39,7 +39,7 @@ spec:
 /// Runs both sets.
 const IMAGES: [&str; 2] = ["mirrored-coreos-etcd", "busybox"];
 /// Runs on the machine that was away. What it gets before that machine has begun anew is given up, and made again.
-const LATER: &str = "{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: later}, spec: {serviceName: later, \
+const SET_ON_REJOINED_NODE: &str = "{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: later}, spec: {serviceName: later, \
     selector: {matchLabels: {app: later}}, template: {metadata: {labels: {app: later}}, spec: {nodeSelector: \
     {kubernetes.io/hostname: b}, terminationGracePeriodSeconds: 0, containers: [{name: main, image: busybox, \
     command: [sleep, '1000000']}]}}}}";
@@ -51,7 +51,7 @@ fn uptime() -> f64 {
 }
 
 /// When a member ran, on b or elsewhere: the first and the last time that it wrote.
-fn ran(times: &Path, on_b: bool) -> (f64, f64) {
+fn run_interval(times: &Path, on_b: bool) -> (f64, f64) {
     let text = fs::read_to_string(times).expect("it has written");
     let on = text.lines().filter_map(|line| line.split_once(' ')).filter(|(on, _)| (*on == "b") == on_b);
     let mut all = on.map(|(_, time)| time.parse::<f64>().expect("a number"));
@@ -60,11 +60,11 @@ fn ran(times: &Path, on_b: bool) -> (f64, f64) {
 }
 
 /// Reads on until a pod is on another machine than b.
-fn leaves_b(pods: &Followed, pod: &str) {
+fn wait_until_moved_off_b(pods: &StreamingCommand, pod: &str) {
     loop {
         let line = pods.line();
-        let mut words = line.split_whitespace();
-        if words.next() == Some(pod) && words.any(|word| ["a", "c"].contains(&word)) {
+        let mut columns = line.split_whitespace();
+        if columns.next() == Some(pod) && columns.any(|column| ["a", "c"].contains(&column)) {
             return;
         }
     }
@@ -72,18 +72,18 @@ fn leaves_b(pods: &Followed, pod: &str) {
 
 /// The member of a set of three that is on a machine, once all are Ready.
 fn member_on(server: &Stead, set: &str, node: &str) -> String {
-    server.run(&format!("rollout status sts/{set} --timeout={PATIENCE}s"));
+    server.run(&format!("rollout status sts/{set} --timeout={TIMEOUT_SECS}s"));
     let mut members = (0..3).map(|ordinal| format!("{set}-{ordinal}"));
-    let is_there = |pod: &String| server.field(&format!("pod/{pod}"), ".spec.nodeName") == node;
-    members.find(is_there).expect("one member is on each machine")
+    let is_on_node = |pod: &String| server.field(&format!("pod/{pod}"), ".spec.nodeName") == node;
+    members.find(is_on_node).expect("one member is on each machine")
 }
 
 #[test]
-fn a_machine_that_is_cut_off_has_ended_its_pods_before_others_begin_them() {
+fn partitioned_node_kills_its_pods_before_replacements_start() {
     let hosts = Hosts::new(3);
     let server = hosts.up(0, &IMAGES, &["--links=vxlan"]);
     let line = server.run("node token");
-    let machine = hosts.join(1, &line, &IMAGES, &["--fence-after=10s"]);
+    let worker = hosts.join(1, &line, &IMAGES, &["--fence-after=10s"]);
     let _other = hosts.join(2, &line, &IMAGES, &[]);
     server.wait("condition=Ready", "node/b node/c");
     let times = tempfile::tempdir().expect("a folder");
@@ -91,58 +91,64 @@ fn a_machine_that_is_cut_off_has_ended_its_pods_before_others_begin_them() {
     server.apply(&SET.replace("TIMES", times.to_str().expect("a path of letters")));
     server.apply_example("etcd/etcd.yaml");
     server.run("annotate sts etcd stead.dev/when-node-lost=rebuild");
-    let (far, lost) = (member_on(&server, "db", "b"), member_on(&server, "etcd", "b"));
+    let (fenced_pod, lost_member) = (member_on(&server, "db", "b"), member_on(&server, "etcd", "b"));
     server.run(&format!("exec {} -- etcdctl put color green", member_on(&server, "etcd", "a")));
-    let old = server.field(&format!("pvc/data-{lost}"), ".spec.volumeName");
-    let promise = r"jsonpath={.metadata.annotations.stead\.dev/fence-after}=10";
-    server.wait(promise, "lease/b -n kube-node-lease");
+    let old_volume = server.field(&format!("pvc/data-{lost_member}"), ".spec.volumeName");
+    let fence_annotation = r"jsonpath={.metadata.annotations.stead\.dev/fence-after}=10";
+    server.wait(fence_annotation, "lease/b -n kube-node-lease");
 
     let pods = server.follow("get pods --watch -o wide");
-    let cut = uptime();
-    hosts[1].set_cable(false);
+    let partitioned_at = uptime();
+    hosts[1].set_link_up(false);
     server.wait("condition=Ready=Unknown", "node/b");
-    let why = server.run(&format!("why pod/{far}"));
-    assert!(why.contains("its pods are given up in ") && why.contains("(--fence-after)"), "{why}");
-    leaves_b(&pods, &far);
-    server.wait("condition=Ready", &format!("pod/{far}"));
-    let why = server.run("why node/b");
-    assert!(why.contains("its pods are given up, and may run elsewhere"), "{why}");
-    has_begun_anew(&server, &lost, &old);
+    let cause = server.run(&format!("why pod/{fenced_pod}"));
+    assert!(cause.contains("its pods are given up in ") && cause.contains("(--fence-after)"), "{cause}");
+    wait_until_moved_off_b(&pods, &fenced_pod);
+    server.wait("condition=Ready", &format!("pod/{fenced_pod}"));
+    let cause = server.run("why node/b");
+    assert!(cause.contains("its pods are given up, and may run elsewhere"), "{cause}");
+    assert_replica_rebuilt(&server, &lost_member, &old_volume);
 
     // It is back, and takes pods, but not the one that it had.
-    hosts[1].set_cable(true);
+    hosts[1].set_link_up(true);
     server.wait("condition=Ready", "node/b");
-    server.apply(LATER);
-    server.run(&format!("rollout status sts/later --timeout={PATIENCE}s"));
-    let ((_, ended), (begun, _)) = (ran(&times.join(&far), true), ran(&times.join(&far), false));
-    assert!(cut < ended && ended < cut + 12.0, "cut off at {cut}, it ran until {ended}");
-    assert!(ended < begun, "it ran until {ended}, and its successor from {begun}");
-    is_kept(&server, &machine, &lost, &old);
+    server.apply(SET_ON_REJOINED_NODE);
+    server.run(&format!("rollout status sts/later --timeout={TIMEOUT_SECS}s"));
+    let ((_, ended_at), (started_at, _)) =
+        (run_interval(&times.join(&fenced_pod), true), run_interval(&times.join(&fenced_pod), false));
+    assert!(
+        partitioned_at < ended_at && ended_at < partitioned_at + 12.0,
+        "cut off at {partitioned_at}, it ran until {ended_at}"
+    );
+    assert!(ended_at < started_at, "it ran until {ended_at}, and its successor from {started_at}");
+    assert_old_volume_retained(&server, &worker, &lost_member, &old_volume);
 }
 
 /// A member whose volume was on b copies the data to another machine.
-fn has_begun_anew(server: &Stead, lost: &str, old: &str) {
-    let told = server.event("sts/etcd", "RebuildingReplica");
+fn assert_replica_rebuilt(server: &Stead, lost_member: &str, old_volume: &str) {
+    let event = server.event("sts/etcd", "RebuildingReplica");
     assert_eq!(
-        told,
-        format!("{lost} begins anew on another machine: node b is lost, and keeps the old data in {old}")
+        event,
+        format!(
+            "{lost_member} begins anew on another machine: node b is lost, and keeps the old data in {old_volume}"
+        )
     );
-    server.run(&format!("rollout status sts/etcd --timeout={PATIENCE}s"));
-    assert_ne!(server.field(&format!("pod/{lost}"), ".spec.nodeName"), "b");
+    server.run(&format!("rollout status sts/etcd --timeout={TIMEOUT_SECS}s"));
+    assert_ne!(server.field(&format!("pod/{lost_member}"), ".spec.nodeName"), "b");
     // Asked for what it has itself, without the others.
-    let copy = server.run(&format!("exec {lost} -- etcdctl get color --consistency=s"));
+    let copy = server.run(&format!("exec {lost_member} -- etcdctl get color --consistency=s"));
     assert_eq!(copy, "color\ngreen\n");
-    let why = server.run("why sts/etcd");
-    assert!(why.contains(&format!(" pv {old}")), "{why}");
+    let cause = server.run("why sts/etcd");
+    assert!(cause.contains(&format!(" pv {old_volume}")), "{cause}");
 }
 
 /// The machine that is back has the old volume still, and whoever looks there can delete it.
-fn is_kept(server: &Stead, machine: &Stead, lost: &str, old: &str) {
-    let volumes = machine.run("volume ls");
-    let line = volumes.lines().find(|line| line.starts_with(old)).expect("it is kept");
+fn assert_old_volume_retained(server: &Stead, worker: &Stead, lost_member: &str, old_volume: &str) {
+    let volumes = worker.run("volume ls");
+    let line = volumes.lines().find(|line| line.starts_with(old_volume)).expect("it is kept");
     assert!(line.ends_with("Released"), "{volumes}");
-    let why = server.run(&format!("why pod/{lost}"));
-    assert!(why.contains(&format!("`stead volume rm {old}` deletes it")), "{why}");
-    machine.run(&format!("volume rm {old} --yes"));
-    assert!(!server.run("why sts/etcd").contains(old));
+    let cause = server.run(&format!("why pod/{lost_member}"));
+    assert!(cause.contains(&format!("`stead volume rm {old_volume}` deletes it")), "{cause}");
+    worker.run(&format!("volume rm {old_volume} --yes"));
+    assert!(!server.run("why sts/etcd").contains(old_volume));
 }

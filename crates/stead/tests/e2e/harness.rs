@@ -2,39 +2,39 @@
 
 pub(crate) mod command;
 mod disk;
-mod followed;
-mod home;
 mod hosts;
 pub(crate) mod images;
-mod layer;
-mod machine;
 mod poll;
 mod power;
 mod processes;
+mod qcow2;
 mod stead;
+mod streaming_command;
+mod test_namespace;
 mod timeline;
+mod vm;
 mod wall_clock;
 
 pub(crate) use disk::Disk;
-pub(crate) use followed::Followed;
-pub(crate) use home::{Home, Objects, client_of};
 pub(crate) use hosts::{Host, Hosts};
-pub(crate) use machine::Machine;
 pub(crate) use poll::{poll, poll_for, throttle, until, within};
-pub(crate) use power::{kill_all_of, records};
+pub(crate) use power::{kill_daemon_and_pods, sandbox_records};
 pub(crate) use processes::{children_of, etcd_of, find_process, shim_of};
 pub(crate) use stead::{Client, Stead, example, root};
+pub(crate) use streaming_command::StreamingCommand;
+pub(crate) use test_namespace::{Objects, TestNamespace, client_of};
 pub(crate) use timeline::Timeline;
+pub(crate) use vm::VirtualMachine;
 pub(crate) use wall_clock::WallClock;
 
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
 
 /// Waits at most this long for anything, in seconds.
-pub(crate) const PATIENCE: u64 = 180;
+pub(crate) const TIMEOUT_SECS: u64 = 180;
 
 /// What a container runs, by a shell, to do nothing until it is told to end. It waits: one that looked around again and
 /// again would take the processor from the others.
-pub(crate) const REST: &str = "trap 'exit 0' TERM; sleep 1000000 & wait";
+pub(crate) const IDLE_SCRIPT: &str = "trap 'exit 0' TERM; sleep 1000000 & wait";
 
 /// A condition of a pod.
 pub(crate) fn condition<'p>(pod: &'p Pod, kind: &str) -> Option<&'p PodCondition> {

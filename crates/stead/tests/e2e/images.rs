@@ -88,11 +88,14 @@ impl Registry {
             std::fs::create_dir_all(path.parent().expect("a folder")).expect("a folder");
             std::fs::write(path, bytes).expect("a file");
         };
-        let place = root.join("repositories").join(repository);
+        let repository_dir = root.join("repositories").join(repository);
         for hex in blobs(layout) {
             let bytes = std::fs::read(layout.join("blobs/sha256").join(&hex)).expect("a blob");
             write(root.join("blobs/sha256").join(&hex[..2]).join(&hex).join("data"), &bytes);
-            write(place.join("_layers/sha256").join(&hex).join("link"), format!("sha256:{hex}").as_bytes());
+            write(
+                repository_dir.join("_layers/sha256").join(&hex).join("link"),
+                format!("sha256:{hex}").as_bytes(),
+            );
         }
         let index = std::fs::read_to_string(layout.join("index.json")).expect("an index");
         let (_, rest) = index.split_once("\"digest\":\"sha256:").expect("a digest");
@@ -103,12 +106,12 @@ impl Registry {
             "_manifests/tags/latest/current/link".to_owned(),
             format!("_manifests/tags/latest/index/sha256/{hex}/link"),
         ] {
-            write(place.join(path), link.as_bytes());
+            write(repository_dir.join(path), link.as_bytes());
         }
     }
 
     /// Changes the largest blob, the layer with the programs, without changing its name.
-    fn spoil(&self) {
+    fn corrupt_layer(&self) {
         let data = self.dir.path().join("data/docker/registry/v2/blobs/sha256");
         let layout = self.dir.path().join("layout");
         let size =
@@ -128,32 +131,33 @@ impl Registry {
 }
 
 /// What the first connection that brings as much lets through: more than half of busybox.
-const HELD_AT: usize = 1_200_000;
+const STALL_AFTER_BYTES: usize = 1_200_000;
 
 /// A way to a registry on which one connection is held up in the middle of a layer, until the sender is dropped, and
 /// then breaks.
-fn slow_way_to(registry: &str) -> (String, mpsc::Sender<()>) {
+fn stalling_proxy(registry: &str) -> (String, mpsc::Sender<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let host = listener.local_addr().expect("an address").to_string();
-    let (go_on, held) = mpsc::channel::<()>();
-    let held = Arc::new(std::sync::Mutex::new(held));
-    let (registry, was_held) = (registry.to_owned(), Arc::new(AtomicBool::new(false)));
+    let (release, gate) = mpsc::channel::<()>();
+    let gate = Arc::new(std::sync::Mutex::new(gate));
+    let (registry, has_stalled) = (registry.to_owned(), Arc::new(AtomicBool::new(false)));
     std::thread::spawn(move || {
         for client in listener.incoming().map_while(Result::ok) {
             let Ok(server) = TcpStream::connect(&registry) else { return };
             let (mut from_client, mut to_server) =
                 (client.try_clone().expect("it"), server.try_clone().expect("it"));
             std::thread::spawn(move || std::io::copy(&mut from_client, &mut to_server));
-            let (held, was_held) = (Arc::clone(&held), Arc::clone(&was_held));
+            let (gate, has_stalled) = (Arc::clone(&gate), Arc::clone(&has_stalled));
             std::thread::spawn(move || {
-                let (mut server, mut client, mut passed, mut piece) = (server, client, 0, vec![0; 16 << 10]);
-                while let Ok(count @ 1..) = server.read(&mut piece) {
-                    passed += count;
-                    if client.write_all(&piece[..count]).is_err() {
+                let (mut server, mut client, mut forwarded, mut buffer) =
+                    (server, client, 0, vec![0; 16 << 10]);
+                while let Ok(count @ 1..) = server.read(&mut buffer) {
+                    forwarded += count;
+                    if client.write_all(&buffer[..count]).is_err() {
                         break;
                     }
-                    if passed > HELD_AT && !was_held.swap(true, Ordering::Relaxed) {
-                        let _ = held.lock().expect("nobody panicked").recv();
+                    if forwarded > STALL_AFTER_BYTES && !has_stalled.swap(true, Ordering::Relaxed) {
+                        let _ = gate.lock().expect("nobody panicked").recv();
                         break;
                     }
                 }
@@ -162,7 +166,7 @@ fn slow_way_to(registry: &str) -> (String, mpsc::Sender<()>) {
             });
         }
     });
-    (host, go_on)
+    (host, release)
 }
 
 fn unpack(archive: &Path, to: &Path) {
@@ -183,7 +187,7 @@ fn pod(name: &str, image: &str, policy: &str) -> String {
     )
 }
 
-fn waiting(stead: &Stead, pod: &str, reason: &str) {
+fn wait_for_waiting_reason(stead: &Stead, pod: &str, reason: &str) {
     stead.wait(
         &format!("jsonpath={{.status.containerStatuses[0].state.waiting.reason}}={reason}"),
         &format!("pod/{pod}"),
@@ -191,15 +195,15 @@ fn waiting(stead: &Stead, pod: &str, reason: &str) {
 }
 
 #[test]
-fn an_image_comes_from_its_registry_when_the_policy_says_so() {
+fn pulls_follow_image_pull_policy() {
     let registry = Registry::start();
     let stead = registry.stead("images-pull");
     stead.apply(&pod("never", "busybox", "Never"));
-    waiting(&stead, "never", "ErrImageNeverPull");
+    wait_for_waiting_reason(&stead, "never", "ErrImageNeverPull");
     stead.apply(&pod("first", "busybox", "IfNotPresent"));
     stead.wait("condition=Ready", "pod/first");
-    let told = stead.event("pod/first", "Pulled");
-    assert!(told.starts_with("Successfully pulled image \"busybox\" in "), "{told}");
+    let event = stead.event("pod/first", "Pulled");
+    assert!(event.starts_with("Successfully pulled image \"busybox\" in "), "{event}");
     assert_eq!(stead.shell("first", "echo it runs"), "it runs\n");
     // Now it is here: for the one that waits for it, and for those that come.
     stead.wait("condition=Ready", "pod/never");
@@ -214,77 +218,80 @@ fn an_image_comes_from_its_registry_when_the_policy_says_so() {
     assert_eq!(stead.event("pod/third", "Pulling"), "Pulling image \"busybox\"");
     drop(registry);
     stead.apply(&pod("fourth", "busybox", "Always"));
-    waiting(&stead, "fourth", "ErrImagePull");
+    wait_for_waiting_reason(&stead, "fourth", "ErrImagePull");
     stead.apply(&pod("fifth", "busybox", "IfNotPresent"));
     stead.wait("condition=Ready", "pod/fifth");
 }
 
 #[test]
-fn an_image_that_cannot_be_had_is_told_in_one_sentence() {
+fn pull_failure_is_reported_in_one_sentence() {
     let registry = Registry::start();
     let stead = registry.stead("images-missing");
     stead.apply(&pod("absent", "nobody/has:it", "IfNotPresent"));
-    let told = stead.event("pod/absent", "Failed");
+    let event = stead.event("pod/absent", "Failed");
     let expected = format!(
         "Failed to pull image \"nobody/has:it\": cannot pull docker.io/nobody/has:it: mirror {} has no such image; docker.io ",
         registry.host
     );
-    assert!(told.starts_with(&expected), "{told}");
-    assert!(!told.trim_end().contains('\n'), "one sentence: {told}");
-    waiting(&stead, "absent", "ErrImagePull");
+    assert!(event.starts_with(&expected), "{event}");
+    assert!(!event.trim_end().contains('\n'), "one sentence: {event}");
+    wait_for_waiting_reason(&stead, "absent", "ErrImagePull");
     // It is tried again, less and less often.
-    waiting(&stead, "absent", "ImagePullBackOff");
+    wait_for_waiting_reason(&stead, "absent", "ImagePullBackOff");
     assert_eq!(stead.event("pod/absent", "BackOff"), "Back-off pulling image \"nobody/has:it\"");
-    let part = "get events --field-selector involvedObject.name=absent,reason=BackOff -o jsonpath={.items[0].involvedObject.fieldPath}";
-    assert_eq!(stead.run(part), "spec.containers{main}");
-    let refusal = stead.fails("logs absent");
+    let field_path_query = "get events --field-selector involvedObject.name=absent,reason=BackOff -o jsonpath={.items[0].involvedObject.fieldPath}";
+    assert_eq!(stead.run(field_path_query), "spec.containers{main}");
+    let error = stead.expect_failure("logs absent");
     // Between two tries it is the other one.
-    let words = ["image can't be pulled", "trying and failing to pull image"];
-    assert!(words.iter().any(|why| refusal.contains(&format!("is waiting to start: {why}"))), "{refusal}");
-    let refusal = stead.fails("exec absent -- true");
-    assert!(refusal.contains("container not found (\"main\")"), "{refusal}");
+    let reasons = ["image can't be pulled", "trying and failing to pull image"];
+    assert!(
+        reasons.iter().any(|reason| error.contains(&format!("is waiting to start: {reason}"))),
+        "{error}"
+    );
+    let error = stead.expect_failure("exec absent -- true");
+    assert!(error.contains("container not found (\"main\")"), "{error}");
 
     stead.apply(&pod("unnameable", "Not/A:Name:", "IfNotPresent"));
-    waiting(&stead, "unnameable", "InvalidImageName");
+    wait_for_waiting_reason(&stead, "unnameable", "InvalidImageName");
 
     // Bytes that are not what their digest says are refused, wherever they come from.
-    registry.spoil();
+    registry.corrupt_layer();
     stead.apply(&pod("spoiled", "spoiled", "IfNotPresent"));
-    let told = stead.event("pod/spoiled", "Failed");
-    assert!(told.contains(&format!("mirror {} sent what cannot be used: ", registry.host)), "{told}");
-    assert!(told.contains("sha256:"), "it names the digest: {told}");
+    let event = stead.event("pod/spoiled", "Failed");
+    assert!(event.contains(&format!("mirror {} sent what cannot be used: ", registry.host)), "{event}");
+    assert!(event.contains("sha256:"), "it names the digest: {event}");
 }
 
 #[test]
-fn a_pull_that_takes_long_tells_how_far_it_is_and_goes_on_where_it_was_cut_off() {
+fn slow_pull_reports_progress_and_resumes_after_disconnect() {
     let registry = Registry::start();
-    let (host, go_on) = slow_way_to(&registry.host);
+    let (host, release) = stalling_proxy(&registry.host);
     let stead =
         Stead::start_with("images-slow", &[], &[&format!("--registry-mirror=docker.io=http://{host}")]);
     stead.apply(&pod("slow", "busybox", "IfNotPresent"));
-    let told = stead.events("pod/slow", "Pulling");
-    assert_eq!(told.line(), "Pulling image \"busybox\"");
-    let progress = told.line();
+    let event = stead.events("pod/slow", "Pulling");
+    assert_eq!(event.line(), "Pulling image \"busybox\"");
+    let progress = event.line();
     assert!(
         progress.starts_with("Pulling image \"busybox\": 1.") && progress.contains(" layers"),
         "{progress}"
     );
-    let why = stead.run("why pod/slow");
-    assert!(why.contains(&progress), "{why}");
-    drop(go_on);
+    let reason = stead.run("why pod/slow");
+    assert!(reason.contains(&progress), "{reason}");
+    drop(release);
     stead.wait("condition=Ready", "pod/slow");
 }
 
 #[test]
-fn an_image_imported_by_hand_is_found_by_those_that_wait() {
+fn importing_image_starts_waiting_pods() {
     let stead = Stead::start("images-import", &[]);
     stead.apply(&pod("waits", "private/app:1", "Never"));
-    waiting(&stead, "waits", "ErrImageNeverPull");
+    wait_for_waiting_reason(&stead, "waits", "ErrImageNeverPull");
     // As `docker save app | stead image import -` does.
     let import = |input: Stdio| {
-        let mut command = stead.client_of(Client::Stead, "image import - --name private/app:1");
+        let mut command = stead.client_command(Client::Stead, "image import - --name private/app:1");
         let output = command.stdin(input).output().expect("stead runs");
-        [output.stdout, output.stderr].map(|said| String::from_utf8_lossy(&said).into_owned())
+        [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned())
     };
     assert_eq!(
         import(Stdio::null()),
@@ -292,8 +299,8 @@ fn an_image_imported_by_hand_is_found_by_those_that_wait() {
     );
     let mut cat =
         Command::new("cat").arg(archive("busybox")).stdout(Stdio::piped()).spawn().expect("cat runs");
-    let [said, errors] = import(cat.stdout.take().expect("a pipe").into());
-    assert!(said.starts_with("imported docker.io/private/app:1 (") && errors.is_empty(), "{said}{errors}");
+    let [text, errors] = import(cat.stdout.take().expect("a pipe").into());
+    assert!(text.starts_with("imported docker.io/private/app:1 (") && errors.is_empty(), "{text}{errors}");
     cat.wait().expect("cat ends");
     stead.wait("condition=Ready", "pod/waits");
     assert!(stead.run("image ls").contains("docker.io/private/app:1"));
@@ -305,16 +312,16 @@ fn an_image_imported_by_hand_is_found_by_those_that_wait() {
 }
 
 #[test]
-fn a_private_image_is_pulled_with_the_pod_s_secrets() {
+fn private_image_is_pulled_with_image_pull_secrets() {
     let registry = Registry::with_password();
     let stead = Stead::start("images-private", &[]);
     let image = format!("{}/library/busybox", registry.host);
     stead.apply(&pod("nobody", &image, "Always"));
-    waiting(&stead, "nobody", "ErrImagePull");
-    let told = stead.event("pod/nobody", "Failed");
-    assert!(told.contains("asks for credentials"), "{told}");
+    wait_for_waiting_reason(&stead, "nobody", "ErrImagePull");
+    let event = stead.event("pod/nobody", "Failed");
+    assert!(event.contains("asks for credentials"), "{event}");
 
-    let named = |name: &str| {
+    let pod_with_secrets = |name: &str| {
         pod(name, &image, "Always")
             .replace("spec: {", "spec: {imagePullSecrets: [{name: wrong}, {name: right}], ")
     };
@@ -326,14 +333,14 @@ fn a_private_image_is_pulled_with_the_pod_s_secrets() {
              stringData: {{.dockerconfigjson: '{file}'}}}}\n"
         )
     };
-    stead.apply(&named("early"));
-    let told = stead.event("pod/early", "FailedToRetrieveImagePullSecret");
+    stead.apply(&pod_with_secrets("early"));
+    let event = stead.event("pod/early", "FailedToRetrieveImagePullSecret");
     let expected = "Unable to retrieve some image pull secrets (wrong, right); attempting to pull the image may not succeed.";
-    assert_eq!(told, expected);
+    assert_eq!(event, expected);
     // One after the other is tried.
     stead.apply(&secret("wrong", "open"));
     stead.apply(&secret("right", "sesame"));
-    stead.apply(&named("known"));
+    stead.apply(&pod_with_secrets("known"));
     stead.wait("condition=Ready", "pod/known");
     // A service account gives its pods what they do not name.
     stead.run("patch serviceaccount default -p '{\"imagePullSecrets\":[{\"name\":\"right\"}]}'");
@@ -341,15 +348,15 @@ fn a_private_image_is_pulled_with_the_pod_s_secrets() {
     stead.wait("condition=Ready", "pod/account");
 
     // People have credentials too: said, or written down by docker.
-    let pull = |more: &str, docker: &Path| {
-        let mut command = stead.client_of(Client::Stead, &format!("image pull {image}{more}"));
+    let pull = |extra_flags: &str, docker: &Path| {
+        let mut command = stead.client_command(Client::Stead, &format!("image pull {image}{extra_flags}"));
         let path = format!("{}:{}", docker.display(), std::env::var("PATH").expect("a path"));
         let output = command::run(command.env("DOCKER_CONFIG", docker).env("PATH", path));
         (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
     let docker = tempfile::tempdir().expect("a folder");
-    let (pulled, said) = pull("", docker.path());
-    assert!(!pulled && said.contains("asks for credentials"), "{said}");
+    let (pulled, text) = pull("", docker.path());
+    assert!(!pulled && text.contains("asks for credentials"), "{text}");
     assert_eq!(pull(" --creds stead:sesame", docker.path()), (true, String::new()));
     let file = serde_json::json!({"auths": {&registry.host: {"username": "stead", "password": "sesame"}}});
     std::fs::write(docker.path().join("config.json"), file.to_string()).expect("a file");
@@ -357,8 +364,8 @@ fn a_private_image_is_pulled_with_the_pod_s_secrets() {
     // Or kept by a program that docker's file names.
     let file = serde_json::json!({"credHelpers": {&registry.host: "of-this-test"}});
     std::fs::write(docker.path().join("config.json"), file.to_string()).expect("a file");
-    let (pulled, said) = pull("", docker.path());
-    assert!(!pulled && said.contains("cannot run docker-credential-of-this-test"), "{said}");
+    let (pulled, text) = pull("", docker.path());
+    assert!(!pulled && text.contains("cannot run docker-credential-of-this-test"), "{text}");
     let program = docker.path().join("docker-credential-of-this-test");
     let script = format!(
         "#!/bin/sh\n[ \"$1 $(cat)\" = 'get {}' ] && echo '{{\"Username\": \"stead\", \"Secret\": \"sesame\"}}'\n",
@@ -370,7 +377,7 @@ fn a_private_image_is_pulled_with_the_pod_s_secrets() {
 }
 
 #[test]
-fn a_full_disk_costs_old_images_that_nobody_uses_and_a_registry_has() {
+fn image_gc_deletes_only_old_unused_pulled_images() {
     let registry = Registry::start();
     let mut stead = registry.stead("images-collected");
     let mirror = format!("--registry-mirror=docker.io=http://{}", registry.host);
@@ -393,8 +400,8 @@ fn a_full_disk_costs_old_images_that_nobody_uses_and_a_registry_has() {
     stead.set_flag("--image-gc-high-threshold", "1");
     stead.set_flag("--image-gc-low-threshold", "0");
     stead.up();
-    let told = stead.event("node/images-collected", "FreeDiskSpaceFailed");
-    assert!(told.contains("Failed to free sufficient space by deleting unused images (freed "), "{told}");
+    let event = stead.event("node/images-collected", "FreeDiskSpaceFailed");
+    assert!(event.contains("Failed to free sufficient space by deleting unused images (freed "), "{event}");
     assert_eq!(stead.run("image ls -o name"), "docker.io/library/busybox:latest\n", "a pod uses it");
     // With a grace period the answer is that its container is gone: the next start finds nobody who uses the image.
     stead.run("delete pod user");
@@ -409,7 +416,7 @@ fn a_full_disk_costs_old_images_that_nobody_uses_and_a_registry_has() {
 }
 
 #[test]
-fn databases_made_here_have_a_place_for_their_sockets_whatever_user_they_run_as() {
+fn database_test_images_have_socket_directories_for_non_root_users() {
     if crate::harness::images::skip_without("mysql") {
         return;
     }
@@ -422,12 +429,12 @@ fn databases_made_here_have_a_place_for_their_sockets_whatever_user_they_run_as(
          [{name: main, image: 'mysql:8.0', command: [sleep, infinity]}]}}\n",
     );
     // Owner and mode are those of the official images.
-    for (pod, folder, expected) in [
+    for (pod, dir, expected) in [
         // The image has 3777, which its entrypoint narrows.
         ("postgres", "/var/run/postgresql", "999:999:3775\n"),
         ("mysql", "/var/run/mysqld", "999:999:1777\n"),
     ] {
         stead.wait("condition=Ready", &format!("pod/{pod}"));
-        assert_eq!(stead.shell(pod, &format!("stat -c %u:%g:%a {folder}")), expected);
+        assert_eq!(stead.shell(pod, &format!("stat -c %u:%g:%a {dir}")), expected);
     }
 }

@@ -3,22 +3,22 @@
 use crate::harness::{Hosts, Stead, command};
 
 #[test]
-fn a_server_is_reached_from_other_hosts_until_its_cable_is_pulled() {
+fn server_is_reachable_from_other_hosts_until_disconnected() {
     let hosts = Hosts::new(2);
     let server = hosts.up(0, &[], &["--no-node"]);
-    let ask = || {
+    let list_namespaces = || {
         let mut command = hosts[1].command(env!("CARGO_BIN_EXE_stead"));
         command.arg("--kubeconfig").arg(server.kubeconfig()).args(["get", "namespaces", "-o", "name"]);
         command::run(&mut command)
     };
-    let said = String::from_utf8(ask().stdout).expect("text");
-    assert!(said.contains("namespace/default"), "{said}");
-    hosts[0].set_cable(false);
+    let output = String::from_utf8(list_namespaces().stdout).expect("text");
+    assert!(output.contains("namespace/default"), "{output}");
+    hosts[0].set_link_up(false);
     // Who has just heard of a neighbour would wait for it longer.
     assert!(hosts[1].command("ip").args(["neigh", "flush", "dev", "eth0"]).status().expect("ip").success());
-    assert!(!ask().status.success(), "nobody answers");
-    hosts[0].set_cable(true);
-    assert!(ask().status.success());
+    assert!(!list_namespaces().status.success(), "nobody answers");
+    hosts[0].set_link_up(true);
+    assert!(list_namespaces().status.success());
 }
 
 /// A set on machine `b`, whose volume remembers each start.
@@ -49,30 +49,30 @@ spec:
 "#;
 
 /// What the set's volume holds, read on its machine.
-fn starts(server: &Stead, machine: &Stead) -> String {
+fn read_start_log(server: &Stead, worker: &Stead) -> String {
     let volume = server.field("pvc/data-db-0", ".spec.volumeName");
-    let path = machine.dir().join("volumes").join(volume).join("data/starts");
+    let path = worker.dir().join("volumes").join(volume).join("data/starts");
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
 #[test]
-fn a_machine_joins_and_its_pods_live_through_restarts_until_it_is_removed() {
+fn worker_joins_survives_restarts_and_is_removed() {
     let hosts = Hosts::new(2);
     let mut server = hosts.up(0, &[], &[]);
     let line = server.run("node token");
     assert!(line.starts_with("stead join https://10.0.0.1:6443 --token "), "{line}");
-    let mut machine = hosts.join(1, &line, &["busybox"], &[]);
+    let mut worker = hosts.join(1, &line, &["busybox"], &[]);
     server.wait("condition=Ready", "node/b");
     server.apply(SET);
     server.wait("create", "pod/db-0");
     server.wait("condition=Ready", "pod/db-0");
     assert_eq!(server.field("pod/db-0", ".status.hostIP"), "10.0.0.2");
-    assert_eq!(starts(&server, &machine), "hello\n");
+    assert_eq!(read_start_log(&server, &worker), "hello\n");
 
     // Neither restart touches the pod.
     let container = server.field("pod/db-0", ".status.containerStatuses[0].containerID");
-    machine.kill();
-    machine.up();
+    worker.kill();
+    worker.up();
     server.kill();
     server.up();
     server.wait("condition=Ready", "node/b");
@@ -81,13 +81,13 @@ fn a_machine_joins_and_its_pods_live_through_restarts_until_it_is_removed() {
     assert_eq!(server.field("pod/db-0", ".status.containerStatuses[0].containerID"), container);
     // And the machine hears of what is wanted now.
     server.replace_pod("db-0");
-    assert_eq!(starts(&server, &machine), "hello\nhello\n");
+    assert_eq!(read_start_log(&server, &worker), "hello\nhello\n");
 
-    let refused = server.fails("node remove b");
-    assert!(refused.contains("node b has the data of default/data-db-0"), "{refused}");
-    let said = server.run("node remove b --leave-volumes");
-    assert!(said.contains("pod/default/db-0 evicted") && said.contains("node/b removed"), "{said}");
-    machine.ends();
+    let error = server.expect_failure("node remove b");
+    assert!(error.contains("node b has the data of default/data-db-0"), "{error}");
+    let output = server.run("node remove b --leave-volumes");
+    assert!(output.contains("pod/default/db-0 evicted") && output.contains("node/b removed"), "{output}");
+    worker.wait_for_exit();
     assert_eq!(server.run("get nodes -o name"), "node/a\n");
 }
 
@@ -136,7 +136,7 @@ fn worker_permissions_cover_every_volume_operation() {
     server.wait("delete", &format!("pv/{volume}"));
 
     // Only an administrator may give the restored data to a PVC.
-    let advice = worker.fails(&format!("volume undelete {volume}"));
+    let advice = worker.expect_failure(&format!("volume undelete {volume}"));
     let (_, commands) = advice.split_once("run this on a server:\n").expect(&advice);
     let script = format!("stead() {{ \"$0\" \"$@\"; }}\n{commands}");
     let mut shell = hosts[0].command("sh");

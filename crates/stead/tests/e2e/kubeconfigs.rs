@@ -25,12 +25,13 @@ fn local_commands_never_act_on_another_cluster_than_the_kubeconfigs() {
     let default = Stead::start_with("default-dir", &["busybox"], &["--no-node"]);
     let other = Stead::start_with("other-dir", &[], &["--no-node"]);
     let home = tempfile::tempdir().unwrap();
-    let copy = |of: &Stead, name: &str, (from, to): (&str, &str)| {
+    let copy = |stead: &Stead, name: &str, (from, to): (&str, &str)| {
         let path = home.path().join(name);
-        std::fs::write(&path, std::fs::read_to_string(of.kubeconfig()).unwrap().replace(from, to)).unwrap();
+        std::fs::write(&path, std::fs::read_to_string(stead.kubeconfig()).unwrap().replace(from, to))
+            .unwrap();
         path
     };
-    let of_other = copy(&other, "other", (": stead", ": other"));
+    let other_kubeconfig = copy(&other, "other", (": stead", ": other"));
     for line in [
         "volume ls",
         "image ls",
@@ -42,7 +43,7 @@ fn local_commands_never_act_on_another_cluster_than_the_kubeconfigs() {
         "stop",
         "down --purge --yes",
     ] {
-        let error = run(&default, &[&of_other], line).expect_err(line);
+        let error = run(&default, &[&other_kubeconfig], line).expect_err(line);
         assert!(error.contains("run it again with --data-dir ") && error.contains("other-dir"), "{error}");
     }
 
@@ -51,7 +52,7 @@ fn local_commands_never_act_on_another_cluster_than_the_kubeconfigs() {
     assert_eq!(uses_default(&[], "image ls"), Ok(true));
     assert_eq!(uses_default(&[&other.kubeconfig()], "image ls"), Ok(false));
     assert_eq!(uses_default(&[&copy(&default, "named", ("127.0.0.1", "localhost"))], "image ls"), Ok(true));
-    let merged: [&Path; 2] = [&default.kubeconfig(), &of_other];
+    let merged: [&Path; 2] = [&default.kubeconfig(), &other_kubeconfig];
     assert_eq!(uses_default(&merged, "image ls"), Ok(true));
     assert!(uses_default(&merged, "image ls --context other").unwrap_err().contains("other-dir"));
     assert!(uses_default(&merged, "image ls --context typo").unwrap_err().contains("typo"));
@@ -60,7 +61,7 @@ fn local_commands_never_act_on_another_cluster_than_the_kubeconfigs() {
     let restored = copy(&default, "restored", ("127.0.0.1", "127.0.0.2"));
     assert!(uses_default(&[&restored], "image ls").unwrap_err().contains("on a machine of that cluster"));
 
-    let of_team = copy(&default, "team", ("namespace: default", "namespace: team"));
-    let error = run(&default, &[&of_team], "volume snapshot none").unwrap_err();
+    let team_kubeconfig = copy(&default, "team", ("namespace: default", "namespace: team"));
+    let error = run(&default, &[&team_kubeconfig], "volume snapshot none").unwrap_err();
     assert!(error.contains("team"), "{error}");
 }

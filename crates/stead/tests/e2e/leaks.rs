@@ -10,7 +10,7 @@ use kube::api::{Api, AttachParams};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::harness::{Client, Followed, Home, Hosts, Stead, command, is_ready, poll, until};
+use crate::harness::{Client, Hosts, Stead, StreamingCommand, TestNamespace, command, is_ready, poll, until};
 use crate::soak::cluster::Cluster;
 use crate::soak::gauges;
 
@@ -22,13 +22,13 @@ fn wait_until_gone(api: &Stead, pod: &str, marker: &str) {
     });
 }
 
-fn start_pod(home: &Home, mut container: serde_json::Value) {
+fn start_pod(fixture: &TestNamespace, mut container: serde_json::Value) {
     container["name"] = json!("main");
     container["image"] = json!("busybox");
     container["command"] = json!(["sleep", "1000000"]);
-    home.create::<Pod>(json!({"metadata": {"name": "p"},
+    fixture.create::<Pod>(json!({"metadata": {"name": "p"},
         "spec": {"terminationGracePeriodSeconds": 1, "containers": [container]}}));
-    home.until_one("p", "it is ready", is_ready);
+    fixture.watch_object_until("p", "it is ready", is_ready);
 }
 
 #[test]
@@ -58,17 +58,17 @@ fn fill(stream: &mut TcpStream) {
 fn a_client_that_disconnects_with_unread_input_is_released() {
     let cluster = Cluster::start(2);
     let api = cluster.api();
-    let mut ways = vec![(Client::Stead, "true")];
+    let mut clients = vec![(Client::Stead, "true")];
     if Client::all().contains(&Client::Kubectl) {
-        ways.extend([(Client::Kubectl, "true"), (Client::Kubectl, "false")]);
+        clients.extend([(Client::Kubectl, "true"), (Client::Kubectl, "false")]);
     }
     for pod in cluster.nodes.iter().map(|node| &node.resident) {
         api.shell(pod, "nc -ll -p 9000 -e sleep 1000000 >/dev/null 2>&1 & until netstat -ltn | grep -q :9000; do :; done");
-        for (client, websockets) in &ways {
-            let mut forward = api.client_of(*client, &format!("port-forward pod/{pod} :9000"));
+        for (client, websockets) in &clients {
+            let mut forward = api.client_command(*client, &format!("port-forward pod/{pod} :9000"));
             forward.env("KUBECTL_PORT_FORWARD_WEBSOCKETS", websockets);
-            let forward = Followed::new("port-forward", forward);
-            let mut exec = api.client_of(*client, &format!("exec -i {pod} -- sh -c 'echo; sleep 6666'"));
+            let forward = StreamingCommand::new("port-forward", forward);
+            let mut exec = api.client_command(*client, &format!("exec -i {pod} -- sh -c 'echo; sleep 6666'"));
             exec.env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", websockets).stdout(Stdio::piped());
             let mut exec = exec.stdin(std::fs::File::open("/dev/zero").unwrap()).spawn().unwrap();
             std::io::Read::read_exact(exec.stdout.as_mut().unwrap(), &mut [0]).unwrap();
@@ -88,13 +88,13 @@ fn a_client_that_disconnects_with_unread_input_is_released() {
 
 #[test]
 fn disconnecting_spares_uploads_and_nohup() {
-    let home = Home::new("leaks-disconnect");
-    start_pod(&home, json!({}));
-    let pods: Api<Pod> = home.all();
+    let fixture = TestNamespace::new("leaks-disconnect");
+    start_pod(&fixture, json!({}));
+    let pods: Api<Pod> = fixture.typed_api();
     let upload = ("read line; echo ready; cat; sleep 0.2; echo $line >/uploaded", false);
     let terminal = ("trap '' HUP; sleep 5555 & echo ready; exec sleep 6666", true);
     for (script, tty) in [upload, terminal] {
-        home.wait_for(async {
+        fixture.wait_for(async {
             let params = AttachParams::interactive_tty().tty(tty);
             let mut exec = pods.exec("p", ["sh", "-c", script], &params).await.unwrap();
             let (mut input, mut output) = (exec.stdin().unwrap(), exec.stdout().unwrap());
@@ -104,19 +104,20 @@ fn disconnecting_spares_uploads_and_nohup() {
             let _ = exec.join().await;
         });
     }
-    until("the terminal's command is killed", || !home.stead("exec p -- ps").contains("6666"));
-    assert!(home.stead("exec p -- ps").contains("sleep 5555"));
-    until("the upload completes", || home.stead("exec p -- sh -c 'cat /uploaded; true'") == "data\n");
+    until("the terminal's command is killed", || !fixture.stead("exec p -- ps").contains("6666"));
+    assert!(fixture.stead("exec p -- ps").contains("sleep 5555"));
+    until("the upload completes", || fixture.stead("exec p -- sh -c 'cat /uploaded; true'") == "data\n");
 }
 
 #[test]
-fn execs_probes_and_hooks_inherit_what_the_container_does() {
+fn execs_probes_and_hooks_inherit_container_process_attributes() {
     let hosts = Hosts::new(1);
     let dir = tempfile::tempdir().unwrap();
     // `install` writes the executable, because a descriptor of ours could leak into a fork and make it busy.
     let wrapper = dir.path().join("stead");
     let script = format!("#!/bin/sh\nulimit -Sn 512\nexec '{}' \"$@\"\n", env!("CARGO_BIN_EXE_stead"));
-    let installed = command::feed(Command::new("install").arg("/dev/stdin").arg(&wrapper), script.as_bytes());
+    let installed =
+        command::run_with_stdin(Command::new("install").arg("/dev/stdin").arg(&wrapper), script.as_bytes());
     assert!(installed.status.success(), "{installed:?}");
     hosts[0].install(&wrapper);
     let stead = hosts.up(0, &["busybox"], &[]);
@@ -132,11 +133,11 @@ fn execs_probes_and_hooks_inherit_what_the_container_does() {
             "readinessProbe": handler("probe"), "lifecycle": {"postStart": handler("hook")}}]}});
     stead.apply(&pod.to_string());
     stead.wait("condition=Ready", "pod/p");
-    stead.says("p", "saved");
-    let of_exec = stead.shell("p", report);
-    assert!(of_exec.contains("Max open files") && of_exec.contains("CapBnd"), "{of_exec}");
+    stead.expect_first_log_line("p", "saved");
+    let exec_report = stead.shell("p", report);
+    assert!(exec_report.contains("Max open files") && exec_report.contains("CapBnd"), "{exec_report}");
     for name in ["main", "probe", "hook"] {
-        assert_eq!(stead.shell("p", &format!("cat /out/{name}")), of_exec, "{name}");
+        assert_eq!(stead.shell("p", &format!("cat /out/{name}")), exec_report, "{name}");
     }
     let limit = |flag| stead.shell("p", &format!("ulimit {flag}")).trim().parse::<u64>().unwrap();
     assert_eq!(limit("-Sn"), limit("-Hn").min(1 << 20));
@@ -144,14 +145,14 @@ fn execs_probes_and_hooks_inherit_what_the_container_does() {
 
 #[test]
 fn open_execs_block_neither_probes_nor_deletion() {
-    let home = Home::new("leaks-sessions");
+    let fixture = TestNamespace::new("leaks-sessions");
     let probe = json!({"exec": {"command": ["sh", "-c", "echo probed >/proc/1/fd/1"]}, "periodSeconds": 1});
-    start_pod(&home, json!({"readinessProbe": probe}));
-    let pods: Api<Pod> = home.all();
+    start_pod(&fixture, json!({"readinessProbe": probe}));
+    let pods: Api<Pod> = fixture.typed_api();
     let mut open = Vec::new();
     // More than a shim has connections.
     for _ in 0..260 {
-        home.wait_for(async {
+        fixture.wait_for(async {
             let command = ["tail", "-f", "/etc/hostname"];
             let mut exec = pods.exec("p", command, &AttachParams::default()).await.unwrap();
             let mut output = exec.stdout().unwrap();
@@ -162,14 +163,17 @@ fn open_execs_block_neither_probes_nor_deletion() {
     }
     assert_eq!(open.len(), 200);
     for verb in ["exec p -- true", "attach p"] {
-        let refusal = home.fails(verb);
+        let error = fixture.expect_failure(verb);
         assert!(
-            refusal.contains("pod p has reached its limit of 200 open exec and attach sessions"),
-            "{refusal}"
+            error.contains("pod p has reached its limit of 200 open exec and attach sessions"),
+            "{error}"
         );
     }
-    assert_eq!(Followed::new("logs", home.client_of(Client::Stead, "logs -f --tail=0 p")).line(), "probed");
-    home.stead("delete pod p");
+    assert_eq!(
+        StreamingCommand::new("logs", fixture.client_command(Client::Stead, "logs -f --tail=0 p")).line(),
+        "probed"
+    );
+    fixture.stead("delete pod p");
 }
 
 #[test]

@@ -1,21 +1,21 @@
 //! How pods begin and end: sidecars, hooks, what they share with the machine, and what the kernel is told of them.
 
-use crate::harness::{REST, Stead};
+use crate::harness::{IDLE_SCRIPT, Stead};
 
 #[test]
-fn sidecars_begin_before_and_end_after_the_containers_that_they_serve() {
-    let folder = tempfile::tempdir().unwrap();
+fn sidecars_start_before_and_stop_after_main_containers() {
+    let dir = tempfile::tempdir().unwrap();
     let stead = Stead::start("lifecycle-sidecars", &["busybox"]);
-    let told = |name: &str| {
+    let script = |name: &str| {
         format!(
             "echo {name} >> /out/order; trap 'echo -{name} >> /out/order; exit 0' TERM; echo listens; \
              sleep 1000000 & wait"
         )
     };
-    let container = |name: &str, more: &str| {
+    let container = |name: &str, extra_fields: &str| {
         format!(
-            "{{name: {name}, image: busybox, command: [sh, -c, \"{}\"], volumeMounts: [{{name: out, mountPath: /out}}]{more}}}",
-            told(name)
+            "{{name: {name}, image: busybox, command: [sh, -c, \"{}\"], volumeMounts: [{{name: out, mountPath: /out}}]{extra_fields}}}",
+            script(name)
         )
     };
     let sidecar = ", restartPolicy: Always, startupProbe: {exec: {command: [test, -e, /out/go]}, periodSeconds: 1, failureThreshold: 100}";
@@ -25,16 +25,16 @@ fn sidecars_begin_before_and_end_after_the_containers_that_they_serve() {
         container("first", sidecar),
         container("second", ", restartPolicy: Always"),
         container("main", ""),
-        folder.path().display()
+        dir.path().display()
     ));
     stead.wait("jsonpath={.status.initContainerStatuses[0].state.running.startedAt}", "pod/p");
-    let order = || std::fs::read_to_string(folder.path().join("order")).unwrap();
+    let order = || std::fs::read_to_string(dir.path().join("order")).unwrap();
     let waiting = stead.field("pod p", ".status.initContainerStatuses[1].state.waiting.reason");
     assert_eq!(waiting, "PodInitializing", "the next waits for the startup probe");
-    std::fs::write(folder.path().join("go"), "").unwrap();
+    std::fs::write(dir.path().join("go"), "").unwrap();
     stead.wait("condition=Ready", "pod/p");
     for name in ["first", "second", "main"] {
-        stead.says(&format!("p -c {name}"), "listens");
+        stead.expect_first_log_line(&format!("p -c {name}"), "listens");
     }
     // A sidecar that ends is started again, and the containers run on.
     // With its first process every other one ends, also the one that ends it.
@@ -42,7 +42,7 @@ fn sidecars_begin_before_and_end_after_the_containers_that_they_serve() {
     stead.wait("jsonpath={.status.initContainerStatuses[1].restartCount}=1", "pod/p");
     stead.wait("condition=Ready", "pod/p");
     assert_eq!(stead.field("pod p", ".status.containerStatuses[0].restartCount"), "0");
-    stead.says("p -c second", "listens");
+    stead.expect_first_log_line("p -c second", "listens");
     stead.run("delete pod p");
     let order = order();
     let order: Vec<&str> = order.lines().collect();
@@ -50,7 +50,7 @@ fn sidecars_begin_before_and_end_after_the_containers_that_they_serve() {
 }
 
 #[test]
-fn hooks_ask_over_http_and_may_only_sleep() {
+fn http_get_and_sleep_hooks_run() {
     let stead = Stead::start("lifecycle-hooks", &["busybox"]);
     let pod = |name: &str, script: &str, hooks: &str| {
         format!(
@@ -62,23 +62,23 @@ fn hooks_ask_over_http_and_may_only_sleep() {
                chmod +x /w/cgi-bin/hook; httpd -p 8080 -h /w; ";
     stead.apply(&pod(
         "asked",
-        &(web.to_owned() + REST),
+        &(web.to_owned() + IDLE_SCRIPT),
         "postStart: {sleep: {seconds: 1}}, preStop: {httpGet: {path: /cgi-bin/hook, port: 8080}}",
     ));
     stead.wait("condition=Ready", "pod/asked");
-    stead.apply(&pod("unheard", REST, "postStart: {httpGet: {path: /, port: 8080}}"));
-    let told = stead.event("pod/unheard", "FailedPostStartHook");
-    assert!(told.contains("connection refused"), "{told}");
-    stead.apply(&pod("unasked", REST, "preStop: {httpGet: {path: /, port: 8080}}"));
+    stead.apply(&pod("unheard", IDLE_SCRIPT, "postStart: {httpGet: {path: /, port: 8080}}"));
+    let event = stead.event("pod/unheard", "FailedPostStartHook");
+    assert!(event.contains("connection refused"), "{event}");
+    stead.apply(&pod("unasked", IDLE_SCRIPT, "preStop: {httpGet: {path: /, port: 8080}}"));
     stead.wait("condition=Ready", "pod/unasked");
     stead.run("delete pod unasked");
-    let told = stead.event("pod/unasked", "FailedPreStopHook");
-    assert!(told.contains("connection refused"), "{told}");
-    stead.apply(&pod("sleeps", REST, "preStop: {sleep: {seconds: 1}}"));
+    let event = stead.event("pod/unasked", "FailedPreStopHook");
+    assert!(event.contains("connection refused"), "{event}");
+    stead.apply(&pod("sleeps", IDLE_SCRIPT, "preStop: {sleep: {seconds: 1}}"));
     stead.wait("condition=Ready", "pod/sleeps");
-    let begun = std::time::Instant::now();
+    let started = std::time::Instant::now();
     stead.run("delete pod sleeps");
-    assert!(begun.elapsed().as_millis() >= 1000, "{:?}", begun.elapsed());
+    assert!(started.elapsed().as_millis() >= 1000, "{:?}", started.elapsed());
     stead.run("delete pod asked");
     let failed =
         stead.run("get events --field-selector involvedObject.name=asked,reason=FailedPreStopHook -o name");
@@ -86,13 +86,13 @@ fn hooks_ask_over_http_and_may_only_sleep() {
 }
 
 #[test]
-fn a_pod_may_share_what_the_machine_has_and_what_its_containers_have() {
+fn pod_can_share_host_and_process_namespaces() {
     let stead = Stead::start("lifecycle-shares", &["busybox"]);
     let pod = |name: &str, spec: &str| {
         format!(
             "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{terminationGracePeriodSeconds: 1{spec}, \
-             containers: [{{name: main, image: busybox, command: [sh, -c, \"{REST}\"]}}, \
-             {{name: other, image: busybox, command: [sh, -c, \"{REST}; : other\"]}}]}}}}\n"
+             containers: [{{name: main, image: busybox, command: [sh, -c, \"{IDLE_SCRIPT}\"]}}, \
+             {{name: other, image: busybox, command: [sh, -c, \"{IDLE_SCRIPT}; : other\"]}}]}}}}\n"
         )
     };
     stead.apply(&pod("apart", ""));
@@ -109,25 +109,30 @@ fn a_pod_may_share_what_the_machine_has_and_what_its_containers_have() {
     assert_eq!(sees_other("apart"), "0");
     assert_ne!(sees_other("together"), "0");
     assert_eq!(stead.shell("together", "cat /proc/1/comm"), "pause\n");
-    let me = std::process::id();
-    assert_eq!(stead.shell("host", &format!("test -d /proc/{me} && echo seen")), "seen\n");
+    let test_pid = std::process::id();
+    assert_eq!(stead.shell("host", &format!("test -d /proc/{test_pid} && echo seen")), "seen\n");
     for (namespace, shared) in [("net", true), ("ipc", true)] {
-        let link = |of: &str| stead.shell(of, &format!("readlink /proc/self/ns/{namespace}"));
-        let ours = std::fs::read_link(format!("/proc/self/ns/{namespace}")).unwrap().display().to_string();
-        assert_eq!(link("host").trim() == ours, shared, "{namespace}");
-        assert_ne!(link("apart").trim(), ours, "{namespace}");
+        let link = |pod_name: &str| stead.shell(pod_name, &format!("readlink /proc/self/ns/{namespace}"));
+        let host_namespace =
+            std::fs::read_link(format!("/proc/self/ns/{namespace}")).unwrap().display().to_string();
+        assert_eq!(link("host").trim() == host_namespace, shared, "{namespace}");
+        assert_ne!(link("apart").trim(), host_namespace, "{namespace}");
     }
-    let words = "ShareProcessNamespace and HostPID cannot both be enabled";
-    assert!(stead.refuses(&pod("both", ", hostPID: true, shareProcessNamespace: true")).contains(words));
+    let expected = "ShareProcessNamespace and HostPID cannot both be enabled";
+    assert!(
+        stead
+            .expect_rejected(&pod("both", ", hostPID: true, shareProcessNamespace: true"))
+            .contains(expected)
+    );
 }
 
 #[test]
-fn the_kernel_is_told_who_goes_first_when_memory_is_short() {
+fn oom_score_adj_follows_qos_class() {
     let stead = Stead::start("lifecycle-qos", &["busybox"]);
     let pod = |name: &str, resources: &str| {
         format!(
             "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{terminationGracePeriodSeconds: 1, \
-             containers: [{{name: main, image: busybox, resources: {{{resources}}}, command: [sh, -c, \"{REST}\"]}}]}}}}\n"
+             containers: [{{name: main, image: busybox, resources: {{{resources}}}, command: [sh, -c, \"{IDLE_SCRIPT}\"]}}]}}}}\n"
         )
     };
     stead.apply(&pod("best", ""));
@@ -145,14 +150,14 @@ fn the_kernel_is_told_who_goes_first_when_memory_is_short() {
 }
 
 #[test]
-fn a_container_that_took_too_much_memory_is_told_from_one_that_ended_alike() {
+fn oom_kill_is_distinguished_from_exit_code_137() {
     let stead = Stead::start("lifecycle-oom", &["busybox"]);
-    takes_too_much_memory(&stead, std::path::Path::new("/sys/fs/cgroup/cgroup.controllers").exists());
+    assert_oom_kills_reported(&stead, std::path::Path::new("/sys/fs/cgroup/cgroup.controllers").exists());
 }
 
-/// `together`: with cgroups of version 2 all processes of a container die together, with version 1 the one that took
-/// the memory.
-pub(crate) fn takes_too_much_memory(stead: &Stead, together: bool) {
+/// `kills_whole_cgroup`: with cgroups of version 2 all processes of a container die together, with version 1 the one
+/// that took the memory.
+pub(crate) fn assert_oom_kills_reported(stead: &Stead, kills_whole_cgroup: bool) {
     let container = |name: &str, script: &str| {
         format!(
             "{{name: {name}, image: busybox, command: [sh, -c, \"{script}\"], resources: {{limits: {{memory: 32Mi}}}}}}"
@@ -168,53 +173,53 @@ pub(crate) fn takes_too_much_memory(stead: &Stead, together: bool) {
     stead.wait("jsonpath={.status.phase}=Failed", "pod/two");
     let reasons = stead.field("pod two", ".status.containerStatuses[*].state.terminated.reason");
     let codes = stead.field("pod two", ".status.containerStatuses[*].state.terminated.exitCode");
-    let survivor = if together { ("OOMKilled", "137") } else { ("Completed", "0") };
+    let survivor = if kills_whole_cgroup { ("OOMKilled", "137") } else { ("Completed", "0") };
     assert_eq!(reasons, format!("OOMKilled Error {}", survivor.0));
     assert_eq!(codes, format!("137 137 {}", survivor.1));
 }
 
 #[test]
-fn a_container_hears_the_stop_signal_that_it_names() {
+fn container_receives_custom_stop_signal() {
     let stead = Stead::start("lifecycle-signal", &["busybox"]);
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let script = "trap 'echo told > /out/said; exit 0' USR1; trap : TERM; echo listens; \
                   sleep 1000000 & while :; do wait; done";
     stead.apply(&format!(
         "{{apiVersion: v1, kind: Pod, metadata: {{name: p}}, spec: {{terminationGracePeriodSeconds: 20, os: {{name: linux}}, \
          containers: [{{name: main, image: busybox, command: [sh, -c, \"{script}\"], lifecycle: {{stopSignal: SIGUSR1}}, \
          volumeMounts: [{{name: out, mountPath: /out}}]}}], volumes: [{{name: out, hostPath: {{path: {}}}}}]}}}}\n",
-        folder.path().display()
+        dir.path().display()
     ));
     stead.wait("condition=Ready", "pod/p");
     assert_eq!(stead.field("pod p", ".status.containerStatuses[0].stopSignal"), "SIGUSR1");
-    stead.says("p", "listens");
+    stead.expect_first_log_line("p", "listens");
     stead.run("delete pod p");
-    assert_eq!(std::fs::read_to_string(folder.path().join("said")).unwrap(), "told\n");
+    assert_eq!(std::fs::read_to_string(dir.path().join("said")).unwrap(), "told\n");
 }
 
 #[test]
-fn no_pod_takes_the_last_process_of_the_machine() {
+fn pods_cannot_exhaust_host_pids() {
     let stead = Stead::start("lifecycle-pids", &["busybox"]);
-    leaves_processes(&stead);
+    assert_pid_limits(&stead);
 }
 
 /// Its pod looks at the machine's own cgroups.
-pub(crate) fn leaves_processes(stead: &Stead) {
+pub(crate) fn assert_pid_limits(stead: &Stead) {
     stead.apply(&format!(
         "{{apiVersion: v1, kind: Pod, metadata: {{name: p}}, spec: {{terminationGracePeriodSeconds: 1, \
-         containers: [{{name: main, image: busybox, command: [sh, -c, \"{REST}\"], \
+         containers: [{{name: main, image: busybox, command: [sh, -c, \"{IDLE_SCRIPT}\"], \
          volumeMounts: [{{name: groups, mountPath: /groups}}]}}], \
          volumes: [{{name: groups, hostPath: {{path: /sys/fs/cgroup}}}}]}}}}\n"
     ));
     stead.wait("condition=Ready", "pod/p");
-    let of_pod = format!("*/pod{}/pids.max", stead.field("pod p", ".metadata.uid"));
+    let pod_limit = format!("*/pod{}/pids.max", stead.field("pod p", ".metadata.uid"));
     // Of all, of the pod, and of all pods.
     let script = format!(
-        "cat /proc/sys/kernel/pid_max; at=$(find /groups -path \"{of_pod}\" | head -n 1); cat $at; \
+        "cat /proc/sys/kernel/pid_max; at=$(find /groups -path \"{pod_limit}\" | head -n 1); cat $at; \
          while [ -e ${{at%/*/*}}/pids.max ]; do at=${{at%/*/*}}/pids.max; done; cat $at"
     );
     let limits = stead.shell("p", &script);
     let limits: Vec<u64> = limits.lines().map(|line| line.parse().expect("a number")).collect();
-    let [all, of_pod, of_pods] = limits[..] else { panic!("three limits: {limits:?}") };
-    assert!(of_pod <= all / 4 && of_pods <= all / 4 * 3, "{limits:?}");
+    let [pid_max, pod_limit, all_pods_limit] = limits[..] else { panic!("three limits: {limits:?}") };
+    assert!(pod_limit <= pid_max / 4 && all_pods_limit <= pid_max / 4 * 3, "{limits:?}");
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nix::sched::{CloneFlags, setns};
 
-use crate::harness::{Client, REST, Stead, shim_of, until};
+use crate::harness::{Client, IDLE_SCRIPT, Stead, shim_of, until};
 
 /// A namespace in which nobody may do anything but ask for names, and pods with `role: client` may reach the database.
 const POLICIES: &str = "
@@ -41,20 +41,20 @@ fn pod(name: &str, labels: &str, command: &str) -> String {
 }
 
 /// Whether a pod gets an answer from the database, by the name of its Service.
-fn reaches(stead: &Stead, pod: &str) -> bool {
+fn can_reach_database(stead: &Stead, pod: &str) -> bool {
     let output = stead.try_run(&format!("exec {pod} -n shop -- wget -qO- http://db/"));
-    let (said, error) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(said == "the database\n" || error.contains("No route to host"), "{pod}: {said}{error}");
+    let (stdout, error) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(stdout == "the database\n" || error.contains("No route to host"), "{pod}: {stdout}{error}");
     output.status.success()
 }
 
 /// Waits until that is so: policies follow a moment after the answer to a write.
-fn comes_to_reach(stead: &Stead, pod: &str, expected: bool) {
-    until(&format!("{pod}: {expected}"), || reaches(stead, pod) == expected);
+fn wait_for_reachability(stead: &Stead, pod: &str, expected: bool) {
+    until(&format!("{pod}: {expected}"), || can_reach_database(stead, pod) == expected);
 }
 
 /// Connects from within the pod's network, without asking stead for anything.
-fn connects(uid: &str, to: SocketAddr) -> Result<(), ErrorKind> {
+fn connect_from_pod(uid: &str, to: SocketAddr) -> Result<(), ErrorKind> {
     let shim = shim_of(uid).expect("a shim");
     let network = File::open(format!("/proc/{shim}/ns/net")).expect("the pod's network");
     let connecting = std::thread::spawn(move || {
@@ -65,63 +65,67 @@ fn connects(uid: &str, to: SocketAddr) -> Result<(), ErrorKind> {
 }
 
 #[test]
-fn a_closed_namespace_lets_in_one_client_and_stays_closed_while_stead_is_down() {
+fn default_deny_admits_one_client_and_holds_while_stead_is_down() {
     let mut stead = Stead::start("netpol", &["busybox"]);
     let serve =
         "mkdir /www; echo the database > /www/index.html; touch /tmp/ready; exec httpd -f -p 8080 -h /www";
     // It tries from its first moment on.
-    let stranger = format!(
+    let denied_script = format!(
         "while ! nslookup db.shop.svc.cluster.local; do :; done; i=0; while [ $i -lt 2 ]; do wget -qO- \
-         http://db/ && echo reached; i=$((i+1)); done; touch /tmp/ready; {REST}"
+         http://db/ && echo reached; i=$((i+1)); done; touch /tmp/ready; {IDLE_SCRIPT}"
     );
-    let rest = format!("touch /tmp/ready; {REST}");
+    let idle_script = format!("touch /tmp/ready; {IDLE_SCRIPT}");
     stead.apply(&format!(
         "{POLICIES}{}{}{}",
         pod("db", "{app: db}", serve),
-        pod("web", "{role: client}", &rest),
-        pod("other", "{}", &stranger)
+        pod("web", "{role: client}", &idle_script),
+        pod("other", "{}", &denied_script)
     ));
     for pod in ["db", "web", "other"] {
         stead.wait("condition=Ready", &format!("pod/{pod} -n shop"));
     }
-    let tried = stead.run("logs other -n shop");
-    assert!(!tried.contains("reached") && tried.contains("No route to host"), "{tried}");
-    assert!(reaches(&stead, "web"));
-    assert!(!reaches(&stead, "other"));
+    let log = stead.run("logs other -n shop");
+    assert!(!log.contains("reached") && log.contains("No route to host"), "{log}");
+    assert!(can_reach_database(&stead, "web"));
+    assert!(!can_reach_database(&stead, "other"));
 
     let field = |pod: &str, path: &str| stead.field(&format!("pod {pod} -n shop"), path);
     let db: SocketAddr = format!("{}:8080", field("db", ".status.podIP")).parse().expect("an address");
     let uids = ["web", "other"].map(|pod| field(pod, ".metadata.uid"));
-    let holds = || {
-        assert_eq!(connects(&uids[0], db), Ok(()));
-        assert_eq!(connects(&uids[1], db), Err(ErrorKind::HostUnreachable));
+    let assert_enforced = || {
+        assert_eq!(connect_from_pod(&uids[0], db), Ok(()));
+        assert_eq!(connect_from_pod(&uids[1], db), Err(ErrorKind::HostUnreachable));
         drop(TcpStream::connect(db).expect("the node itself"));
     };
-    holds();
+    assert_enforced();
     stead.kill();
-    holds();
+    assert_enforced();
     stead.up();
-    holds();
-    assert!(reaches(&stead, "web"));
+    assert_enforced();
+    assert!(can_reach_database(&stead, "web"));
 
-    let why = stead.run("why pod/db -n shop");
+    let cause = stead.run("why pod/db -n shop");
     let line = "pod/db can be reached only from pods with role=client of namespace shop on TCP web: networkpolicy/db and \
                 networkpolicy/deny";
-    assert!(why.contains(line), "{why}");
-    let why = stead.run("why netpol/db -n shop");
-    assert!(why.contains("networkpolicy/db is for pods with app=db of namespace shop: db\n"), "{why}");
-    let told = Client::all().into_iter().map(|client| {
+    assert!(cause.contains(line), "{cause}");
+    let cause = stead.run("why netpol/db -n shop");
+    assert!(cause.contains("networkpolicy/db is for pods with app=db of namespace shop: db\n"), "{cause}");
+    let descriptions = Client::all().into_iter().map(|client| {
         let output = stead.try_run_as(client, "describe netpol -n shop");
         String::from_utf8_lossy(&output.stdout).into_owned()
     });
-    let told: Vec<String> = told.collect();
-    assert!(told.iter().all(|text| *text == told[0]), "{}", told.join("\n=== and ===\n"));
+    let descriptions: Vec<String> = descriptions.collect();
+    assert!(
+        descriptions.iter().all(|text| *text == descriptions[0]),
+        "{}",
+        descriptions.join("\n=== and ===\n")
+    );
 
     // Labels and policies change while pods run.
     stead.run("label pod other -n shop role=client");
-    comes_to_reach(&stead, "other", true);
+    wait_for_reachability(&stead, "other", true);
     stead.run("label pod web -n shop role-");
-    comes_to_reach(&stead, "web", false);
+    wait_for_reachability(&stead, "web", false);
     stead.run("delete netpol --all -n shop");
-    comes_to_reach(&stead, "web", true);
+    wait_for_reachability(&stead, "web", true);
 }

@@ -18,7 +18,7 @@ const SET: &str = r#"{"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata"
             "spec": {"containers": [{"name": "main", "image": "busybox"}]}}}}"#;
 
 #[test]
-fn a_pod_of_a_lost_node_has_a_successor_once_somebody_says_that_its_machine_is_off() {
+fn pod_on_lost_node_is_replaced_once_node_is_declared_off() {
     let stead = Stead::start_with("lost-node", &[], &["--no-node"]);
     stead.apply(&node("fake-a"));
     stead.apply(SET);
@@ -43,18 +43,18 @@ fn a_pod_of_a_lost_node_has_a_successor_once_somebody_says_that_its_machine_is_o
     stead.run(&format!("patch node fake-a --subresource=status -p '{unready}'"));
     stead.wait("jsonpath={.spec.taints[0].key}=node.kubernetes.io/not-ready", "node/fake-a");
     assert_eq!(stead.field("pod/web-0", ".metadata.uid"), first);
-    let why = stead.run("why pod/web-0");
-    assert!(why.contains(" off fake-a"), "{why}");
+    let cause = stead.run("why pod/web-0");
+    assert!(cause.contains(" off fake-a"), "{cause}");
     // Now both hold.
     let pods = stead.follow("get pods --watch -o wide");
-    let said = stead.run("node off fake-a");
-    assert!(said.starts_with("node/fake-a is off: 1 pod is given up"), "{said}");
+    let output = stead.run("node off fake-a");
+    assert!(output.starts_with("node/fake-a is off: 1 pod is given up"), "{output}");
     while !pods.line().contains("fake-b") {}
     assert_ne!(stead.field("pod/web-0", ".metadata.uid"), first);
 }
 
 #[test]
-fn what_somebody_writes_down_as_a_node_s_capacity_is_given_to_pods() {
+fn extended_resources_in_node_capacity_are_schedulable() {
     let stead = Stead::start("extended-resources", &["busybox"]);
     stead.apply(
         r#"{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": {"terminationGracePeriodSeconds": 0,

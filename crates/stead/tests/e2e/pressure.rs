@@ -1,12 +1,12 @@
 //! What a node does when its memory or its disk run short.
 
-use crate::harness::{Disk, REST, Stead};
+use crate::harness::{Disk, IDLE_SCRIPT, Stead};
 
 /// A pod that does something and then rests, with more of the pod's and of the container's spec, as flow YAML.
 fn pod(name: &str, script: &str, spec: &str, container: &str) -> String {
     format!(
         "---\n{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{{spec} containers: [{{name: main, \
-         image: busybox, {container} command: [sh, -c, \"{script} {REST}\"]}}]}}}}\n"
+         image: busybox, {container} command: [sh, -c, \"{script} {IDLE_SCRIPT}\"]}}]}}}}\n"
     )
 }
 
@@ -17,7 +17,7 @@ fn condition(stead: &Stead, node: &str, kind: &str) -> String {
 }
 
 #[test]
-fn who_fills_the_disk_is_evicted_and_made_again_with_its_claim_as_it_was() {
+fn pod_that_fills_disk_is_evicted_and_recreated_with_its_pvc() {
     let disk = Disk::new("384m");
     let flags = ["--eviction-hard=nodefs.available<50%", "--eviction-pressure-transition-period=1s"];
     let stead = Stead::start_in(disk.path(), "disk-pressure", &["busybox"], &flags);
@@ -26,7 +26,7 @@ fn who_fills_the_disk_is_evicted_and_made_again_with_its_claim_as_it_was() {
     stead.apply(&pod("over", "dd if=/dev/zero of=/cache/full bs=1M count=4;", small, CACHE));
     stead.wait("condition=Ready", "pod/modest");
     let script = format!(
-        "if ! [ -e /data/row ]; then echo kept > /data/row; dd if=/dev/zero of=/cache/full bs=1M count=200; fi; {REST}"
+        "if ! [ -e /data/row ]; then echo kept > /data/row; dd if=/dev/zero of=/cache/full bs=1M count=200; fi; {IDLE_SCRIPT}"
     );
     let evicted = stead.events("pod/db-0", "Evicted");
     stead.apply(&format!(
@@ -54,17 +54,17 @@ fn who_fills_the_disk_is_evicted_and_made_again_with_its_claim_as_it_was() {
     assert_eq!(stead.shell("db-0", "cat /data/row; ls /cache"), "kept\n");
 
     stead.wait("jsonpath={.status.phase}=Failed", "pod/over");
-    let told = stead.field("pod over", ".status.reason}: {.status.message");
-    assert_eq!(told, "Evicted: Usage of EmptyDir volume \"cache\" exceeds the limit \"1Mi\". ");
+    let status = stead.field("pod over", ".status.reason}: {.status.message");
+    assert_eq!(status, "Evicted: Usage of EmptyDir volume \"cache\" exceeds the limit \"1Mi\". ");
     assert_eq!(stead.field("pod modest", ".status.phase"), "Running");
     assert!(stead.run("why pod/over").contains("pod/over has failed (Evicted)"));
 }
 
 #[test]
-fn a_disk_without_a_byte_left_ends_no_pod_and_all_goes_on_when_there_is_room() {
+fn full_disk_kills_no_pod_and_writes_resume_once_space_is_freed() {
     let disk = Disk::new("384m");
     let mut stead = Stead::start_in(disk.path(), "disk-full", &["busybox"], &[]);
-    let script = format!("[ -e /data/row ] || echo kept > /data/row; {REST}");
+    let script = format!("[ -e /data/row ] || echo kept > /data/row; {IDLE_SCRIPT}");
     stead.apply(&format!(
         "{{apiVersion: apps/v1, kind: StatefulSet, metadata: {{name: db}}, spec: {{serviceName: db, selector: \
          {{matchLabels: {{app: db}}}}, template: {{metadata: {{labels: {{app: db}}}}, spec: {{containers: \
@@ -73,32 +73,32 @@ fn a_disk_without_a_byte_left_ends_no_pod_and_all_goes_on_when_there_is_room() {
          resources: {{requests: {{storage: 1Mi}}}}}}}}]}}}}\n"
     ));
     stead.wait("jsonpath={.status.readyReplicas}=1", "sts/db");
-    let life = |stead: &Stead| stead.field("pod db-0", ".status.containerStatuses[0].containerID");
-    let before = life(&stead);
+    let container_id = |stead: &Stead| stead.field("pod db-0", ".status.containerStatuses[0].containerID");
+    let before = container_id(&stead);
     // Answers with what is said against it.
     let write = |stead: &Stead, name: &str| {
         let text = "x".repeat(900_000);
-        let note =
+        let config_map =
             format!("{{apiVersion: v1, kind: ConfigMap, metadata: {{name: {name}}}, data: {{a: {text}}}}}");
-        let output = stead.feed("create -f -", &note);
+        let output = stead.run_with_stdin("create -f -", &config_map);
         (!output.status.success()).then(|| String::from_utf8_lossy(&output.stderr).into_owned())
     };
-    for dies in [false, true] {
-        let full = disk.fill(0);
+    for with_crash in [false, true] {
+        let filler_file = disk.fill(0);
         // The store may have some room of its own left.
-        let refusal = (0..100).find_map(|number| write(&stead, &format!("full-{dies}-{number}")));
-        let refusal = refusal.expect("the disk is full");
-        assert!(refusal.contains("state.redb") && refusal.contains("no space left on its disk"), "{refusal}");
+        let error = (0..100).find_map(|number| write(&stead, &format!("full-{with_crash}-{number}")));
+        let error = error.expect("the disk is full");
+        assert!(error.contains("state.redb") && error.contains("no space left on its disk"), "{error}");
         assert_eq!(stead.shell("db-0", "cat /data/row"), "kept\n", "it runs, and is reached");
-        if dies {
+        if with_crash {
             stead.kill();
         }
-        std::fs::remove_file(full).expect("it is there");
-        if dies {
+        std::fs::remove_file(filler_file).expect("it is there");
+        if with_crash {
             stead.up();
         }
-        assert_eq!(write(&stead, &format!("room-{dies}")), None);
-        assert_eq!(life(&stead), before, "it did not notice");
+        assert_eq!(write(&stead, &format!("room-{with_crash}")), None);
+        assert_eq!(container_id(&stead), before, "it did not notice");
     }
     stead.run("scale sts db --replicas=2");
     stead.wait("jsonpath={.status.readyReplicas}=2", "sts/db");
@@ -107,12 +107,12 @@ fn a_disk_without_a_byte_left_ends_no_pod_and_all_goes_on_when_there_is_room() {
 }
 
 #[test]
-fn when_memory_is_short_pods_go_one_by_one_and_critical_ones_stay() {
+fn memory_pressure_evicts_pods_in_order_except_critical_ones() {
     let mut stead = Stead::start("memory-pressure", &["busybox"]);
-    let asks = |amount: &str| format!("resources: {{requests: {{memory: {amount}}}}},");
-    stead.apply(&pod("modest", "", "", &asks("64Mi")));
-    stead.apply(&pod("greedy", "", "", &asks("1Ki")));
-    stead.apply(&pod("critical", "", "priorityClassName: system-node-critical,", &asks("1Ki")));
+    let memory_request = |amount: &str| format!("resources: {{requests: {{memory: {amount}}}}},");
+    stead.apply(&pod("modest", "", "", &memory_request("64Mi")));
+    stead.apply(&pod("greedy", "", "", &memory_request("1Ki")));
+    stead.apply(&pod("critical", "", "priorityClassName: system-node-critical,", &memory_request("1Ki")));
     for name in ["modest", "greedy", "critical"] {
         stead.wait("condition=Ready", &format!("pod/{name}"));
     }
@@ -130,17 +130,23 @@ fn when_memory_is_short_pods_go_one_by_one_and_critical_ones_stay() {
     assert!(greedy.contains("request is 1Ki, has larger consumption of memory. "), "{greedy}");
     let modest = stead.event("pod/modest", "Evicted");
     assert!(!modest.contains("has larger consumption"), "{modest}");
-    let written = |name: &str| -> u64 {
+    let eviction_revision = |name: &str| -> u64 {
         let selector = format!("--field-selector reason=Evicted,involvedObject.name={name}");
         let version =
             stead.run(&format!("get events {selector} -o jsonpath='{{.items[0].metadata.resourceVersion}}'"));
         version.parse().expect("a number")
     };
-    assert!(written("greedy") < written("modest"), "who uses more than it asked for goes first");
+    assert!(
+        eviction_revision("greedy") < eviction_revision("modest"),
+        "who uses more than it asked for goes first"
+    );
     assert_eq!(stead.field("pod critical", ".status.phase"), "Running");
 
     stead.apply(&pod("late", "", "", ""));
     stead.wait("jsonpath={.status.conditions[0].reason}=Unschedulable", "pod/late");
-    let why = stead.run("why pod/late");
-    assert!(why.contains("it has the condition MemoryPressure") && why.contains(": stead top "), "{why}");
+    let cause = stead.run("why pod/late");
+    assert!(
+        cause.contains("it has the condition MemoryPressure") && cause.contains(": stead top "),
+        "{cause}"
+    );
 }

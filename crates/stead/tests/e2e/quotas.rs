@@ -6,10 +6,10 @@ use k8s_openapi::api::core::v1::{Event, LimitRange, Namespace, Pod, ResourceQuot
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::{Value, json};
 
-use crate::harness::{Home, Objects, REST, is_ready};
+use crate::harness::{IDLE_SCRIPT, Objects, TestNamespace, is_ready};
 
 fn set(name: &str, replicas: u32) -> Value {
-    let container = json!({"name": "main", "image": "busybox", "command": ["sh", "-c", REST]});
+    let container = json!({"name": "main", "image": "busybox", "command": ["sh", "-c", IDLE_SCRIPT]});
     json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": name},
         "spec": {"serviceName": name, "replicas": replicas, "selector": {"matchLabels": {"app": name}},
             "template": {"metadata": {"labels": {"app": name}},
@@ -25,57 +25,60 @@ fn used(quota: &ResourceQuota, name: &str) -> Option<String> {
 }
 
 #[test]
-fn a_set_waits_for_room_in_a_quota_and_goes_on_when_there_is_some() {
-    let home = Home::new("quota-set");
-    home.run("create quota small --hard=pods=2,requests.cpu=1");
-    home.create::<LimitRange>(json!({"metadata": {"name": "defaults"}, "spec": {"limits": [
+fn stateful_set_blocked_by_quota_resumes_when_it_is_raised() {
+    let fixture = TestNamespace::new("quota-set");
+    fixture.run("create quota small --hard=pods=2,requests.cpu=1");
+    fixture.create::<LimitRange>(json!({"metadata": {"name": "defaults"}, "spec": {"limits": [
         {"type": "Container", "defaultRequest": {"cpu": "100m"}}]}}));
-    home.create::<StatefulSet>(set("web", 3));
-    home.until("two pods have their place", |pods: &Objects<Pod>| ready(pods) == ["web-0", "web-1"]);
-    let refused = "exceeded quota: small, requested: pods=1, used: pods=2, limited: pods=2";
-    home.until_one("web", "the set says what it waits for", |set: &StatefulSet| {
+    fixture.create::<StatefulSet>(set("web", 3));
+    fixture.watch_until("two pods have their place", |pods: &Objects<Pod>| ready(pods) == ["web-0", "web-1"]);
+    let quota_error = "exceeded quota: small, requested: pods=1, used: pods=2, limited: pods=2";
+    fixture.watch_object_until("web", "the set says what it waits for", |set: &StatefulSet| {
         let conditions = set.status.iter().flat_map(|status| status.conditions.iter().flatten());
         conditions.into_iter().any(|condition| {
             condition.reason.as_deref() == Some("FailedCreate")
-                && condition.message.as_deref().is_some_and(|message| message.contains(refused))
+                && condition.message.as_deref().is_some_and(|message| message.contains(quota_error))
         })
     });
-    let why = home.stead("why sts/web");
-    assert!(why.contains(refused) && why.contains(" quota small -n quota-set"), "{why}");
-    home.until_one("small", "what is used is told", |quota: &ResourceQuota| {
+    let cause = fixture.stead("why sts/web");
+    assert!(cause.contains(quota_error) && cause.contains(" quota small -n quota-set"), "{cause}");
+    fixture.watch_object_until("small", "what is used is told", |quota: &ResourceQuota| {
         used(quota, "pods").as_deref() == Some("2") && used(quota, "requests.cpu").as_deref() == Some("200m")
     });
-    let told = home.run("describe quota small");
-    let lines: Vec<Vec<&str>> = told.lines().map(|line| line.split_whitespace().collect()).collect();
-    assert!(lines.contains(&vec!["pods", "2", "2"]), "{told}");
-    assert!(lines.contains(&vec!["requests.cpu", "200m", "1"]), "{told}");
-    home.patch::<ResourceQuota>("small", &json!({"spec": {"hard": {"pods": "3"}}}));
-    home.until("the third one comes", |pods: &Objects<Pod>| ready(pods) == ["web-0", "web-1", "web-2"]);
+    let description = fixture.run("describe quota small");
+    let lines: Vec<Vec<&str>> = description.lines().map(|line| line.split_whitespace().collect()).collect();
+    assert!(lines.contains(&vec!["pods", "2", "2"]), "{description}");
+    assert!(lines.contains(&vec!["requests.cpu", "200m", "1"]), "{description}");
+    fixture.patch::<ResourceQuota>("small", &json!({"spec": {"hard": {"pods": "3"}}}));
+    fixture
+        .watch_until("the third one comes", |pods: &Objects<Pod>| ready(pods) == ["web-0", "web-1", "web-2"]);
     // A pod that is replaced has its own place again.
-    home.delete::<Pod>("web-2");
-    home.until("its successor runs", |pods: &Objects<Pod>| ready(pods) == ["web-0", "web-1", "web-2"]);
-    home.delete::<StatefulSet>("web");
-    home.until_one("small", "all is free again", |quota: &ResourceQuota| {
+    fixture.delete::<Pod>("web-2");
+    fixture
+        .watch_until("its successor runs", |pods: &Objects<Pod>| ready(pods) == ["web-0", "web-1", "web-2"]);
+    fixture.delete::<StatefulSet>("web");
+    fixture.watch_object_until("small", "all is free again", |quota: &ResourceQuota| {
         used(quota, "pods").as_deref() == Some("0")
     });
 }
 
 #[test]
-fn a_namespace_does_not_run_what_its_standard_forbids() {
-    let home = Home::new("quota-standard");
+fn pod_security_standard_is_enforced() {
+    let fixture = TestNamespace::new("quota-standard");
     let label = |level: &str| {
         let patch = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": level}}});
-        let all: Api<Namespace> = Api::all(home.api());
-        home.wait_for(async {
-            all.patch(home.namespace(), &PatchParams::default(), &Patch::Merge(patch)).await
-        })
-        .expect("labelled");
+        let all: Api<Namespace> = Api::all(fixture.api());
+        fixture
+            .wait_for(async {
+                all.patch(fixture.namespace(), &PatchParams::default(), &Patch::Merge(patch)).await
+            })
+            .expect("labelled");
     };
     label("baseline");
-    let mut spy = set("spy", 1);
-    spy["spec"]["template"]["spec"]["hostPID"] = true.into();
-    home.create::<StatefulSet>(spy);
-    home.until_one("spy", "the set says what is forbidden", |set: &StatefulSet| {
+    let mut host_pid_set = set("spy", 1);
+    host_pid_set["spec"]["template"]["spec"]["hostPID"] = true.into();
+    fixture.create::<StatefulSet>(host_pid_set);
+    fixture.watch_object_until("spy", "the set says what is forbidden", |set: &StatefulSet| {
         let conditions = set.status.iter().flat_map(|status| status.conditions.iter().flatten());
         conditions.into_iter().filter_map(|condition| condition.message.as_deref()).any(|message| {
             message.contains("violates PodSecurity \"baseline:latest\": host namespaces (hostPID=true)")
@@ -83,23 +86,23 @@ fn a_namespace_does_not_run_what_its_standard_forbids() {
     });
     // Their events do not say which pod was refused.
     let template = json!({"metadata": {"labels": {"app": "agent"}}, "spec": {"hostPID": true,
-        "containers": [{"name": "main", "image": "busybox", "command": ["sh", "-c", REST]}]}});
+        "containers": [{"name": "main", "image": "busybox", "command": ["sh", "-c", IDLE_SCRIPT]}]}});
     let mut job = json!({"metadata": {"name": "job"}, "spec": {"template": template}});
     job["spec"]["template"]["spec"]["restartPolicy"] = "Never".into();
-    home.create::<Job>(job);
-    home.create::<DaemonSet>(json!({"metadata": {"name": "agent"},
+    fixture.create::<Job>(job);
+    fixture.create::<DaemonSet>(json!({"metadata": {"name": "agent"},
         "spec": {"selector": {"matchLabels": {"app": "agent"}}, "template": template}}));
     for (kind, name) in [("job", "job"), ("ds", "agent")] {
-        home.until("the refusal is told", |events: &Objects<Event>| {
-            let mut about =
+        fixture.watch_until("the refusal is told", |events: &Objects<Event>| {
+            let mut related =
                 events.values().filter(|event| event.involved_object.name.as_deref() == Some(name));
-            about.any(|event| event.reason.as_deref() == Some("FailedCreate"))
+            related.any(|event| event.reason.as_deref() == Some("FailedCreate"))
         });
-        let why = home.stead(&format!("why {kind}/{name}"));
-        assert!(why.contains("violates PodSecurity") && why.contains("enforce=privileged"), "{why}");
-        home.run(&format!("delete {kind} {name}"));
+        let cause = fixture.stead(&format!("why {kind}/{name}"));
+        assert!(cause.contains("violates PodSecurity") && cause.contains("enforce=privileged"), "{cause}");
+        fixture.run(&format!("delete {kind} {name}"));
     }
-    assert_eq!(home.run("get pods -o name"), "");
+    assert_eq!(fixture.run("get pods -o name"), "");
     label("privileged");
-    home.until("it may", |pods: &Objects<Pod>| ready(pods) == ["spy-0"]);
+    fixture.watch_until("it may", |pods: &Objects<Pod>| ready(pods) == ["spy-0"]);
 }

@@ -6,32 +6,32 @@ use std::path::{Path, PathBuf};
 use network::Network;
 use nix::mount::{MntFlags, umount2};
 
-use crate::harness::{Stead, kill_all_of, records};
+use crate::harness::{Stead, kill_daemon_and_pods, sandbox_records};
 
 /// Kills stead and takes away what a reboot takes away.
-fn cut_the_power(stead: &mut Stead) {
-    let instance = kill_all_of(stead).expect("it has pods");
+fn simulate_power_loss(stead: &mut Stead) {
+    let instance = kill_daemon_and_pods(stead).expect("it has pods");
     let mounts = fs::read_to_string("/proc/self/mountinfo").expect("mounts");
-    let places = mounts
+    let mount_points = mounts
         .lines()
         .rev()
         .filter_map(|line| line.split(' ').nth(4))
-        .map(|place| PathBuf::from(place.replace(r"\040", " ")));
-    for place in places.filter(|place| place.starts_with(stead.dir())) {
-        umount2(&place, MntFlags::MNT_DETACH).expect("unmounted");
+        .map(|mount_point| PathBuf::from(mount_point.replace(r"\040", " ")));
+    for mount_point in mount_points.filter(|mount_point| mount_point.starts_with(stead.dir())) {
+        umount2(&mount_point, MntFlags::MNT_DETACH).expect("unmounted");
     }
-    let id = instance.run.file_name().and_then(|name| name.to_str()).expect("an id");
+    let id = instance.run_dir.file_name().and_then(|name| name.to_str()).expect("an id");
     Network::remove(id, Path::new("/run/stead/sysctls")).expect("links and rules are gone");
-    fs::remove_dir_all(&instance.run).expect("sockets are gone");
+    fs::remove_dir_all(&instance.run_dir).expect("sockets are gone");
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").expect("a boot");
-    for file in records(stead) {
+    for file in sandbox_records(stead) {
         let record = fs::read_to_string(&file).expect("a record");
         fs::write(&file, record.replace(boot.trim(), "another-boot")).expect("a record");
     }
 }
 
 #[test]
-fn a_set_whose_machine_is_rebooted_in_mid_write_comes_back_with_its_names_and_data() {
+fn stateful_set_keeps_identity_and_data_after_reboot_during_writes() {
     let mut stead = Stead::start("reboot", &["busybox"]);
     // Writes to a folder of the machine, to a file system of its own and to memory, and goes on where the rows end.
     let script = "mkdir -p /plain/rows /own/rows; n=$(ls /plain/rows | wc -l); test -e /memory/mark && exit 9; \
@@ -62,14 +62,14 @@ fn a_set_whose_machine_is_rebooted_in_mid_write_comes_back_with_its_names_and_da
         }
     };
     let rows = |stead: &Stead, pod: &str, volume: &str| -> usize {
-        let said = stead.shell(pod, &format!("ls /{volume}/rows | wc -l"));
-        said.trim().parse().expect("a number")
+        let output = stead.shell(pod, &format!("ls /{volume}/rows | wc -l"));
+        output.trim().parse().expect("a number")
     };
     ready(&stead);
     let claims = stead.field("pvc", ".items[*].metadata.uid");
     let uids = stead.field("pods", ".items[*].metadata.uid");
     let before = pods.map(|pod| rows(&stead, pod, "plain"));
-    cut_the_power(&mut stead);
+    simulate_power_loss(&mut stead);
     stead.up();
     for pod in pods {
         let restarts = "jsonpath={.status.containerStatuses[0].restartCount}=1";
@@ -81,7 +81,7 @@ fn a_set_whose_machine_is_rebooted_in_mid_write_comes_back_with_its_names_and_da
     for (pod, before) in pods.into_iter().zip(before) {
         assert!(rows(&stead, pod, "plain") >= before, "{pod} has lost rows");
         // One row may be in the one and not yet in the other: it is written again, with the same words.
-        let wrong = "for v in plain own; do for n in $(seq 0 20); do test $(cat /$v/rows/$n) = $n || echo $v $n; done; done";
-        assert_eq!(stead.shell(pod, wrong), "");
+        let verify_script = "for v in plain own; do for n in $(seq 0 20); do test $(cat /$v/rows/$n) = $n || echo $v $n; done; done";
+        assert_eq!(stead.shell(pod, verify_script), "");
     }
 }

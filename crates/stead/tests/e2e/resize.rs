@@ -2,14 +2,14 @@
 
 mod in_place;
 
-use crate::harness::{REST, Stead};
+use crate::harness::{IDLE_SCRIPT, Stead};
 
 /// A pod that rests, with these resources and more of the container's spec, as flow YAML.
-fn pod(name: &str, resources: &str, more: &str) -> String {
+fn pod(name: &str, resources: &str, extra_fields: &str) -> String {
     format!(
         "---\n{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{terminationGracePeriodSeconds: 1, \
-         containers: [{{name: main, image: busybox, resources: {{{resources}}}{more}, \
-         command: [sh, -c, \"{REST}\"]}}]}}}}\n"
+         containers: [{{name: main, image: busybox, resources: {{{resources}}}{extra_fields}, \
+         command: [sh, -c, \"{IDLE_SCRIPT}\"]}}]}}}}\n"
     )
 }
 
@@ -23,7 +23,7 @@ fn status(stead: &Stead, pod: &str, path: &str) -> String {
     stead.field(&format!("pod {pod}"), &format!(".status.containerStatuses[0].{path}"))
 }
 
-fn until(stead: &Stead, pod: &str, path: &str, value: &str) {
+fn wait_for_container_status(stead: &Stead, pod: &str, path: &str, value: &str) {
     stead.wait(&format!("jsonpath={{.status.containerStatuses[0].{path}}}={value}"), &format!("pod/{pod}"));
 }
 
@@ -35,16 +35,16 @@ fn limits(stead: &Stead, pod: &str) -> String {
 }
 
 #[test]
-fn a_pod_is_given_other_resources_while_it_runs() {
+fn pod_is_resized_in_place() {
     let mut stead = Stead::start("resize", &["busybox"]);
-    is_resized(&mut stead, |stead| {
+    assert_resize_works(&mut stead, |stead| {
         stead.kill();
         stead.up();
     });
 }
 
 /// stead may be started again by `restart` meanwhile.
-pub(crate) fn is_resized(stead: &mut Stead, restart: impl FnOnce(&mut Stead)) {
+pub(crate) fn assert_resize_works(stead: &mut Stead, restart: impl FnOnce(&mut Stead)) {
     let small = "requests: {cpu: 100m, memory: 32Mi}, limits: {cpu: 500m, memory: 64Mi}";
     stead.apply(&pod("grows", small, ""));
     let policy = ", resizePolicy: [{resourceName: memory, restartPolicy: RestartContainer}]";
@@ -58,24 +58,24 @@ pub(crate) fn is_resized(stead: &mut Stead, restart: impl FnOnce(&mut Stead)) {
 
     let larger = r#"{"requests":{"cpu":"200m"},"limits":{"cpu":"1","memory":"128Mi"}}"#;
     resize(stead, "grows", larger);
-    until(stead, "grows", "resources.limits.memory", "128Mi");
+    wait_for_container_status(stead, "grows", "resources.limits.memory", "128Mi");
     assert_eq!(limits(stead, "grows"), format!("{} 100000 100000", 128 << 20));
     assert_eq!(status(stead, "grows", "restartCount"), "0", "it ran on");
     assert_eq!(status(stead, "grows", "allocatedResources.cpu"), "200m");
     assert!(stead.event("pod/grows", "ResizeCompleted").starts_with("Pod resize completed: {"));
     // It shrinks as well, and remembers over a restart of stead what it has.
     resize(stead, "grows", r#"{"limits":{"memory":"96Mi"}}"#);
-    until(stead, "grows", "resources.limits.memory", "96Mi");
+    wait_for_container_status(stead, "grows", "resources.limits.memory", "96Mi");
     restart(stead);
     assert_eq!(limits(stead, "grows"), format!("{} 100000 100000", 96 << 20));
     assert_eq!(status(stead, "grows", "resources.limits.memory"), "96Mi");
     assert_eq!(status(stead, "grows", "restartCount"), "0");
 
     resize(stead, "restarts", r#"{"limits":{"cpu":"600m"}}"#);
-    until(stead, "restarts", "resources.limits.cpu", "600m");
+    wait_for_container_status(stead, "restarts", "resources.limits.cpu", "600m");
     assert_eq!(status(stead, "restarts", "restartCount"), "0", "its policy speaks of memory");
     resize(stead, "restarts", r#"{"limits":{"memory":"128Mi"}}"#);
-    until(stead, "restarts", "resources.limits.memory", "128Mi");
+    wait_for_container_status(stead, "restarts", "resources.limits.memory", "128Mi");
     stead.wait("condition=Ready", "pod/restarts");
     assert_eq!(status(stead, "restarts", "restartCount"), "1");
     assert_eq!(limits(stead, "restarts"), format!("{} 60000 100000", 128 << 20));
@@ -85,20 +85,21 @@ pub(crate) fn is_resized(stead: &mut Stead, restart: impl FnOnce(&mut Stead)) {
 }
 
 #[test]
-fn a_resize_that_cannot_be_is_told_and_changes_nothing() {
+fn infeasible_resize_is_reported_and_changes_nothing() {
     let stead = Stead::start("resize-refused", &["busybox"]);
     let cpus: u32 = stead.field("nodes", ".items[0].status.allocatable.cpu").parse().unwrap();
-    let half = |millis: u32| format!("requests: {{cpu: {millis}m, memory: 32Mi}}, limits: {{memory: 64Mi}}");
-    stead.apply(&pod("first", &half(cpus * 1000 / 2), ""));
-    stead.apply(&pod("second", &half(cpus * 1000 / 2), ""));
+    let resources =
+        |millis: u32| format!("requests: {{cpu: {millis}m, memory: 32Mi}}, limits: {{memory: 64Mi}}");
+    stead.apply(&pod("first", &resources(cpus * 1000 / 2), ""));
+    stead.apply(&pod("second", &resources(cpus * 1000 / 2), ""));
     for name in ["first", "second"] {
         stead.wait("condition=Ready", &format!("pod/{name}"));
     }
     let condition = |kind: &str, field: &str| {
         stead.field("pod first", &format!(".status.conditions[?(@.type==\"{kind}\")].{field}"))
     };
-    let asks = |millis: u32| format!(r#"{{"requests":{{"cpu":"{millis}m"}}}}"#);
-    resize(&stead, "first", &asks(cpus * 1000 + 1));
+    let cpu_request = |millis: u32| format!(r#"{{"requests":{{"cpu":"{millis}m"}}}}"#);
+    resize(&stead, "first", &cpu_request(cpus * 1000 + 1));
     stead.wait(
         "jsonpath={.status.conditions[?(@.type==\"PodResizePending\")].reason}=Infeasible",
         "pod/first",
@@ -111,18 +112,18 @@ fn a_resize_that_cannot_be_is_told_and_changes_nothing() {
             cpus * 1000
         )
     );
-    let why = stead.run("why pod/first");
-    assert!(why.contains("with the resources that it had before it was resized"), "{why}");
+    let cause = stead.run("why pod/first");
+    assert!(cause.contains("with the resources that it had before it was resized"), "{cause}");
     assert_eq!(
         status(&stead, "first", "resources.requests.cpu"),
         stead.field("pod second", ".spec.containers[0].resources.requests.cpu")
     );
 
     // What another pod has may become free.
-    resize(&stead, "first", &asks(cpus * 1000));
+    resize(&stead, "first", &cpu_request(cpus * 1000));
     stead.wait("jsonpath={.status.conditions[?(@.type==\"PodResizePending\")].reason}=Deferred", "pod/first");
     stead.run("delete pod second");
-    until(&stead, "first", "resources.requests.cpu", &cpus.to_string());
+    wait_for_container_status(&stead, "first", "resources.requests.cpu", &cpus.to_string());
     assert_eq!(condition("PodResizePending", "status"), "");
     assert_eq!(status(&stead, "first", "restartCount"), "0");
 
@@ -137,10 +138,10 @@ fn a_resize_that_cannot_be_is_told_and_changes_nothing() {
     );
     assert_eq!(status(&stead, "first", "resources.limits.memory"), "64Mi");
     stead.shell("first", "rm /dev/shm/full");
-    until(&stead, "first", "resources.limits.memory", "33Mi");
+    wait_for_container_status(&stead, "first", "resources.limits.memory", "33Mi");
 
-    let refusal = stead.fails(r#"patch pod first --subresource=resize -p '{"spec":{"containers":[{"name":"main","resources":{"limits":{"memory":null}}}]}}'"#);
-    assert!(refusal.contains("resource limits cannot be removed"), "{refusal}");
-    let refusal = stead.fails(r#"patch pod first -p '{"spec":{"containers":[{"name":"main","resources":{"requests":{"cpu":"1"}}}]}}'"#);
-    assert!(refusal.contains("pod updates may not change fields other than"), "{refusal}");
+    let error = stead.expect_failure(r#"patch pod first --subresource=resize -p '{"spec":{"containers":[{"name":"main","resources":{"limits":{"memory":null}}}]}}'"#);
+    assert!(error.contains("resource limits cannot be removed"), "{error}");
+    let error = stead.expect_failure(r#"patch pod first -p '{"spec":{"containers":[{"name":"main","resources":{"requests":{"cpu":"1"}}}]}}'"#);
+    assert!(error.contains("pod updates may not change fields other than"), "{error}");
 }

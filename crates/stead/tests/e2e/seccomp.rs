@@ -7,22 +7,22 @@ use k8s_openapi::api::core::v1::Pod;
 use nix::libc::{SYS_io_uring_setup, SYS_mbind, SYS_set_mempolicy};
 use serde_json::json;
 
-use crate::harness::{Home, Stead, command};
+use crate::harness::{Stead, TestNamespace, command};
 
 /// Allows everything but to make folders.
-const NO_FOLDERS: &str = r#"{"defaultAction": "SCMP_ACT_ALLOW",
+const DENY_MKDIR_PROFILE: &str = r#"{"defaultAction": "SCMP_ACT_ALLOW",
     "syscalls": [{"names": ["mkdir", "mkdirat"], "action": "SCMP_ACT_ERRNO"}]}"#;
 
 /// A pod whose containers have a profile, and its container perhaps one of its own.
-fn pod(name: &str, profile: &str, own: &str) -> String {
+fn pod(name: &str, profile: &str, container_profile: &str) -> String {
     format!(
         "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{terminationGracePeriodSeconds: 1, \
          securityContext: {{seccompProfile: {{{profile}}}}}, containers: [{{name: main, image: busybox, \
-         securityContext: {{{own}}}, command: [sleep, \"1000000\"]}}]}}}}\n"
+         securityContext: {{{container_profile}}}, command: [sleep, \"1000000\"]}}]}}}}\n"
     )
 }
 
-fn local(file: &str) -> String {
+fn localhost_profile(file: &str) -> String {
     format!("type: Localhost, localhostProfile: {file}")
 }
 
@@ -31,37 +31,41 @@ fn a_container_is_confined_by_the_profile_that_it_names() {
     let stead = Stead::start("seccomp", &["busybox"]);
     let profiles = stead.dir().join("seccomp");
     std::fs::create_dir_all(profiles.join("mine")).unwrap();
-    std::fs::write(profiles.join("mine/no-folders.json"), NO_FOLDERS).unwrap();
+    std::fs::write(profiles.join("mine/no-folders.json"), DENY_MKDIR_PROFILE).unwrap();
     stead.apply(&pod("default", "type: RuntimeDefault", ""));
-    stead.apply(&pod("local", &local("mine/no-folders.json"), ""));
-    stead.apply(&pod("free", &local("mine/no-folders.json"), "seccompProfile: {type: Unconfined}"));
+    stead.apply(&pod("local", &localhost_profile("mine/no-folders.json"), ""));
+    stead.apply(&pod(
+        "free",
+        &localhost_profile("mine/no-folders.json"),
+        "seccompProfile: {type: Unconfined}",
+    ));
     // Whether it is filtered, whether it may make a folder, and whether a user namespace, which the default forbids.
-    let may = |pod: &str| {
+    let allowed_operations = |pod: &str| {
         stead.wait("condition=Ready", &format!("pod/{pod}"));
         let script = "grep -c Seccomp:.2 /proc/self/status; mkdir /new && echo folder; unshare -U true && echo namespace; true";
         stead.shell(pod, script)
     };
-    assert_eq!(may("default"), "1\nfolder\n");
-    assert_eq!(may("local"), "1\nnamespace\n");
-    assert_eq!(may("free"), "0\nfolder\nnamespace\n");
+    assert_eq!(allowed_operations("default"), "1\nfolder\n");
+    assert_eq!(allowed_operations("local"), "1\nnamespace\n");
+    assert_eq!(allowed_operations("free"), "0\nfolder\nnamespace\n");
 }
 
 #[test]
-fn a_profile_that_is_not_there_is_named_and_waited_for() {
+fn missing_profile_is_reported_and_retried() {
     let stead = Stead::start("seccomp-missing", &["busybox"]);
-    let refusal = stead.refuses(&pod("out", &local("../pki/ca.json"), ""));
+    let error = stead.expect_rejected(&pod("out", &localhost_profile("../pki/ca.json"), ""));
     assert!(
-        refusal.contains("localhostProfile: Invalid value: \"../pki/ca.json\": must not contain '..'"),
-        "{refusal}"
+        error.contains("localhostProfile: Invalid value: \"../pki/ca.json\": must not contain '..'"),
+        "{error}"
     );
-    stead.apply(&pod("early", &local("late.json"), ""));
+    stead.apply(&pod("early", &localhost_profile("late.json"), ""));
     let file = stead.dir().join("seccomp/late.json");
     assert_eq!(
         stead.event("pod/early", "Failed"),
         format!("Error: cannot load seccomp profile {file:?}: No such file or directory (os error 2)")
     );
     std::fs::create_dir_all(file.parent().unwrap()).unwrap();
-    std::fs::write(&file, NO_FOLDERS).unwrap();
+    std::fs::write(&file, DENY_MKDIR_PROFILE).unwrap();
     stead.wait("condition=Ready", "pod/early");
 }
 
@@ -73,21 +77,21 @@ fn sys_nice_allows_numa_calls_and_unconfined_allows_io_uring() {
     if command::run(Command::new("/usr/bin/perl").args(["-e", &script])).stdout != b"000" {
         return println!("skipped: the host itself refuses NUMA calls or io_uring");
     }
-    let home = Home::new("seccomp-settings");
+    let fixture = TestNamespace::new("seccomp-settings");
     let dirs = || ["/usr", "/lib", "/lib64"].into_iter().filter(|dir| Path::new(dir).exists());
     let volumes: Vec<_> = dirs().map(|dir| json!({"name": dir[1..], "hostPath": {"path": dir}})).collect();
     let mounts: Vec<_> =
         dirs().map(|dir| json!({"name": dir[1..], "mountPath": dir, "readOnly": true})).collect();
-    for (name, context, refused) in [
+    for (name, context, denied) in [
         ("default", json!({}), "111"),
         ("numa", json!({"capabilities": {"add": ["SYS_NICE"]}}), "001"),
         ("unconfined", json!({"seccompProfile": {"type": "Unconfined"}}), "000"),
     ] {
-        home.create::<Pod>(json!({"metadata": {"name": name}, "spec": {"restartPolicy": "Never",
+        fixture.create::<Pod>(json!({"metadata": {"name": name}, "spec": {"restartPolicy": "Never",
             "securityContext": {"runAsUser": 999}, "volumes": volumes,
             "containers": [{"name": "main", "image": "busybox", "securityContext": context, "volumeMounts": mounts,
                 "command": ["/usr/bin/perl", "-e", script]}]}}));
-        home.wait("jsonpath={.status.phase}=Succeeded", &format!("pod/{name}"));
-        assert_eq!(home.stead(&format!("logs {name}")).trim(), refused, "{name}");
+        fixture.wait("jsonpath={.status.phase}=Succeeded", &format!("pod/{name}"));
+        assert_eq!(fixture.stead(&format!("logs {name}")).trim(), denied, "{name}");
     }
 }

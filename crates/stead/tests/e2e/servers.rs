@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use crate::browser::run_browser_scenario;
 use crate::harness::{Host, Hosts, Stead, command, etcd_of, poll_for, within};
-use crate::page::play;
-use crate::state::written_during;
+use crate::store_migration::with_concurrent_writes;
 
 /// A set on machine `d`.
 const SET: &str = r#"
@@ -31,98 +31,102 @@ spec:
       - {name: db, image: busybox, command: [sh, -c, "exec sleep 1000000"]}
 "#;
 /// How long it may take until another server has taken over, on a machine with much to do (goal: 3 s).
-const TAKEN_OVER: Duration = Duration::from_secs(15);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Writes something through this server, as soon as that is possible. How long it took.
 fn write(server: &Stead, name: &str) -> Duration {
-    let begun = Instant::now();
-    within(TAKEN_OVER, "one takes over", || {
+    let started = Instant::now();
+    within(FAILOVER_TIMEOUT, "one takes over", || {
         server.try_run(&format!("create configmap {name}")).status.success()
     });
-    begun.elapsed()
+    started.elapsed()
 }
 
 /// Waits until one of three servers can be lost: those who have just come have copied the state, and have a vote.
-fn until_one_can_be_lost(server: &Stead) {
-    let well = "as a server it stands by for a (3 of 3 are well, and one can be lost)";
-    let said = poll_for(TAKEN_OVER * 4, || {
-        let said = server.run("why node/b");
-        if said.contains(well) { Ok(()) } else { Err(said) }
+fn wait_until_fault_tolerant(server: &Stead) {
+    let healthy_message = "as a server it stands by for a (3 of 3 are well, and one can be lost)";
+    let stdout = poll_for(FAILOVER_TIMEOUT * 4, || {
+        let stdout = server.run("why node/b");
+        if stdout.contains(healthy_message) { Ok(()) } else { Err(stdout) }
     });
-    said.expect("three servers have three votes");
+    stdout.expect("three servers have three votes");
 }
 
 /// Lets the etcd of `b` hang for a while: the server stays Ready and answers, and is not counted on.
 fn hang_etcd(hosts: &Hosts, b: &Stead, c: &Stead) {
     /// Dropped, it goes on.
-    struct Hung(Pid);
-    impl Drop for Hung {
+    struct StoppedProcess(Pid);
+    impl Drop for StoppedProcess {
         fn drop(&mut self) {
             let _ = kill(self.0, Signal::SIGCONT);
         }
     }
-    let etcd = Hung(etcd_of(&b.dir().join("etcd")));
+    let etcd = StoppedProcess(etcd_of(&b.dir().join("etcd")));
     kill(etcd.0, Signal::SIGSTOP).expect("a signal");
     let behind = ": 2 of 3 are well, and none can be lost; the etcd of b is behind\n";
-    let tells = || c.try_run("store show").stdout.ends_with(behind.as_bytes());
-    within(TAKEN_OVER * 4, "the others tell of its etcd", tells);
+    let reports_lag = || c.try_run("store show").stdout.ends_with(behind.as_bytes());
+    within(FAILOVER_TIMEOUT * 4, "the others tell of its etcd", reports_lag);
     write(b, "hung");
-    play("servers.mjs", hosts, c, "");
+    run_browser_scenario("servers.mjs", hosts, c, "");
     drop(etcd);
-    until_one_can_be_lost(b);
+    wait_until_fault_tolerant(b);
 }
 
 /// Changes the key of Secrets while one server is stopped: nothing is encrypted with it before that one has it, too.
-fn change_key(servers: [&Stead; 2], stopped: &mut Stead) {
+fn rotate_encryption_key(servers: [&Stead; 2], stopped: &mut Stead) {
     let keys = |server: &Stead| std::fs::read_to_string(server.dir().join("encryption-keys")).expect("keys");
     servers[0].run("create secret generic login --from-literal=password=swordfish");
     let before = keys(servers[0]);
     stopped.stop();
     std::thread::scope(|scope| {
-        let begun = Instant::now();
+        let started = Instant::now();
         // Whoever has waited for long is told, and asks again.
-        let changing = scope.spawn(move || {
+        let rotation = scope.spawn(move || {
             loop {
                 let output = servers[1].try_run("secrets rotate-key");
                 if output.status.success() {
                     return String::from_utf8(output.stdout).expect("text");
                 }
-                assert!(begun.elapsed() < TAKEN_OVER * 4, "{}", String::from_utf8_lossy(&output.stderr));
+                assert!(
+                    started.elapsed() < FAILOVER_TIMEOUT * 4,
+                    "{}",
+                    String::from_utf8_lossy(&output.stderr)
+                );
             }
         });
-        within(TAKEN_OVER, "those that run get it", || {
-            assert!(!changing.is_finished(), "it waits for the one that is stopped");
+        within(FAILOVER_TIMEOUT, "those that run get it", || {
+            assert!(!rotation.is_finished(), "it waits for the one that is stopped");
             servers.iter().all(|server| keys(server).lines().count() >= 2)
         });
         assert_eq!(keys(stopped), before);
         stopped.up();
-        let said = changing.join().expect("it is changed");
+        let stdout = rotation.join().expect("it is changed");
         assert!(
-            said.starts_with("all Secrets are encrypted with a new key, which all servers have"),
-            "{said}"
+            stdout.starts_with("all Secrets are encrypted with a new key, which all servers have"),
+            "{stdout}"
         );
     });
-    let is_changed = |server: &Stead| keys(server).lines().count() == 1 && keys(server) != before;
-    within(TAKEN_OVER, "all forget the old one", || {
-        servers.into_iter().all(is_changed) && is_changed(stopped)
+    let is_rotated = |server: &Stead| keys(server).lines().count() == 1 && keys(server) != before;
+    within(FAILOVER_TIMEOUT, "all forget the old one", || {
+        servers.into_iter().all(is_rotated) && is_rotated(stopped)
     });
     assert_eq!(stopped.field("secret login", ".data.password"), "c3dvcmRmaXNo");
 }
 
 /// An etcd of somebody's on a host. Dropped, it ends.
-struct Etcd(Child);
+struct ExternalEtcd(Child);
 
-impl Etcd {
-    fn start(host: &Host, folder: &Path) -> Self {
+impl ExternalEtcd {
+    fn start(host: &Host, dir: &Path) -> Self {
         let client = format!("http://{}:2379", host.address());
         let mut etcd = host.command("etcd");
-        etcd.arg("--data-dir").arg(folder).arg("--log-level=error");
+        etcd.arg("--data-dir").arg(dir).arg("--log-level=error");
         etcd.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
         Self(etcd.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("etcd runs"))
     }
 }
 
-impl Drop for Etcd {
+impl Drop for ExternalEtcd {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -130,20 +134,20 @@ impl Drop for Etcd {
 }
 
 /// Moves the state of all from their own etcd to one on `host` and back, while a client writes.
-fn move_state([a, b, c]: [&Stead; 3], host: &Host) {
-    let folder = tempfile::tempdir_in("/dev/shm").expect("a folder");
-    let _etcd = Etcd::start(host, folder.path());
+fn migrate_store([a, b, c]: [&Stead; 3], host: &Host) {
+    let dir = tempfile::tempdir_in("/dev/shm").expect("a folder");
+    let _etcd = ExternalEtcd::start(host, dir.path());
     let uid = b.field("pod/db-0", ".metadata.uid");
-    let refusal = c.fails("store move embedded");
-    assert!(refusal.contains("a file is for one machine: remove the others first"), "{refusal}");
-    written_during(b, || {
-        let place = format!("http://{}:2379", host.address());
-        let said = c.run(&format!("store move {place}"));
-        assert_eq!(said, format!("the state is now in etcd at {place}\n"));
-        let said = b.run("store show");
+    let error = c.expect_failure("store move embedded");
+    assert!(error.contains("a file is for one machine: remove the others first"), "{error}");
+    with_concurrent_writes(b, || {
+        let endpoint = format!("http://{}:2379", host.address());
+        let stdout = c.run(&format!("store move {endpoint}"));
+        assert_eq!(stdout, format!("the state is now in etcd at {endpoint}\n"));
+        let stdout = b.run("store show");
         assert!(
-            said.starts_with(&format!("the state is in etcd at {place}\na leads the servers a, b, c")),
-            "{said}"
+            stdout.starts_with(&format!("the state is in etcd at {endpoint}\na leads the servers a, b, c")),
+            "{stdout}"
         );
         assert!(b.run("store move etcd").starts_with("the state is now in an etcd that stead looks after"));
     });
@@ -158,13 +162,14 @@ fn any_of_three_servers_can_be_lost() {
     let mut a = hosts.up(0, &[], &["--links=vxlan"]);
     let line = a.run("node token");
     let line = format!("{} --control-plane", line.trim_end());
-    let words: Vec<&str> = line.split_whitespace().skip(1).collect();
-    let mut early = hosts[1].command(env!("CARGO_BIN_EXE_stead"));
-    let early = command::run(early.arg("--data-dir").arg(a.dir().with_file_name("early")).args(&words));
-    let refused = String::from_utf8_lossy(&early.stderr).into_owned();
+    let args: Vec<&str> = line.split_whitespace().skip(1).collect();
+    let mut premature_join = hosts[1].command(env!("CARGO_BIN_EXE_stead"));
+    let premature_join =
+        command::run(premature_join.arg("--data-dir").arg(a.dir().with_file_name("early")).args(&args));
+    let error = String::from_utf8_lossy(&premature_join.stderr).into_owned();
     assert!(
-        refused.contains("the state is in a file of the server") && refused.contains("store move"),
-        "{refused}"
+        error.contains("the state is in a file of the server") && error.contains("store move"),
+        "{error}"
     );
 
     a.run("store move etcd");
@@ -176,13 +181,13 @@ fn any_of_three_servers_can_be_lost() {
     b.wait("condition=Ready", "pod/db-0");
     let container = b.field("pod/db-0", ".status.containerStatuses[0].containerID");
 
-    change_key([&a, &b], &mut c);
-    move_state([&a, &b, &c], &hosts[3]);
-    until_one_can_be_lost(&b);
-    let said = c.run("store show");
+    rotate_encryption_key([&a, &b], &mut c);
+    migrate_store([&a, &b, &c], &hosts[3]);
+    wait_until_fault_tolerant(&b);
+    let stdout = c.run("store show");
     assert!(
-        said.ends_with("\na leads the servers a, b, c: 3 of 3 are well, and one can be lost\n"),
-        "{said}"
+        stdout.ends_with("\na leads the servers a, b, c: 3 of 3 are well, and one can be lost\n"),
+        "{stdout}"
     );
     let nodes = c.run("get nodes");
     let role = |node: &str| {
@@ -192,7 +197,7 @@ fn any_of_three_servers_can_be_lost() {
     assert_eq!(["a", "b", "d"].map(role), ["control-plane,leader", "control-plane", "<none>"]);
     hang_etcd(&hosts, &b, &c);
     // The leader's machine is lost.
-    hosts[0].set_cable(false);
+    hosts[0].set_link_up(false);
     a.kill();
     println!("taken over after {:?}", write(&b, "lost"));
     write(&c, "lost-too");
@@ -200,10 +205,10 @@ fn any_of_three_servers_can_be_lost() {
     // The machine that runs pods finds the others.
     b.replace_pod("db-0");
 
-    hosts[0].set_cable(true);
+    hosts[0].set_link_up(true);
     a.up();
     assert_eq!(a.run("get configmap lost lost-too -o name"), "configmap/lost\nconfigmap/lost-too\n");
     a.run("node remove c");
-    c.ends();
+    c.wait_for_exit();
     write(&a, "removed");
 }

@@ -9,7 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::harness::{PATIENCE, Stead, poll, until};
+use crate::harness::{Stead, TIMEOUT_SECS, poll, until};
 
 /// Three web servers that say their names. One that is asked to end goes on for a while, and says since when;
 /// one that is unready says so too, once it is known to be.
@@ -45,7 +45,7 @@ metadata: {name: web}
 spec: {selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}
 "#;
 
-fn web(name: &str) -> Stead {
+fn start_with_web_servers(name: &str) -> Stead {
     let stead = Stead::start(name, &["busybox"]);
     stead.apply(&WEB.replace("ROUND", "1"));
     stead.run("rollout status statefulset/web --timeout=60s");
@@ -53,28 +53,28 @@ fn web(name: &str) -> Stead {
 }
 
 /// The body of a page.
-fn get(at: SocketAddr) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&at, Duration::from_secs(PATIENCE))?;
-    stream.set_read_timeout(Some(Duration::from_secs(PATIENCE)))?;
+fn get(address: SocketAddr) -> std::io::Result<String> {
+    let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(TIMEOUT_SECS))?;
+    stream.set_read_timeout(Some(Duration::from_secs(TIMEOUT_SECS)))?;
     write!(stream, "GET / HTTP/1.0\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    let body = answer.split_once("\r\n\r\n").map(|(_, body)| body.trim().to_owned());
-    body.ok_or_else(|| std::io::Error::other(format!("no page: {answer:?}")))
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    let body = response.split_once("\r\n\r\n").map(|(_, body)| body.trim().to_owned());
+    body.ok_or_else(|| std::io::Error::other(format!("no page: {response:?}")))
 }
 
 /// Asks until somebody answers: rules follow services a moment later.
-fn reaches(at: impl Into<SocketAddr>) -> String {
-    let at = at.into();
-    poll(|| get(at).map_err(|error| format!("{at}: {error}")))
+fn get_with_retry(address: impl Into<SocketAddr>) -> String {
+    let address = address.into();
+    poll(|| get(address).map_err(|error| format!("{address}: {error}")))
 }
 
 /// The address of a service, once the kernel leads it to pods: before that, what this machine sends there would go
 /// wherever its default route leads. A pod asks, to which the node refuses such addresses.
 fn cluster_ip(stead: &Stead, service: &str) -> Ipv4Addr {
     let ip = stead.field(&format!("service {service}"), ".spec.clusterIP");
-    let ask = format!("exec web-0 -- timeout 1 wget -qO- http://{ip}/");
-    until(&format!("{service} answers"), || stead.try_run(&ask).status.success());
+    let probe_command = format!("exec web-0 -- timeout 1 wget -qO- http://{ip}/");
+    until(&format!("{service} answers"), || stead.try_run(&probe_command).status.success());
     ip.parse().expect("an address")
 }
 
@@ -96,13 +96,13 @@ impl CycleFrom for std::ops::Range<u16> {
     }
 }
 
-fn is_a_name(body: &str) -> bool {
+fn is_pod_name(body: &str) -> bool {
     ["web-0", "web-1", "web-2"].contains(&body)
 }
 
-fn address_of(stead: &Stead, service: &str) -> Ipv4Addr {
+fn load_balancer_ip(stead: &Stead, service: &str) -> Ipv4Addr {
     let path = "jsonpath={.status.loadBalancer.ingress[0].ip}";
-    stead.run(&format!("wait --for={path} service/{service} --timeout={PATIENCE}s"));
+    stead.run(&format!("wait --for={path} service/{service} --timeout={TIMEOUT_SECS}s"));
     stead
         .field(&format!("service {service}"), ".status.loadBalancer.ingress[0].ip")
         .parse()
@@ -110,8 +110,8 @@ fn address_of(stead: &Stead, service: &str) -> Ipv4Addr {
 }
 
 #[test]
-fn node_ports_load_balancers_and_host_ports_lead_to_pods() {
-    let stead = web("services-outside");
+fn node_ports_load_balancers_and_host_ports_reach_pods() {
+    let stead = start_with_web_servers("services-outside");
     let (node_port, port) = (free_port(30_000..31_000), free_port(20_000..22_000));
     let (host_port, health_port) = (free_port(22_000..24_000), free_port(31_000..32_000));
     stead.apply(&format!(
@@ -126,30 +126,30 @@ fn node_ports_load_balancers_and_host_ports_lead_to_pods() {
     ));
     let gateway: Ipv4Addr = stead.field("pod web-0", ".status.hostIP").parse().expect("an address");
     for ip in [Ipv4Addr::LOCALHOST, gateway] {
-        let body = reaches((ip, node_port));
-        assert!(is_a_name(&body), "{body} by {ip}");
+        let body = get_with_retry((ip, node_port));
+        assert!(is_pod_name(&body), "{body} by {ip}");
     }
-    let ip = address_of(&stead, "balanced");
-    assert!(is_a_name(&reaches((ip, port))));
-    assert!(is_a_name(&reaches((ip, node_port))), "the host's own address has node ports, too");
+    let ip = load_balancer_ip(&stead, "balanced");
+    assert!(is_pod_name(&get_with_retry((ip, port))));
+    assert!(is_pod_name(&get_with_retry((ip, node_port))), "the host's own address has node ports, too");
     assert_eq!(stead.field("service balanced", ".spec.ports[0].nodePort"), "", "none was asked for");
     assert!(stead.run("get service balanced").contains(&ip.to_string()));
     // Who balances over nodes asks there whether this one has pods.
-    let health = reaches((ip, health_port));
+    let health = get_with_retry((ip, health_port));
     assert!(health.contains(r#""localEndpoints":3"#), "{health}");
-    assert_eq!(reaches((Ipv4Addr::LOCALHOST, host_port)), "ported");
+    assert_eq!(get_with_retry((Ipv4Addr::LOCALHOST, host_port)), "ported");
     assert_eq!(
         get((ip, host_port).into()).expect_err("hostIP").kind(),
         std::io::ErrorKind::ConnectionRefused
     );
     // From a pod, by the host's address.
-    let said = stead.shell("web-1", &format!("wget -qO- http://{ip}:{port}/"));
-    assert!(is_a_name(said.trim()), "{said}");
+    let output = stead.shell("web-1", &format!("wget -qO- http://{ip}:{port}/"));
+    assert!(is_pod_name(output.trim()), "{output}");
 }
 
 #[test]
-fn a_load_balancer_waits_for_its_port_and_says_who_has_it() {
-    let stead = web("services-taken");
+fn load_balancer_reports_port_conflict_and_waits() {
+    let stead = start_with_web_servers("services-taken");
     let port = free_port(24_000..26_000);
     let other = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).expect("a port");
     let balancer = |name: &str| {
@@ -167,8 +167,8 @@ fn a_load_balancer_waits_for_its_port_and_says_who_has_it() {
     assert!(why.contains(&format!("has no load balancer address: {cause}\n")), "{why}");
     assert!(stead.run("get service first").contains("<pending>"));
     drop(other);
-    let ip = address_of(&stead, "first");
-    assert!(is_a_name(&reaches((ip, port))));
+    let ip = load_balancer_ip(&stead, "first");
+    assert!(is_pod_name(&get_with_retry((ip, port))));
     assert_eq!(
         TcpListener::bind((ip, port)).expect_err("it is the service's").kind(),
         std::io::ErrorKind::AddrInUse
@@ -178,18 +178,18 @@ fn a_load_balancer_waits_for_its_port_and_says_who_has_it() {
     let message = stead.event("service/second", "PortTaken");
     let advice = "is taken by service/first of namespace default: change spec.ports[].port of one of them";
     assert!(message.contains(advice), "{message}");
-    let elsewhere = free_port(24_000..26_000);
+    let other_port = free_port(24_000..26_000);
     stead.run(&format!(
         "patch service first --type=json -p '[{{\"op\": \"replace\", \"path\": \"/spec/ports/0/port\", \
-         \"value\": {elsewhere}}}]'"
+         \"value\": {other_port}}}]'"
     ));
-    assert_eq!(address_of(&stead, "second"), ip);
-    assert!(is_a_name(&reaches((ip, elsewhere))) && is_a_name(&reaches((ip, port))));
+    assert_eq!(load_balancer_ip(&stead, "second"), ip);
+    assert!(is_pod_name(&get_with_retry((ip, other_port))) && is_pod_name(&get_with_retry((ip, port))));
 }
 
 #[test]
-fn affinity_other_names_and_endpoints_made_by_hand() {
-    let stead = web("services-kinds");
+fn session_affinity_external_name_and_manual_endpoints() {
+    let stead = start_with_web_servers("services-kinds");
     let pod = stead.field("pod web-2", ".status.podIP");
     stead.apply(&format!(
         "{{apiVersion: v1, kind: Service, metadata: {{name: sticky}}, spec: {{selector: {{app: web}}, \
@@ -200,14 +200,14 @@ fn affinity_other_names_and_endpoints_made_by_hand() {
          {{apiVersion: v1, kind: Endpoints, metadata: {{name: by-hand}}, \
          subsets: [{{addresses: [{{ip: {pod}}}], ports: [{{port: 8080}}]}}]}}"
     ));
-    let [sticky, web, by_hand] = ["sticky", "web", "by-hand"].map(|name| (cluster_ip(&stead, name), 80));
-    let first = reaches(sticky);
-    let again: BTreeSet<String> = (0..20).map(|_| reaches(sticky)).collect();
+    let [sticky, web, manual] = ["sticky", "web", "by-hand"].map(|name| (cluster_ip(&stead, name), 80));
+    let first = get_with_retry(sticky);
+    let again: BTreeSet<String> = (0..20).map(|_| get_with_retry(sticky)).collect();
     assert_eq!(again, BTreeSet::from([first]));
-    let all: BTreeSet<String> = (0..40).map(|_| reaches(web)).collect();
+    let all: BTreeSet<String> = (0..40).map(|_| get_with_retry(web)).collect();
     assert_eq!(all.len(), 3, "without affinity they take turns: {all:?}");
-    assert!(is_a_name(stead.shell("web-0", "wget -qO- http://other/").trim()), "an alias");
-    assert_eq!(reaches(by_hand), "web-2");
+    assert!(is_pod_name(stead.shell("web-0", "wget -qO- http://other/").trim()), "an alias");
+    assert_eq!(get_with_retry(manual), "web-2");
     assert!(stead.run("get endpointslices -l kubernetes.io/service-name=by-hand").contains(&pod));
 }
 
@@ -219,37 +219,37 @@ fn uptime() -> f64 {
 
 /// Connects to a service again and again until told to stop. Answers with how many connections there were, and
 /// with those that were refused, cut off, or led to a pod that was not ready when they began.
-fn stream_of_connections(at: SocketAddr, stop: &AtomicBool) -> (usize, Vec<String>) {
+fn connect_repeatedly(address: SocketAddr, stop: &AtomicBool) -> (usize, Vec<String>) {
     /// What `/proc/uptime` leaves out.
     const RESOLUTION: f64 = 0.01;
-    let (mut count, mut wrong) = (0, Vec::new());
+    let (mut count, mut failures) = (0, Vec::new());
     while !stop.load(Ordering::Acquire) {
-        let begun = uptime();
+        let started = uptime();
         count += 1;
-        match get(at) {
-            Ok(body) if is_a_name(&body) => {}
+        match get(address) {
+            Ok(body) if is_pod_name(&body) => {}
             Ok(body) => match body.parse::<f64>() {
                 // It was connected when its server was told.
-                Ok(since) if begun <= since + RESOLUTION => {}
-                _ => wrong.push(format!("begun at {begun}, led to a server that had ended at {body}")),
+                Ok(since) if started <= since + RESOLUTION => {}
+                _ => failures.push(format!("begun at {started}, led to a server that had ended at {body}")),
             },
-            Err(error) => wrong.push(format!("begun at {begun}: {error}")),
+            Err(error) => failures.push(format!("begun at {started}: {error}")),
         }
     }
-    (count, wrong)
+    (count, failures)
 }
 
 /// Pages are replaced as a whole: who was connected before reads the old one or the new one.
 #[test]
 fn no_new_connection_goes_to_a_pod_that_is_not_ready() {
-    let stead = web("services-ready");
+    let stead = start_with_web_servers("services-ready");
     let ip = cluster_ip(&stead, "web");
-    reaches((ip, 80));
+    get_with_retry((ip, 80));
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let clients: Vec<_> =
-            (0..2).map(|_| scope.spawn(|| stream_of_connections((ip, 80).into(), &stop))).collect();
-        let work = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+            (0..2).map(|_| scope.spawn(|| connect_repeatedly((ip, 80).into(), &stop))).collect();
+        let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             // Readiness goes and comes back.
             stead.shell("web-1", "rm /tmp/ready");
             stead.wait("condition=Ready=false", "pod/web-1");
@@ -265,20 +265,20 @@ fn no_new_connection_goes_to_a_pod_that_is_not_ready() {
         }));
         stop.store(true, Ordering::Release);
         for client in clients {
-            let (count, wrong) = client.join().expect("a client");
-            println!("{count} connections, {} of them wrong", wrong.len());
+            let (count, failures) = client.join().expect("a client");
+            println!("{count} connections, {} of them wrong", failures.len());
             assert!(count > 100, "only {count} connections");
-            assert!(wrong.is_empty(), "{} of {count}: {wrong:#?}", wrong.len());
+            assert!(failures.is_empty(), "{} of {count}: {failures:#?}", failures.len());
         }
-        if let Err(panic) = work {
+        if let Err(panic) = result {
             std::panic::resume_unwind(panic);
         }
     });
 }
 
 #[test]
-fn rules_come_back_after_a_flush_and_are_gone_after_down() {
-    let mut stead = web("services-flush");
+fn rules_are_restored_after_flush_and_removed_by_down() {
+    let mut stead = start_with_web_servers("services-flush");
     // None that another test had a moment ago: its closed connections keep a port taken for a minute.
     let node_port = free_port(32_000..32_700);
     stead.apply(&format!(
@@ -289,22 +289,22 @@ fn rules_come_back_after_a_flush_and_are_gone_after_down() {
     let gateway: Ipv4Addr = stead.field("pod web-0", ".status.hostIP").parse().expect("an address");
     let bridge = firewall::interface_of(gateway).expect("the bridge");
     let ports = format!("v{}", bridge.strip_prefix("stead-").expect("stead's"));
-    reaches((ip, 80));
-    reaches((Ipv4Addr::LOCALHOST, node_port));
+    get_with_retry((ip, 80));
+    get_with_retry((Ipv4Addr::LOCALHOST, node_port));
     for _ in 0..2 {
         // What a flush of the whole ruleset does to this one.
         firewall::delete_table(&bridge);
-        let begun = Instant::now();
+        let started = Instant::now();
         until("the table is back", || firewall::has_table(&bridge));
-        assert!(is_a_name(&reaches((cluster_ip(&stead, "web"), 80))));
-        println!("back after {:?}", begun.elapsed());
-        assert!(is_a_name(&reaches((Ipv4Addr::LOCALHOST, node_port))));
+        assert!(is_pod_name(&get_with_retry((cluster_ip(&stead, "web"), 80))));
+        println!("back after {:?}", started.elapsed());
+        assert!(is_pod_name(&get_with_retry((Ipv4Addr::LOCALHOST, node_port))));
     }
     assert!(firewall::has_table(&bridge) && !firewall::interfaces(&ports).is_empty());
     stead.down();
     assert!(!firewall::has_table(&bridge), "a table is left");
-    let left = [firewall::interfaces(&bridge), firewall::interfaces(&ports)].concat();
-    assert!(left.is_empty(), "links are left: {left:?}");
+    let leftovers = [firewall::interfaces(&bridge), firewall::interfaces(&ports)].concat();
+    assert!(leftovers.is_empty(), "links are left: {leftovers:?}");
     let settings = std::path::Path::new("/proc/sys/net/ipv4/conf").join(&bridge);
     assert!(!settings.exists(), "the bridge's settings are left");
     TcpListener::bind((Ipv4Addr::UNSPECIFIED, node_port)).expect("the port is free again");

@@ -1,13 +1,13 @@
 //! What a start is told, and what the next one knows of that.
 
-use crate::harness::{REST, Stead};
+use crate::harness::{IDLE_SCRIPT, Stead};
 
 #[test]
-fn a_start_without_flags_is_the_last_one_again() {
+fn start_without_flags_reuses_previous_settings() {
     let mut stead = Stead::start("settings-again", &["busybox"]);
     stead.apply(&format!(
         "{{apiVersion: v1, kind: Pod, metadata: {{name: p}}, spec: {{terminationGracePeriodSeconds: 1, \
-         containers: [{{name: main, image: busybox, command: [sh, -c, \"{REST}\"]}}]}}}}\n"
+         containers: [{{name: main, image: busybox, command: [sh, -c, \"{IDLE_SCRIPT}\"]}}]}}}}\n"
     ));
     stead.wait("condition=Ready", "pod/p");
     let pod = |stead: &Stead| {
@@ -16,22 +16,22 @@ fn a_start_without_flags_is_the_last_one_again() {
     let (before, server) = (pod(&stead), stead.run("cluster-info"));
     stead.stop();
     let output = stead.try_run("up --detach");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}");
-    assert!(said.starts_with("settings besides the defaults: listen 127.0.0.1:"), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{stderr}");
+    assert!(stderr.starts_with("settings besides the defaults: listen 127.0.0.1:"), "{stderr}");
     assert!(
-        said.contains("eviction-hard \"\" (flag of an earlier start)") && said.lines().count() == 1,
-        "{said}"
+        stderr.contains("eviction-hard \"\" (flag of an earlier start)") && stderr.lines().count() == 1,
+        "{stderr}"
     );
     assert_eq!((pod(&stead), stead.run("cluster-info")), (before, server));
     stead.run("stop");
 }
 
 #[test]
-fn stead_runs_on_when_manifests_of_its_start_are_refused() {
+fn stead_keeps_running_when_startup_manifests_are_rejected() {
     let mut stead = Stead::start_with("settings-manifests", &[], &["--no-node"]);
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("two.yaml");
+    let dir = tempfile::tempdir().expect("a folder");
+    let file = dir.path().join("two.yaml");
     let map = |name: &str, field: &str| {
         format!("---\n{{apiVersion: v1, kind: ConfigMap, metadata: {{name: {name}}}, {field}: {{a: b}}}}\n")
     };
@@ -54,5 +54,5 @@ fn stead_runs_on_when_manifests_of_its_start_are_refused() {
     // In the foreground it says so in its log.
     stead.set_flag("--filename", &file.display().to_string());
     stead.up();
-    stead.fails("get configmap wrong");
+    stead.expect_failure("get configmap wrong");
 }

@@ -16,7 +16,7 @@ use cluster::Cluster;
 use operations::Operation;
 
 /// How long a sample waits for cleanup that is still in progress.
-const SETTLE: Duration = Duration::from_secs(1);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn seconds(variable: &str) -> Duration {
     Duration::from_secs(std::env::var(variable).map_or(0, |value| value.parse().expect(variable)))
@@ -63,7 +63,7 @@ fn growing(samples: &[Vec<u32>]) -> Vec<&'static str> {
 /// Reads each gauge, and reads it again for a while if it has risen.
 fn sample(cluster: &Cluster, previous: Option<&Vec<u32>>) -> Vec<u32> {
     let mut lowest = vec![u32::MAX; gauges::ALL.len()];
-    let _ = poll_for(SETTLE, || {
+    let _ = poll_for(SETTLE_TIMEOUT, || {
         let mut outcome = Ok(());
         for (index, gauge) in gauges::ALL.iter().enumerate() {
             if previous.is_none_or(|previous| lowest[index] > previous[index]) {

@@ -23,7 +23,7 @@ use crate::harness::{Stead, client_of, command, images, root};
 const LAST_REVISION: &str = "100104";
 /// What the volumes of `dir` and `img` held when it ended: the time, the host and a Secret's value, a line for each
 /// start. Once that stead was killed with all its pods, as in a loss of power: hence the zeros.
-const STARTS: [(&str, &str); 5] = [
+const START_LOGS: [(&str, &str); 5] = [
     ("dir-0", "1797899924 dir-0 swordfish-7ebfe0a\n1797899937 dir-0 swordfish-7ebfe0a\n"),
     ("dir-2", "1797899924 dir-2 swordfish-7ebfe0a\n1797899937 dir-2 swordfish-7ebfe0a\n"),
     (
@@ -34,22 +34,22 @@ const STARTS: [(&str, &str); 5] = [
     ("img-0", "1797899924 img-0\n\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
 ];
 /// A volume that lies in the trash since this second.
-const DELETED: (&str, u64) = ("pvc-9ecb5af8-627b-4a8d-870a-adf17abcd18d", 1_797_899_930);
+const TRASHED_VOLUME: (&str, u64) = ("pvc-9ecb5af8-627b-4a8d-870a-adf17abcd18d", 1_797_899_930);
 
 #[test]
-fn a_data_directory_of_7ebfe0a_is_opened_with_all_that_is_in_it() {
-    let folder = unpack("7ebfe0a");
-    let data = folder.path().join("down/data");
-    delete_just_now(&data);
+fn data_directory_of_7ebfe0a_opens_without_loss() {
+    let dir = unpack("7ebfe0a");
+    let data = dir.path().join("down/data");
+    refresh_trash_timestamp(&data);
     import_busybox(&data);
 
     // As its owner starts it, who says nothing of ranges and names.
     let stead = Stead::resume("upgrade-7ebfe0a", &data);
     assert_objects_kept(&stead, "7ebfe0a");
-    clients_go_on(&stead);
-    pods_have_their_data(&stead);
-    volumes_come_back(&stead);
-    others_are_who_they_were(&stead);
+    assert_watches_resume(&stead);
+    assert_pod_data_kept(&stead);
+    assert_volumes_restorable(&stead);
+    assert_tokens_and_rbac_kept(&stead);
 }
 
 fn fixture(release: &str) -> PathBuf {
@@ -57,11 +57,11 @@ fn fixture(release: &str) -> PathBuf {
 }
 
 fn unpack(release: &str) -> tempfile::TempDir {
-    let folder = tempfile::tempdir_in(root()).expect("a folder");
+    let dir = tempfile::tempdir_in(root()).expect("a folder");
     let archive = fixture(release).join("data.tar.gz");
-    let unpacked = Command::new("tar").arg("-xzSf").arg(archive).arg("-C").arg(folder.path()).status();
+    let unpacked = Command::new("tar").arg("-xzSf").arg(archive).arg("-C").arg(dir.path()).status();
     assert!(unpacked.expect("tar runs").success());
-    folder
+    dir
 }
 
 /// The fixtures contain no images.
@@ -84,44 +84,45 @@ fn assert_objects_kept(stead: &Stead, release: &str) {
         let (kind, meta) = (before["kind"].as_str().expect("a kind"), &before["metadata"]);
         let namespace = meta["namespace"].as_str().unwrap_or("default");
         let name = meta["name"].as_str().expect("a name");
-        let now = stead.run(&format!("get {} {name} -n {namespace} -o json", kind.to_lowercase()));
-        let now: Value = serde_json::from_str(&now).expect("an object");
-        assert_holds(&now, &before, &format!("{kind} {name}"));
+        let current = stead.run(&format!("get {} {name} -n {namespace} -o json", kind.to_lowercase()));
+        let current: Value = serde_json::from_str(&current).expect("an object");
+        assert_superset(&current, &before, &format!("{kind} {name}"));
     }
 }
 
 /// The trash keeps what was deleted for a day: that of the archive has passed.
-fn delete_just_now(data: &Path) {
+fn refresh_trash_timestamp(data: &Path) {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("a clock").as_secs();
-    let in_trash = |since: u64| data.join(format!("volumes/.trash/{}@{since}", DELETED.0));
-    std::fs::rename(in_trash(DELETED.1), in_trash(now)).expect("a volume in the trash");
+    let in_trash = |since: u64| data.join(format!("volumes/.trash/{}@{since}", TRASHED_VOLUME.0));
+    std::fs::rename(in_trash(TRASHED_VOLUME.1), in_trash(now)).expect("a volume in the trash");
 }
 
 /// All that was there is there; a later version may say more.
-fn assert_holds(now: &Value, before: &Value, place: &str) {
-    match (now, before) {
-        (Value::Object(now), Value::Object(before)) => {
+fn assert_superset(current: &Value, before: &Value, path: &str) {
+    match (current, before) {
+        (Value::Object(current), Value::Object(before)) => {
             for (field, before) in before {
-                let now = now.get(field).unwrap_or(&Value::Null);
-                assert_holds(now, before, &format!("{place}.{field}"));
+                let current = current.get(field).unwrap_or(&Value::Null);
+                assert_superset(current, before, &format!("{path}.{field}"));
             }
         }
-        (Value::Array(now), Value::Array(before)) => {
-            assert_eq!(now.len(), before.len(), "{place}");
-            for (at, (now, before)) in now.iter().zip(before).enumerate() {
-                assert_holds(now, before, &format!("{place}[{at}]"));
+        (Value::Array(current), Value::Array(before)) => {
+            assert_eq!(current.len(), before.len(), "{path}");
+            for (index, (current, before)) in current.iter().zip(before).enumerate() {
+                assert_superset(current, before, &format!("{path}[{index}]"));
             }
         }
-        (now, before) => assert_eq!(now, before, "{place}"),
+        (current, before) => assert_eq!(current, before, "{path}"),
     }
 }
 
 /// Revisions are never given twice: who has watched goes on where the old stead ended.
-fn clients_go_on(stead: &Stead) {
-    let made = stead.run("create configmap later --from-literal=a=b -o jsonpath={.metadata.resourceVersion}");
+fn assert_watches_resume(stead: &Stead) {
+    let new_revision =
+        stead.run("create configmap later --from-literal=a=b -o jsonpath={.metadata.resourceVersion}");
     let number = |revision: &str| revision.parse::<u64>().expect("a revision");
-    assert!(number(&made) > number(LAST_REVISION), "{made}");
-    let first = of_api(stead, async |client| {
+    assert!(number(&new_revision) > number(LAST_REVISION), "{new_revision}");
+    let first = with_admin_client(stead, async |client| {
         let all: Api<ConfigMap> = Api::namespaced(client, "default");
         let events = all.watch(&WatchParams::default(), LAST_REVISION).await.expect("a watch");
         pin!(events).next().await.expect("an event")
@@ -130,31 +131,31 @@ fn clients_go_on(stead: &Stead) {
     assert_eq!(map.metadata.name.as_deref(), Some("later"));
 }
 
-fn pods_have_their_data(stead: &Stead) {
-    for (pod, before) in STARTS {
+fn assert_pod_data_kept(stead: &Stead) {
+    for (pod, before) in START_LOGS {
         stead.wait("condition=Ready", &format!("pod/{pod}"));
         let count = before.matches('\n').count() + 1;
-        let now = stead.shell(
+        let current = stead.shell(
             pod,
             &format!("until [ $(wc -l < /d/starts) -ge {count} ]; do sleep 0.1; done; cat /d/starts"),
         );
-        let new = now.strip_prefix(before).unwrap_or_else(|| panic!("{pod}: {now:?}"));
-        let word = before.lines().next().and_then(|line| line.split_once(' ')).expect("a line").1;
-        assert!(new.lines().count() == 1 && new.trim_end_matches('\n').ends_with(word), "{pod}: {new:?}");
+        let new = current.strip_prefix(before).unwrap_or_else(|| panic!("{pod}: {current:?}"));
+        let suffix = before.lines().next().and_then(|line| line.split_once(' ')).expect("a line").1;
+        assert!(new.lines().count() == 1 && new.trim_end_matches('\n').ends_with(suffix), "{pod}: {new:?}");
     }
     stead.wait("condition=Ready", "pod -l app=web");
-    let answer = stead.shell("dir-0", "until wget -qO- http://vip; do sleep 0.1; done");
-    assert!(answer.starts_with("web-8495896786-"), "{answer}");
+    let response = stead.shell("dir-0", "until wget -qO- http://vip; do sleep 0.1; done");
+    assert!(response.starts_with("web-8495896786-"), "{response}");
     // The rollout that was paused goes on, and the data stay with their pods.
     stead.run("rollout resume sts/dir");
     stead.run("rollout status sts/dir --timeout=180s");
     assert_eq!(stead.field("pod dir-3", ".spec.containers[0].image"), "busybox:latest");
-    assert!(stead.shell("dir-3", "cat /d/starts").starts_with(STARTS[2].1));
+    assert!(stead.shell("dir-3", "cat /d/starts").starts_with(START_LOGS[2].1));
 }
 
 /// From a snapshot, and from the trash.
-fn volumes_come_back(stead: &Stead) {
-    stead.run(&format!("volume undelete {}", DELETED.0));
+fn assert_volumes_restorable(stead: &Stead) {
+    stead.run(&format!("volume undelete {}", TRASHED_VOLUME.0));
     for (claim, file, expect) in
         [("gone", "x", "from-trash"), ("d-restored-0", "starts", "1797899924 dir-0 swordfish-7ebfe0a")]
     {
@@ -169,8 +170,8 @@ fn volumes_come_back(stead: &Stead) {
 }
 
 /// Tokens that the old stead gave out are good, and rights are what they were.
-fn others_are_who_they_were(stead: &Stead) {
-    let who = of_api(stead, async |client| {
+fn assert_tokens_and_rbac_kept(stead: &Stead) {
+    let review = with_admin_client(stead, async |client| {
         let secrets: Api<Secret> = Api::namespaced(client, "two");
         let data = secrets.get("tok").await.expect("a token").data.expect("data");
         let mut kubeconfig = Kubeconfig::read_from(stead.kubeconfig()).expect("stead's kubeconfig");
@@ -180,17 +181,17 @@ fn others_are_who_they_were(stead: &Stead) {
         let reviews: Api<SelfSubjectReview> = Api::all(client_of(kubeconfig).await);
         reviews.create(&PostParams::default(), &SelfSubjectReview::default()).await.expect("an answer")
     });
-    let user = who.status.and_then(|status| status.user_info).and_then(|user| user.username);
+    let user = review.status.and_then(|status| status.user_info).and_then(|user| user.username);
     assert_eq!(user.as_deref(), Some("system:serviceaccount:two:default"));
     assert_eq!(stead.run("auth can-i list pods --as ann"), "yes\n");
-    stead.fails("auth can-i delete pods --as ann");
+    stead.expect_failure("auth can-i delete pods --as ann");
 }
 
 /// Asks the API as its admin.
-fn of_api<T>(stead: &Stead, ask: impl AsyncFnOnce(kube::Client) -> T) -> T {
+fn with_admin_client<T>(stead: &Stead, request: impl AsyncFnOnce(kube::Client) -> T) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
         let kubeconfig = Kubeconfig::read_from(stead.kubeconfig()).expect("stead's kubeconfig");
-        ask(client_of(kubeconfig).await).await
+        request(client_of(kubeconfig).await).await
     })
 }

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::harness::{REST, Stead};
+use crate::harness::{IDLE_SCRIPT, Stead};
 
 const SERVER: &str = include_str!("webhooks/server.sh");
 
@@ -11,7 +11,7 @@ fn config_map(name: &str, forbidden: &str) -> String {
 }
 
 #[test]
-fn a_webhook_in_a_pod_changes_and_refuses_writes_and_when_it_is_gone_why_names_it() {
+fn in_cluster_webhook_mutates_and_denies_and_why_reports_its_outage() {
     let stead = Stead::start("webhooks", &["postgres", "busybox"]);
     let container = json!({"name": "hook", "image": "postgres:15", "command": ["sh", "-c", SERVER],
         "readinessProbe": {"tcpSocket": {"port": 8443}, "periodSeconds": 1}});
@@ -37,21 +37,21 @@ fn a_webhook_in_a_pod_changes_and_refuses_writes_and_when_it_is_gone_why_names_i
 
     stead.apply(&config_map("good", "no"));
     assert_eq!(stead.field("configmap good", ".metadata.labels.seen"), "yes");
-    let refusal = stead.refuses(&config_map("bad", "yes"));
-    let said = "admission webhook \"mark.example.com\" denied the request: not in this house";
-    assert!(refusal.contains(said), "{refusal}");
+    let error = stead.expect_rejected(&config_map("bad", "yes"));
+    let expected = "admission webhook \"mark.example.com\" denied the request: not in this house";
+    assert!(error.contains(expected), "{error}");
 
     stead.run("delete pod hook");
-    let container = json!({"name": "main", "image": "busybox", "command": ["sh", "-c", REST]});
+    let container = json!({"name": "main", "image": "busybox", "command": ["sh", "-c", IDLE_SCRIPT]});
     let set = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "web"}, "spec": {
         "serviceName": "web", "selector": {"matchLabels": {"app": "web"}}, "template": {"metadata": {"labels": {"app": "web"}},
             "spec": {"terminationGracePeriodSeconds": 0, "containers": [container]}}}});
     stead.apply(&set.to_string());
     let event = stead.event("sts/web", "FailedCreate");
     assert!(event.contains("failed calling webhook \"mark.example.com\""), "{event}");
-    let why = stead.run("why sts/web");
+    let cause = stead.run("why sts/web");
     let command =
-        why.split_once("until then: stead ").expect("a way past it").1.lines().next().expect("a command");
+        cause.split_once("until then: stead ").expect("a way past it").1.lines().next().expect("a command");
     stead.run(command);
-    stead.comes_back("web-0");
+    stead.wait_for_pod_ready("web-0");
 }

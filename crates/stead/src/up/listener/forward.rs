@@ -14,8 +14,8 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::last_word::LastWord;
-use crate::join::{self, Servers, notice_loss};
+use super::activity::ActivityTracker;
+use crate::join::{self, Servers, enable_keepalive};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The largest TLS record, which holds any usual ClientHello.
@@ -27,7 +27,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(13);
 /// How long the last response may take to arrive before the connection is closed.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 /// A former leader that sent data this recently resigned; a failed one was silent until its lease expired.
-const ALIVE_WITHIN: Duration = Duration::from_secs(1);
+const LIVENESS_PERIOD: Duration = Duration::from_secs(1);
 
 /// A connection to a leader that has begun to serve the client.
 pub(super) struct Upstream {
@@ -45,7 +45,7 @@ impl Upstream {
     pub(super) async fn open(client: &TcpStream, address: String) -> io::Result<Self> {
         let mut stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await??;
         stream.set_nodelay(true)?;
-        notice_loss(&stream)?;
+        enable_keepalive(&stream)?;
         let (mut hello, mut reply, mut peeked) = (vec![0; MAX_HELLO_BYTES], [0], 0);
         while peeked < MAX_HELLO_BYTES {
             let more = async {
@@ -81,11 +81,11 @@ impl Upstream {
     ) -> io::Result<()> {
         client.set_nodelay(true)?;
         client.read_exact(&mut vec![0; self.peeked]).await?;
-        let (last, local) = (LastWord::default(), self.stream.local_addr()?);
-        let [mut client, mut leader] = last.listen(KeepAlive::new(client), KeepAlive::new(self.stream));
+        let (activity, local) = (ActivityTracker::default(), self.stream.local_addr()?);
+        let [mut client, mut leader] = activity.wrap(KeepAlive::new(client), KeepAlive::new(self.stream));
         let abandoned = async {
             replaced.await;
-            if last.server_silence() < ALIVE_WITHIN {
+            if activity.server_idle_time() < LIVENESS_PERIOD {
                 sleep(FLUSH_TIMEOUT).await;
             }
         };
@@ -97,7 +97,7 @@ impl Upstream {
             {
                 tracing::debug!("the leader did not drain a connection: {error:#}");
             }
-            let _ = timeout(FLUSH_TIMEOUT, last.answers_all(stop)).await;
+            let _ = timeout(FLUSH_TIMEOUT, activity.wait_until_drained(stop)).await;
         };
         tokio::select! {
             biased;
@@ -110,7 +110,7 @@ impl Upstream {
 
 /// Waits until the leader has responded to every request from `peer`. Only the leader can see them: TLS ends there.
 async fn request_drain(leader: &str, peer: SocketAddr, kubeconfig: &Path) -> anyhow::Result<()> {
-    let client = join::admin(kubeconfig, &Servers::new(vec![leader.to_owned()])).await?;
+    let client = join::reloading_client(kubeconfig, &Servers::new(vec![leader.to_owned()])).await?;
     let path = format!("/servers/{}", ApiServer::DRAIN_TASK);
     client::send_json(&client, Method::POST, &path, &json!({"peer": peer})).await?;
     Ok(())

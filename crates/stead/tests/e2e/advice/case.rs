@@ -6,29 +6,29 @@ use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use planner::explain::Remedy;
 use serde_json::{Value, json};
 
-use crate::harness::{PATIENCE, REST, Stead, poll, root};
+use crate::harness::{IDLE_SCRIPT, Stead, TIMEOUT_SECS, poll, root};
 
 /// A case's name, its function, and the remedies that it must paste.
-type Declared<'a> = (&'a str, fn(&Case<'_>), &'a [Remedy]);
+type CaseSpec<'a> = (&'a str, fn(&Case<'_>), &'a [Remedy]);
 
 /// The number of cases that run at once. Each polls `stead why`, which takes CPU time from the others.
-const LANES: usize = 4;
+const CONCURRENCY: usize = 4;
 
 /// Runs cases that do not affect each other.
-pub(super) fn concurrently(cases: &[Declared<'_>]) {
+pub(super) fn concurrently(cases: &[CaseSpec<'_>]) {
     with_stead(|stead| {
         let next = AtomicUsize::new(0);
-        let lane = || {
+        let worker = || {
             while let Some(case) = cases.get(next.fetch_add(1, Ordering::Relaxed)) {
                 run(stead, case);
             }
         };
-        std::thread::scope(|scope| (0..LANES).for_each(|_| drop(scope.spawn(lane))));
+        std::thread::scope(|scope| (0..CONCURRENCY).for_each(|_| drop(scope.spawn(worker))));
     });
 }
 
 /// Runs cases that change the node.
-pub(super) fn in_order(cases: &[Declared<'_>]) {
+pub(super) fn in_order(cases: &[CaseSpec<'_>]) {
     with_stead(|stead| cases.iter().for_each(|case| run(stead, case)));
 }
 
@@ -39,7 +39,7 @@ fn with_stead(test: impl FnOnce(&Stead)) {
     test(&Stead::start_in(parent.path(), &name, &["busybox"], &[]));
 }
 
-fn run(stead: &Stead, (name, function, remedies): &Declared<'_>) {
+fn run(stead: &Stead, (name, function, remedies): &CaseSpec<'_>) {
     let namespace = name.rsplit(':').next().expect("a name").trim().replace('_', "-");
     stead.run(&format!("create namespace {namespace}"));
     let case = Case { stead, namespace, pasted: RefCell::default() };
@@ -62,7 +62,8 @@ impl Case<'_> {
     }
 
     pub(super) fn apply(&self, object: &Value) {
-        let output = self.stead.feed(&format!("-n {} apply -f -", self.namespace), &object.to_string());
+        let output =
+            self.stead.run_with_stdin(&format!("-n {} apply -f -", self.namespace), &object.to_string());
         assert!(output.status.success(), "{object}: {output:?}");
     }
 
@@ -75,16 +76,16 @@ impl Case<'_> {
     }
 
     pub(super) fn wait(&self, condition: &str, object: &str) {
-        self.run(&format!("wait --for={condition} {object} --timeout={PATIENCE}s"));
+        self.run(&format!("wait --for={condition} {object} --timeout={TIMEOUT_SECS}s"));
     }
 
     pub(super) fn ready(&self, pod: &str) {
-        self.explains(&format!("pod/{pod}"), &format!("pod/{pod} is Running and Ready for"));
+        self.wait_for_explanation(&format!("pod/{pod}"), &format!("pod/{pod} is Running and Ready for"));
     }
 
-    pub(super) fn rolled_out(&self) {
-        self.run(&format!("rollout status sts/db --timeout={PATIENCE}s"));
-        self.explains("sts/db", "waits for nothing");
+    pub(super) fn wait_for_rollout(&self) {
+        self.run(&format!("rollout status sts/db --timeout={TIMEOUT_SECS}s"));
+        self.wait_for_explanation("sts/db", "waits for nothing");
     }
 
     fn why(&self, arguments: &str) -> String {
@@ -93,13 +94,13 @@ impl Case<'_> {
     }
 
     /// Waits until the explanation contains `expected`, and returns it.
-    pub(super) fn explains(&self, object: &str, expected: &str) -> String {
+    pub(super) fn wait_for_explanation(&self, object: &str, expected: &str) -> String {
         poll(|| {
-            let why = self.why(object);
-            if why.contains(expected) {
-                Ok(why)
+            let cause = self.why(object);
+            if cause.contains(expected) {
+                Ok(cause)
             } else {
-                Err(format!("{}: no {expected:?} in\n{why}", self.namespace))
+                Err(format!("{}: no {expected:?} in\n{cause}", self.namespace))
             }
         })
     }
@@ -109,11 +110,11 @@ impl Case<'_> {
         let command = poll(|| {
             let data: Value =
                 serde_json::from_str(&self.why(&format!("{object} -o json"))).unwrap_or_default();
-            let why = self.why(object);
+            let cause = self.why(object);
             let warning = remedy.data_loss().map_or_else(String::new, |warning| format!("({warning})"));
             let command = find(&data["causes"], &json!(remedy))
-                .filter(|command| why.lines().any(|line| line.ends_with(&format!("{warning}: {command}"))));
-            command.map(str::to_owned).ok_or_else(|| format!("{}: no {remedy:?} in\n{why}", self.namespace))
+                .filter(|command| cause.lines().any(|line| line.ends_with(&format!("{warning}: {command}"))));
+            command.map(str::to_owned).ok_or_else(|| format!("{}: no {remedy:?} in\n{cause}", self.namespace))
         });
         Advice { command, remedy, pasted: &self.pasted }
     }
@@ -177,7 +178,7 @@ pub(super) fn object(version: &str, kind: &str, name: &str, fields: Value) -> Va
 
 /// Returns a pod spec with one idle container; the arguments override fields of the spec and of the container.
 pub(super) fn pod_spec(spec: Value, container: Value) -> Value {
-    let idle = json!({"name": "main", "image": "busybox", "imagePullPolicy": "Never", "command": ["sh", "-c", REST]});
+    let idle = json!({"name": "main", "image": "busybox", "imagePullPolicy": "Never", "command": ["sh", "-c", IDLE_SCRIPT]});
     with(json!({"terminationGracePeriodSeconds": 1, "containers": [with(idle, container)]}), spec)
 }
 

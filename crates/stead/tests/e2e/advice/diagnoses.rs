@@ -4,7 +4,7 @@ use planner::explain::Remedy;
 use serde_json::json;
 
 use super::case::{Case, claim, consumer, mounts_data, object, pod_spec, set, volume, with};
-use crate::harness::{REST, images};
+use crate::harness::{IDLE_SCRIPT, images};
 
 pub(super) fn sidecar(case: &Case<'_>) {
     let proxy = pod_spec(json!({}), json!({"name": "proxy"}))["containers"][0].take();
@@ -15,8 +15,8 @@ pub(super) fn sidecar(case: &Case<'_>) {
     );
     spec["containers"].as_array_mut().expect("containers").push(proxy);
     case.apply(&object("batch/v1", "Job", "plain", json!({"spec": {"template": {"spec": spec}}})));
-    let why = case.explains("job/plain", "container proxy is still running");
-    assert!(why.contains("move proxy to initContainers") && !why.contains("goes on running"), "{why}");
+    let cause = case.wait_for_explanation("job/plain", "container proxy is still running");
+    assert!(cause.contains("move proxy to initContainers") && !cause.contains("goes on running"), "{cause}");
     case.apply(&object("batch/v1", "Job", "native", json!({"spec": {"template": {"spec": native}}})));
     case.wait("condition=Complete", "job/native");
 }
@@ -35,13 +35,13 @@ pub(super) fn deleted_job_pods(case: &Case<'_>) {
     start("retried", "OnFailure", "echo no such table; exit 3");
     start("slow", "Never", "trap 'exit 7' TERM; echo waiting for a lock; sleep 1000000 & wait");
     case.wait("jsonpath={.status.ready}=1", "job/slow");
-    case.stead.says(&format!("job/slow -n {}", case.namespace), "waiting for a lock");
+    case.stead.expect_first_log_line(&format!("job/slow -n {}", case.namespace), "waiting for a lock");
     case.patch("job slow", &json!({"spec": {"activeDeadlineSeconds": 1}}));
     crate::harness::until("the pods are deleted", || case.run("get pods -o name").is_empty());
     for (job, code, output) in [("job/retried", 3, "no such table"), ("job/slow", 7, "waiting for a lock")] {
         case.wait("condition=Failed", job);
-        let why = case.run(&format!("why {job}"));
-        assert!(why.contains(&format!("exit code {code}")) && why.contains(output), "{why}");
+        let cause = case.run(&format!("why {job}"));
+        assert!(cause.contains(&format!("exit code {code}")) && cause.contains(output), "{cause}");
         assert_eq!(case.field(job, ".status.failed"), "1");
     }
 }
@@ -55,7 +55,7 @@ pub(super) fn unsupported_volumes(case: &Case<'_>) {
         case.apply(&volume(kind, json!({kind: source})));
         case.apply(&claim(kind, json!({"storageClassName": kind})));
         case.apply(&consumer(kind));
-        case.explains(&format!("pod/{kind}"), &format!("is of type {kind}"));
+        case.wait_for_explanation(&format!("pod/{kind}"), &format!("is of type {kind}"));
     }
 }
 
@@ -72,7 +72,7 @@ fn dead_webhook(case: &Case<'_>, operation: &str, resource: &str) -> String {
 }
 
 fn unblock(case: &Case<'_>, object: &str, webhook: &str) {
-    case.explains(object, &format!("calls to webhook {webhook} fail"));
+    case.wait_for_explanation(object, &format!("calls to webhook {webhook} fail"));
     case.paste(object, Remedy::IgnoreWebhook);
     case.wait("delete", object);
 }
@@ -91,10 +91,10 @@ pub(super) fn webhook_blocks_finalizer(case: &Case<'_>) {
     case.wait("jsonpath={.metadata.finalizers[0]}", "pvc/p");
     let webhook = dead_webhook(case, "UPDATE", "persistentvolumeclaims");
     case.run("delete pvc p --wait=false");
-    case.explains("pvc/p", &webhook);
+    case.wait_for_explanation("pvc/p", &webhook);
     let namespace = format!("ns/{}", case.namespace);
     case.run(&format!("delete {namespace} --wait=false"));
-    case.explains(&namespace, &format!("namespace/{} cannot be deleted", case.namespace));
+    case.wait_for_explanation(&namespace, &format!("namespace/{} cannot be deleted", case.namespace));
     unblock(case, &namespace, &webhook);
 }
 
@@ -113,16 +113,19 @@ pub(super) fn postgres_version(case: &Case<'_>) {
     case.run(&format!("image import '{}'", images::archive("postgres").display()));
     let script = format!(
         "command -v postgres && exec postgres -D /data/pg; mkdir -pm 700 /data/pg; cd /data/pg; \
-         echo 13 >PG_VERSION; touch postgresql.conf; echo started; {REST}"
+         echo 13 >PG_VERSION; touch postgresql.conf; echo started; {IDLE_SCRIPT}"
     );
     let container =
         with(mounts_data(), json!({"command": ["sh", "-c", script], "securityContext": {"runAsUser": 999}}));
     case.apply(&set(json!({"volumeClaimTemplates": [claim("data", json!({}))]}), json!({}), container));
-    case.rolled_out();
-    case.stead.says(&format!("db-0 -n {}", case.namespace), "started");
+    case.wait_for_rollout();
+    case.stead.expect_first_log_line(&format!("db-0 -n {}", case.namespace), "started");
     case.run("set image sts/db main=postgres:15");
-    case.explains("sts/db", "the data was written by PostgreSQL 13, and postgres:15 cannot read it");
+    case.wait_for_explanation(
+        "sts/db",
+        "the data was written by PostgreSQL 13, and postgres:15 cannot read it",
+    );
     case.paste("sts/db", Remedy::RestoreImage);
-    case.rolled_out();
-    case.stead.says(&format!("db-0 -n {}", case.namespace), "started");
+    case.wait_for_rollout();
+    case.stead.expect_first_log_line(&format!("db-0 -n {}", case.namespace), "started");
 }

@@ -45,7 +45,7 @@ pub(super) fn pull_secret(case: &Case<'_>) {
     let image = json!({"image": format!("{registry}/private"), "imagePullPolicy": "Always"});
     case.apply(&pod("p", json!({"imagePullSecrets": [{"name": "login"}]}), image));
     case.advice("pod/p", Remedy::CreatePullSecret).env("HOME", &home.path().to_string_lossy()).paste();
-    case.explains("pod/p", "has no such image");
+    case.wait_for_explanation("pod/p", "has no such image");
 }
 
 pub(super) fn images(case: &Case<'_>) {
@@ -56,9 +56,9 @@ pub(super) fn images(case: &Case<'_>) {
         workload["spec"]["selector"]["matchLabels"]["app"] = kind.into();
         workload["spec"]["template"]["metadata"]["labels"]["app"] = kind.into();
         case.apply(&workload);
-        let about = format!("{}/db", kind.to_lowercase());
-        case.advice(&about, Remedy::SetImage).fill("IMAGE", "busybox").paste();
-        case.explains(&about, "waits for nothing");
+        let target = format!("{}/db", kind.to_lowercase());
+        case.advice(&target, Remedy::SetImage).fill("IMAGE", "busybox").paste();
+        case.wait_for_explanation(&target, "waits for nothing");
     }
     case.apply(&pod("p", json!({}), json!({"image": "myapp"})));
     crate::harness::images::link_layers("myapp", case.stead.dir());
@@ -71,28 +71,28 @@ pub(super) fn admission(case: &Case<'_>) {
     case.apply(&set(json!({}), json!({"serviceAccountName": "db"}), json!({})));
     case.paste("sts/db", Remedy::CreateServiceAccount);
     case.paste("sts/db", Remedy::AllowPrivileged);
-    case.rolled_out();
+    case.wait_for_rollout();
     case.run("create quota few --hard=pods=1");
     case.wait("jsonpath={.status.used.pods}=1", "quota/few");
     case.run("scale sts/db --replicas=2");
     case.edit("sts/db", "/pods:/s/1/9/");
-    case.rolled_out();
+    case.wait_for_rollout();
     let limits = json!({"spec": {"limits": [{"type": "Container", "max": {"memory": "17Mi"}}]}});
     case.apply(&object("v1", "LimitRange", "small", limits));
     case.apply(&set(json!({}), json!({}), json!({"resources": {"limits": {"memory": "32Mi"}}})));
-    case.explains("sts/db", "maximum memory");
+    case.wait_for_explanation("sts/db", "maximum memory");
     case.edit("sts/db", "s/17Mi/64Mi/");
-    case.rolled_out();
+    case.wait_for_rollout();
 }
 
 pub(super) fn services(case: &Case<'_>) {
     case.apply(&set(json!({"serviceName": "db"}), json!({}), json!({})));
     case.paste("sts/db", Remedy::CreateService);
-    case.explains("svc/db", "has 1 of 1 pods ready");
+    case.wait_for_explanation("svc/db", "has 1 of 1 pods ready");
     case.patch("svc db", &json!({"spec": {"selector": {"app": "typo"}}}));
     assert!(case.paste("svc/db", Remedy::Inspect).contains("app=db"));
     case.edit("sts/db", "s/typo/db/");
-    case.explains("svc/db", "has 1 of 1 pods ready");
+    case.wait_for_explanation("svc/db", "has 1 of 1 pods ready");
     case.run("create configmap held");
     case.patch("cm held", &json!({"metadata": {"finalizers": ["example.com/gone"]}}));
     case.run("delete cm held --wait=false");
@@ -113,7 +113,7 @@ pub(super) fn other_kinds(case: &Case<'_>) {
     ));
     case.wait("condition=Established", "crd/caches.example.com");
     case.apply(&set(json!({}), json!({}), json!({})));
-    case.rolled_out();
+    case.wait_for_rollout();
     case.apply(&object("example.com/v1", "Cache", "c", json!({})));
     assert!(case.paste("cache/c", Remedy::Inspect).contains("db-0"));
     case.patch("cache c", &json!({"metadata": {"finalizers": ["example.com/gone"]}, "status": {"hits": 1}}));
@@ -126,5 +126,5 @@ pub(super) fn other_kinds(case: &Case<'_>) {
     case.apply(&object("policy/v1", "PodDisruptionBudget", "db", json!({"spec": spec})));
     case.wait("jsonpath={.status.currentHealthy}=1", "pdb/db");
     case.edit("pdb/db", "s/minAvailable: 1/minAvailable: 0/");
-    case.explains("pdb/db", "lets one pod be evicted");
+    case.wait_for_explanation("pdb/db", "lets one pod be evicted");
 }

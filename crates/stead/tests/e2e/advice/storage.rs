@@ -4,7 +4,7 @@ use planner::explain::Remedy;
 use serde_json::json;
 
 use super::case::{Case, claim, consumer, mounts_data, object, pod, set, volume};
-use crate::harness::REST;
+use crate::harness::IDLE_SCRIPT;
 
 pub(super) fn missing_class(case: &Case<'_>) {
     case.apply(&claim("p", json!({"storageClassName": "fast"})));
@@ -20,19 +20,20 @@ pub(super) fn full_wal(case: &Case<'_>) {
     case.apply(&object("storage.k8s.io/v1", "StorageClass", "image", class));
     let wal =
         claim("wal", json!({"storageClassName": "image", "resources": {"requests": {"storage": "300Mi"}}}));
-    let script = format!("head -c 314572800 /dev/zero | cat >/wal/segment || exit 1; echo written; {REST}");
+    let script =
+        format!("head -c 314572800 /dev/zero | cat >/wal/segment || exit 1; echo written; {IDLE_SCRIPT}");
     let container = json!({"command": ["sh", "-c", script],
         "volumeMounts": [{"name": "data", "mountPath": "/data"}, {"name": "wal", "mountPath": "/wal"}]});
     case.apply(&set(json!({"volumeClaimTemplates": [claim("data", json!({})), wal]}), json!({}), container));
-    let why = case.explains("sts/db", "pvc/wal-db-0, mounted at /wal, is full");
-    assert!(!why.contains("data-db-0"), "{why}");
+    let cause = case.wait_for_explanation("sts/db", "pvc/wal-db-0, mounted at /wal, is full");
+    assert!(!cause.contains("data-db-0"), "{cause}");
     case.paste("sts/db", Remedy::AllowExpansion);
     case.paste("sts/db", Remedy::ExpandClaim);
     case.wait("jsonpath={.status.capacity.storage}=600Mi", "pvc/wal-db-0");
     // Skips the restart backoff.
     case.run("delete pod db-0");
     case.ready("db-0");
-    case.stead.says(&format!("db-0 -n {}", case.namespace), "written");
+    case.stead.expect_first_log_line(&format!("db-0 -n {}", case.namespace), "written");
 }
 
 /// Starts the pod `p` and writes `/data/row` to its PVC `p`.
@@ -47,7 +48,7 @@ pub(super) fn terminating_claim(case: &Case<'_>) {
     write_row(case);
     let volume = case.field("pvc p", ".spec.volumeName");
     case.run("delete pvc p --wait=false");
-    case.explains("pvc/p", "this deletes the PVC's data");
+    case.wait_for_explanation("pvc/p", "this deletes the PVC's data");
     let undelete = case.advice("pvc/p", Remedy::UndeleteVolume);
     case.paste("pvc/p", Remedy::ReleaseClaim);
     case.wait("delete", &format!("pv/{volume}"));
@@ -73,7 +74,7 @@ pub(super) fn terminating_snapshot(case: &Case<'_>) {
     case.run("volume snapshot p --name before");
     case.run("volume restore before copy");
     case.run("delete vs before --wait=false");
-    case.explains("vs/before", "this deletes the snapshot's data");
+    case.wait_for_explanation("vs/before", "this deletes the snapshot's data");
     case.paste("vs/before", Remedy::CancelRestore);
     case.wait("delete", "vs/before");
 }
@@ -83,7 +84,7 @@ pub(super) fn ephemeral_name(case: &Case<'_>) {
     case.apply(&taken);
     let volume = json!({"name": "data", "ephemeral": {"volumeClaimTemplate": {"spec": taken["spec"]}}});
     case.apply(&pod("p", json!({"volumes": [volume]}), mounts_data()));
-    case.explains("pod/p", "this deletes the PVC's data");
+    case.wait_for_explanation("pod/p", "this deletes the PVC's data");
     case.paste("pod/p", Remedy::DeleteConflictingClaim);
     case.ready("p");
 }
@@ -105,7 +106,7 @@ pub(super) fn old_volume(case: &Case<'_>) {
     case.run("delete pod db-0");
     case.ready("db-0");
     assert_eq!(case.run("exec db-0 -- ls /data"), "");
-    case.explains("sts/db", "this deletes the data written since");
+    case.wait_for_explanation("sts/db", "this deletes the data written since");
     let revert = case.advice("sts/db", Remedy::RevertToVolume);
     case.run(&format!("volume adopt {old}"));
     revert.paste();

@@ -8,20 +8,20 @@ use super::case::{Case, object, pod, pod_spec, set};
 pub(super) fn rollouts(case: &Case<'_>) {
     let partition = json!({"updateStrategy": {"rollingUpdate": {"partition": 1}}});
     case.apply(&set(partition, json!({}), json!({})));
-    case.rolled_out();
+    case.wait_for_rollout();
     case.run("rollout pause sts/db");
     case.run("set image sts/db main=busybox:latest");
     case.paste("sts/db", Remedy::ResumeRollout);
     case.paste("sts/db", Remedy::LowerPartition);
-    case.rolled_out();
+    case.wait_for_rollout();
     assert_eq!(case.field("pod db-0", ".spec.containers[0].image"), "busybox:latest");
     let broken =
         json!({"command": ["sh", "-c", "echo broken; exit 1"], "readinessProbe": {"tcpSocket": {"port": 1}}});
     case.apply(&set(json!({}), json!({}), broken));
-    case.explains("sts/db", "CrashLoopBackOff");
+    case.wait_for_explanation("sts/db", "CrashLoopBackOff");
     assert_eq!(case.paste("sts/db", Remedy::Logs), "broken\n");
     case.paste("sts/db", Remedy::UndoRollout);
-    case.rolled_out();
+    case.wait_for_rollout();
 }
 
 pub(super) fn on_delete(case: &Case<'_>) {
@@ -29,12 +29,12 @@ pub(super) fn on_delete(case: &Case<'_>) {
     case.apply(&set(json!({"replicas": 3, "updateStrategy": {"type": "OnDelete"}}), scratch, json!({})));
     case.ready("db-2");
     case.run("set image sts/db main=busybox:latest");
-    case.explains("sts/db", "this deletes the data in its temporary volumes cache");
+    case.wait_for_explanation("sts/db", "this deletes the data in its temporary volumes cache");
     for pod in ["db-2", "db-1", "db-0"] {
         assert!(case.paste("sts/db", Remedy::ReplacePod).contains(&format!("\"{pod}\" deleted")));
         case.ready(pod);
     }
-    case.explains("sts/db", "waits for nothing");
+    case.wait_for_explanation("sts/db", "waits for nothing");
 }
 
 pub(super) fn foreign_pods(case: &Case<'_>) {
@@ -42,7 +42,7 @@ pub(super) fn foreign_pods(case: &Case<'_>) {
         case.apply(&pod(&format!("db-{}", replicas - 1), json!({}), json!({})));
         case.apply(&set(json!({"replicas": replicas}), json!({}), json!({})));
         case.paste("sts/db", remedy);
-        case.rolled_out();
+        case.wait_for_rollout();
     }
 }
 
@@ -54,7 +54,7 @@ pub(super) fn ordinals(case: &Case<'_>) {
     case.paste("pod/db-4", Remedy::Scale);
     case.ready("db-4");
     case.paste("pod/db-2", Remedy::RestoreOrdinal);
-    case.rolled_out();
+    case.wait_for_rollout();
     assert_eq!(case.field("pods", ".items[*].metadata.name"), "db-0 db-2 db-4");
 }
 
@@ -89,7 +89,7 @@ pub(super) fn anti_affinity(case: &Case<'_>) {
     case.apply(&set(json!({"replicas": 2}), apart, json!({})));
     case.paste("pod/db-1", Remedy::DropAntiAffinity);
     case.paste("pod/db-1", Remedy::ReplacePod);
-    case.rolled_out();
+    case.wait_for_rollout();
 }
 
 /// A script of several lines, with quotes and words that look like stead's own, arrives unchanged.

@@ -14,32 +14,32 @@ use tokio::runtime::Runtime;
 
 /// The bucket `backups`, as long as this lives.
 pub(super) struct Bucket {
-    folder: PathBuf,
+    dir: PathBuf,
     address: SocketAddr,
     _server: Runtime,
 }
 
 impl Bucket {
-    /// Serves a bucket whose objects lie in `folder`.
-    pub(super) fn serve(folder: &Path) -> Self {
-        fs::create_dir_all(folder.join("backups")).expect("a bucket");
-        let mut service = S3ServiceBuilder::new(FileSystem::new(folder).expect("a server"));
+    /// Serves a bucket whose objects lie in `dir`.
+    pub(super) fn serve(dir: &Path) -> Self {
+        fs::create_dir_all(dir.join("backups")).expect("a bucket");
+        let mut service = S3ServiceBuilder::new(FileSystem::new(dir).expect("a server"));
         service.set_auth(SimpleAuth::from_single("somebody", "swordfish"));
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("a runtime");
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).expect("a free port");
         let address = listener.local_addr().expect("a port");
         runtime.spawn(serve(listener, service.build()));
-        Self { folder: folder.join("backups"), address, _server: runtime }
+        Self { dir: dir.join("backups"), address, _server: runtime }
     }
 
     /// Where its objects lie.
-    pub(super) fn folder(&self) -> &Path {
-        &self.folder
+    pub(super) fn dir(&self) -> &Path {
+        &self.dir
     }
 
     /// What tells a client of it.
-    pub(super) fn variables(&self) -> [(&'static str, String); 4] {
+    pub(super) fn env_vars(&self) -> [(&'static str, String); 4] {
         [
             ("AWS_ENDPOINT_URL", format!("http://{}", self.address)),
             ("AWS_ACCESS_KEY_ID", "somebody".to_owned()),
@@ -53,9 +53,9 @@ async fn serve(listener: TcpListener, service: S3Service) {
     while let Ok((stream, _)) = listener.accept().await {
         let service = service.clone();
         tokio::spawn(async move {
-            let served =
+            let result =
                 Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await;
-            if let Err(error) = served {
+            if let Err(error) = result {
                 eprintln!("the bucket's server: {error}");
             }
         });

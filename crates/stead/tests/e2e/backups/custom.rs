@@ -3,14 +3,14 @@
 
 use serde_json::{Value, json};
 
-use super::Elsewhere;
+use super::OffsiteStorage;
 use crate::harness::Stead;
 
 /// Links that are stored in one of two versions.
-fn definition(stored: &str) -> Value {
+fn link_crd(storage_version: &str) -> Value {
     let version = |name: &str, field: &str| {
         let spec = json!({"type": "object", "properties": {field: {"type": "string"}}});
-        json!({"name": name, "served": true, "storage": name == stored,
+        json!({"name": name, "served": true, "storage": name == storage_version,
             "schema": {"openAPIV3Schema": {"type": "object", "properties": {"spec": spec}}}})
     };
     let webhook = json!({"conversionReviewVersions": ["v1"],
@@ -29,23 +29,26 @@ fn link(version: &str, name: &str, field: &str) -> String {
 }
 
 #[test]
-fn custom_resources_come_back_as_they_were_stored_without_their_webhook() {
-    let elsewhere = Elsewhere::new();
+fn custom_resources_are_restored_without_conversion_webhook() {
+    let offsite = OffsiteStorage::new();
     let mut stead = Stead::start("backup-custom", &[]);
     let get = |stead: &Stead, version: &str, name: &str| -> Value {
         let path = format!("/apis/example.com/{version}/namespaces/default/links/{name}");
         serde_json::from_str(&stead.run(&format!("get --raw {path}"))).expect("json")
     };
-    stead.apply(&definition("v1").to_string());
+    stead.apply(&link_crd("v1").to_string());
     stead.apply(&link("v1", "old", "address"));
-    stead.apply(&definition("v2").to_string());
+    stead.apply(&link_crd("v2").to_string());
     stead.apply(&link("v2", "new", "host"));
     let before = [get(&stead, "v1", "old"), get(&stead, "v2", "new")];
-    let refusal = stead.fails("get links.v2.example.com old");
-    assert!(refusal.contains("conversion webhook for example.com/v1, Kind=Link failed"), "{refusal}");
-    stead.run(&elsewhere.line("create", "--init"));
+    let error = stead.expect_failure("get links.v2.example.com old");
+    assert!(error.contains("conversion webhook for example.com/v1, Kind=Link failed"), "{error}");
+    stead.run(&offsite.backup_command("create", "--init"));
 
-    stead.replace("backup-custom-found", &elsewhere.line("restore", "--node-name backup-custom-found"));
+    stead.replace(
+        "backup-custom-found",
+        &offsite.backup_command("restore", "--node-name backup-custom-found"),
+    );
     for (before, after) in before.iter().zip([get(&stead, "v1", "old"), get(&stead, "v2", "new")]) {
         assert_eq!(
             (&before["spec"], &before["metadata"]["uid"]),

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::json;
 
-use super::{Elsewhere, user};
+use super::{OffsiteStorage, pvc_and_pod_yaml};
 use crate::harness::{Hosts, Stead};
 
 const MANUAL: &str = "
@@ -18,7 +18,8 @@ const SKIPPED: &str = "skipped: PVC default/manual (stead did not provision its 
 
 /// Starts a pod with a PVC of the same name, and returns the name of its volume.
 fn start_pod(server: &Stead, name: &str, node: &str) -> String {
-    let manifest = user(name, "standard", "Filesystem", "volumeMounts: [{name: it, mountPath: /data}]");
+    let manifest =
+        pvc_and_pod_yaml(name, "standard", "Filesystem", "volumeMounts: [{name: it, mountPath: /data}]");
     server.apply(
         &manifest.replace(
             "containers:",
@@ -31,14 +32,14 @@ fn start_pod(server: &Stead, name: &str, node: &str) -> String {
 
 #[test]
 fn every_volume_that_a_backup_lacks_is_named() {
-    let (elsewhere, hosts) = (Elsewhere::new(), Hosts::new(2));
+    let (offsite, hosts) = (OffsiteStorage::new(), Hosts::new(2));
     let server = hosts.up(0, &["busybox"], &[]);
     let node = hosts.join(1, &server.run("node token"), &["busybox"], &[]);
     start_pod(&server, "near", "a");
     server.shell("near", "echo precious > /data/row");
     server.apply(MANUAL);
     server.wait("jsonpath={.status.phase}=Bound", "pvc/manual");
-    let output = server.run(&elsewhere.line("create", "--init"));
+    let output = server.run(&offsite.backup_command("create", "--init"));
     assert!(output.contains(SKIPPED) && !output.contains("partial"), "{output}");
 
     start_pod(&server, "far", "b");
@@ -47,8 +48,8 @@ fn every_volume_that_a_backup_lacks_is_named() {
          spec: {source: {persistentVolumeClaimName: far}}}",
     );
     server.wait("jsonpath={.status.readyToUse}=true", "volumesnapshot/old");
-    let [lost, kept, _] =
-        [("lost", "a"), ("kept", "b"), ("going", "a")].map(|(pod, on)| start_pod(&server, pod, on));
+    let [lost, kept, _] = [("lost", "a"), ("kept", "b"), ("going", "a")]
+        .map(|(pod, node_name)| start_pod(&server, pod, node_name));
     server.run(&format!(r#"patch pv {kept} -p '{{"spec":{{"persistentVolumeReclaimPolicy":"Retain"}}}}'"#));
     server.run("delete pod/lost pod/kept pvc/kept");
     server.run("delete pvc going --wait=false");
@@ -66,15 +67,17 @@ fn every_volume_that_a_backup_lacks_is_named() {
         }
         assert!(output.contains("partial") && !output.contains("default/near"), "{output}");
     };
-    assert_names_all(&server.fails(&elsewhere.line("create", "")));
-    assert!(node.fails(&elsewhere.line("create", "")).contains("run the backup on a server"));
-    assert_eq!(elsewhere.list(&server).len(), 1);
+    assert_names_all(&server.expect_failure(&offsite.backup_command("create", "")));
+    assert!(
+        node.expect_failure(&offsite.backup_command("create", "")).contains("run the backup on a server")
+    );
+    assert_eq!(offsite.list(&server).len(), 1);
 
-    assert_names_all(&server.run(&elsewhere.line("create", "--allow-partial")));
-    let listed = elsewhere.list(&server);
+    assert_names_all(&server.run(&offsite.backup_command("create", "--allow-partial")));
+    let listed = offsite.list(&server);
     assert_eq!((&listed[0]["missing"], &listed[0]["skipped"]), (&json!([]), &json!(["default/manual"])));
     assert_eq!(listed[1]["missing"][0], "default/far");
-    let table = server.run(&elsewhere.line("ls", ""));
+    let table = server.run(&offsite.backup_command("ls", ""));
     assert!(
         table.contains("partial, missing: default/far, ") && table.contains("skipped: default/manual"),
         "{table}"
@@ -83,9 +86,13 @@ fn every_volume_that_a_backup_lacks_is_named() {
     // The copy has only this machine, and a network of its own.
     let other = Hosts::new(1);
     let mut restored = other.up(0, &[], &[]);
-    restored.stop_by("down --purge --yes");
-    assert!(restored.fails(&elsewhere.line("restore", "--node-name b")).contains("b is another node"));
-    assert_names_all(&restored.run(&elsewhere.line("restore", "--node-name a")));
+    restored.stop_with("down --purge --yes");
+    assert!(
+        restored
+            .expect_failure(&offsite.backup_command("restore", "--node-name b"))
+            .contains("b is another node")
+    );
+    assert_names_all(&restored.run(&offsite.backup_command("restore", "--node-name a")));
     restored.up();
     assert_eq!(restored.field("pod/far", ".status.containerStatuses[0].ready"), "false");
     assert_eq!(restored.field("pvc/lost", ".spec.volumeName"), lost);

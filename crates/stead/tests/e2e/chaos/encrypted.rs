@@ -1,14 +1,14 @@
 //! Two machines with kernels of their own, in QEMU: what their pods say to each other is encrypted on the way. The
 //! kernel that all other hosts share may have no WireGuard.
 
-use crate::harness::{Hosts, Machine, Stead, until};
+use crate::harness::{Hosts, Stead, VirtualMachine, until};
 
 const IMAGES: [&str; 1] = ["busybox"];
 
 /// A pod on a machine; one in the machine's own network sees its devices.
-fn pod(name: &str, machine: &str, is_in_host_network: bool) -> String {
+fn pod(name: &str, node: &str, is_in_host_network: bool) -> String {
     format!(
-        "---\n{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{nodeName: {machine}, \
+        "---\n{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{nodeName: {node}, \
          hostNetwork: {is_in_host_network}, terminationGracePeriodSeconds: 0, \
          containers: [{{name: main, image: busybox, command: [sleep, '1000000']}}]}}}}\n"
     )
@@ -17,18 +17,19 @@ fn pod(name: &str, machine: &str, is_in_host_network: bool) -> String {
 #[test]
 fn pod_traffic_between_nodes_goes_through_wireguard() {
     let hosts = Hosts::new(1);
-    let (first, second) = (hosts.socket(), hosts.socket());
+    let (first, second) = (hosts.vm_port(), hosts.vm_port());
     let names = [&first, &second].map(|socket| socket.name().to_owned());
-    let begin =
+    let first_command =
         format!("up --links=wireguard --listen={}:6443 --pod-cidr={}", first.address(), first.pod_cidr());
-    let Some(mut server) = Machine::new(first, &[], &IMAGES, &begin) else { return };
+    let Some(mut server) = VirtualMachine::new(first, &[], &IMAGES, &first_command) else { return };
     println!("{} and {} are machines of their own", names[0], names[1]);
-    let (_console, kubeconfig) = server.switch_on();
-    let stead = hosts.reach(0, &kubeconfig);
+    let (_console, kubeconfig) = server.boot();
+    let stead = hosts.connect(0, &kubeconfig);
     let line = stead.run("node token");
-    let begin = format!("{} --pod-cidr={}", line.trim().trim_start_matches("stead "), second.pod_cidr());
-    let mut machine = Machine::new(second, &[], &IMAGES, &begin).expect("there is a kernel");
-    let _console = machine.switch_on();
+    let first_command =
+        format!("{} --pod-cidr={}", line.trim().trim_start_matches("stead "), second.pod_cidr());
+    let mut node = VirtualMachine::new(second, &[], &IMAGES, &first_command).expect("there is a kernel");
+    let _console = node.boot();
     stead.wait("condition=Ready", &format!("node/{}", names[1]));
 
     let pods = [pod("here", &names[0], false), pod("there", &names[1], false), pod("sees", &names[0], true)];
@@ -36,22 +37,22 @@ fn pod_traffic_between_nodes_goes_through_wireguard() {
     for name in ["here", "there", "sees"] {
         stead.wait("condition=Ready", &format!("pod/{name}"));
     }
-    let there = stead.field("pod/there", ".status.podIP");
+    let remote_ip = stead.field("pod/there", ".status.podIP");
     // Keys are told a moment after the machines.
     until("pods of two machines reach each other", || {
-        stead.try_run(&format!("exec here -- ping -c 1 -W 1 {there}")).status.success()
+        stead.try_run(&format!("exec here -- ping -c 1 -W 1 {remote_ip}")).status.success()
     });
     let devices = stead.shell("sees", "cat /sys/class/net/*/uevent");
     assert!(devices.contains("DEVTYPE=wireguard"), "{devices}");
-    let before = received(&stead);
-    stead.shell("here", &format!("ping -c 20 -i 0.1 -s 1000 {there}"));
-    let by_wireguard = received(&stead) - before;
+    let before = wireguard_rx_bytes(&stead);
+    stead.shell("here", &format!("ping -c 20 -i 0.1 -s 1000 {remote_ip}"));
+    let by_wireguard = wireguard_rx_bytes(&stead) - before;
     assert!(by_wireguard >= 20 * 1000, "only {by_wireguard} bytes came that way");
     println!("pods of both reach each other by WireGuard");
 }
 
 /// How many bytes have come to the server's machine by WireGuard.
-fn received(stead: &Stead) -> u64 {
+fn wireguard_rx_bytes(stead: &Stead) -> u64 {
     let script =
         "for d in /sys/class/net/*; do grep -q wireguard $d/uevent && cat $d/statistics/rx_bytes; done; true";
     stead.shell("sees", script).trim().parse().expect("one device")

@@ -18,15 +18,15 @@ use super::{APPLICATIONS, Application};
 use crate::harness::{Stead, children_of, shim_of};
 
 /// A volume is filled in parts of so many bytes, until there is no room for another.
-const PART: u64 = 1 << 20;
+const FILL_CHUNK_BYTES: u64 = 1 << 20;
 
 /// What should have broken was not there just then.
 #[derive(Debug)]
-pub(super) struct Missed;
+pub(super) struct TargetAbsent;
 
 /// What can happen to a pod, to a set, or to stead.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Kind {
+pub(super) enum FaultKind {
     DeletePod,
     /// Deletes it without any grace.
     KillPod,
@@ -36,13 +36,13 @@ pub(super) enum Kind {
     /// Leaves no room in its volume.
     FillVolume,
     /// Nobody reaches it, and it reaches nobody.
-    CutOff,
-    Roll,
+    Partition,
+    RolloutRestart,
     /// One replica more.
-    Grow,
+    ScaleUp,
 }
 
-impl Kind {
+impl FaultKind {
     pub(super) const ALL: [Self; 9] = [
         Self::DeletePod,
         Self::KillPod,
@@ -50,15 +50,15 @@ impl Kind {
         Self::KillShim,
         Self::KillStead,
         Self::FillVolume,
-        Self::CutOff,
-        Self::Roll,
-        Self::Grow,
+        Self::Partition,
+        Self::RolloutRestart,
+        Self::ScaleUp,
     ];
 }
 
 /// Something that happens, and to whom.
 pub(super) struct Fault {
-    pub(super) kind: Kind,
+    pub(super) kind: FaultKind,
     application: &'static Application,
     pod: String,
 }
@@ -67,50 +67,56 @@ pub(super) struct Fault {
 pub(super) enum Undo {
     Reconnect(String),
     Remove(PathBuf),
-    Shrink(&'static Application),
+    ScaleDown(&'static Application),
 }
 
 impl Fault {
     /// One of each kind, in any order; the same chance gives the same faults, whatever else goes on.
-    pub(super) fn round(chance: &mut StdRng) -> Vec<Self> {
-        let mut kinds = Kind::ALL;
-        kinds.shuffle(chance);
-        kinds.into_iter().map(|kind| Self::choose(kind, chance)).collect()
+    pub(super) fn round(rng: &mut StdRng) -> Vec<Self> {
+        let mut kinds = FaultKind::ALL;
+        kinds.shuffle(rng);
+        kinds.into_iter().map(|kind| Self::choose(kind, rng)).collect()
     }
 
-    fn choose(kind: Kind, chance: &mut StdRng) -> Self {
-        let any = &APPLICATIONS[chance.random_range(0..APPLICATIONS.len())];
-        let application = if kind == Kind::FillVolume { &APPLICATIONS[0] } else { any };
-        Self { kind, application, pod: format!("{}-{}", application.set, chance.random_range(0..3)) }
+    fn choose(kind: FaultKind, rng: &mut StdRng) -> Self {
+        let any = &APPLICATIONS[rng.random_range(0..APPLICATIONS.len())];
+        let application = if kind == FaultKind::FillVolume { &APPLICATIONS[0] } else { any };
+        Self { kind, application, pod: format!("{}-{}", application.set, rng.random_range(0..3)) }
     }
 
     /// Lets it happen. Answers with what undoes it when it lasts.
-    pub(super) fn happens(&self, stead: &mut Stead) -> Result<Option<Undo>, Missed> {
+    pub(super) fn inject(&self, stead: &mut Stead) -> Result<Option<Undo>, TargetAbsent> {
         let Self { kind, application, pod } = self;
         let set = application.set;
         match kind {
-            Kind::DeletePod => run(stead, &format!("delete pod {pod} --wait=false"))?,
-            Kind::KillPod => run(stead, &format!("delete pod {pod} --grace-period=0 --force --wait=false"))?,
-            Kind::KillContainer => {
-                let processes = children_of(shim(stead, pod)?);
-                processes.first().ok_or(Missed)?;
-                processes.into_iter().for_each(end);
+            FaultKind::DeletePod => run(stead, &format!("delete pod {pod} --wait=false"))?,
+            FaultKind::KillPod => {
+                run(stead, &format!("delete pod {pod} --grace-period=0 --force --wait=false"))?
             }
-            Kind::KillShim => end(shim(stead, pod)?),
-            Kind::KillStead => {
+            FaultKind::KillContainer => {
+                let processes = children_of(shim(stead, pod)?);
+                processes.first().ok_or(TargetAbsent)?;
+                processes.into_iter().for_each(sigkill);
+            }
+            FaultKind::KillShim => sigkill(shim(stead, pod)?),
+            FaultKind::KillStead => {
                 stead.kill();
                 stead.up();
             }
-            Kind::FillVolume => return fill(stead, pod).map(|ballast| Some(Undo::Remove(ballast))),
-            Kind::CutOff => {
-                let link = link(stead, pod)?;
-                return if set_link(&link, "down") { Ok(Some(Undo::Reconnect(link))) } else { Err(Missed) };
+            FaultKind::FillVolume => return fill(stead, pod).map(|ballast| Some(Undo::Remove(ballast))),
+            FaultKind::Partition => {
+                let link = host_veth(stead, pod)?;
+                return if set_link(&link, "down") {
+                    Ok(Some(Undo::Reconnect(link)))
+                } else {
+                    Err(TargetAbsent)
+                };
             }
-            Kind::Roll => run(stead, &format!("rollout restart statefulset/{set}"))?,
-            Kind::Grow => {
+            FaultKind::RolloutRestart => run(stead, &format!("rollout restart statefulset/{set}"))?,
+            FaultKind::ScaleUp => {
                 // Not while it is larger from the last time.
                 run(stead, &format!("scale statefulset {set} --current-replicas=3 --replicas=4"))?;
-                return Ok(Some(Undo::Shrink(application)));
+                return Ok(Some(Undo::ScaleDown(application)));
             }
         }
         Ok(None)
@@ -120,8 +126,10 @@ impl Fault {
 impl fmt::Display for Fault {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.kind {
-            Kind::KillStead => write!(out, "{:?}", self.kind),
-            Kind::Roll | Kind::Grow => write!(out, "{:?} {}", self.kind, self.application.set),
+            FaultKind::KillStead => write!(out, "{:?}", self.kind),
+            FaultKind::RolloutRestart | FaultKind::ScaleUp => {
+                write!(out, "{:?} {}", self.kind, self.application.set)
+            }
             _ => write!(out, "{:?} {}", self.kind, self.pod),
         }
     }
@@ -129,13 +137,13 @@ impl fmt::Display for Fault {
 
 impl Undo {
     /// Answers whether it is undone; if not, it may be later.
-    pub(super) fn happens(&self, stead: &Stead) -> bool {
+    pub(super) fn apply(&self, stead: &Stead) -> bool {
         match self {
             // It is gone when its pod is.
             Self::Reconnect(link) => drop(set_link(link, "up")),
             Self::Remove(ballast) => drop(std::fs::remove_file(ballast)),
-            Self::Shrink(Application { set, leave, .. }) => {
-                if !leave(stead, &format!("{set}-3")) {
+            Self::ScaleDown(Application { set, remove_member, .. }) => {
+                if !remove_member(stead, &format!("{set}-3")) {
                     return false;
                 }
                 stead.run(&format!("scale statefulset {set} --replicas=3"));
@@ -145,33 +153,33 @@ impl Undo {
     }
 }
 
-fn run(stead: &Stead, line: &str) -> Result<(), Missed> {
-    if stead.try_run(line).status.success() { Ok(()) } else { Err(Missed) }
+fn run(stead: &Stead, line: &str) -> Result<(), TargetAbsent> {
+    if stead.try_run(line).status.success() { Ok(()) } else { Err(TargetAbsent) }
 }
 
 /// A field of something that may be gone.
-fn field(stead: &Stead, what: &str, path: &str) -> Result<String, Missed> {
-    let output = stead.try_run(&format!("get {what} -o jsonpath='{{{path}}}'"));
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    if output.status.success() && !said.is_empty() { Ok(said) } else { Err(Missed) }
+fn field(stead: &Stead, object: &str, path: &str) -> Result<String, TargetAbsent> {
+    let output = stead.try_run(&format!("get {object} -o jsonpath='{{{path}}}'"));
+    let value = String::from_utf8_lossy(&output.stdout).into_owned();
+    if output.status.success() && !value.is_empty() { Ok(value) } else { Err(TargetAbsent) }
 }
 
-fn shim(stead: &Stead, pod: &str) -> Result<Pid, Missed> {
-    shim_of(&field(stead, &format!("pod {pod}"), ".metadata.uid")?).ok_or(Missed)
+fn shim(stead: &Stead, pod: &str) -> Result<Pid, TargetAbsent> {
+    shim_of(&field(stead, &format!("pod {pod}"), ".metadata.uid")?).ok_or(TargetAbsent)
 }
 
-fn end(process: Pid) {
+fn sigkill(process: Pid) {
     // It may have ended by itself just now.
     let _ = kill(process, Signal::SIGKILL);
 }
 
 /// The host's end of a pod's link: it is named after the pod's address.
-fn link(stead: &Stead, pod: &str) -> Result<String, Missed> {
+fn host_veth(stead: &Stead, pod: &str) -> Result<String, TargetAbsent> {
     let ip: Ipv4Addr = field(stead, &format!("pod {pod}"), ".status.podIP")?.parse().expect("an address");
-    let end = format!("{:08x}", ip.to_bits());
+    let suffix = format!("{:08x}", ip.to_bits());
     let links = std::fs::read_dir("/sys/class/net").expect("the machine's links").flatten();
     let mut names = links.filter_map(|link| link.file_name().into_string().ok());
-    names.find(|name| name.ends_with(&end)).ok_or(Missed)
+    names.find(|name| name.ends_with(&suffix)).ok_or(TargetAbsent)
 }
 
 fn set_link(link: &str, state: &str) -> bool {
@@ -180,19 +188,21 @@ fn set_link(link: &str, state: &str) -> bool {
 }
 
 /// Takes all room that is left in a pod's volume; answers with the file that has it.
-fn fill(stead: &Stead, pod: &str) -> Result<PathBuf, Missed> {
+fn fill(stead: &Stead, pod: &str) -> Result<PathBuf, TargetAbsent> {
     let volume = field(stead, &format!("pvc data-{pod}"), ".spec.volumeName")?;
-    let folder = PathBuf::from(field(stead, &format!("pv {volume}"), ".spec.local.path")?);
+    let dir = PathBuf::from(field(stead, &format!("pv {volume}"), ".spec.local.path")?);
     // In a folder of the machine's disk it would fill that.
-    if !folder.parent().is_some_and(|parent| parent.ends_with("mount")) {
-        return Err(Missed);
+    if !dir.parent().is_some_and(|parent| parent.ends_with("mount")) {
+        return Err(TargetAbsent);
     }
-    let room = statvfs(&folder).map_err(|_| Missed)?;
-    let path = folder.join("ballast");
-    let file = File::create(&path).map_err(|_| Missed)?;
-    let room = room.blocks_free() * room.fragment_size();
-    for part in 0..=room / PART {
-        if posix_fallocate(&file, (part * PART).cast_signed(), PART.cast_signed()).is_err() {
+    let free_space = statvfs(&dir).map_err(|_| TargetAbsent)?;
+    let path = dir.join("ballast");
+    let file = File::create(&path).map_err(|_| TargetAbsent)?;
+    let free_space = free_space.blocks_free() * free_space.fragment_size();
+    for chunk in 0..=free_space / FILL_CHUNK_BYTES {
+        if posix_fallocate(&file, (chunk * FILL_CHUNK_BYTES).cast_signed(), FILL_CHUNK_BYTES.cast_signed())
+            .is_err()
+        {
             return Ok(path);
         }
     }

@@ -2,7 +2,7 @@
 //! what its disk had not synced is gone.
 
 use crate::examples::{self, Writer, missing};
-use crate::harness::{Hosts, Machine, PATIENCE, Stead, until};
+use crate::harness::{Hosts, Stead, TIMEOUT_SECS, VirtualMachine, until};
 
 /// What the example etcd runs.
 const IMAGES: [&str; 2] = ["mirrored-coreos-etcd", "busybox"];
@@ -18,10 +18,10 @@ fn write(server: &Stead, written: &mut Vec<String>) {
 }
 
 /// Waits until all three servers are well, as a server has it.
-fn all_are_well(server: &Stead) {
+fn wait_until_all_healthy(server: &Stead) {
     until("three of three servers are well", || {
-        let said = server.try_run("why node/b");
-        String::from_utf8_lossy(&said.stdout).contains("(3 of 3 are well, and one can be lost)")
+        let output = server.try_run("why node/b");
+        String::from_utf8_lossy(&output.stdout).contains("(3 of 3 are well, and one can be lost)")
     });
 }
 
@@ -34,14 +34,14 @@ fn server_rejoins_after_a_power_cut_without_losing_writes() {
     a.run("store move etcd");
     let line = format!("{} --control-plane", a.run("node token").trim_end());
     let b = hosts.join(1, &line, &IMAGES, &[]);
-    let socket = hosts.socket();
-    let begin = format!("{} --pod-cidr={}", line.trim_start_matches("stead "), socket.pod_cidr());
-    let Some(mut machine) = Machine::new(socket, &["etcd"], &IMAGES, &begin) else { return };
+    let socket = hosts.vm_port();
+    let join_command = format!("{} --pod-cidr={}", line.trim_start_matches("stead "), socket.pod_cidr());
+    let Some(mut vm) = VirtualMachine::new(socket, &["etcd"], &IMAGES, &join_command) else { return };
     println!("c is a machine of its own: it starts, and joins a and b");
-    let (console, _) = machine.switch_on();
+    let (console, _) = vm.boot();
     b.wait("condition=Ready", "node/c");
     b.apply_example("etcd/etcd.yaml");
-    b.run(&format!("rollout status sts/etcd --timeout={PATIENCE}s"));
+    b.run(&format!("rollout status sts/etcd --timeout={TIMEOUT_SECS}s"));
     let members = b.run(
         r#"get pods -l app=etcd -o jsonpath='{range .items[*]}{.spec.nodeName} {.metadata.name}{"\n"}{end}'"#,
     );
@@ -50,30 +50,30 @@ fn server_rejoins_after_a_power_cut_without_losing_writes() {
     // An emulated member would fall behind a client that writes as fast as the others can.
     let write_slowly = format!("sleep 0.2; {}", examples::etcd::WRITE);
     let writer = Writer::start_on("b", &b, "writer", "busybox:latest", &write_slowly);
-    all_are_well(&b);
+    wait_until_all_healthy(&b);
 
     let mut written = Vec::new();
     (0..5).for_each(|_| write(&b, &mut written));
     drop(console);
     println!("c has lost its power");
     (0..5).for_each(|_| write(&b, &mut written));
-    let acknowledged = writer.acknowledged_past(writer.acknowledged_past(0));
+    let acknowledged = writer.wait_for_ack_after(writer.wait_for_ack_after(0));
 
     // It comes back by itself, with the same pod: nobody has taken its place.
-    let (_console, _) = machine.switch_on();
+    let (_console, _) = vm.boot();
     b.wait("jsonpath={.status.containerStatuses[0].restartCount}=1", &format!("pod/{member}"));
     b.wait("condition=Ready", &format!("pod/{member}"));
     assert_eq!(b.field(&format!("pod/{member}"), ".metadata.uid"), uid);
-    all_are_well(&b);
+    wait_until_all_healthy(&b);
 
     println!("c is back, and a is cut off");
     // Without the first machine, everything hangs on the one that was away.
-    hosts[0].set_cable(false);
+    hosts[0].set_link_up(false);
     write(&b, &mut written);
-    let last = writer.acknowledged_past(acknowledged + 10);
+    let last = writer.wait_for_ack_after(acknowledged + 10);
     writer.finish();
-    let found = b.run(&format!("get {} -o name", written.join(" ")));
-    assert_eq!(found.lines().collect::<Vec<_>>(), written);
+    let listed = b.run(&format!("get {} -o name", written.join(" ")));
+    assert_eq!(listed.lines().collect::<Vec<_>>(), written);
     // Asked for what it has itself, without the others.
     until("the member has every write", || {
         // The node finds the server that leads now a moment later.
@@ -81,5 +81,5 @@ fn server_rejoins_after_a_power_cut_without_losing_writes() {
         missing(last, &String::from_utf8_lossy(&copy.stdout)).is_empty()
     });
     println!("{} objects and {last} rows were acknowledged, and all are there", written.len());
-    hosts[0].set_cable(true);
+    hosts[0].set_link_up(true);
 }

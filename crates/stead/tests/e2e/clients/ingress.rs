@@ -11,9 +11,9 @@ use k8s_openapi::api::rbac::v1::Role;
 use kube::config::Kubeconfig;
 use serde_json::{Value, json};
 
+use super::client_binary;
 use super::connections::{get, line, serve};
-use super::program;
-use crate::harness::{Followed, Home, PATIENCE};
+use crate::harness::{StreamingCommand, TIMEOUT_SECS, TestNamespace};
 
 /// What Traefik asks for in one namespace, and no more.
 fn role() -> Value {
@@ -25,16 +25,16 @@ fn role() -> Value {
 }
 
 /// Traefik as the service account `traefik`, which serves at the port.
-fn traefik(home: &Home, program: std::path::PathBuf, port: u16) -> Followed {
-    home.create::<ServiceAccount>(json!({"metadata": {"name": "traefik"}}));
-    home.create::<Role>(role());
-    home.run(&format!(
+fn traefik(fixture: &TestNamespace, program: std::path::PathBuf, port: u16) -> StreamingCommand {
+    fixture.create::<ServiceAccount>(json!({"metadata": {"name": "traefik"}}));
+    fixture.create::<Role>(role());
+    fixture.run(&format!(
         "create rolebinding traefik --role=traefik --serviceaccount={}:traefik",
-        home.namespace()
+        fixture.namespace()
     ));
-    let kubeconfig = Kubeconfig::read_from(home.kubeconfig()).expect("stead's kubeconfig");
+    let kubeconfig = Kubeconfig::read_from(fixture.kubeconfig()).expect("stead's kubeconfig");
     let server = kubeconfig.clusters[0].cluster.as_ref().and_then(|cluster| cluster.server.clone());
-    let ca = home.kubeconfig().with_file_name("pki").join("ca.crt");
+    let ca = fixture.kubeconfig().with_file_name("pki").join("ca.crt");
     let mut command = Command::new(program);
     // It would go by that, and be somebody else.
     command.env_remove("KUBECONFIG");
@@ -46,47 +46,49 @@ fn traefik(home: &Home, program: std::path::PathBuf, port: u16) -> Followed {
     command.arg(format!("--entrypoints.web.address=127.0.0.1:{port}"));
     let provider = [
         ("endpoint", server.expect("an address")),
-        ("token", home.run("create token traefik").trim().to_owned()),
+        ("token", fixture.run("create token traefik").trim().to_owned()),
         ("certauthfilepath", ca.display().to_string()),
-        ("namespaces", home.namespace().to_owned()),
+        ("namespaces", fixture.namespace().to_owned()),
         ("disableclusterscoperesources", "true".to_owned()),
         ("ingressendpoint.ip", "127.0.0.1".to_owned()),
     ];
     command.args(provider.map(|(name, value)| format!("--providers.kubernetesingress.{name}={value}")));
-    Followed::new("traefik", command)
+    StreamingCommand::new("traefik", command)
 }
 
 #[test]
-fn an_ingress_controller_of_others_serves_what_stead_stores() {
-    let Some(program) = program("traefik") else { return };
-    let home = Home::new("client-ingress");
-    serve(&home);
-    home.create::<Service>(json!({"metadata": {"name": "web"},
+fn third_party_ingress_controller_serves_ingress() {
+    let Some(program) = client_binary("traefik") else { return };
+    let fixture = TestNamespace::new("client-ingress");
+    serve(&fixture);
+    fixture.create::<Service>(json!({"metadata": {"name": "web"},
         "spec": {"selector": {"app": "web"}, "ports": [{"port": 80, "targetPort": 8080}]}}));
-    let port =
-        TcpListener::bind("127.0.0.1:0").and_then(|held| held.local_addr()).expect("a free port").port();
-    let _traefik = traefik(&home, program, port);
+    let port = TcpListener::bind("127.0.0.1:0")
+        .and_then(|listener| listener.local_addr())
+        .expect("a free port")
+        .port();
+    let _traefik = traefik(&fixture, program, port);
     let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
-    home.create::<Ingress>(json!({"metadata": {"name": "web"},
+    fixture.create::<Ingress>(json!({"metadata": {"name": "web"},
         "spec": {"rules": [{"http": {"paths": [{"path": "/", "pathType": "Prefix", "backend": backend}]}}]}}));
-    let served = home.until_one("web", "it says where it is served", |ingress: &Ingress| {
+    let served = fixture.watch_object_until("web", "it says where it is served", |ingress: &Ingress| {
         let status = ingress.status.as_ref().and_then(|status| status.load_balancer.as_ref());
-        let places = status.and_then(|balancer| balancer.ingress.as_ref()).into_iter().flatten();
-        places.filter_map(|place| place.ip.as_deref()).eq(["127.0.0.1"])
+        let addresses = status.and_then(|balancer| balancer.ingress.as_ref()).into_iter().flatten();
+        addresses.filter_map(|address| address.ip.as_deref()).eq(["127.0.0.1"])
     });
     let managers = served.metadata.managed_fields.unwrap_or_default();
     let writer = managers.iter().find(|entry| entry.subresource.as_deref() == Some("status"));
     assert_eq!(writer.and_then(|entry| entry.manager.as_deref()), Some("traefik"));
     // It serves what it has heard of a moment later.
-    let late = Instant::now() + Duration::from_secs(PATIENCE);
-    let until = |code: &str| loop {
-        let (first, answer) = get(port, "/");
-        if first.contains(code) {
-            return answer;
+    let deadline = Instant::now() + Duration::from_secs(TIMEOUT_SECS);
+    let wait_for_status = |code: &str| loop {
+        let (status_line, response) = get(port, "/");
+        if status_line.contains(code) {
+            return response;
         }
-        assert!(Instant::now() < late, "{first}");
+        assert!(Instant::now() < deadline, "{status_line}");
     };
-    assert_eq!(line(&mut until(" 200 ")), "a page\n");
-    home.delete::<Ingress>("web");
-    until(" 404 ");
+    assert_eq!(line(&mut wait_for_status(" 200 ")), "a page\n");
+    fixture.delete::<Ingress>("web");
+    wait_for_status(" 404 ");
 }

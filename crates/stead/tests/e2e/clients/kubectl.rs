@@ -6,11 +6,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-use super::{kubectls, program, said};
-use crate::harness::{Home, Stead, command};
+use super::{client_binary, kubectls, successful_stdout};
+use crate::harness::{Stead, TestNamespace, command};
 
 /// The day's work; `|` leads into what the client reads.
-const WORK: &[&str] = &[
+const COMMANDS: &[&str] = &[
     "apply -f set.yaml",
     "apply -f set.yaml",
     "rollout status sts/db --timeout=60s",
@@ -103,78 +103,81 @@ spec:
 
 /// What `kubectl diff` compares with. Old ones show who wrote which field and when: whether two wrote in the same
 /// second would change what the rest looks like.
-const COMPARE: &str = "#!/bin/sh\nsed -i '/^    time: /d' \"$1\"/* \"$2\"/*\nexec diff -u -N \"$1\" \"$2\"\n";
+const DIFF_SCRIPT: &str =
+    "#!/bin/sh\nsed -i '/^    time: /d' \"$1\"/* \"$2\"/*\nexec diff -u -N \"$1\" \"$2\"\n";
 
 /// Does the day's work in a namespace of its own, and answers with what was asked and what was said.
 fn transcript(kubectl: &Path, release: &str) -> String {
-    let home = Home::new(&format!("kubectl-{}", release.replace('.', "-")));
-    let folder = tempfile::tempdir().expect("a folder");
+    let fixture = TestNamespace::new(&format!("kubectl-{}", release.replace('.', "-")));
+    let dir = tempfile::tempdir().expect("a folder");
     for (name, text) in FILES {
-        std::fs::write(folder.path().join(name), text).expect("a file");
+        std::fs::write(dir.path().join(name), text).expect("a file");
     }
-    let compare = folder.path().join("compare");
-    std::fs::write(&compare, COMPARE).expect("a file");
+    let compare = dir.path().join("compare");
+    std::fs::write(&compare, DIFF_SCRIPT).expect("a file");
     std::fs::set_permissions(&compare, Permissions::from_mode(0o755)).expect("a program");
-    let mut page = String::new();
-    for line in WORK {
-        let (words, input) = line.split_once(" | ").unwrap_or((line, ""));
+    let mut log = String::new();
+    for line in COMMANDS {
+        let (args, input) = line.split_once(" | ").unwrap_or((line, ""));
         let mut command = Command::new(kubectl);
-        command.args(["-n", home.namespace()]).args(words.split(' ')).env("HOME", folder.path());
-        command.current_dir(folder.path()).env("KUBE_EDITOR", "sed -i s/blue/green/");
+        command.args(["-n", fixture.namespace()]).args(args.split(' ')).env("HOME", dir.path());
+        command.current_dir(dir.path()).env("KUBE_EDITOR", "sed -i s/blue/green/");
         command.env("KUBECTL_EXTERNAL_DIFF", &compare);
-        let output = home.feed(command, input);
-        let said = [output.stdout, output.stderr].concat();
-        page += &format!("$ kubectl {line}\n{}", without_chance(&String::from_utf8_lossy(&said)));
-        page += &output
+        let output = fixture.run_with_stdin(command, input);
+        let combined = [output.stdout, output.stderr].concat();
+        log += &format!("$ kubectl {line}\n{}", normalize(&String::from_utf8_lossy(&combined)));
+        log += &output
             .status
             .code()
             .filter(|code| *code != 0)
             .map(|c| format!("exit {c}\n"))
             .unwrap_or_default();
-        page += if page.ends_with('\n') { "" } else { "\n" };
+        log += if log.ends_with('\n') { "" } else { "\n" };
     }
-    page.replace(home.namespace(), "NAMESPACE")
+    log.replace(fixture.namespace(), "NAMESPACE")
 }
 
 /// Ages and times are what the clock makes of them, and waits say as much as there was to wait for.
-fn without_chance(text: &str) -> String {
+fn normalize(text: &str) -> String {
     let is_age = |word: &str| {
         let digits = word.trim_end_matches(['s', 'm', 'h']);
         digits.len() < word.len() && !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit())
     };
-    let differs = |key: &&str| ["time", "Timestamp", "resourceVersion"].iter().any(|end| key.ends_with(end));
-    let mut kept = String::new();
+    let is_volatile =
+        |key: &&str| ["time", "Timestamp", "resourceVersion"].iter().any(|end| key.ends_with(end));
+    let mut normalized = String::new();
     for line in text.lines().filter(|line| !line.starts_with("Waiting for ")) {
         // What two files are called that were compared, and when they were made.
         let file = ["diff -u ", "--- ", "+++ "].into_iter().find(|word| line.starts_with(word));
-        let key = line.split_once(": \"").map(|(key, _)| key).filter(differs);
+        let key = line.split_once(": \"").map(|(key, _)| key).filter(is_volatile);
         let age =
             line.rsplit(' ').next().filter(|word| is_age(word)).map(|age| &line[..line.len() - age.len()]);
-        kept += &match (file, key, age) {
+        normalized += &match (file, key, age) {
             (Some(word), ..) => word.trim_end().to_owned(),
             (_, Some(key), _) => format!("{key}: ANY"),
             (.., Some(rest)) => format!("{rest}AGE"),
             _ => line.to_owned(),
         };
-        kept.push('\n');
+        normalized.push('\n');
     }
-    kept
+    normalized
 }
 
 /// The release of a kubectl: `1.32`.
 fn release(kubectl: &Path) -> String {
-    let text =
-        said(&Command::new(kubectl).args(["version", "--client", "-o", "json"]).output().expect("it runs"));
+    let text = successful_stdout(
+        &Command::new(kubectl).args(["version", "--client", "-o", "json"]).output().expect("it runs"),
+    );
     let version: serde_json::Value = serde_json::from_str(&text).expect("JSON");
-    let said = |field: &str| version["clientVersion"][field].as_str().unwrap_or_default().to_owned();
-    format!("{}.{}", said("major"), said("minor").trim_end_matches('+'))
+    let version_field = |field: &str| version["clientVersion"][field].as_str().unwrap_or_default().to_owned();
+    format!("{}.{}", version_field("major"), version_field("minor").trim_end_matches('+'))
 }
 
-fn works_as_ever(name: &str) {
-    let Some(kubectl) = program(name) else { return };
+fn assert_matches_snapshot(name: &str) {
+    let Some(kubectl) = client_binary(name) else { return };
     let release = release(&kubectl);
-    let page = format!("tests/e2e/clients/snapshots/e2e__clients__kubectl__kubectl {release}.snap");
-    if !Path::new(env!("CARGO_MANIFEST_DIR")).join(page).exists() {
+    let snapshot_path = format!("tests/e2e/clients/snapshots/e2e__clients__kubectl__kubectl {release}.snap");
+    if !Path::new(env!("CARGO_MANIFEST_DIR")).join(snapshot_path).exists() {
         println!("skipped: there is no expected output for this distribution's kubectl {release}");
         return;
     }
@@ -182,22 +185,22 @@ fn works_as_ever(name: &str) {
 }
 
 #[test]
-fn the_kubectl_of_the_distribution_works_as_ever() {
-    works_as_ever("kubectl-debian");
+fn distribution_kubectl_matches_snapshot() {
+    assert_matches_snapshot("kubectl-debian");
 }
 
 #[test]
-fn kubectl_1_32_works_as_ever() {
-    works_as_ever("kubectl-1.32");
+fn kubectl_1_32_matches_snapshot() {
+    assert_matches_snapshot("kubectl-1.32");
 }
 
 #[test]
-fn kubectl_1_36_works_as_ever() {
-    works_as_ever("kubectl-1.36");
+fn kubectl_1_36_matches_snapshot() {
+    assert_matches_snapshot("kubectl-1.36");
 }
 
 #[test]
-fn each_kubectl_drains_the_node_and_lets_pods_back() {
+fn each_kubectl_drains_and_uncordons_node() {
     let stead = Stead::start("drain", &["busybox"]);
     stead.apply(FILES[0].1);
     let node = stead.run("get nodes -o name");
@@ -206,15 +209,19 @@ fn each_kubectl_drains_the_node_and_lets_pods_back() {
         let run = |line: &str| {
             let mut command = Command::new(kubectl);
             command.args(line.split(' ')).env("KUBECONFIG", stead.kubeconfig());
-            said(&command::run(&mut command))
+            successful_stdout(&command::run(&mut command))
         };
         run("rollout status sts/db --timeout=60s");
         let drained = run(&format!("drain {node} --timeout=60s"));
         assert!(drained.contains("pod/db-0 evicted") && drained.contains("pod/db-1 evicted"), "{drained}");
         assert_eq!(stead.field("pod/db-0", ".spec.nodeName"), "", "the node takes nobody");
-        let told = run(&format!("describe node {node}"));
+        let description = run(&format!("describe node {node}"));
         for reason in ["Starting", "NodeReady", "NodeNotSchedulable"] {
-            assert!(told.contains(&format!("  {reason} ")), "{}: no {reason}: {told}", kubectl.display());
+            assert!(
+                description.contains(&format!("  {reason} ")),
+                "{}: no {reason}: {description}",
+                kubectl.display()
+            );
         }
         run(&format!("uncordon {node}"));
     }

@@ -8,53 +8,53 @@ mod kubectl;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use crate::harness::Home;
+use crate::harness::TestNamespace;
 
 /// The folder of the clients.
-pub(crate) fn clients() -> PathBuf {
-    let folder = std::env::var_os("STEAD_CLIENTS");
-    folder.expect("STEAD_CLIENTS names the clients' folder: run the tests with `cargo xtask test`").into()
+pub(crate) fn clients_dir() -> PathBuf {
+    let dir = std::env::var_os("STEAD_CLIENTS");
+    dir.expect("STEAD_CLIENTS names the clients' folder: run the tests with `cargo xtask test`").into()
 }
 
 /// A program that somebody else built, where it is to be had: those of a package for x86-64 are there always.
-pub(crate) fn program(name: &str) -> Option<PathBuf> {
-    let program = clients().join("bin").join(name);
-    if program.exists() {
-        return Some(program);
+pub(crate) fn client_binary(name: &str) -> Option<PathBuf> {
+    let binary = clients_dir().join("bin").join(name);
+    if binary.exists() {
+        return Some(binary);
     }
-    let may_lack = name == "kubectl-debian" || cfg!(not(target_arch = "x86_64"));
-    assert!(may_lack, "{} is missing, or a link that leads nowhere", program.display());
+    let is_optional = name == "kubectl-debian" || cfg!(not(target_arch = "x86_64"));
+    assert!(is_optional, "{} is missing, or a link that leads nowhere", binary.display());
     println!("skipped: {name} is not packaged for this machine");
     None
 }
 
 /// All kubectls that this machine has.
 fn kubectls() -> Vec<PathBuf> {
-    ["kubectl-debian", "kubectl-1.32", "kubectl-1.36"].into_iter().filter_map(program).collect()
+    ["kubectl-debian", "kubectl-1.32", "kubectl-1.36"].into_iter().filter_map(client_binary).collect()
 }
 
-fn name_of(program: &Path) -> String {
-    program.file_name().expect("a name").to_string_lossy().into_owned()
+fn name_of(binary: &Path) -> String {
+    binary.file_name().expect("a name").to_string_lossy().into_owned()
 }
 
 /// What a program prints that runs a script against a namespace.
-fn script(home: &Home, program: PathBuf, words: &[&str], script: &str) -> String {
-    let mut command = Command::new(program);
-    command.args(words).arg("-").arg(home.namespace()).current_dir(clients().join("node"));
-    let output = home.feed(command, script);
-    said(&output)
+fn run_script(fixture: &TestNamespace, binary: PathBuf, args: &[&str], script: &str) -> String {
+    let mut command = Command::new(binary);
+    command.args(args).arg("-").arg(fixture.namespace()).current_dir(clients_dir().join("node"));
+    let output = fixture.run_with_stdin(command, script);
+    successful_stdout(&output)
 }
 
-pub(crate) fn said(output: &Output) -> String {
+pub(crate) fn successful_stdout(output: &Output) -> String {
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
     text
 }
 
 #[test]
-fn the_python_client_makes_watches_patches_runs_and_deletes() {
-    let home = Home::new("client-python");
-    let text = script(&home, clients().join("python/bin/python"), &[], include_str!("python.py"));
+fn python_client_creates_watches_patches_execs_and_deletes() {
+    let fixture = TestNamespace::new("client-python");
+    let text = run_script(&fixture, clients_dir().join("python/bin/python"), &[], include_str!("python.py"));
     insta::assert_snapshot!(text, @r#"
     release v1.36.0
     made db with 2 replicas, by py
@@ -78,9 +78,9 @@ fn the_python_client_makes_watches_patches_runs_and_deletes() {
 }
 
 #[test]
-fn the_javascript_client_makes_watches_patches_runs_and_deletes() {
-    let home = Home::new("client-javascript");
-    let text = script(&home, "node".into(), &["--input-type=module"], include_str!("javascript.mjs"));
+fn javascript_client_creates_watches_patches_execs_and_deletes() {
+    let fixture = TestNamespace::new("client-javascript");
+    let text = run_script(&fixture, "node".into(), &["--input-type=module"], include_str!("javascript.mjs"));
     insta::assert_snapshot!(text, @r#"
     made db with 2 replicas
     again: 409 AlreadyExists
@@ -98,23 +98,23 @@ fn the_javascript_client_makes_watches_patches_runs_and_deletes() {
 
 #[test]
 fn helm_installs_tests_upgrades_rolls_back_and_uninstalls() {
-    let Some(program) = program("helm") else { return };
-    let home = Home::new("client-helm");
+    let Some(binary) = client_binary("helm") else { return };
+    let fixture = TestNamespace::new("client-helm");
     let chart = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/clients/chart");
     let state = tempfile::tempdir().expect("a folder");
     let helm = |line: &str| {
-        let mut command = Command::new(&program);
-        command.args(line.split(' ')).args(["--namespace", home.namespace()]).env("HOME", state.path());
+        let mut command = Command::new(&binary);
+        command.args(line.split(' ')).args(["--namespace", fixture.namespace()]).env("HOME", state.path());
         command.current_dir(chart);
-        said(&home.feed(command, ""))
+        successful_stdout(&fixture.run_with_stdin(command, ""))
     };
-    let colour = || home.run("get configmap db -o jsonpath={.data.colour}");
+    let colour = || fixture.run("get configmap db -o jsonpath={.data.colour}");
     helm("install db . --wait --timeout 60s");
     let tested = helm("test db --logs --timeout 60s");
     assert!(tested.contains("Phase:          Succeeded") && tested.contains("red"), "{tested}");
     helm("upgrade db . --set replicas=2,colour=blue --wait --timeout 60s");
     assert_eq!(
-        (colour().as_str(), home.run("get sts db -o jsonpath={.status.readyReplicas}").as_str()),
+        (colour().as_str(), fixture.run("get sts db -o jsonpath={.status.readyReplicas}").as_str()),
         ("blue", "2")
     );
     helm("rollback db 1 --wait --timeout 60s");
@@ -122,22 +122,31 @@ fn helm_installs_tests_upgrades_rolls_back_and_uninstalls() {
     let history = helm("history db -o json");
     assert_eq!(history.matches("\"revision\"").count(), 3, "{history}");
     helm("uninstall db --wait --timeout 60s");
-    assert_eq!(home.run("get sts,svc,configmap -o name"), "configmap/kube-root-ca.crt\n");
+    assert_eq!(fixture.run("get sts,svc,configmap -o name"), "configmap/kube-root-ca.crt\n");
 }
 
 #[test]
 fn helm_waits_for_the_jobs_of_its_hooks_and_for_a_daemon_set() {
-    let Some(program) = program("helm") else { return };
-    let home = Home::new("client-hooks");
+    let Some(binary) = client_binary("helm") else { return };
+    let fixture = TestNamespace::new("client-hooks");
     let chart = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/clients/hooks");
     let state = tempfile::tempdir().expect("a folder");
-    let mut command = Command::new(&program);
-    command.args(["install", "web", chart, "--wait", "--timeout", "120s", "--namespace", home.namespace()]);
+    let mut command = Command::new(&binary);
+    command.args([
+        "install",
+        "web",
+        chart,
+        "--wait",
+        "--timeout",
+        "120s",
+        "--namespace",
+        fixture.namespace(),
+    ]);
     command.env("HOME", state.path());
-    let told = said(&home.feed(command, ""));
-    assert!(told.contains("STATUS: deployed"), "{told}");
-    assert_eq!(home.run("get ds web-agent -o jsonpath={.status.numberAvailable}"), "1");
+    let output = successful_stdout(&fixture.run_with_stdin(command, ""));
+    assert!(output.contains("STATUS: deployed"), "{output}");
+    assert_eq!(fixture.run("get ds web-agent -o jsonpath={.status.numberAvailable}"), "1");
     // The one before stays until the next time, the one after went when it had succeeded.
-    assert_eq!(home.run("get jobs -o name"), "job.batch/web-before\n");
-    assert_eq!(home.run("logs job/web-before"), "ready to begin\n");
+    assert_eq!(fixture.run("get jobs -o name"), "job.batch/web-before\n");
+    assert_eq!(fixture.run("logs job/web-before"), "ready to begin\n");
 }

@@ -26,8 +26,8 @@ fn unenforceable_and_unbounded_pods_are_refused_with_an_explanation() {
     stead.apply(&cases.map(|(name, container, spec, _)| pod(name, container, spec)).concat());
     for (name, _, _, expected) in cases {
         poll(|| {
-            let why = stead.run(&format!("why pod/{name}"));
-            if why.contains(expected) { Ok(()) } else { Err(why) }
+            let cause = stead.run(&format!("why pod/{name}"));
+            if cause.contains(expected) { Ok(()) } else { Err(cause) }
         });
         assert_eq!(stead.field(&format!("pod {name}"), ".status.phase"), "Pending");
     }
@@ -45,7 +45,7 @@ fn extreme_grace_periods_are_honored(stead: &Stead) {
          while true; do sleep 1000 & wait; done\"]}}]}}}}"
     ));
     stead.wait("jsonpath={.status.phase}=Running", "pod/grace");
-    stead.says("grace", "term");
+    stead.expect_first_log_line("grace", "term");
     stead.run("delete pod grace --wait=false");
     assert!(stead.field("pod grace", ".metadata.deletionTimestamp").as_str() > "2100");
     stead.run("delete pod grace --grace-period=1");

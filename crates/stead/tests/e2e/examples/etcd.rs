@@ -1,6 +1,6 @@
 //! Three members of etcd, which make a quorum, lose it, and find it again.
 
-use super::{Example, Writer, none_is_missing, until};
+use super::{Example, Writer, assert_no_lost_writes, until};
 use crate::harness::{Stead, poll};
 
 /// Writes `$n` through etcd's JSON gateway.
@@ -9,7 +9,7 @@ pub(crate) const WRITE: &str = "timeout 1 wget -q -O - --post-data \
 
 /// All that was written, asked from a member. One that has just come back may still count as Ready while it finds out
 /// who leads.
-pub(crate) fn held(stead: &Stead, member: &str) -> String {
+pub(crate) fn stored_keys(stead: &Stead, member: &str) -> String {
     poll(|| etcdctl(stead, member, "get w --prefix --keys-only"))
 }
 
@@ -22,7 +22,7 @@ fn etcdctl(stead: &Stead, member: &str, arguments: &str) -> Result<String, Strin
 
 /// Takes a member that is to go for good out of the cluster, as README.md says. Answers whether it is out: who has not
 /// joined yet would do so afterwards.
-pub(crate) fn leave(stead: &Stead, member: &str) -> bool {
+pub(crate) fn remove_member(stead: &Stead, member: &str) -> bool {
     let joined = format!("get pod {member} -o jsonpath='{{.status.initContainerStatuses[0].ready}}'");
     if stead.try_run(&joined).stdout != b"true" {
         return false;
@@ -53,60 +53,60 @@ fn id(stead: &Stead, member: &str) -> String {
 /// The pod that leads.
 fn leader(stead: &Stead) -> String {
     let status = stead.run("exec etcd-0 -- etcdctl endpoint status --cluster");
-    let leads = |line: &&str| line.split(", ").nth(4) == Some("true");
-    let line = status.lines().find(leads).unwrap_or_else(|| panic!("nobody leads: {status}"));
+    let is_leader = |line: &&str| line.split(", ").nth(4) == Some("true");
+    let line = status.lines().find(is_leader).unwrap_or_else(|| panic!("nobody leads: {status}"));
     line.trim_start_matches("http://").split('.').next().expect("a name").to_owned()
 }
 
 #[test]
-fn writes_go_on_without_the_leader_and_a_member_that_lost_its_data_joins_again() {
+fn writes_survive_leader_loss_and_wiped_member_rejoins() {
     let example = Example::start("etcd");
     let stead = &example.stead;
-    example.rolled_out("etcd");
+    example.wait_for_rollout("etcd");
     assert_eq!(members(stead), ["etcd-0", "etcd-1", "etcd-2"]);
     let writer = Writer::start(stead, "writer", "busybox:latest", WRITE);
 
     let killed = leader(stead);
     stead.run(&format!("delete pod {killed} --grace-period=0 --force"));
-    writer.acknowledged_past(writer.acknowledged_past(0) + 20);
-    stead.comes_back(&killed);
+    writer.wait_for_ack_after(writer.wait_for_ack_after(0) + 20);
+    stead.wait_for_pod_ready(&killed);
     assert_ne!(leader(stead), killed, "another was elected");
 
-    let lost = id(stead, "etcd-2");
+    let old_id = id(stead, "etcd-2");
     stead.run("delete pvc data-etcd-2 --wait=false");
     stead.replace_pod("etcd-2");
     until("etcd-2 is a member again", || members(stead) == ["etcd-0", "etcd-1", "etcd-2"]);
-    assert_ne!(id(stead, "etcd-2"), lost, "it joined as somebody new");
+    assert_ne!(id(stead, "etcd-2"), old_id, "it joined as somebody new");
     let last = writer.finish();
     // Asked for what it has itself, without the others.
     let copy = stead.run("exec etcd-2 -- etcdctl get w --prefix --keys-only --consistency=s");
-    none_is_missing(last, &copy);
+    assert_no_lost_writes(last, &copy);
 }
 
 #[test]
-fn a_cluster_grows_by_scaling_and_comes_back_after_it_lost_its_quorum() {
+fn cluster_scales_up_and_recovers_from_quorum_loss() {
     let example = Example::start("etcd");
     let stead = &example.stead;
-    example.rolled_out("etcd");
+    example.wait_for_rollout("etcd");
     let writer = Writer::start(stead, "writer", "busybox:latest", WRITE);
     stead.run("scale statefulset etcd --replicas=5");
-    example.rolled_out("etcd");
+    example.wait_for_rollout("etcd");
     assert_eq!(members(stead), ["etcd-0", "etcd-1", "etcd-2", "etcd-3", "etcd-4"]);
 
     // Three of five find no node, and one of these, which was there from the first, comes back without its data: while
     // nobody leads, it may not take that for a first start.
-    let lost = id(stead, "etcd-2");
+    let old_id = id(stead, "etcd-2");
     let node = stead.field("nodes", ".items[0].metadata.name");
     stead.run(&format!("patch node {node} -p '{{\"spec\":{{\"unschedulable\":true}}}}'"));
     stead.run("delete pvc data-etcd-2 --wait=false");
     stead.run("delete pod etcd-2 etcd-3 etcd-4");
     stead.wait("condition=Ready=false", "pod/etcd-0");
-    let refusals = writer.refusals();
-    until("writes are refused", || writer.refusals() > refusals);
+    let failed_writes = writer.failed_attempts();
+    until("writes are refused", || writer.failed_attempts() > failed_writes);
     stead.run(&format!("patch node {node} -p '{{\"spec\":{{\"unschedulable\":false}}}}'"));
-    example.rolled_out("etcd");
-    assert_ne!(id(stead, "etcd-2"), lost, "it joined as somebody new");
-    writer.acknowledged_past(writer.acknowledged_past(0));
+    example.wait_for_rollout("etcd");
+    assert_ne!(id(stead, "etcd-2"), old_id, "it joined as somebody new");
+    writer.wait_for_ack_after(writer.wait_for_ack_after(0));
     let last = writer.finish();
-    none_is_missing(last, &held(stead, "etcd-0"));
+    assert_no_lost_writes(last, &stored_keys(stead, "etcd-0"));
 }

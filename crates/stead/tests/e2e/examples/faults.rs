@@ -114,9 +114,9 @@ fn every_replicated_example_has_every_case() {
         (Fault::LoseVolume, "primary"),
         (Fault::LoseVolumeStopped, "primary"),
     ];
-    for folder in fs::read_dir(example("")).expect("examples/").flatten() {
-        let name = folder.file_name().to_string_lossy().into_owned();
-        if !folder.path().is_dir() || NOT_REPLICATED.contains(&&*name) {
+    for dir in fs::read_dir(example("")).expect("examples/").flatten() {
+        let name = dir.file_name().to_string_lossy().into_owned();
+        if !dir.path().is_dir() || NOT_REPLICATED.contains(&&*name) {
             continue;
         }
         assert!(REPLICATED.contains(&&*name.replace('-', "_")), "add {name} to matrix! or NOT_REPLICATED");

@@ -1,18 +1,18 @@
 //! Brokers whose id is their ordinal, each with a log of its own.
 
-use super::{Example, Writer, is_online, nats, none_is_missing, until};
+use super::{Example, Writer, assert_no_lost_writes, is_online, nats, until};
 use crate::harness::{Stead, example};
 
 /// The image that the manifest names.
 const IMAGE: &str = "image: apache/kafka:4.2.0";
 
 /// Runs NATS with what the manifest tells Kafka: an id, the peers, ports, and a folder for the log.
-const STAND_IN: &str = "exec nats-server --name broker-$KAFKA_NODE_ID --port 9092 --jetstream \
+const STAND_IN_SCRIPT: &str = "exec nats-server --name broker-$KAFKA_NODE_ID --port 9092 --jetstream \
     --store_dir $KAFKA_LOG_DIRS --cluster_name $CLUSTER_ID --cluster nats://0.0.0.0:9093 \
     --routes $(echo $KAFKA_CONTROLLER_QUORUM_VOTERS | sed 's|[0-9]*@|nats://|g')";
 
 #[test]
-fn brokers_know_their_ids_and_peers_and_one_comes_back_with_its_log() {
+fn brokers_get_ids_and_peers_and_keep_their_log_after_deletion() {
     if is_online() {
         println!("skipped: a stand-in, where Kafka itself can be had");
         return;
@@ -24,7 +24,7 @@ fn brokers_know_their_ids_and_peers_and_one_comes_back_with_its_log() {
     stead.run(&format!("apply --dry-run=server -f '{}'", manifest.display()));
     let manifest = std::fs::read_to_string(manifest).expect("the manifest");
     assert!(manifest.contains(IMAGE));
-    let stand_in = format!("image: nats:with-shell\n        command: [sh, -c, {STAND_IN:?}]");
+    let stand_in = format!("image: nats:with-shell\n        command: [sh, -c, {STAND_IN_SCRIPT:?}]");
     stead.apply(&manifest.replace(IMAGE, &stand_in));
     stead.run("rollout status statefulset/kafka");
 
@@ -34,11 +34,11 @@ fn brokers_know_their_ids_and_peers_and_one_comes_back_with_its_log() {
         until("each broker has a copy", || info().contains(&format!("\"broker-{id}\"")));
     }
     stead.run("delete pod kafka-1 --grace-period=0 --force");
-    writer.acknowledged_past(writer.acknowledged_past(0) + 20);
-    stead.comes_back("kafka-1");
-    until("its log is whole", || nats::has_whole_copies(&info()));
-    let last = writer.acknowledged_past(0);
-    none_is_missing(last, &nats::info(&stead, "kafka-1.kafka 9092"));
+    writer.wait_for_ack_after(writer.wait_for_ack_after(0) + 20);
+    stead.wait_for_pod_ready("kafka-1");
+    until("its log is whole", || nats::are_replicas_current(&info()));
+    let last = writer.wait_for_ack_after(0);
+    assert_no_lost_writes(last, &nats::info(&stead, "kafka-1.kafka 9092"));
 }
 
 #[test]
@@ -48,11 +48,11 @@ fn a_topic_over_three_brokers_outlives_the_loss_of_one() {
         return;
     }
     let example = Example::start("kafka");
-    example.rolled_out("kafka");
-    let kafka = |words: &str| {
+    example.wait_for_rollout("kafka");
+    let kafka = |args: &str| {
         example.stead.shell(
             "kafka-0",
-            &format!("/opt/kafka/bin/kafka-{words} --bootstrap-server kafka:9092 --topic writes"),
+            &format!("/opt/kafka/bin/kafka-{args} --bootstrap-server kafka:9092 --topic writes"),
         )
     };
     kafka("topics.sh --create --partitions 1 --replication-factor 3");
@@ -61,9 +61,9 @@ fn a_topic_over_three_brokers_outlives_the_loss_of_one() {
     let publish = format!("printf \"{numbers}\" | {publish} --bootstrap-server kafka:9092 --topic writes");
     example.stead.shell("kafka-0", &publish);
     example.stead.run("delete pod kafka-1 --grace-period=0 --force");
-    example.rolled_out("kafka");
+    example.wait_for_rollout("kafka");
     until("all replicas are in sync", || {
         kafka("topics.sh --describe --under-replicated-partitions").trim().is_empty()
     });
-    none_is_missing(100, &kafka("console-consumer.sh --from-beginning --max-messages 100"));
+    assert_no_lost_writes(100, &kafka("console-consumer.sh --from-beginning --max-messages 100"));
 }

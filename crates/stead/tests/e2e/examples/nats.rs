@@ -1,11 +1,11 @@
 //! Three NATS servers with one stream, of which each has a copy.
 
-use super::{Example, Writer, answer, none_is_missing, until};
+use super::{Example, Writer, assert_no_lost_writes, exec_with_retry, until};
 use crate::harness::Stead;
 
 /// Speaks NATS' own words to whom `nc -e` has connected it: asks a subject, and prints the answer, which comes to the
 /// subject that is called like this process. (Kubernetes makes one dollar of two in a command.)
-const ASK: &str = r#"
+const REQUEST_SCRIPT: &str = r#"
 read -r hello
 printf "CONNECT {}\r\nSUB ${$} 1\r\nPUB %s ${$} %d\r\n%s\r\n" "$1" ${#2} "$2"
 while read -r line; do
@@ -23,22 +23,26 @@ const STREAM: &str =
 /// Publishes `$n` to a server (`nats-client 4222`), and waits for the word that most copies have it. The first time it
 /// makes the stream.
 pub(crate) fn write(server: &str) -> String {
-    let ask = format!("timeout 3 nc {server} -e sh /tmp/ask");
+    let request = format!("timeout 3 nc {server} -e sh /tmp/ask");
     format!(
         "{{ {{ [ -e /tmp/ask ] || {{ cat > /tmp/ask; \
-         until {ask} \"\\$JS.API.STREAM.CREATE.writes\" \"{STREAM}\"; do sleep 0.1; done; }}; \
-         {ask} writes.w$n \"\"; }} <<\"END\"\n{ASK}END\n}} 2>&1"
+         until {request} \"\\$JS.API.STREAM.CREATE.writes\" \"{STREAM}\"; do sleep 0.1; done; }}; \
+         {request} writes.w$n \"\"; }} <<\"END\"\n{REQUEST_SCRIPT}END\n}} 2>&1"
     )
 }
 
 /// What a server says of the stream, asked from the writer's pod: who has copies, and all that was published.
 pub(crate) fn info(stead: &Stead, server: &str) -> String {
-    let (subject, all) = (r"\$JS.API.STREAM.INFO.writes", r#"{\"subjects_filter\":\">\"}"#);
-    answer(stead, "writer", &format!("timeout 10 nc {server} -e sh /tmp/ask \"{subject}\" \"{all}\" 2>&1"))
+    let (subject, filter) = (r"\$JS.API.STREAM.INFO.writes", r#"{\"subjects_filter\":\">\"}"#);
+    exec_with_retry(
+        stead,
+        "writer",
+        &format!("timeout 10 nc {server} -e sh /tmp/ask \"{subject}\" \"{filter}\" 2>&1"),
+    )
 }
 
 /// Whether the copies of the two servers that follow have all that the leader's has.
-pub(crate) fn has_whole_copies(info: &str) -> bool {
+pub(crate) fn are_replicas_current(info: &str) -> bool {
     info.matches("\"current\":true").count() == 2
 }
 
@@ -55,9 +59,9 @@ fn leader(info: impl Fn() -> String) -> String {
 }
 
 #[test]
-fn a_stream_goes_on_without_the_server_that_leads_it_which_comes_back_with_its_copy() {
+fn stream_survives_leader_loss_and_old_leader_catches_up() {
     let example = Example::start("nats");
-    example.rolled_out("nats");
+    example.wait_for_rollout("nats");
     let stead = &example.stead;
     let writer = Writer::start(stead, "writer", "busybox:latest", &write("nats-client 4222"));
     let info_of = |server: &str| info(stead, &format!("{server}.nats 4222"));
@@ -66,9 +70,9 @@ fn a_stream_goes_on_without_the_server_that_leads_it_which_comes_back_with_its_c
     }
     let leader = leader(|| info_of("nats-0"));
     stead.run(&format!("delete pod {leader} --grace-period=0 --force"));
-    writer.acknowledged_past(writer.acknowledged_past(0) + 20);
-    stead.comes_back(&leader);
-    until("all copies are whole", || has_whole_copies(&info_of("nats-0")));
-    let last = writer.acknowledged_past(0);
-    none_is_missing(last, &info_of(&leader));
+    writer.wait_for_ack_after(writer.wait_for_ack_after(0) + 20);
+    stead.wait_for_pod_ready(&leader);
+    until("all copies are whole", || are_replicas_current(&info_of("nats-0")));
+    let last = writer.wait_for_ack_after(0);
+    assert_no_lost_writes(last, &info_of(&leader));
 }

@@ -14,9 +14,9 @@ pub(super) fn sql(stead: &Stead, server: &str, query: &str) -> String {
 }
 
 #[test]
-fn each_of_the_seeds_servers_has_a_name_and_data_of_its_own() {
+fn each_server_has_its_own_name_and_data() {
     let example = Example::start("postgres");
-    example.rolled_out("postgres");
+    example.wait_for_rollout("postgres");
     for ordinal in 0..3 {
         let server = format!("postgres-{ordinal}");
         sql(&example.stead, &server, &format!("create table own as select {ordinal} as ordinal"));

@@ -4,9 +4,9 @@ use super::postgres::sql;
 use super::{Example, until};
 
 #[test]
-fn replicas_follow_the_primary_whose_clients_do_not_notice_that_they_are_updated() {
+fn replica_rollout_does_not_disturb_primary_clients() {
     let example = Example::start("postgres-replicated");
-    example.rolled_out("postgres");
+    example.wait_for_rollout("postgres");
     let stead = &example.stead;
     stead.shell("postgres-0", "PGPASSWORD=swordfish pgbench -h 127.0.0.1 -U postgres -i -q postgres 2>&1");
     stead.run(
@@ -14,25 +14,25 @@ fn replicas_follow_the_primary_whose_clients_do_not_notice_that_they_are_updated
          pgbench -h postgres-0.database -U postgres -n -c 2 -R 100 -P 1 -T 600 postgres",
     );
     stead.wait("condition=Ready", "pod/pgbench");
-    let goes_on = || {
+    let wait_for_progress = || {
         let log = stead.follow("logs pgbench -f --tail=0");
         while !log.line().starts_with("progress: ") {}
     };
-    goes_on();
+    wait_for_progress();
 
     // The partition keeps the primary as it is.
     stead.run("rollout restart statefulset/postgres");
-    example.rolled_out("postgres");
+    example.wait_for_rollout("postgres");
     stead.replace_pod("postgres-2");
-    goes_on();
-    let said = stead.run("logs pgbench");
-    assert!(!said.to_lowercase().contains("error") && !said.contains("aborted"), "{said}");
+    wait_for_progress();
+    let output = stead.run("logs pgbench");
+    assert!(!output.to_lowercase().contains("error") && !output.contains("aborted"), "{output}");
 
     stead.run("delete pod pgbench --grace-period=0 --force");
     let count = |server: &str| sql(stead, server, "select count(*) from pgbench_history");
     for replica in ["postgres-1", "postgres-2"] {
         until("a replica has what the primary has", || count(replica) == count("postgres-0"));
-        let said = sql(stead, replica, "delete from pgbench_history");
-        assert!(said.contains("cannot execute DELETE in a read-only transaction"), "{replica}: {said}");
+        let output = sql(stead, replica, "delete from pgbench_history");
+        assert!(output.contains("cannot execute DELETE in a read-only transaction"), "{replica}: {output}");
     }
 }

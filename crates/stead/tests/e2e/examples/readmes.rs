@@ -50,8 +50,8 @@ fn untested_commands(readme: &str) -> Vec<String> {
     let (commands, mut mentions) = parse(readme);
     // The folders `examples/NAME` and `images/NAME` define the valid arguments of these tasks.
     let is_task = |span: &str| {
-        let words = span.trim_end_matches(" --online").strip_prefix("cargo xtask ");
-        words.is_some_and(|words| example("..").join(words.replace(' ', "/")).is_dir())
+        let args = span.trim_end_matches(" --online").strip_prefix("cargo xtask ");
+        args.is_some_and(|args| example("..").join(args.replace(' ', "/")).is_dir())
     };
     mentions.retain(|span| command.is_match(span) && !commands.contains(span) && !is_task(span));
     mentions
@@ -60,16 +60,18 @@ fn untested_commands(readme: &str) -> Vec<String> {
 /// Pastes commands into a shell. A line that is marked as refused must fail.
 pub(super) fn run_commands(stead: &Stead, commands: &str) {
     let kubeconfig = stead.kubeconfig();
-    let stead = stead.client_of(Client::Stead, "");
+    let stead = stead.client_command(Client::Stead, "");
     let program = [stead.get_program()].into_iter().chain(stead.get_args());
-    let program: Vec<String> = program.map(|word| format!("'{}'", word.to_string_lossy())).collect();
+    let program: Vec<String> = program.map(|arg| format!("'{}'", arg.to_string_lossy())).collect();
     // A program instead of a function, so that `kill $!` reaches a command in the background.
     let scratch = tempfile::tempdir_in(crate::harness::root()).expect("a directory");
     let bin = scratch.path();
     let wrapper = format!("#!/bin/sh\nexec {} \"$@\"\n", program.join(" "));
     let mut install = std::process::Command::new("install");
     assert!(
-        command::feed(install.arg("/dev/stdin").arg(bin.join("stead")), wrapper.as_bytes()).status.success()
+        command::run_with_stdin(install.arg("/dev/stdin").arg(bin.join("stead")), wrapper.as_bytes())
+            .status
+            .success()
     );
     let mut script = format!("set -e -o pipefail\nPATH='{}':$PATH\n", bin.display());
     script +=
@@ -79,22 +81,23 @@ pub(super) fn run_commands(stead: &Stead, commands: &str) {
         println!("skipped: README commands that use nats-box need a registry");
     }
     for line in commands.lines().filter(|line| !(lacks_client && line.contains("box"))) {
-        let is_refused = line.ends_with("# is refused");
-        script += &if is_refused { format!("if {line}\nthen exit 1; fi\n") } else { format!("{line}\n") };
+        let must_fail = line.ends_with("# is refused");
+        script += &if must_fail { format!("if {line}\nthen exit 1; fi\n") } else { format!("{line}\n") };
     }
     // Some lines wait until something is so: what never comes is a failure, too.
     let mut shell = std::process::Command::new("timeout");
     shell.args(["900", "bash", "-xc"]).arg(&script).current_dir(example("").parent().expect("the project"));
     let output = shell.env("KUBECONFIG", kubeconfig).output().expect("bash runs");
-    let said = [output.stdout, output.stderr].map(|said| String::from_utf8_lossy(&said).into_owned());
-    assert!(output.status.success(), "{}\n{}", said[0], said[1]);
+    let streams =
+        [output.stdout, output.stderr].map(|streams| String::from_utf8_lossy(&streams).into_owned());
+    assert!(output.status.success(), "{}\n{}", streams[0], streams[1]);
 }
 
 #[test]
 fn every_readme_works_after_those_before_it() {
     let links = linked(&example(""), "[a-z-]+/README.md");
-    let folders = fs::read_dir(example("")).expect("examples/").flatten();
-    assert_eq!(links.len(), folders.filter(|folder| folder.path().join("README.md").exists()).count());
+    let dirs = fs::read_dir(example("")).expect("examples/").flatten();
+    assert_eq!(links.len(), dirs.filter(|dir| dir.path().join("README.md").exists()).count());
     let names = links.iter().map(|link| link.trim_end_matches("/README.md"));
     let selection = std::env::var("STEAD_README").ok();
     let names =

@@ -1,28 +1,30 @@
 //! Redis with Sentinels, which elect the server that takes writes.
 
-use super::failover::lose_primary;
-use super::{Example, Writer, none_is_missing, until};
+use super::failover::fail_over;
+use super::{Example, Writer, assert_no_lost_writes, until};
 
 /// A write counts when another server has it, too.
 const WRITE: &str = "[ \"$(printf \"sadd written w$n\\nwait 1 1000\\n\" | timeout 2 redis-cli -h redis | tail -n 1)\" \
     -ge 1 ] 2>&1";
 
 #[test]
-fn another_server_takes_over_with_every_write_that_was_copied() {
+fn failover_keeps_every_replicated_write() {
     let example = Example::start("redis-sentinel");
-    example.rolled_out("redis");
+    example.wait_for_rollout("redis");
     let stead = &example.stead;
     let primary = || stead.field("service/redis", r".spec.selector.statefulset\.kubernetes\.io/pod-name");
-    let ask = |pod: &str, words: &str| stead.run(&format!("exec {pod} -c redis -- redis-cli {words}"));
+    let redis_cli = |pod: &str, args: &str| stead.run(&format!("exec {pod} -c redis -- redis-cli {args}"));
     until("all Sentinels know each other", || {
-        ask("redis-0", "-p 26379 sentinel ckquorum redis").starts_with("OK 3 usable")
+        redis_cli("redis-0", "-p 26379 sentinel ckquorum redis").starts_with("OK 3 usable")
     });
     let writer = Writer::start(stead, "writer", "redis:7", WRITE);
 
-    let lost = lose_primary(stead, &writer, primary);
+    let old_primary = fail_over(stead, &writer, primary);
     let last = writer.finish();
-    none_is_missing(last, &ask(&primary(), "smembers written"));
-    until("the lost server follows", || ask(&lost, "scard written") == ask(&primary(), "scard written"));
-    let said = ask(&lost, "info replication");
-    assert!(said.contains("role:slave"), "{said}");
+    assert_no_lost_writes(last, &redis_cli(&primary(), "smembers written"));
+    until("the lost server follows", || {
+        redis_cli(&old_primary, "scard written") == redis_cli(&primary(), "scard written")
+    });
+    let info = redis_cli(&old_primary, "info replication");
+    assert!(info.contains("role:slave"), "{info}");
 }

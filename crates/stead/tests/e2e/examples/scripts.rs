@@ -22,7 +22,7 @@ fn shellcheck(shell: &str, script: &str) -> String {
     if !script.starts_with("#!") && !script.contains("# shellcheck shell=") {
         shellcheck.args(["--shell", shell]);
     }
-    let output = command::feed(shellcheck.arg("-"), script.as_bytes());
+    let output = command::run_with_stdin(shellcheck.arg("-"), script.as_bytes());
     assert!(output.status.success() || !output.stdout.is_empty(), "{output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
@@ -35,12 +35,11 @@ fn check_file(name: &str, text: &str) -> String {
 /// Checks the script in the `command` and `args` of a container, probe or hook.
 fn check_command(object: &Value) -> Option<String> {
     let lists = ["command", "args"].into_iter().filter_map(|key| object[key].as_array());
-    let words: Vec<&str> = lists.flatten().filter_map(|word| word.as_str()).collect();
-    let mut words = words.into_iter();
-    let shell =
-        words.find_map(|word| word.rsplit('/').next().filter(|name| ["sh", "bash"].contains(name)))?;
-    words.find(|word| word.starts_with('-') && word.contains('c'))?;
-    Some(shellcheck(shell, words.next()?))
+    let args: Vec<&str> = lists.flatten().filter_map(|arg| arg.as_str()).collect();
+    let mut args = args.into_iter();
+    let shell = args.find_map(|arg| arg.rsplit('/').next().filter(|name| ["sh", "bash"].contains(name)))?;
+    args.find(|arg| arg.starts_with('-') && arg.contains('c'))?;
+    Some(shellcheck(shell, args.next()?))
 }
 
 fn check_embedded(key: &str, value: &Value) -> String {

@@ -3,9 +3,9 @@
 use super::Example;
 
 #[test]
-fn each_server_answers_by_its_name_with_its_own_page() {
+fn each_server_serves_its_own_page_under_its_dns_name() {
     let example = Example::start("web");
-    example.rolled_out("web");
+    example.wait_for_rollout("web");
     for server in ["web-0", "web-1", "web-2"] {
         let page = example.stead.shell("web-0", &format!("wget -q -O - http://{server}.web"));
         assert_eq!(page.trim(), server);

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 
-use crate::harness::{Followed, PATIENCE, Stead};
+use crate::harness::{Stead, StreamingCommand, TIMEOUT_SECS};
 
 /// A pod that writes 1, 2, 3 and so on, each until it is acknowledged, and says so in its log. It goes on while stead
 /// is stopped, as any pod does.
@@ -18,45 +18,45 @@ impl<'a> Writer<'a> {
     /// Starts it. `write` is a shell command that writes `$n`, as often as it is run, and fails when nobody
     /// acknowledged that. It may not contain single quotes.
     pub(crate) fn start(stead: &'a Stead, pod: &str, image: &str, write: &str) -> Self {
-        Self::start_where(stead, pod, image, write, "{}")
+        Self::start_with_overrides(stead, pod, image, write, "{}")
     }
 
     /// The same, on this node.
     pub(crate) fn start_on(node: &str, stead: &'a Stead, pod: &str, image: &str, write: &str) -> Self {
-        let place = format!(r#"{{"spec":{{"nodeName":"{node}"}}}}"#);
-        Self::start_where(stead, pod, image, write, &place)
+        let overrides = format!(r#"{{"spec":{{"nodeName":"{node}"}}}}"#);
+        Self::start_with_overrides(stead, pod, image, write, &overrides)
     }
 
-    fn start_where(stead: &'a Stead, pod: &str, image: &str, write: &str, overrides: &str) -> Self {
+    fn start_with_overrides(stead: &'a Stead, pod: &str, image: &str, write: &str, overrides: &str) -> Self {
         // Without a pause it would take a processor for itself, and its server another.
-        let each = format!(
+        let script = format!(
             "trap exit TERM; n=1; while :; do if {write} >/dev/null; then echo $n; n=$((n+1)); sleep 0.03; else echo again $n; sleep 0.1; fi; done"
         );
         stead.run(&format!(
-            "run {pod} --image={image} --restart=Never --overrides '{overrides}' --command -- sh -c '{each}'"
+            "run {pod} --image={image} --restart=Never --overrides '{overrides}' --command -- sh -c '{script}'"
         ));
         stead.wait("condition=Ready", &format!("pod/{pod}"));
         let this = Self { stead, pod: pod.to_owned() };
-        this.acknowledged_past(0);
+        this.wait_for_ack_after(0);
         this
     }
 
     /// One that runs already.
-    pub(crate) fn of(stead: &'a Stead, pod: &str) -> Self {
+    pub(crate) fn existing(stead: &'a Stead, pod: &str) -> Self {
         Self { stead, pod: pod.to_owned() }
     }
 
-    fn log(&self, flags: &str) -> Followed {
+    fn log(&self, flags: &str) -> StreamingCommand {
         self.stead.follow(&format!("logs {} -f {flags}", self.pod))
     }
 
     /// Waits for an acknowledgement after `number`, and answers with its number.
-    pub(crate) fn acknowledged_past(&self, number: u64) -> u64 {
+    pub(crate) fn wait_for_ack_after(&self, number: u64) -> u64 {
         let log = self.log("--tail=1");
         let start = Instant::now();
         loop {
             assert!(
-                start.elapsed().as_secs() < PATIENCE,
+                start.elapsed().as_secs() < TIMEOUT_SECS,
                 "{}: nothing is acknowledged after {number}",
                 self.pod
             );
@@ -67,12 +67,12 @@ impl<'a> Writer<'a> {
     }
 
     /// How often it had to write again until now.
-    pub(crate) fn refusals(&self) -> usize {
+    pub(crate) fn failed_attempts(&self) -> usize {
         self.stead.run(&format!("logs {}", self.pod)).lines().filter(|line| line.starts_with("again")).count()
     }
 
     /// The longest time between two acknowledgements until now.
-    pub(crate) fn longest_silence(&self) -> Duration {
+    pub(crate) fn longest_ack_gap(&self) -> Duration {
         let log = self.stead.run(&format!("logs {} --timestamps", self.pod));
         let acknowledged = |line: &str| {
             let (time, number) = line.split_once(' ')?;
@@ -80,28 +80,28 @@ impl<'a> Writer<'a> {
             time.parse::<Timestamp>().ok()
         };
         let times: Vec<Timestamp> = log.lines().filter_map(acknowledged).collect();
-        let silences = times.windows(2).map(|pair| pair[1].duration_since(pair[0]).unsigned_abs());
-        silences.max().expect("at least two acknowledgements")
+        let gaps = times.windows(2).map(|pair| pair[1].duration_since(pair[0]).unsigned_abs());
+        gaps.max().expect("at least two acknowledgements")
     }
 
     /// Ends it, and answers with the last number that was acknowledged: so were all before it.
     pub(crate) fn finish(self) -> u64 {
-        let last = self.acknowledged_past(0);
+        let last = self.wait_for_ack_after(0);
         self.stead.run(&format!("delete pod {} --grace-period=0 --force", self.pod));
         last
     }
 }
 
 /// Which of the writes 1 to `last` are not in what an application holds: there they are called `w1`, `w2` and so on.
-pub(crate) fn missing(last: u64, held: &str) -> Vec<u64> {
-    let words = held.split(|letter: char| !letter.is_alphanumeric());
+pub(crate) fn missing(last: u64, stored: &str) -> Vec<u64> {
+    let words = stored.split(|letter: char| !letter.is_alphanumeric());
     let known: BTreeSet<u64> = words.filter_map(|word| word.strip_prefix('w')?.parse().ok()).collect();
     (1..=last).filter(|number| !known.contains(number)).collect()
 }
 
 /// Sees to it that the writes 1 to `last` are in what an application holds.
 #[track_caller]
-pub(crate) fn none_is_missing(last: u64, held: &str) {
-    let missing = missing(last, held);
-    assert!(missing.is_empty(), "acknowledged, and not there: {missing:?}; there is {held:?}");
+pub(crate) fn assert_no_lost_writes(last: u64, stored: &str) {
+    let missing = missing(last, stored);
+    assert!(missing.is_empty(), "acknowledged, and not there: {missing:?}; there is {stored:?}");
 }

@@ -1,6 +1,6 @@
 //! An ensemble of ZooKeeper, whose leader is killed while somebody writes.
 
-use super::{Example, Writer, none_is_missing};
+use super::{Example, Writer, assert_no_lost_writes};
 use crate::harness::Stead;
 
 /// Makes `/w$n`, through one shell of ZooKeeper's that goes on: each takes a second to start.
@@ -13,16 +13,16 @@ const WRITE: &str = "{ [ -p /tmp/in ] || { mkfifo /tmp/in /tmp/out; \
 
 /// What a server says of itself: `leader`, `follower`, or nothing when it has no quorum.
 fn mode(stead: &Stead, server: &str) -> String {
-    let ask = "exec 3<>/dev/tcp/127.0.0.1/2181; echo srvr >&3; cat <&3";
-    let said = stead.run(&format!("exec {server} -- bash -c '{ask}'"));
-    said.lines().find_map(|line| line.strip_prefix("Mode: ")).unwrap_or_default().to_owned()
+    let script = "exec 3<>/dev/tcp/127.0.0.1/2181; echo srvr >&3; cat <&3";
+    let output = stead.run(&format!("exec {server} -- bash -c '{script}'"));
+    output.lines().find_map(|line| line.strip_prefix("Mode: ")).unwrap_or_default().to_owned()
 }
 
 #[test]
 fn no_acknowledged_write_is_lost_when_the_leader_is_killed_under_load() {
     let example = Example::start("zookeeper");
     let stead = &example.stead;
-    example.rolled_out("zookeeper");
+    example.wait_for_rollout("zookeeper");
     let servers = ["zookeeper-0", "zookeeper-1", "zookeeper-2"];
     for (server, id) in servers.iter().zip(1..) {
         assert_eq!(stead.run(&format!("exec {server} -- cat /data/myid")), format!("{id}\n"));
@@ -30,10 +30,10 @@ fn no_acknowledged_write_is_lost_when_the_leader_is_killed_under_load() {
     let writer = Writer::start(stead, "writer", "zookeeper:3.8", WRITE);
     let leader = servers.iter().find(|server| mode(stead, server) == "leader").expect("a leader");
     stead.run(&format!("delete pod {leader} --grace-period=0 --force"));
-    writer.acknowledged_past(writer.acknowledged_past(0) + 100);
-    stead.comes_back(leader);
+    writer.wait_for_ack_after(writer.wait_for_ack_after(0) + 100);
+    stead.wait_for_pod_ready(leader);
     assert_eq!(mode(stead, leader), "follower", "who comes back follows");
     let last = writer.finish();
-    let held = stead.run(&format!("exec {leader} -- zkCli.sh ls /"));
-    none_is_missing(last, &held);
+    let znodes = stead.run(&format!("exec {leader} -- zkCli.sh ls /"));
+    assert_no_lost_writes(last, &znodes);
 }

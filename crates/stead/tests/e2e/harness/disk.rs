@@ -12,11 +12,10 @@ pub(crate) struct Disk(tempfile::TempDir);
 impl Disk {
     /// A disk of a size like `384m`.
     pub(crate) fn new(size: &str) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a folder");
         let options = std::ffi::CString::new(format!("size={size}")).expect("a text");
-        mount("tmpfs", folder.path(), "tmpfs", MountFlags::empty(), Some(options.as_c_str()))
-            .expect("a mount");
-        Self(folder)
+        mount("tmpfs", dir.path(), "tmpfs", MountFlags::empty(), Some(options.as_c_str())).expect("a mount");
+        Self(dir)
     }
 
     /// Where it is.
@@ -25,12 +24,12 @@ impl Disk {
     }
 
     /// Leaves so many bytes, until the file that is answered is removed.
-    pub(crate) fn fill(&self, left: u64) -> PathBuf {
+    pub(crate) fn fill(&self, free_bytes: u64) -> PathBuf {
         let path = self.path().join("full");
         let mut file = File::create(&path).expect("a file");
         let has_more = || {
-            let room = rustix::fs::statvfs(self.path()).expect("a disk");
-            room.f_bavail * room.f_frsize > left
+            let stats = rustix::fs::statvfs(self.path()).expect("a disk");
+            stats.f_bavail * stats.f_frsize > free_bytes
         };
         for size in [1 << 20, 1 << 12] {
             while has_more() && file.write_all(&vec![7; size]).is_ok() {}

@@ -12,30 +12,30 @@ use super::Stead;
 use super::stead::root;
 
 /// How many there were in this process: data directories have names of their own.
-static MADE: AtomicU32 = AtomicU32::new(0);
+static HOST_GROUP_COUNT: AtomicU32 = AtomicU32::new(0);
 
 /// A host. Dropping the last handle removes it.
 pub(crate) struct Host {
     host: Arc<hosts::Host>,
-    folder: PathBuf,
+    dir: PathBuf,
     /// Its stead.
-    program: Mutex<PathBuf>,
+    binary: Mutex<PathBuf>,
 }
 
 impl Host {
     /// Where its stead keeps everything.
     pub(super) fn data_dir(&self) -> PathBuf {
-        self.folder.join(self.name())
+        self.dir.join(self.name())
     }
 
     /// The stead that is installed there.
-    pub(crate) fn program(&self) -> PathBuf {
-        self.program.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(crate) fn binary(&self) -> PathBuf {
+        self.binary.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Installs another one, for what is started from now on.
-    pub(crate) fn install(&self, program: &Path) {
-        program.clone_into(&mut self.program.lock().unwrap_or_else(PoisonError::into_inner));
+    pub(crate) fn install(&self, binary: &Path) {
+        binary.clone_into(&mut self.binary.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
     /// Lets this thread, and those that it starts, use the host's network instead of the machine's.
@@ -51,8 +51,8 @@ impl Host {
     }
 
     /// Pulls its cable, or puts it back.
-    pub(crate) fn set_cable(&self, is_in: bool) {
-        self.host.set_link_up(is_in).expect("a cable");
+    pub(crate) fn set_link_up(&self, is_up: bool) {
+        self.host.set_link_up(is_up).expect("a cable");
     }
 }
 
@@ -67,7 +67,7 @@ impl Deref for Host {
 impl Drop for Host {
     fn drop(&mut self) {
         // The last one removes it; whatever else is in there has said so itself.
-        let _ = std::fs::remove_dir(&self.folder);
+        let _ = std::fs::remove_dir(&self.dir);
     }
 }
 
@@ -80,13 +80,16 @@ pub(crate) struct Hosts {
 impl Hosts {
     /// So many.
     pub(crate) fn new(count: u8) -> Self {
-        let folder =
-            root().join(format!("hosts-{}-{}", std::process::id(), MADE.fetch_add(1, Ordering::Relaxed)));
-        std::fs::create_dir_all(&folder).expect("a folder");
+        let dir = root().join(format!(
+            "hosts-{}-{}",
+            std::process::id(),
+            HOST_GROUP_COUNT.fetch_add(1, Ordering::Relaxed)
+        ));
+        std::fs::create_dir_all(&dir).expect("a folder");
         let bridge = hosts::Hosts::new(count, &root()).expect("hosts");
         let host = |number| {
-            let program = Mutex::new(env!("CARGO_BIN_EXE_stead").into());
-            Arc::new(Host { host: bridge.share(number), folder: folder.clone(), program })
+            let binary = Mutex::new(env!("CARGO_BIN_EXE_stead").into());
+            Arc::new(Host { host: bridge.share(number), dir: dir.clone(), binary })
         };
         Self { hosts: (0..count.into()).map(host).collect(), bridge }
     }
@@ -107,13 +110,13 @@ impl Hosts {
     }
 
     /// A place for a machine with a kernel of its own, which is called and reached like one host more.
-    pub(crate) fn socket(&self) -> hosts::VmPort {
+    pub(crate) fn vm_port(&self) -> hosts::VmPort {
         self.bridge.add_vm_port().expect("a tap device")
     }
 
     /// The stead that a kubeconfig leads to, spoken to from a host.
-    pub(crate) fn reach(&self, host: usize, kubeconfig: &str) -> Stead {
-        Stead::reach(&self.hosts[host], kubeconfig)
+    pub(crate) fn connect(&self, host: usize, kubeconfig: &str) -> Stead {
+        Stead::connect(&self.hosts[host], kubeconfig)
     }
 
     /// Starts a stead on a host, as `stead up` does, that the others reach at port 6443.
@@ -124,8 +127,8 @@ impl Hosts {
 
     /// Lets a host join, by the line that `stead node token` printed elsewhere.
     pub(crate) fn join(&self, host: usize, line: &str, images: &[&str], flags: &[&str]) -> Stead {
-        let verb: Vec<&str> = line.split_whitespace().skip(1).collect();
-        Stead::start_on(&self.hosts[host], &verb, images, flags)
+        let subcommand: Vec<&str> = line.split_whitespace().skip(1).collect();
+        Stead::start_on(&self.hosts[host], &subcommand, images, flags)
     }
 }
 

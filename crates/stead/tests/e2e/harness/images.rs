@@ -7,10 +7,10 @@ use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
 use super::command;
-use super::stead::succeeded;
+use super::stead::assert_success;
 
 /// Where a data directory has what is unpacked.
-const LAYERS: &str = "images/layers/sha256";
+const LAYERS_DIR: &str = "images/layers/sha256";
 
 /// The archive of an image (`postgres`, `busybox`).
 pub(crate) fn archive(image: &str) -> PathBuf {
@@ -33,10 +33,10 @@ pub(crate) fn skip_without(image: &str) -> bool {
 /// Puts the layers of an image into a data directory, where that is on the same disk: an import finds them there.
 pub(crate) fn link_layers(image: &str, dir: &Path) {
     let archive = archive(image);
-    let (unpacked, layers) = (archive.with_file_name("unpacked"), dir.join(LAYERS));
+    let (unpacked, layers) = (archive.with_file_name("unpacked"), dir.join(LAYERS_DIR));
     // Who needs the same layer waits for it, and does not unpack it, too.
-    static TURN: Mutex<()> = Mutex::new(());
-    let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    static UNPACK_LOCK: Mutex<()> = Mutex::new(());
+    let guard = UNPACK_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     let mut import = Command::new(env!("CARGO_BIN_EXE_stead"));
     run(import
         .env_remove("KUBECONFIG")
@@ -44,16 +44,16 @@ pub(crate) fn link_layers(image: &str, dir: &Path) {
         .arg(&unpacked)
         .args(["image", "import"])
         .arg(&archive));
-    drop(turn);
+    drop(guard);
     fs::create_dir_all(&layers).expect("a folder");
-    let disk = |path: &Path| fs::metadata(path).expect("a folder").dev();
-    if disk(&unpacked) != disk(&layers) {
+    let device = |path: &Path| fs::metadata(path).expect("a folder").dev();
+    if device(&unpacked) != device(&layers) {
         return;
     }
     // These archives hold layers uncompressed, and so under the digests that they are unpacked under.
     let files = run(Command::new("tar").arg("-tf").arg(&archive));
     for digest in files.lines().filter_map(|file| file.strip_prefix("blobs/sha256/")) {
-        let layer = unpacked.join(LAYERS).join(digest);
+        let layer = unpacked.join(LAYERS_DIR).join(digest);
         if layer.is_dir() && !layers.join(digest).exists() {
             symlink(layer, layers.join(digest)).expect("a link");
         }
@@ -62,6 +62,6 @@ pub(crate) fn link_layers(image: &str, dir: &Path) {
 
 fn run(program: &mut Command) -> String {
     let output = command::run(program);
-    succeeded(&output, &format!("{program:?}"));
+    assert_success(&output, &format!("{program:?}"));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }

@@ -14,24 +14,24 @@ pub(crate) struct Instance {
     /// `/stead-<id>`, in every hierarchy of cgroups.
     cgroup: String,
     /// `/run/stead/<id>`.
-    pub(crate) run: PathBuf,
+    pub(crate) run_dir: PathBuf,
 }
 
 /// What is written down of each sandbox.
-pub(crate) fn records(stead: &Stead) -> Vec<PathBuf> {
+pub(crate) fn sandbox_records(stead: &Stead) -> Vec<PathBuf> {
     let sandboxes = fs::read_dir(stead.dir().join("sandboxes")).into_iter().flatten().flatten();
     sandboxes.map(|entry| entry.path().join("sandbox.json")).filter(|file| file.exists()).collect()
 }
 
 impl Instance {
-    fn of(stead: &Stead) -> Option<Self> {
+    fn discover(stead: &Stead) -> Option<Self> {
         // One may go at the same time.
-        let text = records(stead).iter().find_map(|record| fs::read(record).ok())?;
+        let text = sandbox_records(stead).iter().find_map(|record| fs::read(record).ok())?;
         let record: Value = serde_json::from_slice(&text).expect("a record");
         let socket = Path::new(record["socket"].as_str().expect("a socket"));
         Some(Self {
             cgroup: record["cgroup_root"].as_str().expect("a cgroup").to_owned(),
-            run: socket.parent().expect("a folder").to_owned(),
+            run_dir: socket.parent().expect("a folder").to_owned(),
         })
     }
 
@@ -43,13 +43,13 @@ impl Instance {
         let mut all: Vec<_> =
             roots.map(|root| Path::new(root).join(self.cgroup.trim_start_matches('/'))).collect();
         let mut next = 0;
-        while let Some(folder) = all.get(next) {
-            let below = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-            let below: Vec<_> = below.filter(|path| path.is_dir()).collect();
-            all.extend(below);
+        while let Some(dir) = all.get(next) {
+            let children = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+            let children: Vec<_> = children.filter(|path| path.is_dir()).collect();
+            all.extend(children);
             next += 1;
         }
-        all.retain(|folder| folder.exists());
+        all.retain(|dir| dir.exists());
         all.reverse();
         all
     }
@@ -57,7 +57,7 @@ impl Instance {
     /// Kills the shims first, as nobody else would have it, and then all that they held.
     fn kill_all(&self) {
         loop {
-            let files = self.cgroups().into_iter().map(|folder| folder.join("cgroup.procs"));
+            let files = self.cgroups().into_iter().map(|dir| dir.join("cgroup.procs"));
             let pids: Vec<i32> = files
                 .flat_map(|file| {
                     let text = fs::read_to_string(file).unwrap_or_default();
@@ -72,8 +72,8 @@ impl Instance {
                 let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
             }
         }
-        for folder in self.cgroups() {
-            while fs::remove_dir(&folder).is_err_and(|e| e.kind() == std::io::ErrorKind::ResourceBusy) {
+        for dir in self.cgroups() {
+            while fs::remove_dir(&dir).is_err_and(|e| e.kind() == std::io::ErrorKind::ResourceBusy) {
                 std::thread::yield_now();
             }
         }
@@ -81,8 +81,8 @@ impl Instance {
 }
 
 /// Kills stead, and all that its pods are. Answers with what it was, unless there has never been a pod.
-pub(crate) fn kill_all_of(stead: &mut Stead) -> Option<Instance> {
-    let instance = Instance::of(stead);
+pub(crate) fn kill_daemon_and_pods(stead: &mut Stead) -> Option<Instance> {
+    let instance = Instance::discover(stead);
     stead.kill();
     instance.inspect(Instance::kill_all)
 }

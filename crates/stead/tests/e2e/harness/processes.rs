@@ -6,24 +6,24 @@ use nix::unistd::Pid;
 
 /// The process that holds the pod of this uid.
 pub(crate) fn shim_of(uid: &str) -> Option<Pid> {
-    find_process(|words| words.contains(&"shim") && words.iter().any(|word| word.ends_with(uid)))
+    find_process(|args| args.contains(&"shim") && args.iter().any(|arg| arg.ends_with(uid)))
 }
 
 /// The etcd that has its data in this folder.
 pub(crate) fn etcd_of(data: &Path) -> Pid {
     let flag = format!("--data-dir={}", data.canonicalize().expect("a folder").display());
-    find_process(|words| words[0] == "etcd" && words.contains(&flag.as_str())).expect("it runs")
+    find_process(|args| args[0] == "etcd" && args.contains(&flag.as_str())).expect("it runs")
 }
 
 /// A process by the words of its command line.
-pub(crate) fn find_process(is_it: impl Fn(&[&str]) -> bool) -> Option<Pid> {
-    let is_it = |pid: &i32| {
+pub(crate) fn find_process(is_match: impl Fn(&[&str]) -> bool) -> Option<Pid> {
+    let is_match = |pid: &i32| {
         let command = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        is_it(&String::from_utf8_lossy(&command).split('\0').collect::<Vec<_>>())
+        is_match(&String::from_utf8_lossy(&command).split('\0').collect::<Vec<_>>())
     };
     let processes = std::fs::read_dir("/proc").expect("/proc").flatten();
     let mut pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    pids.find(is_it).map(Pid::from_raw)
+    pids.find(is_match).map(Pid::from_raw)
 }
 
 /// The processes that one has started and not outlived.

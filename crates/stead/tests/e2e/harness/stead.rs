@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::Arc;
 
-use super::followed::Followed;
 use super::hosts::Host;
 use super::poll::timed_out;
-use super::{PATIENCE, command, images};
+use super::streaming_command::StreamingCommand;
+use super::{TIMEOUT_SECS, command, images};
 
 /// Tests run on a disk that is nearly full, too.
-const ON_A_FULL_DISK: [&str; 2] = ["--eviction-hard=", "--image-gc-high-threshold=100"];
+const IGNORE_DISK_PRESSURE_FLAGS: [&str; 2] = ["--eviction-hard=", "--image-gc-high-threshold=100"];
 
 /// The folder that data directories of tests are in.
 pub(crate) fn root() -> PathBuf {
@@ -47,12 +47,12 @@ pub(crate) struct Stead {
     dir: PathBuf,
     flags: Vec<String>,
     /// What its programs find in their environment.
-    variables: Vec<(&'static str, String)>,
+    env: Vec<(&'static str, String)>,
     client: Client,
     /// Where it runs, if not on this machine.
     host: Option<Arc<Host>>,
     /// What starts it: `up`, or `join` and what that needs. Nothing where it was not started from here.
-    verb: Vec<String>,
+    subcommand: Vec<String>,
     daemon: Option<Child>,
 }
 
@@ -75,12 +75,12 @@ impl Stead {
             dir: dir.to_owned(),
             flags: [format!("--listen=127.0.0.1:{port}")]
                 .into_iter()
-                .chain(ON_A_FULL_DISK.map(str::to_owned))
+                .chain(IGNORE_DISK_PRESSURE_FLAGS.map(str::to_owned))
                 .collect(),
-            variables: Vec::new(),
+            env: Vec::new(),
             client: Client::Stead,
             host: None,
-            verb: vec!["up".to_owned()],
+            subcommand: vec!["up".to_owned()],
             daemon: None,
         };
         this.up();
@@ -94,10 +94,10 @@ impl Stead {
             name: name.to_owned(),
             dir,
             flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
-            variables: Vec::new(),
+            env: Vec::new(),
             client: Client::Stead,
             host: None,
-            verb: vec!["up".to_owned()],
+            subcommand: vec!["up".to_owned()],
             daemon: None,
         };
         for image in images {
@@ -107,18 +107,18 @@ impl Stead {
         this
     }
 
-    /// Starts a stead on a host by the command `verb`.
-    pub(super) fn start_on(host: &Arc<Host>, verb: &[&str], images: &[&str], flags: &[&str]) -> Self {
+    /// Starts a stead on a host by the command `subcommand`.
+    pub(super) fn start_on(host: &Arc<Host>, subcommand: &[&str], images: &[&str], flags: &[&str]) -> Self {
         let pods = format!("--pod-cidr={}", host.pod_cidr());
-        let flags = flags.iter().copied().chain([&*pods]).chain(ON_A_FULL_DISK);
+        let flags = flags.iter().copied().chain([&*pods]).chain(IGNORE_DISK_PRESSURE_FLAGS);
         let mut this = Self {
             name: host.name().to_owned(),
             dir: host.data_dir(),
             flags: flags.map(str::to_owned).collect(),
-            variables: Vec::new(),
+            env: Vec::new(),
             client: Client::Stead,
             host: Some(Arc::clone(host)),
-            verb: verb.iter().map(|word| (*word).to_owned()).collect(),
+            subcommand: subcommand.iter().map(|arg| (*arg).to_owned()).collect(),
             daemon: None,
         };
         for image in images {
@@ -129,7 +129,7 @@ impl Stead {
     }
 
     /// The stead that a kubeconfig leads to, which runs on a machine of its own, spoken to from a host.
-    pub(super) fn reach(host: &Arc<Host>, kubeconfig: &str) -> Self {
+    pub(super) fn connect(host: &Arc<Host>, kubeconfig: &str) -> Self {
         let dir = host.data_dir();
         std::fs::create_dir_all(&dir).expect("a folder");
         std::fs::write(dir.join("kubeconfig"), kubeconfig).expect("a kubeconfig");
@@ -137,10 +137,10 @@ impl Stead {
             name: host.name().to_owned(),
             dir,
             flags: Vec::new(),
-            variables: Vec::new(),
+            env: Vec::new(),
             client: Client::Stead,
             host: Some(Arc::clone(host)),
-            verb: Vec::new(),
+            subcommand: Vec::new(),
             daemon: None,
         }
     }
@@ -159,16 +159,16 @@ impl Stead {
     }
 
     /// Starts a stead beside others, whose data directory is made by `line`.
-    pub(crate) fn start_made(name: &str, line: &str) -> Self {
+    pub(crate) fn start_prepared(name: &str, line: &str) -> Self {
         let root = std::env::var_os("STEAD_TEST_ROOT").map_or_else(std::env::temp_dir, PathBuf::from);
         let mut this = Self {
             name: name.to_owned(),
             dir: root.join(format!("{name}-{}", std::process::id())),
             flags: Vec::new(),
-            variables: Vec::new(),
+            env: Vec::new(),
             client: Client::Stead,
             host: None,
-            verb: vec!["up".to_owned()],
+            subcommand: vec!["up".to_owned()],
             daemon: None,
         };
         this.run(line);
@@ -177,18 +177,18 @@ impl Stead {
     }
 
     /// Puts something into the environment of what is run from now on.
-    pub(crate) fn set_variables(&mut self, variables: impl IntoIterator<Item = (&'static str, String)>) {
-        self.variables.extend(variables);
+    pub(crate) fn set_env(&mut self, variables: impl IntoIterator<Item = (&'static str, String)>) {
+        self.env.extend(variables);
     }
 
     /// Gives a flag another value, from the next start on.
     pub(crate) fn set_flag(&mut self, flag: &str, value: &str) {
-        self.flags.retain(|held| held.split('=').next() != Some(flag));
+        self.flags.retain(|existing| existing.split('=').next() != Some(flag));
         self.flags.push(format!("{flag}={value}"));
     }
 
     /// Lets `client` speak from now on.
-    pub(crate) fn speaking(mut self, client: Client) -> Self {
+    pub(crate) fn with_client(mut self, client: Client) -> Self {
         self.client = client;
         self
     }
@@ -212,7 +212,7 @@ impl Stead {
         images::link_layers(image, &self.dir);
         let file = images::archive(image);
         let output = command::run(self.command().args(["image", "import"]).arg(&file));
-        succeeded(&output, &format!("import of {}", file.display()));
+        assert_success(&output, &format!("import of {}", file.display()));
     }
 
     /// A program, to be run where this stead is.
@@ -222,11 +222,11 @@ impl Stead {
 
     fn command(&self) -> Command {
         let mut command = match &self.host {
-            Some(host) => host.command(host.program()),
+            Some(host) => host.command(host.binary()),
             None => Command::new(env!("CARGO_BIN_EXE_stead")),
         };
         command.arg("--data-dir").arg(&self.dir).env_remove("KUBECONFIG");
-        command.envs(self.variables.iter().map(|(name, value)| (name, value)));
+        command.envs(self.env.iter().map(|(name, value)| (name, value)));
         command
     }
 
@@ -237,19 +237,20 @@ impl Stead {
         let mut tries = 0;
         loop {
             // A host has all addresses for itself.
-            let is_alone = self.host.is_some();
-            if !is_alone && (tries > 0 || !self.flags.iter().any(|flag| flag.starts_with("--listen="))) {
-                self.flags = choose(&self.flags, &self.name);
+            let has_own_network = self.host.is_some();
+            if !has_own_network && (tries > 0 || !self.flags.iter().any(|flag| flag.starts_with("--listen=")))
+            {
+                self.flags = choose_network_flags(&self.flags, &self.name);
             }
             match self.try_up() {
                 Ok(daemon) => {
                     self.daemon = Some(daemon);
                     return;
                 }
-                Err(words) => {
+                Err(log) => {
                     tries += 1;
                     // Another stead on this machine may have taken what was chosen.
-                    assert!(tries < 10 && !is_alone, "stead does not start: {words}");
+                    assert!(tries < 10 && !has_own_network, "stead does not start: {log}");
                 }
             }
         }
@@ -261,7 +262,7 @@ impl Stead {
         let log = std::fs::File::options().create(true).append(true).open(&log_path).expect("a log file");
         let mut daemon = self
             .command()
-            .args(&self.verb)
+            .args(&self.subcommand)
             .args(&self.flags)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -294,39 +295,42 @@ impl Stead {
     }
 
     /// Waits until it has ended by itself, in good order.
-    pub(crate) fn ends(&mut self) {
+    pub(crate) fn wait_for_exit(&mut self) {
         let mut daemon = self.daemon.take().expect("stead runs");
         assert!(daemon.wait().expect("stead ended").success(), "stead ends in good order");
     }
 
     /// Runs a command that ends stead, and waits for that. Answers with what it says.
-    pub(crate) fn stop_by(&mut self, line: &str) -> String {
-        let said = self.run(line);
+    pub(crate) fn stop_with(&mut self, line: &str) -> String {
+        let stdout = self.run(line);
         let mut daemon = self.daemon.take().expect("stead runs");
-        let ended = daemon.try_wait().expect("stead's process");
-        assert!(ended.is_some_and(|status| status.success()), "`{line}` returns when stead has ended well");
-        said
+        let exit_status = daemon.try_wait().expect("stead's process");
+        assert!(
+            exit_status.is_some_and(|status| status.success()),
+            "`{line}` returns when stead has ended well"
+        );
+        stdout
     }
 
     /// Stops stead and its pods; the state stays.
     pub(crate) fn down(&mut self) {
         self.stop();
         let output = command::run(self.command().arg("down"));
-        succeeded(&output, "down");
+        assert_success(&output, "down");
     }
 
     /// Runs a command line, split at blanks; single quotes hold words together. Answers with what it says.
     pub(crate) fn run(&self, line: &str) -> String {
         let output = self.try_run(line);
-        succeeded(&output, line);
+        assert_success(&output, line);
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
     /// Runs a command line that must fail. Answers with what it says on stderr.
-    pub(crate) fn fails(&self, line: &str) -> String {
+    pub(crate) fn expect_failure(&self, line: &str) -> String {
         let output = self.try_run(line);
-        let said = String::from_utf8_lossy(&output.stdout);
-        assert!(!output.status.success(), "`{line}` should fail, and said: {said}");
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        assert!(!output.status.success(), "`{line}` should fail, and said: {stdout}");
         String::from_utf8_lossy(&output.stderr).into_owned()
     }
 
@@ -337,15 +341,15 @@ impl Stead {
 
     /// The same, in the words of another client.
     pub(crate) fn try_run_as(&self, client: Client, line: &str) -> Output {
-        command::run(&mut self.client_of(client, line))
+        command::run(&mut self.client_command(client, line))
     }
 
     fn client(&self, line: &str) -> Command {
-        self.client_of(self.client, line)
+        self.client_command(self.client, line)
     }
 
     /// A command line of a client, to be run as the test likes.
-    pub(crate) fn client_of(&self, client: Client, line: &str) -> Command {
+    pub(crate) fn client_command(&self, client: Client, line: &str) -> Command {
         let mut command = match client {
             Client::Stead => self.command(),
             Client::Kubectl => {
@@ -354,49 +358,49 @@ impl Stead {
                 command
             }
         };
-        command.args(words(line));
+        command.args(split_args(line));
         command
     }
 
     /// Runs a command line with something to read. Answers with all that came of it.
-    pub(crate) fn feed(&self, line: &str, input: &str) -> Output {
-        command::feed(&mut self.client(line), input.as_bytes())
+    pub(crate) fn run_with_stdin(&self, line: &str, input: &str) -> Output {
+        command::run_with_stdin(&mut self.client(line), input.as_bytes())
     }
 
     /// Starts a command line that goes on (`-w`, `-f`), whose lines are read one after another.
-    pub(crate) fn follow(&self, line: &str) -> Followed {
-        Followed::new(line, self.client(line))
+    pub(crate) fn follow(&self, line: &str) -> StreamingCommand {
+        StreamingCommand::new(line, self.client(line))
     }
 
     /// Waits for the first line of a container (`POD`, or `POD -c NAME`), which must be this one. It is Ready before
     /// its script has written anything or set its traps, and a first process gets no signal that it has no trap for.
-    pub(crate) fn says(&self, container: &str, line: &str) {
+    pub(crate) fn expect_first_log_line(&self, container: &str, line: &str) {
         assert_eq!(self.follow(&format!("logs -f {container}")).line(), line, "{container}");
     }
 
     /// The messages of the events of an object (`pod/db-0`) with this reason, as they come.
-    pub(crate) fn events(&self, what: &str, reason: &str) -> Followed {
-        let name = what.split_once('/').map_or(what, |(_, name)| name);
+    pub(crate) fn events(&self, object: &str, reason: &str) -> StreamingCommand {
+        let name = object.split_once('/').map_or(object, |(_, name)| name);
         self.follow(&format!(
             r#"get events -w --field-selector involvedObject.name={name},reason={reason} -o jsonpath='{{.message}}{{"\n"}}'"#
         ))
     }
 
     /// The message of the first event of an object with this reason; waits for it.
-    pub(crate) fn event(&self, what: &str, reason: &str) -> String {
-        self.events(what, reason).line()
+    pub(crate) fn event(&self, object: &str, reason: &str) -> String {
+        self.events(object, reason).line()
     }
 
     /// Applies a manifest given as text.
     pub(crate) fn apply(&self, manifest: &str) -> String {
-        let output = self.feed("apply -f -", manifest);
-        succeeded(&output, &format!("apply of {manifest}"));
+        let output = self.run_with_stdin("apply -f -", manifest);
+        assert_success(&output, &format!("apply of {manifest}"));
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
     /// Applies a manifest that must be refused. Answers with the refusal.
-    pub(crate) fn refuses(&self, manifest: &str) -> String {
-        let output = self.feed("apply -f -", manifest);
+    pub(crate) fn expect_rejected(&self, manifest: &str) -> String {
+        let output = self.run_with_stdin("apply -f -", manifest);
         assert!(!output.status.success(), "this should be refused: {manifest}");
         String::from_utf8_lossy(&output.stderr).into_owned()
     }
@@ -407,25 +411,25 @@ impl Stead {
     }
 
     /// Waits for a condition, as `kubectl wait` does.
-    pub(crate) fn wait(&self, condition: &str, what: &str) {
-        self.run(&format!("wait --for={condition} {what} --timeout={PATIENCE}s"));
+    pub(crate) fn wait(&self, condition: &str, object: &str) {
+        self.run(&format!("wait --for={condition} {object} --timeout={TIMEOUT_SECS}s"));
     }
 
     /// Deletes a pod of a set, and waits until the one that follows it is ready.
     pub(crate) fn replace_pod(&self, pod: &str) {
         self.run(&format!("delete pod {pod}"));
-        self.comes_back(pod);
+        self.wait_for_pod_ready(pod);
     }
 
     /// Waits until the pod that follows one that is gone is ready.
-    pub(crate) fn comes_back(&self, pod: &str) {
+    pub(crate) fn wait_for_pod_ready(&self, pod: &str) {
         self.wait("create", &format!("pod/{pod}"));
         self.wait("condition=Ready", &format!("pod/{pod}"));
     }
 
     /// A field of an object.
-    pub(crate) fn field(&self, what: &str, path: &str) -> String {
-        self.run(&format!("get {what} -o jsonpath='{{{path}}}'"))
+    pub(crate) fn field(&self, object: &str, path: &str) -> String {
+        self.run(&format!("get {object} -o jsonpath='{{{path}}}'"))
     }
 
     /// Runs a shell script in a container.
@@ -436,7 +440,7 @@ impl Stead {
 }
 
 impl Stead {
-    fn end_by_force(&mut self) {
+    fn force_kill(&mut self) {
         if let Some(mut daemon) = self.daemon.take() {
             let _ = daemon.kill();
             let _ = daemon.wait();
@@ -444,15 +448,15 @@ impl Stead {
     }
 
     /// For whoever reads a failure: the pods, the events and the containers' last words.
-    fn tell_what_is_there(&self) {
-        let said =
+    fn dump_diagnostics(&self) {
+        let stdout =
             |line: &str| String::from_utf8_lossy(&self.try_run_as(Client::Stead, line).stdout).into_owned();
         for line in ["get pods -A -o wide", "get events -A"] {
-            eprintln!("--- stead {line}\n{}", said(line));
+            eprintln!("--- stead {line}\n{}", stdout(line));
         }
-        for pod in said("get pods -o name").lines() {
+        for pod in stdout("get pods -o name").lines() {
             for line in [format!("logs {pod} --tail=10"), format!("logs {pod} --tail=10 --previous")] {
-                eprintln!("--- stead {line}\n{}", said(&line));
+                eprintln!("--- stead {line}\n{}", stdout(&line));
             }
         }
     }
@@ -461,31 +465,31 @@ impl Stead {
 impl Drop for Stead {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.tell_what_is_there();
+            self.dump_diagnostics();
         }
-        if self.verb.is_empty() {
+        if self.subcommand.is_empty() {
             // It ends with its machine.
             let _ = std::fs::remove_dir_all(&self.dir);
             return;
         }
-        let is_one_of_servers = self.dir.join("node-kubeconfig").exists();
-        if let (true, Some(host)) = (is_one_of_servers, &self.host) {
+        let is_ha_server = self.dir.join("node-kubeconfig").exists();
+        if let (true, Some(host)) = (is_ha_server, &self.host) {
             // It stays while it reaches another one, and ends slowly where it reaches none.
             host.leave_network();
-            self.end_by_force();
+            self.force_kill();
         }
         let down = command::run(self.command().args(["down", "--purge", "--yes"]));
-        self.end_by_force();
+        self.force_kill();
         let log = self.dir.with_extension("log");
         if std::thread::panicking() {
             let text = std::fs::read_to_string(&log).unwrap_or_default();
             let from = text.len().saturating_sub(6000);
-            let from = (from..text.len()).find(|at| text.is_char_boundary(*at)).unwrap_or(0);
+            let from = (from..text.len()).find(|index| text.is_char_boundary(*index)).unwrap_or(0);
             eprintln!("--- the end of {}'s log:\n{}", self.name, &text[from..]);
         }
         let _ = std::fs::remove_file(&log);
         if !std::thread::panicking() {
-            succeeded(&down, "down");
+            assert_success(&down, "down");
         } else if !down.status.success() {
             eprintln!("stead down: {down:?}");
         }
@@ -498,7 +502,7 @@ pub(crate) fn example(name: &str) -> PathBuf {
 }
 
 /// Free ports and ranges for one instance.
-fn choose(given: &[String], name: &str) -> Vec<String> {
+fn choose_network_flags(given: &[String], name: &str) -> Vec<String> {
     let port = TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).expect("a free port").port();
     let (high, low) = (port / 256, port % 256);
     let mut flags = vec![format!("--listen=127.0.0.1:{port}")];
@@ -510,7 +514,7 @@ fn choose(given: &[String], name: &str) -> Vec<String> {
         ("--service-cidr", format!("10.{}.{low}.0/24", 128 + high % 64)),
     ];
     if !given.iter().any(|flag| flag.starts_with("--eviction-hard=")) {
-        flags.extend(ON_A_FULL_DISK.map(str::to_owned));
+        flags.extend(IGNORE_DISK_PRESSURE_FLAGS.map(str::to_owned));
     }
     let chosen = |flag: &str| ["--listen", "--node-name", "--pod-cidr", "--service-cidr"].contains(&flag);
     for (flag, value) in defaults {
@@ -521,39 +525,39 @@ fn choose(given: &[String], name: &str) -> Vec<String> {
     flags
 }
 
-fn words(line: &str) -> Vec<String> {
-    let mut words = Vec::new();
-    let (mut word, mut quoted, mut begun) = (String::new(), false, false);
-    for letter in line.chars() {
-        match letter {
+fn split_args(line: &str) -> Vec<String> {
+    let mut args = Vec::new();
+    let (mut arg, mut quoted, mut in_arg) = (String::new(), false, false);
+    for character in line.chars() {
+        match character {
             '\'' => {
                 quoted = !quoted;
-                begun = true;
+                in_arg = true;
             }
             ' ' if !quoted => {
-                if begun {
-                    words.push(std::mem::take(&mut word));
+                if in_arg {
+                    args.push(std::mem::take(&mut arg));
                 }
-                begun = false;
+                in_arg = false;
             }
             _ => {
-                word.push(letter);
-                begun = true;
+                arg.push(character);
+                in_arg = true;
             }
         }
     }
-    if begun {
-        words.push(word);
+    if in_arg {
+        args.push(arg);
     }
-    words
+    args
 }
 
-pub(super) fn succeeded(output: &Output, what: &str) {
+pub(super) fn assert_success(output: &Output, description: &str) {
     if output.status.success() {
         return;
     }
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
-    let failure = format!("`{what}` failed:\n{stdout}{stderr}");
+    let failure = format!("`{description}` failed:\n{stdout}{stderr}");
     if stderr.contains("timed out waiting for the condition") {
         timed_out(failure);
     }

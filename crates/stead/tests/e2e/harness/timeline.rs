@@ -10,48 +10,48 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, ListParams, WatchEvent, WatchParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 
-use super::{PATIENCE, is_ready};
+use super::{TIMEOUT_SECS, is_ready};
 
 /// How often the watch is compared with a list while it catches up.
-const CATCH_UP: Duration = Duration::from_millis(100);
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Watches the pods of a namespace in the background, with kube-rs.
 pub(crate) struct Timeline {
-    seen: Arc<Seen>,
+    shared: Arc<SharedState>,
     pods: Api<Pod>,
     runtime: tokio::runtime::Runtime,
 }
 
 /// What the watch has told so far.
 #[derive(Default)]
-struct Seen {
+struct SharedState {
     state: Mutex<State>,
     changed: Condvar,
 }
 
 #[derive(Default)]
 struct State {
-    sights: Vec<Sight>,
+    transitions: Vec<Transition>,
     /// Name and resourceVersion of every pod that is there.
     present: BTreeMap<String, String>,
     /// What was last said of each pod, by name and uid.
-    last: BTreeMap<(String, String), What>,
+    last: BTreeMap<(String, String), PodStage>,
 }
 
 /// One change of one pod.
 #[derive(Clone, Debug)]
-struct Sight {
+struct Transition {
     pod: String,
     uid: String,
-    what: What,
+    stage: PodStage,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum What {
-    Made,
+enum PodStage {
+    Created,
     Ready,
     Terminating,
-    Gone,
+    Deleted,
 }
 
 impl Timeline {
@@ -73,43 +73,44 @@ impl Timeline {
             Api::namespaced(kube::Client::try_from(config.expect("a config")).expect("a client"), namespace)
         });
         let first = runtime.block_on(pods.list(&ListParams::default())).expect("a list of pods");
-        let seen = Arc::new(Seen::default());
+        let shared = Arc::new(SharedState::default());
         {
-            let mut state = seen.state.lock().expect("no panic elsewhere");
+            let mut state = shared.state.lock().expect("no panic elsewhere");
             state.present = versions(&first.items);
-            state.last = first.items.iter().map(|pod| (identity(pod), what_is(pod))).collect();
+            state.last = first.items.iter().map(|pod| (identity(pod), pod_stage(pod))).collect();
         }
-        let from = first.metadata.resource_version.expect("a revision");
-        runtime.spawn(follow(pods.clone(), from, Arc::clone(&seen)));
-        Self { seen, pods, runtime }
+        let resource_version = first.metadata.resource_version.expect("a revision");
+        runtime.spawn(follow(pods.clone(), resource_version, Arc::clone(&shared)));
+        Self { shared, pods, runtime }
     }
 
     /// What happened since the last call, one word a change: `+db-0`, `db-0 ready`, `db-0 terminating`, `-db-0`.
     pub(crate) fn take(&self) -> Vec<String> {
-        let mut state = self.seen.state.lock().expect("no panic in the watch");
+        let mut state = self.shared.state.lock().expect("no panic in the watch");
         // A watch runs a moment behind: wait until it has told all that a list knows.
-        let until = Instant::now() + Duration::from_secs(PATIENCE);
+        let deadline = Instant::now() + Duration::from_secs(TIMEOUT_SECS);
         loop {
             drop(state);
             let listed =
                 self.runtime.block_on(self.pods.list(&ListParams::default())).expect("a list of pods");
-            state = self.seen.state.lock().expect("no panic in the watch");
+            state = self.shared.state.lock().expect("no panic in the watch");
             if state.present == versions(&listed.items) {
                 break;
             }
-            assert!(Instant::now() < until, "the watch of pods does not catch up");
-            (state, _) = self.seen.changed.wait_timeout(state, CATCH_UP).expect("no panic in the watch");
+            assert!(Instant::now() < deadline, "the watch of pods does not catch up");
+            (state, _) =
+                self.shared.changed.wait_timeout(state, CATCH_UP_INTERVAL).expect("no panic in the watch");
         }
-        let sights = std::mem::take(&mut state.sights);
+        let transitions = std::mem::take(&mut state.transitions);
         drop(state);
-        assert_one_at_a_time(&sights);
-        let word = |sight: &Sight| match sight.what {
-            What::Made => format!("+{}", sight.pod),
-            What::Ready => format!("{} ready", sight.pod),
-            What::Terminating => format!("{} terminating", sight.pod),
-            What::Gone => format!("-{}", sight.pod),
+        assert_one_at_a_time(&transitions);
+        let describe = |transition: &Transition| match transition.stage {
+            PodStage::Created => format!("+{}", transition.pod),
+            PodStage::Ready => format!("{} ready", transition.pod),
+            PodStage::Terminating => format!("{} terminating", transition.pod),
+            PodStage::Deleted => format!("-{}", transition.pod),
         };
-        sights.iter().map(word).collect()
+        transitions.iter().map(describe).collect()
     }
 }
 
@@ -118,56 +119,58 @@ fn versions(pods: &[Pod]) -> BTreeMap<String, String> {
     pods.iter().map(|pod| (pod.metadata.name.clone().unwrap_or_default(), version(pod))).collect()
 }
 
-async fn follow(pods: Api<Pod>, mut from: String, seen: Arc<Seen>) {
+async fn follow(pods: Api<Pod>, mut resource_version: String, shared: Arc<SharedState>) {
     loop {
-        let Ok(stream) = pods.watch(&WatchParams::default().timeout(290), &from).await else { return };
+        let Ok(stream) = pods.watch(&WatchParams::default().timeout(290), &resource_version).await else {
+            return;
+        };
         futures::pin_mut!(stream);
         while let Ok(Some(event)) = stream.try_next().await {
-            if let Some(version) = note(&seen, event) {
-                from = version;
+            if let Some(version) = record_event(&shared, event) {
+                resource_version = version;
             }
         }
     }
 }
 
 /// At most one pod of a name exists at any time.
-fn assert_one_at_a_time(seen: &[Sight]) {
-    let mut held: std::collections::HashMap<&str, &str> = std::collections::HashMap::new();
-    for sight in seen {
-        match sight.what {
-            What::Gone => {
-                held.remove(sight.pod.as_str());
+fn assert_one_at_a_time(transitions: &[Transition]) {
+    let mut live_uids: std::collections::HashMap<&str, &str> = std::collections::HashMap::new();
+    for transition in transitions {
+        match transition.stage {
+            PodStage::Deleted => {
+                live_uids.remove(transition.pod.as_str());
             }
             _ => {
-                let uid = held.entry(&sight.pod).or_insert(&sight.uid);
-                assert_eq!(*uid, sight.uid, "two pods named {} at once", sight.pod);
+                let uid = live_uids.entry(&transition.pod).or_insert(&transition.uid);
+                assert_eq!(*uid, transition.uid, "two pods named {} at once", transition.pod);
             }
         }
     }
 }
 
-fn note(seen: &Seen, event: WatchEvent<Pod>) -> Option<String> {
-    let (pod, gone) = match event {
+fn record_event(shared: &SharedState, event: WatchEvent<Pod>) -> Option<String> {
+    let (pod, is_deleted) = match event {
         WatchEvent::Added(pod) | WatchEvent::Modified(pod) => (pod, false),
         WatchEvent::Deleted(pod) => (pod, true),
         WatchEvent::Bookmark(bookmark) => return Some(bookmark.metadata.resource_version),
         WatchEvent::Error(_) => return None,
     };
     let (name, uid) = identity(&pod);
-    let what = if gone { What::Gone } else { what_is(&pod) };
+    let stage = if is_deleted { PodStage::Deleted } else { pod_stage(&pod) };
     let version = pod.metadata.resource_version.clone().unwrap_or_default();
-    let mut state = seen.state.lock().expect("no panic elsewhere");
-    match what {
-        What::Gone => state.present.remove(&name),
+    let mut state = shared.state.lock().expect("no panic elsewhere");
+    match stage {
+        PodStage::Deleted => state.present.remove(&name),
         _ => state.present.insert(name.clone(), version),
     };
-    let before = state.last.insert((name.clone(), uid.clone()), what);
+    let before = state.last.insert((name.clone(), uid.clone()), stage);
     // A pod that loses readiness for a moment is not made anew.
-    if before != Some(what) && !(what == What::Made && before.is_some()) {
-        state.sights.push(Sight { pod: name, uid, what });
+    if before != Some(stage) && !(stage == PodStage::Created && before.is_some()) {
+        state.transitions.push(Transition { pod: name, uid, stage });
     }
     drop(state);
-    seen.changed.notify_all();
+    shared.changed.notify_all();
     pod.metadata.resource_version
 }
 
@@ -175,12 +178,12 @@ fn identity(pod: &Pod) -> (String, String) {
     (pod.metadata.name.clone().unwrap_or_default(), pod.metadata.uid.clone().unwrap_or_default())
 }
 
-fn what_is(pod: &Pod) -> What {
+fn pod_stage(pod: &Pod) -> PodStage {
     if pod.metadata.deletion_timestamp.is_some() {
-        What::Terminating
+        PodStage::Terminating
     } else if is_ready(pod) {
-        What::Ready
+        PodStage::Ready
     } else {
-        What::Made
+        PodStage::Created
     }
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::stead::succeeded;
+use super::stead::assert_success;
 use super::{Stead, command, root};
 
 const LIBRARY: &str = "libwall_clock.so";
@@ -26,7 +26,7 @@ impl WallClock {
         let dir = tempfile::tempdir_in(root()).expect("a directory");
         let mut compiler = Command::new("cc");
         compiler.args(["-shared", "-fPIC", "-xc", "-", "-o"]).arg(dir.path().join(LIBRARY));
-        succeeded(&command::feed(&mut compiler, include_bytes!("wall_clock.c")), "cc");
+        assert_success(&command::run_with_stdin(&mut compiler, include_bytes!("wall_clock.c")), "cc");
         let file = File::create(dir.path().join("offset")).expect("a file");
         let clock = Self { dir, file, offset: AtomicI64::new(0) };
         clock.step(0);
@@ -37,7 +37,7 @@ impl WallClock {
     pub(crate) fn attach(&self, stead: &mut Stead) {
         let dir = self.dir.path().display();
         // LD_PRELOAD cannot hold a path with a space.
-        stead.set_variables([
+        stead.set_env([
             ("LD_LIBRARY_PATH", dir.to_string()),
             ("LD_PRELOAD", LIBRARY.to_owned()),
             ("WALL_CLOCK_OFFSET", format!("{dir}/offset")),

@@ -65,8 +65,8 @@ fn commands_and_nodes_follow_the_proxy_settings() {
     });
     check_local_commands(&server, &registry);
 
-    let folder = tempfile::tempdir().expect("a folder");
-    let wrapper = folder.path().join("stead");
+    let dir = tempfile::tempdir().expect("a folder");
+    let wrapper = dir.path().join("stead");
     let program = env!("CARGO_BIN_EXE_stead");
     let script =
         format!("#!/bin/sh\nNO_PROXY=none HTTPS_PROXY={LIVE} HTTP_PROXY={LIVE} exec '{program}' \"$@\"\n");
@@ -80,7 +80,7 @@ fn commands_and_nodes_follow_the_proxy_settings() {
     server.wait("condition=Ready", "pod/pulled");
     server.wait("jsonpath={.status.containerStatuses[0].state.waiting.message}", "pod/refused");
     check(
-        server.client_of(Client::Stead, "why pod/refused"),
+        server.client_command(Client::Stead, "why pod/refused"),
         &[],
         Ok("proxy http://10.0.0.1:3128 (HTTPS_PROXY)"),
     );
@@ -90,7 +90,7 @@ fn commands_and_nodes_follow_the_proxy_settings() {
         let mut config: serde_json::Value = serde_yaml_ng::from_str(&text).expect("YAML");
         config["clusters"][0]["cluster"]["server"] = format!("https://{address}").into();
         config["clusters"][0]["cluster"]["proxy-url"] = proxy_url.into();
-        let path = folder.path().join("kubeconfig");
+        let path = dir.path().join("kubeconfig");
         fs::write(&path, config.to_string()).expect("a kubeconfig");
         let mut command = hosts[1].command(program);
         command.arg("--kubeconfig").arg(path).args(["exec", "pulled", "--", "echo", "hello"]);
@@ -109,12 +109,12 @@ fn commands_and_nodes_follow_the_proxy_settings() {
 }
 
 fn check_local_commands(server: &Stead, registry: &Registry) {
-    let stead = |line: &str| server.client_of(Client::Stead, line);
+    let stead = |line: &str| server.client_command(Client::Stead, line);
     let dead = [("HTTPS_PROXY", DEAD), ("HTTP_PROXY", DEAD)];
-    let blamed = Err("proxy http://10.0.0.1:2 (HTTPS_PROXY): Connection refused");
+    let proxy_error = Err("proxy http://10.0.0.1:2 (HTTPS_PROXY): Connection refused");
     check(stead("get namespaces"), &dead, Ok("default"));
     check(stead(&format!("image pull {}/library/busybox", registry.host)), &dead, Ok("busybox"));
-    check(stead("image pull 10.0.0.1:3/app"), &dead, blamed);
+    check(stead("image pull 10.0.0.1:3/app"), &dead, proxy_error);
     check(
         stead("image pull 10.0.0.1:3/app"),
         &[dead[0], ("NO_PROXY", "10.0.0.1:3")],
@@ -135,7 +135,7 @@ fn check_local_commands(server: &Stead, registry: &Registry) {
         command.env("AWS_ENDPOINT_URL", endpoint);
         command
     };
-    check(list("https://10.0.0.1:3"), &dead, blamed);
+    check(list("https://10.0.0.1:3"), &dead, proxy_error);
     // The registry responds with 404, like an empty bucket.
     check(list(&format!("http://{}", registry.host)), &dead, Err("no backup"));
 }

@@ -2,7 +2,7 @@
 
 use super::Transcript;
 
-const DEFINITION: &str = "\
+const CRD: &str = "\
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: backups.e2e.example.com}
@@ -45,9 +45,9 @@ spec: {database: shop}
 #[test]
 fn kubectl_works_with_custom_resources() {
     let Some(mut kubectl) = Transcript::begin("kubectl-custom") else { return };
-    kubectl.feed("apply -f -", DEFINITION);
+    kubectl.run_with_stdin("apply -f -", CRD);
     // Without waiting for anything.
-    kubectl.feed("apply -f -", BACKUP);
+    kubectl.run_with_stdin("apply -f -", BACKUP);
     kubectl.run("get bkp");
     kubectl.run("explain backup.spec");
     kubectl.run("explain backup.spec.keep --output plaintext-openapiv2");
@@ -55,8 +55,8 @@ fn kubectl_works_with_custom_resources() {
     kubectl.run("patch backup nightly --type merge -p {\"spec\":{\"keep\":3}}");
     kubectl.run("scale backup nightly --replicas 2");
     kubectl.run("get backup nightly -o jsonpath={.spec}");
-    kubectl.feed("apply -f -", &BACKUP.replace("shop}", "shop, kept: 1}"));
+    kubectl.run_with_stdin("apply -f -", &BACKUP.replace("shop}", "shop, kept: 1}"));
     kubectl.run("delete crd backups.e2e.example.com --timeout 20s");
     kubectl.run("get backups");
-    insta::assert_snapshot!(kubectl.end());
+    insta::assert_snapshot!(kubectl.finish());
 }

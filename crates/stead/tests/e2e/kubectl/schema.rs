@@ -2,7 +2,7 @@
 
 use super::Transcript;
 
-const STORED: &str = "\
+const NETWORKING_MANIFEST: &str = "\
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata: {name: web}
@@ -28,13 +28,13 @@ fn kubectl_explains_fields_and_lists_kinds() {
     kubectl.run("api-resources --api-group=events.k8s.io");
     kubectl.run("api-resources --api-group=resource.k8s.io");
     kubectl.run("get --raw /healthz");
-    insta::assert_snapshot!(kubectl.end());
+    insta::assert_snapshot!(kubectl.finish());
 }
 
 #[test]
-fn kubectl_stores_what_stead_does_not_act_on_and_shows_the_warning() {
+fn kubectl_shows_warning_for_stored_only_kinds() {
     let Some(mut kubectl) = Transcript::begin("kubectl-stored") else { return };
-    kubectl.feed("apply -f -", STORED);
+    kubectl.run_with_stdin("apply -f -", NETWORKING_MANIFEST);
     kubectl.run("get ingresses,networkpolicies -o wide");
     kubectl.run("create deployment web --image=busybox --replicas=0");
     kubectl.run("autoscale deployment web --max=3 --cpu-percent=60");
@@ -42,16 +42,16 @@ fn kubectl_stores_what_stead_does_not_act_on_and_shows_the_warning() {
     kubectl.run("get horizontalpodautoscalers.v1.autoscaling web -o jsonpath={.spec}");
     kubectl.run("create ingress other --rule=web/=web:80 --dry-run=server");
     kubectl.run("delete ingresses,networkpolicies,hpa,deployments --all");
-    insta::assert_snapshot!(kubectl.end());
+    insta::assert_snapshot!(kubectl.finish());
 }
 
 #[test]
-fn kubectl_finds_fields_that_do_not_exist() {
+fn kubectl_detects_unknown_fields() {
     let Some(mut kubectl) = Transcript::begin("kubectl-validate") else { return };
     let wrong = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\ndatum: {a: b}\n";
-    kubectl.feed("create -f - --validate=strict", wrong);
-    kubectl.feed("create -f - --validate=warn --dry-run=server", wrong);
-    kubectl.feed("create -f - --validate=ignore --dry-run=server -o name", wrong);
-    kubectl.feed("create -f -", "apiVersion: example.com/v1\nkind: Thing\nmetadata: {name: a}\n");
-    insta::assert_snapshot!(kubectl.end());
+    kubectl.run_with_stdin("create -f - --validate=strict", wrong);
+    kubectl.run_with_stdin("create -f - --validate=warn --dry-run=server", wrong);
+    kubectl.run_with_stdin("create -f - --validate=ignore --dry-run=server -o name", wrong);
+    kubectl.run_with_stdin("create -f -", "apiVersion: example.com/v1\nkind: Thing\nmetadata: {name: a}\n");
+    insta::assert_snapshot!(kubectl.finish());
 }

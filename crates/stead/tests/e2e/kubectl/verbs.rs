@@ -2,7 +2,7 @@
 
 use super::Transcript;
 
-const MAPS: &str = "\
+const CONFIG_MAPS: &str = "\
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: one, labels: {app: shop}}
@@ -13,7 +13,7 @@ kind: ConfigMap
 metadata: {name: two, labels: {app: shop}}
 data: {colour: blue}
 ";
-const ONE: &str = "\
+const CONFIG_MAP_ONE: &str = "\
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: one, labels: {app: shop}}
@@ -36,34 +36,44 @@ spec:
 #[test]
 fn kubectl_applies_compares_and_prunes() {
     let Some(mut kubectl) = Transcript::begin("kubectl-apply") else { return };
-    kubectl.feed("apply -f -", MAPS);
-    kubectl.feed("apply -f -", MAPS);
-    kubectl.feed("diff -f -", ONE);
-    kubectl.feed("apply -f - --dry-run=server", ONE);
-    kubectl.feed("apply -f - --prune -l app=shop --prune-allowlist=core/v1/ConfigMap", ONE);
+    kubectl.run_with_stdin("apply -f -", CONFIG_MAPS);
+    kubectl.run_with_stdin("apply -f -", CONFIG_MAPS);
+    kubectl.run_with_stdin("diff -f -", CONFIG_MAP_ONE);
+    kubectl.run_with_stdin("apply -f - --dry-run=server", CONFIG_MAP_ONE);
+    kubectl
+        .run_with_stdin("apply -f - --prune -l app=shop --prune-allowlist=core/v1/ConfigMap", CONFIG_MAP_ONE);
     kubectl.run("get cm -l app=shop");
-    kubectl.feed("apply -f - --server-side --field-manager=other", &ONE.replace("green", "grey"));
-    kubectl.feed(
-        "apply -f - --server-side --field-manager=other --force-conflicts",
-        &ONE.replace("green", "grey"),
+    kubectl.run_with_stdin(
+        "apply -f - --server-side --field-manager=other",
+        &CONFIG_MAP_ONE.replace("green", "grey"),
     );
-    kubectl.set("KUBECTL_APPLYSET", "true");
-    kubectl.feed("apply -f - --prune --applyset=configmaps/shop", &MAPS.replace("shop}", "stall}"));
-    kubectl.feed("apply -f - --prune --applyset=configmaps/shop", &ONE.replace("shop}", "stall}"));
+    kubectl.run_with_stdin(
+        "apply -f - --server-side --field-manager=other --force-conflicts",
+        &CONFIG_MAP_ONE.replace("green", "grey"),
+    );
+    kubectl.set_env("KUBECTL_APPLYSET", "true");
+    kubectl.run_with_stdin(
+        "apply -f - --prune --applyset=configmaps/shop",
+        &CONFIG_MAPS.replace("shop}", "stall}"),
+    );
+    kubectl.run_with_stdin(
+        "apply -f - --prune --applyset=configmaps/shop",
+        &CONFIG_MAP_ONE.replace("shop}", "stall}"),
+    );
     kubectl.run("get cm -l app=stall -o name");
-    kubectl.file("kustom/kustomization.yaml", "resources: [map.yaml]\nnamePrefix: my-\n");
-    kubectl.file("kustom/map.yaml", ONE);
+    kubectl.write_file("kustom/kustomization.yaml", "resources: [map.yaml]\nnamePrefix: my-\n");
+    kubectl.write_file("kustom/map.yaml", CONFIG_MAP_ONE);
     kubectl.run("kustomize DIR/kustom");
     kubectl.run("apply -k DIR/kustom");
-    insta::assert_snapshot!(kubectl.end());
+    insta::assert_snapshot!(kubectl.finish());
 }
 
 #[test]
-fn kubectl_changes_objects_in_every_way() {
+fn kubectl_labels_patches_edits_and_replaces() {
     let Some(mut kubectl) = Transcript::begin("kubectl-change") else { return };
-    kubectl.feed("create -f - --dry-run=server -o name", ONE);
-    kubectl.feed("create -f -", ONE);
-    kubectl.feed("create -f -", ONE);
+    kubectl.run_with_stdin("create -f - --dry-run=server -o name", CONFIG_MAP_ONE);
+    kubectl.run_with_stdin("create -f -", CONFIG_MAP_ONE);
+    kubectl.run_with_stdin("create -f -", CONFIG_MAP_ONE);
     kubectl.run("label cm one tier=front");
     kubectl.run("label cm one tier=back");
     kubectl.run("label cm one tier=back --overwrite");
@@ -72,15 +82,15 @@ fn kubectl_changes_objects_in_every_way() {
     kubectl.run("patch cm one -p {\"data\":{\"size\":\"big\"}}");
     kubectl.run("patch cm one --type=json -p [{\"op\":\"remove\",\"path\":\"/data/size\"}]");
     kubectl.run("wait --for=jsonpath={.data.colour}=white cm/one --timeout=10s");
-    kubectl.set("KUBE_EDITOR", "sed -i s/white/black/");
+    kubectl.set_env("KUBE_EDITOR", "sed -i s/white/black/");
     kubectl.run("edit cm one");
     kubectl.run("get cm one -o jsonpath={.data}{.metadata.labels}");
-    kubectl.feed("replace -f -", ONE);
-    kubectl.feed("replace --force -f -", ONE);
+    kubectl.run_with_stdin("replace -f -", CONFIG_MAP_ONE);
+    kubectl.run_with_stdin("replace --force -f -", CONFIG_MAP_ONE);
     kubectl.run("get cm one -o jsonpath={.data}{.metadata.labels}");
     kubectl.run("delete cm one");
     kubectl.run("get cm one");
-    insta::assert_snapshot!(kubectl.end());
+    insta::assert_snapshot!(kubectl.finish());
 }
 
 /// `auth reconcile` adds what roles and bindings lack, and takes away only what it is told to.
@@ -92,43 +102,51 @@ fn kubectl_reconciles_roles() {
         roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: reader}\n\
         subjects: [{apiGroup: rbac.authorization.k8s.io, kind: User, name: WHO}]\n";
     let Some(mut kubectl) = Transcript::begin("kubectl-reconcile") else { return };
-    let here = ROLES.replace("PLACE", kubectl.home.namespace());
-    let roles = |resource: &str, who: &str| here.replace("RESOURCE", resource).replace("WHO", who);
-    kubectl.feed("auth reconcile -f -", &roles("pods", "ada"));
+    let template = ROLES.replace("PLACE", kubectl.fixture.namespace());
+    let roles = |resource: &str, user: &str| template.replace("RESOURCE", resource).replace("WHO", user);
+    kubectl.run_with_stdin("auth reconcile -f -", &roles("pods", "ada"));
     kubectl.run("auth can-i get pods --as=ada");
-    kubectl.feed("auth reconcile -f -", &roles("services", "bob"));
+    kubectl.run_with_stdin("auth reconcile -f -", &roles("services", "bob"));
     for line in ["get pods --as=ada", "get services --as=ada", "get pods --as=bob"] {
         kubectl.run(&format!("auth can-i {line}"));
     }
-    let exactly = "auth reconcile -f - --remove-extra-permissions --remove-extra-subjects";
-    kubectl.feed(exactly, &roles("services", "bob"));
+    let prune_command = "auth reconcile -f - --remove-extra-permissions --remove-extra-subjects";
+    kubectl.run_with_stdin(prune_command, &roles("services", "bob"));
     kubectl.run("auth can-i get pods --as=bob");
     kubectl.run("auth can-i get services --as=ada");
-    let said = kubectl.end();
-    let answers: Vec<&str> = said.lines().filter(|line| matches!(*line, "yes" | "no")).collect();
-    assert_eq!(answers, ["yes", "yes", "yes", "yes", "no", "no"], "{said}");
-    assert_eq!(said.matches("role.rbac.authorization.k8s.io/reader reconciled").count(), 3, "{said}");
-    assert_eq!(said.matches("rolebinding.rbac.authorization.k8s.io/readers reconciled").count(), 3, "{said}");
+    let transcript = kubectl.finish();
+    let verdicts: Vec<&str> = transcript.lines().filter(|line| matches!(*line, "yes" | "no")).collect();
+    assert_eq!(verdicts, ["yes", "yes", "yes", "yes", "no", "no"], "{transcript}");
+    assert_eq!(
+        transcript.matches("role.rbac.authorization.k8s.io/reader reconciled").count(),
+        3,
+        "{transcript}"
+    );
+    assert_eq!(
+        transcript.matches("rolebinding.rbac.authorization.k8s.io/readers reconciled").count(),
+        3,
+        "{transcript}"
+    );
 }
 
 #[test]
 fn kubectl_follows_rollouts_and_events() {
     let Some(mut kubectl) = Transcript::begin("kubectl-rollout") else { return };
-    kubectl.feed("apply -f -", SET);
-    kubectl.home.run("rollout status sts/db --timeout=60s");
+    kubectl.run_with_stdin("apply -f -", SET);
+    kubectl.fixture.run("rollout status sts/db --timeout=60s");
     kubectl.run("rollout status sts/db");
     kubectl.run("rollout restart sts/db");
-    kubectl.home.run("rollout status sts/db --timeout=60s");
+    kubectl.fixture.run("rollout status sts/db --timeout=60s");
     kubectl.run("rollout history sts/db");
     kubectl.run("rollout undo sts/db --dry-run=server");
     kubectl.run("wait --for=jsonpath={.status.readyReplicas}=1 sts/db --timeout=60s");
     kubectl.run("get sts db");
     // Ages, and the order within a second, are never the same.
-    let events = kubectl.home.run("events --for=sts/db");
-    for told in
+    let events = kubectl.fixture.run("events --for=sts/db");
+    for expected in
         ["LAST SEEN", "create Pod db-0 in StatefulSet db successful", "delete Pod db-0 in StatefulSet db"]
     {
-        assert!(events.contains(told), "{events}");
+        assert!(events.contains(expected), "{events}");
     }
-    insta::assert_snapshot!(kubectl.end());
+    insta::assert_snapshot!(kubectl.finish());
 }

@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use serde_json::json;
 
-use crate::harness::{Host, Hosts, REST, Stead, until};
+use crate::harness::{Host, Hosts, IDLE_SCRIPT, Stead, until};
 
 fn succeeds(host: &Host, script: &str) -> bool {
     host.command("sh").args(["-ec", script]).output().expect("a shell").status.success()
@@ -34,7 +34,7 @@ fn stead_follows_or_explains_changes_of_the_host_network() {
     stead.stop();
     stead.set_flag("--listen", "0.0.0.0:6443");
     stead.up();
-    for (name, command) in [("web", "exec httpd -f -p 8080 -h /etc"), ("agent", REST)] {
+    for (name, command) in [("web", "exec httpd -f -p 8080 -h /etc"), ("agent", IDLE_SCRIPT)] {
         let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": {"app": name}},
             "spec": {"hostNetwork": name == "agent", "terminationGracePeriodSeconds": 0,
                 "containers": [{"name": "main", "image": "busybox", "command": ["sh", "-c", command]}]}});
@@ -74,7 +74,7 @@ fn address_changes(hosts: &Hosts, stead: &Stead) {
     let file = stead.dir().join("moved-kubeconfig");
     std::fs::write(&file, kubeconfig.replace("127.0.0.1", "10.0.0.101")).expect("a file");
     until("a certificate for the new address", || {
-        let mut get = hosts[0].command(hosts[0].program());
+        let mut get = hosts[0].command(hosts[0].binary());
         get.args(["get", "nodes", "--kubeconfig"]).arg(&file).output().expect("stead").status.success()
     });
 }

@@ -26,7 +26,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::harness::{Stead, example};
 
 /// Who owns the fields.
-const MANAGER: &str = "quorum-operator";
+const FIELD_MANAGER: &str = "quorum-operator";
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 struct Spec {
@@ -45,7 +45,7 @@ struct Context {
     quorums: ApiResource,
 }
 
-fn definition() -> Value {
+fn quorum_crd() -> Value {
     let integers = |names: &[&str]| -> Value {
         let fields = names.iter().map(|name| ((*name).to_owned(), json!({"type": "integer"})));
         json!({"type": "object", "properties": fields.collect::<serde_json::Map<_, _>>()})
@@ -85,7 +85,8 @@ async fn reconcile(quorum: Arc<Quorum>, context: Arc<Context>) -> Result<Action,
         }
         let resource = ApiResource::from_gvk(&GroupVersionKind::try_from(&types).expect("a kind"));
         let api = Api::<DynamicObject>::namespaced_with(context.client.clone(), &namespace, &resource);
-        api.patch(&object.name_any(), &PatchParams::apply(MANAGER).force(), &Patch::Apply(&object)).await?;
+        api.patch(&object.name_any(), &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(&object))
+            .await?;
     }
     let sets: Api<StatefulSet> = Api::namespaced(context.client.clone(), &namespace);
     let ready = sets.get("etcd").await?.status.and_then(|status| status.ready_replicas).unwrap_or(0);
@@ -96,21 +97,21 @@ async fn reconcile(quorum: Arc<Quorum>, context: Arc<Context>) -> Result<Action,
 }
 
 /// The operator, until somebody drops it.
-async fn operate(client: Client, quorums: ApiResource) {
+async fn run_operator(client: Client, quorums: ApiResource) {
     let all = Api::<Quorum>::all_with(client.clone(), &quorums);
     let sets: Api<StatefulSet> = Api::all(client.clone());
     let context = Arc::new(Context { client, quorums: quorums.clone() });
-    let again = |_: Arc<Quorum>, error: &kube::Error, _: Arc<Context>| {
+    let error_policy = |_: Arc<Quorum>, error: &kube::Error, _: Arc<Context>| {
         println!("tried again: {error}");
         Action::requeue(Duration::from_millis(100))
     };
     let controller = Controller::new_with(all, watcher::Config::default(), quorums);
     let controller = controller.owns(sets, watcher::Config::default());
-    controller.run(reconcile, again, context).for_each(|_| std::future::ready(())).await;
+    controller.run(reconcile, error_policy, context).for_each(|_| std::future::ready(())).await;
 }
 
 /// Judges quorums, behind a certificate that it has made itself; answers with that, and with its address.
-async fn guard() -> (String, SocketAddr) {
+async fn start_webhook() -> (String, SocketAddr) {
     let key = rcgen::KeyPair::generate().expect("a key");
     let mut parameters = rcgen::CertificateParams::new(vec!["127.0.0.1".to_owned()]).expect("a name");
     parameters.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
@@ -138,24 +139,24 @@ async fn review(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Inf
     let body = request.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
     let review: Value = serde_json::from_slice(&body).expect("a review");
     let members = review["request"]["object"]["spec"]["members"].as_i64().unwrap_or(0);
-    let answer = json!({
+    let response = json!({
         "apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview",
         "response": {
             "uid": review["request"]["uid"], "allowed": members % 2 == 1,
             "status": {"message": format!("{members} members have no majority that one fewer has not")},
         },
     });
-    Ok(Response::new(Full::from(answer.to_string())))
+    Ok(Response::new(Full::from(response.to_string())))
 }
 
 #[test]
-fn an_operator_on_kube_rs_keeps_an_etcd() {
+fn kube_rs_operator_manages_etcd() {
     let stead = Stead::start("operator-kube-rs", &["busybox", "mirrored-coreos-etcd"]);
     let _ = rustls::crypto::ring::default_provider().install_default();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    stead.apply(&definition().to_string());
+    stead.apply(&quorum_crd().to_string());
     let kubeconfig = Kubeconfig::read_from(stead.kubeconfig()).expect("a kubeconfig");
-    let (certificate, address) = runtime.block_on(guard());
+    let (certificate, address) = runtime.block_on(start_webhook());
     let client = runtime.block_on(async {
         let config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await;
         Client::try_from(config.expect("a config")).expect("a client")
@@ -176,15 +177,15 @@ fn an_operator_on_kube_rs_keeps_an_etcd() {
     stead.apply(&webhook.to_string());
     let quorums =
         ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk("example.com", "v1", "Quorum"), "quorums");
-    runtime.spawn(operate(client, quorums));
+    runtime.spawn(run_operator(client, quorums));
 
     let quorum = |members: i32| {
         format!(
             "{{apiVersion: example.com/v1, kind: Quorum, metadata: {{name: etcd}}, spec: {{members: {members}}}}}\n"
         )
     };
-    let refused = stead.refuses(&quorum(2));
-    assert!(refused.contains("2 members have no majority that one fewer has not"), "{refused}");
+    let error = stead.expect_rejected(&quorum(2));
+    assert!(error.contains("2 members have no majority that one fewer has not"), "{error}");
     stead.apply(&quorum(3));
     stead.wait("jsonpath={.status.ready}=3", "quorum/etcd");
     let members = stead.run("exec etcd-0 -c etcd -- etcdctl member list");

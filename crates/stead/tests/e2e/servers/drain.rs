@@ -21,7 +21,7 @@ webhooks:
 "#;
 
 fn stop_during_slow_request(server: &mut Stead, webhook: &TcpListener) {
-    let mut create = server.client_of(Client::Stead, "create configmap slow");
+    let mut create = server.client_command(Client::Stead, "create configmap slow");
     let request = std::thread::spawn(move || command::run(&mut create));
     let _call = poll(|| webhook.accept().map_err(|error| format!("the webhook is not called: {error}")));
     server.stop();

@@ -38,22 +38,22 @@ fn message(kind: u16, flags: u16, family: u8, resource: u16, table: Option<&str>
 }
 
 /// Sends this and answers with the kind of the first message that comes back, and its error.
-fn ask(datagram: &[u8]) -> (u16, i32) {
+fn netlink_request(datagram: &[u8]) -> (u16, i32) {
     let fd =
         socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::NetlinkNetFilter)
             .expect("a socket");
     send(fd.as_raw_fd(), datagram, MsgFlags::empty()).expect("sent");
-    let mut answer = [0; 4096];
-    let len = recv(fd.as_raw_fd(), &mut answer, MsgFlags::empty()).expect("an answer");
+    let mut response = [0; 4096];
+    let len = recv(fd.as_raw_fd(), &mut response, MsgFlags::empty()).expect("an answer");
     assert!(len >= 20, "half an answer");
-    let kind = u16::from_ne_bytes([answer[4], answer[5]]);
-    (kind, i32::from_ne_bytes([answer[16], answer[17], answer[18], answer[19]]))
+    let kind = u16::from_ne_bytes([response[4], response[5]]);
+    (kind, i32::from_ne_bytes([response[16], response[17], response[18], response[19]]))
 }
 
 /// Whether there is a table of this name.
 pub(super) fn has_table(name: &str) -> bool {
     let kind = NFNL_SUBSYS_NFTABLES << 8 | NFT_MSG_GETTABLE;
-    match ask(&message(kind, 0, NFPROTO_IPV4, 0, Some(name))) {
+    match netlink_request(&message(kind, 0, NFPROTO_IPV4, 0, Some(name))) {
         (NLMSG_ERROR, error) => {
             assert_eq!(error, -nix::libc::ENOENT);
             false
@@ -68,16 +68,19 @@ pub(super) fn delete_table(name: &str) {
     let mut batch = message(NFNL_MSG_BATCH_BEGIN, 0, 0, NFNL_SUBSYS_NFTABLES, None);
     batch.extend(message(kind, NLM_F_ACK, NFPROTO_IPV4, 0, Some(name)));
     batch.extend(message(NFNL_MSG_BATCH_END, 0, 0, NFNL_SUBSYS_NFTABLES, None));
-    assert_eq!(ask(&batch), (NLMSG_ERROR, 0), "the table {name} cannot be removed");
+    assert_eq!(netlink_request(&batch), (NLMSG_ERROR, 0), "the table {name} cannot be removed");
 }
 
 /// The name of the interface with this address.
 pub(super) fn interface_of(address: Ipv4Addr) -> Option<String> {
     let mut all = nix::ifaddrs::getifaddrs().expect("interfaces");
-    let has = |held: Option<nix::sys::socket::SockaddrStorage>| {
-        held.as_ref().and_then(|held| held.as_sockaddr_in()).is_some_and(|held| held.ip() == address)
+    let has_address = |sockaddr: Option<nix::sys::socket::SockaddrStorage>| {
+        sockaddr
+            .as_ref()
+            .and_then(|sockaddr| sockaddr.as_sockaddr_in())
+            .is_some_and(|sockaddr| sockaddr.ip() == address)
     };
-    all.find(|interface| has(interface.address)).map(|interface| interface.interface_name)
+    all.find(|interface| has_address(interface.address)).map(|interface| interface.interface_name)
 }
 
 /// The interfaces whose names begin so.

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use serde_json::json;
 
 use super::cluster::Cluster;
-use crate::harness::{PATIENCE, until};
+use crate::harness::{TIMEOUT_SECS, until};
 
 /// Takes the number of the round.
 pub(super) type Operation = fn(&Cluster, usize);
@@ -64,7 +64,7 @@ fn jobs(cluster: &Cluster, round: usize) {
         );
         api.wait(&format!("condition={outcome}"), &format!("job -l soak={outcome}"));
     }
-    api.run(&format!("delete job -l soak --cascade=foreground --timeout={PATIENCE}s"));
+    api.run(&format!("delete job -l soak --cascade=foreground --timeout={TIMEOUT_SECS}s"));
 }
 
 fn namespace_with_pvcs(cluster: &Cluster, round: usize) {
@@ -91,7 +91,7 @@ fn namespace_with_pvcs(cluster: &Cluster, round: usize) {
     api.wait("condition=Ready", &format!("pod --all -n {namespace}"));
     let volume = |node: &str| api.field(&format!("pvc/{node} -n {namespace}"), ".spec.volumeName");
     let volumes: Vec<String> = cluster.nodes.iter().map(|node| volume(&node.name)).collect();
-    api.run(&format!("delete namespace {namespace} --timeout={PATIENCE}s"));
+    api.run(&format!("delete namespace {namespace} --timeout={TIMEOUT_SECS}s"));
     until("the volumes are deleted", || api.run("get pv -o name").is_empty());
     // They would stay in the trash for a day.
     for (node, volume) in cluster.nodes.iter().zip(volumes) {

@@ -5,13 +5,13 @@
 #![expect(clippy::needless_pass_by_value, reason = "json! literals read best as they are")]
 
 mod api;
-mod healing;
+mod cli_commands;
 mod order;
 mod ordinals;
 mod ownership;
 mod storage;
+mod stuck_rollouts;
 mod updates;
-mod words;
 
 use std::collections::BTreeMap;
 
@@ -19,37 +19,37 @@ use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetStatus};
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
-use crate::harness::{Home, Objects, REST, condition, is_ready};
+use crate::harness::{IDLE_SCRIPT, Objects, TestNamespace, condition, is_ready};
 
 /// A container that is Ready as soon as it runs.
-fn plain() -> Value {
-    json!({"name": "main", "image": "busybox", "command": ["sh", "-c", REST]})
+fn plain_container() -> Value {
+    json!({"name": "main", "image": "busybox", "command": ["sh", "-c", IDLE_SCRIPT]})
 }
 
-/// A container that is Ready as long as it has a file, which the test makes ([`mend`]) and takes away
-/// ([`spoil`]).
-fn held() -> Value {
-    json!({"name": "main", "image": "busybox", "command": ["sh", "-c", REST],
+/// A container that is Ready as long as it has a file, which the test makes ([`mark_ready`]) and takes away
+/// ([`mark_unready`]).
+fn gated_container() -> Value {
+    json!({"name": "main", "image": "busybox", "command": ["sh", "-c", IDLE_SCRIPT],
         "readinessProbe": {"exec": {"command": ["test", "-f", "/ok"]}, "periodSeconds": 1, "failureThreshold": 1}})
 }
 
 /// The same, but it makes the file itself when it begins.
-fn probed() -> Value {
-    let mut container = held();
-    container["command"][2] = format!("touch /ok; {REST}").into();
+fn probed_container() -> Value {
+    let mut container = gated_container();
+    container["command"][2] = format!("touch /ok; {IDLE_SCRIPT}").into();
     container
 }
 
-fn mend(home: &Home, pod: &str) {
-    home.run(&format!("exec {pod} -- touch /ok"));
+fn mark_ready(fixture: &TestNamespace, pod: &str) {
+    fixture.run(&format!("exec {pod} -- touch /ok"));
 }
 
-fn spoil(home: &Home, pod: &str) {
-    home.run(&format!("exec {pod} -- rm /ok"));
+fn mark_unready(fixture: &TestNamespace, pod: &str) {
+    fixture.run(&format!("exec {pod} -- rm /ok"));
 }
 
 /// A set of so many replicas of a container.
-fn set(name: &str, replicas: u32, container: Value) -> Value {
+fn stateful_set(name: &str, replicas: u32, container: Value) -> Value {
     json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": name},
         "spec": {"serviceName": name, "replicas": replicas, "selector": {"matchLabels": {"app": name}},
             "template": {"metadata": {"labels": {"app": name}},
@@ -66,8 +66,8 @@ fn with_claims(mut set: Value) -> Value {
 }
 
 /// With more of the set's spec.
-fn with(mut set: Value, more: Value) -> Value {
-    let Value::Object(fields) = more else { panic!("fields of the spec") };
+fn with_spec(mut set: Value, extra_spec: Value) -> Value {
+    let Value::Object(fields) = extra_spec else { panic!("fields of the spec") };
     for (field, value) in fields {
         set["spec"][field] = value;
     }
@@ -75,13 +75,13 @@ fn with(mut set: Value, more: Value) -> Value {
 }
 
 /// A patch of the set's spec.
-fn spec(fields: Value) -> Value {
+fn spec_patch(fields: Value) -> Value {
     json!({"spec": fields})
 }
 
 /// A patch that makes another revision.
-fn version(version: &str) -> Value {
-    spec(json!({"template": {"metadata": {"annotations": {"version": version}}}}))
+fn version_patch(version: &str) -> Value {
+    spec_patch(json!({"template": {"metadata": {"annotations": {"version": version}}}}))
 }
 
 /// The version of a pod's template; empty when it has none.
@@ -102,7 +102,7 @@ fn phase(pod: &Pod) -> &str {
     pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default()
 }
 
-fn runs(pod: &Pod) -> bool {
+fn is_running(pod: &Pod) -> bool {
     phase(pod) == "Running" && pod.metadata.deletion_timestamp.is_none()
 }
 
@@ -121,54 +121,54 @@ fn is_observed(set: &StatefulSet) -> bool {
 
 /// Whether all that the set wants is there, updated and available.
 fn is_complete(set: &StatefulSet) -> bool {
-    let wanted = set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1);
+    let desired = set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1);
     let status = status(set);
     is_observed(set)
-        && status.replicas == wanted
-        && status.available_replicas.unwrap_or(0) == wanted
-        && status.updated_replicas.unwrap_or(0) == wanted
+        && status.replicas == desired
+        && status.available_replicas.unwrap_or(0) == desired
+        && status.updated_replicas.unwrap_or(0) == desired
         && status.current_revision == status.update_revision
 }
 
 /// Waits until the set is complete.
-fn complete(home: &Home, name: &str) -> StatefulSet {
-    home.until_one(name, "the set is complete", is_complete)
+fn wait_complete(fixture: &TestNamespace, name: &str) -> StatefulSet {
+    fixture.watch_object_until(name, "the set is complete", is_complete)
 }
 
 /// Waits until the set has looked at its spec as it is now.
-fn observed(home: &Home, name: &str) -> StatefulSet {
-    home.until_one(name, "the set has seen its spec", is_observed)
+fn wait_observed(fixture: &TestNamespace, name: &str) -> StatefulSet {
+    fixture.watch_object_until(name, "the set has seen its spec", is_observed)
 }
 
 /// Waits until a pod is Ready.
-fn ready(home: &Home, pod: &str) -> Pod {
-    home.until_one(pod, "the pod is Ready", is_ready)
+fn wait_ready(fixture: &TestNamespace, pod: &str) -> Pod {
+    fixture.watch_object_until(pod, "the pod is Ready", is_ready)
 }
 
 /// Waits until a pod runs, Ready or not.
-fn running(home: &Home, pod: &str) -> Pod {
-    home.until_one(pod, "the pod runs", runs)
+fn wait_running(fixture: &TestNamespace, pod: &str) -> Pod {
+    fixture.watch_object_until(pod, "the pod runs", is_running)
 }
 
 /// Waits until exactly these pods are there, and all Ready.
-fn only_ready(home: &Home, pods: &[&str]) -> Objects<Pod> {
-    home.until(&format!("{pods:?} are there and Ready"), |all: &Objects<Pod>| {
+fn wait_exactly_ready(fixture: &TestNamespace, pods: &[&str]) -> Objects<Pod> {
+    fixture.watch_until(&format!("{pods:?} are there and Ready"), |all: &Objects<Pod>| {
         names(all) == pods && all.values().all(is_ready)
     })
 }
 
 /// The pods that are there now.
-fn pods(home: &Home) -> Objects<Pod> {
-    home.until("a look at the pods", |_| true)
+fn pods(fixture: &TestNamespace) -> Objects<Pod> {
+    fixture.watch_until("a look at the pods", |_| true)
 }
 
 /// A condition of the set: its status and reason.
-fn standing(set: &StatefulSet, kind: &str) -> Option<(String, String)> {
-    let held = status(set).conditions?.into_iter().find(|c| c.type_ == kind)?;
-    Some((held.status, held.reason.unwrap_or_default()))
+fn condition_status(set: &StatefulSet, kind: &str) -> Option<(String, String)> {
+    let entry = status(set).conditions?.into_iter().find(|c| c.type_ == kind)?;
+    Some((entry.status, entry.reason.unwrap_or_default()))
 }
 
 /// Whether a condition of the set holds for this reason.
-fn stands(set: &StatefulSet, kind: &str, reason: &str) -> bool {
-    standing(set, kind) == Some(("True".to_owned(), reason.to_owned()))
+fn has_true_condition(set: &StatefulSet, kind: &str, reason: &str) -> bool {
+    condition_status(set, kind) == Some(("True".to_owned(), reason.to_owned()))
 }

@@ -6,101 +6,103 @@ use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 
 use super::*;
-use crate::harness::Home;
+use crate::harness::TestNamespace;
 
-fn claims(home: &Home, expected: &[&str]) {
-    home.until(&format!("claims {expected:?}"), |all: &Objects<Claim>| {
+fn wait_for_pvcs(fixture: &TestNamespace, expected: &[&str]) {
+    fixture.watch_until(&format!("claims {expected:?}"), |all: &Objects<Claim>| {
         all.keys().eq(expected) && all.values().all(|claim| claim.metadata.deletion_timestamp.is_none())
     });
 }
 
-fn retaining(name: &str, replicas: u32, deleted: &str, scaled: &str) -> Value {
-    let policy = json!({"whenDeleted": deleted, "whenScaled": scaled});
-    let more = json!({"persistentVolumeClaimRetentionPolicy": policy});
-    with(with_claims(set(name, replicas, plain())), more)
+fn set_with_retention_policy(name: &str, replicas: u32, when_deleted: &str, when_scaled: &str) -> Value {
+    let policy = json!({"whenDeleted": when_deleted, "whenScaled": when_scaled});
+    let extra_spec = json!({"persistentVolumeClaimRetentionPolicy": policy});
+    with_spec(with_claims(stateful_set(name, replicas, plain_container())), extra_spec)
 }
 
 #[test]
-fn claims_of_replicas_that_are_scaled_away_go_where_the_policy_says_so() {
-    let home = Home::new("claims-scaled");
-    home.create::<StatefulSet>(retaining("db", 3, "Retain", "Delete"));
-    complete(&home, "db");
-    home.run("scale sts db --replicas=1");
-    claims(&home, &["data-db-0"]);
+fn scale_down_follows_pvc_retention_policy() {
+    let fixture = TestNamespace::new("claims-scaled");
+    fixture.create::<StatefulSet>(set_with_retention_policy("db", 3, "Retain", "Delete"));
+    wait_complete(&fixture, "db");
+    fixture.run("scale sts db --replicas=1");
+    wait_for_pvcs(&fixture, &["data-db-0"]);
     // A new claim, and a new disk, for the one that comes back.
-    home.run("scale sts db --replicas=2");
-    complete(&home, "db");
-    claims(&home, &["data-db-0", "data-db-1"]);
-    home.patch::<StatefulSet>(
+    fixture.run("scale sts db --replicas=2");
+    wait_complete(&fixture, "db");
+    wait_for_pvcs(&fixture, &["data-db-0", "data-db-1"]);
+    fixture.patch::<StatefulSet>(
         "db",
-        &spec(json!({"persistentVolumeClaimRetentionPolicy": {"whenScaled": "Retain"}})),
+        &spec_patch(json!({"persistentVolumeClaimRetentionPolicy": {"whenScaled": "Retain"}})),
     );
-    observed(&home, "db");
-    home.run("scale sts db --replicas=0");
-    home.until("no pod is left", |all: &Objects<Pod>| all.is_empty());
-    claims(&home, &["data-db-0", "data-db-1"]);
-    home.run("delete sts db");
-    home.until("the set is gone", |all: &Objects<StatefulSet>| all.is_empty());
-    claims(&home, &["data-db-0", "data-db-1"]);
+    wait_observed(&fixture, "db");
+    fixture.run("scale sts db --replicas=0");
+    fixture.watch_until("no pod is left", |all: &Objects<Pod>| all.is_empty());
+    wait_for_pvcs(&fixture, &["data-db-0", "data-db-1"]);
+    fixture.run("delete sts db");
+    fixture.watch_until("the set is gone", |all: &Objects<StatefulSet>| all.is_empty());
+    wait_for_pvcs(&fixture, &["data-db-0", "data-db-1"]);
 }
 
 #[test]
-fn claims_of_a_deleted_set_go_where_the_policy_says_so_also_after_an_adoption() {
-    let home = Home::new("claims-deleted");
-    home.create::<StatefulSet>(retaining("db", 2, "Retain", "Retain"));
-    complete(&home, "db");
-    home.run("delete sts db --cascade=orphan");
-    let db: StatefulSet = home.create(retaining("db", 2, "Delete", "Retain"));
-    complete(&home, "db");
-    home.until("the claims are the set's", |all: &Objects<Claim>| {
+fn deletion_follows_pvc_retention_policy_after_adoption() {
+    let fixture = TestNamespace::new("claims-deleted");
+    fixture.create::<StatefulSet>(set_with_retention_policy("db", 2, "Retain", "Retain"));
+    wait_complete(&fixture, "db");
+    fixture.run("delete sts db --cascade=orphan");
+    let db: StatefulSet = fixture.create(set_with_retention_policy("db", 2, "Delete", "Retain"));
+    wait_complete(&fixture, "db");
+    fixture.watch_until("the claims are the set's", |all: &Objects<Claim>| {
         let owner = |claim: &Claim| Some(claim.metadata.owner_references.as_ref()?.first()?.uid.clone());
         all.len() == 2 && all.values().all(|claim| owner(claim) == db.metadata.uid)
     });
-    home.run("scale sts db --replicas=1");
-    home.until("one is left", |all: &Objects<Pod>| names(all) == ["db-0"]);
-    claims(&home, &["data-db-0", "data-db-1"]);
-    home.run("delete sts db");
-    claims(&home, &[]);
-    home.until("no pod is left", |all: &Objects<Pod>| all.is_empty());
+    fixture.run("scale sts db --replicas=1");
+    fixture.watch_until("one is left", |all: &Objects<Pod>| names(all) == ["db-0"]);
+    wait_for_pvcs(&fixture, &["data-db-0", "data-db-1"]);
+    fixture.run("delete sts db");
+    wait_for_pvcs(&fixture, &[]);
+    fixture.watch_until("no pod is left", |all: &Objects<Pod>| all.is_empty());
 }
 
 #[test]
-fn a_pending_pod_whose_claim_is_deleted_gets_another() {
-    let home = Home::new("claims-pending");
-    let mut db = with_claims(set("db", 1, plain()));
-    db["spec"]["template"]["spec"]["nodeSelector"] = json!({"test/home": home.namespace()});
-    home.create::<StatefulSet>(db);
-    home.until_one("db-0", "no node will do", |pod: &Pod| {
+fn deleted_pvc_of_pending_pod_is_recreated() {
+    let fixture = TestNamespace::new("claims-pending");
+    let mut db = with_claims(stateful_set("db", 1, plain_container()));
+    db["spec"]["template"]["spec"]["nodeSelector"] = json!({"test/home": fixture.namespace()});
+    fixture.create::<StatefulSet>(db);
+    fixture.watch_object_until("db-0", "no node will do", |pod: &Pod| {
         condition(pod, "PodScheduled").is_some_and(|c| c.reason.as_deref() == Some("Unschedulable"))
     });
-    let first = home.get::<Claim>("data-db-0");
-    home.delete::<Claim>("data-db-0");
-    home.until_one("data-db-0", "another claim", |claim: &Claim| claim.metadata.uid != first.metadata.uid);
-    assert_eq!(phase(&home.get::<Pod>("db-0")), "Pending");
-    let nodes: Api<Node> = Api::all(home.all::<Pod>().into_client());
-    let node = home.ask(nodes.list(&Default::default())).items.remove(0).metadata.name.unwrap();
-    let label = json!({"metadata": {"labels": {"test/home": home.namespace()}}});
-    home.ask(nodes.patch(&node, &PatchParams::default(), &Patch::Merge(&label)));
-    complete(&home, "db");
+    let first = fixture.get::<Claim>("data-db-0");
+    fixture.delete::<Claim>("data-db-0");
+    fixture.watch_object_until("data-db-0", "another claim", |claim: &Claim| {
+        claim.metadata.uid != first.metadata.uid
+    });
+    assert_eq!(phase(&fixture.get::<Pod>("db-0")), "Pending");
+    let nodes: Api<Node> = Api::all(fixture.typed_api::<Pod>().into_client());
+    let node = fixture.request(nodes.list(&Default::default())).items.remove(0).metadata.name.unwrap();
+    let label = json!({"metadata": {"labels": {"test/home": fixture.namespace()}}});
+    fixture.request(nodes.patch(&node, &PatchParams::default(), &Patch::Merge(&label)));
+    wait_complete(&fixture, "db");
 }
 
 #[test]
-fn a_claim_of_somebody_else_is_left_alone_whatever_the_policy_says() {
-    let home = Home::new("claims-foreign");
-    home.create::<StatefulSet>(retaining("db", 2, "Delete", "Delete"));
-    complete(&home, "db");
-    let other: ConfigMap = home.create(json!({"metadata": {"name": "other"}}));
+fn retention_policy_ignores_pvc_with_another_controller() {
+    let fixture = TestNamespace::new("claims-foreign");
+    fixture.create::<StatefulSet>(set_with_retention_policy("db", 2, "Delete", "Delete"));
+    wait_complete(&fixture, "db");
+    let other: ConfigMap = fixture.create(json!({"metadata": {"name": "other"}}));
     let owner = json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "other", "controller": true,
         "uid": other.metadata.uid});
-    home.patch::<Claim>("data-db-1", &json!({"metadata": {"ownerReferences": [owner]}}));
-    home.run("delete pod db-1");
-    home.until("it is told", |all: &Objects<Event>| {
+    fixture.patch::<Claim>("data-db-1", &json!({"metadata": {"ownerReferences": [owner]}}));
+    fixture.run("delete pod db-1");
+    fixture.watch_until("it is told", |all: &Objects<Event>| {
         all.values().any(|event| event.reason.as_deref() == Some("ConflictingController"))
     });
-    complete(&home, "db");
-    home.run("scale sts db --replicas=0");
-    home.until("no pod is left", |all: &Objects<Pod>| all.is_empty());
-    claims(&home, &["data-db-1"]);
-    home.run("delete sts db");
-    claims(&home, &["data-db-1"]);
+    wait_complete(&fixture, "db");
+    fixture.run("scale sts db --replicas=0");
+    fixture.watch_until("no pod is left", |all: &Objects<Pod>| all.is_empty());
+    wait_for_pvcs(&fixture, &["data-db-1"]);
+    fixture.run("delete sts db");
+    wait_for_pvcs(&fixture, &["data-db-1"]);
 }

@@ -62,7 +62,7 @@ spec:
 fn deploy(server: &Stead, node: &str, out: &Path) {
     server.apply(&MANIFEST.replace("NODE", node).replace("OUT", &out.display().to_string()));
     for pod in ["plain", "db-9", "db-10", "db-11"] {
-        server.comes_back(pod);
+        server.wait_for_pod_ready(pod);
     }
     server.shell("db-11", "until wget -qO- plain/hostname && wget -qO- db-9.db/hostname; do sleep 0.1; done");
 }
@@ -77,20 +77,20 @@ fn assert_stopped_in_order(out: &Path) {
 
 #[test]
 fn pods_stop_in_order_whether_stead_runs_or_not() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let out = folder.path();
+    let dir = tempfile::tempdir().expect("a folder");
+    let out = dir.path();
     let mut stead = Stead::start("down-order", &["busybox"]);
 
     // The shutdown completes even if the command that requested it is killed.
     deploy(&stead, "down-order", out);
     fs::write(out.join("hold"), "").expect("written");
-    let mut down = stead.client_of(Client::Stead, "down").spawn().expect("stead runs");
+    let mut down = stead.client_command(Client::Stead, "down").spawn().expect("stead runs");
     until("the first hook runs", || out.join("log").exists());
     down.kill().expect("a signal");
     down.wait().expect("it exits");
     assert_eq!(stead.shell("db-9", "hostname"), "db-9\n");
     fs::remove_file(out.join("hold")).expect("removed");
-    stead.ends();
+    stead.wait_for_exit();
     assert_stopped_in_order(out);
 
     stead.up();
@@ -131,7 +131,7 @@ fn pods_of_a_joined_node_stop_in_order() {
     let server = hosts.up(0, &[], &[]);
     let mut node = hosts.join(1, &server.run("node token --worker"), &["busybox"], &[]);
     deploy(&server, "b", out.path());
-    node.stop_by("down");
+    node.stop_with("down");
     assert_stopped_in_order(out.path());
 
     node.up();

@@ -6,16 +6,24 @@ use super::*;
 
 #[test]
 fn an_ephemeral_container_joins_a_running_pod() {
-    let home = Home::new("streams-debug");
-    start(&home, pod("p", &format!("echo marked > /tmp/mark; echo written; {REST}"), json!({})));
-    home.says("p", "written");
-    let pods: Api<Pod> = home.all();
-    let add = |name: &str, more: Value| {
+    let fixture = TestNamespace::new("streams-debug");
+    start(&fixture, pod("p", &format!("echo marked > /tmp/mark; echo written; {IDLE_SCRIPT}"), json!({})));
+    fixture.expect_first_log_line("p", "written");
+    let pods: Api<Pod> = fixture.typed_api();
+    let add = |name: &str, extra_fields: Value| {
         let mut container = json!({"name": name, "image": "busybox", "imagePullPolicy": "Never"});
-        container.as_object_mut().expect("an object").extend(more.as_object().expect("an object").clone());
+        container
+            .as_object_mut()
+            .expect("an object")
+            .extend(extra_fields.as_object().expect("an object").clone());
         let patch = json!({"spec": {"ephemeralContainers": [container]}});
         let params = PatchParams::default();
-        home.try_ask(pods.patch_subresource("ephemeralcontainers", "p", &params, &Patch::Strategic(patch)))
+        fixture.try_request(pods.patch_subresource(
+            "ephemeralcontainers",
+            "p",
+            &params,
+            &Patch::Strategic(patch),
+        ))
     };
     add(
         "look",
@@ -27,54 +35,66 @@ fn an_ephemeral_container_joins_a_running_pod() {
         let all = pod.status.as_ref().and_then(|status| status.ephemeral_container_statuses.clone());
         all.and_then(|all| all.first()?.state.clone()).unwrap_or_default()
     };
-    home.until_one("p", "it runs", |pod: &Pod| state(pod).running.is_some());
-    let way = Way { client: Client::Stead, spdy: false };
-    let ran = way.feed(&home, "exec p -c look -- echo inside", b"");
-    assert_eq!(text(&ran.stdout), "inside\n", "{}", text(&ran.stderr));
-    let ran = way.feed(&home, "attach -i p -c look", b"me\n");
-    assert_eq!(text(&ran.stdout), "heard me\n", "{}", text(&ran.stderr));
-    let ended =
-        home.until_one("p", "it has ended, and stays so", |pod: &Pod| state(pod).terminated.is_some());
-    assert_eq!(state(&ended).terminated.expect("ended").exit_code, 0);
-    assert!(is_ready(&ended), "nobody waits for it");
+    fixture.watch_object_until("p", "it runs", |pod: &Pod| state(pod).running.is_some());
+    let client = StreamClient { client: Client::Stead, spdy: false };
+    let result = client.run_with_stdin(&fixture, "exec p -c look -- echo inside", b"");
+    assert_eq!(text(&result.stdout), "inside\n", "{}", text(&result.stderr));
+    let result = client.run_with_stdin(&fixture, "attach -i p -c look", b"me\n");
+    assert_eq!(text(&result.stdout), "heard me\n", "{}", text(&result.stderr));
+    let final_pod = fixture
+        .watch_object_until("p", "it has ended, and stays so", |pod: &Pod| state(pod).terminated.is_some());
+    assert_eq!(state(&final_pod).terminated.expect("ended").exit_code, 0);
+    assert!(is_ready(&final_pod), "nobody waits for it");
     assert_eq!(
-        home.stead("logs p -c look"),
+        fixture.stead("logs p -c look"),
         "marked\nheard me\n",
         "it saw the other's files through its process"
     );
-    let refused =
+    let error =
         add("late", json!({"ports": [{"containerPort": 80}]})).expect_err("it does not serve").to_string();
-    assert!(refused.contains("].ports: Forbidden: cannot be set for an Ephemeral Container"), "{refused}");
-    let refused = home.fails("patch pod p --type=merge -p '{\"spec\":{\"ephemeralContainers\":[]}}'");
-    assert!(refused.contains("pod updates may not change fields"), "{refused}");
+    assert!(error.contains("].ports: Forbidden: cannot be set for an Ephemeral Container"), "{error}");
+    let error =
+        fixture.expect_failure("patch pod p --type=merge -p '{\"spec\":{\"ephemeralContainers\":[]}}'");
+    assert!(error.contains("pod updates may not change fields"), "{error}");
 }
 
 #[test]
-fn debug_brings_a_shell_along() {
-    let home = Home::new("streams-debug-command");
-    start(&home, pod("p", REST, json!({})));
-    for (index, way) in Way::all().into_iter().enumerate() {
+fn debug_attaches_to_ephemeral_container() {
+    let fixture = TestNamespace::new("streams-debug-command");
+    start(&fixture, pod("p", IDLE_SCRIPT, json!({})));
+    for (index, client) in StreamClient::all().into_iter().enumerate() {
         let line =
             format!("debug p -i -c look{index} --image=busybox --image-pull-policy=Never --target=main");
-        let ran = way.feed(&home, &format!("{line} -- sh -c 'read line; echo heard $line'"), b"me\n");
-        assert!(ran.status.success(), "{way:?}: {}", text(&ran.stderr));
+        let result = client.run_with_stdin(
+            &fixture,
+            &format!("{line} -- sh -c 'read line; echo heard $line'"),
+            b"me\n",
+        );
+        assert!(result.status.success(), "{client:?}: {}", text(&result.stderr));
         assert!(
-            text(&ran.stdout).contains("heard me\n"),
-            "{way:?}: {}{}",
-            text(&ran.stdout),
-            text(&ran.stderr)
+            text(&result.stdout).contains("heard me\n"),
+            "{client:?}: {}{}",
+            text(&result.stdout),
+            text(&result.stderr)
         );
     }
 }
 
 #[test]
-fn run_joins_a_pod_and_ends_as_it_does() {
-    let home = Home::new("streams-run-command");
-    for (index, way) in Way::all().into_iter().enumerate() {
+fn run_attaches_and_returns_pod_exit_code() {
+    let fixture = TestNamespace::new("streams-run-command");
+    for (index, client) in StreamClient::all().into_iter().enumerate() {
         let line = format!("run r{index} -i --rm --restart=Never --image=busybox --image-pull-policy=Never");
-        let ran = way.feed(&home, &format!("{line} -- sh -c 'read line; echo heard $line; exit 3'"), b"me\n");
-        let said = format!("{way:?}: {}{}", text(&ran.stdout), text(&ran.stderr));
-        assert_eq!(ran.status.code(), Some(3), "{said}");
-        assert!(said.contains("heard me\n") && said.contains(&format!("pod \"r{index}\" deleted")), "{said}");
+        let result = client.run_with_stdin(
+            &fixture,
+            &format!("{line} -- sh -c 'read line; echo heard $line; exit 3'"),
+            b"me\n",
+        );
+        let output = format!("{client:?}: {}{}", text(&result.stdout), text(&result.stderr));
+        assert_eq!(result.status.code(), Some(3), "{output}");
+        assert!(
+            output.contains("heard me\n") && output.contains(&format!("pod \"r{index}\" deleted")),
+            "{output}"
+        );
     }
 }

@@ -3,33 +3,33 @@
 use super::*;
 
 #[test]
-fn exit_codes_and_outputs_are_the_commands() {
-    let home = Home::new("streams-exec");
-    start(&home, pod("p", REST, json!({})));
-    for way in Way::all() {
-        let ran = way.feed(&home, "exec p -- sh -c 'echo out; echo err >&2; exit 7'", b"");
-        assert_eq!(ran.status.code(), Some(7), "{way:?}: {}", text(&ran.stderr));
-        assert_eq!(text(&ran.stdout), "out\n", "{way:?}");
-        assert!(text(&ran.stderr).starts_with("err\n"), "{way:?}: {}", text(&ran.stderr));
-        let ran = way.feed(&home, "exec p -- nothing", b"");
-        assert_eq!(ran.status.code(), Some(1), "{way:?}");
-        assert!(text(&ran.stderr).contains("nothing"), "{way:?}: {}", text(&ran.stderr));
+fn exec_forwards_exit_code_and_output() {
+    let fixture = TestNamespace::new("streams-exec");
+    start(&fixture, pod("p", IDLE_SCRIPT, json!({})));
+    for client in StreamClient::all() {
+        let result = client.run_with_stdin(&fixture, "exec p -- sh -c 'echo out; echo err >&2; exit 7'", b"");
+        assert_eq!(result.status.code(), Some(7), "{client:?}: {}", text(&result.stderr));
+        assert_eq!(text(&result.stdout), "out\n", "{client:?}");
+        assert!(text(&result.stderr).starts_with("err\n"), "{client:?}: {}", text(&result.stderr));
+        let result = client.run_with_stdin(&fixture, "exec p -- nothing", b"");
+        assert_eq!(result.status.code(), Some(1), "{client:?}");
+        assert!(text(&result.stderr).contains("nothing"), "{client:?}: {}", text(&result.stderr));
     }
 }
 
 #[test]
-fn bytes_go_through_a_command_unharmed() {
-    let home = Home::new("streams-bytes");
-    start(&home, pod("p", REST, json!({})));
+fn exec_round_trips_binary_data() {
+    let fixture = TestNamespace::new("streams-bytes");
+    start(&fixture, pod("p", IDLE_SCRIPT, json!({})));
     // More than all buffers on the way hold: who sends has to take what comes back.
-    let sent = noise(32 << 20);
-    for way in Way::all() {
-        let ran = way.feed(&home, "exec -i p -- cat", &sent);
-        assert!(ran.status.success(), "{way:?}: {}", text(&ran.stderr));
+    let sent = pseudo_random_bytes(32 << 20);
+    for client in StreamClient::all() {
+        let result = client.run_with_stdin(&fixture, "exec -i p -- cat", &sent);
+        assert!(result.status.success(), "{client:?}: {}", text(&result.stderr));
         assert!(
-            ran.stdout == sent,
-            "{way:?}: {} of {} bytes came back the same",
-            ran.stdout.len(),
+            result.stdout == sent,
+            "{client:?}: {} of {} bytes came back the same",
+            result.stdout.len(),
             sent.len()
         );
     }
@@ -37,18 +37,22 @@ fn bytes_go_through_a_command_unharmed() {
 
 #[test]
 fn files_are_copied_both_ways() {
-    let home = Home::new("streams-cp");
-    start(&home, pod("p", REST, json!({})));
-    let folder = tempfile::tempdir().expect("a folder");
-    let (here, back) = (folder.path().join("here"), folder.path().join("back"));
-    let sent = noise(4 << 20);
-    std::fs::write(&here, &sent).expect("written");
-    for way in Way::all() {
-        let copied = way.feed(&home, &format!("cp '{}' p:/tmp/there", here.display()), b"");
-        assert!(copied.status.success(), "{way:?}: {}", text(&copied.stderr));
-        let copied = way.feed(&home, &format!("cp p:/tmp/there '{}'", back.display()), b"");
-        assert!(copied.status.success(), "{way:?}: {}", text(&copied.stderr));
-        assert!(std::fs::read(&back).expect("a file") == sent, "{way:?}: the file came back different");
-        std::fs::remove_file(&back).expect("removed");
+    let fixture = TestNamespace::new("streams-cp");
+    start(&fixture, pod("p", IDLE_SCRIPT, json!({})));
+    let dir = tempfile::tempdir().expect("a folder");
+    let (source, downloaded) = (dir.path().join("here"), dir.path().join("back"));
+    let sent = pseudo_random_bytes(4 << 20);
+    std::fs::write(&source, &sent).expect("written");
+    for client in StreamClient::all() {
+        let copied = client.run_with_stdin(&fixture, &format!("cp '{}' p:/tmp/there", source.display()), b"");
+        assert!(copied.status.success(), "{client:?}: {}", text(&copied.stderr));
+        let copied =
+            client.run_with_stdin(&fixture, &format!("cp p:/tmp/there '{}'", downloaded.display()), b"");
+        assert!(copied.status.success(), "{client:?}: {}", text(&copied.stderr));
+        assert!(
+            std::fs::read(&downloaded).expect("a file") == sent,
+            "{client:?}: the file came back different"
+        );
+        std::fs::remove_file(&downloaded).expect("removed");
     }
 }

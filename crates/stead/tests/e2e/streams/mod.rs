@@ -15,28 +15,28 @@ use std::process::Output;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
-use crate::harness::{Client, Followed, Home, command, is_ready};
+use crate::harness::{Client, StreamingCommand, TestNamespace, command, is_ready};
 
 /// A client and how it speaks.
 #[derive(Clone, Copy, Debug)]
-struct Way {
+struct StreamClient {
     client: Client,
     /// What kubectl falls back to, and older ones know alone.
     spdy: bool,
 }
 
-impl Way {
+impl StreamClient {
     /// Those that this machine has.
     fn all() -> Vec<Self> {
-        let of = |client| match client {
+        let variants = |client| match client {
             Client::Stead => vec![Self { client, spdy: false }],
             Client::Kubectl => vec![Self { client, spdy: false }, Self { client, spdy: true }],
         };
-        Client::all().into_iter().flat_map(of).collect()
+        Client::all().into_iter().flat_map(variants).collect()
     }
 
-    fn command(self, home: &Home, line: &str) -> std::process::Command {
-        let mut command = home.client_of(self.client, line);
+    fn command(self, fixture: &TestNamespace, line: &str) -> std::process::Command {
+        let mut command = fixture.client_command(self.client, line);
         for name in ["KUBECTL_REMOTE_COMMAND_WEBSOCKETS", "KUBECTL_PORT_FORWARD_WEBSOCKETS"] {
             command.env(name, if self.spdy { "false" } else { "true" });
         }
@@ -44,35 +44,38 @@ impl Way {
     }
 
     /// Runs a command line with something to read, and answers with all that came of it.
-    fn feed(self, home: &Home, line: &str, input: &[u8]) -> Output {
-        command::feed(&mut self.command(home, line), input)
+    fn run_with_stdin(self, fixture: &TestNamespace, line: &str, input: &[u8]) -> Output {
+        command::run_with_stdin(&mut self.command(fixture, line), input)
     }
 
-    fn follow(self, home: &Home, line: &str) -> Followed {
-        Followed::new(line, self.command(home, line))
+    fn follow(self, fixture: &TestNamespace, line: &str) -> StreamingCommand {
+        StreamingCommand::new(line, self.command(fixture, line))
     }
 }
 
 /// A pod of one container, with more of its spec.
-fn pod(name: &str, script: &str, more: Value) -> Value {
+fn pod(name: &str, script: &str, extra_fields: Value) -> Value {
     let mut container = json!({"name": "main", "image": "busybox", "imagePullPolicy": "Never",
         "command": ["sh", "-c", script]});
-    container.as_object_mut().expect("an object").extend(more.as_object().expect("an object").clone());
+    container
+        .as_object_mut()
+        .expect("an object")
+        .extend(extra_fields.as_object().expect("an object").clone());
     json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": {"app": name}},
         "spec": {"terminationGracePeriodSeconds": 0, "restartPolicy": "Never", "containers": [container]}})
 }
 
 /// A script that does nothing until it is ended.
-const REST: &str = "while :; do sleep 1000; done";
+const IDLE_SCRIPT: &str = "while :; do sleep 1000; done";
 
-fn start(home: &Home, pod: Value) {
+fn start(fixture: &TestNamespace, pod: Value) {
     let name = pod["metadata"]["name"].as_str().expect("a name").to_owned();
-    home.create::<Pod>(pod);
-    home.until_one(&name, "it is ready", is_ready);
+    fixture.create::<Pod>(pod);
+    fixture.watch_object_until(&name, "it is ready", is_ready);
 }
 
 /// Bytes of every value, in no order that a mistake would keep.
-fn noise(size: usize) -> Vec<u8> {
+fn pseudo_random_bytes(size: usize) -> Vec<u8> {
     let mut state = 1_u32;
     let mut next = || {
         state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);

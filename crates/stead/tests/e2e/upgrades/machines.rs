@@ -20,10 +20,10 @@ use kube::api::PostParams;
 use kube::config::Kubeconfig;
 use serde_json::{Value, json};
 
-use crate::harness::{Hosts, REST, Stead, client_of, command, root, within};
+use crate::harness::{Hosts, IDLE_SCRIPT, Stead, client_of, command, root, within};
 
 /// Names the program that all machines begin with.
-const OLDER: &str = "STEAD_TEST_OLDER";
+const OLD_BINARY_ENV: &str = "STEAD_TEST_OLDER";
 /// A replica on each machine.
 const SET: &str = r#"
 apiVersion: apps/v1
@@ -50,13 +50,13 @@ const PODS: [&str; 4] = ["db-0", "db-1", "db-2", "db-3"];
 /// An etcd that starts only when nobody holds its file locked, and leaves a mark then. It is the first on the PATH.
 const SLOW_ETCD: &str = "#!/bin/sh\nflock \"$0\" true\n: > \"$0.begun\"\nPATH=${PATH#*:} exec etcd \"$@\"\n";
 /// How long a write may wait until another server leads, on a machine with much to do.
-const WAITS: Duration = Duration::from_secs(30);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Writes all the time, through one server after the other. Each write has a connection of its own, as commands have.
 struct Writer {
     stop: Arc<AtomicBool>,
     /// Some servers have an older release: those may cut connections when another one begins to lead.
-    cuts: Arc<AtomicBool>,
+    allow_disconnects: Arc<AtomicBool>,
     thread: JoinHandle<(usize, Duration)>,
 }
 
@@ -64,14 +64,15 @@ impl Writer {
     fn start(hosts: &Hosts, from: usize, servers: &[&Stead]) -> Self {
         let kubeconfigs = servers.iter().map(|server| Kubeconfig::read_from(server.kubeconfig()));
         let kubeconfigs: Vec<_> = kubeconfigs.map(|read| read.expect("stead's kubeconfig")).collect();
-        let (stop, cuts) = (Arc::<AtomicBool>::default(), Arc::<AtomicBool>::default());
-        let (host, stopped, may_fail) = (hosts.share(from), Arc::clone(&stop), Arc::clone(&cuts));
+        let (stop, allow_disconnects) = (Arc::<AtomicBool>::default(), Arc::<AtomicBool>::default());
+        let (host, stopped, may_fail) =
+            (hosts.share(from), Arc::clone(&stop), Arc::clone(&allow_disconnects));
         let thread = std::thread::spawn(move || {
             host.enter_network();
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.expect("a runtime").block_on(write(&kubeconfigs, &stopped, &may_fail))
         });
-        Self { stop, cuts, thread }
+        Self { stop, allow_disconnects, thread }
     }
 
     /// How many writes there were, and how long the slowest one took.
@@ -81,11 +82,15 @@ impl Writer {
     }
 }
 
-async fn write(kubeconfigs: &[Kubeconfig], stop: &AtomicBool, cuts: &AtomicBool) -> (usize, Duration) {
+async fn write(
+    kubeconfigs: &[Kubeconfig],
+    stop: &AtomicBool,
+    allow_disconnects: &AtomicBool,
+) -> (usize, Duration) {
     let mut servers = kubeconfigs.iter().cycle();
     let (mut count, mut slowest) = (0, Duration::ZERO);
     while !stop.load(Ordering::Relaxed) {
-        let (begun, mut was_cut) = (Instant::now(), false);
+        let (started, mut was_disconnected) = (Instant::now(), false);
         let name = format!("written-{count}");
         let object: ConfigMap =
             serde_json::from_value(json!({"metadata": {"name": name}})).expect("an object");
@@ -94,23 +99,25 @@ async fn write(kubeconfigs: &[Kubeconfig], stop: &AtomicBool, cuts: &AtomicBool)
             let objects = Api::<ConfigMap>::default_namespaced(client);
             match objects.create(&PostParams::default(), &object).await {
                 Ok(_) => break,
-                Err(kube::Error::Api(status)) if was_cut && status.reason == "AlreadyExists" => break,
-                // Nobody is there whose program is just being replaced: the next one is asked.
-                Err(error) if is_refused(&error) => {}
-                Err(error @ kube::Error::Service(_)) if cuts.load(Ordering::Relaxed) => {
-                    println!("{name} is tried again: {error}");
-                    was_cut = true;
+                Err(kube::Error::Api(status)) if was_disconnected && status.reason == "AlreadyExists" => {
+                    break;
                 }
-                Err(error) => panic!("{name}, after {:?}: {error:?}", begun.elapsed()),
+                // Nobody is there whose program is just being replaced: the next one is asked.
+                Err(error) if is_connection_refused(&error) => {}
+                Err(error @ kube::Error::Service(_)) if allow_disconnects.load(Ordering::Relaxed) => {
+                    println!("{name} is tried again: {error}");
+                    was_disconnected = true;
+                }
+                Err(error) => panic!("{name}, after {:?}: {error:?}", started.elapsed()),
             }
-            assert!(begun.elapsed() < WAITS, "nobody answers");
+            assert!(started.elapsed() < FAILOVER_TIMEOUT, "nobody answers");
         }
-        (count, slowest) = (count + 1, slowest.max(begun.elapsed()));
+        (count, slowest) = (count + 1, slowest.max(started.elapsed()));
     }
     (count, slowest)
 }
 
-fn is_refused(error: &kube::Error) -> bool {
+fn is_connection_refused(error: &kube::Error) -> bool {
     let mut cause = Some(error as &dyn Error);
     while let Some(error) = cause {
         if error.downcast_ref::<io::Error>().is_some_and(|io| io.kind() == ErrorKind::ConnectionRefused) {
@@ -123,10 +130,10 @@ fn is_refused(error: &kube::Error) -> bool {
 
 /// Waits until all of three servers have a vote in etcd: those who have just come get it when they have caught up. The
 /// first one leads, and its log tells, also that of an older release.
-fn have_votes(first: &Stead) {
+fn wait_for_three_voters(first: &Stead) {
     let log = first.dir().with_extension("log");
     let votes = || std::fs::read_to_string(&log).expect("a log").matches("Promote(").count();
-    within(2 * WAITS, "three servers have three votes", || votes() >= 2);
+    within(2 * FAILOVER_TIMEOUT, "three servers have three votes", || votes() >= 2);
 }
 
 /// The container of each replica.
@@ -139,81 +146,82 @@ fn containers(server: &Stead) -> BTreeMap<&'static str, String> {
 /// What leads, as the servers say it.
 fn leader(server: &Stead) -> String {
     let nodes: Value = serde_json::from_str(&server.run("get nodes -o json")).expect("JSON");
-    let leads = |node: &&Value| !node["metadata"]["annotations"]["stead.dev/leader"].is_null();
-    let leader = nodes["items"].as_array().into_iter().flatten().find(leads).expect("somebody leads");
+    let is_leader = |node: &&Value| !node["metadata"]["annotations"]["stead.dev/leader"].is_null();
+    let leader = nodes["items"].as_array().into_iter().flatten().find(is_leader).expect("somebody leads");
     leader["metadata"]["name"].as_str().expect("a name").to_owned()
 }
 
 /// Asks for what the machines do for each other. What ran before some of them were upgraded is to be `running` still.
-fn all_works(server: &Stead, when: &str, running: &mut BTreeMap<&'static str, String>) {
-    println!("{when}: {} leads", leader(server));
-    assert_eq!(containers(server), *running, "{when}: pods run on");
-    let reached = || {
+fn assert_cluster_works(server: &Stead, stage: &str, running: &mut BTreeMap<&'static str, String>) {
+    println!("{stage}: {} leads", leader(server));
+    assert_eq!(containers(server), *running, "{stage}: pods run on");
+    let check_logs_and_exec = || {
         for pod in PODS {
-            server.says(pod, &format!("begun on {pod}"));
-            assert_eq!(server.run(&format!("logs {pod}")), format!("begun on {pod}\n"), "{when}");
-            assert_eq!(server.shell(pod, "echo $HOSTNAME"), format!("{pod}\n"), "{when}");
+            server.expect_first_log_line(pod, &format!("begun on {pod}"));
+            assert_eq!(server.run(&format!("logs {pod}")), format!("begun on {pod}\n"), "{stage}");
+            assert_eq!(server.shell(pod, "echo $HOSTNAME"), format!("{pod}\n"), "{stage}");
         }
     };
     // Those that another release has started, and those that this one has.
-    reached();
+    check_logs_and_exec();
     server.run("rollout restart sts/db");
     server.run("rollout status sts/db --timeout=180s");
-    reached();
+    check_logs_and_exec();
     *running = containers(server);
 }
 
 /// Upgrades, and the way back, while somebody writes.
-struct Story {
+struct UpgradeScenario {
     hosts: Hosts,
     writer: Writer,
     newer: PathBuf,
     older: PathBuf,
 }
 
-impl Story {
+impl UpgradeScenario {
     /// Replaces a machine's program, as docs/upgrades.md says it.
-    fn replace(&self, machine: usize, stead: &mut Stead, program: &Path) {
-        let is_older = |server| self.hosts[server].program() == self.older;
-        let may_cut = self.older != self.newer && (0..3).any(is_older);
-        self.writer.cuts.store(may_cut, Ordering::Relaxed);
-        stead.stop_by("stop");
-        self.hosts[machine].install(program);
+    fn replace(&self, node: usize, stead: &mut Stead, binary: &Path) {
+        let is_older = |server| self.hosts[server].binary() == self.older;
+        let may_disconnect = self.older != self.newer && (0..3).any(is_older);
+        self.writer.allow_disconnects.store(may_disconnect, Ordering::Relaxed);
+        stead.stop_with("stop");
+        self.hosts[node].install(binary);
         stead.up();
     }
 
     /// The same where etcd is slow to start. The others answer before that, and one of them would be stopped next.
-    fn replace_with_slow_etcd(&self, machine: usize, stead: &mut Stead) {
-        let folder = tempfile::tempdir_in(root()).expect("a folder");
-        let (etcd, path) = (folder.path().join("etcd"), std::env::var("PATH").expect("a PATH"));
+    fn replace_with_slow_etcd(&self, node: usize, stead: &mut Stead) {
+        let dir = tempfile::tempdir_in(root()).expect("a folder");
+        let (etcd, path) = (dir.path().join("etcd"), std::env::var("PATH").expect("a PATH"));
         std::fs::write(&etcd, SLOW_ETCD).expect("a script");
         std::fs::set_permissions(&etcd, Permissions::from_mode(0o755)).expect("a program");
-        stead.set_variables([("PATH", format!("{}:{path}", folder.path().display()))]);
-        let held = File::open(&etcd).expect("the script");
-        held.lock().expect("a lock");
-        let mut why = self.hosts[machine].command(&self.newer);
-        why.arg("--data-dir").arg(stead.dir()).args(["why", "node/b"]);
+        stead.set_env([("PATH", format!("{}:{path}", dir.path().display()))]);
+        let lock_file = File::open(&etcd).expect("the script");
+        lock_file.lock().expect("a lock");
+        let mut cause = self.hosts[node].command(&self.newer);
+        cause.arg("--data-dir").arg(stead.dir()).args(["why", "node/b"]);
         std::thread::scope(|scope| {
             scope.spawn(move || {
                 let behind = "(2 of 3 are well, and none can be lost; the etcd of b is behind)";
-                let tells = || String::from_utf8_lossy(&command::run(&mut why).stdout).contains(behind);
-                within(2 * WAITS, "why tells of its etcd", tells);
-                drop(held);
+                let reports_lag =
+                    || String::from_utf8_lossy(&command::run(&mut cause).stdout).contains(behind);
+                within(2 * FAILOVER_TIMEOUT, "why tells of its etcd", reports_lag);
+                drop(lock_file);
             });
-            self.replace(machine, stead, &self.newer);
+            self.replace(node, stead, &self.newer);
             assert!(etcd.with_extension("begun").exists(), "the server is ready, and its etcd does not run");
         });
-        let said = stead.run("store show");
-        assert!(said.ends_with(": 3 of 3 are well, and one can be lost\n"), "{said}");
+        let output = stead.run("store show");
+        assert!(output.ends_with(": 3 of 3 are well, and one can be lost\n"), "{output}");
     }
 }
 
 #[test]
 fn machines_are_upgraded_one_after_the_other_while_pods_run_and_writes_go_on() {
     let newer = PathBuf::from(env!("CARGO_BIN_EXE_stead"));
-    let older = std::env::var_os(OLDER).map_or_else(|| newer.clone(), PathBuf::from);
+    let older = std::env::var_os(OLD_BINARY_ENV).map_or_else(|| newer.clone(), PathBuf::from);
     let hosts = Hosts::new(4);
-    (0..4).for_each(|machine| hosts[machine].install(&older));
+    (0..4).for_each(|node| hosts[node].install(&older));
     let images = ["busybox"];
     let mut a = hosts.up(0, &images, &["--links=vxlan"]);
     a.run("store move etcd");
@@ -222,32 +230,32 @@ fn machines_are_upgraded_one_after_the_other_while_pods_run_and_writes_go_on() {
     let mut b = hosts.join(1, &line, &images, &[]);
     let mut c = hosts.join(2, &line, &images, &[]);
     let mut d = hosts.join(3, &a.run("node token --worker"), &images, &[]);
-    a.apply(&SET.replace("REST", REST));
+    a.apply(&SET.replace("REST", IDLE_SCRIPT));
     a.run("rollout status sts/db --timeout=180s");
-    have_votes(&a);
+    wait_for_three_voters(&a);
     let mut running = containers(&a);
     let writer = Writer::start(&hosts, 3, &[&a, &b, &c]);
-    let story = Story { hosts, writer, newer, older };
-    let Story { newer, older, .. } = &story;
+    let scenario = UpgradeScenario { hosts, writer, newer, older };
+    let UpgradeScenario { newer, older, .. } = &scenario;
 
-    story.replace_with_slow_etcd(1, &mut b);
-    all_works(&b, "one of the others is new", &mut running);
-    story.replace(0, &mut a, newer);
+    scenario.replace_with_slow_etcd(1, &mut b);
+    assert_cluster_works(&b, "one of the others is new", &mut running);
+    scenario.replace(0, &mut a, newer);
     if leader(&a) == "c" {
-        story.replace(2, &mut c, older);
+        scenario.replace(2, &mut c, older);
     }
-    all_works(&c, "who leads is new, and one of the others is old", &mut running);
-    story.replace(2, &mut c, newer);
-    story.replace(3, &mut d, newer);
-    all_works(&a, "all are new", &mut running);
+    assert_cluster_works(&c, "who leads is new, and one of the others is old", &mut running);
+    scenario.replace(2, &mut c, newer);
+    scenario.replace(3, &mut d, newer);
+    assert_cluster_works(&a, "all are new", &mut running);
     if older != newer {
-        let machines = [(3, &mut d), (0, &mut a), (1, &mut b), (2, &mut c)];
-        machines.into_iter().for_each(|(machine, stead)| story.replace(machine, stead, older));
-        all_works(&b, "all are as they were", &mut running);
+        let nodes = [(3, &mut d), (0, &mut a), (1, &mut b), (2, &mut c)];
+        nodes.into_iter().for_each(|(node, stead)| scenario.replace(node, stead, older));
+        assert_cluster_works(&b, "all are as they were", &mut running);
     }
     // An older one leaves an etcd behind that ends too late.
-    (0..4).for_each(|machine| story.hosts[machine].install(newer));
-    let (count, slowest) = story.writer.finish();
+    (0..4).for_each(|node| scenario.hosts[node].install(newer));
+    let (count, slowest) = scenario.writer.finish();
     println!("{count} writes; the slowest took {slowest:?}");
     let written = a.run("get configmaps -o name");
     let written = written.lines().filter(|line| line.starts_with("configmap/written-")).count();

@@ -1,6 +1,6 @@
 //! One cluster as commit 03dbe7ab stored it: in the embedded store, in etcd, and in a backup.
 
-use super::{assert_objects_kept, import_busybox, others_are_who_they_were, unpack};
+use super::{assert_objects_kept, assert_tokens_and_rbac_kept, import_busybox, unpack};
 use crate::harness::{Stead, poll};
 
 const RELEASE: &str = "03dbe7ab";
@@ -8,9 +8,9 @@ const RELEASE: &str = "03dbe7ab";
 /// Both directories use the same address ranges, so they cannot run concurrently.
 #[test]
 fn data_directories_with_embedded_and_etcd_state_are_opened() {
-    let folder = unpack(RELEASE);
+    let dir = unpack(RELEASE);
     for (name, store) in [("embedded", "state.redb"), ("etcd", "an etcd that stead looks after")] {
-        let data = folder.path().join(name);
+        let data = dir.path().join(name);
         import_busybox(&data);
         let stead = Stead::resume(name, &data);
         assert!(stead.run("store show").contains(store));
@@ -20,9 +20,10 @@ fn data_directories_with_embedded_and_etcd_state_are_opened() {
 
 #[test]
 fn a_backup_is_restored_and_its_repository_takes_new_backups() {
-    let folder = unpack(RELEASE);
-    let repository = format!("'{0}/repository' --password-file '{0}/password'", folder.path().display());
-    let stead = Stead::start_made("restored", &format!("backup restore {repository} --node-name restored"));
+    let dir = unpack(RELEASE);
+    let repository = format!("'{0}/repository' --password-file '{0}/password'", dir.path().display());
+    let stead =
+        Stead::start_prepared("restored", &format!("backup restore {repository} --node-name restored"));
     import_busybox(stead.dir());
     assert_cluster_works(&stead);
     stead.run(&format!("backup create {repository}"));
@@ -31,9 +32,9 @@ fn a_backup_is_restored_and_its_repository_takes_new_backups() {
 
 fn assert_cluster_works(stead: &Stead) {
     assert_objects_kept(stead, RELEASE);
-    others_are_who_they_were(stead);
+    assert_tokens_and_rbac_kept(stead);
     for pod in ["db-0", "db-1"] {
-        stead.comes_back(pod);
+        stead.wait_for_pod_ready(pod);
         // One line for each start, with the value of a Secret.
         let expected = format!("swordfish {pod}\n").repeat(2);
         poll(|| match stead.shell(pod, "cat /d/starts") {

@@ -65,7 +65,7 @@ fn until_serving(stead: &Stead) {
 /// Runs a command that sends two requests, with the kubeconfig in `dir`. Returns its success and its stderr.
 fn use_copy(stead: &Stead, dir: &Path) -> (bool, String) {
     let output =
-        command::run(stead.client_of(Client::Stead, "--data-dir").arg(dir).args(["get", "pods,nodes"]));
+        command::run(stead.client_command(Client::Stead, "--data-dir").arg(dir).args(["get", "pods,nodes"]));
     (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
@@ -147,7 +147,7 @@ fn servers_and_workers_renew_their_certificates_and_survive_expiry() {
     for (server, node) in [(&a, "a"), (&b, "b")] {
         until_heartbeat(server, node, &clock);
     }
-    let error = worker.fails("get node c");
+    let error = worker.expect_failure("get node c");
     assert!(error.contains("certificate expired at") && error.contains("join again"), "{error}");
     // The standby fetches the key with the admin client that it created at startup.
     until("the key is rotated", || a.try_run("secrets rotate-key").status.success());
@@ -170,7 +170,7 @@ fn servers_and_workers_renew_their_certificates_and_survive_expiry() {
     // The worker is off for more than a year, and follows the advice.
     worker.stop();
     clock.step(400 * DAY);
-    let error = worker.fails("up");
+    let error = worker.expect_failure("up");
     a.run(error.split('`').nth(1).and_then(|advice| advice.strip_prefix("stead ")).expect(&error));
     worker.run(&format!("{} --detach", a.run("node token").trim().trim_start_matches("stead ")));
     until_heartbeat(&a, "c", &clock);

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::process::Stdio;
 
-use crate::harness::{Client, Followed, Host, Hosts, command, poll, until};
+use crate::harness::{Client, Host, Hosts, StreamingCommand, command, poll, until};
 
 const POD: &str = r#"
 apiVersion: v1
@@ -33,12 +33,12 @@ fn both_ends_drop_a_dead_peer_and_keep_a_paused_one() {
     let sockets = || server.shell("db", "netstat -tan");
     until("the database listens", || sockets().contains("LISTEN"));
 
-    let mut paused = server.client_of(Client::Stead, &format!("exec db -- head -c {BYTES} /dev/zero"));
+    let mut paused = server.client_command(Client::Stead, &format!("exec db -- head -c {BYTES} /dev/zero"));
     let mut paused = paused.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
     let mut output = paused.stdout.take().unwrap();
     output.read_exact(&mut [0]).unwrap();
 
-    let laptop = hosts.reach(1, &std::fs::read_to_string(server.kubeconfig()).unwrap());
+    let laptop = hosts.connect(1, &std::fs::read_to_string(server.kubeconfig()).unwrap());
     let [idle, busy, _logs, _watch, _forward] = [
         "exec db -- sh -c 'echo idle; exec sleep 7777'",
         "exec db -- sh -c 'while echo 7777; do sleep 1; done'",
@@ -53,13 +53,13 @@ fn both_ends_drop_a_dead_peer_and_keep_a_paused_one() {
     });
     let mut session = hosts[1].command("bash");
     session.args(["-c", "exec cat </dev/tcp/127.0.0.1/5432"]);
-    let session = Followed::new("a database session", session);
+    let session = StreamingCommand::new("a database session", session);
     assert_eq!(session.line(), "hello");
     assert!(sockets().contains("ESTABLISHED") && connections(&hosts[0], &hosts[1]).lines().count() >= 5);
 
-    hosts[1].set_cable(false);
+    hosts[1].set_link_up(false);
     for client in [idle, busy, session] {
-        client.rest();
+        client.remaining_lines();
     }
     poll(|| {
         let open = connections(&hosts[0], &hosts[1]) + &connections(&hosts[1], &hosts[0]);

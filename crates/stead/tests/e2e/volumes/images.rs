@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::{bound, path, user};
+use super::{consumer_pod_yaml, volume_path, wait_for_bound_volume};
 use crate::harness::{Stead, until};
 
 /// A class of images.
@@ -16,10 +16,10 @@ fn image_class(name: &str, fs_type: &str) -> String {
     )
 }
 
-fn claim(name: &str, class: &str, size: &str, more: &str) -> String {
+fn pvc_yaml(name: &str, class: &str, size: &str, extra_fields: &str) -> String {
     format!(
         "{{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {{name: {name}}}, spec: {{storageClassName: {class}, \
-         accessModes: [ReadWriteOnce], resources: {{requests: {{storage: {size}}}}}{more}}}}}\n---\n"
+         accessModes: [ReadWriteOnce], resources: {{requests: {{storage: {size}}}}}{extra_fields}}}}}\n---\n"
     )
 }
 
@@ -33,15 +33,15 @@ fn loops_below(dir: &Path) -> Vec<String> {
 
 /// Waits until no loop device has a file below a folder: who looks through all of them, as another stead does, keeps
 /// each for a moment.
-fn gives_all_loops_back(dir: &Path) {
+fn wait_for_loop_devices_detached(dir: &Path) {
     until("all loop devices are given back", || loops_below(dir).is_empty());
 }
 
 /// Kilobytes of the file system at `/data` of a pod.
-fn room(stead: &Stead, pod: &str) -> u64 {
-    let said = stead.shell(pod, "df -k /data");
+fn capacity_kib(stead: &Stead, pod: &str) -> u64 {
+    let output = stead.shell(pod, "df -k /data");
     // Filesystem, blocks, used, available, percent, mount: from the end, as the first may take a line of its own.
-    said.split_whitespace().rev().nth(4).expect("the blocks").parse().expect("a number")
+    output.split_whitespace().rev().nth(4).expect("the blocks").parse().expect("a number")
 }
 
 fn list(stead: &Stead) -> Value {
@@ -49,40 +49,44 @@ fn list(stead: &Stead) -> Value {
 }
 
 #[test]
-fn an_image_is_as_large_as_its_claim_and_comes_back_after_all_that_happens() {
+fn image_volume_has_pvc_size_and_survives_restart_and_undelete() {
     let mut stead = Stead::start("volumes-images", &["busybox"]);
-    stead.apply(&(image_class("ext4", "ext4") + &claim("data", "ext4", "32Mi", "") + &user("one", "data")));
+    stead.apply(
+        &(image_class("ext4", "ext4")
+            + &pvc_yaml("data", "ext4", "32Mi", "")
+            + &consumer_pod_yaml("one", "data")),
+    );
     stead.wait("condition=Ready", "pod/one");
-    let volume = bound(&stead, "data");
-    assert!(path(&stead, &volume).ends_with(&format!("{volume}/mount/data")));
+    let volume = wait_for_bound_volume(&stead, "data");
+    assert!(volume_path(&stead, &volume).ends_with(&format!("{volume}/mount/data")));
     assert_eq!(stead.field(&format!("pv {volume}"), ".spec.local.fsType"), "ext4");
-    let all = room(&stead, "one");
+    let all = capacity_kib(&stead, "one");
     assert!((16 << 10..=32 << 10).contains(&all), "{all}");
-    let said = stead.shell("one", "dd if=/dev/zero of=/data/rows bs=1M count=64 2>&1 || true");
-    assert!(said.contains("No space left on device"), "{said}");
-    let figures = stead.run("get --raw /metrics");
-    let figure = |name: &str| -> u64 {
+    let output = stead.shell("one", "dd if=/dev/zero of=/data/rows bs=1M count=64 2>&1 || true");
+    assert!(output.contains("No space left on device"), "{output}");
+    let metrics = stead.run("get --raw /metrics");
+    let metric = |name: &str| -> u64 {
         let line =
             format!("kubelet_volume_stats_{name}{{namespace=\"default\",persistentvolumeclaim=\"data\"}} ");
-        let value = figures.lines().find_map(|found| found.strip_prefix(&line));
+        let value = metrics.lines().find_map(|sample| sample.strip_prefix(&line));
         value.unwrap_or_else(|| panic!("no {line}")).parse().expect("a number")
     };
-    assert_eq!(figure("capacity_bytes"), all << 10);
-    assert!(figure("available_bytes") < all << 6, "it is nearly full");
-    assert!(figure("used_bytes") > all << 9 && figure("inodes_used") > 0);
+    assert_eq!(metric("capacity_bytes"), all << 10);
+    assert!(metric("available_bytes") < all << 6, "it is nearly full");
+    assert!(metric("used_bytes") > all << 9 && metric("inodes_used") > 0);
     stead.shell("one", "rm /data/rows; echo 1 > /data/row; mount | grep /data | grep -q noatime");
 
     // What the pod runs on is the same after stead was killed.
     stead.kill();
     stead.up();
     assert_eq!(stead.shell("one", "cat /data/row"), "1\n");
-    let refusal =
-        stead.fails("patch pvc data --type merge -p '{\"spec\": {\"resources\": {\"requests\": {\"storage\": \"8Mi\"}}}}'");
-    assert!(refusal.contains("field can not be less than status.capacity"), "{refusal}");
+    let error =
+        stead.expect_failure("patch pvc data --type merge -p '{\"spec\": {\"resources\": {\"requests\": {\"storage\": \"8Mi\"}}}}'");
+    assert!(error.contains("field can not be less than status.capacity"), "{error}");
 
     // A machine that was off finds it again; then nothing of it is mounted any more.
     stead.down();
-    gives_all_loops_back(stead.dir());
+    wait_for_loop_devices_detached(stead.dir());
     stead.up();
     stead.wait("condition=Ready", "pod/one");
     assert_eq!(stead.shell("one", "cat /data/row"), "1\n");
@@ -94,28 +98,28 @@ fn an_image_is_as_large_as_its_claim_and_comes_back_after_all_that_happens() {
     stead.run("delete pvc data");
     stead.wait("delete", &format!("pv/{volume}"));
     // In the trash it is a file.
-    gives_all_loops_back(stead.dir());
+    wait_for_loop_devices_detached(stead.dir());
     stead.run(&format!("volume undelete {volume}"));
-    assert_eq!(bound(&stead, "data"), volume);
-    stead.apply(&user("two", "data"));
+    assert_eq!(wait_for_bound_volume(&stead, "data"), volume);
+    stead.apply(&consumer_pod_yaml("two", "data"));
     stead.wait("condition=Ready", "pod/two");
     assert_eq!(stead.shell("two", "cat /data/row"), "1\n");
 }
 
 #[test]
-fn a_pod_writes_to_a_block_device_and_to_no_other() {
+fn pod_can_access_only_its_own_block_device() {
     let stead = Stead::start("volumes-block", &["busybox"]);
-    let pod = |name: &str, place: &str| {
+    let pod = |name: &str, volume_usage: &str| {
         format!(
             "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{terminationGracePeriodSeconds: 1, \
-             containers: [{{name: main, image: busybox, command: [sleep, infinity], {place}}}], \
+             containers: [{{name: main, image: busybox, command: [sleep, infinity], {volume_usage}}}], \
              volumes: [{{name: disk, persistentVolumeClaim: {{claimName: raw}}}}]}}}}\n"
         )
     };
     let devices = "volumeDevices: [{name: disk, devicePath: /dev/disk}]";
     stead.apply(
         &(image_class("raw", "ext4")
-            + &claim("raw", "raw", "8Mi", ", volumeMode: Block")
+            + &pvc_yaml("raw", "raw", "8Mi", ", volumeMode: Block")
             + &pod("one", devices)),
     );
     stead.wait("condition=Ready", "pod/one");
@@ -127,8 +131,8 @@ fn a_pod_writes_to_a_block_device_and_to_no_other() {
     stead.run("patch pvc raw --type merge -p '{\"spec\": {\"resources\": {\"requests\": {\"storage\": \"16Mi\"}}}}'");
     stead.wait("jsonpath={.status.capacity.storage}=16Mi", "pvc/raw");
     assert_eq!(stead.shell("one", "blockdev --getsize64 /dev/disk"), "16777216\n");
-    let said = stead.shell("one", "mknod /other b 254 0; dd if=/other count=1 2>&1 || true");
-    assert!(said.contains("not permitted"), "{said}");
+    let output = stead.shell("one", "mknod /other b 254 0; dd if=/other count=1 2>&1 || true");
+    assert!(output.contains("not permitted"), "{output}");
 
     let mounted = pod("two", "volumeMounts: [{name: disk, mountPath: /data}]");
     stead.apply(&mounted);
@@ -140,22 +144,22 @@ fn a_pod_writes_to_a_block_device_and_to_no_other() {
 }
 
 #[test]
-fn what_cannot_be_made_is_told_on_the_claim_and_by_why() {
+fn provisioning_failure_appears_in_events_and_why() {
     let stead = Stead::start("volumes-refused", &["busybox"]);
     let class = "{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: odd}, \
                  provisioner: stead.dev/local, parameters: {backing: zvol}}\n---\n";
-    stead.apply(&(class.to_owned() + &claim("odd", "odd", "8Mi", "")));
-    let words = "parameters.backing of StorageClass odd: Unsupported value: \"zvol\": supported values: \
+    stead.apply(&(class.to_owned() + &pvc_yaml("odd", "odd", "8Mi", "")));
+    let expected = "parameters.backing of StorageClass odd: Unsupported value: \"zvol\": supported values: \
                  \"directory\", \"image\"";
-    assert_eq!(stead.event("pvc/odd", "ProvisioningFailed"), words);
-    assert!(stead.run("why pvc/odd").contains(words));
+    assert_eq!(stead.event("pvc/odd", "ProvisioningFailed"), expected);
+    assert!(stead.run("why pvc/odd").contains(expected));
     // The machine has its say, too.
-    stead.apply(&(image_class("xfs", "xfs") + &claim("tiny", "xfs", "8Mi", "")));
-    let said = stead.event("pvc/tiny", "ProvisioningFailed");
-    assert!(said.contains("mkfs.xfs"), "{said}");
-    stead.apply(&claim("huge", "xfs", "1000Ti", ""));
-    let said = stead.event("pvc/huge", "ProvisioningFailed");
-    assert!(said.contains("request less, or move --data-dir to a larger one"), "{said}");
+    stead.apply(&(image_class("xfs", "xfs") + &pvc_yaml("tiny", "xfs", "8Mi", "")));
+    let output = stead.event("pvc/tiny", "ProvisioningFailed");
+    assert!(output.contains("mkfs.xfs"), "{output}");
+    stead.apply(&pvc_yaml("huge", "xfs", "1000Ti", ""));
+    let output = stead.event("pvc/huge", "ProvisioningFailed");
+    assert!(output.contains("request less, or move --data-dir to a larger one"), "{output}");
     assert!(stead.run("why pvc/huge").contains("it has failed so far"));
-    gives_all_loops_back(stead.dir());
+    wait_for_loop_devices_detached(stead.dir());
 }

@@ -15,7 +15,7 @@ fn sql(stead: &Stead, query: &str) -> String {
 }
 
 #[test]
-fn postgresql_hears_that_its_volume_is_full_and_goes_on_when_it_has_grown() {
+fn postgresql_gets_enospc_and_recovers_after_expansion() {
     let stead = Stead::start("volumes-postgres", &["postgres"]);
     stead.apply_example("postgres/credentials.yaml");
     stead.apply(
@@ -31,8 +31,8 @@ fn postgresql_hears_that_its_volume_is_full_and_goes_on_when_it_has_grown() {
         let rows = format!("select repeat(chr(97), 1000) from generate_series(1, {rows})");
         sql(&stead, &format!("insert into pad {rows}"))
     };
-    let said = pad(300_000);
-    assert!(said.contains("No space left on device"), "{said}");
+    let output = pad(300_000);
+    assert!(output.contains("No space left on device"), "{output}");
 
     stead.run(
         "patch sts postgres --type json -p '[{\"op\": \"replace\", \"path\": \

@@ -14,11 +14,11 @@ use super::entry::{Case, Entry, Fault};
 use super::inject;
 use crate::examples::logs::{Logs, script_errors};
 use crate::examples::{images, is_online, manifests};
-use crate::harness::{Client, PATIENCE, REST, Stead, command, is_ready, poll, poll_for, throttle};
+use crate::harness::{Client, IDLE_SCRIPT, Stead, TIMEOUT_SECS, command, is_ready, poll, poll_for, throttle};
 
 /// The time for a pod to become Ready, including image pulls and restart backoff.
 pub(super) fn start_timeout() -> Duration {
-    Duration::from_secs(if is_online() { 20 * PATIENCE } else { 2 * PATIENCE })
+    Duration::from_secs(if is_online() { 20 * TIMEOUT_SECS } else { 2 * TIMEOUT_SECS })
 }
 
 pub(super) struct Cluster<'a> {
@@ -80,7 +80,7 @@ impl<'a> Cluster<'a> {
             container: spec.template.spec.expect("a pod spec").containers.remove(0),
             promised: BTreeSet::new(),
         };
-        cluster.start_client("client", REST);
+        cluster.start_client("client", IDLE_SCRIPT);
         cluster
     }
 
@@ -90,7 +90,7 @@ impl<'a> Cluster<'a> {
         let watch = format!(
             r#"get pods -w --field-selector metadata.name={member} -o jsonpath='{{.metadata.uid}}{{"\n"}}'"#
         );
-        let uids = self.stead.follow(&watch).with_patience(start_timeout());
+        let uids = self.stead.follow(&watch).with_timeout(start_timeout());
         self.stead.apply(manifest);
         if !inject::interrupt(self, &member, &uids.line(), case.at.as_ref().expect("first-start needs `at`"))
         {
@@ -110,7 +110,7 @@ impl<'a> Cluster<'a> {
         let Some(words) = probe.and_then(|probe| probe.exec.as_ref()?.command.as_ref()) else { return };
         for member in &self.members {
             let exec = format!("exec {member} -c {} --", self.container.name);
-            let output = command::run(self.stead.client_of(Client::Stead, &exec).args(words));
+            let output = command::run(self.stead.client_command(Client::Stead, &exec).args(words));
             let stderr = String::from_utf8_lossy(&output.stderr);
             assert!(
                 script_errors(&stderr, &self.entry.allowed_errors).is_empty(),
@@ -149,7 +149,7 @@ impl<'a> Cluster<'a> {
     }
 
     fn exec(&self, target: &str, script: &str) -> Result<String, String> {
-        let mut exec = self.stead.client_of(Client::Stead, &format!("exec {target} -- sh -c"));
+        let mut exec = self.stead.client_command(Client::Stead, &format!("exec {target} -- sh -c"));
         let output = command::run(exec.arg(format!("{}\n{script}", self.entry.functions)));
         let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
         if output.status.success() {
@@ -197,8 +197,8 @@ impl<'a> Cluster<'a> {
         let reason = Regex::new(reason).expect("a valid pattern");
         self.stead.wait("create", &format!("pod/{member}"));
         self.eventually(|| {
-            let why = self.stead.try_run(&format!("why pod/{member}")).stdout;
-            let mut output = String::from_utf8_lossy(&why).into_owned();
+            let cause = self.stead.try_run(&format!("why pod/{member}")).stdout;
+            let mut output = String::from_utf8_lossy(&cause).into_owned();
             output.extend(self.logs.of_pod(&self.uid(member)).into_iter().map(|(_, text)| text));
             assert!(!self.pod(member).is_some_and(|pod| is_ready(&pod)), "{member} is Ready: {output}");
             reason.is_match(&output).then_some(()).ok_or(output)
@@ -218,7 +218,7 @@ impl<'a> Cluster<'a> {
                 let missing = &self.promised - &self.eventually(|| self.read(member));
                 missing.is_empty().then_some(()).ok_or(missing)
             };
-            if let Err(missing) = poll_for(Duration::from_secs(PATIENCE), check) {
+            if let Err(missing) = poll_for(Duration::from_secs(TIMEOUT_SECS), check) {
                 panic!("{member} lacks {} of {} writes: {missing:?}", missing.len(), self.promised.len());
             }
         }

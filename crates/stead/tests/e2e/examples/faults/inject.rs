@@ -9,7 +9,7 @@ use regex::Regex;
 
 use super::cluster::{Cluster, start_timeout};
 use super::entry::Fault;
-use crate::harness::{PATIENCE, throttle, until, within};
+use crate::harness::{TIMEOUT_SECS, throttle, until, within};
 
 /// Signals the processes of one container of a pod, or of all its containers. Returns false if there are none.
 fn signal(uid: &str, container: Option<&str>, signal: Signal) -> bool {
@@ -31,7 +31,7 @@ pub(super) fn interrupt(cluster: &Cluster<'_>, member: &str, uid: &str, pattern:
     within(start_timeout(), &format!("{member} logs {pattern}"), || {
         // An initialisation step can be shorter than the usual polling interval.
         let start = Instant::now();
-        while found.is_none() && start.elapsed().as_secs() < PATIENCE {
+        while found.is_none() && start.elapsed().as_secs() < TIMEOUT_SECS {
             throttle(Duration::from_millis(10));
             found = cluster.logs.of_pod(uid).into_iter().find(|(_, text)| pattern.is_match(text));
         }

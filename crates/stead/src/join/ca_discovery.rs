@@ -1,0 +1,150 @@
+//! Whether the server is the one that a token names: its authority's certificate must have the right hash. Nothing but
+//! a handshake is said before that is known.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow};
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use sha2::{Digest, Sha256};
+use tokio_rustls::TlsConnector;
+
+use super::join_config::{Address, JoinConfig};
+
+/// How long a server may take to answer.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The authority's certificate, when the server there has it that the invitation names.
+///
+/// # Errors
+/// One sentence: nobody answers, somebody else does, or the two clocks are years apart.
+pub(super) async fn fetch_ca(invitation: &JoinConfig) -> Result<CertificateDer<'static>> {
+    let server = &invitation.server;
+    let connect_error = |cause: &dyn std::fmt::Display| {
+        anyhow!(
+            "nobody answers at {server} ({cause}): is that the server's address, does stead run there with --listen {}, and \
+             may this machine connect to that port?",
+            server.0.authority().map_or("ADDR:PORT", |authority| authority.as_str())
+        )
+    };
+    let route = proxy::Route::within_cluster(&server.0.to_string());
+    let address = format!("{}:{}", server.0.host().unwrap_or_default(), server.host().1);
+    let connecting = tokio::time::timeout(CONNECT_TIMEOUT, route.connect(&address, |_| Ok(()))).await;
+    let stream =
+        connecting.map_err(|_| connect_error(&"no answer"))?.map_err(|error| connect_error(&error))?;
+    let provider = Arc::new(ring::default_provider());
+    let pinned = Arc::new(PinnedCaVerifier {
+        hash: invitation.ca_hash.clone(),
+        algorithms: provider.signature_verification_algorithms,
+        provider: Arc::clone(&provider),
+        verified_ca: Mutex::default(),
+    });
+    let config = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::clone(&pinned) as _)
+        .with_no_client_auth();
+    let name = ServerName::try_from(server.host().0.to_owned())
+        .with_context(|| format!("{server} is no address of a server"))?;
+    let handshake = TlsConnector::from(Arc::new(config)).connect(name, stream);
+    let result =
+        tokio::time::timeout(CONNECT_TIMEOUT, handshake).await.map_err(|_| connect_error(&"no answer"))?;
+    result.map_err(|error| {
+        let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
+        cause
+            .and_then(|cause| describe_tls_error(server, cause))
+            .map_or_else(|| connect_error(&error), |cause| anyhow!(cause))
+    })?;
+    let ca = pinned.verified_ca.lock().unwrap_or_else(PoisonError::into_inner).take();
+    ca.context("the server has shown no certificate")
+}
+
+/// What is wrong with who answers there.
+fn describe_tls_error(server: &Address, error: &Error) -> Option<String> {
+    let Error::InvalidCertificate(cause) = error else { return None };
+    Some(match cause {
+        CertificateError::UnknownIssuer => format!(
+            "{server} is not the server that the token is from: copy the whole line again that `stead node token` prints \
+             there"
+        ),
+        CertificateError::Expired
+        | CertificateError::ExpiredContext { .. }
+        | CertificateError::NotValidYet
+        | CertificateError::NotValidYetContext { .. } => format!(
+            "the certificate of {server} is not good at what the clock of this machine says: set the clock, and join again"
+        ),
+        CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => format!(
+            "the server does not go by the name {}: use the address that `stead node token` prints",
+            server.host().0
+        ),
+        other => format!("{server} has a certificate that cannot be used: {other:?}"),
+    })
+}
+
+/// Takes any certificate that the one authority has signed whose hash is known.
+#[derive(Debug)]
+struct PinnedCaVerifier {
+    hash: String,
+    algorithms: WebPkiSupportedAlgorithms,
+    provider: Arc<CryptoProvider>,
+    verified_ca: Mutex<Option<CertificateDer<'static>>>,
+}
+
+impl ServerCertVerifier for PinnedCaVerifier {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let is_pinned = |certificate: &&CertificateDer<'_>| hash(certificate) == self.hash;
+        let ca = intermediates.iter().find(is_pinned).ok_or(CertificateError::UnknownIssuer)?;
+        let mut roots = RootCertStore::empty();
+        roots.add(ca.clone().into_owned())?;
+        let verifier =
+            WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&self.provider));
+        let verifier = verifier.build().map_err(|error| Error::General(error.to_string()))?;
+        let verified =
+            verifier.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)?;
+        *self.verified_ca.lock().unwrap_or_else(PoisonError::into_inner) = Some(ca.clone().into_owned());
+        Ok(verified)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        rustls::crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        rustls::crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+fn hash(certificate: &[u8]) -> String {
+    Sha256::digest(certificate).iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[cfg(test)]
+pub(super) fn hash_of_pem(pem: &str) -> String {
+    use rustls::pki_types::pem::PemObject;
+    hash(&CertificateDer::from_pem_slice(pem.as_bytes()).expect("a certificate"))
+}

@@ -1,0 +1,104 @@
+//! Joins what the parts of this process count to the API that shows it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use apiserver::metrics::{FigureSource, Measured, Usage};
+use client::Informers;
+use futures::future::BoxFuture;
+use serde_json::Value;
+
+use crate::node_link::NodeLink;
+
+/// The parts that count.
+pub(crate) struct Metrics {
+    /// What the planners see. They ask the API, which has this: it would never end.
+    pub(crate) informers: Weak<Informers>,
+    /// The planners.
+    pub(crate) controllers: Arc<controllers::Metrics>,
+    /// DNS, when this process serves it.
+    pub(crate) dns: Option<Arc<dns::Metrics>>,
+    /// The node of this process.
+    pub(crate) node: Option<NodeMetrics>,
+}
+
+/// What a node counts, itself and of its pods.
+pub(crate) struct NodeMetrics(pub(crate) NodeLink);
+
+impl FigureSource for Metrics {
+    fn text(&self) -> BoxFuture<'_, String> {
+        Box::pin(async move {
+            let informers = self.informers.upgrade();
+            let mut text =
+                informers.map_or_else(String::new, |informers| self.controllers.encode(&informers.world()));
+            text.extend(self.dns.iter().map(|dns| dns.encode()));
+            if let Some(node) = &self.node {
+                text += &node.text().await;
+            }
+            text
+        })
+    }
+
+    fn nodes(&self) -> BoxFuture<'_, BTreeMap<String, Measured>> {
+        Box::pin(async move {
+            match &self.node {
+                Some(node) => node.nodes().await,
+                None => BTreeMap::new(),
+            }
+        })
+    }
+
+    fn pods(&self) -> BoxFuture<'_, BTreeMap<(String, String), Measured>> {
+        Box::pin(async move {
+            match &self.node {
+                Some(node) => node.pods().await,
+                None => BTreeMap::new(),
+            }
+        })
+    }
+
+    fn summary<'a>(&'a self, node: &'a str, with_disk: bool) -> BoxFuture<'a, Option<Value>> {
+        Box::pin(async move { self.node.as_ref()?.summary(node, with_disk).await })
+    }
+}
+
+impl FigureSource for NodeMetrics {
+    fn text(&self) -> BoxFuture<'_, String> {
+        Box::pin(async move {
+            match self.0.get() {
+                Some(node) => node.metrics().await,
+                None => String::new(),
+            }
+        })
+    }
+
+    fn nodes(&self) -> BoxFuture<'_, BTreeMap<String, Measured>> {
+        Box::pin(async move {
+            match self.0.get() {
+                Some(node) => [(node.name().to_owned(), convert_usage(node.usage().await))].into(),
+                None => BTreeMap::new(),
+            }
+        })
+    }
+
+    fn pods(&self) -> BoxFuture<'_, BTreeMap<(String, String), Measured>> {
+        Box::pin(async move {
+            let Some(node) = self.0.get() else { return BTreeMap::new() };
+            node.pods_usage().await.into_iter().map(|(pod, sample)| (pod, convert_usage(sample))).collect()
+        })
+    }
+
+    fn summary<'a>(&'a self, node: &'a str, with_disk: bool) -> BoxFuture<'a, Option<Value>> {
+        Box::pin(async move {
+            let local = self.0.get().filter(|local| local.name() == node)?;
+            Some(local.summary(with_disk).await)
+        })
+    }
+}
+
+fn convert_usage(sample: node::UsageMetrics) -> Measured {
+    let node::UsageMetrics { timestamp, window, usage } = sample;
+    let usage =
+        usage.into_iter().map(|(name, (cpu_nanocores, memory))| (name, Usage { cpu_nanocores, memory }));
+    Measured { at: timestamp, window, usage: usage.collect() }
+}

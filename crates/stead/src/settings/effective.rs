@@ -1,0 +1,180 @@
+//! What counts at a start, of all that is said about it, and what the next one is to know.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail};
+use clap::Arg;
+use images::Mirror;
+
+use super::file::{self, UnknownSettings};
+use super::{
+    ALL, CONFIG, NODE_NAME, POD_CIDR, RawSettings, SERVICE_CIDR, Settings, file_setting_names, flags,
+    setting_names,
+};
+use crate::files;
+use crate::instance::Instance;
+use crate::state;
+
+/// The settings file of the stead in the default data directory.
+const DEFAULT_FILE: &str = "/etc/stead/stead.yaml";
+
+/// The settings of a start, and where they come from.
+#[derive(Debug)]
+pub(crate) struct EffectiveSettings {
+    /// Each setting from the first place that names it.
+    pub(crate) settings: Settings,
+    flags: RawSettings,
+    file: Option<(PathBuf, RawSettings)>,
+    saved: RawSettings,
+}
+
+impl EffectiveSettings {
+    /// The settings of the stead in a data directory, which need not be there yet, when it is started with these flags.
+    ///
+    /// # Errors
+    /// When a file cannot be used: with the line, the value and what to write.
+    pub(crate) fn resolve(flags: &RawSettings, data_dir: &Path, forget: &[String]) -> Result<Self> {
+        let mut flags = flags.clone();
+        if let Some(path) = flags.0.get_mut(CONFIG).and_then(|path| path.first_mut()) {
+            // The next start may be made in another folder.
+            *path = std::path::absolute(&path)?.display().to_string();
+        }
+        // One that is not there, or is somebody else's, is refused by whoever opens it.
+        let mut saved = Instance::find(data_dir)
+            .map_or_else(|_| Ok(RawSettings::default()), |instance| load_saved(&instance))?;
+        saved.0.retain(|name, _| !forget.contains(name) && !forget.iter().any(|name| name == ALL));
+        let explicit = flags.0.get(CONFIG).or_else(|| saved.0.get(CONFIG)).and_then(|path| path.first());
+        let default_path = cli::is_default_data_dir(data_dir).then_some(Path::new(DEFAULT_FILE));
+        let file = settings_file(explicit.map(Path::new), default_path)?;
+        Self::merge(flags, file, saved)
+    }
+
+    fn merge(flags: RawSettings, file: Option<(PathBuf, RawSettings)>, saved: RawSettings) -> Result<Self> {
+        let mut merged = saved.clone();
+        merged.0.extend(file.iter().flat_map(|(_, raw)| raw.0.clone()));
+        merged.0.extend(flags.0.clone());
+        // Each value was read before: what is wrong is one that this stead no longer takes.
+        let settings = merged.parse().map_err(|error| anyhow::anyhow!("{}", file::reason(&error)))?;
+        Ok(Self { settings, flags, file, saved })
+    }
+
+    /// Whether somebody asks for this range of services now, and does not only keep the one that was there.
+    pub(crate) fn is_service_cidr_chosen(&self) -> bool {
+        let file = self.file.iter().map(|(_, raw)| raw);
+        file.chain([&self.flags]).any(|raw| raw.0.contains_key(SERVICE_CIDR))
+    }
+
+    /// Whether somebody has named the range of pods, now or before.
+    pub(crate) fn is_pod_cidr_known(&self) -> bool {
+        let file = self.file.iter().map(|(_, raw)| raw);
+        file.chain([&self.flags, &self.saved]).any(|raw| raw.has(POD_CIDR))
+    }
+
+    /// What is in force and no default, in one line, with who says so; `None` when all are defaults.
+    pub(crate) fn summary(&self) -> Option<String> {
+        let file = self.file.as_ref().map(|(path, raw)| (raw, path.display().to_string()));
+        let sources: Vec<(&RawSettings, String)> = std::iter::once((&self.flags, "flag".to_owned()))
+            .chain(file)
+            .chain([(&self.saved, "flag of an earlier start".to_owned())])
+            .collect();
+        let entries = flags().into_iter().filter_map(|flag| {
+            // A node always has a name, and keeps it.
+            let name = flag.get_long().filter(|name| *name != NODE_NAME)?;
+            let (values, source) =
+                sources.iter().find_map(|(raw, source)| raw.0.get(name).map(|values| (values, source)))?;
+            let value = values.iter().map(|value| redact_credentials(value)).collect::<Vec<_>>().join(",");
+            let value = if value.is_empty() { "\"\"".to_owned() } else { value };
+            (!is_default(&flag, values)).then(|| format!("{name} {value} ({source})"))
+        });
+        let entries: Vec<String> = entries.collect();
+        (!entries.is_empty()).then(|| format!("settings besides the defaults: {}", entries.join("; ")))
+    }
+
+    /// Keeps what flags say for the next start.
+    pub(crate) fn save(&self, instance: &Instance) -> Result<()> {
+        let next = self.to_persist();
+        let path = instance.settings();
+        if !next.0.is_empty() {
+            return files::replace(&path, &file::write(&next), 0o600);
+        }
+        match std::fs::remove_file(&path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(error).with_context(|| format!("cannot remove {}", path.display()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// What the next start is to know: what flags said at this one or before, as long as no file says otherwise and it
+    /// is no default.
+    fn to_persist(&self) -> RawSettings {
+        let in_file = |name: &String| self.file.as_ref().is_some_and(|(_, raw)| raw.0.contains_key(name));
+        let mut next = self.saved.clone();
+        next.0.retain(|name, _| !in_file(name));
+        next.0.extend(self.flags.0.clone());
+        for flag in flags() {
+            let name = flag.get_long().unwrap_or_default();
+            let is_default = next.0.get(name).is_some_and(|values| is_default(&flag, values));
+            // These have files of their own, which older steads read, too; two of them once there is a node.
+            let has_file = [state::FLAG_NAMES.as_slice(), &[SERVICE_CIDR]].concat().contains(&name)
+                || !self.settings.no_node && [NODE_NAME, POD_CIDR].contains(&name);
+            if is_default || has_file {
+                next.0.remove(name);
+            }
+        }
+        next
+    }
+}
+
+/// The mirrors that the stead of a data directory asks when it is started.
+///
+/// # Errors
+/// When its settings cannot be used.
+pub(crate) fn mirrors(instance: &Instance) -> Result<Vec<Mirror>> {
+    Ok(EffectiveSettings::resolve(&RawSettings::default(), &instance.dir, &[])?.settings.registry_mirror)
+}
+
+/// The settings file that counts, and what it says: the one that somebody has named, which must be there, or the usual
+/// one.
+fn settings_file(
+    explicit: Option<&Path>,
+    default_path: Option<&Path>,
+) -> Result<Option<(PathBuf, RawSettings)>> {
+    let Some(path) = explicit.or(default_path) else { return Ok(None) };
+    let raw = file::read(path, &file_setting_names(), UnknownSettings::Reject)?;
+    if raw.is_none() && explicit.is_some() {
+        bail!(
+            "there is no settings file {}: name the right one with --config FILE, or do without it with \
+             --forget config",
+            path.display()
+        );
+    }
+    Ok(raw.map(|raw| (path.to_owned(), raw)))
+}
+
+/// What flags of earlier starts said.
+fn load_saved(instance: &Instance) -> Result<RawSettings> {
+    let raw = file::read(&instance.settings(), &setting_names(), UnknownSettings::Ignore)?;
+    let mut raw = raw.unwrap_or_default();
+    raw.set(POD_CIDR, instance.pod_cidr()?.map(|range| range.to_string()));
+    raw.set(SERVICE_CIDR, instance.service_cidr()?.map(|range| range.to_string()));
+    raw.set(NODE_NAME, instance.node_name()?);
+    Ok(raw)
+}
+
+/// A value as logs may have it: an address in it may hold a password.
+fn redact_credentials(value: &str) -> String {
+    match value.split_once("://") {
+        Some((scheme, rest)) if rest.contains('@') => {
+            format!("{scheme}://…@{}", rest.rsplit_once('@').map_or(rest, |(_, host)| host))
+        }
+        _ => value.to_owned(),
+    }
+}
+
+fn is_default(flag: &Arg, values: &[String]) -> bool {
+    let defaults = flag.get_default_values();
+    defaults.len() == values.len()
+        && defaults.iter().zip(values).all(|(default, value)| default == value.as_str())
+}

@@ -1,0 +1,375 @@
+//! An etcd of our own: a process of its own beside stead, with its data below the data directory.
+//!
+//! It is reached over a socket in a folder that is root's alone: alone it needs no port, no certificate and no
+//! password. As one of several members it also listens for the others ([`ClusterConfig`]). It ends with stead, and is
+//! started again when it ends before.
+
+use std::convert::Infallible;
+use std::ffi::OsString;
+use std::fs::DirBuilder;
+use std::io::ErrorKind;
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Child, Command, ExitCode, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::process::set_parent_process_death_signal;
+use rustix::process::{Pid, PidfdFlags, Signal, getppid, pidfd_open, pidfd_send_signal};
+use store::Endpoint;
+
+use super::etcd_ca::MemberTlsFiles;
+use crate::instance::Instance;
+
+/// The word that makes this program etcd ([`exec_etcd`]).
+pub(crate) const SUBCOMMAND: &str = "etcd";
+/// The socket of an etcd that is alone.
+const STANDALONE_SOCKET: u32 = 0;
+/// How long it may take to end.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long it is left alone after it has ended soon after its start.
+const RESTART_DELAY: Duration = Duration::from_secs(1);
+/// After so many such ends in a row, whoever waits for stead is told.
+const CRASH_LOOP_THRESHOLD: u32 = 3;
+/// As large as the API's requests may be, and then some.
+const MAX_REQUEST: u32 = 4 << 20;
+/// The most that etcd's makers recommend. It is no room that is taken before it is needed.
+const BACKEND_QUOTA_BYTES: u64 = 8 << 30;
+
+/// A running etcd. Dropped, it ends.
+pub(super) struct ManagedEtcd {
+    process: Arc<Mutex<Process>>,
+    supervisor: Option<JoinHandle<()>>,
+}
+
+#[derive(Default)]
+struct Process {
+    pid: Option<Pid>,
+    is_stopping: bool,
+}
+
+/// What it takes to be one of several members.
+#[derive(Clone)]
+pub(super) struct ClusterConfig {
+    /// The server's name.
+    pub(super) name: String,
+    /// Where other members reach this one, and where clients do: URLs.
+    pub(super) peer: String,
+    pub(super) client: String,
+    pub(super) tls: MemberTlsFiles,
+    /// The members as they are when it joins them, which etcd wants to hear once: names and peers' URLs.
+    pub(super) cluster: Vec<(String, String)>,
+    /// Where this process reaches it ([`new_socket`]).
+    pub(super) socket: String,
+    /// It is the first, and begins an etcd where there is no data yet.
+    pub(super) is_new: bool,
+}
+
+impl ManagedEtcd {
+    /// Starts it; one that is alone has no `peers`.
+    pub(super) fn start(instance: &Instance, peers: Option<&ClusterConfig>) -> Result<Self> {
+        check_installed()?;
+        let (data, run) = (instance.etcd_data(), instance.run_dir().join("etcd"));
+        for dir in [&data, &run] {
+            let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+            created.with_context(|| format!("cannot make {}", dir.display()))?;
+        }
+        let name = peers.map_or_else(|| socket_name(STANDALONE_SOCKET), |peers| peers.socket.clone());
+        let process = Arc::new(Mutex::new(Process::default()));
+        let (shared, args, dir) = (Arc::clone(&process), etcd_args(&data, &name, peers), run.clone());
+        let (started, first_start) = std::sync::mpsc::sync_channel(1);
+        let task = move || {
+            supervise(&shared, &dir, &args, |start_result| drop(started.send(start_result)), crate::up::warn)
+        };
+        let supervisor = std::thread::Builder::new().name("etcd-keeper".into()).spawn(task)?;
+        first_start.recv().context("nobody starts etcd")?.context("cannot start etcd")?;
+        Ok(Self { process, supervisor: Some(supervisor) })
+    }
+}
+
+/// The etcd of a stead that was killed may still be ending, and takes its socket with it: ours has its own name.
+fn socket_name(number: u32) -> String {
+    format!("client-{}-{number}", std::process::id())
+}
+
+/// A name for one of several members. Each begins with a new one: whoever still asks a former etcd of this process must
+/// not find the next one there.
+pub(super) fn new_socket() -> String {
+    static NUMBER: AtomicU32 = AtomicU32::new(STANDALONE_SOCKET);
+    socket_name(NUMBER.fetch_add(1, Ordering::Relaxed) + 1)
+}
+
+/// Where this process reaches its etcd, when that runs.
+pub(super) fn endpoint(instance: &Instance) -> Endpoint {
+    endpoint_at(instance, &socket_name(STANDALONE_SOCKET))
+}
+
+/// The same for a member of this name.
+pub(super) fn endpoint_at(instance: &Instance, socket: &str) -> Endpoint {
+    Endpoint::Unix(instance.run_dir().join("etcd").join(format!("{socket}:0")))
+}
+
+impl Drop for ManagedEtcd {
+    /// Waits for its end, which takes some milliseconds: its files are at rest then.
+    fn drop(&mut self) {
+        let pidfd = {
+            let mut process = lock(&self.process);
+            process.is_stopping = true;
+            // Its number is its own for as long as this is locked.
+            process.pid.and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok())
+        };
+        if let Some(pidfd) = pidfd {
+            terminate(&pidfd);
+        }
+        if let Some(supervisor) = self.supervisor.take() {
+            supervisor.thread().unpark();
+            let _ = supervisor.join();
+        }
+    }
+}
+
+/// Asks an etcd to end, and ends it by force when that takes too long: while it asks a machine that is lost for its
+/// version, it listens to nobody. What it has acknowledged is on the disk.
+fn terminate(pidfd: &OwnedFd) {
+    let _ = pidfd_send_signal(pidfd, Signal::TERM);
+    let timeout = Timespec { tv_sec: STOP_TIMEOUT.as_secs().cast_signed(), tv_nsec: 0 };
+    // A pidfd becomes readable when the process has ended.
+    if poll(&mut [PollFd::new(pidfd, PollFlags::IN)], Some(&timeout)).is_ok_and(|ready| ready == 0) {
+        let _ = pidfd_send_signal(pidfd, Signal::KILL);
+        let _ = poll(&mut [PollFd::new(pidfd, PollFlags::IN)], Some(&timeout));
+    }
+}
+
+/// Ends what is left of the etcd of a stead that was killed: it was told to end then, and may not have heard it.
+pub(crate) fn stop_orphaned_etcd(instance: &Instance) {
+    let data = OsString::from(format!("--data-dir={}", instance.etcd_data().display()));
+    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    for pid in processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok()) {
+        let Some(pid) = Pid::from_raw(pid) else { continue };
+        let is_our_etcd = || {
+            let args = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+            args.starts_with(b"etcd\0") && args.split(|byte| *byte == 0).any(|arg| arg == data.as_bytes())
+        };
+        // Looked at again when it is held: the number may have gone to another process.
+        if is_our_etcd()
+            && let Ok(pidfd) = pidfd_open(pid, PidfdFlags::empty())
+            && is_our_etcd()
+        {
+            terminate(&pidfd);
+        }
+    }
+}
+
+fn lock(process: &Mutex<Process>) -> MutexGuard<'_, Process> {
+    process.lock().expect("nothing panics under this lock")
+}
+
+/// Starts etcd, and again whenever it ends, until it is unwanted. It runs in a thread of its own: etcd ends with that.
+/// `warn` hears of one that never gets anywhere.
+fn supervise(
+    process: &Mutex<Process>,
+    dir: &Path,
+    args: &[OsString],
+    on_first: impl FnOnce(std::io::Result<()>),
+    warn: impl Fn(&str),
+) {
+    let (mut on_first, mut crashes) = (Some(on_first), 0);
+    loop {
+        let start = Instant::now();
+        let started = {
+            let mut process = lock(process);
+            if process.is_stopping {
+                return;
+            }
+            let started = spawn(dir, args);
+            process.pid = started.as_ref().ok().map(Pid::from_child);
+            started
+        };
+        let (start_result, child) = match started {
+            Ok(child) => (Ok(()), Some(child)),
+            Err(error) => (Err(error), None),
+        };
+        let has_failed = start_result.is_err();
+        if let Some(on_first) = on_first.take() {
+            on_first(start_result);
+            if has_failed {
+                return;
+            }
+        }
+        if let Some(mut child) = child {
+            // Looked at before it is reaped: its number is its own for so long.
+            let exit_status = wait(&mut child, process);
+            if lock(process).is_stopping {
+                return;
+            }
+            tracing::error!("etcd has ended ({exit_status}): starting it again");
+            crashes = if start.elapsed() < RESTART_DELAY { crashes + 1 } else { 0 };
+            if crashes == CRASH_LOOP_THRESHOLD {
+                warn(&format!(
+                    "the etcd that stead looks after ends as soon as it starts ({exit_status}), and stead waits for it: its \
+                     own words are in stead's log"
+                ));
+            }
+        }
+        std::thread::park_timeout(RESTART_DELAY.saturating_sub(start.elapsed()));
+    }
+}
+
+fn wait(child: &mut Child, process: &Mutex<Process>) -> String {
+    use rustix::process::{WaitId, WaitIdOptions, waitid};
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+    while matches!(waitid(WaitId::Pid(Pid::from_child(child)), options), Err(rustix::io::Errno::INTR)) {}
+    lock(process).pid = None;
+    child.wait().map_or_else(|error| error.to_string(), |status| status.to_string())
+}
+
+/// This program makes itself etcd: first it asks to end with its parent, which only it can.
+fn spawn(dir: &Path, args: &[OsString]) -> std::io::Result<Child> {
+    // One that was killed has left its sockets, and etcd does not start where they are.
+    for stale in std::fs::read_dir(dir)?.flatten() {
+        let _ = std::fs::remove_file(stale.path());
+    }
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    etcd_command()
+        .args(args)
+        // It would read flags from variables.
+        .env_clear()
+        .env("PATH", path)
+        // An interrupt from the terminal is for stead, which ends etcd last.
+        .process_group(0)
+        .current_dir(dir)
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .spawn()
+}
+
+#[cfg(not(test))]
+fn etcd_command() -> Command {
+    let mut command = Command::new("/proc/self/exe");
+    command.arg(SUBCOMMAND).arg(std::process::id().to_string());
+    command
+}
+
+/// A program of tests cannot make itself etcd.
+#[cfg(test)]
+fn etcd_command() -> Command {
+    let mut command = Command::new("setpriv");
+    command.args(["--pdeathsig", "TERM", "etcd"]);
+    command
+}
+
+/// Flags of etcd, from its folder of sockets.
+fn etcd_args(data: &Path, name: &str, peers: Option<&ClusterConfig>) -> Vec<OsString> {
+    let client = format!("unix://{name}:0");
+    let flag = |name: &str, value: &dyn std::fmt::Display| OsString::from(format!("--{name}={value}"));
+    let mut args = vec![
+        flag("data-dir", &data.display()),
+        flag("max-request-bytes", &MAX_REQUEST),
+        flag("quota-backend-bytes", &BACKEND_QUOTA_BYTES),
+        // It keeps so many writes in memory for members that were away.
+        flag("snapshot-count", &5000),
+        flag("logger", &"zap"),
+        flag("log-level", &"error"),
+    ];
+    let Some(ClusterConfig { name, peer, client: client_url, tls, cluster, is_new, .. }) = peers else {
+        let peer = "unix://peer:0";
+        args.extend([
+            flag("name", &"stead"),
+            flag("listen-client-urls", &client),
+            flag("advertise-client-urls", &client),
+            flag("listen-peer-urls", &peer),
+            flag("initial-advertise-peer-urls", &peer),
+            flag("initial-cluster", &format!("stead={peer}")),
+        ]);
+        return args;
+    };
+    let cluster: Vec<String> = cluster.iter().map(|(name, peer)| format!("{name}={peer}")).collect();
+    args.extend([
+        flag("name", name),
+        flag("listen-client-urls", &format!("{client},{client_url}")),
+        flag("advertise-client-urls", client_url),
+        flag("listen-peer-urls", peer),
+        flag("initial-advertise-peer-urls", peer),
+        flag("initial-cluster", &cluster.join(",")),
+        flag("initial-cluster-state", if *is_new { &"new" } else { &"existing" }),
+        // One that comes back does not make the others vote again.
+        flag("pre-vote", &true),
+    ]);
+    for (prefix, auth) in [("", "client-cert-auth"), ("peer-", "peer-client-cert-auth")] {
+        args.extend([
+            flag(auth, &true),
+            flag(&format!("{prefix}trusted-ca-file"), &tls.ca.display()),
+            flag(&format!("{prefix}cert-file"), &tls.certificate.display()),
+            flag(&format!("{prefix}key-file"), &tls.key.display()),
+        ]);
+    }
+    args
+}
+
+/// What `stead etcd PARENT FLAGS…` does, which nobody types: it becomes etcd, and ends with its parent.
+pub(crate) fn exec_etcd(args: &[OsString]) -> ExitCode {
+    let exec = || -> Result<Infallible> {
+        let (parent, flags) = args.split_first().context("whose child is it?")?;
+        set_parent_process_death_signal(Some(Signal::TERM))?;
+        let parent = parent.to_str().and_then(|pid| pid.parse().ok()).and_then(Pid::from_raw);
+        if getppid() != parent {
+            bail!("stead has ended already");
+        }
+        Err(Command::new("etcd").args(flags).exec())?
+    };
+    let Err(error) = exec();
+    eprintln!("stead: cannot start etcd: {error:#}");
+    ExitCode::FAILURE
+}
+
+/// Refuses a machine that has no etcd.
+pub(super) fn check_installed() -> Result<()> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    if std::env::split_paths(&path).any(|dir| dir.join("etcd").is_file()) {
+        return Ok(());
+    }
+    bail!("there is no etcd on the PATH: install it (Debian and Ubuntu: apt-get install etcd-server)")
+}
+
+/// Removes its data; it does not run.
+pub(super) fn remove(instance: &Instance) -> Result<()> {
+    let data = instance.etcd_data();
+    match std::fs::remove_dir_all(&data) {
+        Err(error) if error.kind() != ErrorKind::NotFound => {
+            Err(error).with_context(|| format!("cannot remove {}", data.display()))
+        }
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn crash_looping_etcd_is_restarted_and_reported() {
+        let dir = tempfile::tempdir().unwrap();
+        let data = dir.path().join("data");
+        std::fs::create_dir_all(data.join("member/snap")).unwrap();
+        std::fs::write(data.join("member/snap/db"), "this is no database").unwrap();
+        let (process, args) = (Mutex::new(Process::default()), etcd_args(&data, "client", None));
+        let warnings = Mutex::new(Vec::new());
+        let warn = |args: &str| {
+            warnings.lock().unwrap().push(args.to_owned());
+            lock(&process).is_stopping = true;
+        };
+        supervise(&process, dir.path(), &args, |start_result| start_result.unwrap(), warn);
+        let warnings = warnings.into_inner().unwrap();
+        assert!(
+            warnings.len() == 1 && warnings[0].contains("ends as soon as it starts (exit status: "),
+            "{warnings:?}"
+        );
+    }
+}

@@ -1,0 +1,229 @@
+//! `stead store`: brings the state elsewhere while pods and the API run ([`show`](super::show) says where it is).
+//!
+//! Writes wait while everything is copied; then `DIR/store.json` names the new place, in one step. Until then the old
+//! place counts, and afterwards the new one: whatever comes between, the next start goes on with one of them.
+
+use std::fs::DirBuilder;
+use std::io::{Read, Write};
+use std::net::Shutdown;
+use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context, Result, anyhow, bail};
+use http::Method;
+use store::{Etcd, Store};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixListener;
+
+use super::flags::{Backend, EtcdAccess, StoreLocation};
+use super::record::{self, StoreConfig, StoreRecord};
+use super::show::{describe_backend, show};
+use super::{MigrationTarget, OpenStore, State, prepare_etcd};
+use crate::instance::Instance;
+use crate::join;
+
+/// The longest question, in bytes: some paths and addresses.
+const MAX_REQUEST_BYTES: u64 = 64 << 10;
+
+/// What several servers are asked to do, below `/servers/`.
+pub(crate) const MOVE: &str = "move";
+
+/// Flags of `stead store`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct StoreArgs {
+    #[command(subcommand)]
+    verb: StoreCommand,
+}
+
+#[derive(Clone, Debug, clap::Subcommand)]
+enum StoreCommand {
+    /// Move the state to a file, to an etcd that stead looks after, or to yours, while pods and the API run
+    Move(Move),
+    /// Show where the state is, and which of several servers leads
+    Show,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+struct Move {
+    /// embedded (a file in the data directory), etcd (one that stead looks after), or the addresses of yours
+    #[arg(value_name = "embedded|etcd|URL,…")]
+    to: Backend,
+    #[command(flatten)]
+    access: EtcdAccess,
+}
+
+/// Carries out `stead store …`.
+pub(crate) fn run(args: &StoreArgs, data_dir: &Path) -> Result<()> {
+    let instance = Instance::find(data_dir)?;
+    let request = match &args.verb {
+        StoreCommand::Show => return show(&instance),
+        StoreCommand::Move(request) => request.access.location(request.to.clone()),
+    };
+    let message = match instance.lock_holder() {
+        _ if instance.is_ha_server() => request_move_from_leader(&instance, request)?,
+        Some(_) => request_move(&instance, &request)?,
+        None => {
+            let _lock = instance.lock()?;
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            runtime.block_on(async {
+                let state = State::open(&instance, None).await?;
+                let message = state.relocate(&instance, request).await;
+                state.close().await?;
+                message
+            })?
+        }
+    };
+    say!("{message}");
+    Ok(())
+}
+
+/// Where a running stead is asked.
+fn socket(instance: &Instance) -> PathBuf {
+    instance.run_dir().join("store.sock")
+}
+
+/// Has the running stead move its state, and waits until it has.
+fn request_move(instance: &Instance, location: &StoreLocation) -> Result<String> {
+    let mut stream = UnixStream::connect(socket(instance))
+        .context("the stead that runs does not listen for this: it is starting, or an older one")?;
+    stream.write_all(&serde_json::to_vec(location)?)?;
+    stream.shutdown(Shutdown::Write)?;
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response)?;
+    let response: Result<String, String> = serde_json::from_slice(&response).context(
+        "stead has ended meanwhile: the next start goes on with the state where it was or where it is to be",
+    )?;
+    response.map_err(|reason| anyhow!(reason))
+}
+
+/// Has the leader of several servers move the state, whichever that is.
+fn request_move_from_leader(instance: &Instance, location: StoreLocation) -> Result<String> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let request = serde_json::to_value(MigrationTarget::read(location)?)?;
+    runtime.block_on(async {
+        let client = join::local_first_client(instance).await?;
+        match client::send_json(&client, Method::POST, &format!("/servers/{MOVE}"), &request).await {
+            Ok(message) => Ok(message.as_str().unwrap_or_default().to_owned()),
+            Err(kube::Error::Api(status)) if status.code == 404 => {
+                bail!("the server that leads is an older stead, which cannot do that yet: upgrade it first")
+            }
+            Err(kube::Error::Api(status)) => Err(anyhow!(status.message)),
+            Err(error) => Err(error).with_context(|| {
+                format!(
+                    "no server has answered: see where the state is with `{}`",
+                    instance.command("store show")
+                )
+            }),
+        }
+    })
+}
+
+impl State {
+    /// Moves the state when `stead store move` asks for it, for ever.
+    pub(super) async fn listen(self: &Arc<Self>, instance: &Instance) {
+        let path = socket(instance);
+        // A stead without a node has made no folder there.
+        let _ = DirBuilder::new().recursive(true).mode(0o700).create(instance.run_dir());
+        let _ = std::fs::remove_file(&path);
+        let listener = match UnixListener::bind(&path) {
+            Ok(listener) => listener,
+            Err(error) => return tracing::warn!("cannot listen at {}: {error}", path.display()),
+        };
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let mut request = Vec::new();
+            if let Err(error) = (&mut stream).take(MAX_REQUEST_BYTES).read_to_end(&mut request).await {
+                tracing::warn!("somebody asked half a question: {error}");
+                continue;
+            }
+            let message = match serde_json::from_slice(&request) {
+                Ok(location) => self.relocate(instance, location).await,
+                Err(error) => Err(error.into()),
+            };
+            let message = message.map_err(|error| format!("{error:#}"));
+            let response = serde_json::to_vec(&message).unwrap_or_default();
+            // Who asked may have gone.
+            let _ = stream.write_all(&response).await;
+        }
+    }
+
+    /// Brings the state to another place and goes on there. Answers in words.
+    async fn relocate(self: &Arc<Self>, instance: &Instance, location: StoreLocation) -> Result<String> {
+        if self.shared.is_some() {
+            return self.relocate_all(MigrationTarget::read(location)?).await;
+        }
+        let mut opened = self.opened.lock().await;
+        if let Err(error) = record::remove_remnants(instance).await {
+            tracing::warn!("what is left of a former place of the state stays: {error:#}");
+        }
+        let mut record = StoreRecord::read(instance)?.unwrap_or_default();
+        if record.state.location == location {
+            bail!("{} already", describe_backend(&location.backend, instance));
+        }
+        let description = describe_backend(&location.backend, instance);
+        let is_same = is_same_state(instance, &record, &location).await?;
+        let target = match is_same {
+            true => StoreConfig { location, ..record.state.clone() },
+            false => StoreConfig::new(location),
+        };
+        if !is_same {
+            // Should this be cut short.
+            record.remnants.push(target.clone());
+            record.write(instance)?;
+        }
+        let mut next = None;
+        let moved = self.store.relocate(async |from: Arc<dyn Store>| {
+            let new_store = match is_same {
+                true => OpenStore::open(instance, &target).await?,
+                false => OpenStore::create_from(instance, &target, &*from).await?,
+            };
+            record.remnants.retain(|remnant| remnant.name != target.name);
+            let old = std::mem::replace(&mut record.state, target);
+            if !is_same {
+                record.remnants.push(old);
+            }
+            // From here on the new place counts.
+            record.write(instance)?;
+            opened
+                .close()
+                .await
+                .unwrap_or_else(|error| tracing::warn!("the old place of the state: {error:#}"));
+            let store = new_store.store();
+            next = Some(new_store);
+            Ok::<_, anyhow::Error>(store)
+        });
+        if let Err(error) = moved.await {
+            let _ = record::remove_remnants(instance).await;
+            return Err(error.context("the state stays where it is"));
+        }
+        if let Some(next) = next {
+            self.watch_ownership(next.ownership_lost());
+            // What it had running ends.
+            *opened = next;
+        }
+        let message = description.replacen("is in", "is now in", 1);
+        match record::remove_remnants(instance).await {
+            Ok(()) => Ok(message),
+            Err(error) => Ok(format!("{message}; what it left behind could not be removed yet: {error:#}")),
+        }
+    }
+}
+
+/// Whether the very state that is in use is at this spot, too: an etcd at other addresses. Refuses a spot where
+/// something else is.
+async fn is_same_state(instance: &Instance, record: &StoreRecord, location: &StoreLocation) -> Result<bool> {
+    let existing_path = match location.backend {
+        Backend::Embedded => instance.state(),
+        Backend::Managed => instance.etcd_data(),
+        Backend::Etcd(_) => {
+            let (_, options) =
+                prepare_etcd(instance, &StoreConfig { location: location.clone(), ..record.state.clone() })?;
+            return Ok(Etcd::is_held(&options).await?);
+        }
+    };
+    if existing_path.exists() {
+        bail!("{} is in the way, and is not the state: move it elsewhere", existing_path.display());
+    }
+    Ok(false)
+}

@@ -1,0 +1,221 @@
+//! A state that several servers share: reached by all of them, and opened by the one that leads.
+//!
+//! What is here lives as long as the process, through all changes of who leads and of where the state is
+//! ([`tracker`](super::tracker)): the election, and this server's member of an etcd that the servers run themselves.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow};
+use store::{Candidate, Election, Etcd, EtcdOptions, Members, Movable, OpenEtcdError};
+use tokio::sync::{Mutex, watch};
+use tokio::task::JoinHandle;
+
+use super::flags::Backend;
+use super::member::{LocalMember, StartMode};
+use super::record::{EtcdMembership, StoreConfig, StoreRecord};
+use super::tracker::StoreTracker;
+use super::{OpenStore, State, options};
+use crate::instance::Instance;
+
+/// How long before somebody looks again.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// See the module. Dropped, it ends in the background.
+pub(crate) struct SharedStore {
+    tracker: Arc<StoreTracker>,
+    tracker_task: JoinHandle<()>,
+}
+
+/// A place of the state, and what this server has there.
+pub(super) struct StoreConnection {
+    pub(super) instance: Instance,
+    pub(super) candidate: Candidate,
+    pub(super) config: StoreConfig,
+    pub(super) options: EtcdOptions,
+    pub(super) election: Arc<Election>,
+    /// Only where the servers run etcd themselves.
+    pub(super) local_member: Option<LocalMember>,
+}
+
+impl StoreConnection {
+    /// Reaches a state. A member of the servers' own etcd begins as `mode` says.
+    pub(super) async fn connect(
+        instance: &Instance,
+        candidate: &Candidate,
+        config: StoreConfig,
+        mode: StartMode,
+    ) -> Result<Self> {
+        let (options, local_member) = match &config.location.backend {
+            Backend::Embedded => anyhow::bail!("the state is in a file of this machine"),
+            Backend::Managed => {
+                let address: SocketAddr = candidate
+                    .address
+                    .parse()
+                    .with_context(|| format!("{} is no address", candidate.address))?;
+                let identity = (&*candidate.name, address.ip());
+                let (options, local_member) = LocalMember::start(instance, identity, &config, mode).await?;
+                (options, Some(local_member))
+            }
+            Backend::Etcd(endpoints) => (options(instance, &config, endpoints.clone())?, None),
+        };
+        let election = Arc::new(Election::new(&options, candidate.clone())?);
+        Ok(Self {
+            instance: instance.clone(),
+            candidate: candidate.clone(),
+            config,
+            options,
+            election,
+            local_member,
+        })
+    }
+
+    /// Looks after this server's member from now on, if it has one.
+    pub(super) fn start_member_reconciler(&self) -> Result<()> {
+        if let Some(local_member) = &self.local_member {
+            local_member.start_reconciler(Arc::clone(&self.election), Members::new(&self.options)?);
+        }
+        Ok(())
+    }
+}
+
+impl SharedStore {
+    /// Reaches the state of this data directory as one of several servers. The first of them admits itself. `None`
+    /// where the state is a file: that is this machine's alone.
+    pub(crate) async fn connect(instance: &Instance, candidate: Candidate) -> Result<Option<Self>> {
+        let record = StoreRecord::read(instance)?.unwrap_or_default();
+        if record.state.location.backend == Backend::Embedded {
+            return Ok(None);
+        }
+        let connection = StoreConnection::connect(
+            instance,
+            &candidate,
+            record.state.clone(),
+            StartMode::from_record(&record),
+        )
+        .await?;
+        if record.shared.is_none() {
+            // Others may be there if this data directory is an old copy.
+            if connection.election.admitted().await?.is_empty() {
+                connection.election.admit(&candidate).await?;
+            }
+            let member =
+                connection.local_member.as_ref().and_then(|local_member| local_member.initial_member_id);
+            StoreRecord::update(instance, |record| {
+                record.shared = Some(EtcdMembership { member, ..EtcdMembership::default() })
+            })?;
+        }
+        connection.start_member_reconciler()?;
+        let tracker = Arc::new(StoreTracker::new(connection));
+        let tracker_task = tokio::spawn(Arc::clone(&tracker).follow());
+        Ok(Some(Self { tracker, tracker_task }))
+    }
+
+    /// Who leads; `None` while nobody does, as far as this server knows.
+    pub(crate) fn leader(&self) -> watch::Receiver<Option<Candidate>> {
+        self.tracker.leader()
+    }
+
+    /// Ends this server's etcd, if it has one, and waits for that. The state is closed.
+    pub(crate) async fn stop(&self) {
+        self.tracker_task.abort();
+        self.tracker.stop().await;
+    }
+
+    /// Whether this server fails to do its part in an etcd that the servers run, so that no other one may be stopped.
+    pub(crate) async fn is_behind(&self) -> Result<bool> {
+        let (connection, moved) = self.tracker.watch_active();
+        let Some(local_member) = &connection.local_member else { return Ok(false) };
+        tokio::select! {
+            is_behind = local_member.is_behind(&connection.options) => is_behind,
+            () = moved => Ok(false),
+        }
+    }
+
+    /// What moves with the state.
+    pub(crate) fn tracker(&self) -> &Arc<StoreTracker> {
+        &self.tracker
+    }
+
+    /// Waits until the others, who have removed this server, need nothing of it any more: it may have had the only vote
+    /// of an etcd that the servers run.
+    pub(crate) async fn wait_until_released(&self) -> Result<()> {
+        let connection = self.tracker.active();
+        if connection.local_member.is_none() {
+            return Ok(());
+        }
+        let members = Members::new(&connection.options)?;
+        loop {
+            let is_member =
+                |list: Vec<store::Member>| list.iter().any(|member| member.name == connection.candidate.name);
+            if members.list().await.is_ok_and(|list| !is_member(list)) {
+                return Ok(());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits until this server leads, and opens the state.
+    pub(crate) async fn lead(&self) -> Result<Arc<State>> {
+        loop {
+            let (connection, changed) = self.tracker.watch_active();
+            let elected = tokio::select! {
+                biased;
+                () = changed => continue,
+                elected = connection.election.lead() => elected,
+            };
+            let term = match elected {
+                Err(OpenEtcdError::NotAdmitted { name }) => {
+                    if self.tracker.has_moved(&connection).await {
+                        continue;
+                    }
+                    return Err(anyhow!(
+                        "{name} was removed from the servers that share the state: before it can join again, {}",
+                        connection.instance.purge_advice()
+                    ));
+                }
+                term => term?,
+            };
+            let store = match Etcd::open_for(&connection.options, &term).await {
+                Ok(store) => Arc::new(store),
+                Err(error) => {
+                    term.resign().await;
+                    match error {
+                        OpenEtcdError::Unreachable { .. } | OpenEtcdError::NotLeading => {
+                            tracing::warn!("this server was to lead, and cannot yet: {error}");
+                            continue;
+                        }
+                        error => return Err(error.into()),
+                    }
+                }
+            };
+            let opened = OpenStore::Etcd { store, term: Some(term), _managed: None };
+            let store = Arc::new(Movable::new(opened.store()));
+            let lost = opened.ownership_lost();
+            let shared = Some(Arc::clone(&self.tracker));
+            let state = Arc::new(State { store, lost: Arc::default(), opened: Mutex::new(opened), shared });
+            state.watch_ownership(lost);
+            return Ok(state);
+        }
+    }
+}
+
+impl Drop for SharedStore {
+    fn drop(&mut self) {
+        self.tracker_task.abort();
+        self.tracker.abort_cleanup();
+    }
+}
+
+/// Whether other servers go on with a state that lives outside this machine. One that the servers keep themselves is
+/// not asked: nothing of it is elsewhere.
+pub(super) async fn has_other_servers(instance: &Instance, config: &StoreConfig) -> Result<bool> {
+    let Backend::Etcd(endpoints) = &config.location.backend else { return Ok(true) };
+    let candidate = Candidate { name: String::new(), address: String::new() };
+    let election = Election::new(&options(instance, config, endpoints.clone())?, candidate)?;
+    Ok(election.admitted().await?.len() > 1)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,156 @@
+//! Servers that share a state, each with a data directory and an address of its own, in one process.
+
+use std::time::{Duration, Instant};
+
+use store::{Durability, Expect, Write};
+use tempfile::TempDir;
+use tokio::time::timeout;
+
+use super::*;
+use crate::state::flags::StoreLocation;
+use crate::state::{StoreJoinInfo, accept};
+
+/// Longer than anything here may take.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+struct Server {
+    home: TempDir,
+    candidate: Candidate,
+}
+
+impl Server {
+    fn new(name: &str, address: &str) -> Self {
+        let candidate = Candidate { name: name.to_owned(), address: format!("{address}:6443") };
+        Self { home: tempfile::tempdir().unwrap(), candidate }
+    }
+
+    fn instance(&self) -> Instance {
+        Instance::open(self.home.path()).unwrap()
+    }
+
+    async fn connect(&self) -> SharedStore {
+        SharedStore::connect(&self.instance(), self.candidate.clone())
+            .await
+            .unwrap()
+            .expect("a state in etcd")
+    }
+
+    /// Joins as an invitation says it that went over the network.
+    async fn join(&self, leader: &State) -> SharedStore {
+        let info = serde_json::to_vec(&leader.admit(&self.candidate).await.unwrap()).unwrap();
+        let info: StoreJoinInfo = serde_json::from_slice(&info).unwrap();
+        accept(&self.instance(), &info).unwrap();
+        self.connect().await
+    }
+}
+
+async fn lead(shared: &SharedStore) -> Arc<State> {
+    timeout(TIMEOUT, shared.lead()).await.expect("it leads in time").unwrap()
+}
+
+async fn put(state: &State, key: &str) {
+    let write = Write {
+        key: key.into(),
+        value: Some("1".into()),
+        expect: Expect::Absent,
+        durability: Durability::Sync,
+    };
+    state.store().write(write).await.unwrap();
+}
+
+/// Waits until etcd's members are these: voters are written large.
+async fn wait_for_members(shared: &SharedStore, expected: &str) {
+    let members = Members::new(&shared.tracker.active().options).unwrap();
+    let mut changes = shared.tracker.active().election.membership();
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        changes.mark_unchanged();
+        let mut list = members.list().await.unwrap();
+        list.sort_by(|a, b| a.name.cmp(&b.name));
+        let name = |member: &store::Member| match member.is_learner {
+            true => member.name.clone(),
+            false => member.name.to_uppercase(),
+        };
+        let actual: String = list.iter().map(name).collect();
+        if actual == expected {
+            return;
+        }
+        assert!(Instant::now() < deadline, "the members are {actual}, and not {expected}");
+        // That one has started nobody tells.
+        let _ = timeout(Duration::from_millis(100), changes.changed()).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn three_servers_tolerate_one_failure() {
+    let [a, b, c] = [("a", "127.0.0.2"), ("b", "127.0.0.3"), ("c", "127.0.0.4")]
+        .map(|(name, address)| Server::new(name, address));
+    let location = StoreLocation { backend: Backend::Managed, ..StoreLocation::default() };
+    StoreRecord { state: StoreConfig::new(location), ..StoreRecord::default() }.write(&a.instance()).unwrap();
+    let standalone = State::open(&a.instance(), None).await.unwrap();
+    put(&standalone, "/alone").await;
+    standalone.close().await.unwrap();
+    drop(standalone);
+
+    let store_a = a.connect().await;
+    let first = lead(&store_a).await;
+    put(&first, "/first").await;
+    let (names, servers) = watch::channel(vec!["a".to_owned()]);
+    let reconciler = {
+        let (first, servers) = (Arc::clone(&first), servers.clone());
+        tokio::spawn(async move { first.reconcile_members(servers).await })
+    };
+    // Each is known before it is admitted.
+    names.send_replace(vec!["a".to_owned(), "b".to_owned()]);
+    let store_b = b.join(&first).await;
+    wait_for_members(&store_a, "Ab").await;
+    store_b.tracker.stop().await;
+    let is_behind = timeout(TIMEOUT, store_b.is_behind()).await.expect("nobody waits for one without a vote");
+    assert!(!is_behind.unwrap(), "it is not missed");
+    drop(store_b);
+    let store_b = b.connect().await;
+    names.send_replace(vec!["a".to_owned(), "b".to_owned(), "c".to_owned()]);
+    let store_c = c.join(&first).await;
+    wait_for_members(&store_a, "ABC").await;
+    put(&first, "/three").await;
+
+    // The others answer a server whose own member does not run.
+    store_c.tracker.stop().await;
+    wait_for_members(&store_c, "ABC").await;
+    assert!(timeout(TIMEOUT, store_c.is_behind()).await.expect("it is told").unwrap(), "its vote is missing");
+    drop(store_c);
+    let store_c = c.connect().await;
+    timeout(TIMEOUT, async { while store_c.is_behind().await.unwrap() {} }).await.expect("it is back");
+
+    // All that ran on a is gone.
+    reconciler.abort();
+    let _ = reconciler.await;
+    let lost = Instant::now();
+    drop((first, store_a));
+    let (second, follower) = tokio::select! {
+        second = lead(&store_b) => (second, &store_c),
+        second = lead(&store_c) => (second, &store_b),
+    };
+    let elapsed = lost.elapsed();
+    assert!(elapsed < Duration::from_secs(10), "another one led after {elapsed:?}");
+    put(&second, "/without-a").await;
+    let stored = second.store().list("/", None, 0, None).await.unwrap().items;
+    let keys: Vec<&str> = stored.iter().map(|stored| &*stored.key).collect();
+    assert_eq!(keys, ["/alone", "/first", "/three", "/without-a"]);
+    let mut leader = follower.leader();
+    timeout(TIMEOUT, leader.wait_for(Option::is_some)).await.expect("it hears who leads").unwrap();
+
+    // With a removed, two are left, and one of them votes.
+    names.send_replace(vec!["b".to_owned(), "c".to_owned()]);
+    let reconciler = {
+        let second = Arc::clone(&second);
+        tokio::spawn(async move { second.reconcile_members(servers).await })
+    };
+    let leader = second.shared.as_ref().unwrap().active().candidate.name.clone();
+    let expected = if leader == "b" { "Bc" } else { "bC" };
+    wait_for_members(follower, expected).await;
+    put(&second, "/two").await;
+    let rejoin_error = timeout(TIMEOUT, a.connect().await.lead()).await.unwrap().err().expect("refused");
+    assert!(rejoin_error.to_string().starts_with("a was removed from the servers"), "{rejoin_error}");
+    reconciler.abort();
+}

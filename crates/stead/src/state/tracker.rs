@@ -1,0 +1,414 @@
+//! Where the state is that several servers share, which may change while they run ([`State::relocate_all`]).
+//!
+//! The leader fills the new place, and then leaves a note in the old one: from that moment on nobody leads there, and
+//! the new place counts. The note says how the new place is reached, encrypted with the key that all servers have. So
+//! whoever reads it goes there, also when the leader is lost in that moment. The leader goes on in the new place
+//! without a break: writes that waited succeed there. A server that was away asks the others ([`StoreTracker::adopt`]).
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, anyhow, bail};
+use store::{Candidate, Etcd, Keys, Store, Term};
+use tokio::sync::{Mutex, OwnedMutexGuard, watch};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::flags::{Backend, StoreLocation};
+use super::join_info::{self, StoreJoinInfo, TlsContents};
+use super::member::StartMode;
+use super::record::{self, EtcdMembership, StoreConfig, StoreRecord};
+use super::shared_store::StoreConnection;
+use super::show::describe_backend;
+use super::{OpenStore, State};
+use crate::instance::Instance;
+
+/// What the note is encrypted for.
+const REDIRECT_KEY: &str = "/election/moved";
+/// How long the others may take to come to the new place before the old one is given up: who is later asks them.
+const FOLLOW_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long whoever has asked for a move waits for that at most.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the leader of the old place counts until the new place tells of one.
+const LEADER_GRACE_PERIOD: Duration = Duration::from_secs(3);
+/// How long to wait after a failure.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// See the module.
+pub(crate) struct StoreTracker {
+    connection: watch::Sender<Arc<StoreConnection>>,
+    leader: watch::Sender<Option<Candidate>>,
+    /// Which servers have a vote in an etcd that they run, as the leader knows it.
+    pub(super) voters: watch::Sender<BTreeSet<String>>,
+    /// Whether the others have been asked where the state is, if somebody does that.
+    has_queried_peers: watch::Sender<bool>,
+    /// Held while the state moves, and until its former place is given up.
+    migration_lock: Arc<Mutex<()>>,
+    cleanup_tasks: std::sync::Mutex<JoinSet<()>>,
+}
+
+/// What is still needed of a former place until the others have left it, too.
+struct PreviousStore {
+    connection: Arc<StoreConnection>,
+    /// The others go on asking the one that leads there.
+    term: Option<Term>,
+    migration_lock: OwnedMutexGuard<()>,
+}
+
+/// Where somebody wants the state, with what is in the files for TLS.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub(crate) struct MigrationTarget {
+    #[serde(rename = "spot")]
+    location: StoreLocation,
+    files: TlsContents,
+}
+
+impl MigrationTarget {
+    /// Reads the files, which are on this machine.
+    pub(super) fn read(location: StoreLocation) -> Result<Self> {
+        Ok(Self { files: TlsContents::read(&location.tls)?, location })
+    }
+}
+
+impl StoreTracker {
+    pub(super) fn new(connection: StoreConnection) -> Self {
+        Self {
+            connection: watch::Sender::new(Arc::new(connection)),
+            leader: watch::Sender::default(),
+            voters: watch::Sender::default(),
+            has_queried_peers: watch::Sender::new(true),
+            migration_lock: Arc::default(),
+            cleanup_tasks: std::sync::Mutex::default(),
+        }
+    }
+
+    /// The place that counts now.
+    pub(super) fn active(&self) -> Arc<StoreConnection> {
+        Arc::clone(&self.connection.borrow())
+    }
+
+    /// The same, and what resolves when it is another one.
+    pub(super) fn watch_active(&self) -> (Arc<StoreConnection>, impl Future<Output = ()> + Send + use<>) {
+        let mut changes = self.connection.subscribe();
+        let connection = Arc::clone(&changes.borrow_and_update());
+        (connection, async move {
+            if changes.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        })
+    }
+
+    /// Who leads; `None` while nobody does, as far as this server knows.
+    pub(crate) fn leader(&self) -> watch::Receiver<Option<Candidate>> {
+        self.leader.subscribe()
+    }
+
+    /// Says whether the others have been asked where the state is since nobody leads.
+    pub(crate) fn set_queried_peers(&self, has_queried: bool) {
+        self.has_queried_peers.send_replace(has_queried);
+    }
+
+    /// Whether the state is elsewhere than this server thought, which is no server there: it may have moved while this
+    /// one was away. Waits until the others have been asked.
+    pub(super) async fn has_moved(&self, expected: &Arc<StoreConnection>) -> bool {
+        let (connection, changed) = self.watch_active();
+        if !Arc::ptr_eq(&connection, expected) {
+            return true;
+        }
+        let mut queried = self.has_queried_peers.subscribe();
+        tokio::select! {
+            biased;
+            () = changed => true,
+            _ = queried.wait_for(|queried| *queried) => false,
+        }
+    }
+
+    /// Follows who leads and where the state is, for ever.
+    pub(super) async fn follow(self: Arc<Self>) {
+        tokio::join!(self.publish_leader(), self.follow_redirects(), self.clean_up());
+    }
+
+    async fn publish_leader(&self) {
+        loop {
+            let (connection, changed) = self.watch_active();
+            let mut leader = connection.election.leader();
+            let publishing = async {
+                if self.leader.borrow().is_some() {
+                    let _ = timeout(LEADER_GRACE_PERIOD, leader.wait_for(Option::is_some)).await;
+                }
+                loop {
+                    let latest = leader.borrow_and_update().clone();
+                    self.leader
+                        .send_if_modified(|current| std::mem::replace(current, latest.clone()) != latest);
+                    if leader.changed().await.is_err() {
+                        std::future::pending::<()>().await;
+                    }
+                }
+            };
+            tokio::select! {
+                () = changed => {}
+                () = publishing => {}
+            }
+        }
+    }
+
+    /// Goes where the leader has gone with the state.
+    async fn follow_redirects(self: &Arc<Self>) {
+        loop {
+            let (connection, changed) = self.watch_active();
+            let redirect = tokio::select! {
+                () = changed => continue,
+                redirect = connection.election.moved() => redirect,
+            };
+            if let Err(error) = self.apply_redirect(&connection.instance, &redirect).await {
+                tracing::warn!("the state has moved, and this server cannot follow it yet: {error:#}");
+                sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+
+    async fn apply_redirect(self: &Arc<Self>, instance: &Instance, redirect: &[u8]) -> Result<()> {
+        let keys = Keys::load(&instance.encryption_keys())?;
+        let decrypted = keys.and_then(|keys| keys.open_wrapped(REDIRECT_KEY, redirect));
+        let decrypted = decrypted.with_context(|| {
+            format!("{} does not open what the leader has left", instance.encryption_keys().display())
+        })?;
+        self.adopt(&serde_json::from_slice(&decrypted)?).await
+    }
+
+    /// Removes what moves have left that were cut short, once it is sure that the state is where this server thinks.
+    async fn clean_up(&self) {
+        let mut leader = self.leader();
+        let _ = leader.wait_for(Option::is_some).await;
+        loop {
+            let removed = {
+                let _guard = self.migration_lock.lock().await;
+                record::remove_remnants(&self.active().instance).await
+            };
+            let Err(error) = removed else { return };
+            tracing::warn!("what is left of a former place of the state stays: {error:#}");
+            sleep(super::CLEANUP_RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Goes on where the others say that the state is.
+    ///
+    /// # Errors
+    /// When that cannot be reached; then this server stays where it is.
+    pub(crate) async fn adopt(self: &Arc<Self>, info: &StoreJoinInfo) -> Result<()> {
+        let guard = Arc::clone(&self.migration_lock).lock_owned().await;
+        let previous = self.active();
+        let (instance, name) = (&previous.instance, info.name());
+        if previous.config.name == name {
+            return Ok(());
+        }
+        let record = StoreRecord::read(instance)?.unwrap_or_default();
+        // This server has begun the move itself, and has ended since.
+        let is_initiator = record.remnants.iter().any(|remnant| remnant.name == name);
+        let (config, shared) = info.save(instance)?;
+        let mode = if is_initiator { StartMode::First } else { StartMode::Known(shared.clone()) };
+        let connection = StoreConnection::connect(instance, &previous.candidate, config, mode).await?;
+        connection.election.admit(&previous.candidate).await?;
+        tracing::info!(
+            "the state has moved: {}",
+            describe_backend(&connection.config.location.backend, instance)
+        );
+        // What is outside this machine, the one removes who has taken the state away from there.
+        let remnant = Some(previous.config.clone()).filter(|config| !config.location.backend.is_external());
+        self.switch(
+            (connection, shared),
+            remnant,
+            info.servers(),
+            PreviousStore { connection: previous, term: None, migration_lock: guard },
+        )
+    }
+
+    /// From now on the state is there. The former place is given up when so many servers have come.
+    fn switch(
+        self: &Arc<Self>,
+        (connection, shared): (StoreConnection, EtcdMembership),
+        left: Option<StoreConfig>,
+        servers: usize,
+        previous: PreviousStore,
+    ) -> Result<()> {
+        let member = connection
+            .local_member
+            .as_ref()
+            .and_then(|local_member| local_member.initial_member_id)
+            .or(shared.member);
+        StoreRecord::update(&connection.instance, |record| {
+            record.remnants.retain(|remnant| remnant.name != connection.config.name);
+            record.remnants.extend(left);
+            record.state = connection.config.clone();
+            record.shared = Some(EtcdMembership { member, ..shared });
+        })?;
+        connection.start_member_reconciler()?;
+        let connection = Arc::new(connection);
+        // The first member has the only vote until others have copied all.
+        let is_first = connection
+            .local_member
+            .as_ref()
+            .is_some_and(|local_member| local_member.initial_member_id.is_some());
+        self.voters.send_replace(is_first.then(|| connection.candidate.name.clone()).into_iter().collect());
+        self.connection.send_replace(Arc::clone(&connection));
+        let cleanup = retire_previous(previous, connection, servers);
+        self.cleanup_tasks.lock().unwrap_or_else(PoisonError::into_inner).spawn(cleanup);
+        Ok(())
+    }
+
+    /// Ends this server's etcd, and waits for that.
+    pub(super) async fn stop(&self) {
+        self.abort_cleanup();
+        if let Some(local_member) = &self.active().local_member {
+            local_member.stop().await;
+        }
+    }
+
+    /// Waits for nobody any more who has not left a former place: the next start removes it.
+    pub(super) fn abort_cleanup(&self) {
+        self.cleanup_tasks.lock().unwrap_or_else(PoisonError::into_inner).abort_all();
+    }
+}
+
+/// Waits until so many servers have come to a new place, or for so long.
+async fn wait_for_others(connection: &StoreConnection, servers: usize, max_wait: Duration) {
+    let deadline = Instant::now() + max_wait;
+    while !connection.election.admitted().await.is_ok_and(|admitted| admitted.len() >= servers)
+        && Instant::now() < deadline
+    {
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Waits until the others have left a former place, and removes what is there.
+async fn retire_previous(previous: PreviousStore, connection: Arc<StoreConnection>, servers: usize) {
+    wait_for_others(&connection, servers, FOLLOW_TIMEOUT).await;
+    let PreviousStore { connection: old, term, migration_lock: guard } = previous;
+    drop(term);
+    if let Some(local_member) = &old.local_member {
+        local_member.stop().await;
+    }
+    drop(old);
+    if let Err(error) = record::remove_remnants(&connection.instance).await {
+        tracing::warn!("what is left of the former place of the state stays: {error:#}");
+    }
+    join_info::remove_stale(&connection.instance, &connection.config.name);
+    drop(guard);
+}
+
+impl State {
+    /// What another server has to know that was away while the state moved.
+    pub(crate) async fn current_location(&self) -> Result<StoreJoinInfo> {
+        let tracker = self.shared.as_ref().context("this server uses the state alone")?;
+        let connection = tracker.active();
+        StoreJoinInfo::build(&connection, &connection.election.admitted().await?)
+    }
+
+    /// Brings the state that several servers share to another place, where all go on. Answers in words.
+    ///
+    /// # Errors
+    /// One sentence; the state stays where it is, unless that says something else.
+    pub(crate) async fn relocate_all(self: &Arc<Self>, target: MigrationTarget) -> Result<String> {
+        let tracker = self.shared.as_ref().context("this server uses the state alone")?;
+        let guard = Arc::clone(&tracker.migration_lock).lock_owned().await;
+        let mut opened = self.opened.lock().await;
+        let old = tracker.active();
+        let instance = &old.instance;
+        validate_target(&old, &target).await?;
+        let description = describe_backend(&target.location.backend, instance);
+        let mut config = StoreConfig::new(target.location);
+        config.location.tls = target.files.save(instance, &config.name)?;
+        // Should this be cut short.
+        StoreRecord::update(instance, |record| record.remnants.push(config.clone()))?;
+        let (mut next, mut is_committed, mut servers) = (None, false, 0);
+        let moved = self.store.relocate(async |from: Arc<dyn Store>| {
+            let OpenStore::Etcd { store: previous, term: Some(term), .. } = &*opened else {
+                bail!("this server does not lead");
+            };
+            let connection =
+                StoreConnection::connect(instance, &old.candidate, config, StartMode::First).await?;
+            let destination = Etcd::begin_after(&connection.options, from.revision()).await?;
+            store::copy(&*from, &destination).await?;
+            drop(destination);
+            connection.election.admit(&old.candidate).await?;
+            let next_term = connection.election.lead().await?;
+            let all = old.election.admitted().await?;
+            servers = all.len();
+            let info = StoreJoinInfo::build(&connection, &all)?;
+            let keys = Keys::load(&instance.encryption_keys())?.context("there are no keys")?;
+            let redirect = keys.wrap(REDIRECT_KEY, &serde_json::to_vec(&info)?)?;
+            old.election.leave(term, &redirect).await?;
+            // From here on the new place counts.
+            is_committed = true;
+            let store = Arc::new(Etcd::open_for(&connection.options, &next_term).await?);
+            previous.close();
+            next = Some((
+                connection,
+                OpenStore::Etcd { store: Arc::clone(&store), term: Some(next_term), _managed: None },
+            ));
+            Ok::<_, anyhow::Error>(store as Arc<dyn Store>)
+        });
+        let moved = moved.await;
+        let Some((connection, new_store)) = next else {
+            let error = moved.err().unwrap_or_else(|| anyhow!("nothing has come of it"));
+            if is_committed {
+                self.lost.notify_one();
+                return Err(error.context(format!("{description}, and another server is to lead there")));
+            }
+            let _ = record::remove_remnants(instance).await;
+            return Err(error.context("the state stays where it is"));
+        };
+        self.watch_ownership(new_store.ownership_lost());
+        let term = match std::mem::replace(&mut *opened, new_store) {
+            OpenStore::Etcd { term, .. } => term,
+            OpenStore::Embedded(_) => None,
+        };
+        let previous = PreviousStore { connection: Arc::clone(&old), term, migration_lock: guard };
+        tracker.switch(
+            (connection, EtcdMembership::default()),
+            Some(old.config.clone()),
+            servers,
+            previous,
+        )?;
+        drop(opened);
+        // Those that run come at once. Whoever looks at any of them then sees where the state is.
+        wait_for_others(&tracker.active(), servers, RESPONSE_TIMEOUT).await;
+        Ok(description.replacen("is in", "is now in", 1))
+    }
+}
+
+/// Refuses what several servers cannot use.
+async fn validate_target(old: &StoreConnection, target: &MigrationTarget) -> Result<()> {
+    let instance = &old.instance;
+    match &target.location.backend {
+        Backend::Embedded => bail!(
+            "several servers share the state, and a file is for one machine: remove the others first, with `{}` for each",
+            instance.command("node remove")
+        ),
+        backend if *backend == old.config.location.backend => {
+            bail!("{} already", describe_backend(backend, instance))
+        }
+        Backend::Managed if instance.etcd_data().exists() => {
+            bail!("{} is in the way, and is not the state: move it elsewhere", instance.etcd_data().display())
+        }
+        Backend::Managed => {}
+        backend @ Backend::Etcd(_) => {
+            join_info::check_reachable(backend, instance)?;
+            let location =
+                StoreLocation { tls: target.files.save(instance, "check")?, ..target.location.clone() };
+            let (_, options) =
+                super::prepare_etcd(instance, &StoreConfig { location, ..old.config.clone() })?;
+            if Etcd::is_held(&options).await? {
+                bail!(
+                    "the state is in that etcd already, which the servers reach at {}: for other addresses move it away \
+                     first, with `{}`",
+                    old.config.location.backend,
+                    instance.command("store move etcd")
+                );
+            }
+        }
+    }
+    Ok(())
+}

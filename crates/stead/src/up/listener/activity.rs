@@ -1,0 +1,153 @@
+//! Who has said something last over a connection that is passed on. What it is cannot be read, since it is encrypted:
+//! a client that has had the last word waits for an answer.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::io::InspectReader;
+use tokio_util::sync::CancellationToken;
+
+/// So long after a connection began, the server's words may be no answer: TLS's session tickets and HTTP/2's settings
+/// cross the first question.
+const HANDSHAKE_PERIOD: Duration = Duration::from_secs(2);
+/// After so much silence an answer is complete, and the client has not gone on with its next question.
+const IDLE_PERIOD: Duration = Duration::from_millis(100);
+/// Clients who ask without a pause get this one in the end.
+const SHORT_IDLE_PERIOD: Duration = Duration::from_millis(5);
+const SHORT_IDLE_DELAY: Duration = Duration::from_secs(1);
+/// Who speaks for so long gives no answer: it is a watch, or a log.
+const STREAMING_PERIOD: Duration = Duration::from_secs(1);
+/// How often it is looked at once the server is to stop.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// See the module.
+pub(super) struct ActivityTracker {
+    activity: Mutex<Activity>,
+    opened_at: Instant,
+}
+
+#[derive(Clone, Copy)]
+struct Activity {
+    side: Side,
+    /// When that side began to speak.
+    since: Instant,
+    /// When it said something last.
+    last_sent_at: Instant,
+    /// When the server last sent data.
+    server_at: Instant,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Side {
+    Client,
+    Server,
+}
+
+impl Default for ActivityTracker {
+    fn default() -> Self {
+        let now = Instant::now();
+        Self {
+            activity: Mutex::new(Activity {
+                side: Side::Client,
+                since: now,
+                last_sent_at: now,
+                server_at: now,
+            }),
+            opened_at: now,
+        }
+    }
+}
+
+impl ActivityTracker {
+    fn lock(&self) -> MutexGuard<'_, Activity> {
+        self.activity.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn record(&self, side: Side) {
+        let (mut last, now) = (self.lock(), Instant::now());
+        let since = if last.side == side { last.since } else { now };
+        let server_at = if side == Side::Server { now } else { last.server_at };
+        *last = Activity { side, since, last_sent_at: now, server_at };
+    }
+
+    /// Returns the time since the server last sent data.
+    pub(super) fn server_idle_time(&self) -> Duration {
+        self.lock().server_at.elapsed()
+    }
+
+    /// Both ends, heard from now on.
+    pub(super) fn wrap<T: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        client: T,
+        server: T,
+    ) -> [impl AsyncRead + AsyncWrite + Unpin; 2] {
+        let observe = move |side| move |_: &[u8]| self.record(side);
+        [InspectReader::new(client, observe(Side::Client)), InspectReader::new(server, observe(Side::Server))]
+    }
+
+    /// Waits until `stop`, and then until nobody waits for an answer.
+    pub(super) async fn wait_until_drained(&self, stop: &CancellationToken) {
+        stop.cancelled().await;
+        let stopped_at = Instant::now();
+        sleep_until(self.opened_at + HANDSHAKE_PERIOD).await;
+        loop {
+            let Activity { side, since, last_sent_at, .. } = *self.lock();
+            let idle_period =
+                if stopped_at.elapsed() < SHORT_IDLE_DELAY { IDLE_PERIOD } else { SHORT_IDLE_PERIOD };
+            if side == Side::Server
+                && (last_sent_at.elapsed() >= idle_period || since.elapsed() >= STREAMING_PERIOD)
+            {
+                return;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional, duplex};
+
+    use super::*;
+
+    /// What a client hears whose server is told to stop, and whose leader says `preamble`, and later its answer.
+    async fn received_by_client(tracker: ActivityTracker, preamble: &str) -> String {
+        let ((mut client, downstream), (upstream, mut leader)) = (duplex(64), duplex(64));
+        let stop = CancellationToken::new();
+        let [mut downstream, mut upstream] = tracker.wrap(downstream, upstream);
+        client.write_all(b"question").await.unwrap();
+        let forwarding = async {
+            tokio::select! {
+                biased;
+                _ = copy_bidirectional(&mut downstream, &mut upstream) => panic!("nobody ends"),
+                () = tracker.wait_until_drained(&stop) => {}
+            }
+        };
+        let responding = async {
+            leader.read_exact(&mut [0; 8]).await.unwrap();
+            stop.cancel();
+            leader.write_all(preamble.as_bytes()).await.unwrap();
+            sleep(2 * IDLE_PERIOD).await;
+            leader.write_all(b"answer").await.unwrap();
+        };
+        tokio::join!(forwarding, responding);
+        drop((downstream, upstream));
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.unwrap();
+        response
+    }
+
+    #[tokio::test]
+    async fn pending_request_completes_before_shutdown() {
+        let old =
+            ActivityTracker { opened_at: Instant::now() - HANDSHAKE_PERIOD, ..ActivityTracker::default() };
+        assert_eq!(received_by_client(old, "").await, "answer");
+    }
+
+    #[tokio::test]
+    async fn handshake_traffic_does_not_count_as_response() {
+        assert_eq!(received_by_client(ActivityTracker::default(), "ticket ").await, "ticket answer");
+    }
+}

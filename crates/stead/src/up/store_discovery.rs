@@ -1,0 +1,75 @@
+//! Finds the state again that several servers share, when it has moved while this one was away: the others know where
+//! it is.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use http::Method;
+use serde_json::json;
+use store::Candidate;
+use tokio::time::timeout;
+
+use super::admission::STORE_LOCATION;
+use crate::instance::Instance;
+use crate::join;
+use crate::state::StoreTracker;
+
+/// How long nobody may lead before the others are asked whether they know one.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// See the module.
+pub(super) struct StoreDiscovery {
+    instance: Instance,
+    candidate: Candidate,
+    /// The admin's.
+    kubeconfig: PathBuf,
+    tracker: Arc<StoreTracker>,
+}
+
+impl StoreDiscovery {
+    /// For the server `candidate`, which asks with the admin's `kubeconfig`.
+    pub(super) fn new(
+        instance: &Instance,
+        candidate: Candidate,
+        kubeconfig: &Path,
+        tracker: &Arc<StoreTracker>,
+    ) -> Self {
+        let (instance, kubeconfig) = (instance.clone(), kubeconfig.to_owned());
+        Self { instance, candidate, kubeconfig, tracker: Arc::clone(tracker) }
+    }
+
+    /// Asks whenever nobody leads as far as this server knows, for ever.
+    pub(super) async fn run(self) {
+        let mut leader = self.tracker.leader();
+        loop {
+            self.tracker.set_queried_peers(false);
+            if leader.wait_for(Option::is_none).await.is_err() {
+                return;
+            }
+            if timeout(LEADER_TIMEOUT, leader.wait_for(Option::is_some)).await.is_ok() {
+                continue;
+            }
+            let peers = self.instance.servers().unwrap_or_default();
+            for peer in peers.into_iter().filter(|peer| *peer != self.candidate.address) {
+                match self.query_peer(&peer).await {
+                    Ok(()) => break,
+                    Err(error) => tracing::debug!("{peer} does not say where the state is: {error:#}"),
+                }
+            }
+            self.tracker.set_queried_peers(true);
+            let _ = timeout(LEADER_TIMEOUT, leader.wait_for(Option::is_some)).await;
+        }
+    }
+
+    async fn query_peer(&self, peer: &str) -> Result<()> {
+        let client =
+            join::reloading_client(&self.kubeconfig, &join::Servers::new(vec![peer.to_owned()])).await?;
+        let (path, request) = (format!("/servers/{STORE_LOCATION}"), json!({"name": self.candidate.name}));
+        // Where nobody leads, it would let us wait.
+        let response =
+            timeout(LEADER_TIMEOUT, client::send_json(&client, Method::POST, &path, &request)).await??;
+        self.tracker.adopt(&serde_json::from_value(response)?).await
+    }
+}

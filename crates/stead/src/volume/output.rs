@@ -1,0 +1,369 @@
+//! Volumes as text.
+
+use std::fmt::Write;
+use std::time::{Duration, SystemTime};
+
+use anyhow::Result;
+use apimachinery::quantity::Quantity;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use planner::World;
+use planner::volume_binder::inventory::{self, VolumeUse};
+use serde_json::{Value, json};
+use volumes::{Backing, VolumeSpec, Volumes};
+
+/// How to show volumes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Format {
+    /// All fields, for programs
+    Json,
+    /// Names only
+    Name,
+}
+
+/// The state of a volume.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    /// Its object's phase: Bound, Released, Available, Failed.
+    Phase(String),
+    /// Deleted at this time, and not removed yet.
+    InTrash(SystemTime),
+    /// On disk without an object.
+    Orphaned,
+    /// On disk; nobody can say more, as stead does not run.
+    OnDisk,
+    /// Its object is there, and its data is not.
+    Missing,
+    /// Its object's phase, and the node on whose disk it is: another one.
+    OnOtherNode(String, String),
+    /// A snapshot, of this VolumeSnapshot if there is one.
+    Snapshot(Option<String>),
+}
+
+/// A volume.
+#[derive(Clone, Debug)]
+pub(super) struct Row {
+    name: String,
+    claim: Option<String>,
+    stateful_set: Option<String>,
+    pods: Vec<String>,
+    size: Option<u64>,
+    used: Option<u64>,
+    /// `directory`, `ext4`, `xfs` or `block`.
+    backing: &'static str,
+    state: State,
+}
+
+impl Row {
+    /// Whether disk and objects do not agree.
+    pub(super) fn is_inconsistent(&self) -> bool {
+        matches!(self.state, State::Orphaned | State::Missing)
+    }
+
+    fn new(name: &str, spec: Option<&VolumeSpec>, used: Option<u64>, state: State) -> Self {
+        Self {
+            name: name.to_owned(),
+            claim: spec.map(|spec| format!("{}/{}", spec.namespace, spec.claim)),
+            stateful_set: None,
+            pods: Vec::new(),
+            size: spec.map(|spec| spec.capacity_bytes),
+            used,
+            backing: spec.map_or("-", backing),
+            state,
+        }
+    }
+}
+
+fn backing(spec: &VolumeSpec) -> &'static str {
+    match (spec.backing, spec.fs_type) {
+        (Backing::Directory, _) => "directory",
+        (Backing::Image, Some(fs_type)) => fs_type.name(),
+        (Backing::Image, None) => "block",
+    }
+}
+
+/// All volumes of the disk, which is that of the node `local_node`, those that should be there, and those of other
+/// machines.
+pub(super) fn rows(volumes: &Volumes, world: Option<&World>, local_node: &str) -> Result<Vec<Row>> {
+    let mut rows = Vec::new();
+    let on_disk = volumes.list()?;
+    for volume in &on_disk {
+        let usage = world.and_then(|world| inventory::volume_use(world, &volume.name));
+        let state = match (world, &usage) {
+            (None, _) => State::OnDisk,
+            (Some(world), _) if volume.spec.as_ref().is_some_and(|spec| spec.snapshot.is_some()) => {
+                State::Snapshot(inventory::snapshot_for_handle(world, &volume.name))
+            }
+            (Some(world), None) if is_provisioning(world, &volume.name) => State::Phase("Pending".to_owned()),
+            (_, None) => State::Orphaned,
+            (_, Some(usage)) => State::Phase(usage.phase.clone()),
+        };
+        let mut row = Row::new(&volume.name, volume.spec.as_ref(), volumes.used(&volume.name)?, state);
+        if let Some(VolumeUse { claim, stateful_set, pods, .. }) = usage {
+            (row.claim, row.stateful_set, row.pods) = (claim.or(row.claim), stateful_set, pods);
+        }
+        rows.push(row);
+    }
+    let trash = volumes.trash()?;
+    for trashed in &trash {
+        let used = volumes.used_in_trash(trashed);
+        rows.push(Row::new(&trashed.name, trashed.spec.as_ref(), Some(used), State::InTrash(trashed.since)));
+    }
+    if let Some(world) = world {
+        // The data of a volume goes to the trash before its object is deleted.
+        let is_local =
+            |name: &str| on_disk.iter().any(|v| v.name == name) || trash.iter().any(|t| t.name == name);
+        for name in inventory::provisioned_volumes(world).filter(|name| !is_local(name)) {
+            let mut row = Row::new(name, None, None, State::Missing);
+            if let Some(VolumeUse { phase, claim, stateful_set, pods }) = inventory::volume_use(world, name) {
+                (row.claim, row.stateful_set, row.pods) = (claim, stateful_set, pods);
+                if let Some(owner_node) =
+                    inventory::volume_node(world, name).filter(|owner_node| *owner_node != local_node)
+                {
+                    row.state = State::OnOtherNode(phase, owner_node.to_owned());
+                }
+            }
+            rows.push(row);
+        }
+    }
+    Ok(rows)
+}
+
+/// Whether the node fills it for a PVC, and creates its object next.
+fn is_provisioning(world: &World, volume: &str) -> bool {
+    let Some(uid) = volume.strip_prefix("pvc-") else { return false };
+    let is_unbound =
+        |claim: &PersistentVolumeClaim| claim.spec.as_ref().is_none_or(|spec| spec.volume_name.is_none());
+    world.claims.iter().any(|claim| claim.metadata.uid.as_deref() == Some(uid) && is_unbound(claim))
+}
+
+/// The volumes as text, with a line break at the end of each line.
+pub(super) fn format_list(rows: &[Row], format: Option<Format>, now: SystemTime) -> String {
+    match format {
+        None => table(rows, now) + &advice(rows),
+        Some(Format::Name) => rows.iter().fold(String::new(), |out, row| out + &row.name + "\n"),
+        Some(Format::Json) => {
+            let all: Vec<Value> = rows.iter().map(to_json).collect();
+            format!("{:#}\n", Value::from(all))
+        }
+    }
+}
+
+fn to_json(row: &Row) -> Value {
+    let deleted = match row.state {
+        State::InTrash(since) => jiff::Timestamp::try_from(since).ok().map(|at| at.to_string()),
+        _ => None,
+    };
+    json!({
+        "name": row.name, "claim": row.claim, "set": row.stateful_set, "pods": row.pods, "size": row.size,
+        "used": row.used, "backing": row.backing, "state": state_name(&row.state), "deleted": deleted,
+    })
+}
+
+fn state_name(state: &State) -> &str {
+    match state {
+        State::Phase(phase) | State::OnOtherNode(phase, _) => phase,
+        State::InTrash(_) => "InTrash",
+        State::Orphaned => "Found",
+        State::OnDisk => "OnDisk",
+        State::Missing => "Missing",
+        State::Snapshot(_) => "Snapshot",
+    }
+}
+
+fn table(rows: &[Row], now: SystemTime) -> String {
+    let bytes = |bytes: Option<u64>| bytes.map_or_else(|| "-".to_owned(), format_bytes);
+    let or_dash = |text: &str| if text.is_empty() { "-".to_owned() } else { text.to_owned() };
+    let lines = rows.iter().map(|row| {
+        let state = match &row.state {
+            State::InTrash(since) => format!("InTrash ({} left)", trash_time_left(*since, now)),
+            State::Snapshot(Some(snapshot)) => format!("Snapshot ({snapshot})"),
+            State::OnOtherNode(phase, node) => format!("{phase} (on {node})"),
+            _ => state_name(&row.state).to_owned(),
+        };
+        [
+            row.name.clone(),
+            or_dash(row.claim.as_deref().unwrap_or_default()),
+            or_dash(row.stateful_set.as_deref().unwrap_or_default()),
+            or_dash(&row.pods.join(",")),
+            bytes(row.size),
+            bytes(row.used),
+            row.backing.to_owned(),
+            state,
+        ]
+    });
+    let header = ["NAME", "CLAIM", "SET", "POD", "SIZE", "USED", "BACKING", "STATE"].map(str::to_owned);
+    let lines: Vec<_> = std::iter::once(header).chain(lines).collect();
+    let width = |column: usize| lines.iter().map(|line| line[column].len()).max().unwrap_or(0);
+    let widths: Vec<usize> = (0..lines[0].len()).map(width).collect();
+    let mut out = String::new();
+    for line in &lines {
+        let padded = line.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
+        let padded = padded.collect::<Vec<_>>().join("   ");
+        // Writing to a string cannot fail.
+        let _ = writeln!(out, "{}", padded.trim_end());
+    }
+    out
+}
+
+/// What can be done about those that are not as they should be: a sentence each.
+fn advice(rows: &[Row]) -> String {
+    let mut out = String::new();
+    for row in rows {
+        let name = &row.name;
+        let hint = match row.state {
+            State::Orphaned => {
+                format!("{name} has no PersistentVolume: `stead volume adopt {name}` returns it to its PVC\n")
+            }
+            State::InTrash(_) => {
+                format!("{name} is deleted: `stead volume undelete {name}` restores it\n")
+            }
+            State::Missing => format!(
+                "{name} has a PersistentVolume, but no data on this disk: restore its folder from a backup\n"
+            ),
+            State::Snapshot(None) => {
+                format!("{name} has no VolumeSnapshot: `stead volume adopt {name}` creates one\n")
+            }
+            State::Phase(ref phase) if phase == "Released" => format!(
+                "{name} is kept without its PVC: `stead volume adopt {name}` returns it, `stead volume rm {name}` \
+                 deletes it\n"
+            ),
+            State::OnOtherNode(ref phase, ref node) if phase == "Released" => format!(
+                "{name} is kept without its PVC: `volume adopt` and `volume rm` work for it on node {node}\n"
+            ),
+            State::Phase(_) | State::OnOtherNode(..) | State::OnDisk | State::Snapshot(Some(_)) => continue,
+        };
+        out += &hint;
+    }
+    if out.is_empty() { out } else { format!("\n{out}") }
+}
+
+/// As quantities are written, to one decimal.
+pub(crate) fn format_bytes(bytes: u64) -> String {
+    let mut suffixes = ["", "Ki", "Mi", "Gi", "Ti", "Pi"].iter();
+    let mut scaled = bytes as f64;
+    let mut suffix = suffixes.next();
+    while scaled >= 1024.0
+        && let Some(larger) = suffixes.next()
+    {
+        scaled /= 1024.0;
+        suffix = Some(larger);
+    }
+    let exact = Quantity::from_bytes(i64::try_from(bytes).unwrap_or(i64::MAX)).to_string();
+    let rounded = format!("{scaled:.1}{}", suffix.unwrap_or(&""));
+    if exact.len() <= rounded.len() { exact } else { rounded }
+}
+
+/// How long a deleted volume stays in the trash.
+pub(super) fn trash_time_left(since: SystemTime, now: SystemTime) -> String {
+    let remaining = node::TRASH_TTL.saturating_sub(now.duration_since(since).unwrap_or(Duration::ZERO));
+    let minutes = remaining.as_secs() / 60;
+    if minutes >= 60 { format!("{} h", minutes / 60) } else { format!("{minutes} min") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn row(name: &str, state: State) -> Row {
+        Row {
+            name: name.to_owned(),
+            claim: Some("default/data-db-0".to_owned()),
+            stateful_set: Some("db".to_owned()),
+            pods: vec!["db-0".to_owned()],
+            size: Some(10 << 30),
+            used: Some(1_500_000),
+            backing: "ext4",
+            state,
+        }
+    }
+
+    #[test]
+    fn list_includes_advice() {
+        let now = SystemTime::UNIX_EPOCH + Duration::from_secs(100_000);
+        let rows = [
+            row("pvc-a", State::Phase("Bound".to_owned())),
+            row("pvc-b", State::InTrash(now - Duration::from_secs(3600))),
+            Row { stateful_set: None, pods: Vec::new(), size: None, ..row("pvc-c", State::Orphaned) },
+            Row { used: None, ..row("pvc-d", State::Missing) },
+            Row {
+                stateful_set: None,
+                pods: Vec::new(),
+                ..row("snapshot-e", State::Snapshot(Some("default/e".to_owned())))
+            },
+            Row { stateful_set: None, pods: Vec::new(), ..row("snapshot-f", State::Snapshot(None)) },
+            Row { stateful_set: None, pods: Vec::new(), ..row("pvc-g", State::Phase("Released".to_owned())) },
+            Row { used: None, ..row("pvc-h", State::OnOtherNode("Bound".to_owned(), "b".to_owned())) },
+            Row { used: None, ..row("pvc-i", State::OnOtherNode("Released".to_owned(), "b".to_owned())) },
+        ];
+        insta::assert_snapshot!(format_list(&rows, None, now), @r"
+        NAME         CLAIM               SET   POD    SIZE   USED    BACKING   STATE
+        pvc-a        default/data-db-0   db    db-0   10Gi   1.4Mi   ext4      Bound
+        pvc-b        default/data-db-0   db    db-0   10Gi   1.4Mi   ext4      InTrash (23 h left)
+        pvc-c        default/data-db-0   -     -      -      1.4Mi   ext4      Found
+        pvc-d        default/data-db-0   db    db-0   10Gi   -       ext4      Missing
+        snapshot-e   default/data-db-0   -     -      10Gi   1.4Mi   ext4      Snapshot (default/e)
+        snapshot-f   default/data-db-0   -     -      10Gi   1.4Mi   ext4      Snapshot
+        pvc-g        default/data-db-0   -     -      10Gi   1.4Mi   ext4      Released
+        pvc-h        default/data-db-0   db    db-0   10Gi   -       ext4      Bound (on b)
+        pvc-i        default/data-db-0   db    db-0   10Gi   -       ext4      Released (on b)
+
+        pvc-b is deleted: `stead volume undelete pvc-b` restores it
+        pvc-c has no PersistentVolume: `stead volume adopt pvc-c` returns it to its PVC
+        pvc-d has a PersistentVolume, but no data on this disk: restore its folder from a backup
+        snapshot-f has no VolumeSnapshot: `stead volume adopt snapshot-f` creates one
+        pvc-g is kept without its PVC: `stead volume adopt pvc-g` returns it, `stead volume rm pvc-g` deletes it
+        pvc-i is kept without its PVC: `volume adopt` and `volume rm` work for it on node b
+        ");
+        assert_eq!(format_list(&rows[..1], Some(Format::Name), now), "pvc-a\n");
+        let parsed: Value = serde_json::from_str(&format_list(&rows, Some(Format::Json), now)).unwrap();
+        assert_eq!(parsed[1]["state"], "InTrash");
+        assert_eq!(parsed[1]["deleted"], "1970-01-02T02:46:40Z");
+        assert_eq!(parsed[2]["size"], Value::Null);
+    }
+
+    #[test]
+    fn provisioning_and_deleted_volumes_are_not_inconsistent() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = Volumes::open(&dir.path().join("volumes")).unwrap();
+        for name in ["pvc-deleted", "pvc-new", "pvc-odd"] {
+            volumes.provision(&VolumeSpec { name: name.into(), ..VolumeSpec::default() }).unwrap();
+        }
+        volumes.delete("pvc-deleted", SystemTime::now()).unwrap();
+        let mut world = World::default();
+        let volume = |name: &str| {
+            json!({"metadata": {"name": name, "uid": name,
+                "annotations": {"pv.kubernetes.io/provisioned-by": "stead.dev/local"}},
+                "spec": {"persistentVolumeReclaimPolicy": "Delete"}, "status": {"phase": "Released"}})
+        };
+        let mut remote = volume("pvc-far");
+        let host = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": ["b"]});
+        remote["spec"]["nodeAffinity"] =
+            json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}});
+        let claim = json!({"metadata": {"namespace": "default", "name": "data", "uid": "new"}, "spec": {}});
+        for (kind, objects) in [
+            (("v1", "PersistentVolume"), vec![volume("pvc-deleted"), volume("pvc-lost"), remote]),
+            (("v1", "PersistentVolumeClaim"), vec![claim]),
+        ] {
+            assert!(world.replace(kind, objects, 0).1.is_empty());
+        }
+        let rows = rows(&volumes, Some(&world), "a").unwrap();
+        let states: Vec<_> = rows.iter().map(|row| (row.name.as_str(), state_name(&row.state))).collect();
+        let expected = [
+            ("pvc-new", "Pending"),
+            ("pvc-odd", "Found"),
+            ("pvc-deleted", "InTrash"),
+            ("pvc-far", "Released"),
+            ("pvc-lost", "Missing"),
+        ];
+        assert_eq!(states, expected);
+    }
+
+    #[test]
+    fn sizes_are_formatted_compactly() {
+        for (bytes, expected) in
+            [(0, "0"), (512, "512"), (1024, "1Ki"), (1536, "1536"), (1_500_000, "1.4Mi"), (10 << 30, "10Gi")]
+        {
+            assert_eq!(format_bytes(bytes), expected);
+        }
+    }
+}

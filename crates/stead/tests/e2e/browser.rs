@@ -1,0 +1,57 @@
+//! The page of `stead ui` in a real browser: `ui/test/browser` has the stories, `cargo xtask page` installs what they
+//! need.
+
+use std::path::Path;
+
+use serde_json::json;
+
+use crate::harness::{Hosts, IDLE_SCRIPT, Stead, command, root};
+
+/// Plays a story of the page that `stead ui` serves with these flags. It and the browser are on the last host, whose
+/// network must not change meanwhile: Chromium breaks requests off whenever its machine gets or loses an address.
+pub(crate) fn run_browser_scenario(scenario: &str, hosts: &Hosts, stead: &Stead, flags: &str) {
+    let kubeconfig = std::fs::read_to_string(stead.kubeconfig()).expect("a kubeconfig");
+    let last = hosts.count() - 1;
+    let workstation = hosts.connect(last, &kubeconfig);
+    let ui_server = workstation.follow(&format!("ui --no-browser --listen=127.0.0.1:0 {flags}"));
+    let ui = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../ui");
+    let mut node = hosts[last].command("node");
+    node.arg(ui.join("test/browser").join(scenario)).arg(ui_server.line());
+    // Where it leaves a picture when it fails.
+    let output = command::run(node.env("STEAD_TEST_ROOT", root()));
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{scenario}: {}{stdout}", String::from_utf8_lossy(&output.stderr));
+    println!("{stdout}");
+}
+
+#[test]
+fn stateful_set_lifecycle_in_browser() {
+    let hosts = Hosts::new(2);
+    run_browser_scenario("story.mjs", &hosts, &hosts.up(0, &["busybox"], &[]), "");
+}
+
+#[test]
+fn read_only_user_sees_explanations_but_no_buttons() {
+    let hosts = Hosts::new(2);
+    let stead = hosts.up(0, &["busybox"], &[]);
+    stead.run("create rolebinding reader --clusterrole=view --user=jane");
+    for (name, memory) in [("web", "1Mi"), ("heavy", "1Ei")] {
+        let set = json!({
+            "apiVersion": "apps/v1",
+            "kind": "StatefulSet",
+            "metadata": {"name": name},
+            "spec": {
+                "selector": {"matchLabels": {"app": name}},
+                "template": {
+                    "metadata": {"labels": {"app": name}},
+                    "spec": {"containers": [{
+                        "name": "web", "image": "busybox", "command": ["sh", "-c", IDLE_SCRIPT],
+                        "resources": {"requests": {"memory": memory}},
+                    }]},
+                },
+            },
+        });
+        stead.apply(&set.to_string());
+    }
+    run_browser_scenario("reader.mjs", &hosts, &stead, "--as=jane");
+}

@@ -1,0 +1,93 @@
+//! Pods of two machines: one set over both, whose members find each other by every way that Kubernetes has.
+
+use crate::harness::{Hosts, Stead, poll};
+
+/// A member on each machine, which serves its name; one way to both, and one for each; a policy that lets in clients
+/// and the machines, which stand for whoever comes by a port of another one.
+const SET: &str = r#"
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: web}
+spec:
+  serviceName: web
+  replicas: 2
+  podManagementPolicy: Parallel
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web, role: client}}
+    spec:
+      terminationGracePeriodSeconds: 1
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+          - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: web}}}
+      containers:
+      - name: web
+        image: busybox
+        command: [sh, -c, "mkdir /www; hostname > /www/index.html; exec httpd -f -p 8080 -h /www"]
+---
+{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {clusterIP: None, selector: {app: web}, ports: [{port: 8080}]}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: front},
+ spec: {type: NodePort, selector: {app: web}, ports: [{port: 80, targetPort: 8080, nodePort: 30080}]}}
+---
+{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: web},
+ spec: {podSelector: {matchLabels: {app: web}},
+  ingress: [{from: [{podSelector: {matchLabels: {role: client}}}, {ipBlock: {cidr: 10.0.0.0/24}},
+   {ipBlock: {cidr: 10.42.1.1/32}}, {ipBlock: {cidr: 10.42.2.1/32}}]}]}}
+"#;
+
+/// A pod on a machine that does nothing by itself.
+fn idle_pod(name: &str, labels: &str, node: &str) -> String {
+    format!(
+        "---\n{{apiVersion: v1, kind: Pod, metadata: {{name: {name}, labels: {labels}}}, spec: {{nodeName: {node}, \
+         terminationGracePeriodSeconds: 0, containers: [{{name: main, image: busybox, command: [sleep, '1000000']}}]}}}}\n"
+    )
+}
+
+/// Asks for a page until `expected` has answered: rules and names follow a moment later.
+fn wait_for_response_from(expected: &str, mut request: impl FnMut() -> std::process::Output) {
+    poll(|| match request() {
+        output if String::from_utf8_lossy(&output.stdout).trim() == expected => Ok(()),
+        output => Err(format!("{expected} does not answer: {output:?}")),
+    });
+}
+
+#[test]
+fn pods_are_reachable_across_nodes_by_dns_service_and_node_port() {
+    let hosts = Hosts::new(2);
+    let server = hosts.up(0, &["busybox"], &["--links=vxlan"]);
+    let _worker = hosts.join(1, &server.run("node token"), &["busybox"], &[]);
+    server.wait("condition=Ready", "node/b");
+    server.apply(
+        &(SET.to_owned() + &idle_pod("client", "{role: client}", "a") + &idle_pod("stranger", "{}", "a")),
+    );
+    for pod in ["web-0", "web-1", "client", "stranger"] {
+        server.wait("create", &format!("pod/{pod}"));
+        server.wait("condition=Ready", &format!("pod/{pod}"));
+    }
+    let node = |pod: &str| server.field(&format!("pod/{pod}"), ".spec.nodeName");
+    assert_ne!(node("web-0"), node("web-1"));
+    let remote_pod = if node("web-0") == "b" { "web-0" } else { "web-1" };
+
+    let from_pod =
+        |stead: &Stead, pod: &str, url: &str| stead.try_run(&format!("exec {pod} -- wget -qO- {url}"));
+    wait_for_response_from(remote_pod, || {
+        from_pod(&server, "client", &format!("http://{remote_pod}.web:8080/"))
+    });
+    for member in ["web-0", "web-1"] {
+        wait_for_response_from(member, || from_pod(&server, "client", "http://front/"));
+        // By the port of either machine, seen from the other.
+        for (from, to) in [(0, 1), (1, 0)] {
+            let url = format!("http://{}:30080/", hosts[to].address());
+            wait_for_response_from(member, || {
+                hosts[from].command("wget").args(["-T", "5", "-qO-", &url]).output().expect("wget")
+            });
+        }
+    }
+    let denied = from_pod(&server, "stranger", &format!("http://{remote_pod}.web:8080/"));
+    let error = String::from_utf8_lossy(&denied.stderr).into_owned();
+    assert!(error.contains("No route to host"), "the policy holds on the other machine: {error}");
+    let explanation = server.run("why node/a");
+    assert!(explanation.contains("node/a is Ready"), "{explanation}");
+}

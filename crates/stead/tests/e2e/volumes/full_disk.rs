@@ -1,0 +1,107 @@
+//! Volumes on a disk without room: what it cannot do is told, and done once it can.
+
+use super::{consumer_pod_yaml, pvc_yaml, wait_for_bound_volume};
+use crate::harness::{Disk, Stead};
+
+#[test]
+fn expansion_and_snapshot_resume_once_space_is_freed() {
+    let disk = Disk::new("512m");
+    let stead = Stead::start_in(disk.path(), "volumes-full", &["busybox"], &[]);
+    let class = "{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: image}, allowVolumeExpansion: \
+                 true, provisioner: stead.dev/local, parameters: {backing: image, fsType: xfs}}\n---\n";
+    let claim = pvc_yaml("data", "image").replace("1Mi", "300Mi");
+    stead.apply(&(class.to_owned() + &claim + "---\n" + &consumer_pod_yaml("one", "data")));
+    stead.wait("condition=Ready", "pod/one");
+    stead.shell(
+        "one",
+        "echo precious > /data/row; dd if=/dev/urandom of=/data/rows bs=1M count=40 2>/dev/null",
+    );
+    let filler_file = disk.fill(16 << 20);
+
+    stead.run("patch pvc data --type merge -p '{\"spec\": {\"resources\": {\"requests\": {\"storage\": \"332Mi\"}}}}'");
+    let message = stead.event("pvc/data", "VolumeResizeFailed");
+    assert!(message.contains("needs 33554432 bytes more, and "), "{message}");
+    assert!(message.contains("free space, or request less"), "{message}");
+    assert!(stead.run("why pvc/data").contains("free space, or request less"));
+    stead.apply(
+        "{apiVersion: snapshot.storage.k8s.io/v1, kind: VolumeSnapshot, metadata: {name: early}, \
+         spec: {source: {persistentVolumeClaimName: data}}}",
+    );
+    stead.wait("jsonpath={.status.error.message}", "vs/early");
+    let message = stead.field("vs early", ".status.error.message");
+    assert!(message.contains("there is no room for a copy of "), "{message}");
+    assert_eq!(stead.field("pvc data", ".status.capacity.storage"), "300Mi");
+    assert_eq!(stead.shell("one", "cat /data/row"), "precious\n", "the pod has what it was promised");
+
+    std::fs::remove_file(filler_file).expect("it is there");
+    stead.wait("jsonpath={.status.capacity.storage}=332Mi", "pvc/data");
+    stead.wait("jsonpath={.status.readyToUse}=true", "vs/early");
+    assert_eq!(stead.field("pod one", ".status.containerStatuses[0].restartCount"), "0");
+}
+
+/// Creates notes of this size until one is refused; answers how many there are.
+fn write_until_rejected(stead: &Stead, size: usize) -> usize {
+    let try_create = |number: usize| {
+        let text = "x".repeat(size);
+        let name = format!("n{size}-{number}");
+        let config_map =
+            format!("{{apiVersion: v1, kind: ConfigMap, metadata: {{name: {name}}}, data: {{a: {text}}}}}");
+        stead.run_with_stdin("create -f -", &config_map).status.success()
+    };
+    (0..1000).find(|number| !try_create(*number)).expect("the disk is full")
+}
+
+#[test]
+fn operations_that_free_space_work_on_full_disk() {
+    let disk = Disk::new("384m");
+    let mut stead = Stead::start_in(disk.path(), "volumes-full-room", &["busybox", "myapp"], &[]);
+    stead.apply(&(pvc_yaml("data", "") + "---\n" + &consumer_pod_yaml("one", "data")));
+    stead.wait("condition=Ready", "pod/one");
+    disk.fill(0);
+    for size in [900_000, 9_000, 90] {
+        write_until_rejected(&stead, size);
+    }
+    // It begins again, and does what makes room, as long as nobody makes any.
+    stead.stop();
+    stead.up();
+    stead.run("label pod one going=soon");
+    stead.run("delete pod one");
+    stead.run("delete pvc data");
+    stead.run("delete configmaps --all");
+    assert_eq!(write_until_rejected(&stead, 90), 0);
+    let removed = stead.run("image prune --all");
+    assert!(removed.contains("removed docker.io/library/myapp:latest"), "{removed}");
+    // And then it goes itself, which the end of this test looks after.
+    disk.fill(0);
+}
+
+#[test]
+fn volume_undeleted_on_full_disk_is_adopted_once_space_is_freed() {
+    let disk = Disk::new("384m");
+    let stead = Stead::start_in(disk.path(), "volumes-full-trash", &["busybox"], &[]);
+    stead.apply(&(pvc_yaml("data", "") + "---\n" + &consumer_pod_yaml("one", "data")));
+    stead.wait("condition=Ready", "pod/one");
+    stead.shell("one", "echo precious > /data/row");
+    let volume = wait_for_bound_volume(&stead, "data");
+    stead.run("delete pod one");
+    stead.run("delete pvc data");
+    stead.wait("delete", &format!("pv/{volume}"));
+
+    let filler_file = disk.fill(0);
+    // Until the store has no room of its own left, either: for much, and then for little.
+    for size in [900_000, 9_000, 90] {
+        write_until_rejected(&stead, size);
+    }
+    let error = stead.expect_failure(&format!("volume undelete {volume}"));
+    assert!(error.contains("no space left on its disk"), "{error}");
+    let listing = stead.run("volume ls");
+    let line = listing.lines().find(|line| line.starts_with(&volume)).expect("it is there");
+    assert!(!line.contains("InTrash"), "{line}");
+
+    std::fs::remove_file(filler_file).expect("it is there");
+    stead.run(&format!("volume adopt {volume}"));
+    assert_eq!(wait_for_bound_volume(&stead, "data"), volume);
+    stead.apply(&consumer_pod_yaml("two", "data"));
+    stead.wait("condition=Ready", "pod/two");
+    assert_eq!(stead.shell("two", "cat /data/row"), "precious\n");
+}
