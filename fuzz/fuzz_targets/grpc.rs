@@ -17,10 +17,10 @@ fuzz::target!();
 fn check(input: &[u8]) -> Option<()> {
     let mut buffer = bytes::BytesMut::from(input);
     while let Some(message) = grpc::take_message(&mut buffer) {
-        messages::Found::read(message.clone());
-        messages::Done::read(message.clone());
-        messages::Told::read(message.clone());
-        messages::alarmed(message);
+        messages::RangeResponse::read(message.clone());
+        messages::TxnResponse::read(message.clone());
+        messages::WatchResponse::read(message.clone());
+        messages::alarmed_members(message);
     }
     buffer.is_empty().then_some(())
 }

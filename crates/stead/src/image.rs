@@ -74,7 +74,7 @@ pub(crate) fn run(image: Image, data_dir: &Path) -> Result<()> {
         _ => Instance::find(data_dir)?,
     };
     let store = ImageStore::open(&instance.dir.join("images"))?;
-    store.set_disk_reserve(store::make_room, instance.state());
+    store.set_disk_reserve(store::release_reserve, instance.state());
     match image.verb {
         ImageCommand::Import { file, names } => import(&store, file.as_deref(), &names),
         ImageCommand::Pull { reference, registry_mirror: mirrors, creds } => {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail};
 use http::Method;
 use serde_json::json;
-use store::Sealed;
+use store::Encrypted;
 
 use crate::instance::Instance;
 use crate::join;
@@ -66,7 +66,8 @@ fn rotate_standalone(instance: &Instance, runtime: &tokio::runtime::Runtime) -> 
     runtime.block_on(async {
         let state = State::open(instance, None).await?;
         let rotated =
-            Sealed::rotate(state.store(), registry::encrypted_prefixes(), &instance.encryption_keys()).await;
+            Encrypted::rotate(state.store(), registry::encrypted_prefixes(), &instance.encryption_keys())
+                .await;
         state.close().await?;
         Ok(rotated?)
     })

@@ -206,7 +206,7 @@ impl OpenStore {
     async fn create_from(instance: &Instance, config: &StoreConfig, source: &dyn Store) -> Result<Self> {
         let newest = source.revision();
         if config.location.backend == Backend::Embedded {
-            Embedded::begin_after(instance.state(), newest)?;
+            Embedded::create_after(instance.state(), newest)?;
             let next = Embedded::open(instance.state())?;
             store::copy(source, &*next).await?;
             next.close().await?;
@@ -214,7 +214,7 @@ impl OpenStore {
             return Ok(Self::Embedded(Embedded::open(instance.state())?));
         }
         let (managed, options) = prepare_etcd(instance, config)?;
-        let next = Etcd::begin_after(&options, newest).await?;
+        let next = Etcd::create_after(&options, newest).await?;
         store::copy(source, &next).await?;
         next.complete().await?;
         Ok(Self::Etcd { store: Arc::new(Etcd::open(&options).await?), term: None, _managed: managed })
@@ -223,7 +223,7 @@ impl OpenStore {
     /// The end of an etcd's use by us.
     fn ownership_lost(&self) -> Option<(Weak<Etcd>, BoxFuture<'static, ()>)> {
         let Self::Etcd { store, .. } = self else { return None };
-        Some((Arc::downgrade(store), store.taken().boxed()))
+        Some((Arc::downgrade(store), store.ownership_lost().boxed()))
     }
 
     fn store(&self) -> Arc<dyn Store> {
@@ -266,6 +266,6 @@ fn options(instance: &Instance, config: &StoreConfig, endpoints: Vec<Endpoint>) 
         tls: config.location.tls.clone(),
         prefix: config.location.prefix.clone(),
         holder: config.name.clone(),
-        place: format!("{} on {}", instance.dir.display(), Path::new(&host).display()),
+        location: format!("{} on {}", instance.dir.display(), Path::new(&host).display()),
     })
 }

@@ -4,10 +4,10 @@
 //! before it, commits it at once (one fsync for all of it), publishes, and only then acknowledges. A late write
 //! that finds it idle does not go there: it needs no disk.
 
+mod direct_io;
 mod disk;
 mod journal;
 mod meta;
-mod past_cache;
 mod reserve;
 #[cfg(test)]
 mod tests;
@@ -20,15 +20,15 @@ use std::thread::JoinHandle;
 use futures::future::{BoxFuture, FutureExt};
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::kept::Kept;
+use crate::cached::CachedBackend;
 use crate::mvcc::Core;
-use crate::watch::Shared;
+use crate::watch::WatchCache;
 use crate::{Error, Revision, Write};
 
 pub use disk::OpenError;
 use disk::{Disk, Opener};
-pub use reserve::make_room;
-pub use writer::LATE_DELAY;
+pub use reserve::release_reserve;
+pub use writer::DEFERRED_SYNC_DELAY;
 use writer::{Request, SharedWriter, Writer};
 
 /// How many writes may wait for the writer; more wait for room.
@@ -37,9 +37,9 @@ const MAX_QUEUED: usize = 4096;
 /// Values in memory, kept in a redb file. Dropping it flushes and closes the file, as [`Embedded::close`]
 /// does, and waits for that.
 pub struct Embedded {
-    shared: Arc<Shared>,
+    shared: Arc<WatchCache>,
     requests: Mutex<Option<mpsc::Sender<Request>>>,
-    room: Arc<Semaphore>,
+    queue_permits: Arc<Semaphore>,
     writer: Arc<SharedWriter>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
@@ -52,7 +52,7 @@ impl Embedded {
     ///
     /// The file is in use, damaged, of a newer format, or the disk refuses.
     pub fn open(path: impl AsRef<Path>) -> Result<Arc<Self>, OpenError> {
-        Self::start(disk::file(path.as_ref())?)
+        Self::start(disk::file_opener(path.as_ref())?)
     }
 
     /// Makes the file at `path` for a store whose first revision comes after `newest`: what goes on where another one
@@ -61,24 +61,24 @@ impl Embedded {
     /// # Errors
     ///
     /// There is such a file and something is in it, or the disk refuses.
-    pub fn begin_after(path: impl AsRef<Path>, newest: Revision) -> Result<(), OpenError> {
-        disk::begin(&disk::file(path.as_ref())?, newest)
+    pub fn create_after(path: impl AsRef<Path>, newest: Revision) -> Result<(), OpenError> {
+        disk::initialize(&disk::file_opener(path.as_ref())?, newest)
     }
 
     fn start(opener: Opener) -> Result<Arc<Self>, OpenError> {
         let (disk, values, revision) = Disk::open(opener)?;
-        let shared = Shared::new(Core::new(values, revision));
+        let shared = WatchCache::new(Core::new(values, revision));
         let (sender, receiver) = mpsc::channel();
         let writer = Arc::new(SharedWriter::new(Writer::new(shared.clone(), disk, revision)));
-        let of_thread = Arc::clone(&writer);
+        let thread_writer = Arc::clone(&writer);
         let thread = std::thread::Builder::new()
             .name("store-writer".into())
-            .spawn(move || Writer::run(&of_thread, &receiver))
+            .spawn(move || Writer::run(&thread_writer, &receiver))
             .map_err(OpenError::Thread)?;
         Ok(Arc::new(Self {
             shared,
             requests: Mutex::new(Some(sender)),
-            room: Arc::new(Semaphore::new(MAX_QUEUED)),
+            queue_permits: Arc::new(Semaphore::new(MAX_QUEUED)),
             writer,
             thread: Mutex::new(Some(thread)),
         }))
@@ -91,23 +91,23 @@ impl Embedded {
     ///
     /// The disk failed: late writes of the last moments may be lost.
     pub async fn close(&self) -> Result<(), Error> {
-        self.ask(Request::Close).await
+        self.call(Request::Close).await
     }
 
     fn send(&self, request: Request) -> Result<(), Error> {
         let requests = self.requests.lock().expect("nothing panics under this lock");
-        let sender = requests.as_ref().ok_or_else(stopped)?;
-        sender.send(request).map_err(|_| stopped())
+        let sender = requests.as_ref().ok_or_else(closed_error)?;
+        sender.send(request).map_err(|_| closed_error())
     }
 
-    async fn ask(&self, request: fn(oneshot::Sender<Result<(), Error>>) -> Request) -> Result<(), Error> {
-        let (done, answer) = oneshot::channel();
+    async fn call(&self, request: fn(oneshot::Sender<Result<(), Error>>) -> Request) -> Result<(), Error> {
+        let (done, response) = oneshot::channel();
         self.send(request(done))?;
-        answer.await.map_err(|_| stopped())?
+        response.await.map_err(|_| closed_error())?
     }
 
     async fn write_queued(&self, write: Write) -> Result<Revision, Error> {
-        let write = match self.writer.write_late(write) {
+        let write = match self.writer.write_deferred(write) {
             Ok((result, wake)) => {
                 if wake {
                     // Nobody is there to hear it while the store closes, which brings everything to the disk.
@@ -117,15 +117,15 @@ impl Embedded {
             }
             Err(write) => write,
         };
-        let permit = self.room.clone().acquire_owned().await.map_err(|_| stopped())?;
-        let (done, answer) = oneshot::channel();
+        let permit = self.queue_permits.clone().acquire_owned().await.map_err(|_| closed_error())?;
+        let (done, response) = oneshot::channel();
         self.send(Request::Write { write, done, _permit: permit })?;
-        answer.await.map_err(|_| stopped())?
+        response.await.map_err(|_| closed_error())?
     }
 }
 
 /// The answer when there is no writer any more.
-fn stopped() -> Error {
+fn closed_error() -> Error {
     Error::Backend("the store is closed".into())
 }
 
@@ -141,16 +141,16 @@ impl Drop for Embedded {
     }
 }
 
-impl Kept for Embedded {
-    fn shared(&self) -> &Arc<Shared> {
+impl CachedBackend for Embedded {
+    fn shared(&self) -> &Arc<WatchCache> {
         &self.shared
     }
 
-    fn take(&self, write: Write) -> BoxFuture<'_, Result<Revision, Error>> {
+    fn submit(&self, write: Write) -> BoxFuture<'_, Result<Revision, Error>> {
         self.write_queued(write).boxed()
     }
 
-    fn settle(&self) -> BoxFuture<'_, Result<(), Error>> {
-        self.ask(Request::Flush).boxed()
+    fn sync(&self) -> BoxFuture<'_, Result<(), Error>> {
+        self.call(Request::Flush).boxed()
     }
 }

@@ -2,23 +2,23 @@
 //!
 //! Revisions are etcd's, or count on from where the state came from. Every value is in memory, too: reads, pages and
 //! watches are served from there, and what is written shows there before it is acknowledged. A write is one conditional
-//! transaction. One process at a time uses a state ([`claim`]); what a former one sends late is refused. Several
+//! transaction. One process at a time uses a state ([`ownership`]); what a former one sends late is refused. Several
 //! servers agree on which ([`election`]).
 //!
-//! etcd has a write on the disks of most members before it answers, so that [`Durability::Late`](crate::Durability) is
-//! no quicker than the other one.
+//! etcd has a write on the disks of most members before it answers, so that [`Durability::Deferred`](crate::Durability)
+//! is no quicker than the other one.
 //!
 //! While no member answers, reads go on, and a write waits for some seconds before it fails.
 
-mod claim;
 mod client;
+mod compaction;
 mod election;
 mod endpoint;
 mod feed;
 mod grpc;
 mod members;
 mod messages;
-mod room;
+mod ownership;
 mod wire;
 
 use std::sync::Arc;
@@ -28,19 +28,19 @@ use futures::future::{BoxFuture, FutureExt};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use self::claim::{Claim, Names};
-use self::client::{Answer, Client};
-use self::election::Validity;
+use self::client::{Client, Response};
+use self::compaction::Compactor;
+use self::election::LeaderLease;
 pub use self::election::{Candidate, Election, Membership, Term};
 pub use self::endpoint::{Endpoint, Endpoints, TlsFiles};
-use self::feed::{Feed, Numbers};
-use self::grpc::{Code, Failure};
+use self::feed::{EtcdMapping, Reflector};
+use self::grpc::{Code, RpcError};
 pub use self::members::{Member, Members, MembersError};
-use self::messages::{Done, TXN, Txn};
-use self::room::Room;
-use crate::kept::Kept;
+use self::messages::{TXN, Txn, TxnResponse};
+use self::ownership::{KeyLayout, Ownership};
+use crate::cached::CachedBackend;
 use crate::mvcc::{self, Core};
-use crate::watch::Shared;
+use crate::watch::WatchCache;
 use crate::{Error, Expect, Revision, Write};
 
 /// Which etcd, and whose state in it.
@@ -55,7 +55,7 @@ pub struct EtcdOptions {
     /// The name of the state: whoever knows it may use it, one at a time.
     pub holder: String,
     /// Where that one runs, for people who look for it.
-    pub place: String,
+    pub location: String,
 }
 
 /// Why a state in etcd was not opened.
@@ -65,18 +65,18 @@ pub enum OpenEtcdError {
     #[error("cannot speak TLS with etcd: {0}")]
     Tls(String),
     /// Nobody answers.
-    #[error("etcd at {places} does not answer: {why}")]
+    #[error("etcd at {endpoints} does not answer: {reason}")]
     Unreachable {
         /// The members.
-        places: String,
+        endpoints: String,
         /// What the last one said.
-        why: String,
+        reason: String,
     },
     /// It is another stead's.
-    #[error("what is below {prefix} in etcd is the state of the stead in {place}: choose another prefix")]
+    #[error("what is below {prefix} in etcd is the state of the stead in {location}: choose another prefix")]
     InUse {
         /// Where that one runs.
-        place: String,
+        location: String,
         /// What its keys begin with.
         prefix: String,
     },
@@ -111,31 +111,31 @@ pub enum OpenEtcdError {
 
 /// See the module.
 pub struct Etcd {
-    shared: Arc<Shared>,
+    shared: Arc<WatchCache>,
     client: Arc<Client>,
-    feed: Arc<Feed>,
-    room: Arc<Room>,
-    numbers: Numbers,
-    claim: Claim,
+    feed: Arc<Reflector>,
+    compactor: Arc<Compactor>,
+    mapping: EtcdMapping,
+    ownership: Ownership,
     /// The write of the claim that ours ask for.
     fence: i64,
     /// Where several servers share the state.
-    term: Option<Validity>,
-    taken: Arc<Taken>,
+    term: Option<LeaderLease>,
+    ownership_lost: Arc<OwnershipLost>,
     tasks: Vec<JoinHandle<()>>,
 }
 
 /// Whether somebody else uses the state now.
 #[derive(Default)]
-struct Taken {
-    is_so: AtomicBool,
-    told: Notify,
+struct OwnershipLost {
+    is_set: AtomicBool,
+    notify: Notify,
 }
 
-impl Taken {
+impl OwnershipLost {
     fn set(&self) {
-        if !self.is_so.swap(true, Ordering::AcqRel) {
-            self.told.notify_waiters();
+        if !self.is_set.swap(true, Ordering::AcqRel) {
+            self.notify.notify_waiters();
         }
     }
 }
@@ -146,7 +146,7 @@ impl Etcd {
     /// # Errors
     /// When nobody answers, or what is there is not this holder's, not whole, or of a newer format.
     pub async fn open(options: &EtcdOptions) -> Result<Self, OpenEtcdError> {
-        Self::open_now(options, None).await
+        Self::open_inner(options, None).await
     }
 
     /// Opens a state that several servers share, for the one that leads. It reads and writes until the term is over.
@@ -154,34 +154,34 @@ impl Etcd {
     /// # Errors
     /// As [`Self::open`], and when the term is over.
     pub async fn open_for(options: &EtcdOptions, term: &Term) -> Result<Self, OpenEtcdError> {
-        let store = Self::open_now(options, Some(term)).await?;
-        let (over, taken, shared) = (term.over(), store.taken.clone(), store.shared.clone());
+        let store = Self::open_inner(options, Some(term)).await?;
+        let (term_ended, lost, shared) = (term.ended(), store.ownership_lost.clone(), store.shared.clone());
         tokio::spawn(async move {
-            over.await;
-            taken.set();
+            term_ended.await;
+            lost.set();
             shared.close();
         });
         Ok(store)
     }
 
-    async fn open_now(options: &EtcdOptions, term: Option<&Term>) -> Result<Self, OpenEtcdError> {
-        let (client, names) = prepare(options)?;
+    async fn open_inner(options: &EtcdOptions, term: Option<&Term>) -> Result<Self, OpenEtcdError> {
+        let (client, keys) = prepare(options)?;
         if let Some(term) = term {
-            client.begin_like(term.client()).await;
+            client.prefer_member_of(term.client()).await;
         }
-        let (held, seen, _) = claim::look(&client, &names).await?;
-        let claim = match held {
-            Some(held) => {
-                claim::check_holder(&held, options)?;
+        let (existing, mod_revision, _) = ownership::fetch(&client, &keys).await?;
+        let owner = match existing {
+            Some(existing) => {
+                ownership::check_holder(&existing, options)?;
                 // Who leads there knows that the state has arrived.
-                if held.is_filling && term.is_none() {
+                if existing.is_filling && term.is_none() {
                     return Err(OpenEtcdError::Unfinished);
                 }
-                Claim { place: options.place.clone(), is_filling: false, ..held }
+                Ownership { location: options.location.clone(), is_filling: false, ..existing }
             }
-            None => new_claim(options, 0, false),
+            None => new_ownership(options, 0, false),
         };
-        Self::start(client, names, claim, (seen, term.map(Term::validity))).await
+        Self::start(client, keys, owner, (mod_revision, term.map(Term::lease))).await
     }
 
     /// Begins a state that comes from elsewhere, where the newest revision was `newest`: what goes on where another one
@@ -190,35 +190,35 @@ impl Etcd {
     ///
     /// # Errors
     /// As [`Self::open`], and when there is a state already.
-    pub async fn begin_after(options: &EtcdOptions, newest: Revision) -> Result<Self, OpenEtcdError> {
-        let (client, names) = prepare(options)?;
-        let (held, seen, theirs) = claim::look(&client, &names).await?;
-        if let Some(held) = &held {
-            claim::check_holder(held, options)?;
-            if !held.is_filling {
-                return Err(OpenEtcdError::InUse { place: held.place.clone(), prefix: names.all });
+    pub async fn create_after(options: &EtcdOptions, newest: Revision) -> Result<Self, OpenEtcdError> {
+        let (client, keys) = prepare(options)?;
+        let (existing, mod_revision, etcd_revision) = ownership::fetch(&client, &keys).await?;
+        if let Some(existing) = &existing {
+            ownership::check_holder(existing, options)?;
+            if !existing.is_filling {
+                return Err(OpenEtcdError::InUse { location: existing.location.clone(), prefix: keys.root });
             }
         }
-        let offset = newest.saturating_sub(theirs.cast_unsigned());
-        let claim = new_claim(options, offset, true);
-        let fence = claim::take(&client, &names, &claim, (seen, None)).await?;
-        let end = claim::end_of(&names.objects);
-        let leftovers = Txn::default().expect(&names.claim, fence).delete(&names.objects, &end);
-        let removed = client.ask(TXN, &leftovers.message()).await;
-        removed.map_err(|failure| claim::unreachable(&client, &failure))?;
-        Self::start(client, names, claim, (fence, None)).await
+        let offset = newest.saturating_sub(etcd_revision.cast_unsigned());
+        let owner = new_ownership(options, offset, true);
+        let fence = ownership::acquire(&client, &keys, &owner, (mod_revision, None)).await?;
+        let end = ownership::prefix_end(&keys.objects);
+        let leftovers = Txn::default().expect(&keys.owner_key, fence).delete(&keys.objects, &end);
+        let removed = client.call(TXN, &leftovers.message()).await;
+        removed.map_err(|failure| ownership::unreachable(&client, &failure))?;
+        Self::start(client, keys, owner, (fence, None)).await
     }
 
     /// Whether a whole state of this holder is there.
     ///
     /// # Errors
     /// When nobody answers, or what is there is somebody else's.
-    pub async fn is_held(options: &EtcdOptions) -> Result<bool, OpenEtcdError> {
-        let (client, names) = prepare(options)?;
-        let (held, _, _) = claim::look(&client, &names).await?;
-        let Some(held) = held else { return Ok(false) };
-        claim::check_holder(&held, options)?;
-        Ok(!held.is_filling)
+    pub async fn exists(options: &EtcdOptions) -> Result<bool, OpenEtcdError> {
+        let (client, keys) = prepare(options)?;
+        let (existing, _, _) = ownership::fetch(&client, &keys).await?;
+        let Some(existing) = existing else { return Ok(false) };
+        ownership::check_holder(&existing, options)?;
+        Ok(!existing.is_filling)
     }
 
     /// Removes a state from etcd, with all that is in it. Where there is none, nothing happens.
@@ -226,42 +226,56 @@ impl Etcd {
     /// # Errors
     /// As [`Self::open`].
     pub async fn remove(options: &EtcdOptions) -> Result<(), OpenEtcdError> {
-        let (client, names) = prepare(options)?;
-        let (held, seen, _) = claim::look(&client, &names).await?;
-        let Some(held) = held else { return Ok(()) };
-        claim::check_holder(&held, options)?;
-        let all = Txn::default().expect(&names.claim, seen).delete(&names.all, &claim::end_of(&names.all));
-        let removed = client.ask(TXN, &all.message()).await;
-        removed.map(drop).map_err(|failure| claim::unreachable(&client, &failure))
+        let (client, keys) = prepare(options)?;
+        let (existing, mod_revision, _) = ownership::fetch(&client, &keys).await?;
+        let Some(existing) = existing else { return Ok(()) };
+        ownership::check_holder(&existing, options)?;
+        let delete_all = Txn::default()
+            .expect(&keys.owner_key, mod_revision)
+            .delete(&keys.root, &ownership::prefix_end(&keys.root));
+        let removed = client.call(TXN, &delete_all.message()).await;
+        removed.map(drop).map_err(|failure| ownership::unreachable(&client, &failure))
     }
 
     async fn start(
         client: Arc<Client>,
-        names: Names,
-        claim: Claim,
-        (seen, term): (i64, Option<Validity>),
+        keys: KeyLayout,
+        owner: Ownership,
+        (mod_revision, term): (i64, Option<LeaderLease>),
     ) -> Result<Self, OpenEtcdError> {
-        let fence = claim::take(&client, &names, &claim, (seen, term.as_ref())).await?;
-        let numbers = Numbers { names, offset: claim.offset };
-        let read = feed::read_all(&client, &numbers).await;
-        let (values, newest) = read.map_err(|failure| claim::unreachable(&client, &failure))?;
-        let shared = Shared::new(Core::new(values, numbers.ours(newest)));
-        let feed = Arc::new(Feed::new(shared.clone(), numbers.clone()));
-        let (room, taken) = (Arc::new(Room::new(client.clone())), Arc::new(Taken::default()));
-        let following = {
-            let (feed, client, taken, shared) = (feed.clone(), client.clone(), taken.clone(), shared.clone());
+        let fence = ownership::acquire(&client, &keys, &owner, (mod_revision, term.as_ref())).await?;
+        let mapping = EtcdMapping { keys, offset: owner.offset };
+        let read = feed::read_all(&client, &mapping).await;
+        let (values, newest) = read.map_err(|failure| ownership::unreachable(&client, &failure))?;
+        let shared = WatchCache::new(Core::new(values, mapping.to_store_revision(newest)));
+        let feed = Arc::new(Reflector::new(shared.clone(), mapping.clone()));
+        let (compactor, lost) =
+            (Arc::new(Compactor::new(client.clone())), Arc::new(OwnershipLost::default()));
+        let watch_task = {
+            let (feed, client, lost, shared) = (feed.clone(), client.clone(), lost.clone(), shared.clone());
             async move {
-                feed.follow(&client, fence).await;
-                taken.set();
+                feed.run(&client, fence).await;
+                lost.set();
                 shared.close();
             }
         };
-        let keeping = {
-            let (room, shared, numbers) = (room.clone(), shared.clone(), numbers.clone());
-            async move { room.keep(|| numbers.theirs(shared.revision())).await }
+        let compaction_task = {
+            let (compactor, shared, mapping) = (compactor.clone(), shared.clone(), mapping.clone());
+            async move { compactor.run(|| mapping.to_etcd_revision(shared.revision())).await }
         };
-        let tasks = vec![tokio::spawn(following), tokio::spawn(keeping)];
-        Ok(Self { shared, client, feed, room, numbers, claim, fence, term, taken, tasks })
+        let tasks = vec![tokio::spawn(watch_task), tokio::spawn(compaction_task)];
+        Ok(Self {
+            shared,
+            client,
+            feed,
+            compactor,
+            mapping,
+            ownership: owner,
+            fence,
+            term,
+            ownership_lost: lost,
+            tasks,
+        })
     }
 
     /// Says that all is there, and closes the state: from now on it can be [opened](Self::open).
@@ -270,8 +284,8 @@ impl Etcd {
     /// When etcd does not answer, or somebody else has taken the state.
     pub async fn complete(self) -> Result<(), OpenEtcdError> {
         self.tasks.iter().for_each(JoinHandle::abort);
-        let claim = Claim { is_filling: false, ..self.claim.clone() };
-        claim::take(&self.client, &self.numbers.names, &claim, (self.fence, None)).await.map(drop)
+        let owner = Ownership { is_filling: false, ..self.ownership.clone() };
+        ownership::acquire(&self.client, &self.mapping.keys, &owner, (self.fence, None)).await.map(drop)
     }
 
     /// Ends watches and all that goes on by itself. Reads still work.
@@ -281,64 +295,66 @@ impl Etcd {
     }
 
     /// Waits until another process uses the state: this one can write nothing any more, and should end.
-    pub fn taken(&self) -> impl Future<Output = ()> + Send + use<> {
-        let taken = Arc::clone(&self.taken);
+    pub fn ownership_lost(&self) -> impl Future<Output = ()> + Send + use<> {
+        let lost = Arc::clone(&self.ownership_lost);
         async move {
-            let told = taken.told.notified();
-            if !taken.is_so.load(Ordering::Acquire) {
-                told.await;
+            let notified = lost.notify.notified();
+            if !lost.is_set.load(Ordering::Acquire) {
+                notified.await;
             }
         }
     }
 
-    async fn write_now(&self, write: Write) -> Result<Revision, Error> {
-        let (held, began) = self.shared.get(&write.key);
+    async fn write_inner(&self, write: Write) -> Result<Revision, Error> {
+        let (existing, start_revision) = self.shared.get(&write.key);
         let expected = match write.expect {
             // Nothing can be deleted there: it says what is in the way.
             Expect::Absent if write.value.is_none() => {
-                return mvcc::check(held.as_ref(), &write).map(|()| began);
+                return mvcc::check(existing.as_ref(), &write).map(|()| start_revision);
             }
             Expect::Absent => 0,
-            Expect::Revision(revision) => self.numbers.theirs(revision),
+            Expect::Revision(revision) => self.mapping.to_etcd_revision(revision),
         };
-        let names = &self.numbers.names;
-        let key = format!("{}{}", names.objects, write.key);
-        let txn = Txn::default().expect(&names.claim, self.fence).expect(&key, expected);
+        let keys = &self.mapping.keys;
+        let key = format!("{}{}", keys.objects, write.key);
+        let txn = Txn::default().expect(&keys.owner_key, self.fence).expect(&key, expected);
         let txn = match &write.value {
             Some(value) => txn.put(&key, value),
             None => txn.delete(&key, ""),
         };
-        let txn = txn.or_read(&key).or_read(&names.claim).message();
-        let mut answer = self.client.ask(TXN, &txn).await;
-        if answer.as_ref().is_err_and(is_full) && self.room.make(self.numbers.theirs(began)).await {
-            answer = self.client.ask(TXN, &txn).await;
+        let txn = txn.or_read(&key).or_read(&keys.owner_key).message();
+        let mut response = self.client.call(TXN, &txn).await;
+        if response.as_ref().is_err_and(is_full)
+            && self.compactor.reclaim_space(self.mapping.to_etcd_revision(start_revision)).await
+        {
+            response = self.client.call(TXN, &txn).await;
             // The write that fills it is refused, and made all the same (`quotaApplierV3` in etcd).
-            answer = answer.map(|answer| Answer { is_repeated: true, ..answer });
-            if answer.as_ref().is_err_and(is_full) {
-                self.room.give_up().await;
+            response = response.map(|response| Response { was_retried: true, ..response });
+            if response.as_ref().is_err_and(is_full) {
+                self.compactor.record_failure().await;
             }
         }
-        let answer = answer.map_err(|failure| self.refusal(&write, &failure))?;
-        let done = Done::read(answer.message);
-        if done.succeeded {
-            let revision = self.numbers.ours(done.revision);
-            self.feed.acknowledged(revision, write.key, write.value).await?;
+        let response = response.map_err(|failure| self.write_error(&write, &failure))?;
+        let result = TxnResponse::read(response.message);
+        if result.succeeded {
+            let revision = self.mapping.to_store_revision(result.revision);
+            self.feed.wait_until_visible(revision, write.key, write.value).await?;
             return Ok(revision);
         }
-        let mut read = done.read.into_iter().map(|found| found.items.into_iter().next());
-        let (current, claim) = (read.next().flatten(), read.next().flatten());
-        if claim.is_none_or(|claim| claim.revision != self.fence) {
-            self.taken.set();
+        let mut read = result.read.into_iter().map(|range| range.items.into_iter().next());
+        let (current, owner) = (read.next().flatten(), read.next().flatten());
+        if owner.is_none_or(|owner| owner.revision != self.fence) {
+            self.ownership_lost.set();
             // An earlier attempt may have come through, if its answer was lost.
             return Err(match self.term {
-                Some(_) if !answer.is_repeated => Error::NotLeading,
+                Some(_) if !response.was_retried => Error::NotLeading,
                 _ => Error::Backend("another stead uses the state in etcd now".to_owned()),
             });
         }
-        let current = current.and_then(|held| self.numbers.value(held));
-        self.feed.caught_up(&write.key, current.as_ref()).await;
-        if answer.is_repeated
-            && let Some(revision) = self.done_before(&write, began)
+        let current = current.and_then(|existing| self.mapping.to_versioned(existing));
+        self.feed.wait_for_key(&write.key, current.as_ref()).await;
+        if response.was_retried
+            && let Some(revision) = self.find_earlier_attempt(&write, start_revision)
         {
             return Ok(revision);
         }
@@ -350,9 +366,9 @@ impl Etcd {
 
     /// The revision of a write whose answer was lost, if an earlier attempt made it: nobody else writes, so that what
     /// follows the version that it expected, and is what it was to write, is its own.
-    fn done_before(&self, write: &Write, began: Revision) -> Option<Revision> {
+    fn find_earlier_attempt(&self, write: &Write, start_revision: Revision) -> Option<Revision> {
         let (expected, since) = match write.expect {
-            Expect::Absent => (0, began),
+            Expect::Absent => (0, start_revision),
             Expect::Revision(revision) => (revision, revision),
         };
         let successor = self.feed.successor(&write.key, expected, since)?;
@@ -361,40 +377,41 @@ impl Etcd {
     }
 
     /// What etcd has against a write, in words that say what can be done.
-    fn refusal(&self, write: &Write, failure: &Failure) -> Error {
-        let places = self.client.places();
+    fn write_error(&self, write: &Write, failure: &RpcError) -> Error {
+        let endpoints = self.client.describe_endpoints();
         if is_full(failure) {
             return Error::Backend(format!(
-                "etcd at {places} is full, also without its history: delete what is not needed, or start it with a \
+                "etcd at {endpoints} is full, also without its history: delete what is not needed, or start it with a \
                  larger --quota-backend-bytes"
             ));
         }
-        let is_too_large = failure.why.contains("too large") || failure.why.contains("larger than max");
+        let is_too_large =
+            failure.message.contains("too large") || failure.message.contains("larger than max");
         match &write.value {
             Some(value) if is_too_large => Error::TooLarge { key: write.key.clone(), bytes: value.len() },
-            _ => Error::Backend(format!("etcd at {places} did not take it: {failure}")),
+            _ => Error::Backend(format!("etcd at {endpoints} did not take it: {failure}")),
         }
     }
 }
 
-fn prepare(options: &EtcdOptions) -> Result<(Arc<Client>, Names), OpenEtcdError> {
+fn prepare(options: &EtcdOptions) -> Result<(Arc<Client>, KeyLayout), OpenEtcdError> {
     let needs_tls = |endpoint: &Endpoint| match endpoint {
         Endpoint::Tcp { is_secure, .. } => *is_secure,
         // Members on other machines may join that one.
-        Endpoint::Unix(_) => options.tls.authority.is_some(),
+        Endpoint::Unix(_) => options.tls.ca.is_some(),
     };
-    let tls = options.endpoints.now().iter().any(needs_tls).then(|| endpoint::Tls::load(&options.tls));
+    let tls = options.endpoints.current().iter().any(needs_tls).then(|| endpoint::Tls::load(&options.tls));
     let tls = tls.transpose().map_err(OpenEtcdError::Tls)?;
-    Ok((Arc::new(Client::new(options.endpoints.clone(), tls)), Names::below(&options.prefix)))
+    Ok((Arc::new(Client::new(options.endpoints.clone(), tls)), KeyLayout::with_prefix(&options.prefix)))
 }
 
-fn new_claim(options: &EtcdOptions, offset: Revision, is_filling: bool) -> Claim {
-    let (holder, place) = (options.holder.clone(), options.place.clone());
-    Claim { holder, place, offset, is_filling, more: String::new() }
+fn new_ownership(options: &EtcdOptions, offset: Revision, is_filling: bool) -> Ownership {
+    let (holder, location) = (options.holder.clone(), options.location.clone());
+    Ownership { holder, location, offset, is_filling, unknown_lines: String::new() }
 }
 
-fn is_full(failure: &Failure) -> bool {
-    failure.code == Code::ResourceExhausted && failure.why.contains("space exceeded")
+fn is_full(failure: &RpcError) -> bool {
+    failure.code == Code::ResourceExhausted && failure.message.contains("space exceeded")
 }
 
 impl Drop for Etcd {
@@ -403,20 +420,20 @@ impl Drop for Etcd {
     }
 }
 
-impl Kept for Etcd {
-    fn shared(&self) -> &Arc<Shared> {
+impl CachedBackend for Etcd {
+    fn shared(&self) -> &Arc<WatchCache> {
         &self.shared
     }
 
-    fn is_sure(&self) -> bool {
-        self.term.as_ref().is_none_or(Validity::is_sure)
+    fn is_fresh(&self) -> bool {
+        self.term.as_ref().is_none_or(LeaderLease::is_valid)
     }
 
-    fn sure(&self) -> BoxFuture<'_, Result<(), Error>> {
-        async { if let Some(term) = &self.term { term.sure().await } else { Ok(()) } }.boxed()
+    fn wait_until_fresh(&self) -> BoxFuture<'_, Result<(), Error>> {
+        async { if let Some(term) = &self.term { term.wait_until_valid().await } else { Ok(()) } }.boxed()
     }
 
-    fn take(&self, write: Write) -> BoxFuture<'_, Result<Revision, Error>> {
-        self.write_now(write).boxed()
+    fn submit(&self, write: Write) -> BoxFuture<'_, Result<Revision, Error>> {
+        self.write_inner(write).boxed()
     }
 }

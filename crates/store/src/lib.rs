@@ -27,13 +27,13 @@
 //! # }
 //! ```
 
+mod cached;
 mod embedded;
+mod encrypted;
 mod etcd;
-mod kept;
 mod memory;
 mod movable;
 mod mvcc;
-mod sealed;
 mod watch;
 
 use std::sync::Arc;
@@ -42,13 +42,13 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
-pub use embedded::{Embedded, LATE_DELAY, OpenError, make_room};
+pub use embedded::{DEFERRED_SYNC_DELAY, Embedded, OpenError, release_reserve};
+pub use encrypted::{Encrypted, KeyError, Keys, OpenEncryptedError, Rotation};
 pub use etcd::{Candidate, Election, Endpoint, Endpoints, Etcd, EtcdOptions, OpenEtcdError, Term, TlsFiles};
 pub use etcd::{Member, Members, MembersError, Membership};
 pub use memory::Memory;
 pub use movable::{Movable, copy};
 pub use mvcc::{HISTORY_BYTES, HISTORY_EVENTS};
-pub use sealed::{KeyError, Keys, OpenSealedError, Rotation, Sealed};
 
 /// The number of a write. Revisions only grow, over restarts and crashes too.
 pub type Revision = u64;
@@ -79,7 +79,7 @@ pub enum Durability {
     /// Before it is acknowledged.
     Sync,
     /// Soon after: for what the machine can tell again (pod status, leases, events).
-    Late,
+    Deferred,
 }
 
 /// One write.
@@ -147,18 +147,18 @@ pub enum Error {
         current: Option<Versioned>,
     },
     /// The revision asked for is older than the history kept.
-    #[error("revision {asked} is compacted; the oldest kept is {oldest}")]
+    #[error("revision {requested} is compacted; the oldest kept is {oldest}")]
     Compacted {
         /// The revision asked for.
-        asked: Revision,
+        requested: Revision,
         /// The oldest that can be asked for.
         oldest: Revision,
     },
     /// The revision asked for has not happened yet.
-    #[error("revision {asked} is in the future; the newest is {newest}")]
+    #[error("revision {requested} is in the future; the newest is {newest}")]
     Future {
         /// The revision asked for.
-        asked: Revision,
+        requested: Revision,
         /// The newest.
         newest: Revision,
     },

@@ -4,21 +4,21 @@ use std::sync::{Arc, Mutex};
 
 use futures::future::{self, BoxFuture, FutureExt};
 
-use crate::kept::Kept;
+use crate::cached::CachedBackend;
 use crate::mvcc::{self, Core, FIRST_REVISION};
-use crate::watch::Shared;
+use crate::watch::WatchCache;
 use crate::{Error, Revision, Write};
 
 /// Values in memory only. Writes happen on the caller's thread, in the order in which they are polled.
 pub struct Memory {
-    shared: Arc<Shared>,
-    writing: Mutex<()>,
+    shared: Arc<WatchCache>,
+    write_lock: Mutex<()>,
 }
 
 impl Memory {
     /// An empty store.
     pub fn new() -> Self {
-        Self { shared: Shared::new(Core::new([], FIRST_REVISION)), writing: Mutex::default() }
+        Self { shared: WatchCache::new(Core::new([], FIRST_REVISION)), write_lock: Mutex::default() }
     }
 
     /// Ends all watches, once they have yielded what there is.
@@ -27,7 +27,7 @@ impl Memory {
     }
 
     fn write_now(&self, write: Write) -> Result<Revision, Error> {
-        let _writing = self.writing.lock().expect("nothing panics under this lock");
+        let _guard = self.write_lock.lock().expect("nothing panics under this lock");
         let (current, newest) = self.shared.get(&write.key);
         mvcc::check(current.as_ref(), &write)?;
         self.shared.publish(&[mvcc::change(current, write, newest + 1)]).wake();
@@ -47,12 +47,12 @@ impl Drop for Memory {
     }
 }
 
-impl Kept for Memory {
-    fn shared(&self) -> &Arc<Shared> {
+impl CachedBackend for Memory {
+    fn shared(&self) -> &Arc<WatchCache> {
         &self.shared
     }
 
-    fn take(&self, write: Write) -> BoxFuture<'_, Result<Revision, Error>> {
+    fn submit(&self, write: Write) -> BoxFuture<'_, Result<Revision, Error>> {
         future::lazy(|_| self.write_now(write)).boxed()
     }
 }

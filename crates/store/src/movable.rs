@@ -11,19 +11,19 @@ use futures::{StreamExt, TryStreamExt, stream};
 use crate::{Durability, Error, Expect, Page, Revision, Store, Versioned, Watch, Write};
 
 /// How many values are written at once to another place.
-const AT_ONCE: usize = 128;
+const MAX_CONCURRENT_WRITES: usize = 128;
 
 /// See the module.
 pub struct Movable {
     current: RwLock<Arc<dyn Store>>,
     /// Shared by those who write.
-    writing: tokio::sync::RwLock<()>,
+    write_gate: tokio::sync::RwLock<()>,
 }
 
 impl Movable {
     /// A store that is where this one is.
     pub fn new(store: Arc<dyn Store>) -> Self {
-        Self { current: RwLock::new(store), writing: tokio::sync::RwLock::default() }
+        Self { current: RwLock::new(store), write_gate: tokio::sync::RwLock::default() }
     }
 
     /// Has `relocate` bring everything to another place, and goes on there. It must have ended the old place's watches
@@ -36,7 +36,7 @@ impl Movable {
         &self,
         relocate: impl FnOnce(Arc<dyn Store>) -> F,
     ) -> Result<(), E> {
-        let _alone = self.writing.write().await;
+        let _guard = self.write_gate.write().await;
         let next = relocate(self.current()).await?;
         *self.current.write().expect("nothing panics under this lock") = next;
         Ok(())
@@ -53,17 +53,19 @@ impl Movable {
 /// # Errors
 /// When one of them fails, or a value is too large for the other.
 pub async fn copy(from: &dyn Store, to: &dyn Store) -> Result<usize, Error> {
-    let all = from.list("", None, 0, None).await?.items;
-    let writes = all.clone().into_iter().map(|Versioned { key, value, .. }| {
-        to.write(Write { key, value: Some(value), expect: Expect::Absent, durability: Durability::Late })
+    let items = from.list("", None, 0, None).await?.items;
+    let writes = items.clone().into_iter().map(|Versioned { key, value, .. }| {
+        to.write(Write { key, value: Some(value), expect: Expect::Absent, durability: Durability::Deferred })
     });
-    let written = stream::iter(writes).buffer_unordered(AT_ONCE);
+    let written = stream::iter(writes).buffer_unordered(MAX_CONCURRENT_WRITES);
     written.try_for_each(|_| std::future::ready(Ok(()))).await?;
     to.flush().await?;
-    let there = to.list("", None, 0, None).await?.items;
-    let same = |(here, there): (&Versioned, &Versioned)| here.key == there.key && here.value == there.value;
-    if all.len() == there.len() && all.iter().zip(&there).all(same) {
-        return Ok(all.len());
+    let copied = to.list("", None, 0, None).await?.items;
+    let same = |(original, copied): (&Versioned, &Versioned)| {
+        original.key == copied.key && original.value == copied.value
+    };
+    if items.len() == copied.len() && items.iter().zip(&copied).all(same) {
+        return Ok(items.len());
     }
     Err(Error::Backend("what was copied is not what arrived".to_owned()))
 }
@@ -87,7 +89,7 @@ impl Store for Movable {
 
     fn write(&self, write: Write) -> BoxFuture<'_, Result<Revision, Error>> {
         async move {
-            let _turn = self.writing.read().await;
+            let _guard = self.write_gate.read().await;
             self.current().write(write).await
         }
         .boxed()
@@ -116,23 +118,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_moves_keeps_its_values_and_counts_on_while_it_is_used() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("state.redb");
+    async fn live_migration_keeps_values_and_increases_revisions() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("state.redb");
         let old = Arc::new(Memory::new());
         let store = Arc::new(Movable::new(old.clone()));
         let first = store.write(put("/a", "1", Expect::Absent)).await.unwrap();
         let mut watch = store.watch("/", first).unwrap();
-        let refused = store.relocate(async |_| Err("no room")).await;
-        assert_eq!(refused, Err("no room"));
+        let failed = store.relocate(async |_| Err("no room")).await;
+        assert_eq!(failed, Err("no room"));
 
-        let mut during = None;
+        let mut blocked_write = None;
         let moved = store.relocate(async |old_store| {
             // It waits until there is a place to write to.
             let mut write = Box::pin(store.write(put("/b", "2", Expect::Absent)));
             assert!(futures::poll!(&mut write).is_pending());
-            during = Some(write);
-            Embedded::begin_after(&path, old_store.revision()).unwrap();
+            blocked_write = Some(write);
+            Embedded::create_after(&path, old_store.revision()).unwrap();
             let filled = Embedded::open(&path).unwrap();
             assert_eq!(copy(&*old_store, &*filled).await, Ok(1));
             drop(filled);
@@ -142,10 +144,12 @@ mod tests {
         });
         moved.await.unwrap();
         assert!(watch.next().await.is_none());
-        let second = during.unwrap().await.unwrap();
-        let (held, newest) = store.get("/a").await.unwrap();
-        let held = held.unwrap();
-        assert!(held.value == "1" && first < held.revision && held.revision < second && second == newest);
+        let second = blocked_write.unwrap().await.unwrap();
+        let (stored, newest) = store.get("/a").await.unwrap();
+        let stored = stored.unwrap();
+        assert!(
+            stored.value == "1" && first < stored.revision && stored.revision < second && second == newest
+        );
         assert!(matches!(store.watch("/", first), Err(Error::Compacted { .. })));
     }
 }

@@ -51,22 +51,22 @@ impl Core {
         self.current.get(key)
     }
 
-    /// Makes a change visible, and hands what history has no room for any more to `forget`. Changes must come
-    /// in the order of their revisions.
-    pub(crate) fn apply(&mut self, event: Arc<Event>, mut forget: impl FnMut(&Event)) {
+    /// Makes a change visible, and hands what history has no room for any more to `on_compact`. Changes must come in
+    /// the order of their revisions.
+    pub(crate) fn apply(&mut self, event: Arc<Event>, mut on_compact: impl FnMut(&Event)) {
         assert!(event.revision > self.revision, "revisions are applied in order");
         self.revision = event.revision;
         match &event.current {
             Some(value) => drop(self.current.insert(value.key.clone(), value.clone())),
             None => drop(self.current.remove(event.key())),
         }
-        self.history_bytes += weight(&event);
+        self.history_bytes += retained_bytes(&event);
         self.history.push_back(event);
         while self.history.len() > HISTORY_EVENTS || self.history_bytes > HISTORY_BYTES {
-            let Some(forgotten) = self.history.pop_front() else { break };
-            self.history_bytes -= weight(&forgotten);
-            self.compacted = forgotten.revision;
-            forget(&forgotten);
+            let Some(evicted) = self.history.pop_front() else { break };
+            self.history_bytes -= retained_bytes(&evicted);
+            self.compacted = evicted.revision;
+            on_compact(&evicted);
         }
     }
 
@@ -76,12 +76,12 @@ impl Core {
     }
 
     /// Refuses a revision that history does not reach, or that has not happened.
-    pub(crate) fn check_revision(&self, asked: Revision) -> Result<(), Error> {
-        if asked > self.revision {
-            return Err(Error::Future { asked, newest: self.revision });
+    pub(crate) fn check_revision(&self, requested: Revision) -> Result<(), Error> {
+        if requested > self.revision {
+            return Err(Error::Future { requested, newest: self.revision });
         }
-        if asked < self.compacted {
-            return Err(Error::Compacted { asked, oldest: self.compacted });
+        if requested < self.compacted {
+            return Err(Error::Compacted { requested, oldest: self.compacted });
         }
         Ok(())
     }
@@ -101,23 +101,25 @@ impl Core {
             Some(after) if after >= prefix => Bound::Excluded(after),
             _ => Bound::Included(prefix),
         };
-        let now = self
+        let latest = self
             .current
             .range::<str, _>((start, Bound::Unbounded))
             .map(|(_, value)| value)
             .take_while(|value| value.key.starts_with(prefix));
-        let undone = self.undone_since(revision, prefix);
-        if undone.is_empty() {
-            return Ok(page(now, limit, revision));
+        let old_values = self.values_at(revision, prefix);
+        if old_values.is_empty() {
+            return Ok(page(latest, limit, revision));
         }
-        let mut then: Vec<&Versioned> = now.filter(|value| !undone.contains_key(&*value.key)).collect();
-        then.extend(undone.range::<str, _>((start, Bound::Unbounded)).filter_map(|(_, value)| *value));
-        then.sort_by(|a, b| a.key.cmp(&b.key));
-        Ok(page(then.into_iter(), limit, revision))
+        let mut snapshot: Vec<&Versioned> =
+            latest.filter(|value| !old_values.contains_key(&*value.key)).collect();
+        snapshot
+            .extend(old_values.range::<str, _>((start, Bound::Unbounded)).filter_map(|(_, value)| *value));
+        snapshot.sort_by(|a, b| a.key.cmp(&b.key));
+        Ok(page(snapshot.into_iter(), limit, revision))
     }
 
     /// What the keys under `prefix` that changed after `revision` held at it.
-    fn undone_since(&self, revision: Revision, prefix: &str) -> BTreeMap<&str, Option<&Versioned>> {
+    fn values_at(&self, revision: Revision, prefix: &str) -> BTreeMap<&str, Option<&Versioned>> {
         self.history
             .iter()
             .rev()
@@ -136,23 +138,23 @@ impl Core {
         limit: usize,
     ) -> (VecDeque<Arc<Event>>, Revision) {
         let start = self.history.partition_point(|event| event.revision <= after);
-        let found: VecDeque<_> = self
+        let events: VecDeque<_> = self
             .history
             .range(start..)
             .filter(|event| event.key().starts_with(prefix))
             .take(limit)
             .cloned()
             .collect();
-        let reached = match found.back() {
-            Some(last) if found.len() == limit => last.revision,
+        let covered = match events.back() {
+            Some(last) if events.len() == limit => last.revision,
             _ => self.revision,
         };
-        (found, reached)
+        (events, covered)
     }
 }
 
 /// The bytes that only history holds on to: newer values are held by the newer events or by the core.
-fn weight(event: &Event) -> usize {
+fn retained_bytes(event: &Event) -> usize {
     event.previous.as_ref().map_or(0, |previous| previous.value.len())
 }
 

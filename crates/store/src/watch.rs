@@ -23,12 +23,12 @@ use crate::{Error, Event, Page, Revision, Versioned, Watch};
 const READ_AHEAD: usize = 64;
 
 /// The readable side of a store.
-pub(crate) struct Shared {
+pub(crate) struct WatchCache {
     state: RwLock<State>,
     closed: AtomicBool,
     /// Told when it is closed. All are woken in the order in which they wait; a channel of tokio's would draw it
     /// by chance.
-    ended: Arc<Notify>,
+    on_close: Arc<Notify>,
 }
 
 struct State {
@@ -36,12 +36,12 @@ struct State {
     slots: Slots,
 }
 
-impl Shared {
+impl WatchCache {
     pub(crate) fn new(core: Core) -> Arc<Self> {
         Arc::new(Self {
             state: RwLock::new(State { core, slots: Slots::default() }),
             closed: AtomicBool::new(false),
-            ended: Arc::default(),
+            on_close: Arc::default(),
         })
     }
 
@@ -49,7 +49,7 @@ impl Shared {
         self.state.read().expect("nothing panics under this lock")
     }
 
-    fn change(&self) -> RwLockWriteGuard<'_, State> {
+    fn write(&self) -> RwLockWriteGuard<'_, State> {
         self.state.write().expect("nothing panics under this lock")
     }
 
@@ -74,24 +74,24 @@ impl Shared {
 
     /// Makes changes visible, all at once and in this order. Whoever wrote them is answered first; then those are to be
     /// woken whom they concern.
-    pub(crate) fn publish(&self, events: &[Arc<Event>]) -> Concerned {
-        let mut concerned = Concerned(Vec::new());
-        let Some(first) = events.first() else { return concerned };
-        let mut state = self.change();
+    pub(crate) fn publish(&self, events: &[Arc<Event>]) -> AffectedWatchers {
+        let mut affected = AffectedWatchers(Vec::new());
+        let Some(first) = events.first() else { return affected };
+        let mut state = self.write();
         let State { core, slots } = &mut *state;
         for event in events {
             for slot in slots.matching(event.key()) {
                 if slot.newest.swap(event.revision, Ordering::Relaxed) < first.revision {
-                    concerned.0.push(slot.clone());
+                    affected.0.push(slot.clone());
                 }
             }
             core.apply(event.clone(), |old| {
                 for slot in slots.matching(old.key()) {
-                    slot.forgotten.store(old.revision, Ordering::Relaxed);
+                    slot.compacted.store(old.revision, Ordering::Relaxed);
                 }
             });
         }
-        concerned
+        affected
     }
 
     /// The changes since `after` of the keys that begin with `prefix`, as far as history reaches back.
@@ -102,40 +102,40 @@ impl Shared {
     /// Puts other values in place of all: nobody knows what happened in between. Watches end, and their readers list
     /// again.
     pub(crate) fn replace(&self, core: Core) {
-        let mut state = self.change();
-        let State { core: held, slots } = &mut *state;
-        *held = core;
-        let concerned = Concerned(slots.all().cloned().collect());
-        for slot in &concerned.0 {
-            slot.newest.store(held.revision(), Ordering::Relaxed);
-            slot.forgotten.store(held.revision(), Ordering::Relaxed);
+        let mut state = self.write();
+        let State { core: current, slots } = &mut *state;
+        *current = core;
+        let affected = AffectedWatchers(slots.all().cloned().collect());
+        for slot in &affected.0 {
+            slot.newest.store(current.revision(), Ordering::Relaxed);
+            slot.compacted.store(current.revision(), Ordering::Relaxed);
         }
         drop(state);
-        concerned.wake();
+        affected.wake();
     }
 
     /// Ends all watches, once they have yielded what there is.
     pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::Release);
-        self.ended.notify_waiters();
+        self.on_close.notify_waiters();
     }
 
     /// See [`crate::Store::watch`].
     pub(crate) fn watch(self: &Arc<Self>, prefix: &str, after: Revision) -> Result<Watch, Error> {
-        let mut state = self.change();
+        let mut state = self.write();
         state.core.check_revision(after)?;
         let State { core, slots } = &mut *state;
-        let slot = slots.join(prefix, core);
+        let slot = slots.register(prefix, core);
         drop(state);
-        let (wake, ended) = (slot.wake.clone(), self.ended.clone());
+        let (wake, on_close) = (slot.wake.clone(), self.on_close.clone());
         let watcher = Watcher {
             shared: self.clone(),
             slot,
             position: after,
             pending: VecDeque::new(),
             wake: Box::pin(wake.notified_owned()),
-            ended: Box::pin(ended.notified_owned()),
-            is_over: false,
+            on_close: Box::pin(on_close.notified_owned()),
+            is_finished: false,
         };
         Ok(watcher.boxed())
     }
@@ -143,9 +143,9 @@ impl Shared {
 
 /// The watches that have something new to read.
 #[must_use = "they sleep until they are woken"]
-pub(crate) struct Concerned(Vec<Arc<Slot>>);
+pub(crate) struct AffectedWatchers(Vec<Arc<Slot>>);
 
-impl Concerned {
+impl AffectedWatchers {
     pub(crate) fn wake(self) {
         for slot in self.0 {
             slot.wake.notify_waiters();
@@ -155,7 +155,7 @@ impl Concerned {
 
 /// One watch's place in history.
 struct Watcher {
-    shared: Arc<Shared>,
+    shared: Arc<WatchCache>,
     slot: Arc<Slot>,
     /// All changes up to here are yielded or pending.
     position: Revision,
@@ -164,8 +164,8 @@ struct Watcher {
     /// The next change under the prefix.
     wake: Pin<Box<OwnedNotified>>,
     /// The end of the store.
-    ended: Pin<Box<OwnedNotified>>,
-    is_over: bool,
+    on_close: Pin<Box<OwnedNotified>>,
+    is_finished: bool,
 }
 
 impl Stream for Watcher {
@@ -175,23 +175,23 @@ impl Stream for Watcher {
     /// each time.
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let watcher = self.get_mut();
-        if watcher.is_over {
+        if watcher.is_finished {
             return Poll::Ready(None);
         }
         if watcher.pending.is_empty() {
             // Listening starts before looking: what is published in between wakes us again.
-            watcher.listen(context);
+            watcher.register_waker(context);
             // Looked at first: what came before the end is still told.
             let is_closed = watcher.shared.closed.load(Ordering::Acquire);
             if let Err(compacted) = watcher.advance() {
-                watcher.is_over = true;
+                watcher.is_finished = true;
                 return Poll::Ready(Some(Err(compacted)));
             }
-            watcher.is_over = is_closed && watcher.pending.is_empty();
+            watcher.is_finished = is_closed && watcher.pending.is_empty();
         }
         match watcher.pending.pop_front() {
             Some(event) => Poll::Ready(Some(Ok(event))),
-            None if watcher.is_over => Poll::Ready(None),
+            None if watcher.is_finished => Poll::Ready(None),
             None => Poll::Pending,
         }
     }
@@ -199,18 +199,18 @@ impl Stream for Watcher {
 
 impl Watcher {
     /// Has the task woken by the next change, and by the end.
-    fn listen(&mut self, context: &mut Context<'_>) {
+    fn register_waker(&mut self, context: &mut Context<'_>) {
         while self.wake.as_mut().poll(context).is_ready() {
             self.wake.set(self.slot.wake.clone().notified_owned());
         }
-        let _ = self.ended.as_mut().poll(context);
+        let _ = self.on_close.as_mut().poll(context);
     }
 
     /// Moves on through history as far as there is room for what is found.
     fn advance(&mut self) -> Result<(), Error> {
         let core = &self.shared.read().core;
-        if self.position < self.slot.forgotten.load(Ordering::Relaxed) {
-            return Err(Error::Compacted { asked: self.position, oldest: core.compacted() });
+        if self.position < self.slot.compacted.load(Ordering::Relaxed) {
+            return Err(Error::Compacted { requested: self.position, oldest: core.compacted() });
         }
         if self.slot.newest.load(Ordering::Relaxed) <= self.position {
             self.position = core.revision();
@@ -223,6 +223,6 @@ impl Watcher {
 
 impl Drop for Watcher {
     fn drop(&mut self) {
-        self.shared.change().slots.leave(&self.slot.prefix);
+        self.shared.write().slots.unregister(&self.slot.prefix);
     }
 }

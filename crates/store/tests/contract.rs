@@ -46,7 +46,7 @@ macro_rules! contract {
             $(#[tokio::test]
             async fn $name() {
                 super::IS_TIME_REAL.set(true);
-                let cluster = super::server::Cluster::one(&super::ETCD_FLAGS);
+                let cluster = super::server::Cluster::single_member(&super::ETCD_FLAGS);
                 let store = super::Etcd::open(&cluster.options("/stead")).await.unwrap();
                 super::$name(std::sync::Arc::new(store)).await;
             })+
@@ -89,24 +89,24 @@ async fn create(store: &Handle, key: &str, value: &str) -> Revision {
     store.write(write(key, Some(value), Expect::Absent)).await.unwrap()
 }
 
-async fn update(store: &Handle, key: &str, value: &str, at: Revision) -> Revision {
-    store.write(write(key, Some(value), Expect::Revision(at))).await.unwrap()
+async fn update(store: &Handle, key: &str, value: &str, last_revision: Revision) -> Revision {
+    store.write(write(key, Some(value), Expect::Revision(last_revision))).await.unwrap()
 }
 
-async fn delete(store: &Handle, key: &str, at: Revision) -> Revision {
-    store.write(write(key, None, Expect::Revision(at))).await.unwrap()
+async fn delete(store: &Handle, key: &str, last_revision: Revision) -> Revision {
+    store.write(write(key, None, Expect::Revision(last_revision))).await.unwrap()
 }
 
 /// Writes keys that begin so, so often that history has forgotten all that was before.
-async fn forget_history(store: &Handle, key: &str) {
+async fn overflow_history(store: &Handle, key: &str) {
     // Side by side: where each write takes a while, all of them take little longer.
     const KEYS: usize = 100;
     let write_often = async |number| {
-        let (key, mut at) = (format!("{key}{number}"), None);
+        let (key, mut last_revision) = (format!("{key}{number}"), None);
         for _ in 0..=HISTORY_EVENTS / KEYS {
-            let expect = at.map_or(Expect::Absent, Expect::Revision);
-            let late = Write { durability: Durability::Late, ..write(&key, Some(""), expect) };
-            at = Some(store.write(late).await.unwrap());
+            let expect = last_revision.map_or(Expect::Absent, Expect::Revision);
+            let deferred = Write { durability: Durability::Deferred, ..write(&key, Some(""), expect) };
+            last_revision = Some(store.write(deferred).await.unwrap());
         }
     };
     futures::future::join_all((0..KEYS).map(write_often)).await;
@@ -123,11 +123,11 @@ async fn next_event(watch: &mut Watch) -> Arc<Event> {
 
 async fn create_update_delete_check_what_they_expect(store: Handle) {
     let first = create(&store, "/pods/a", "1").await;
-    let there = store.get("/pods/a").await.unwrap().0.unwrap();
-    assert_eq!((&there.value[..], there.revision), (&b"1"[..], first));
+    let stored = store.get("/pods/a").await.unwrap().0.unwrap();
+    assert_eq!((&stored.value[..], stored.revision), (&b"1"[..], first));
 
     let again = store.write(write("/pods/a", Some("x"), Expect::Absent)).await;
-    assert_eq!(again, Err(Error::Exists { key: "/pods/a".into(), current: there }));
+    assert_eq!(again, Err(Error::Exists { key: "/pods/a".into(), current: stored }));
 
     let second = update(&store, "/pods/a", "2", first).await;
     let current = store.get("/pods/a").await.unwrap().0;
@@ -144,21 +144,24 @@ async fn create_update_delete_check_what_they_expect(store: Handle) {
 }
 
 async fn revisions_count_the_writes(store: Handle) {
-    let fresh = store.revision();
-    assert!(fresh > 0, "0 means any revision to Kubernetes' clients");
+    let initial_revision = store.revision();
+    assert!(initial_revision > 0, "0 means any revision to Kubernetes' clients");
     let first = create(&store, "/a", "").await;
     let _ = store.write(write("/a", Some(""), Expect::Absent)).await.unwrap_err();
     let second = create(&store, "/b", "").await;
-    assert_eq!((first, second, store.revision()), (fresh + 1, fresh + 2, fresh + 2));
+    assert_eq!(
+        (first, second, store.revision()),
+        (initial_revision + 1, initial_revision + 2, initial_revision + 2)
+    );
 }
 
 async fn deleting_nothing_is_a_conflict(store: Handle) {
-    let fresh = store.revision();
+    let initial_revision = store.revision();
     for expect in [Expect::Absent, Expect::Revision(1)] {
-        let nothing = store.write(write("/a", None, expect)).await;
-        assert_eq!(nothing, Err(Error::Conflict { key: "/a".into(), current: None }));
+        let result = store.write(write("/a", None, expect)).await;
+        assert_eq!(result, Err(Error::Conflict { key: "/a".into(), current: None }));
     }
-    assert_eq!(store.revision(), fresh);
+    assert_eq!(store.revision(), initial_revision);
 }
 
 async fn listing_is_by_key_and_in_pages(store: Handle) {
@@ -223,15 +226,15 @@ async fn watch_tells_the_value_before(store: Handle) {
     let first = create(&store, "/p/a", "1").await;
     let second = update(&store, "/p/a", "2", first).await;
     delete(&store, "/p/a", second).await;
-    let mut told = Vec::new();
+    let mut changes = Vec::new();
     for _ in 0..3 {
         let event = next_event(&mut watch).await;
         assert_eq!(event.key(), "/p/a");
         let text = |value: &store::Versioned| String::from_utf8(value.value.to_vec()).unwrap();
-        told.push((event.previous.as_ref().map(text), event.current.as_ref().map(text)));
+        changes.push((event.previous.as_ref().map(text), event.current.as_ref().map(text)));
     }
     let text = |text: &str| Some(text.to_owned());
-    assert_eq!(told, [(None, text("1")), (text("1"), text("2")), (text("2"), None)]);
+    assert_eq!(changes, [(None, text("1")), (text("1"), text("2")), (text("2"), None)]);
 }
 
 async fn watch_keeps_to_its_prefix(store: Handle) {
@@ -251,9 +254,9 @@ async fn watch_from_any_revision_has_no_gap_and_no_double(store: Handle) {
         .map(|writer| {
             let store = store.clone();
             tokio::spawn(async move {
-                let mut at = create(&store, &format!("/p/{writer}"), "").await;
+                let mut last_revision = create(&store, &format!("/p/{writer}"), "").await;
                 for _ in 0..30 {
-                    at = update(&store, &format!("/p/{writer}"), "", at).await;
+                    last_revision = update(&store, &format!("/p/{writer}"), "", last_revision).await;
                     tokio::task::yield_now().await;
                 }
             })
@@ -282,9 +285,9 @@ async fn what_is_acknowledged_is_ready_in_watches(store: Handle) {
     let mut watch = store.watch("/p/", store.revision()).unwrap();
     for key in ["/q/a", "/p/a", "/q/b", "/p/b", "/q/c"] {
         let written = create(&store, key, "").await;
-        let told = key.starts_with("/p/").then_some(written);
+        let expected = key.starts_with("/p/").then_some(written);
         let ready = watch.next().now_or_never();
-        assert_eq!(ready.map(|item| item.unwrap().unwrap().revision), told);
+        assert_eq!(ready.map(|item| item.unwrap().unwrap().revision), expected);
     }
 }
 
@@ -293,55 +296,55 @@ async fn what_is_acknowledged_is_ready_for_a_task_that_has_done_much(store: Hand
     let mut watch = store.watch("/p/", store.revision()).unwrap();
     assert!(watch.next().now_or_never().is_none());
     let written = create(&store, "/p/a", "").await;
-    let (work, mut to_do) = tokio::sync::mpsc::unbounded_channel();
-    (0..1000).for_each(|n| work.send(n).unwrap());
-    while to_do.recv().now_or_never().is_some() {}
-    assert!(!to_do.is_empty(), "the task has done all it may");
+    let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel();
+    (0..1000).for_each(|n| sender.send(n).unwrap());
+    while receiver.recv().now_or_never().is_some() {}
+    assert!(!receiver.is_empty(), "the task has done all it may");
     assert_eq!(watch.next().now_or_never().unwrap().unwrap().unwrap().revision, written);
 }
 
 /// Counts how often it is woken.
 #[derive(Default)]
-struct Woken(AtomicU32);
+struct WakeCounter(AtomicU32);
 
-impl ArcWake for Woken {
+impl ArcWake for WakeCounter {
     fn wake_by_ref(this: &Arc<Self>) {
         this.0.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 async fn quiet_watch_sleeps(store: Handle) {
-    let woken = Arc::new(Woken::default());
+    let wake_counter = Arc::new(WakeCounter::default());
     let mut quiet = store.watch("/p/", store.revision()).unwrap();
-    let waker = futures::task::waker(Arc::clone(&woken));
+    let waker = futures::task::waker(Arc::clone(&wake_counter));
     assert!(quiet.poll_next_unpin(&mut Context::from_waker(&waker)).is_pending());
     for key in ["/q/a", "/q/b", "/q/c"] {
         create(&store, key, "").await;
         if !IS_TIME_REAL.get() {
             tokio::time::advance(Duration::from_secs(60)).await;
         }
-        assert_eq!(woken.0.load(Ordering::Relaxed), 0);
+        assert_eq!(wake_counter.0.load(Ordering::Relaxed), 0);
     }
     create(&store, "/p/a", "").await;
     // The watch is woken when that is answered, and before the next write.
     create(&store, "/q/d", "").await;
-    assert_eq!(woken.0.load(Ordering::Relaxed), 1);
+    assert_eq!(wake_counter.0.load(Ordering::Relaxed), 1);
 }
 
 async fn future_revisions_are_refused(store: Handle) {
     let newest = create(&store, "/p/a", "").await;
-    let refusal = Error::Future { asked: newest + 1, newest };
-    assert_eq!(store.list("/p/", None, 0, Some(newest + 1)).await.unwrap_err(), refusal);
-    assert_eq!(store.watch("/p/", newest + 1).err(), Some(refusal));
+    let expected_error = Error::Future { requested: newest + 1, newest };
+    assert_eq!(store.list("/p/", None, 0, Some(newest + 1)).await.unwrap_err(), expected_error);
+    assert_eq!(store.watch("/p/", newest + 1).err(), Some(expected_error));
 }
 
 async fn forgotten_revisions_are_refused(store: Handle) {
     let old = create(&store, "/p/a", "").await;
-    forget_history(&store, "/q/x").await;
-    let Err(Error::Compacted { asked, oldest }) = store.list("/p/", None, 0, Some(old)).await else {
+    overflow_history(&store, "/q/x").await;
+    let Err(Error::Compacted { requested, oldest }) = store.list("/p/", None, 0, Some(old)).await else {
         panic!("{old} is out of history");
     };
-    assert_eq!(asked, old);
+    assert_eq!(requested, old);
     assert!(matches!(store.watch("/p/", old), Err(Error::Compacted { .. })));
     assert!(store.watch("/p/", oldest).is_ok());
     assert_eq!(store.list("/p/", None, 0, Some(oldest)).await.unwrap().items.len(), 1);
@@ -350,37 +353,37 @@ async fn forgotten_revisions_are_refused(store: Handle) {
 async fn large_values_are_forgotten_sooner(store: Handle) {
     let large = "x".repeat(HISTORY_BYTES / 4);
     let first = create(&store, "/p/a", &large).await;
-    let mut at = first;
+    let mut last_revision = first;
     for _ in 0..6 {
-        at = update(&store, "/p/a", &large, at).await;
+        last_revision = update(&store, "/p/a", &large, last_revision).await;
     }
     // Four replaced values fit: those of the last four writes.
-    let oldest = at - 4;
-    let refusal = Error::Compacted { asked: first, oldest };
-    assert_eq!(store.watch("/p/", first).err(), Some(refusal));
+    let oldest = last_revision - 4;
+    let expected_error = Error::Compacted { requested: first, oldest };
+    assert_eq!(store.watch("/p/", first).err(), Some(expected_error));
     assert!(store.watch("/p/", oldest).is_ok());
 }
 
 async fn watch_that_falls_behind_ends(store: Handle) {
     let mut slow = store.watch("/p/", store.revision()).unwrap();
     create(&store, "/p/a", "").await;
-    forget_history(&store, "/p/x").await;
+    overflow_history(&store, "/p/x").await;
     assert!(matches!(slow.next().await, Some(Err(Error::Compacted { .. }))));
     assert!(slow.next().await.is_none());
 }
 
 async fn quiet_watch_outlives_the_history(store: Handle) {
     let mut quiet = store.watch("/p/", store.revision()).unwrap();
-    forget_history(&store, "/q/x").await;
-    let made = create(&store, "/p/a", "").await;
+    overflow_history(&store, "/q/x").await;
+    let created = create(&store, "/p/a", "").await;
     // It never looked, and missed nothing all the same: only this change is under its prefix.
-    assert_eq!(next_event(&mut quiet).await.revision, made);
+    assert_eq!(next_event(&mut quiet).await.revision, created);
 }
 
 async fn late_writes_are_seen_in_order(store: Handle) {
     let mut watch = store.watch("/p/", store.revision()).unwrap();
     let writes = (0..200).map(|i| {
-        let durability = if i % 3 == 0 { Durability::Sync } else { Durability::Late };
+        let durability = if i % 3 == 0 { Durability::Sync } else { Durability::Deferred };
         store.write(Write { durability, ..write(&format!("/p/{i}"), Some(""), Expect::Absent) })
     });
     let mut revisions = futures::future::try_join_all(writes).await.unwrap();
@@ -415,9 +418,9 @@ async fn concurrent_updates_lose_nothing(store: Handle) {
 
 async fn watch_ends_with_the_store(store: Handle) {
     let mut watch = store.watch("/p/", store.revision()).unwrap();
-    let made = create(&store, "/p/a", "").await;
+    let created = create(&store, "/p/a", "").await;
     drop(store);
-    assert_eq!(next_event(&mut watch).await.revision, made);
+    assert_eq!(next_event(&mut watch).await.revision, created);
     let rest: Vec<_> = watch.collect().await;
     assert!(rest.is_empty(), "{rest:?}");
 }
@@ -440,8 +443,8 @@ mod model {
     fn op() -> impl Strategy<Value = Op> {
         prop_oneof![
             8 => (0u8..6, proptest::option::of(any::<u8>()), proptest::bool::weighted(0.9), any::<bool>())
-                .prop_map(|(key, value, right, late)| Op::Write(key, value, right, late)),
-            2 => (0u64..12, 1usize..5).prop_map(|(back, size)| Op::List(back, size)),
+                .prop_map(|(key, value, precondition_holds, deferred)| Op::Write(key, value, precondition_holds, deferred)),
+            2 => (0u64..12, 1usize..5).prop_map(|(revisions_back, size)| Op::List(revisions_back, size)),
             1 => Just(Op::Flush),
             1 => Just(Op::Reopen),
         ]
@@ -449,7 +452,7 @@ mod model {
 
     type Map = BTreeMap<String, (Vec<u8>, Revision)>;
 
-    async fn listed(store: &Handle, size: usize, revision: Revision) -> Map {
+    async fn list_all_pages(store: &Handle, size: usize, revision: Revision) -> Map {
         let mut all = Map::new();
         let mut after: Option<Arc<str>> = None;
         loop {
@@ -468,25 +471,25 @@ mod model {
         // The map as of every revision that can be asked for.
         let mut history = BTreeMap::from([(store.revision(), Map::new())]);
         for op in ops {
-            let (newest, now) = history.last_key_value().map(|(r, m)| (*r, m.clone())).unwrap();
+            let (newest, latest_map) = history.last_key_value().map(|(r, m)| (*r, m.clone())).unwrap();
             match op {
-                Op::Write(key, value, right, late) => {
+                Op::Write(key, value, precondition_holds, deferred) => {
                     let key = format!("/m/{key}");
-                    let current = now.get(&key).map(|(_, revision)| *revision);
-                    let expect = match (current, right) {
+                    let current = latest_map.get(&key).map(|(_, revision)| *revision);
+                    let expect = match (current, precondition_holds) {
                         (None, true) => Expect::Absent,
                         (Some(revision), true) => Expect::Revision(revision),
                         (None, false) => Expect::Revision(newest),
                         (Some(revision), false) => Expect::Revision(revision - 1),
                     };
-                    let durability = if late { Durability::Late } else { Durability::Sync };
+                    let durability = if deferred { Durability::Deferred } else { Durability::Sync };
                     let bytes = value.map(|value| Bytes::from(vec![value]));
                     let result =
                         store.write(Write { key: (*key).into(), value: bytes, expect, durability }).await;
-                    let possible = right && (value.is_some() || current.is_some());
-                    assert_eq!(result.as_ref().ok(), possible.then_some(&(newest + 1)));
-                    if possible {
-                        let mut next = now;
+                    let should_succeed = precondition_holds && (value.is_some() || current.is_some());
+                    assert_eq!(result.as_ref().ok(), should_succeed.then_some(&(newest + 1)));
+                    if should_succeed {
+                        let mut next = latest_map;
                         match value {
                             Some(value) => next.insert(key, (vec![value], newest + 1)),
                             None => next.remove(&key),
@@ -494,9 +497,10 @@ mod model {
                         history.insert(newest + 1, next);
                     }
                 }
-                Op::List(back, size) => {
-                    let (revision, then) = history.range(newest.saturating_sub(back)..).next().unwrap();
-                    assert_eq!(&listed(&store, size, *revision).await, then);
+                Op::List(revisions_back, size) => {
+                    let (revision, expected_map) =
+                        history.range(newest.saturating_sub(revisions_back)..).next().unwrap();
+                    assert_eq!(&list_all_pages(&store, size, *revision).await, expected_map);
                 }
                 Op::Flush => store.flush().await.unwrap(),
                 Op::Reopen if reopens => {
@@ -508,8 +512,8 @@ mod model {
                 Op::Reopen => {}
             }
         }
-        let (newest, now) = history.pop_last().unwrap();
-        assert_eq!(listed(&store, 3, newest).await, now);
+        let (newest, latest_map) = history.pop_last().unwrap();
+        assert_eq!(list_all_pages(&store, 3, newest).await, latest_map);
     }
 
     fn block_on(future: impl Future<Output = ()>) {
@@ -526,25 +530,25 @@ mod model {
 
         #[test]
         fn embedded_behaves_as_a_numbered_map(ops in proptest::collection::vec(op(), 1..60)) {
-            let folder = tempfile::tempdir().unwrap();
-            let open = async || Embedded::open(folder.path().join("state.redb")).unwrap() as Handle;
+            let dir = tempfile::tempdir().unwrap();
+            let open = async || Embedded::open(dir.path().join("state.redb")).unwrap() as Handle;
             block_on(run(open, true, ops));
         }
     }
 
     #[test]
-    fn etcd_behaves_as_a_numbered_map() {
-        let cluster = server::Cluster::one(&[]);
+    fn etcd_matches_versioned_map_model() {
+        let cluster = server::Cluster::single_member(&[]);
         let cases = Cell::new(0);
         let config = ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(64) };
         let mut runner = proptest::test_runner::TestRunner::new(config);
-        let ran = runner.run(&proptest::collection::vec(op(), 1..60), |ops| {
+        let result = runner.run(&proptest::collection::vec(op(), 1..60), |ops| {
             // Each has a state of its own in the same etcd.
-            let state = cluster.options(&format!("/{}", cases.replace(cases.get() + 1)));
-            let open = async || Arc::new(Etcd::open(&state).await.unwrap()) as Handle;
+            let options = cluster.options(&format!("/{}", cases.replace(cases.get() + 1)));
+            let open = async || Arc::new(Etcd::open(&options).await.unwrap()) as Handle;
             block_on(run(open, false, ops));
             Ok(())
         });
-        ran.unwrap();
+        result.unwrap();
     }
 }

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 use server::Cluster;
 
 /// Longer than anything here may take.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 fn candidate(name: &str) -> Candidate {
     Candidate { name: name.to_owned(), address: format!("{name}:6443") }
@@ -30,8 +30,8 @@ async fn server(options: &EtcdOptions, name: &str, endpoints: Vec<Endpoint>) -> 
     (election, options)
 }
 
-async fn lead(election: &Election) -> Term {
-    timeout(PATIENCE, election.lead()).await.expect("it leads in time").unwrap()
+async fn acquire_leadership(election: &Election) -> Term {
+    timeout(TEST_TIMEOUT, election.campaign()).await.expect("it leads in time").unwrap()
 }
 
 fn put(key: &str, value: &'static str, expect: Expect) -> Write {
@@ -39,94 +39,94 @@ fn put(key: &str, value: &'static str, expect: Expect) -> Write {
 }
 
 #[tokio::test]
-async fn one_leads_until_it_resigns_or_is_silent() {
-    let cluster = Cluster::one(&[]);
+async fn leadership_lasts_until_resignation_or_lease_expiry() {
+    let cluster = Cluster::single_member(&[]);
     let options = cluster.options("/stead");
     let (a, _) = server(&options, "a", cluster.endpoints()).await;
     let (b, _) = server(&options, "b", cluster.endpoints()).await;
-    let first = lead(&a).await;
-    let alone = Etcd::open(&options).await.err().expect("refused");
-    assert!(matches!(alone, OpenEtcdError::NotLeading), "{alone}");
+    let first = acquire_leadership(&a).await;
+    let standalone_error = Etcd::open(&options).await.err().expect("refused");
+    assert!(matches!(standalone_error, OpenEtcdError::NotLeading), "{standalone_error}");
     let store = Etcd::open_for(&options, &first).await.unwrap();
-    let made = store.write(put("/a", "1", Expect::Absent)).await.unwrap();
+    let created = store.write(put("/a", "1", Expect::Absent)).await.unwrap();
     let mut leader = b.leader();
-    timeout(PATIENCE, leader.wait_for(|leader| *leader == Some(candidate("a")))).await.unwrap().unwrap();
+    timeout(TEST_TIMEOUT, leader.wait_for(|leader| *leader == Some(candidate("a")))).await.unwrap().unwrap();
 
     // Whoever resigns is followed at once.
-    let waiting = tokio::spawn(async move { (lead(&b).await, b) });
+    let waiting = tokio::spawn(async move { (acquire_leadership(&b).await, b) });
     tokio::task::yield_now().await;
     let resigned = Instant::now();
     first.resign().await;
     let (second, b) = waiting.await.unwrap();
     assert!(resigned.elapsed() < Duration::from_secs(1), "it took {:?}", resigned.elapsed());
-    timeout(PATIENCE, store.taken()).await.expect("the first one hears of it");
+    timeout(TEST_TIMEOUT, store.ownership_lost()).await.expect("the first one hears of it");
     assert!(matches!(store.get("/a").await, Err(Error::NotLeading)), "it reads no more");
     let next = Etcd::open_for(&options, &second).await.unwrap();
-    assert_eq!(next.get("/a").await.unwrap().0.unwrap().revision, made);
+    assert_eq!(next.get("/a").await.unwrap().0.unwrap().revision, created);
 
     // As if it was killed: nobody says that it is gone. Started again, it would lead at once.
     drop(second);
-    let silent = Instant::now();
-    let third = lead(&b).await;
-    assert!(silent.elapsed() < Duration::from_secs(1), "it took {:?}", silent.elapsed());
+    let crashed_at = Instant::now();
+    let third = acquire_leadership(&b).await;
+    assert!(crashed_at.elapsed() < Duration::from_secs(1), "it took {:?}", crashed_at.elapsed());
     drop((third, b));
-    let silent = Instant::now();
-    let fourth = lead(&a).await;
-    let took = silent.elapsed();
-    assert!(took > Duration::from_secs(1) && took < Duration::from_secs(4), "it took {took:?}");
+    let crashed_at = Instant::now();
+    let fourth = acquire_leadership(&a).await;
+    let elapsed = crashed_at.elapsed();
+    assert!(elapsed > Duration::from_secs(1) && elapsed < Duration::from_secs(4), "it took {elapsed:?}");
 
     // One that was removed leads no more.
     fourth.resign().await;
-    a.dismiss("a").await.unwrap();
-    let refused = timeout(PATIENCE, a.lead()).await.unwrap().err().expect("refused");
-    assert!(matches!(refused, OpenEtcdError::NotAdmitted { .. }), "{refused}");
+    a.remove_candidate("a").await.unwrap();
+    let error = timeout(TEST_TIMEOUT, a.campaign()).await.unwrap().err().expect("refused");
+    assert!(matches!(error, OpenEtcdError::NotAdmitted { .. }), "{error}");
 }
 
 #[tokio::test]
-async fn a_leader_that_is_cut_off_answers_nobody_before_another_one_leads() {
-    let cluster = Cluster::of(3, &[]);
+async fn partitioned_leader_stops_serving_before_successor_is_elected() {
+    let cluster = Cluster::start(3, &[]);
     let options = cluster.options("/stead");
     let members = cluster.endpoints();
-    let (a, near) = server(&options, "a", members[..1].to_vec()).await;
+    let (a, options_a) = server(&options, "a", members[..1].to_vec()).await;
     let (b, _) = server(&options, "b", members[1..].to_vec()).await;
-    let first = lead(&a).await;
-    let store = Etcd::open_for(&near, &first).await.unwrap();
-    let made = store.write(put("/a", "1", Expect::Absent)).await.unwrap();
+    let first = acquire_leadership(&a).await;
+    let store = Etcd::open_for(&options_a, &first).await.unwrap();
+    let created = store.write(put("/a", "1", Expect::Absent)).await.unwrap();
 
-    let only = Pid::from_raw(cluster.pid(0).cast_signed()).unwrap();
-    kill_process(only, Signal::STOP).unwrap();
-    let second = lead(&b).await;
+    let member_pid = Pid::from_raw(cluster.pid(0).cast_signed()).unwrap();
+    kill_process(member_pid, Signal::STOP).unwrap();
+    let second = acquire_leadership(&b).await;
     assert!(store.get("/a").now_or_never().is_none(), "it does not know whether that is the newest");
     assert!(store.list("/", None, 0, None).now_or_never().is_none());
     let next = Etcd::open_for(&options, &second).await.unwrap();
-    next.write(put("/a", "2", Expect::Revision(made))).await.unwrap();
+    next.write(put("/a", "2", Expect::Revision(created))).await.unwrap();
     // It finds out by itself, or from etcd.
-    timeout(PATIENCE, first.over()).await.expect("it gives up");
-    kill_process(only, Signal::CONT).unwrap();
+    timeout(TEST_TIMEOUT, first.ended()).await.expect("it gives up");
+    kill_process(member_pid, Signal::CONT).unwrap();
     assert!(store.get("/a").await.is_err());
-    assert!(store.write(put("/a", "late", Expect::Revision(made))).await.is_err());
+    assert!(store.write(put("/a", "late", Expect::Revision(created))).await.is_err());
     assert_eq!(next.get("/a").await.unwrap().0.unwrap().value, "2");
 }
 
 #[tokio::test]
-async fn a_leader_outlives_that_of_etcd() {
-    let mut cluster = Cluster::of(3, &[]);
+async fn leader_survives_etcd_leader_failover() {
+    let mut cluster = Cluster::start(3, &[]);
     let options = cluster.options("/stead");
     let (a, _) = server(&options, "a", cluster.endpoints()).await;
     let (_b, _) = server(&options, "b", cluster.endpoints()).await;
-    let term = lead(&a).await;
+    let term = acquire_leadership(&a).await;
     let store = Etcd::open_for(&options, &term).await.unwrap();
-    let mut at = store.write(put("/a", "0", Expect::Absent)).await.unwrap();
+    let mut revision = store.write(put("/a", "0", Expect::Absent)).await.unwrap();
     // One of them leads.
-    for lost in 0..3 {
-        cluster.kill(lost);
-        at = store.write(put("/a", "next", Expect::Revision(at))).await.unwrap();
-        let (held, _) = timeout(PATIENCE, store.get("/a")).await.unwrap().unwrap();
-        assert_eq!(held.map(|held| held.revision), Some(at));
-        cluster.revive(lost);
+    for member in 0..3 {
+        cluster.kill(member);
+        revision = store.write(put("/a", "next", Expect::Revision(revision))).await.unwrap();
+        let (stored, _) = timeout(TEST_TIMEOUT, store.get("/a")).await.unwrap().unwrap();
+        assert_eq!(stored.map(|stored| stored.revision), Some(revision));
+        cluster.restart(member);
         let revived =
-            EtcdOptions { endpoints: vec![cluster.endpoints().remove(lost)].into(), ..options.clone() };
-        assert!(Etcd::is_held(&revived).await.unwrap(), "it is back");
+            EtcdOptions { endpoints: vec![cluster.endpoints().remove(member)].into(), ..options.clone() };
+        assert!(Etcd::exists(&revived).await.unwrap(), "it is back");
     }
-    assert!(term.over().now_or_never().is_none());
+    assert!(term.ended().now_or_never().is_none());
 }

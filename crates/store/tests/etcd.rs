@@ -19,78 +19,87 @@ use tokio::time::{Instant, timeout};
 use server::Cluster;
 
 /// A key is created, or replaced where its revision is given.
-fn put(key: &str, value: impl Into<Bytes>, at: Option<Revision>) -> Write {
-    let expect = at.map_or(Expect::Absent, Expect::Revision);
+fn put(key: &str, value: impl Into<Bytes>, last_revision: Option<Revision>) -> Write {
+    let expect = last_revision.map_or(Expect::Absent, Expect::Revision);
     Write { key: key.into(), value: Some(value.into()), expect, durability: Durability::Sync }
 }
 
-fn deletion(key: &str, at: Revision) -> Write {
-    Write { key: key.into(), value: None, expect: Expect::Revision(at), durability: Durability::Sync }
+fn deletion(key: &str, last_revision: Revision) -> Write {
+    Write {
+        key: key.into(),
+        value: None,
+        expect: Expect::Revision(last_revision),
+        durability: Durability::Sync,
+    }
 }
 
-/// Writes numbers to one key until `enough`, and answers with the revisions: one that is acknowledged is never lost and
-/// never made twice, whatever becomes of the member that was asked.
-async fn count_on(store: &Etcd, key: &str, mut enough: impl FnMut(usize) -> bool) -> Vec<Revision> {
-    let mut made = vec![store.write(put(key, "0", None)).await.unwrap()];
-    while !enough(made.len()) {
-        let next = made.len().to_string();
-        made.push(store.write(put(key, next, made.last().copied())).await.unwrap());
+/// Writes numbers to one key until `is_done`, and answers with the revisions: one that is acknowledged is never lost
+/// and never made twice, whatever becomes of the member that was asked.
+async fn write_counter(store: &Etcd, key: &str, mut is_done: impl FnMut(usize) -> bool) -> Vec<Revision> {
+    let mut committed = vec![store.write(put(key, "0", None)).await.unwrap()];
+    while !is_done(committed.len()) {
+        let next = committed.len().to_string();
+        committed.push(store.write(put(key, next, committed.last().copied())).await.unwrap());
     }
-    made
+    committed
 }
 
 /// Every write is told once, in its order.
-async fn assert_told(store: &Etcd, since: Revision, made: &[Revision]) {
-    let told = store.watch("/", since).unwrap().take(made.len()).map(|event| event.unwrap().revision);
-    assert_eq!(told.collect::<Vec<_>>().await, made);
+async fn assert_watch_delivers(store: &Etcd, since: Revision, committed: &[Revision]) {
+    let delivered =
+        store.watch("/", since).unwrap().take(committed.len()).map(|event| event.unwrap().revision);
+    assert_eq!(delivered.collect::<Vec<_>>().await, committed);
 }
 
 #[tokio::test]
-async fn a_state_outlives_its_process_and_has_one_at_a_time() {
-    let cluster = Cluster::one(&[]);
+async fn state_survives_restart_and_has_a_single_owner() {
+    let cluster = Cluster::single_member(&[]);
     let options = cluster.options("/stead");
     let first = Etcd::open(&options).await.unwrap();
-    let made = first.write(put("/a", "1", None)).await.unwrap();
-    let mut watch = first.watch("/", made).unwrap();
+    let committed = first.write(put("/a", "1", None)).await.unwrap();
+    let mut watch = first.watch("/", committed).unwrap();
 
     // The same stead after a crash of which its old process knows nothing.
     let second = Etcd::open(&options).await.unwrap();
-    timeout(Duration::from_secs(5), first.taken()).await.expect("it hears of the other");
+    timeout(Duration::from_secs(5), first.ownership_lost()).await.expect("it hears of the other");
     assert!(watch.next().await.is_none(), "its watches have ended");
-    let late = first.write(put("/a", "late", Some(made))).await.unwrap_err();
-    assert_eq!(late, Error::Backend("another stead uses the state in etcd now".into()));
-    let (held, newest) = second.get("/a").await.unwrap();
-    assert_eq!(held.map(|held| (held.value, held.revision)), Some(("1".into(), made)));
-    assert!(newest > made);
+    let stale_write_error = first.write(put("/a", "late", Some(committed))).await.unwrap_err();
+    assert_eq!(stale_write_error, Error::Backend("another stead uses the state in etcd now".into()));
+    let (stored, newest) = second.get("/a").await.unwrap();
+    assert_eq!(stored.map(|stored| (stored.value, stored.revision)), Some(("1".into(), committed)));
+    assert!(newest > committed);
 
-    let other = EtcdOptions { holder: "another".into(), place: "elsewhere".into(), ..options.clone() };
-    let Err(refusal) = Etcd::open(&other).await else { panic!("it is somebody's") };
-    assert!(refusal.to_string().contains("the state of the stead in a test"), "{refusal}");
-    let beside = Etcd::open(&EtcdOptions { prefix: "/beside".into(), ..other }).await.unwrap();
-    assert!(beside.list("/", None, 0, None).await.unwrap().items.is_empty());
-    second.write(put("/a", "2", Some(made))).await.unwrap();
+    let other = EtcdOptions { holder: "another".into(), location: "elsewhere".into(), ..options.clone() };
+    let Err(rejection) = Etcd::open(&other).await else { panic!("it is somebody's") };
+    assert!(rejection.to_string().contains("the state of the stead in a test"), "{rejection}");
+    let other_store = Etcd::open(&EtcdOptions { prefix: "/beside".into(), ..other }).await.unwrap();
+    assert!(other_store.list("/", None, 0, None).await.unwrap().items.is_empty());
+    second.write(put("/a", "2", Some(committed))).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_state_that_comes_from_elsewhere_counts_on_once_it_is_whole() {
-    let cluster = Cluster::one(&[]);
+async fn imported_state_continues_revisions_once_complete() {
+    let cluster = Cluster::single_member(&[]);
     let options = cluster.options("/stead");
     let before = 5_000_000;
-    let cut_short = Etcd::begin_after(&options, before).await.unwrap();
-    cut_short.write(put("/left-over", "", None)).await.unwrap();
-    drop(cut_short);
+    let interrupted = Etcd::create_after(&options, before).await.unwrap();
+    interrupted.write(put("/left-over", "", None)).await.unwrap();
+    drop(interrupted);
     assert!(matches!(Etcd::open(&options).await, Err(OpenEtcdError::Unfinished)));
 
-    let filled = Etcd::begin_after(&options, before).await.unwrap();
-    let made = filled.write(put("/a", "1", None)).await.unwrap();
-    assert!(made > before);
-    filled.complete().await.unwrap();
-    assert!(matches!(Etcd::begin_after(&options, 1).await, Err(OpenEtcdError::InUse { .. })));
+    let imported = Etcd::create_after(&options, before).await.unwrap();
+    let committed = imported.write(put("/a", "1", None)).await.unwrap();
+    assert!(committed > before);
+    imported.complete().await.unwrap();
+    assert!(matches!(Etcd::create_after(&options, 1).await, Err(OpenEtcdError::InUse { .. })));
     let store = Etcd::open(&options).await.unwrap();
-    let held = store.list("/", None, 0, None).await.unwrap().items;
-    assert_eq!(held.iter().map(|held| (&*held.key, held.revision)).collect::<Vec<_>>(), [("/a", made)]);
-    let next = store.write(put("/a", "2", Some(made))).await.unwrap();
-    assert!(next > made && store.revision() == next);
+    let stored = store.list("/", None, 0, None).await.unwrap().items;
+    assert_eq!(
+        stored.iter().map(|stored| (&*stored.key, stored.revision)).collect::<Vec<_>>(),
+        [("/a", committed)]
+    );
+    let next = store.write(put("/a", "2", Some(committed))).await.unwrap();
+    assert!(next > committed && store.revision() == next);
     drop(store);
 
     Etcd::remove(&options).await.unwrap();
@@ -98,120 +107,120 @@ async fn a_state_that_comes_from_elsewhere_counts_on_once_it_is_whole() {
 }
 
 #[tokio::test]
-async fn no_write_is_lost_or_made_twice_when_the_leader_is() {
-    let mut cluster = Cluster::of(3, &[]);
+async fn leader_failure_loses_and_duplicates_no_write() {
+    let mut cluster = Cluster::start(3, &[]);
     let store = Etcd::open(&cluster.options("/stead")).await.unwrap();
     let since = store.revision();
     let mut longest = Duration::ZERO;
     let mut last = Instant::now();
-    let made = count_on(&store, "/n", |made| {
+    let committed = write_counter(&store, "/n", |committed| {
         longest = longest.max(last.elapsed());
         // One of the three leads; each is lost once.
-        if made % 50 == 0 && made < 200 {
-            let lost = made / 50 - 1;
+        if committed % 50 == 0 && committed < 200 {
+            let lost = committed / 50 - 1;
             cluster.kill(lost);
             if lost > 0 {
-                cluster.revive(lost - 1);
+                cluster.restart(lost - 1);
             }
         }
         last = Instant::now();
-        made == 250
+        committed == 250
     })
     .await;
     assert!(longest < Duration::from_secs(8), "a write waited for {longest:?}");
-    assert_told(&store, since, &made).await;
+    assert_watch_delivers(&store, since, &committed).await;
     let reopened = Etcd::open(&cluster.options("/stead")).await.unwrap();
     assert_eq!(reopened.get("/n").await.unwrap().0.unwrap().value, "249");
 }
 
 #[tokio::test]
-async fn a_member_that_hangs_is_left_for_another_one() {
-    let cluster = Cluster::of(3, &[]);
+async fn client_fails_over_from_hung_member() {
+    let cluster = Cluster::start(3, &[]);
     let store = Etcd::open(&cluster.options("/stead")).await.unwrap();
     let since = store.revision();
     // The first is the one that is asked.
     let first = Pid::from_raw(cluster.pid(0).cast_signed()).unwrap();
-    let made = count_on(&store, "/n", |made| {
-        if made == 10 {
+    let committed = write_counter(&store, "/n", |committed| {
+        if committed == 10 {
             kill_process(first, Signal::STOP).unwrap();
         }
-        made == 20
+        committed == 20
     })
     .await;
-    assert_told(&store, since, &made).await;
+    assert_watch_delivers(&store, since, &committed).await;
     kill_process(first, Signal::CONT).unwrap();
 }
 
 #[tokio::test]
-async fn while_nobody_answers_reads_go_on_and_writes_fail_in_words() {
-    let mut cluster = Cluster::one(&[]);
+async fn during_outage_reads_succeed_and_writes_fail_clearly() {
+    let mut cluster = Cluster::single_member(&[]);
     let store = Etcd::open(&cluster.options("/stead")).await.unwrap();
-    let made = store.write(put("/a", "1", None)).await.unwrap();
+    let committed = store.write(put("/a", "1", None)).await.unwrap();
     cluster.kill(0);
-    let refusal = store.write(put("/a", "2", Some(made))).await.unwrap_err().to_string();
-    assert!(refusal.contains("-client:0 did not take it: "), "{refusal}");
+    let rejection = store.write(put("/a", "2", Some(committed))).await.unwrap_err().to_string();
+    assert!(rejection.contains("-client:0 did not take it: "), "{rejection}");
     assert_eq!(store.get("/a").await.unwrap().0.unwrap().value, "1");
-    cluster.revive(0);
-    let next = store.write(put("/a", "2", Some(made))).await.unwrap();
-    assert_told(&store, made, &[next]).await;
+    cluster.restart(0);
+    let next = store.write(put("/a", "2", Some(committed))).await.unwrap();
+    assert_watch_delivers(&store, committed, &[next]).await;
 }
 
 #[tokio::test]
-async fn a_full_database_is_emptied_of_its_history_and_then_says_what_to_do() {
-    let mut cluster = Cluster::one(&["--quota-backend-bytes=20000000"]);
+async fn full_database_is_compacted_then_error_suggests_fix() {
+    let mut cluster = Cluster::single_member(&["--quota-backend-bytes=20000000"]);
     let store = Etcd::open(&cluster.options("/stead")).await.unwrap();
     let quiet = Etcd::open(&cluster.options("/quiet")).await.unwrap();
-    let kept = quiet.write(put("/a", "1", None)).await.unwrap();
+    let quiet_revision = quiet.write(put("/a", "1", None)).await.unwrap();
     let large = vec![b'x'; 1 << 20];
     // More than fits, all but the last of it history.
-    let mut at = None;
+    let mut last_revision = None;
     for _ in 0..30 {
-        let written = store.write(put("/a", large.clone(), at)).await;
-        at = Some(written.unwrap_or_else(|error| panic!("{error}")));
+        let written = store.write(put("/a", large.clone(), last_revision)).await;
+        last_revision = Some(written.unwrap_or_else(|error| panic!("{error}")));
     }
     // Others that were away while it was forgotten have missed nothing of theirs.
-    let mut watch = quiet.watch("/", kept).unwrap();
+    let mut watch = quiet.watch("/", quiet_revision).unwrap();
     cluster.kill(0);
-    cluster.revive(0);
-    let next = quiet.write(put("/a", "2", Some(kept))).await.unwrap();
+    cluster.restart(0);
+    let next = quiet.write(put("/a", "2", Some(quiet_revision))).await.unwrap();
     assert_eq!(watch.next().await.unwrap().unwrap().revision, next);
 
-    let mut held = Vec::new();
-    let refusal = loop {
-        let key = format!("/b/{}", held.len());
+    let mut stored = Vec::new();
+    let rejection = loop {
+        let key = format!("/b/{}", stored.len());
         match store.write(put(&key, large.clone(), None)).await {
-            Ok(revision) => held.push((key, revision)),
-            Err(refusal) => break refusal.to_string(),
+            Ok(revision) => stored.push((key, revision)),
+            Err(rejection) => break rejection.to_string(),
         }
-        assert!(held.len() < 40, "it takes more than its quota");
+        assert!(stored.len() < 40, "it takes more than its quota");
     };
-    assert!(refusal.contains("delete what is not needed, or start it with a larger --quota-backend-bytes"));
-    let (key, revision) = held.pop().unwrap();
+    assert!(rejection.contains("delete what is not needed, or start it with a larger --quota-backend-bytes"));
+    let (key, revision) = stored.pop().unwrap();
     store.write(deletion(&key, revision)).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_value_over_the_limit_is_refused_at_once() {
-    let cluster = Cluster::one(&[]);
+async fn oversized_value_is_rejected_immediately() {
+    let cluster = Cluster::single_member(&[]);
     let store = Etcd::open(&cluster.options("/stead")).await.unwrap();
     let start = Instant::now();
     // Over the limit of a request, and over that of a message.
     for bytes in [1_600_000, 3_000_000] {
-        let refusal = store.write(put("/a", vec![b'x'; bytes], None)).await;
-        assert_eq!(refusal, Err(Error::TooLarge { key: "/a".into(), bytes }));
+        let rejection = store.write(put("/a", vec![b'x'; bytes], None)).await;
+        assert_eq!(rejection, Err(Error::TooLarge { key: "/a".into(), bytes }));
     }
     assert!(start.elapsed() < Duration::from_secs(2));
 }
 
 /// An authority, and what it vouches for: etcd's certificate and ours.
-fn certificates(folder: &Path) -> TlsFiles {
-    let authority_key = KeyPair::generate().unwrap();
+fn certificates(dir: &Path) -> TlsFiles {
+    let ca_key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new([]).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let authority = params.self_signed(&authority_key).unwrap();
-    let file = |name: &str| folder.join(name);
-    std::fs::write(file("ca.crt"), authority.pem()).unwrap();
-    let issuer = Issuer::new(params, authority_key);
+    let ca = params.self_signed(&ca_key).unwrap();
+    let file = |name: &str| dir.join(name);
+    std::fs::write(file("ca.crt"), ca.pem()).unwrap();
+    let issuer = Issuer::new(params, ca_key);
     for name in ["server", "client"] {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
@@ -220,17 +229,17 @@ fn certificates(folder: &Path) -> TlsFiles {
         std::fs::write(file(&format!("{name}.crt")), params.signed_by(&key, &issuer).unwrap().pem()).unwrap();
         std::fs::write(file(&format!("{name}.key")), key.serialize_pem()).unwrap();
     }
-    let [authority, certificate, key] = ["ca.crt", "client.crt", "client.key"].map(|name| Some(file(name)));
-    TlsFiles { authority, certificate, key }
+    let [ca, certificate, key] = ["ca.crt", "client.crt", "client.key"].map(|name| Some(file(name)));
+    TlsFiles { ca, certificate, key }
 }
 
 #[tokio::test]
-async fn etcd_is_known_by_its_certificate_and_we_by_ours() {
-    let folder = tempfile::tempdir().unwrap();
-    let tls = certificates(folder.path());
+async fn mutual_tls_authenticates_both_sides() {
+    let dir = tempfile::tempdir().unwrap();
+    let tls = certificates(dir.path());
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let url = format!("https://127.0.0.1:{port}");
-    let file = |name: &str| folder.path().join(name).display().to_string();
+    let file = |name: &str| dir.path().join(name).display().to_string();
     let flags = [
         format!("--listen-client-urls={url}"),
         format!("--advertise-client-urls={url}"),
@@ -239,7 +248,7 @@ async fn etcd_is_known_by_its_certificate_and_we_by_ours() {
         format!("--trusted-ca-file={}", file("ca.crt")),
         "--client-cert-auth".to_owned(),
     ];
-    let mut cluster = Cluster::one(&flags.iter().map(String::as_str).collect::<Vec<_>>());
+    let mut cluster = Cluster::single_member(&flags.iter().map(String::as_str).collect::<Vec<_>>());
     let endpoints: Vec<Endpoint> = vec![url.parse().unwrap()];
     let options = EtcdOptions { endpoints: endpoints.into(), tls: tls.clone(), ..cluster.options("/stead") };
     let store: Arc<dyn Store> = Arc::new(Etcd::open(&options).await.unwrap());
@@ -247,19 +256,19 @@ async fn etcd_is_known_by_its_certificate_and_we_by_ours() {
 
     // Renewed files are used for the next connection.
     cluster.kill(0);
-    certificates(folder.path());
-    cluster.revive(0);
+    certificates(dir.path());
+    cluster.restart(0);
     store.write(put("/b", "1", None)).await.unwrap();
 
-    let nobody = TlsFiles { certificate: None, key: None, ..tls.clone() };
-    let stranger = tempfile::tempdir().unwrap();
-    let other = TlsFiles { authority: certificates(stranger.path()).authority, ..tls };
-    for (tls, why) in [(nobody, ""), (other, "invalid peer certificate")] {
-        let refused = Etcd::open(&EtcdOptions { tls, ..options.clone() }).await.err().expect("refused");
-        let words = refused.to_string();
+    let no_client_cert = TlsFiles { certificate: None, key: None, ..tls.clone() };
+    let other_ca_dir = tempfile::tempdir().unwrap();
+    let other = TlsFiles { ca: certificates(other_ca_dir.path()).ca, ..tls };
+    for (tls, expected) in [(no_client_cert, ""), (other, "invalid peer certificate")] {
+        let error = Etcd::open(&EtcdOptions { tls, ..options.clone() }).await.err().expect("refused");
+        let message = error.to_string();
         assert!(
-            words.starts_with(&format!("etcd at {url} does not answer: ")) && words.contains(why),
-            "{words}"
+            message.starts_with(&format!("etcd at {url} does not answer: ")) && message.contains(expected),
+            "{message}"
         );
     }
 }

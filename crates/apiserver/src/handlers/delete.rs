@@ -163,7 +163,7 @@ async fn mark(
 /// the object: on disk is always what was there at one moment, and from there the same follows.
 fn durability(target: &Target, options: &DeleteOptions) -> Durability {
     match options.allow_deferred_sync && target.kind.deferred_status_sync {
-        true => Durability::Late,
+        true => Durability::Deferred,
         false => storage::durability(target.kind, UpdateScope::Main),
     }
 }
@@ -312,7 +312,7 @@ mod tests {
             assert_eq!(send_request(service, "DELETE", &pod_path, none()).await.status(), 200);
             assert_eq!(send_request(controller(), "DELETE", &gone, none()).await.status(), 200);
         }
-        let (now, deferred) = (Durability::Sync, Durability::Late);
+        let (now, deferred) = (Durability::Sync, Durability::Deferred);
         assert_eq!(*store.1.lock().expect("no panic"), [now, deferred, deferred, now, now, deferred]);
     }
 }

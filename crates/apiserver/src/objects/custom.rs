@@ -228,7 +228,7 @@ impl ApiServer {
             self.store().list(&format!("/{group}/{plural}/"), None, 0, None).await.map_err(failed)?;
         for item in remaining.items {
             let deleted =
-                self.write(&item.key, None, Expect::Revision(item.revision), Durability::Late).await;
+                self.write(&item.key, None, Expect::Revision(item.revision), Durability::Deferred).await;
             deleted.map_err(failed)?;
         }
         Ok(())

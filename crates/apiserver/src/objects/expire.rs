@@ -38,7 +38,7 @@ impl ApiServer {
                         value: None,
                         // Seen again meanwhile: then it stays.
                         expect: store::Expect::Revision(item.revision),
-                        durability: store::Durability::Late,
+                        durability: store::Durability::Deferred,
                     };
                     if let Err(error) = self.store().write(write).await {
                         tracing::debug!("{error}");
@@ -68,7 +68,7 @@ mod tests {
             key: key.into(),
             value: Some(object.to_string().into()),
             expect: Expect::Absent,
-            durability: Durability::Late,
+            durability: Durability::Deferred,
         };
         let event = |last: &str| json!({"apiVersion": "v1", "kind": "Event", "lastTimestamp": last});
         let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease"});

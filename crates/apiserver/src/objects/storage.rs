@@ -345,7 +345,7 @@ impl ApiServer {
         let durability = if kind.strategy.has_final_status(new) {
             Durability::Sync
         } else if is_recomputable() {
-            Durability::Late
+            Durability::Deferred
         } else {
             durability(kind, update.scope)
         };
@@ -416,7 +416,7 @@ impl ApiServer {
 /// When a write of this part of an object must be on disk.
 pub(crate) fn durability(kind: &Kind, scope: UpdateScope) -> Durability {
     let is_deferred = kind.ephemeral || (scope == UpdateScope::Status && kind.deferred_status_sync);
-    if is_deferred { Durability::Late } else { Durability::Sync }
+    if is_deferred { Durability::Deferred } else { Durability::Sync }
 }
 
 /// A write replaces the version that it names. "0" asks for any, as upstream has it.
@@ -452,10 +452,10 @@ pub(crate) fn error_status(target: &Target, error: Error) -> Status {
     match error {
         Error::Exists { .. } => Status::already_exists(&resource, &target.name),
         Error::Conflict { .. } => Status::stale(&resource, &target.name),
-        Error::Compacted { asked: requested, oldest } => {
+        Error::Compacted { requested, oldest } => {
             Status::expired(format!("too old resource version: {requested} ({oldest})"))
         }
-        Error::Future { asked: requested, newest } => too_large_version(requested, newest),
+        Error::Future { requested, newest } => too_large_version(requested, newest),
         Error::TooLarge { .. } => Status::new(413, "RequestEntityTooLarge", error.to_string()),
         // Whoever leads then answers.
         Error::NotLeading => with_retry_after(Status::new(503, "ServiceUnavailable", error.to_string()), 1),

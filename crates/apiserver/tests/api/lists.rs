@@ -71,8 +71,12 @@ pub(crate) async fn compact_history(api: &Harness) {
     use store::{Durability, Expect, Store, Write};
     let mut expect = Expect::Absent;
     for _ in 0..store::HISTORY_EVENTS + 10 {
-        let write =
-            Write { key: "/noise".into(), value: Some("{}".into()), expect, durability: Durability::Late };
+        let write = Write {
+            key: "/noise".into(),
+            value: Some("{}".into()),
+            expect,
+            durability: Durability::Deferred,
+        };
         expect = Expect::Revision(api.store.write(write).await.expect("written"));
     }
 }

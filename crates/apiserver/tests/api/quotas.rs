@@ -119,7 +119,7 @@ async fn usage_is_recomputed_after_compaction() {
             key: "/core/other".into(),
             value: Some("{}".into()),
             expect,
-            durability: store::Durability::Late,
+            durability: store::Durability::Deferred,
         };
         expect = store::Expect::Revision(api.store.write(write).await.expect("written"));
     }

@@ -11,7 +11,7 @@ use futures::{StreamExt, TryStreamExt};
 use planner::relocation::Relocation;
 use registry::Catalogue;
 use serde_json::Value;
-use store::{Durability, Embedded, Expect, Sealed, Store, Write};
+use store::{Durability, Embedded, Encrypted, Expect, Store, Write};
 use tokio::runtime::Runtime;
 use volumes::{VolumeSpec, Volumes};
 
@@ -146,10 +146,10 @@ fn restore_volumes(instance: &Instance, contents: &Contents) -> Result<BTreeMap<
 
 /// Makes the store's file with these objects in it. Secrets get a new key.
 async fn populate_store(instance: &Instance, objects: &[Value], revision: u64) -> Result<()> {
-    Embedded::begin_after(instance.state(), revision + REVISION_BUMP)?;
+    Embedded::create_after(instance.state(), revision + REVISION_BUMP)?;
     let database = Embedded::open(instance.state())?;
     let inner = Arc::clone(&database) as Arc<dyn Store>;
-    let store = Sealed::open(inner, registry::encrypted_prefixes(), &instance.encryption_keys()).await?;
+    let store = Encrypted::open(inner, registry::encrypted_prefixes(), &instance.encryption_keys()).await?;
     let store = &store;
     let mut kinds = Catalogue::default();
     for definition in objects.iter().filter(|object| object["kind"] == "CustomResourceDefinition") {
@@ -167,7 +167,7 @@ async fn populate_store(instance: &Instance, objects: &[Value], revision: u64) -
             key: registry::key(kind, object.namespace(), object.name()).into(),
             value: Some(apiserver::encode_for_storage(kind, object)),
             expect: Expect::Absent,
-            durability: Durability::Late,
+            durability: Durability::Deferred,
         })
     });
     let written = futures::stream::iter(writes)

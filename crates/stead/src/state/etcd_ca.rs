@@ -41,7 +41,7 @@ impl MemberTlsFiles {
 
     pub(super) fn for_clients(self) -> TlsFiles {
         let Self { ca, certificate, key } = self;
-        TlsFiles { authority: Some(ca), certificate: Some(certificate), key: Some(key) }
+        TlsFiles { ca: Some(ca), certificate: Some(certificate), key: Some(key) }
     }
 }
 

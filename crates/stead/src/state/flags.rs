@@ -111,7 +111,7 @@ impl EtcdAccess {
             path.as_ref().map(|path| std::path::absolute(path).unwrap_or_else(|_| path.clone()))
         };
         let tls = TlsFiles {
-            authority: absolute(&self.store_cafile),
+            ca: absolute(&self.store_cafile),
             certificate: absolute(&self.store_certfile),
             key: absolute(&self.store_keyfile),
         };

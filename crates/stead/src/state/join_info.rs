@@ -142,7 +142,7 @@ impl TlsContents {
             path.map(read).transpose()
         };
         Ok(Self {
-            ca: read(files.authority.as_ref())?,
+            ca: read(files.ca.as_ref())?,
             certificate: read(files.certificate.as_ref())?,
             key: read(files.key.as_ref())?,
         })
@@ -160,7 +160,7 @@ impl TlsContents {
             Ok(Some(path))
         };
         Ok(TlsFiles {
-            authority: save("ca.crt", &self.ca)?,
+            ca: save("ca.crt", &self.ca)?,
             certificate: save("client.crt", &self.certificate)?,
             key: save("client.key", &self.key)?,
         })

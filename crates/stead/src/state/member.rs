@@ -124,7 +124,7 @@ impl LocalMember {
     pub(super) async fn is_behind(&self, options: &EtcdOptions) -> Result<bool> {
         let MemberState { instance, peers, .. } = &*self.member;
         let list = Members::new(options)?.list().await?;
-        if !list.iter().any(|member| !member.is_learner && member.peers.contains(&peers.peer)) {
+        if !list.iter().any(|member| !member.is_learner && member.peer_urls.contains(&peers.peer)) {
             return Ok(false);
         }
         let endpoints = vec![managed_etcd::endpoint_at(instance, &peers.socket)].into();
@@ -178,8 +178,8 @@ impl MemberState {
         let [only] = list.as_slice() else {
             bail!("the etcd in {} has other members already", self.instance.etcd_data().display());
         };
-        if only.peers != [self.peers.peer.as_str()] {
-            members.relocate(only.id, &self.peers.peer).await?;
+        if only.peer_urls != [self.peers.peer.as_str()] {
+            members.update_peer_url(only.id, &self.peers.peer).await?;
         }
         Ok(only.id)
     }
@@ -214,11 +214,11 @@ impl MemberState {
         let known = StoreRecord::read(&self.instance)?.and_then(|record| record.shared?.member);
         let peer = &self.peers.peer;
         let by_id = list.iter().find(|member| Some(member.id) == known);
-        match by_id.or_else(|| list.iter().find(|member| member.peers.contains(peer))) {
+        match by_id.or_else(|| list.iter().find(|member| member.peer_urls.contains(peer))) {
             None => {
                 self.stop().await;
-                if election.membership().borrow().wishes.get(&self.peers.name) != Some(peer) {
-                    election.wish(Some(peer)).await?;
+                if election.membership().borrow().join_requests.get(&self.peers.name) != Some(peer) {
+                    election.set_join_request(Some(peer)).await?;
                 }
                 // The leader tells when it has added it.
                 Ok(true)
@@ -235,11 +235,11 @@ impl MemberState {
             // The leader makes it a voter when it has seen that it started: until then the wish tells of news.
             Some(local_member) if local_member.name.is_empty() => Ok(false),
             Some(local_member) => {
-                if !local_member.peers.contains(peer) {
-                    members.relocate(local_member.id, peer).await?;
+                if !local_member.peer_urls.contains(peer) {
+                    members.update_peer_url(local_member.id, peer).await?;
                 }
-                if election.membership().borrow().wishes.contains_key(&self.peers.name) {
-                    election.wish(None).await?;
+                if election.membership().borrow().join_requests.contains_key(&self.peers.name) {
+                    election.set_join_request(None).await?;
                 }
                 Ok(true)
             }
@@ -248,17 +248,17 @@ impl MemberState {
 
     /// Notes where the others are, for now and for the next start.
     fn update_endpoints(&self, list: &[Member]) -> Result<()> {
-        let others = list.iter().filter(|member| !member.peers.contains(&self.peers.peer));
-        if others.clone().any(|member| !member.clients.iter().all(|url| url.starts_with("https://"))) {
+        let others = list.iter().filter(|member| !member.peer_urls.contains(&self.peers.peer));
+        if others.clone().any(|member| !member.client_urls.iter().all(|url| url.starts_with("https://"))) {
             // One that has been alone until now tells its socket still.
             return Ok(());
         }
-        let mut others: Vec<String> = others.flat_map(|member| member.clients.clone()).collect();
+        let mut others: Vec<String> = others.flat_map(|member| member.client_urls.clone()).collect();
         others.sort();
         let endpoints = others.iter().filter_map(|url| url.parse::<Endpoint>().ok());
         let local = managed_etcd::endpoint_at(&self.instance, &self.peers.socket);
         let endpoints: Vec<_> = [local].into_iter().chain(endpoints).collect();
-        if *self.endpoints.now() != *endpoints {
+        if *self.endpoints.current() != *endpoints {
             self.endpoints.set(endpoints);
             self.update_record(|shared| shared.other_endpoints = others)?;
         }
@@ -273,7 +273,7 @@ impl MemberState {
         let cluster = list.iter().flat_map(|member| {
             // The others' names make no difference, as long as there are some.
             let name = if member.id == id { self.peers.name.clone() } else { format!("{:x}", member.id) };
-            member.peers.iter().map(move |peer| (name.clone(), peer.clone()))
+            member.peer_urls.iter().map(move |peer| (name.clone(), peer.clone()))
         });
         let cluster = cluster.collect();
         let etcd = ManagedEtcd::start(

@@ -219,7 +219,7 @@ async fn is_same_state(instance: &Instance, record: &StoreRecord, location: &Sto
         Backend::Etcd(_) => {
             let (_, options) =
                 prepare_etcd(instance, &StoreConfig { location: location.clone(), ..record.state.clone() })?;
-            return Ok(Etcd::is_held(&options).await?);
+            return Ok(Etcd::exists(&options).await?);
         }
     };
     if existing_path.exists() {

@@ -54,7 +54,7 @@ struct Server {
 
 impl Server {
     fn matches(&self, member: &Member) -> bool {
-        member.name == self.name || member.peers.contains(&self.peer)
+        member.name == self.name || member.peer_urls.contains(&self.peer)
     }
 }
 
@@ -143,7 +143,7 @@ impl State {
                     continue;
                 }
                 Ok(ReconcileOutcome::Settled) if !has_announced => {
-                    has_announced = shared.election.tell_of_members().await.is_ok();
+                    has_announced = shared.election.notify_membership_change().await.is_ok();
                     if has_announced { continue } else { RETRY_INTERVAL }
                 }
                 Ok(ReconcileOutcome::Settled | ReconcileOutcome::Wait) => JOIN_TIMEOUT,
@@ -184,7 +184,7 @@ impl StoreConnection {
         }
         if let Some(removed) = admitted.iter().find(|server| !is_expected(&server.name)) {
             tracing::info!("{} is no server any more", removed.name);
-            self.election.dismiss(&removed.name).await?;
+            self.election.remove_candidate(&removed.name).await?;
             return Ok(ReconcileOutcome::Changed);
         }
         if self.local_member.is_some() && self.change_members(&admitted, voters).await? {
@@ -194,7 +194,7 @@ impl StoreConnection {
             return Ok(ReconcileOutcome::Settled);
         }
         StoreRecord::update(&self.instance, |record| record.shared = None)?;
-        self.election.dismiss(&self.candidate.name).await?;
+        self.election.remove_candidate(&self.candidate.name).await?;
         Ok(ReconcileOutcome::Standalone)
     }
 
@@ -205,7 +205,7 @@ impl StoreConnection {
         voters_tx: &watch::Sender<BTreeSet<String>>,
     ) -> Result<bool> {
         let members = Members::new(&self.options)?;
-        let join_requests = self.election.wishes().await?;
+        let join_requests = self.election.join_requests().await?;
         let servers = admitted.iter().filter_map(|server| {
             let address: SocketAddr = server.address.parse().ok()?;
             let [_, peer] = urls(address.ip());
@@ -239,7 +239,7 @@ mod tests {
 
     fn member(id: u64, name: &str, is_learner: bool) -> Member {
         let peer_urls = vec![format!("https://{}:2380", if name.is_empty() { "new" } else { name })];
-        Member { id, name: name.to_owned(), peers: peer_urls, clients: Vec::new(), is_learner }
+        Member { id, name: name.to_owned(), peer_urls, client_urls: Vec::new(), is_learner }
     }
 
     /// Carries out what is planned until nothing is, and tells how the members were after each step: voters are written

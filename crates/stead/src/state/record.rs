@@ -75,7 +75,7 @@ struct SerializedLocation {
 impl Serialize for StoreLocation {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Self { backend, tls, prefix } = self.clone();
-        let TlsFiles { authority: cafile, certificate: certfile, key: keyfile } = tls;
+        let TlsFiles { ca: cafile, certificate: certfile, key: keyfile } = tls;
         SerializedLocation { store: backend.to_string(), cafile, certfile, keyfile, prefix }
             .serialize(serializer)
     }
@@ -86,7 +86,7 @@ impl<'de> Deserialize<'de> for StoreLocation {
         let SerializedLocation { store, cafile, certfile, keyfile, prefix } =
             SerializedLocation::deserialize(deserializer)?;
         let backend: Backend = store.parse().map_err(serde::de::Error::custom)?;
-        let tls = TlsFiles { authority: cafile, certificate: certfile, key: keyfile };
+        let tls = TlsFiles { ca: cafile, certificate: certfile, key: keyfile };
         Ok(Self { backend, tls, prefix })
     }
 }
@@ -165,7 +165,7 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let instance = Instance::open(home.path()).unwrap();
         assert_eq!(StoreRecord::read(&instance).unwrap(), None);
-        let tls = TlsFiles { authority: Some("/ca.crt".into()), ..TlsFiles::default() };
+        let tls = TlsFiles { ca: Some("/ca.crt".into()), ..TlsFiles::default() };
         let backend = "https://10.0.0.1:2379".parse().unwrap();
         let state = StoreConfig::new(StoreLocation { backend, tls, prefix: "/stead".into() });
         let shared = Some(EtcdMembership {

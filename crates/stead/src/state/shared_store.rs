@@ -163,7 +163,7 @@ impl SharedStore {
             let elected = tokio::select! {
                 biased;
                 () = changed => continue,
-                elected = connection.election.lead() => elected,
+                elected = connection.election.campaign() => elected,
             };
             let term = match elected {
                 Err(OpenEtcdError::NotAdmitted { name }) => {

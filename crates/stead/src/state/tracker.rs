@@ -160,7 +160,7 @@ impl StoreTracker {
             let (connection, changed) = self.watch_active();
             let redirect = tokio::select! {
                 () = changed => continue,
-                redirect = connection.election.moved() => redirect,
+                redirect = connection.election.wait_for_redirect() => redirect,
             };
             if let Err(error) = self.apply_redirect(&connection.instance, &redirect).await {
                 tracing::warn!("the state has moved, and this server cannot follow it yet: {error:#}");
@@ -171,7 +171,7 @@ impl StoreTracker {
 
     async fn apply_redirect(self: &Arc<Self>, instance: &Instance, redirect: &[u8]) -> Result<()> {
         let keys = Keys::load(&instance.encryption_keys())?;
-        let decrypted = keys.and_then(|keys| keys.open_wrapped(REDIRECT_KEY, redirect));
+        let decrypted = keys.and_then(|keys| keys.decrypt_wrapped(REDIRECT_KEY, redirect));
         let decrypted = decrypted.with_context(|| {
             format!("{} does not open what the leader has left", instance.encryption_keys().display())
         })?;
@@ -329,17 +329,17 @@ impl State {
             };
             let connection =
                 StoreConnection::connect(instance, &old.candidate, config, StartMode::First).await?;
-            let destination = Etcd::begin_after(&connection.options, from.revision()).await?;
+            let destination = Etcd::create_after(&connection.options, from.revision()).await?;
             store::copy(&*from, &destination).await?;
             drop(destination);
             connection.election.admit(&old.candidate).await?;
-            let next_term = connection.election.lead().await?;
+            let next_term = connection.election.campaign().await?;
             let all = old.election.admitted().await?;
             servers = all.len();
             let info = StoreJoinInfo::build(&connection, &all)?;
             let keys = Keys::load(&instance.encryption_keys())?.context("there are no keys")?;
             let redirect = keys.wrap(REDIRECT_KEY, &serde_json::to_vec(&info)?)?;
-            old.election.leave(term, &redirect).await?;
+            old.election.redirect(term, &redirect).await?;
             // From here on the new place counts.
             is_committed = true;
             let store = Arc::new(Etcd::open_for(&connection.options, &next_term).await?);
@@ -400,7 +400,7 @@ async fn validate_target(old: &StoreConnection, target: &MigrationTarget) -> Res
                 StoreLocation { tls: target.files.save(instance, "check")?, ..target.location.clone() };
             let (_, options) =
                 super::prepare_etcd(instance, &StoreConfig { location, ..old.config.clone() })?;
-            if Etcd::is_held(&options).await? {
+            if Etcd::exists(&options).await? {
                 bail!(
                     "the state is in that etcd already, which the servers reach at {}: for other addresses move it away \
                      first, with `{}`",

@@ -11,7 +11,7 @@ use apiserver::ApiServer;
 use apiserver::pki::Pki;
 use jiff::Timestamp;
 use network::{AddressWatch, Ipv4Cidr};
-use store::Sealed;
+use store::Encrypted;
 
 use super::{Components, memory};
 use crate::instance::Instance;
@@ -28,9 +28,9 @@ pub(super) async fn open(
     (state, pki): (&Arc<State>, &Pki),
     components: &Components,
     link: &NodeLink,
-) -> Result<(ApiServer, Arc<Sealed>)> {
+) -> Result<(ApiServer, Arc<Encrypted>)> {
     let encrypted =
-        Sealed::open(state.store(), registry::encrypted_prefixes(), &instance.encryption_keys()).await?;
+        Encrypted::open(state.store(), registry::encrypted_prefixes(), &instance.encryption_keys()).await?;
     let encrypted = Arc::new(encrypted);
     let api = ApiServer::new(apiserver::Config {
         store: Arc::clone(&encrypted) as _,

@@ -251,7 +251,7 @@ async fn start_node(
         fence_file: instance.runtime().run_dir.join(runtime::fence::FILE),
     };
     let images = ImageStore::open(&instance.dir.join("images"))?;
-    images.set_disk_reserve(store::make_room, instance.state());
+    images.set_disk_reserve(store::release_reserve, instance.state());
     let deps = node::Dependencies {
         clients,
         informers,

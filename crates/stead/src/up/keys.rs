@@ -14,7 +14,7 @@ use http::Method;
 use kube::Client;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use store::{Keys, Rotation, Sealed};
+use store::{Encrypted, Keys, Rotation};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -68,7 +68,7 @@ fn next_step(rotation: &Rotation, others: &[String], reported: &BTreeMap<String,
     if rotation.is_finished() {
         return Step::Idle;
     }
-    if !rotation.is_new() {
+    if !rotation.has_pending_key() {
         return Step::Finish;
     }
     let has_all = |name: &&String| {
@@ -81,7 +81,7 @@ fn next_step(rotation: &Rotation, others: &[String], reported: &BTreeMap<String,
 /// The leader's part.
 pub(super) struct KeyCoordinator {
     server_name: String,
-    store: Arc<Sealed>,
+    store: Arc<Encrypted>,
     servers: watch::Receiver<Vec<String>>,
     /// What the others have on their disks.
     reported_keys: watch::Sender<BTreeMap<String, Vec<String>>>,
@@ -92,7 +92,7 @@ impl KeyCoordinator {
     /// For the server `server_name`, which leads until `stop`; `servers` has all.
     pub(super) fn new(
         server_name: &str,
-        store: Arc<Sealed>,
+        store: Arc<Encrypted>,
         servers: watch::Receiver<Vec<String>>,
         stop: CancellationToken,
     ) -> Self {
@@ -120,7 +120,7 @@ impl KeyCoordinator {
             reported.mark_unchanged();
             keys.mark_unchanged();
             let done = match self.next_step() {
-                Step::Activate => self.store.use_newest().await,
+                Step::Activate => self.store.activate_newest().await,
                 Step::Finish => self.store.finish_rotation().await.map(|count| {
                     tracing::info!("{count} Secrets are encrypted with a new key");
                 }),
@@ -210,7 +210,7 @@ mod tests {
     fn key_is_activated_once_distributed_then_old_keys_are_removed() {
         let names = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
         let step = |keys: &str, used: &str, reported: &[(&str, &str)]| {
-            let rotation = Rotation { keys: names(keys), used: used.to_owned() };
+            let rotation = Rotation { keys: names(keys), active_key: used.to_owned() };
             let reported = reported.iter().map(|(name, keys)| ((*name).to_owned(), names(keys))).collect();
             next_step(&rotation, &names("b c"), &reported)
         };

@@ -57,7 +57,7 @@ pub(crate) fn with_concurrent_writes(stead: &Stead, work: impl FnOnce()) {
 
 #[test]
 fn store_migrates_to_etcd_and_back_without_disruption() {
-    let cluster = server::Cluster::of(3, &[]);
+    let cluster = server::Cluster::start(3, &[]);
     let stead = Stead::start("state-moves", &["busybox"]);
     stead.apply(&format!(
         "{{apiVersion: v1, kind: Pod, metadata: {{name: rests}}, spec: {{containers: [{{name: main, image: busybox, \

@@ -22,9 +22,9 @@ use redb::{
 };
 use ring::rand::{SecureRandom, SystemRandom};
 
+use super::direct_io::DirectIoFile;
 use super::journal::{Change, Journal};
 use super::meta::Meta;
-use super::past_cache::PastCache;
 use super::reserve::{Ballast, Reserve};
 use crate::mvcc::FIRST_REVISION;
 use crate::{Revision, Versioned};
@@ -42,7 +42,7 @@ const JOURNAL_SUFFIX: &str = "-journal";
 const JOURNAL_BYTES: usize = 2 << 20;
 
 /// How many revisions are reserved at a time. After a crash at most so many numbers are skipped.
-const RESERVE: Revision = 100_000;
+const REVISION_BATCH: Revision = 100_000;
 
 /// redb's cache. Small, since all values are in memory anyway.
 const CACHE_BYTES: usize = 2 << 20;
@@ -122,7 +122,7 @@ pub(super) struct Opener {
 }
 
 /// Opens the file at `path` once and for all: reopening does not look at the path again.
-pub(super) fn file(path: &Path) -> Result<Opener, OpenError> {
+pub(super) fn file_opener(path: &Path) -> Result<Opener, OpenError> {
     let io = |error: io::Error| OpenError::Io { path: path.into(), reason: error.to_string() };
     let mut journal = path.as_os_str().to_owned();
     journal.push(JOURNAL_SUFFIX);
@@ -135,13 +135,13 @@ pub(super) fn file(path: &Path) -> Result<Opener, OpenError> {
     let open = move |builder: &Builder| builder.create_with_backend(FileBackend::new(file.try_clone()?)?);
     let open_journal = move || {
         let file = open_file(&journal)?;
-        Ok(Box::new(PastCache::new(file, &journal)?) as Box<dyn StorageBackend>)
+        Ok(Box::new(DirectIoFile::new(file, &journal)?) as Box<dyn StorageBackend>)
     };
     Ok(Opener {
         path: path.into(),
         open: Box::new(open),
         open_journal: Box::new(open_journal),
-        reserve: Box::new(Ballast::of(path)),
+        reserve: Box::new(Ballast::for_store(path)),
         journal_bytes: JOURNAL_BYTES,
     })
 }
@@ -150,7 +150,7 @@ pub(super) fn file(path: &Path) -> Result<Opener, OpenError> {
 fn length(path: &Path) -> io::Result<u64> {
     match std::fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
-        found => found.map(|found| found.len()),
+        metadata => metadata.map(|metadata| metadata.len()),
     }
 }
 
@@ -158,10 +158,10 @@ fn open_file(path: &Path) -> io::Result<File> {
     let file =
         OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
     if file.metadata()?.len() == 0
-        && let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty())
+        && let Some(dir) = path.parent().filter(|dir| !dir.as_os_str().is_empty())
     {
         // A new file's name is the folder's: without this, all of it may be gone after a power cut.
-        File::open(folder)?.sync_all()?;
+        File::open(dir)?.sync_all()?;
     }
     Ok(file)
 }
@@ -181,7 +181,7 @@ impl Opener {
     }
 
     /// What whoever writes is told.
-    fn refusal(&self, error: &redb::Error) -> String {
+    fn write_error(&self, error: &redb::Error) -> String {
         format!("{} cannot be written: {}", self.path.display(), reason(error))
     }
 
@@ -207,7 +207,7 @@ fn reason(error: &redb::Error) -> String {
 }
 
 /// Makes an empty database that seems to have been closed at `newest`.
-pub(super) fn begin(opener: &Opener, newest: Revision) -> Result<(), OpenError> {
+pub(super) fn initialize(opener: &Opener, newest: Revision) -> Result<(), OpenError> {
     let database = opener.database(&builder())?;
     if read_meta(opener, &database)?.is_some() {
         return Err(opener.damaged(&"it is to be new, and is in use already"));
@@ -226,14 +226,14 @@ pub(super) struct Disk {
     database: Option<Database>,
     journal: Journal,
     /// What the database is taking over just now, beside the commits.
-    settling: Option<Settling>,
+    running_checkpoint: Option<Checkpoint>,
     /// What it is to take over next.
-    ahead: Changes,
+    pending: Changes,
     reserved: Revision,
 }
 
 /// A commit to the database, in a thread of its own.
-struct Settling {
+struct Checkpoint {
     /// Kept until it is known that the database has them.
     changes: Arc<Changes>,
     thread: JoinHandle<Result<Database, redb::Error>>,
@@ -248,45 +248,52 @@ impl Disk {
         // be stumbled over later.
         builder.set_check_integrity_on_open(true);
         let database = opener.database(&builder)?;
-        let found = read_meta(&opener, &database)?;
-        let mut values = if found.is_some() { read_objects(&opener, &database)? } else { Vec::new() };
+        let stored_meta = read_meta(&opener, &database)?;
+        let mut values = if stored_meta.is_some() { read_objects(&opener, &database)? } else { Vec::new() };
         let file = (opener.open_journal)().map_err(|error| opener.io(error))?;
-        let needed =
-            found.as_ref().filter(|found| found.closed.is_none()).and_then(|found| found.journal.as_ref());
-        if needed.is_some_and(|about| file.len().is_ok_and(|length| length < about.bytes)) {
+        let replay = stored_meta
+            .as_ref()
+            .filter(|stored_meta| stored_meta.closed.is_none())
+            .and_then(|stored_meta| stored_meta.journal.as_ref());
+        if replay.is_some_and(|journal_meta| file.len().is_ok_and(|length| length < journal_meta.bytes)) {
             let journal = format!("{}{JOURNAL_SUFFIX}", opener.path.display());
             return Err(opener.damaged(&format!("it was not closed, and {journal} is missing or cut off")));
         }
         let secret = new_secret().map_err(|error| opener.io(error))?;
         let mut journal =
             Journal::new(file, opener.journal_bytes, secret).map_err(|error| opener.io(error))?;
-        let records = match needed {
-            Some(about) => journal.read(about.secret, about.number).map_err(|error| match error.kind() {
-                io::ErrorKind::InvalidData => opener.damaged(&error),
-                _ => opener.io(error),
-            })?,
-            None => Vec::new(),
-        };
-        let revision = match &found {
+        let records =
+            match replay {
+                Some(journal_meta) => journal.read(journal_meta.secret, journal_meta.first_record).map_err(
+                    |error| match error.kind() {
+                        io::ErrorKind::InvalidData => opener.damaged(&error),
+                        _ => opener.io(error),
+                    },
+                )?,
+                None => Vec::new(),
+            };
+        let revision = match &stored_meta {
             None => FIRST_REVISION,
             Some(Meta { closed: Some(closed), .. }) => *closed,
             Some(Meta { reserved, .. }) => records.last().map_or(*reserved, |last| last.reserved) + 1,
         };
-        let ahead: Changes = records.into_iter().flat_map(|record| record.changes).collect();
-        values.retain(|value| !ahead.contains_key(&value.key));
-        values.extend(ahead.values().flatten().cloned());
+        let pending: Changes = records.into_iter().flat_map(|record| record.changes).collect();
+        values.retain(|value| !pending.contains_key(&value.key));
+        values.extend(pending.values().flatten().cloned());
         if let Some(newest) = values.iter().map(|value| value.revision).max()
             && newest > revision
         {
             return Err(opener.damaged(&format!("it holds revision {newest}, and ends at {revision}")));
         }
-        let reserved = revision + RESERVE;
-        let mut disk = Self { opener, database: Some(database), journal, settling: None, ahead, reserved };
-        disk.opener.reserve.keep();
+        let reserved = revision + REVISION_BATCH;
+        let mut disk =
+            Self { opener, database: Some(database), journal, running_checkpoint: None, pending, reserved };
+        disk.opener.reserve.replenish();
         // Only the database can say that it is not closed any more, or has another format.
-        let is_open = needed.is_some() && found.as_ref().is_some_and(|found| found.format == FORMAT);
-        if !is_open || !disk.journal.begin(reserved) {
-            disk.settle(reserved, None).map_err(|error| disk.opener.io(error))?;
+        let is_open =
+            replay.is_some() && stored_meta.as_ref().is_some_and(|stored_meta| stored_meta.format == FORMAT);
+        if !is_open || !disk.journal.append_startup_record(reserved) {
+            disk.checkpoint(reserved, None).map_err(|error| disk.opener.io(error))?;
         }
         Ok((disk, values, revision))
     }
@@ -296,12 +303,12 @@ impl Disk {
     /// # Errors
     ///
     /// What whoever writes is told.
-    pub(super) fn check_room(&mut self) -> Result<(), String> {
-        if self.opener.reserve.keep() {
+    pub(super) fn check_space(&mut self) -> Result<(), String> {
+        if self.opener.reserve.replenish() {
             return Ok(());
         }
         let full = io::Error::from(io::ErrorKind::StorageFull);
-        Err(self.opener.refusal(&redb::Error::Io(full)))
+        Err(self.opener.write_error(&redb::Error::Io(full)))
     }
 
     /// The newest revision that may be shown before another commit.
@@ -316,17 +323,20 @@ impl Disk {
         changes: impl Iterator<Item = Change>,
         revision: Revision,
     ) -> Result<(), String> {
-        let reserved =
-            if revision + RESERVE / 2 > self.reserved { revision + RESERVE } else { self.reserved };
+        let reserved = if revision + REVISION_BATCH / 2 > self.reserved {
+            revision + REVISION_BATCH
+        } else {
+            self.reserved
+        };
         let changes: Vec<Change> = changes.collect();
-        let record = self.journal.record(reserved, &changes);
+        let record = self.journal.encode_record(reserved, &changes);
         if self.journal.is_too_full(&record) {
-            self.turn();
+            self.start_checkpoint();
         }
-        let is_there = self.journal.add(&record);
-        self.ahead.extend(changes);
-        if !is_there {
-            self.settle(reserved, None).map_err(|error| self.opener.refusal(&error))?;
+        let is_journaled = self.journal.append(&record);
+        self.pending.extend(changes);
+        if !is_journaled {
+            self.checkpoint(reserved, None).map_err(|error| self.opener.write_error(&error))?;
         }
         self.reserved = reserved;
         Ok(())
@@ -334,68 +344,68 @@ impl Disk {
 
     /// Records that the newest revision is known, and closes the files.
     pub(super) fn close(mut self, revision: Revision) -> Result<(), String> {
-        let closed = self.settle(self.reserved, Some(revision));
+        let closed = self.checkpoint(self.reserved, Some(revision));
         let closed = closed.and_then(|()| match self.database.take() {
             Some(database) => database.close().map_err(redb::Error::from),
             None => Ok(()),
         });
-        closed.map_err(|error| self.opener.refusal(&error))
+        closed.map_err(|error| self.opener.write_error(&error))
     }
 
     /// Has the database take over what is in this half of the journal, and goes on in the other half meanwhile.
-    fn turn(&mut self) {
-        self.join();
-        if !self.journal.turn() {
+    fn start_checkpoint(&mut self) {
+        self.finish_checkpoint();
+        if !self.journal.switch_half() {
             return;
         }
-        let journal = Some(self.journal.about());
-        let about = Meta { format: FORMAT, reserved: self.reserved, closed: None, journal };
+        let journal = Some(self.journal.metadata());
+        let metadata = Meta { format: FORMAT, reserved: self.reserved, closed: None, journal };
         let Some(database) = self.database.take() else { return };
-        let changes = Arc::new(std::mem::take(&mut self.ahead));
+        let changes = Arc::new(std::mem::take(&mut self.pending));
         let written = Arc::clone(&changes);
-        let settle = move || write(&database, &written, &about).map(|()| database);
-        match std::thread::Builder::new().name("store-settler".to_owned()).spawn(settle) {
-            Ok(thread) => self.settling = Some(Settling { changes, thread }),
-            Err(_) => self.ahead = Arc::unwrap_or_clone(changes),
+        let checkpoint = move || write(&database, &written, &metadata).map(|()| database);
+        match std::thread::Builder::new().name("store-settler".to_owned()).spawn(checkpoint) {
+            Ok(thread) => self.running_checkpoint = Some(Checkpoint { changes, thread }),
+            Err(_) => self.pending = Arc::unwrap_or_clone(changes),
         }
     }
 
     /// Waits until the database has taken over what it was given. What it could not take is still in the journal.
-    fn join(&mut self) {
-        let Some(Settling { changes, thread }) = self.settling.take() else { return };
+    fn finish_checkpoint(&mut self) {
+        let Some(Checkpoint { changes, thread }) = self.running_checkpoint.take() else { return };
         match thread.join() {
             Ok(Ok(database)) => {
                 self.database = Some(database);
-                self.journal.free();
+                self.journal.release_other_half();
                 return;
             }
-            Ok(Err(error)) => tracing::warn!("{}", self.opener.refusal(&error)),
+            Ok(Err(error)) => tracing::warn!("{}", self.opener.write_error(&error)),
             Err(_) => tracing::error!("the thread that writes the store's database panicked"),
         }
-        let newer = std::mem::replace(&mut self.ahead, Arc::unwrap_or_clone(changes));
-        self.ahead.extend(newer);
+        let newer = std::mem::replace(&mut self.pending, Arc::unwrap_or_clone(changes));
+        self.pending.extend(newer);
     }
 
     /// Brings the database up to the journal, and begins that anew. After an error the next commit tries a fresh start.
-    fn settle(&mut self, reserved: Revision, closed: Option<Revision>) -> Result<(), redb::Error> {
-        self.join();
+    fn checkpoint(&mut self, reserved: Revision, closed: Option<Revision>) -> Result<(), redb::Error> {
+        self.finish_checkpoint();
         // Whether a failed commit is there after all, and where the journal begins then, nobody knows.
         self.journal.stop();
-        let about = Meta { format: FORMAT, reserved, closed, journal: Some(self.journal.about()) };
-        let mut take_over = || {
+        let metadata = Meta { format: FORMAT, reserved, closed, journal: Some(self.journal.metadata()) };
+        let mut try_checkpoint = || {
             let database = match self.database.take() {
                 Some(database) => database,
                 None => (self.opener.open)(&builder())?,
             };
-            write(&database, &self.ahead, &about).map(|()| database)
+            write(&database, &self.pending, &metadata).map(|()| database)
         };
         self.database = loop {
-            match take_over() {
-                Err(error) if is_full(&error) && self.opener.reserve.give() => {}
+            match try_checkpoint() {
+                Err(error) if is_full(&error) && self.opener.reserve.release_part() => {}
                 done => break Some(done?),
             }
         };
-        self.ahead = Changes::new();
+        self.pending = Changes::new();
         self.journal.restart();
         Ok(())
     }
@@ -429,7 +439,7 @@ fn read_meta(opener: &Opener, database: &Database) -> Result<Option<Meta>, OpenE
         Ok((names, numbers))
     };
     let (names, numbers) = read().map_err(|error| opener.damaged(&error))?;
-    match (numbers[0], Meta::of(numbers)) {
+    match (numbers[0], Meta::from_numbers(numbers)) {
         (Some(found), _) if found > FORMAT => {
             Err(OpenError::Newer { path: opener.path.clone(), found, known: FORMAT })
         }
@@ -454,7 +464,7 @@ fn read_objects(opener: &Opener, database: &Database) -> Result<Vec<Versioned>, 
 }
 
 /// One commit: these changes, and what the database says of itself from then on.
-fn write(database: &Database, changes: &Changes, about: &Meta) -> Result<(), redb::Error> {
+fn write(database: &Database, changes: &Changes, metadata: &Meta) -> Result<(), redb::Error> {
     let transaction = database.begin_write()?;
     {
         let mut objects = transaction.open_table(OBJECTS)?;
@@ -465,7 +475,7 @@ fn write(database: &Database, changes: &Changes, about: &Meta) -> Result<(), red
             }
         }
         let mut meta = transaction.open_table(META)?;
-        for (name, number) in Meta::NAMES.into_iter().zip(about.numbers()) {
+        for (name, number) in Meta::NAMES.into_iter().zip(metadata.numbers()) {
             match number {
                 Some(number) => drop(meta.insert(name, number)?),
                 None => drop(meta.remove(name)?),

@@ -16,8 +16,8 @@
 //! | 8 | how many bytes follow |
 //! | 8 | the revision that is reserved up to |
 //!
-//! and then, for each change, the key and the value as the database keeps it, each behind its length (8 bytes; [`GONE`]
-//! in the place of a value that is no more). Numbers are little endian.
+//! and then, for each change, the key and the value as the database keeps it, each behind its length (8 bytes;
+//! [`TOMBSTONE`] in the place of a value that is no more). Numbers are little endian.
 
 use std::io;
 use std::sync::Arc;
@@ -26,20 +26,20 @@ use redb::StorageBackend;
 use ring::hmac::{HMAC_SHA256, Key, sign, verify};
 
 use super::disk::{decode, encode};
-use super::meta::About;
+use super::meta::JournalMeta;
 use crate::{Revision, Versioned};
 
 /// What became of a key.
 pub(super) type Change = (Arc<str>, Option<Versioned>);
 
 /// What a disk writes as a whole or not at all, at best.
-pub(super) const BLOCK: usize = 4096;
+pub(super) const BLOCK_SIZE: usize = 4096;
 /// Kept free for openings: a stead that begins again on a full disk can say so, and serve what there is.
-const FOR_OPENINGS: usize = 16 * BLOCK;
+const STARTUP_RESERVE_BYTES: usize = 16 * BLOCK_SIZE;
 /// Stands for the length of a value when the key has none any more.
-const GONE: u64 = u64::MAX;
+const TOMBSTONE: u64 = u64::MAX;
 /// The length of a signature.
-const TAG: usize = 32;
+const TAG_BYTES: usize = 32;
 
 /// Records, one behind the other.
 pub(super) struct Journal {
@@ -55,7 +55,7 @@ pub(super) struct Journal {
     other_is_free: bool,
     /// Where the next record will be, and its number.
     end: usize,
-    number: u64,
+    next_sequence: u64,
 }
 
 /// One commit.
@@ -85,7 +85,7 @@ impl Journal {
             is_in_second: false,
             other_is_free: true,
             end: 0,
-            number: 0,
+            next_sequence: 0,
         })
     }
 
@@ -95,7 +95,7 @@ impl Journal {
     ///
     /// The file cannot be read, or one of them is damaged.
     pub(super) fn read(&mut self, secret: u64, number: u64) -> io::Result<Vec<Record>> {
-        (self.secret, self.key, self.number) = (secret, key(secret), number);
+        (self.secret, self.key, self.next_sequence) = (secret, key(secret), number);
         // A record may have been written just before its process was killed: it counts, and must stay if the power
         // fails now, when another is behind it.
         self.file.sync_data()?;
@@ -104,16 +104,18 @@ impl Journal {
         // The first begins a half; they go on in the other when the database has not taken over that one.
         let mut records = Vec::new();
         for is_in_second in [false, true, false] {
-            let found = self.follow(&bytes, if is_in_second { self.middle() } else { 0 });
-            if let Some((end, found)) = found {
+            let run = self.read_sequence(&bytes, if is_in_second { self.middle() } else { 0 });
+            if let Some((end, run)) = run {
                 self.other_is_free = records.is_empty();
                 (self.end, self.is_in_second) = (end, is_in_second);
-                records.extend(found);
+                records.extend(run);
             }
         }
         // The last one may have been cut off: nobody was told of it. Another is only begun when the last is complete.
-        let mut places = (0..self.size).step_by(BLOCK);
-        if places.any(|at| self.read_record(&bytes[at..], |number| number >= self.number).is_some()) {
+        let mut offsets = (0..self.size).step_by(BLOCK_SIZE);
+        if offsets
+            .any(|offset| self.read_record(&bytes[offset..], |number| number >= self.next_sequence).is_some())
+        {
             return Err(damaged("its journal is damaged"));
         }
         self.is_stopped = false;
@@ -121,23 +123,25 @@ impl Journal {
     }
 
     /// The next records and where they end, if they begin at this place.
-    fn follow(&mut self, bytes: &[u8], mut place: usize) -> Option<(usize, Vec<Record>)> {
+    fn read_sequence(&mut self, bytes: &[u8], mut offset: usize) -> Option<(usize, Vec<Record>)> {
         let mut records = Vec::new();
-        while let Some((record, length)) = self.read_record(&bytes[place..], |number| number == self.number) {
+        while let Some((record, length)) =
+            self.read_record(&bytes[offset..], |number| number == self.next_sequence)
+        {
             records.push(record);
-            self.number += 1;
-            place += length;
+            self.next_sequence += 1;
+            offset += length;
         }
-        (!records.is_empty()).then_some((place, records))
+        (!records.is_empty()).then_some((offset, records))
     }
 
     /// Where the second half begins.
     fn middle(&self) -> usize {
-        (self.size / 2).next_multiple_of(BLOCK)
+        (self.size / 2).next_multiple_of(BLOCK_SIZE)
     }
 
     /// Where the half begins in which records are added.
-    fn half(&self) -> usize {
+    fn half_start(&self) -> usize {
         if self.is_in_second { self.middle() } else { 0 }
     }
 
@@ -146,33 +150,33 @@ impl Journal {
     }
 
     /// What the database is to say of it when it has all that there is, and the next record begins a half.
-    pub(super) fn about(&self) -> About {
-        About { secret: self.secret, bytes: self.size as u64, number: self.number }
+    pub(super) fn metadata(&self) -> JournalMeta {
+        JournalMeta { secret: self.secret, bytes: self.size as u64, first_record: self.next_sequence }
     }
 
-    /// What [`Self::add`] puts on disk for a commit.
-    pub(super) fn record(&self, reserved: Revision, changes: &[Change]) -> Vec<u8> {
-        record(&self.key, self.number, reserved, changes)
+    /// What [`Self::append`] puts on disk for a commit.
+    pub(super) fn encode_record(&self, reserved: Revision, changes: &[Change]) -> Vec<u8> {
+        encode_record(&self.key, self.next_sequence, reserved, changes)
     }
 
     /// Whether there is no room for the record in this half, while an empty one had some.
     pub(super) fn is_too_full(&self, record: &[u8]) -> bool {
-        let needed = record.len() + FOR_OPENINGS;
+        let needed = record.len() + STARTUP_RESERVE_BYTES;
         !self.is_stopped && self.end + needed >= self.half_end() && self.middle() + needed < self.size
     }
 
     /// Goes on in the other half, if that is free.
-    pub(super) fn turn(&mut self) -> bool {
-        let turns = std::mem::take(&mut self.other_is_free);
-        if turns {
+    pub(super) fn switch_half(&mut self) -> bool {
+        let switched = std::mem::take(&mut self.other_is_free);
+        if switched {
             self.is_in_second = !self.is_in_second;
-            self.end = self.half();
+            self.end = self.half_start();
         }
-        turns
+        switched
     }
 
     /// The database has what is in the other half.
-    pub(super) fn free(&mut self) {
+    pub(super) fn release_other_half(&mut self) {
         self.other_is_free = true;
     }
 
@@ -181,29 +185,29 @@ impl Journal {
         self.is_stopped = true;
     }
 
-    /// Forgets all records: the database has what they say, and what [`Self::about`] says.
+    /// Forgets all records: the database has what they say, and what [`Self::metadata`] says.
     pub(super) fn restart(&mut self) {
-        self.end = self.half();
+        self.end = self.half_start();
         (self.is_stopped, self.other_is_free) = (false, true);
     }
 
     /// Puts the next record on disk. `false`: it is not there, and the database must take it.
-    pub(super) fn add(&mut self, record: &[u8]) -> bool {
-        self.write(record, FOR_OPENINGS)
+    pub(super) fn append(&mut self, record: &[u8]) -> bool {
+        self.write(record, STARTUP_RESERVE_BYTES)
     }
 
     /// The same for the record that an opening begins with.
-    pub(super) fn begin(&mut self, reserved: Revision) -> bool {
-        self.write(&self.record(reserved, &[]), 0)
+    pub(super) fn append_startup_record(&mut self, reserved: Revision) -> bool {
+        self.write(&self.encode_record(reserved, &[]), 0)
     }
 
-    /// Adds a record, if that leaves more than `free` bytes of this half: it never touches the other.
-    fn write(&mut self, record: &[u8], free: usize) -> bool {
-        if self.is_stopped || self.end + record.len() + free >= self.half_end() {
+    /// Adds a record, if that leaves more than `min_free` bytes of this half: it never touches the other.
+    fn write(&mut self, record: &[u8], min_free: usize) -> bool {
+        if self.is_stopped || self.end + record.len() + min_free >= self.half_end() {
             return false;
         }
         // Whether it is there after a failure nobody knows: its number is not used again.
-        self.number += 1;
+        self.next_sequence += 1;
         let written = self.file.write(self.end as u64, record).and_then(|()| self.file.sync_data());
         if let Err(reason) = written {
             tracing::warn!(%reason, "the journal of the store cannot be written");
@@ -216,18 +220,18 @@ impl Journal {
 
     /// The record that begins here, if its number is wanted, and its length.
     fn read_record(&self, bytes: &[u8], wanted: impl Fn(u64) -> bool) -> Option<(Record, usize)> {
-        let (tag, signed) = bytes.split_at_checked(TAG)?;
+        let (tag, signed) = bytes.split_at_checked(TAG_BYTES)?;
         let mut rest = signed;
         take_number(&mut rest).filter(|number| wanted(*number))?;
         let mut body = take(&mut rest)?;
-        let length = TAG + 16 + body.len();
-        verify(&self.key, &signed[..length - TAG], tag).ok()?;
+        let length = TAG_BYTES + 16 + body.len();
+        verify(&self.key, &signed[..length - TAG_BYTES], tag).ok()?;
         let reserved = take_number(&mut body)?;
         let mut changes = Vec::new();
         while !body.is_empty() {
             changes.push(take_change(&mut body)?);
         }
-        Some((Record { reserved, changes }, length.next_multiple_of(BLOCK)))
+        Some((Record { reserved, changes }, length.next_multiple_of(BLOCK_SIZE)))
     }
 }
 
@@ -235,33 +239,33 @@ pub(super) fn key(secret: u64) -> Key {
     Key::new(HMAC_SHA256, &secret.to_le_bytes())
 }
 
-fn damaged(how: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, how)
+fn damaged(message: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
 /// A record as it lies on disk.
-pub(super) fn record(key: &Key, number: u64, reserved: Revision, changes: &[Change]) -> Vec<u8> {
+pub(super) fn encode_record(key: &Key, number: u64, reserved: Revision, changes: &[Change]) -> Vec<u8> {
     let mut body = reserved.to_le_bytes().to_vec();
     for (key, value) in changes {
         put(&mut body, key.as_bytes());
         match value {
             Some(value) => put(&mut body, &encode(value)),
-            None => body.extend(GONE.to_le_bytes()),
+            None => body.extend(TOMBSTONE.to_le_bytes()),
         }
     }
-    let mut record = vec![0; TAG];
+    let mut record = vec![0; TAG_BYTES];
     record.extend(number.to_le_bytes());
     put(&mut record, &body);
-    let tag = sign(key, &record[TAG..]);
-    record[..TAG].copy_from_slice(tag.as_ref());
+    let tag = sign(key, &record[TAG_BYTES..]);
+    record[..TAG_BYTES].copy_from_slice(tag.as_ref());
     // Whole blocks: otherwise the disk would have to read the rest of the last one first.
-    record.resize(record.len().next_multiple_of(BLOCK), 0);
+    record.resize(record.len().next_multiple_of(BLOCK_SIZE), 0);
     record
 }
 
-fn put(bytes: &mut Vec<u8>, piece: &[u8]) {
-    bytes.extend((piece.len() as u64).to_le_bytes());
-    bytes.extend(piece);
+fn put(bytes: &mut Vec<u8>, field: &[u8]) {
+    bytes.extend((field.len() as u64).to_le_bytes());
+    bytes.extend(field);
 }
 
 fn take_number(bytes: &mut &[u8]) -> Option<u64> {
@@ -272,14 +276,14 @@ fn take_number(bytes: &mut &[u8]) -> Option<u64> {
 
 fn take<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = usize::try_from(take_number(bytes)?).ok()?;
-    let (piece, rest) = bytes.split_at_checked(length)?;
+    let (field, rest) = bytes.split_at_checked(length)?;
     *bytes = rest;
-    Some(piece)
+    Some(field)
 }
 
 fn take_change(bytes: &mut &[u8]) -> Option<Change> {
     let key = std::str::from_utf8(take(bytes)?).ok()?;
-    if let Some(rest) = bytes.strip_prefix(&GONE.to_le_bytes()) {
+    if let Some(rest) = bytes.strip_prefix(&TOMBSTONE.to_le_bytes()) {
         *bytes = rest;
         return Some((key.into(), None));
     }

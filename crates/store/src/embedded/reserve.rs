@@ -16,16 +16,16 @@ use rustix::io::Errno;
 /// What is added to the name of the database for that of this file.
 const SUFFIX: &str = "-reserve";
 /// Four times what the journal can have for the database to take over.
-const BYTES: u64 = 8 << 20;
+const RESERVE_BYTES: u64 = 8 << 20;
 /// The smallest half that is given.
-const LEAST: u64 = 256 << 10;
+const MIN_RELEASE_BYTES: u64 = 256 << 10;
 
 /// Room that is there when nobody else finds any.
 pub(super) trait Reserve: Send {
     /// Takes it from the disk, if it is not there already. Whether all of it is there.
-    fn keep(&mut self) -> bool;
+    fn replenish(&mut self) -> bool;
     /// Gives a part of it to the disk. Whether there was any.
-    fn give(&mut self) -> bool;
+    fn release_part(&mut self) -> bool;
 }
 
 /// A file that nobody reads. Another process may give a part of it.
@@ -33,14 +33,14 @@ pub(super) struct Ballast(PathBuf);
 
 impl Ballast {
     /// The one of the store at this path.
-    pub(super) fn of(store: &Path) -> Self {
+    pub(super) fn for_store(store: &Path) -> Self {
         let mut path = store.as_os_str().to_owned();
         path.push(SUFFIX);
         Self(path.into())
     }
 
     fn length(&self) -> u64 {
-        std::fs::metadata(&self.0).map_or(0, |found| found.len())
+        std::fs::metadata(&self.0).map_or(0, |metadata| metadata.len())
     }
 
     fn open(&self) -> io::Result<File> {
@@ -49,10 +49,10 @@ impl Ballast {
 
     fn fill(&self, length: u64) -> io::Result<()> {
         let mut file = self.open()?;
-        let filled = match fallocate(&file, FallocateFlags::empty(), 0, BYTES) {
+        let filled = match fallocate(&file, FallocateFlags::empty(), 0, RESERVE_BYTES) {
             // Some file systems only know what was written.
-            Err(Errno::OPNOTSUPP) => io::copy(&mut io::repeat(1).take(BYTES), &mut file).map(drop),
-            done => done.map_err(io::Error::from),
+            Err(Errno::OPNOTSUPP) => io::copy(&mut io::repeat(1).take(RESERVE_BYTES), &mut file).map(drop),
+            result => result.map_err(io::Error::from),
         };
         if filled.is_err() {
             // A part may be there.
@@ -63,24 +63,24 @@ impl Ballast {
 }
 
 impl Reserve for Ballast {
-    fn keep(&mut self) -> bool {
+    fn replenish(&mut self) -> bool {
         let length = self.length();
-        length >= BYTES || self.fill(length).is_ok()
+        length >= RESERVE_BYTES || self.fill(length).is_ok()
     }
 
-    fn give(&mut self) -> bool {
+    fn release_part(&mut self) -> bool {
         let half = self.length() / 2;
-        let left = if half < LEAST { 0 } else { half };
-        half > 0 && self.open().and_then(|file| file.set_len(left)).is_ok()
+        let remaining = if half < MIN_RELEASE_BYTES { 0 } else { half };
+        half > 0 && self.open().and_then(|file| file.set_len(remaining)).is_ok()
     }
 }
 
 /// Gives the disk a part of what the store at this path keeps for deletions, if the disk has next to nothing left:
 /// whoever makes room elsewhere needs a little first. The store takes it again when it can.
-pub fn make_room(store: &Path) {
-    let left = store.parent().and_then(|folder| statvfs(folder).ok());
-    if left.is_some_and(|left| left.f_bfree * left.f_frsize < BYTES) {
-        Ballast::of(store).give();
+pub fn release_reserve(store: &Path) {
+    let stats = store.parent().and_then(|dir| statvfs(dir).ok());
+    if stats.is_some_and(|stats| stats.f_bfree * stats.f_frsize < RESERVE_BYTES) {
+        Ballast::for_store(store).release_part();
     }
 }
 
@@ -91,19 +91,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_given_by_halves_and_kept_again() {
+    fn reserve_is_released_in_halves_and_replenished() {
         let dir = tempfile::tempdir().unwrap();
-        let mut reserve = Ballast::of(&dir.path().join("state"));
-        assert!(!reserve.give(), "there is nothing yet");
-        let taken = || std::fs::metadata(dir.path().join("state-reserve")).unwrap().blocks() * 512;
-        assert!(reserve.keep() && taken() >= BYTES);
-        let mut given = 0;
-        while reserve.give() {
-            given += 1;
+        let mut reserve = Ballast::for_store(&dir.path().join("state"));
+        assert!(!reserve.release_part(), "there is nothing yet");
+        let allocated = || std::fs::metadata(dir.path().join("state-reserve")).unwrap().blocks() * 512;
+        assert!(reserve.replenish() && allocated() >= RESERVE_BYTES);
+        let mut releases = 0;
+        while reserve.release_part() {
+            releases += 1;
         }
-        assert_eq!((given, taken()), (6, 0));
-        assert!(reserve.keep() && taken() >= BYTES);
-        make_room(&dir.path().join("state"));
-        assert_eq!(reserve.length(), BYTES, "the disk has room");
+        assert_eq!((releases, allocated()), (6, 0));
+        assert!(reserve.replenish() && allocated() >= RESERVE_BYTES);
+        release_reserve(&dir.path().join("state"));
+        assert_eq!(reserve.length(), RESERVE_BYTES, "the disk has room");
     }
 }

@@ -11,18 +11,18 @@ use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::disk::Disk;
-use crate::watch::Shared;
+use crate::watch::WatchCache;
 use crate::{Durability, Error, Event, Revision, Versioned, Write, mvcc};
 
 /// How long a late write may be on its way to the disk; also how long the writer waits before it tries again
 /// after the disk failed.
-pub const LATE_DELAY: Duration = Duration::from_millis(500);
+pub const DEFERRED_SYNC_DELAY: Duration = Duration::from_millis(500);
 
 /// How many writes share one commit at most.
 const MAX_BATCH: usize = 1024;
 
 /// By how much what is there may grow on a full disk: the marks of its deletion, and what its controllers say then.
-const SMALL_GROWTH: usize = 4 << 10;
+const MAX_GROWTH_WHEN_FULL: usize = 4 << 10;
 
 /// What the writer can be asked for.
 pub(super) enum Request {
@@ -53,18 +53,18 @@ impl SharedWriter {
     /// Carries out a write for which no disk is needed, if nobody is writing: that spares the way to the thread and
     /// back. Gives the write back otherwise. Says besides whether the thread must be woken, to bring it to the disk
     /// later.
-    pub(super) fn write_late(&self, write: Write) -> Result<(Result<Revision, Error>, bool), Write> {
-        let Ok(mut held) = self.0.try_lock() else { return Err(write) };
-        let Some(writer) = held.as_mut().filter(|writer| !writer.needs_disk(&write)) else {
+    pub(super) fn write_deferred(&self, write: Write) -> Result<(Result<Revision, Error>, bool), Write> {
+        let Ok(mut guard) = self.0.try_lock() else { return Err(write) };
+        let Some(writer) = guard.as_mut().filter(|writer| !writer.needs_disk(&write)) else {
             return Err(write);
         };
-        let result = writer.write_late(write);
+        let result = writer.write_deferred(write);
         Ok((result, writer.must_be_woken()))
     }
 }
 
 pub(super) struct Writer {
-    shared: Arc<Shared>,
+    shared: Arc<WatchCache>,
     disk: Disk,
     /// The newest revision given to a write, published or not. A failed write's number is not used again: it
     /// may have reached the disk.
@@ -73,7 +73,7 @@ pub(super) struct Writer {
     dirty: BTreeSet<Arc<str>>,
     flush_at: Option<Instant>,
     /// When the thread looks by itself what is to be done; never, unless it is woken, when `None`.
-    looks_at: Option<Instant>,
+    wake_at: Option<Instant>,
     /// The disk failed last time, and the log says so.
     failing: bool,
 }
@@ -84,47 +84,39 @@ struct Staged {
     events: Vec<Arc<Event>>,
     /// The newest staged value of each key.
     latest: HashMap<Arc<str>, Option<Versioned>>,
-    answers: Vec<Answer>,
+    replies: Vec<Reply>,
     flushes: Vec<oneshot::Sender<Result<(), Error>>>,
     /// Something in here must be on disk before it is seen.
     must_commit: bool,
 }
 
-struct Answer {
+struct Reply {
     done: oneshot::Sender<Result<Revision, Error>>,
     result: Result<Revision, Error>,
     _permit: OwnedSemaphorePermit,
 }
 
 impl Writer {
-    pub(super) fn new(shared: Arc<Shared>, disk: Disk, revision: Revision) -> Self {
-        Self {
-            shared,
-            disk,
-            revision,
-            dirty: BTreeSet::new(),
-            flush_at: None,
-            looks_at: None,
-            failing: false,
-        }
+    pub(super) fn new(shared: Arc<WatchCache>, disk: Disk, revision: Revision) -> Self {
+        Self { shared, disk, revision, dirty: BTreeSet::new(), flush_at: None, wake_at: None, failing: false }
     }
 
     /// Serves until it is asked to close, or nobody is left to ask. Then there is no writer any more.
     pub(super) fn run(shared_writer: &SharedWriter, requests: &Receiver<Request>) {
-        let (mut asked_to_close, mut was_asked) = (None, false);
-        while asked_to_close.is_none() {
-            let looks_at = shared_writer.lock().as_mut().and_then(|writer| writer.rest(was_asked));
-            let first = match looks_at {
+        let (mut close_request, mut was_active) = (None, false);
+        while close_request.is_none() {
+            let wake_at = shared_writer.lock().as_mut().and_then(|writer| writer.schedule_wakeup(was_active));
+            let first = match wake_at {
                 None => requests.recv().map_err(|_| RecvTimeoutError::Disconnected),
                 Some(at) => requests.recv_timeout(at.saturating_duration_since(Instant::now())),
             };
-            was_asked = first.is_ok();
-            let mut held = shared_writer.lock();
-            let Some(writer) = held.as_mut() else { return };
+            was_active = first.is_ok();
+            let mut guard = shared_writer.lock();
+            let Some(writer) = guard.as_mut() else { return };
             match first {
                 Ok(first) => {
                     let batch = std::iter::once(first).chain(requests.try_iter()).take(MAX_BATCH);
-                    asked_to_close = writer.process(batch);
+                    close_request = writer.process(batch);
                 }
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
@@ -137,32 +129,32 @@ impl Writer {
         let shared = writer.shared.clone();
         let closed = writer.close();
         shared.close();
-        if let Some(done) = asked_to_close {
+        if let Some(done) = close_request {
             let _ = done.send(closed);
         }
     }
 
     /// How long the thread may rest. One that has just been asked for something looks again soon, so that the late
     /// writes that follow need not wake it.
-    fn rest(&mut self, was_asked: bool) -> Option<Instant> {
-        self.looks_at = self.flush_at.or_else(|| was_asked.then(|| Instant::now() + LATE_DELAY));
-        self.looks_at
+    fn schedule_wakeup(&mut self, was_active: bool) -> Option<Instant> {
+        self.wake_at = self.flush_at.or_else(|| was_active.then(|| Instant::now() + DEFERRED_SYNC_DELAY));
+        self.wake_at
     }
 
     /// Whether the thread must be woken now, so that it will look when a late write is due.
     fn must_be_woken(&mut self) -> bool {
-        let sleeps_on = self.looks_at.is_none() && self.flush_at.is_some();
-        if sleeps_on {
-            self.looks_at = self.flush_at;
+        let needs_wakeup = self.wake_at.is_none() && self.flush_at.is_some();
+        if needs_wakeup {
+            self.wake_at = self.flush_at;
         }
-        sleeps_on
+        needs_wakeup
     }
 
     /// Carries out a late write for which no disk is needed.
-    fn write_late(&mut self, write: Write) -> Result<Revision, Error> {
+    fn write_deferred(&mut self, write: Write) -> Result<Revision, Error> {
         let mut staged = Staged::default();
         let result = self.stage(&mut staged, write);
-        self.publish_late(&mut staged);
+        self.publish_deferred(&mut staged);
         result
     }
 
@@ -180,7 +172,7 @@ impl Writer {
                         self.must_commit(&mut staged);
                     }
                     let result = self.stage(&mut staged, write);
-                    staged.answers.push(Answer { done, result, _permit });
+                    staged.replies.push(Reply { done, result, _permit });
                 }
                 Request::Flush(done) => {
                     self.must_commit(&mut staged);
@@ -196,7 +188,7 @@ impl Writer {
         if staged.must_commit {
             self.commit(staged);
         } else {
-            self.publish_late(&mut staged);
+            self.publish_deferred(&mut staged);
         }
         close
     }
@@ -210,7 +202,7 @@ impl Writer {
     /// From here on the batch waits for the disk; the late writes before it need not.
     fn must_commit(&mut self, staged: &mut Staged) {
         if !staged.must_commit {
-            self.publish_late(staged);
+            self.publish_deferred(staged);
             staged.must_commit = true;
         }
     }
@@ -221,8 +213,8 @@ impl Writer {
             None => self.shared.get(&write.key).0,
         };
         mvcc::check(current.as_ref(), &write)?;
-        if needs_room(current.as_ref(), &write) {
-            self.disk.check_room().map_err(Error::Backend)?;
+        if needs_space(current.as_ref(), &write) {
+            self.disk.check_space().map_err(Error::Backend)?;
         }
         self.revision += 1;
         let key = write.key.clone();
@@ -233,31 +225,31 @@ impl Writer {
     }
 
     /// Shows late writes at once. The disk gets them with the next commit.
-    fn publish_late(&mut self, staged: &mut Staged) {
+    fn publish_deferred(&mut self, staged: &mut Staged) {
         let staged = std::mem::take(staged);
         if !staged.events.is_empty() {
             self.dirty.extend(staged.latest.into_keys());
-            self.flush_at.get_or_insert_with(|| Instant::now() + LATE_DELAY);
+            self.flush_at.get_or_insert_with(|| Instant::now() + DEFERRED_SYNC_DELAY);
         }
-        let concerned = self.shared.publish(&staged.events);
-        answer(staged.answers);
-        concerned.wake();
+        let watchers = self.shared.publish(&staged.events);
+        send_replies(staged.replies);
+        watchers.wake();
     }
 
     /// Writes what is staged and what is dirty, as one; then shows and acknowledges it.
     fn commit(&mut self, staged: Staged) {
         let Err(reason) = self.write_to_disk(&staged.latest) else {
-            let concerned = self.shared.publish(&staged.events);
-            answer(staged.answers);
+            let watchers = self.shared.publish(&staged.events);
+            send_replies(staged.replies);
             for done in staged.flushes {
                 let _ = done.send(Ok(()));
             }
-            concerned.wake();
+            watchers.wake();
             return;
         };
         // The commit may have happened all the same: the next one puts the published values back.
         self.dirty.extend(staged.latest.into_keys());
-        for Answer { done, .. } in staged.answers {
+        for Reply { done, .. } in staged.replies {
             let _ = done.send(Err(Error::Backend(reason.clone())));
         }
         for done in staged.flushes {
@@ -285,7 +277,7 @@ impl Writer {
                 Ok(())
             }
             Err(reason) => {
-                self.flush_at = Some(Instant::now() + LATE_DELAY);
+                self.flush_at = Some(Instant::now() + DEFERRED_SYNC_DELAY);
                 if !std::mem::replace(&mut self.failing, true) {
                     tracing::error!(%reason, "the disk refused a commit; trying again");
                 }
@@ -304,13 +296,13 @@ impl Writer {
 }
 
 /// Whether the write takes more than there is on every disk.
-fn needs_room(current: Option<&Versioned>, write: &Write) -> bool {
+fn needs_space(current: Option<&Versioned>, write: &Write) -> bool {
     let Some(value) = &write.value else { return false };
-    current.is_none_or(|held| value.len() > held.value.len() + SMALL_GROWTH)
+    current.is_none_or(|existing| value.len() > existing.value.len() + MAX_GROWTH_WHEN_FULL)
 }
 
-fn answer(answers: Vec<Answer>) {
-    for Answer { done, result, .. } in answers {
+fn send_replies(replies: Vec<Reply>) {
+    for Reply { done, result, .. } in replies {
         let _ = done.send(result);
     }
 }

@@ -1,5 +1,5 @@
 //! Asks whichever member answers. One that does not is left for the next one, and a call is tried again until
-//! [`PATIENCE`] ends: so long a request waits when etcd elects a new leader.
+//! [`CALL_TIMEOUT`] ends: so long a request waits when etcd elects a new leader.
 
 use std::time::Duration;
 
@@ -8,37 +8,37 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::endpoint::{Endpoints, Tls};
-use super::grpc::{Answers, Code, Connection, Failure};
+use super::grpc::{Code, Connection, ResponseStream, RpcError};
 use super::wire::Message;
 
 /// How long a call is tried.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a member may take to let us in.
-const CONNECTS_WITHIN: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a member may take for an answer before another one is asked.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(4);
-/// How long to wait when no member is of use just now; each time twice as long, up to [`LONGEST_PAUSE`].
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long to wait when no member is of use just now; each time twice as long, up to [`MAX_BACKOFF`].
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The members, and the connection to the one that is asked now.
 pub(super) struct Client {
     endpoints: Endpoints,
     tls: Option<Tls>,
-    current: Mutex<Current>,
+    current: Mutex<ActiveMember>,
 }
 
 #[derive(Default)]
-struct Current {
+struct ActiveMember {
     /// Which member, modulo their number.
-    turn: usize,
+    index: usize,
     connection: Option<Connection>,
 }
 
 /// An answer, and whether an earlier attempt may have been carried out, too.
-pub(super) struct Answer {
+pub(super) struct Response {
     pub(super) message: Bytes,
-    pub(super) is_repeated: bool,
+    pub(super) was_retried: bool,
 }
 
 impl Client {
@@ -47,123 +47,125 @@ impl Client {
     }
 
     /// Begins with the member that another client asks: that one answers.
-    pub(super) async fn begin_like(&self, other: &Self) {
-        let turn = other.current.lock().await.turn;
-        self.current.lock().await.turn = turn;
+    pub(super) async fn prefer_member_of(&self, other: &Self) {
+        let index = other.current.lock().await.index;
+        self.current.lock().await.index = index;
     }
 
     /// Where the members are, for messages.
-    pub(super) fn places(&self) -> String {
+    pub(super) fn describe_endpoints(&self) -> String {
         self.endpoints.to_string()
     }
 
     /// Asks until somebody answers.
     ///
     /// # Errors
-    /// What etcd says against it, or, after [`PATIENCE`], why nobody answers.
-    pub(super) async fn ask(&self, method: &str, message: &Message) -> Result<Answer, Failure> {
-        self.ask_in_turn(&[(method, message)]).await
+    /// What etcd says against it, or, after [`CALL_TIMEOUT`], why nobody answers.
+    pub(super) async fn call(&self, method: &str, message: &Message) -> Result<Response, RpcError> {
+        self.call_sequence(&[(method, message)]).await
     }
 
     /// The same for several questions, which one member answers one after the other. The last answer counts.
-    pub(super) async fn ask_in_turn(&self, questions: &[(&str, &Message)]) -> Result<Answer, Failure> {
-        let (late, mut pause, mut is_repeated) = (Instant::now() + PATIENCE, FIRST_PAUSE, false);
+    pub(super) async fn call_sequence(&self, requests: &[(&str, &Message)]) -> Result<Response, RpcError> {
+        let (deadline, mut backoff, mut was_retried) =
+            (Instant::now() + CALL_TIMEOUT, INITIAL_BACKOFF, false);
         for attempt in 1.. {
-            let (turn, failure) = match self.connection().await {
-                Ok((turn, connection)) => {
-                    match within(ANSWERS_WITHIN, call_in_turn(&connection, questions)).await {
-                        Ok(message) => return Ok(Answer { message, is_repeated }),
+            let (index, failure) = match self.connection().await {
+                Ok((index, connection)) => {
+                    match with_timeout(ATTEMPT_TIMEOUT, send_sequence(&connection, requests)).await {
+                        Ok(message) => return Ok(Response { message, was_retried }),
                         Err(failure) if failure.code != Code::Unavailable => return Err(failure),
                         Err(failure) => {
-                            is_repeated = true;
-                            (turn, failure)
+                            was_retried = true;
+                            (index, failure)
                         }
                     }
                 }
                 Err(failed) => failed,
             };
-            self.leave(turn).await;
-            if Instant::now() + pause > late {
+            self.fail_over_from(index).await;
+            if Instant::now() + backoff > deadline {
                 return Err(failure);
             }
-            if attempt % self.endpoints.now().len() == 0 {
-                sleep(pause).await;
-                pause = (pause * 2).min(LONGEST_PAUSE);
+            if attempt % self.endpoints.current().len() == 0 {
+                sleep(backoff).await;
+                backoff = (backoff * 2).min(MAX_BACKOFF);
             }
         }
         unreachable!("the last attempt returns")
     }
 
     /// Opens a call that goes on answering, at the member that is asked now.
-    pub(super) async fn open(&self, method: &str, message: &Message) -> Result<Answers, Failure> {
-        let (turn, connection) = match self.connection().await {
-            Ok(there) => there,
-            Err((turn, failure)) => {
-                self.leave(turn).await;
+    pub(super) async fn open(&self, method: &str, message: &Message) -> Result<ResponseStream, RpcError> {
+        let (index, connection) = match self.connection().await {
+            Ok(connected) => connected,
+            Err((index, failure)) => {
+                self.fail_over_from(index).await;
                 return Err(failure);
             }
         };
-        let opened = within(ANSWERS_WITHIN, connection.open(method, message)).await;
+        let opened = with_timeout(ATTEMPT_TIMEOUT, connection.open(method, message)).await;
         if opened.is_err() {
-            self.leave(turn).await;
+            self.fail_over_from(index).await;
         }
         opened
     }
 
     /// Asks every member once: some things each must do for itself.
-    pub(super) async fn ask_each(
+    pub(super) async fn call_each(
         &self,
         method: &str,
         message: &Message,
-        patience: Duration,
-    ) -> Result<(), Failure> {
-        for endpoint in self.endpoints.now().iter() {
-            let connection = endpoint.connect(self.tls.as_ref()).await.map_err(Failure::unavailable)?;
-            within(patience, connection.call(method, message)).await?;
+        limit: Duration,
+    ) -> Result<(), RpcError> {
+        for endpoint in self.endpoints.current().iter() {
+            let connection = endpoint.connect(self.tls.as_ref()).await.map_err(RpcError::unavailable)?;
+            with_timeout(limit, connection.call(method, message)).await?;
         }
         Ok(())
     }
 
     /// Leaves the member that is asked now, for one that tells more.
-    pub(super) async fn leave_current(&self) {
-        let turn = self.current.lock().await.turn;
-        self.leave(turn).await;
+    pub(super) async fn fail_over(&self) {
+        let index = self.current.lock().await.index;
+        self.fail_over_from(index).await;
     }
 
-    async fn connection(&self) -> Result<(usize, Connection), (usize, Failure)> {
+    async fn connection(&self) -> Result<(usize, Connection), (usize, RpcError)> {
         let mut current = self.current.lock().await;
-        let turn = current.turn;
+        let index = current.index;
         if let Some(connection) = &current.connection {
-            return Ok((turn, connection.clone()));
+            return Ok((index, connection.clone()));
         }
-        let endpoints = self.endpoints.now();
-        let endpoint = &endpoints[turn % endpoints.len()];
-        let connecting = async { endpoint.connect(self.tls.as_ref()).await.map_err(Failure::unavailable) };
-        let connection = within(CONNECTS_WITHIN, connecting).await.map_err(|failure| (turn, failure))?;
+        let endpoints = self.endpoints.current();
+        let endpoint = &endpoints[index % endpoints.len()];
+        let connecting = async { endpoint.connect(self.tls.as_ref()).await.map_err(RpcError::unavailable) };
+        let connection =
+            with_timeout(CONNECT_TIMEOUT, connecting).await.map_err(|failure| (index, failure))?;
         current.connection = Some(connection.clone());
-        Ok((turn, connection))
+        Ok((index, connection))
     }
 
     /// The next member's turn, unless it is already.
-    async fn leave(&self, turn: usize) {
+    async fn fail_over_from(&self, index: usize) {
         let mut current = self.current.lock().await;
-        if current.turn == turn {
-            *current = Current { turn: turn + 1, connection: None };
+        if current.index == index {
+            *current = ActiveMember { index: index + 1, connection: None };
         }
     }
 }
 
-async fn call_in_turn(connection: &Connection, questions: &[(&str, &Message)]) -> Result<Bytes, Failure> {
-    let mut answer = Bytes::new();
-    for (method, message) in questions {
-        answer = connection.call(method, message).await?;
+async fn send_sequence(connection: &Connection, requests: &[(&str, &Message)]) -> Result<Bytes, RpcError> {
+    let mut response = Bytes::new();
+    for (method, message) in requests {
+        response = connection.call(method, message).await?;
     }
-    Ok(answer)
+    Ok(response)
 }
 
-async fn within<T>(
-    patience: Duration,
-    answer: impl Future<Output = Result<T, Failure>>,
-) -> Result<T, Failure> {
-    timeout(patience, answer).await.unwrap_or_else(|_| Err(Failure::unavailable("it does not answer")))
+async fn with_timeout<T>(
+    limit: Duration,
+    response: impl Future<Output = Result<T, RpcError>>,
+) -> Result<T, RpcError> {
+    timeout(limit, response).await.unwrap_or_else(|_| Err(RpcError::unavailable("it does not answer")))
 }

@@ -1,18 +1,19 @@
 //! Who leads, of several servers that share a state: one at a time reads and writes it, and the others stand by.
 //!
-//! The leader writes its name into a key again and again ([`BEAT`]). Whoever has seen nothing new there for
-//! [`PATIENCE`], by its own clock, puts its own name there, if the key is still as it saw it. A leader answers reads
-//! for [`TERM`] after it began a beat that succeeded, and no longer: that is over before anybody else can lead. So
-//! nobody reads what is old, as long as clocks run alike for two seconds; that nobody writes twice rests on the claim
-//! alone ([`super::claim`]).
+//! The leader writes its name into a key again and again ([`HEARTBEAT_INTERVAL`]). Whoever has seen nothing new there
+//! for [`ELECTION_TIMEOUT`], by its own clock, puts its own name there, if the key is still as it saw it. A leader
+//! answers reads for [`LEASE_TTL`] after it began a beat that succeeded, and no longer: that is over before anybody
+//! else can lead. So nobody reads what is old, as long as clocks run alike for two seconds; that nobody writes twice
+//! rests on the claim alone ([`super::ownership`]).
 //!
 //! Servers of two releases take turns, so that these times are a promise: no release may answer for longer than
-//! [`TERM`], or wait for less than [`PATIENCE`]. What a server does not know of lines and keys here it passes over.
+//! [`LEASE_TTL`], or wait for less than [`ELECTION_TIMEOUT`]. What a server does not know of lines and keys here it
+//! passes over.
 //!
 //! A lease of etcd's would do the same, and later: it is looked after twice a second, and begins anew when etcd itself
 //! gets another leader, as it does when a machine is lost that had both.
 
-mod seen;
+mod observed;
 mod term;
 
 use std::collections::BTreeMap;
@@ -24,30 +25,32 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-pub use self::seen::Membership;
-use self::seen::{Leader, Seen};
+pub use self::observed::Membership;
+use self::observed::{ElectionState, Leader};
+pub(super) use self::term::LeaderLease;
 pub use self::term::Term;
-pub(super) use self::term::Validity;
-use super::claim::{Names, end_of, unreachable};
-use super::client::{Answer, Client};
-use super::grpc::Failure;
-use super::messages::{Done, Found, RANGE, Range, TXN, Told, Txn, WATCH, watch as watch_message};
+use super::client::{Client, Response};
+use super::grpc::RpcError;
+use super::messages::{
+    RANGE, Range, RangeResponse, TXN, Txn, TxnResponse, WATCH, WatchResponse, watch as watch_message,
+};
+use super::ownership::{KeyLayout, prefix_end, unreachable};
 use super::wire::Message;
 use super::{EtcdOptions, OpenEtcdError, prepare};
 
 /// How often the leader says that it is there.
-const BEAT: Duration = Duration::from_millis(500);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long it may answer after it began to say so.
-const TERM: Duration = Duration::from_millis(1800);
+const LEASE_TTL: Duration = Duration::from_millis(1800);
 /// How long the others wait for news of it: a tenth longer, for clocks that run faster than the leader's.
-const PATIENCE: Duration = Duration::from_secs(2);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// The last part of that: only so long after etcd has answered may another server lead. While etcd has no leader
 /// itself, ours can say nothing, and goes on as soon as it can.
-const RESPITE: Duration = Duration::from_millis(700);
+const GRACE_PERIOD: Duration = Duration::from_millis(700);
 /// How long a member of etcd may take before another one is asked.
-const ANSWERS_WITHIN: Duration = Duration::from_millis(500);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long to wait after a failure.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// A server that may lead.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,18 +63,18 @@ pub struct Candidate {
 
 /// See the module. It follows who leads until it is dropped.
 pub struct Election {
-    server: Arc<Server>,
+    server: Arc<Elector>,
     leader: watch::Receiver<Option<Candidate>>,
     membership: watch::Receiver<Membership>,
-    following: JoinHandle<()>,
+    watch_task: JoinHandle<()>,
 }
 
 /// What this server knows of the others, and how it asks etcd.
-struct Server {
+struct Elector {
     client: Arc<Client>,
-    names: Names,
-    me: Candidate,
-    seen: watch::Sender<Seen>,
+    keys: KeyLayout,
+    candidate: Candidate,
+    observed: watch::Sender<ElectionState>,
     /// Told when a transaction found what the watch has not told.
     is_behind: Notify,
 }
@@ -81,18 +84,18 @@ impl Election {
     ///
     /// # Errors
     /// When a file for TLS cannot be used.
-    pub fn new(options: &EtcdOptions, me: Candidate) -> Result<Self, OpenEtcdError> {
-        let (client, names) = prepare(options)?;
-        let (seen, _) = watch::channel(Seen::default());
-        let server = Arc::new(Server { client, names, me, seen, is_behind: Notify::new() });
-        let (told, leader) = watch::channel(None);
-        let (wished, membership) = watch::channel(Membership::default());
-        let following = Arc::clone(&server);
-        let following = tokio::spawn(async move {
-            let telling = seen::tell(following.seen.subscribe(), &told, &wished);
-            tokio::join!(following.follow(), following.wonder(), telling);
+    pub fn new(options: &EtcdOptions, candidate: Candidate) -> Result<Self, OpenEtcdError> {
+        let (client, keys) = prepare(options)?;
+        let (observed, _) = watch::channel(ElectionState::default());
+        let server = Arc::new(Elector { client, keys, candidate, observed, is_behind: Notify::new() });
+        let (leader_tx, leader) = watch::channel(None);
+        let (membership_tx, membership) = watch::channel(Membership::default());
+        let watcher = Arc::clone(&server);
+        let watcher = tokio::spawn(async move {
+            let publishing = observed::publish(watcher.observed.subscribe(), &leader_tx, &membership_tx);
+            tokio::join!(watcher.watch_loop(), watcher.probe_etcd(), publishing);
         });
-        Ok(Self { server, leader, membership, following })
+        Ok(Self { server, leader, membership, watch_task: watcher })
     }
 
     /// Who leads; `None` while nobody does, as far as this server knows.
@@ -105,36 +108,36 @@ impl Election {
     ///
     /// # Errors
     /// [`OpenEtcdError::NotAdmitted`] when it may not lead, or not any more.
-    pub async fn lead(&self) -> Result<Term, OpenEtcdError> {
-        let me = &self.server.me;
-        let mut seen = self.server.seen.subscribe();
+    pub async fn campaign(&self) -> Result<Term, OpenEtcdError> {
+        let candidate = &self.server.candidate;
+        let mut observed = self.server.observed.subscribe();
         loop {
-            let now = seen.borrow_and_update().clone();
-            let left = match &now.leader {
-                _ if !now.is_known || now.moved.is_some() => PATIENCE,
-                Some(leader) if leader.who.name == me.name => Duration::ZERO,
-                _ => now.left(),
+            let snapshot = observed.borrow_and_update().clone();
+            let remaining = match &snapshot.leader {
+                _ if !snapshot.is_synced || snapshot.redirect.is_some() => ELECTION_TIMEOUT,
+                Some(leader) if leader.candidate.name == candidate.name => Duration::ZERO,
+                _ => snapshot.time_until_takeover(),
             };
-            if left.is_zero() {
-                match self.server.take(now.leader.as_ref()).await {
+            if remaining.is_zero() {
+                match self.server.try_acquire(snapshot.leader.as_ref()).await {
                     Ok(Some(term)) => return Ok(term),
                     Ok(None) => {}
                     Err(failure) => {
                         tracing::debug!("cannot lead yet: {failure}");
-                        sleep(PAUSE).await;
+                        sleep(RETRY_DELAY).await;
                         continue;
                     }
                 }
             }
             // Nobody leads here any more.
-            if now.moved.is_some() {
-                let _ = seen.changed().await;
+            if snapshot.redirect.is_some() {
+                let _ = observed.changed().await;
                 continue;
             }
-            if now.is_known && now.admitted.get(&me.name) != Some(&me.address) {
+            if snapshot.is_synced && snapshot.admitted.get(&candidate.name) != Some(&candidate.address) {
                 self.server.announce().await?;
             }
-            let _ = timeout(left, seen.changed()).await;
+            let _ = timeout(remaining, observed.changed()).await;
         }
     }
 
@@ -143,8 +146,8 @@ impl Election {
     /// # Errors
     /// When etcd does not answer.
     pub async fn admitted(&self) -> Result<Vec<Candidate>, OpenEtcdError> {
-        let seen = self.server.look().await.map_err(|failure| self.unreachable(&failure))?;
-        Ok(seen.admitted.into_iter().map(|(name, address)| Candidate { name, address }).collect())
+        let observed = self.server.refresh().await.map_err(|failure| self.unreachable(&failure))?;
+        Ok(observed.admitted.into_iter().map(|(name, address)| Candidate { name, address }).collect())
     }
 
     /// Lets a server lead from now on, or tells where it is now.
@@ -152,42 +155,47 @@ impl Election {
     /// # Errors
     /// When etcd does not answer.
     pub async fn admit(&self, server: &Candidate) -> Result<(), OpenEtcdError> {
-        let put = Txn::default().put(&self.server.names.server(&server.name), server.address.as_bytes());
-        self.change(put).await
+        let put = Txn::default().put(&self.server.keys.server(&server.name), server.address.as_bytes());
+        self.commit(put).await
     }
 
     /// Lets a server lead no more.
     ///
     /// # Errors
     /// When etcd does not answer.
-    pub async fn dismiss(&self, name: &str) -> Result<(), OpenEtcdError> {
-        let names = &self.server.names;
-        self.change(Txn::default().delete(&names.server(name), "").delete(&names.wish(name), "")).await
+    pub async fn remove_candidate(&self, name: &str) -> Result<(), OpenEtcdError> {
+        let keys = &self.server.keys;
+        self.commit(Txn::default().delete(&keys.server(name), "").delete(&keys.join_request(name), "")).await
     }
 
-    /// Says that the state is elsewhere from now on, with a `note` for the others that tells where: nobody leads here
+    /// Says that the state is elsewhere from now on, with a `redirect` for the others that tells where: nobody leads
+    /// here
     /// any more. Only whoever has the `term` can do that.
     ///
     /// # Errors
     /// When etcd does not answer, or another server leads: then the state stays here.
-    pub async fn leave(&self, term: &Term, note: &[u8]) -> Result<(), OpenEtcdError> {
-        let names = &self.server.names;
-        let txn = Txn::default().expect_value(&names.leader, term.validity().text());
-        let txn = txn.put(&names.moved, note).delete(&names.server(""), &end_of(&names.server("")));
-        let answer = self.server.client.ask(TXN, &txn.or_read(&names.moved).message()).await;
-        let done = Done::read(answer.map_err(|failure| self.unreachable(&failure))?.message);
-        let found = done.read.into_iter().flat_map(|found| found.items).next();
+    pub async fn redirect(&self, term: &Term, redirect: &[u8]) -> Result<(), OpenEtcdError> {
+        let keys = &self.server.keys;
+        let txn = Txn::default().expect_value(&keys.leader, term.lease().key_value());
+        let txn = txn.put(&keys.moved, redirect).delete(&keys.server(""), &prefix_end(&keys.server("")));
+        let response = self.server.client.call(TXN, &txn.or_read(&keys.moved).message()).await;
+        let result = TxnResponse::read(response.map_err(|failure| self.unreachable(&failure))?.message);
+        let fetched = result.read.into_iter().flat_map(|fetched| fetched.items).next();
         // An attempt whose answer was lost has done it.
-        let is_done = done.succeeded || found.is_some_and(|found| *found.value == *note);
+        let is_done = result.succeeded || fetched.is_some_and(|fetched| *fetched.value == *redirect);
         if is_done { Ok(()) } else { Err(OpenEtcdError::NotLeading) }
     }
 
     /// Waits until the state has gone elsewhere. Answers with the note of whoever has taken it there.
-    pub async fn moved(&self) -> Bytes {
-        let mut seen = self.server.seen.subscribe();
-        let moved = seen.wait_for(|seen| seen.moved.is_some()).await.ok().and_then(|seen| seen.moved.clone());
+    pub async fn wait_for_redirect(&self) -> Bytes {
+        let mut observed = self.server.observed.subscribe();
+        let moved = observed
+            .wait_for(|observed| observed.redirect.is_some())
+            .await
+            .ok()
+            .and_then(|observed| observed.redirect.clone());
         match moved {
-            Some(note) => note,
+            Some(redirect) => redirect,
             None => std::future::pending().await,
         }
     }
@@ -201,21 +209,23 @@ impl Election {
     ///
     /// # Errors
     /// When etcd does not answer.
-    pub async fn wishes(&self) -> Result<BTreeMap<String, String>, OpenEtcdError> {
-        let seen = self.server.look().await.map_err(|failure| self.unreachable(&failure))?;
-        Ok(seen.membership.wishes)
+    pub async fn join_requests(&self) -> Result<BTreeMap<String, String>, OpenEtcdError> {
+        let observed = self.server.refresh().await.map_err(|failure| self.unreachable(&failure))?;
+        Ok(observed.membership.join_requests)
     }
 
     /// Says that this server wants to run a member of etcd, which the others will reach there; or no more.
     ///
     /// # Errors
     /// When etcd does not answer.
-    pub async fn wish(&self, peer: Option<&str>) -> Result<(), OpenEtcdError> {
-        let Server { names, me, .. } = &*self.server;
-        let key = names.wish(&me.name);
-        self.change(match peer {
+    pub async fn set_join_request(&self, peer: Option<&str>) -> Result<(), OpenEtcdError> {
+        let Elector { keys, candidate, .. } = &*self.server;
+        let key = keys.join_request(&candidate.name);
+        self.commit(match peer {
             // One that was removed has no wishes.
-            Some(peer) => Txn::default().expect_any(&names.server(&me.name)).put(&key, peer.as_bytes()),
+            Some(peer) => {
+                Txn::default().expect_exists(&keys.server(&candidate.name)).put(&key, peer.as_bytes())
+            }
             None => Txn::default().delete(&key, ""),
         })
         .await
@@ -225,85 +235,92 @@ impl Election {
     ///
     /// # Errors
     /// When etcd does not answer.
-    pub async fn tell_of_members(&self) -> Result<(), OpenEtcdError> {
-        self.change(Txn::default().put(&self.server.names.wish(""), b"")).await
+    pub async fn notify_membership_change(&self) -> Result<(), OpenEtcdError> {
+        self.commit(Txn::default().put(&self.server.keys.join_request(""), b"")).await
     }
 
-    async fn change(&self, txn: Txn) -> Result<(), OpenEtcdError> {
-        let changed = self.server.client.ask(TXN, &txn.message()).await;
+    async fn commit(&self, txn: Txn) -> Result<(), OpenEtcdError> {
+        let changed = self.server.client.call(TXN, &txn.message()).await;
         changed.map(drop).map_err(|failure| self.unreachable(&failure))
     }
 
-    fn unreachable(&self, failure: &Failure) -> OpenEtcdError {
+    fn unreachable(&self, failure: &RpcError) -> OpenEtcdError {
         unreachable(&self.server.client, failure)
     }
 }
 
 impl Drop for Election {
     fn drop(&mut self) {
-        self.following.abort();
+        self.watch_task.abort();
     }
 }
 
-impl Server {
+impl Elector {
     /// Asks for little that must be known soon: a member that hangs is left early.
-    async fn ask(&self, method: &str, message: &Message) -> Result<Answer, Failure> {
-        self.soon(self.client.ask(method, message)).await
+    async fn call(&self, method: &str, message: &Message) -> Result<Response, RpcError> {
+        self.with_failover(self.client.call(method, message)).await
     }
 
     /// The same, for a question that is under way.
-    async fn soon(&self, answer: impl Future<Output = Result<Answer, Failure>>) -> Result<Answer, Failure> {
-        if let Ok(answer) = timeout(ANSWERS_WITHIN, answer).await {
-            return answer;
+    async fn with_failover(
+        &self,
+        response: impl Future<Output = Result<Response, RpcError>>,
+    ) -> Result<Response, RpcError> {
+        if let Ok(response) = timeout(ATTEMPT_TIMEOUT, response).await {
+            return response;
         }
-        self.client.leave_current().await;
-        Err(Failure::unavailable("it does not answer"))
+        self.client.fail_over().await;
+        Err(RpcError::unavailable("it does not answer"))
     }
 
     /// Reads all about the election, and notes it.
-    async fn look(&self) -> Result<Seen, Failure> {
+    async fn refresh(&self) -> Result<ElectionState, RpcError> {
         let range =
-            Range { from: &self.names.election, end: &end_of(&self.names.election), ..Range::default() };
-        let found = Found::read(self.ask(RANGE, &range.message()).await?.message);
-        let heard = Instant::now();
-        let mut now = Seen { is_known: true, revision: found.revision, ..Seen::default() };
-        for held in found.items {
-            now.note(&self.names, false, &held, heard);
+            Range { from: &self.keys.election, end: &prefix_end(&self.keys.election), ..Range::default() };
+        let fetched = RangeResponse::read(self.call(RANGE, &range.message()).await?.message);
+        let observed_at = Instant::now();
+        let mut snapshot =
+            ElectionState { is_synced: true, revision: fetched.revision, ..ElectionState::default() };
+        for entry in fetched.items {
+            snapshot.apply(&self.keys, false, &entry, observed_at);
         }
-        self.seen.send_if_modified(|seen| seen.replace(now.clone()));
-        Ok(now)
+        self.observed.send_if_modified(|observed| observed.replace(snapshot.clone()));
+        Ok(snapshot)
     }
 
     /// Follows what is written about the election, for ever.
-    async fn follow(&self) {
+    async fn watch_loop(&self) {
         loop {
-            if let Err(failure) = self.follow_once().await {
+            if let Err(failure) = self.watch_once().await {
                 tracing::debug!("cannot see who leads: {failure}");
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
     /// Asks etcd when the leader has been silent for a while, for ever: is it the leader who is away, or etcd?
-    async fn wonder(&self) {
-        let (mut seen, mut asked) = (self.seen.subscribe(), 0);
+    async fn probe_etcd(&self) {
+        let (mut observed, mut probed_revision) = (self.observed.subscribe(), 0);
         loop {
-            let (left, last) = {
-                let seen = seen.borrow_and_update();
-                (seen.left().checked_sub(RESPITE), seen.leader.as_ref().map_or(0, |leader| leader.revision))
+            let (remaining, last) = {
+                let observed = observed.borrow_and_update();
+                (
+                    observed.time_until_takeover().checked_sub(GRACE_PERIOD),
+                    observed.leader.as_ref().map_or(0, |leader| leader.revision),
+                )
             };
-            let changed = match left {
+            let changed = match remaining {
                 // It may be asked once about each silence.
-                _ if last == asked => Ok(seen.changed().await),
-                Some(left) => timeout(left, seen.changed()).await,
+                _ if last == probed_revision => Ok(observed.changed().await),
+                Some(remaining) => timeout(remaining, observed.changed()).await,
                 None => {
-                    asked = last;
-                    self.seen.send_modify(|seen| seen.is_etcd_silent = true);
-                    while self.look().await.is_err() {
-                        sleep(PAUSE).await;
+                    probed_revision = last;
+                    self.observed.send_modify(|observed| observed.is_probing_etcd = true);
+                    while self.refresh().await.is_err() {
+                        sleep(RETRY_DELAY).await;
                     }
                     // One that is behind the others has changed nothing, and has answered all the same.
-                    self.seen.send_if_modified(|seen| std::mem::take(&mut seen.is_etcd_silent));
+                    self.observed.send_if_modified(|observed| std::mem::take(&mut observed.is_probing_etcd));
                     continue;
                 }
             };
@@ -313,29 +330,31 @@ impl Server {
         }
     }
 
-    async fn follow_once(&self) -> Result<(), Failure> {
-        let from = self.look().await?.revision + 1;
-        let prefix = &self.names.election;
-        let mut answers = self.client.open(WATCH, &watch_message(prefix, &end_of(prefix), from)).await?;
+    async fn watch_once(&self) -> Result<(), RpcError> {
+        let from = self.refresh().await?.revision + 1;
+        let prefix = &self.keys.election;
+        let mut responses =
+            self.client.open(WATCH, &watch_message(prefix, &prefix_end(prefix), from)).await?;
         loop {
-            let answer = tokio::select! {
+            let response = tokio::select! {
                 biased;
-                answer = answers.next() => answer?,
+                response = responses.next() => response?,
                 () = self.is_behind.notified() => {
-                    self.client.leave_current().await;
-                    return Err(Failure::unavailable("it is behind the others"));
+                    self.client.fail_over().await;
+                    return Err(RpcError::unavailable("it is behind the others"));
                 }
             };
-            let (told, heard) = (Told::read(answer), Instant::now());
-            if let Some(why) = told.end {
-                return Err(Failure::unavailable(why));
+            let (batch, observed_at) = (WatchResponse::read(response), Instant::now());
+            if let Some(reason) = batch.cancel_reason {
+                return Err(RpcError::unavailable(reason));
             }
-            self.seen.send_if_modified(|seen| {
-                let news = told.changes.into_iter().filter(|change| change.current.revision > seen.revision);
-                let news: Vec<_> = news.collect();
-                let is_new = !news.is_empty();
-                for change in news {
-                    seen.note(&self.names, change.is_deletion, &change.current, heard);
+            self.observed.send_if_modified(|observed| {
+                let new_changes =
+                    batch.changes.into_iter().filter(|change| change.current.revision > observed.revision);
+                let new_changes: Vec<_> = new_changes.collect();
+                let is_new = !new_changes.is_empty();
+                for change in new_changes {
+                    observed.apply(&self.keys, change.is_deletion, &change.current, observed_at);
                 }
                 is_new
             });
@@ -344,29 +363,35 @@ impl Server {
 
     /// Says where this server is reached now.
     async fn announce(&self) -> Result<(), OpenEtcdError> {
-        let server = self.names.server(&self.me.name);
-        let txn = Txn::default().expect_any(&server).put(&server, self.me.address.as_bytes());
-        match self.ask(TXN, &txn.message()).await.map(|answer| Done::read(answer.message).succeeded) {
-            Ok(false) => Err(OpenEtcdError::NotAdmitted { name: self.me.name.clone() }),
+        let server = self.keys.server(&self.candidate.name);
+        let txn = Txn::default().expect_exists(&server).put(&server, self.candidate.address.as_bytes());
+        match self
+            .call(TXN, &txn.message())
+            .await
+            .map(|response| TxnResponse::read(response.message).succeeded)
+        {
+            Ok(false) => Err(OpenEtcdError::NotAdmitted { name: self.candidate.name.clone() }),
             // Without an answer it is tried again with the next news.
             _ => Ok(()),
         }
     }
 
     /// Puts this server's name in place of what was seen. `None` when that has changed meanwhile.
-    async fn take(self: &Arc<Self>, former: Option<&Leader>) -> Result<Option<Term>, Failure> {
-        let Names { leader, .. } = &self.names;
-        let seen = former.map_or(0, |leader| leader.revision);
+    async fn try_acquire(self: &Arc<Self>, previous: Option<&Leader>) -> Result<Option<Term>, RpcError> {
+        let KeyLayout { leader, .. } = &self.keys;
+        let mod_revision = previous.map_or(0, |leader| leader.revision);
         // No two terms have the same text: each follows another write.
-        let text = seen::written(&self.me, seen);
-        let txn = Txn::default().expect(leader, seen).expect_any(&self.names.server(&self.me.name));
-        let began = Instant::now();
-        let answer = self.ask(TXN, &txn.put(leader, text.as_bytes()).message()).await?;
-        if Done::read(answer.message).succeeded {
-            return Ok(Some(Term::begin(Arc::clone(self), text, began)));
+        let text = observed::encode_leader(&self.candidate, mod_revision);
+        let txn = Txn::default()
+            .expect(leader, mod_revision)
+            .expect_exists(&self.keys.server(&self.candidate.name));
+        let started = Instant::now();
+        let response = self.call(TXN, &txn.put(leader, text.as_bytes()).message()).await?;
+        if TxnResponse::read(response.message).succeeded {
+            return Ok(Some(Term::begin(Arc::clone(self), text, started)));
         }
         self.is_behind.notify_one();
-        self.look().await?;
+        self.refresh().await?;
         Ok(None)
     }
 }

@@ -17,13 +17,13 @@ use tokio_rustls::TlsConnector;
 use super::grpc::{Connection, Driver};
 
 /// The port that etcd listens on when nobody says otherwise.
-const USUAL_PORT: u16 = 2379;
+const DEFAULT_PORT: u16 = 2379;
 /// How much may be on its way to us, in bytes: a listing comes without waiting for us in between.
-const WINDOW: u32 = 8 << 20;
+const WINDOW_BYTES: u32 = 8 << 20;
 /// How often a member is asked whether it is still there. etcd hangs up on those who ask more often than every 5 s.
-const STILL_THERE: Duration = Duration::from_secs(6);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(6);
 /// How long it may take to say so.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(3);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The address of a member: `https://HOST:PORT`, `http://HOST:PORT`, or `unix://PATH`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,14 +59,14 @@ impl Endpoints {
     }
 
     /// As they are now.
-    pub fn now(&self) -> Arc<[Endpoint]> {
+    pub fn current(&self) -> Arc<[Endpoint]> {
         self.0.read().expect("nothing panics under this lock").clone()
     }
 }
 
 impl fmt::Display for Endpoints {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let members: Vec<String> = self.now().iter().map(ToString::to_string).collect();
+        let members: Vec<String> = self.current().iter().map(ToString::to_string).collect();
         f.write_str(&members.join(", "))
     }
 }
@@ -78,19 +78,19 @@ impl FromStr for Endpoint {
         if let Some(path) = text.strip_prefix("unix://").filter(|path| !path.is_empty()) {
             return Ok(Self::Unix(path.into()));
         }
-        let no_address = || format!("{text:?} is no address of etcd: write https://HOST:{USUAL_PORT}");
-        let uri: http::Uri = text.parse().map_err(|_| no_address())?;
+        let invalid = || format!("{text:?} is no address of etcd: write https://HOST:{DEFAULT_PORT}");
+        let uri: http::Uri = text.parse().map_err(|_| invalid())?;
         let is_secure = match uri.scheme_str() {
             Some("https") => true,
             Some("http") => false,
-            _ => return Err(no_address()),
+            _ => return Err(invalid()),
         };
         if !matches!(uri.path(), "" | "/") {
-            return Err(no_address());
+            return Err(invalid());
         }
-        let host = uri.host().filter(|host| !host.is_empty()).ok_or_else(no_address)?;
+        let host = uri.host().filter(|host| !host.is_empty()).ok_or_else(invalid)?;
         let host = host.trim_matches(['[', ']']).to_owned();
-        Ok(Self::Tcp { host, port: uri.port_u16().unwrap_or(USUAL_PORT), is_secure })
+        Ok(Self::Tcp { host, port: uri.port_u16().unwrap_or(DEFAULT_PORT), is_secure })
     }
 }
 
@@ -120,7 +120,7 @@ impl fmt::Display for Bracketed<'_> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsFiles {
     /// Who may have signed etcd's certificate.
-    pub authority: Option<PathBuf>,
+    pub ca: Option<PathBuf>,
     /// Our certificate, for an etcd that wants one.
     pub certificate: Option<PathBuf>,
     /// And its key.
@@ -133,12 +133,12 @@ impl TlsFiles {
     /// # Errors
     /// When a file is missing or holds something else: with its path.
     pub(super) fn load(&self) -> Result<Arc<ClientConfig>, String> {
-        let Some(authority) = &self.authority else {
+        let Some(ca) = &self.ca else {
             return Err("name the file with the certificate of etcd's authority".to_owned());
         };
         let mut roots = RootCertStore::empty();
-        for certificate in certificates(authority)? {
-            roots.add(certificate).map_err(|error| format!("{}: {error}", authority.display()))?;
+        for certificate in certificates(ca)? {
+            roots.add(certificate).map_err(|error| format!("{}: {error}", ca.display()))?;
         }
         let config = ClientConfig::builder_with_provider(Arc::new(tls::provider()))
             .with_safe_default_protocol_versions()
@@ -147,9 +147,9 @@ impl TlsFiles {
         let mut config = match (&self.certificate, &self.key) {
             (None, None) => config.with_no_client_auth(),
             (Some(certificate), Some(key)) => {
-                let secret = PrivateKeyDer::from_pem_file(key)
+                let private_key = PrivateKeyDer::from_pem_file(key)
                     .map_err(|error| format!("{} holds no key: {error}", key.display()))?;
-                let identity = config.with_client_auth_cert(certificates(certificate)?, secret);
+                let identity = config.with_client_auth_cert(certificates(certificate)?, private_key);
                 identity.map_err(|error| {
                     format!("{} and {} do not belong together: {error}", certificate.display(), key.display())
                 })?
@@ -179,10 +179,11 @@ impl Tls {
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let none = |why: String| format!("{} holds no certificate{why}", path.display());
-    let found = CertificateDer::pem_file_iter(path).map_err(|error| none(format!(": {error}")))?;
-    let found: Vec<_> = found.collect::<Result<_, _>>().map_err(|error| none(format!(": {error}")))?;
-    if found.is_empty() { Err(none(String::new())) } else { Ok(found) }
+    let no_certificate = |detail: String| format!("{} holds no certificate{detail}", path.display());
+    let parsed = CertificateDer::pem_file_iter(path).map_err(|error| no_certificate(format!(": {error}")))?;
+    let parsed: Vec<_> =
+        parsed.collect::<Result<_, _>>().map_err(|error| no_certificate(format!(": {error}")))?;
+    if parsed.is_empty() { Err(no_certificate(String::new())) } else { Ok(parsed) }
 }
 
 impl Endpoint {
@@ -191,7 +192,7 @@ impl Endpoint {
         match self {
             Self::Unix(path) => {
                 let stream = UnixStream::connect(path).await.map_err(|error| error.to_string())?;
-                speak(stream, "http://localhost").await
+                handshake(stream, "http://localhost").await
             }
             Self::Tcp { host, port, is_secure } => {
                 let stream =
@@ -199,25 +200,25 @@ impl Endpoint {
                 // A request is one small packet that somebody waits for.
                 stream.set_nodelay(true).map_err(|error| error.to_string())?;
                 let origin = self.to_string();
-                let Some(tls) = tls.filter(|_| *is_secure) else { return speak(stream, &origin).await };
+                let Some(tls) = tls.filter(|_| *is_secure) else { return handshake(stream, &origin).await };
                 let name = ServerName::try_from(host.clone()).map_err(|error| error.to_string())?;
                 let stream = TlsConnector::from(tls.current()).connect(name, stream).await;
-                speak(stream.map_err(|error| error.to_string())?, &origin).await
+                handshake(stream.map_err(|error| error.to_string())?, &origin).await
             }
         }
     }
 }
 
-async fn speak<S>(stream: S, origin: &str) -> Result<Connection, String>
+async fn handshake<S>(stream: S, origin: &str) -> Result<Connection, String>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let (sender, connection) = hyper::client::conn::http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
-        .keep_alive_interval(STILL_THERE)
-        .keep_alive_timeout(ANSWERS_WITHIN)
-        .initial_stream_window_size(WINDOW)
-        .initial_connection_window_size(WINDOW)
+        .keep_alive_interval(KEEPALIVE_INTERVAL)
+        .keep_alive_timeout(KEEPALIVE_TIMEOUT)
+        .initial_stream_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(WINDOW_BYTES)
         .handshake(TokioIo::new(stream))
         .await
         .map_err(|error| error.to_string())?;
@@ -231,24 +232,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read_as_etcd_writes_them() {
+    fn endpoints_are_parsed_in_etcd_format() {
         for text in ["https://10.0.0.1:2379", "http://[::1]:4001", "unix:///run/etcd.sock"] {
             assert_eq!(text.parse::<Endpoint>().unwrap().to_string(), text);
         }
         let without_port: Endpoint = "https://etcd-1.example/".parse().unwrap();
         assert_eq!(without_port.to_string(), "https://etcd-1.example:2379");
         for text in ["10.0.0.1:2379", "https://", "ftp://a:1", "https://a:1/v3", "unix://", ""] {
-            let refusal = text.parse::<Endpoint>().unwrap_err();
-            assert!(refusal.ends_with("write https://HOST:2379"), "{refusal}");
+            let message = text.parse::<Endpoint>().unwrap_err();
+            assert!(message.ends_with("write https://HOST:2379"), "{message}");
         }
     }
 
     #[test]
-    fn files_that_are_no_certificates_are_named() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("ca.crt");
+    fn invalid_certificate_error_includes_path() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("ca.crt");
         let load = |certificate: Option<PathBuf>| {
-            let files = TlsFiles { authority: Some(file.clone()), certificate, key: None };
+            let files = TlsFiles { ca: Some(file.clone()), certificate, key: None };
             files.load().unwrap_err()
         };
         assert!(load(None).starts_with(&format!("{} holds no certificate: ", file.display())));

@@ -19,9 +19,9 @@ use super::wire::Message;
 
 /// How a call ended that did not end well: gRPC's code and what the server said.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Failure {
+pub(super) struct RpcError {
     pub(super) code: Code,
-    pub(super) why: String,
+    pub(super) message: String,
 }
 
 /// The codes of gRPC that make a difference.
@@ -34,13 +34,13 @@ pub(super) enum Code {
     Other,
 }
 
-impl Failure {
-    pub(super) fn unavailable(why: impl fmt::Display) -> Self {
-        Self { code: Code::Unavailable, why: why.to_string() }
+impl RpcError {
+    pub(super) fn unavailable(reason: impl fmt::Display) -> Self {
+        Self { code: Code::Unavailable, message: reason.to_string() }
     }
 
     /// What the end of a call says.
-    fn of(trailers: &HeaderMap) -> Result<(), Self> {
+    fn check_trailers(trailers: &HeaderMap) -> Result<(), Self> {
         let text = |name| trailers.get(name).and_then(|value| value.to_str().ok());
         let code = match text("grpc-status") {
             Some("0") => return Ok(()),
@@ -50,14 +50,14 @@ impl Failure {
             Some("1" | "4" | "14") | None => Code::Unavailable,
             Some(_) => Code::Other,
         };
-        let why = text("grpc-message").unwrap_or("the connection has ended");
-        Err(Self { code, why: why.trim_start_matches("etcdserver: ").to_owned() })
+        let reason = text("grpc-message").unwrap_or("the connection has ended");
+        Err(Self { code, message: reason.trim_start_matches("etcdserver: ").to_owned() })
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for RpcError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.why)
+        f.write_str(&self.message)
     }
 }
 
@@ -87,66 +87,68 @@ impl Connection {
     }
 
     /// Asks for one answer.
-    pub(super) async fn call(&self, method: &str, message: &Message) -> Result<Bytes, Failure> {
+    pub(super) async fn call(&self, method: &str, message: &Message) -> Result<Bytes, RpcError> {
         let response = self.send(method, Full::new(framed(message)).boxed_unsync()).await?;
         let (head, body) = response.into_parts();
-        let whole = body.collect().await.map_err(Failure::unavailable)?;
+        let collected = body.collect().await.map_err(RpcError::unavailable)?;
         // An answer without a message has its trailers among the headers.
-        Failure::of(whole.trailers().unwrap_or(&head.headers))?;
-        let mut answer = BytesMut::from(whole.to_bytes());
-        take_message(&mut answer).ok_or_else(|| Failure::unavailable("the answer is cut off"))
+        RpcError::check_trailers(collected.trailers().unwrap_or(&head.headers))?;
+        let mut buffer = BytesMut::from(collected.to_bytes());
+        take_message(&mut buffer).ok_or_else(|| RpcError::unavailable("the answer is cut off"))
     }
 
     /// Asks for answers without end.
-    pub(super) async fn open(&self, method: &str, message: &Message) -> Result<Answers, Failure> {
+    pub(super) async fn open(&self, method: &str, message: &Message) -> Result<ResponseStream, RpcError> {
         let frame = Ok(Frame::data(framed(message)));
         // Whoever has nothing more to ask ends the call.
-        let question = stream::once(future::ready(frame)).chain(stream::pending());
-        let response = self.send(method, StreamBody::new(question).boxed_unsync()).await?;
+        let request_body = stream::once(future::ready(frame)).chain(stream::pending());
+        let response = self.send(method, StreamBody::new(request_body).boxed_unsync()).await?;
         let (head, body) = response.into_parts();
         if head.headers.contains_key("grpc-status") {
-            Failure::of(&head.headers)?;
+            RpcError::check_trailers(&head.headers)?;
         }
-        Ok(Answers { body, read: BytesMut::new(), _connection: self.clone() })
+        Ok(ResponseStream { body, buffer: BytesMut::new(), _connection: self.clone() })
     }
 
-    async fn send(&self, method: &str, body: Body) -> Result<http::Response<Incoming>, Failure> {
+    async fn send(&self, method: &str, body: Body) -> Result<http::Response<Incoming>, RpcError> {
         let request = Request::post(format!("{}{method}", self.origin))
             .header(header::CONTENT_TYPE, "application/grpc")
             .header(header::TE, "trailers")
             // A member that has lost the others says so, in place of waiting for them.
             .header("hasleader", "true")
             .body(body)
-            .map_err(Failure::unavailable)?;
-        let response = self.sender.clone().send_request(request).await.map_err(Failure::unavailable)?;
+            .map_err(RpcError::unavailable)?;
+        let response = self.sender.clone().send_request(request).await.map_err(RpcError::unavailable)?;
         if response.status().is_success() {
             return Ok(response);
         }
-        Err(Failure::unavailable(format!("it answered {}, as no etcd does", response.status())))
+        Err(RpcError::unavailable(format!("it answered {}, as no etcd does", response.status())))
     }
 }
 
 /// The answers to one question, as they come.
-pub(super) struct Answers {
+pub(super) struct ResponseStream {
     body: Incoming,
-    read: BytesMut,
+    buffer: BytesMut,
     _connection: Connection,
 }
 
-impl Answers {
+impl ResponseStream {
     /// The next one. Dropped while it waits, it has taken nothing.
-    pub(super) async fn next(&mut self) -> Result<Bytes, Failure> {
+    pub(super) async fn next(&mut self) -> Result<Bytes, RpcError> {
         loop {
-            if let Some(message) = take_message(&mut self.read) {
+            if let Some(message) = take_message(&mut self.buffer) {
                 return Ok(message);
             }
             match self.body.frame().await {
                 Some(Ok(frame)) => match frame.into_data() {
-                    Ok(data) => self.read.extend_from_slice(&data),
-                    Err(frame) => Failure::of(frame.trailers_ref().unwrap_or(&HeaderMap::new()))?,
+                    Ok(data) => self.buffer.extend_from_slice(&data),
+                    Err(frame) => {
+                        RpcError::check_trailers(frame.trailers_ref().unwrap_or(&HeaderMap::new()))?
+                    }
                 },
-                Some(Err(error)) => return Err(Failure::unavailable(error)),
-                None => return Err(Failure::unavailable("the connection has ended")),
+                Some(Err(error)) => return Err(RpcError::unavailable(error)),
+                None => return Err(RpcError::unavailable("the connection has ended")),
             }
         }
     }
@@ -160,14 +162,14 @@ fn framed(message: &Message) -> Bytes {
 }
 
 /// The first message, once it is there as a whole.
-pub(super) fn take_message(read: &mut BytesMut) -> Option<Bytes> {
-    let head = read.first_chunk::<5>()?;
+pub(super) fn take_message(buffer: &mut BytesMut) -> Option<Bytes> {
+    let head = buffer.first_chunk::<5>()?;
     let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
-    if read.len() < 5 + length {
+    if buffer.len() < 5 + length {
         return None;
     }
-    read.advance(5);
-    Some(read.split_to(length).freeze())
+    buffer.advance(5);
+    Some(buffer.split_to(length).freeze())
 }
 
 #[cfg(test)]
@@ -175,29 +177,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_are_taken_when_they_are_whole() {
+    fn messages_are_decoded_once_complete() {
         let sent = [framed(&Message::default().number(1, 5)), framed(&Message::default())].concat();
-        let mut read = BytesMut::new();
-        let mut taken = Vec::new();
+        let mut buffer = BytesMut::new();
+        let mut decoded = Vec::new();
         for byte in sent {
-            read.extend_from_slice(&[byte]);
-            taken.extend(take_message(&mut read));
+            buffer.extend_from_slice(&[byte]);
+            decoded.extend(take_message(&mut buffer));
         }
-        assert_eq!(taken, [Bytes::from_static(&[8, 5]), Bytes::new()]);
+        assert_eq!(decoded, [Bytes::from_static(&[8, 5]), Bytes::new()]);
     }
 
     #[test]
-    fn trailers_say_how_it_ended() {
-        let ended = |headers: &[(&'static str, &'static str)]| {
+    fn status_is_parsed_from_trailers() {
+        let status = |headers: &[(&'static str, &'static str)]| {
             let headers = headers.iter().map(|(name, value)| {
                 (header::HeaderName::from_static(name), header::HeaderValue::from_static(value))
             });
-            Failure::of(&headers.collect()).map_err(|failure| (failure.code, failure.why))
+            RpcError::check_trailers(&headers.collect()).map_err(|failure| (failure.code, failure.message))
         };
-        assert_eq!(ended(&[("grpc-status", "0")]), Ok(()));
+        assert_eq!(status(&[("grpc-status", "0")]), Ok(()));
         let no_leader = [("grpc-status", "14"), ("grpc-message", "etcdserver: no leader")];
-        assert_eq!(ended(&no_leader), Err((Code::Unavailable, "no leader".to_owned())));
-        assert_eq!(ended(&[("grpc-status", "5")]).unwrap_err().0, Code::Other);
-        assert_eq!(ended(&[]).unwrap_err().0, Code::Unavailable);
+        assert_eq!(status(&no_leader), Err((Code::Unavailable, "no leader".to_owned())));
+        assert_eq!(status(&[("grpc-status", "5")]).unwrap_err().0, Code::Other);
+        assert_eq!(status(&[]).unwrap_err().0, Code::Unavailable);
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::client::Client;
-use super::grpc::Failure;
+use super::grpc::RpcError;
 use super::messages::{MEMBER_ADD, MEMBER_LIST, MEMBER_PROMOTE, MEMBER_REMOVE, MEMBER_UPDATE, RANGE, Range};
 use super::wire::{Fields, Message};
 use super::{EtcdOptions, OpenEtcdError, prepare};
@@ -20,36 +20,36 @@ pub struct Member {
     /// Empty until it has started for the first time.
     pub name: String,
     /// Where other members reach it: URLs.
-    pub peers: Vec<String>,
+    pub peer_urls: Vec<String>,
     /// Where clients do.
-    pub clients: Vec<String>,
+    pub client_urls: Vec<String>,
     /// It has no vote, and refuses most questions.
     pub is_learner: bool,
 }
 
 impl Member {
-    fn read(message: Bytes) -> Self {
-        let mut read = Self::default();
+    fn decode(message: Bytes) -> Self {
+        let mut member = Self::default();
         for (field, value) in Fields(message) {
             match field {
-                1 => read.id = value.number().cast_unsigned(),
-                2 => read.name = String::from_utf8_lossy(&value.bytes()).into(),
-                3 => read.peers.push(String::from_utf8_lossy(&value.bytes()).into()),
-                4 => read.clients.push(String::from_utf8_lossy(&value.bytes()).into()),
-                5 => read.is_learner = value.number() != 0,
+                1 => member.id = value.number().cast_unsigned(),
+                2 => member.name = String::from_utf8_lossy(&value.bytes()).into(),
+                3 => member.peer_urls.push(String::from_utf8_lossy(&value.bytes()).into()),
+                4 => member.client_urls.push(String::from_utf8_lossy(&value.bytes()).into()),
+                5 => member.is_learner = value.number() != 0,
                 _ => {}
             }
         }
-        read
+        member
     }
 }
 
 /// Why the members stay as they are.
 #[derive(Debug, thiserror::Error)]
-#[error("etcd at {places} does not change its members: {why}")]
+#[error("etcd at {endpoints} does not change its members: {reason}")]
 pub struct MembersError {
-    places: String,
-    why: String,
+    endpoints: String,
+    reason: String,
 }
 
 /// The members of an etcd, to be looked at and changed.
@@ -70,11 +70,11 @@ impl Members {
     /// When etcd does not answer.
     pub async fn list(&self) -> Result<Vec<Member>, MembersError> {
         // A member tells what it knows itself (before 3.5 in any case). Once it has answered this, it knows the newest.
-        let newest = Range { from: "/", ..Range::default() }.message();
-        let answer = self.0.ask_in_turn(&[(RANGE, &newest), (MEMBER_LIST, &Message::default())]).await;
-        let answer = answer.map_err(|failure| self.refused(&failure))?;
-        let members = Fields(answer.message).filter(|(field, _)| *field == 2);
-        Ok(members.map(|(_, member)| Member::read(member.bytes())).collect())
+        let barrier = Range { from: "/", ..Range::default() }.message();
+        let response = self.0.call_sequence(&[(RANGE, &barrier), (MEMBER_LIST, &Message::default())]).await;
+        let response = response.map_err(|failure| self.error(&failure))?;
+        let members = Fields(response.message).filter(|(field, _)| *field == 2);
+        Ok(members.map(|(_, member)| Member::decode(member.bytes())).collect())
     }
 
     /// Adds a member that is reached there, as a learner. It has to be started then.
@@ -105,16 +105,16 @@ impl Members {
     ///
     /// # Errors
     /// When etcd refuses.
-    pub async fn relocate(&self, id: u64, peer: &str) -> Result<(), MembersError> {
+    pub async fn update_peer_url(&self, id: u64, peer: &str) -> Result<(), MembersError> {
         let id = Message::default().number(1, id.cast_signed());
         self.change(MEMBER_UPDATE, &id.bytes(2, peer.as_bytes())).await
     }
 
     async fn change(&self, method: &str, message: &Message) -> Result<(), MembersError> {
-        self.0.ask(method, message).await.map(drop).map_err(|failure| self.refused(&failure))
+        self.0.call(method, message).await.map(drop).map_err(|failure| self.error(&failure))
     }
 
-    fn refused(&self, failure: &Failure) -> MembersError {
-        MembersError { places: self.0.places(), why: failure.to_string() }
+    fn error(&self, failure: &RpcError) -> MembersError {
+        MembersError { endpoints: self.0.describe_endpoints(), reason: failure.to_string() }
     }
 }

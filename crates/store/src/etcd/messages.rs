@@ -39,16 +39,16 @@ pub(super) struct KeyValue {
 impl KeyValue {
     /// Copies: a value that lives long must not keep the whole answer that it came in.
     fn read(message: Bytes) -> Self {
-        let mut read = Self { key: "".into(), value: Bytes::new(), revision: 0 };
+        let mut decoded = Self { key: "".into(), value: Bytes::new(), revision: 0 };
         for (field, value) in Fields(message) {
             match field {
-                1 => read.key = String::from_utf8_lossy(&value.bytes()).into(),
-                3 => read.revision = value.number(),
-                5 => read.value = Bytes::copy_from_slice(&value.bytes()),
+                1 => decoded.key = String::from_utf8_lossy(&value.bytes()).into(),
+                3 => decoded.revision = value.number(),
+                5 => decoded.value = Bytes::copy_from_slice(&value.bytes()),
                 _ => {}
             }
         }
-        read
+        decoded
     }
 }
 
@@ -72,30 +72,30 @@ impl Range<'_> {
 
 /// The answer to a [`Range`].
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct RangeResponse {
     /// etcd's newest.
     pub(super) revision: i64,
     pub(super) items: Vec<KeyValue>,
     pub(super) more: bool,
 }
 
-impl Found {
+impl RangeResponse {
     pub(super) fn read(message: Bytes) -> Self {
-        let mut read = Self::default();
+        let mut decoded = Self::default();
         for (field, value) in Fields(message) {
             match field {
-                1 => read.revision = revision_of(value.bytes()),
-                2 => read.items.push(KeyValue::read(value.bytes())),
-                3 => read.more = value.number() != 0,
+                1 => decoded.revision = header_revision(value.bytes()),
+                2 => decoded.items.push(KeyValue::read(value.bytes())),
+                3 => decoded.more = value.number() != 0,
                 _ => {}
             }
         }
-        read
+        decoded
     }
 }
 
 /// Of a message's head.
-fn revision_of(header: Bytes) -> i64 {
+fn header_revision(header: Bytes) -> i64 {
     Fields(header).find(|(field, _)| *field == 3).map_or(0, |(_, value)| value.number())
 }
 
@@ -117,7 +117,7 @@ impl Txn {
     }
 
     /// The key exists.
-    pub(super) fn expect_any(self, key: &str) -> Self {
+    pub(super) fn expect_exists(self, key: &str) -> Self {
         let compare = Message::default().number(1, GREATER).number(2, VERSION).bytes(3, key.as_bytes());
         Self(self.0.message(1, &compare))
     }
@@ -151,29 +151,29 @@ impl Txn {
 
 /// The answer to a [`Txn`].
 #[derive(Debug, Default)]
-pub(super) struct Done {
+pub(super) struct TxnResponse {
     /// The write's, or else etcd's newest.
     pub(super) revision: i64,
     pub(super) succeeded: bool,
     /// What was read because a condition did not hold.
-    pub(super) read: Vec<Found>,
+    pub(super) read: Vec<RangeResponse>,
 }
 
-impl Done {
+impl TxnResponse {
     pub(super) fn read(message: Bytes) -> Self {
-        let mut read = Self::default();
+        let mut decoded = Self::default();
         for (field, value) in Fields(message) {
             match field {
-                1 => read.revision = revision_of(value.bytes()),
-                2 => read.succeeded = value.number() != 0,
+                1 => decoded.revision = header_revision(value.bytes()),
+                2 => decoded.succeeded = value.number() != 0,
                 3 => {
                     let ranges = Fields(value.bytes()).filter(|(field, _)| *field == 1);
-                    read.read.extend(ranges.map(|(_, range)| Found::read(range.bytes())));
+                    decoded.read.extend(ranges.map(|(_, range)| RangeResponse::read(range.bytes())));
                 }
                 _ => {}
             }
         }
-        read
+        decoded
     }
 }
 
@@ -192,32 +192,32 @@ pub(super) struct Change {
 
 /// What a watch tells.
 #[derive(Debug, Default)]
-pub(super) struct Told {
+pub(super) struct WatchResponse {
     pub(super) changes: Vec<Change>,
     /// It has ended, for this reason.
-    pub(super) end: Option<String>,
+    pub(super) cancel_reason: Option<String>,
     /// It has ended because history begins later.
     pub(super) is_compacted: bool,
 }
 
-impl Told {
+impl WatchResponse {
     pub(super) fn read(message: Bytes) -> Self {
-        let (mut read, mut is_over, mut reason) = (Self::default(), false, String::new());
+        let (mut decoded, mut is_canceled, mut reason) = (Self::default(), false, String::new());
         for (field, value) in Fields(message) {
             match field {
-                4 => is_over = value.number() != 0,
-                5 => read.is_compacted = value.number() != 0,
+                4 => is_canceled = value.number() != 0,
+                5 => decoded.is_compacted = value.number() != 0,
                 6 => reason = String::from_utf8_lossy(&value.bytes()).into(),
-                11 => read.changes.push(change(value.bytes())),
+                11 => decoded.changes.push(decode_change(value.bytes())),
                 _ => {}
             }
         }
-        read.end = is_over.then_some(reason);
-        read
+        decoded.cancel_reason = is_canceled.then_some(reason);
+        decoded
     }
 }
 
-fn change(message: Bytes) -> Change {
+fn decode_change(message: Bytes) -> Change {
     let (mut is_deletion, mut current) = (false, Bytes::new());
     for (field, value) in Fields(message) {
         match field {
@@ -240,8 +240,8 @@ pub(super) fn alarms() -> Message {
 }
 
 /// The members that have.
-pub(super) fn alarmed(answer: Bytes) -> Vec<i64> {
-    let alarms = Fields(answer).filter(|(field, _)| *field == 2);
+pub(super) fn alarmed_members(response: Bytes) -> Vec<i64> {
+    let alarms = Fields(response).filter(|(field, _)| *field == 2);
     let member = |alarm: Bytes| Fields(alarm).find(|(field, _)| *field == 1).map_or(0, |(_, id)| id.number());
     alarms.map(|(_, alarm)| member(alarm.bytes())).collect()
 }

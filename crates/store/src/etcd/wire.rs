@@ -85,8 +85,8 @@ impl Iterator for Fields {
                 VARINT => Value::Number(self.varint()?.cast_signed()),
                 LENGTH => {
                     let length = usize::try_from(self.varint()?).ok()?;
-                    let is_whole = length <= self.0.len();
-                    Value::Bytes(is_whole.then(|| self.0.split_to(length))?)
+                    let is_complete = length <= self.0.len();
+                    Value::Bytes(is_complete.then(|| self.0.split_to(length))?)
                 }
                 // etcd has no such fields yet: a newer one may.
                 FIXED_64 if self.0.len() >= 8 => {
@@ -124,24 +124,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_again() {
+    fn message_round_trips() {
         let inner = Message::default().number(3, -1).number(4, 0).bytes(5, b"");
         let message = Message::default().number(1, 300).bytes(2, b"abc").message(64, &inner);
         assert_eq!(message.as_bytes()[..8], [0x08, 0xac, 0x02, 0x12, 0x03, b'a', b'b', b'c']);
-        let read: Vec<_> = Fields(Bytes::copy_from_slice(message.as_bytes())).collect();
-        assert_eq!(read[..2], [(1, Value::Number(300)), (2, Value::Bytes(Bytes::from_static(b"abc")))]);
-        let (field, inner) = read[2].clone();
+        let decoded: Vec<_> = Fields(Bytes::copy_from_slice(message.as_bytes())).collect();
+        assert_eq!(decoded[..2], [(1, Value::Number(300)), (2, Value::Bytes(Bytes::from_static(b"abc")))]);
+        let (field, inner) = decoded[2].clone();
         assert_eq!((field, Fields(inner.bytes()).collect()), (64, vec![(3, Value::Number(-1))]));
     }
 
     #[test]
-    fn what_newer_versions_add_is_passed_over() {
+    fn fixed_width_fields_are_skipped() {
         let text = [0x09, 1, 2, 3, 4, 5, 6, 7, 8, 0x0d, 1, 2, 3, 4, 0x10, 7];
         assert_eq!(Fields(Bytes::copy_from_slice(&text)).collect::<Vec<_>>(), [(2, Value::Number(7))]);
     }
 
     #[test]
-    fn what_is_cut_off_ends_the_message() {
+    fn truncated_field_ends_message() {
         for text in [&[0x08_u8][..], &[0x12, 5, b'a'], &[0x08, 0x80], &[0x0b], &[0x08; 1]] {
             assert_eq!(Fields(Bytes::copy_from_slice(text)).next(), None, "{text:?}");
         }

@@ -16,7 +16,7 @@ pub(super) struct Slot {
     pub(super) newest: AtomicU64,
     /// The newest change under the prefix that history has forgotten. A watch that is past it has missed
     /// nothing, however much was forgotten since. (Both start as upper bounds: nobody looked before.)
-    pub(super) forgotten: AtomicU64,
+    pub(super) compacted: AtomicU64,
 }
 
 #[derive(Default)]
@@ -28,7 +28,7 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    pub(super) fn join(&mut self, prefix: &str, core: &Core) -> Arc<Slot> {
+    pub(super) fn register(&mut self, prefix: &str, core: &Core) -> Arc<Slot> {
         if let Some((slot, watches)) = self.by_prefix.get_mut(prefix) {
             *watches += 1;
             return slot.clone();
@@ -38,14 +38,14 @@ impl Slots {
             prefix: prefix.clone(),
             wake: Arc::default(),
             newest: AtomicU64::new(core.revision()),
-            forgotten: AtomicU64::new(core.compacted()),
+            compacted: AtomicU64::new(core.compacted()),
         });
         *self.lengths.entry(prefix.len()).or_default() += 1;
         self.by_prefix.insert(prefix, (slot.clone(), 1));
         slot
     }
 
-    pub(super) fn leave(&mut self, prefix: &str) {
+    pub(super) fn unregister(&mut self, prefix: &str) {
         let Some((_, watches)) = self.by_prefix.get_mut(prefix) else { return };
         *watches -= 1;
         if *watches > 0 {

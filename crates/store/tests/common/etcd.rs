@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 /// Members of one cluster. Dropping it ends them and removes what they had.
 pub(crate) struct Cluster {
-    pub(crate) folder: TempDir,
+    pub(crate) dir: TempDir,
     pub(crate) members: Vec<Member>,
 }
 
@@ -25,14 +25,14 @@ pub(crate) struct Member {
 
 impl Cluster {
     /// A cluster of one member.
-    pub(crate) fn one(flags: &[&str]) -> Self {
-        Self::of(1, flags)
+    pub(crate) fn single_member(flags: &[&str]) -> Self {
+        Self::start(1, flags)
     }
 
     /// Starts the members; whoever asks them waits until they are ready.
-    pub(crate) fn of(size: usize, flags: &[&str]) -> Self {
+    pub(crate) fn start(size: usize, flags: &[&str]) -> Self {
         // In memory: what is tried here is not the disk.
-        let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a folder");
+        let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a folder");
         let names: Vec<String> = (0..size).map(|member| format!("m{member}")).collect();
         let cluster: Vec<_> = names.iter().map(|name| format!("{name}=unix://{name}-peer:0")).collect();
         let common = [format!("--initial-cluster={}", cluster.join(",")), "--log-level=warn".to_owned()];
@@ -40,26 +40,26 @@ impl Cluster {
         let common: Vec<String> = common.collect();
         let start = |name: String| {
             let client = format!("unix://{name}-client:0");
-            let mut own = vec![
+            let mut member_flags = vec![
                 format!("--name={name}"),
                 format!("--data-dir={name}"),
                 format!("--listen-peer-urls=unix://{name}-peer:0"),
                 format!("--initial-advertise-peer-urls=unix://{name}-peer:0"),
             ];
             if !flags.iter().any(|flag| flag.starts_with("--listen-client-urls")) {
-                own.push(format!("--listen-client-urls={client}"));
-                own.push(format!("--advertise-client-urls={client}"));
+                member_flags.push(format!("--listen-client-urls={client}"));
+                member_flags.push(format!("--advertise-client-urls={client}"));
             }
-            own.extend(common.iter().cloned());
-            Member { process: run(folder.path(), &name, &own), name, flags: own }
+            member_flags.extend(common.iter().cloned());
+            Member { process: spawn_etcd(dir.path(), &name, &member_flags), name, flags: member_flags }
         };
         let members = names.into_iter().map(start).collect();
-        Self { folder, members }
+        Self { dir, members }
     }
 
     /// Where the members are.
     pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
-        let socket = |member: &Member| self.folder.path().join(format!("{}-client:0", member.name));
+        let socket = |member: &Member| self.dir.path().join(format!("{}-client:0", member.name));
         self.members.iter().map(|member| Endpoint::Unix(socket(member))).collect()
     }
 
@@ -70,7 +70,7 @@ impl Cluster {
             tls: TlsFiles::default(),
             prefix: prefix.to_owned(),
             holder: "test".to_owned(),
-            place: "a test".to_owned(),
+            location: "a test".to_owned(),
         }
     }
 
@@ -82,12 +82,12 @@ impl Cluster {
     }
 
     /// Starts a member again that was killed.
-    pub(crate) fn revive(&mut self, member: usize) {
+    pub(crate) fn restart(&mut self, member: usize) {
         let Member { name, flags, process } = &mut self.members[member];
         for socket in ["client", "peer"] {
-            let _ = std::fs::remove_file(self.folder.path().join(format!("{name}-{socket}:0")));
+            let _ = std::fs::remove_file(self.dir.path().join(format!("{name}-{socket}:0")));
         }
-        *process = run(self.folder.path(), name, flags);
+        *process = spawn_etcd(self.dir.path(), name, flags);
     }
 
     /// The process of a member.
@@ -106,12 +106,12 @@ impl Drop for Cluster {
 }
 
 /// It ends with the thread that starts it, also when that is killed.
-fn run(folder: &Path, name: &str, flags: &[String]) -> Child {
-    let log = File::options().create(true).append(true).open(folder.join(format!("{name}.log")));
+fn spawn_etcd(dir: &Path, name: &str, flags: &[String]) -> Child {
+    let log = File::options().create(true).append(true).open(dir.join(format!("{name}.log")));
     Command::new("setpriv")
         .args(["--pdeathsig", "KILL", "etcd"])
         .args(flags)
-        .current_dir(folder)
+        .current_dir(dir)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(log.expect("a log"))

@@ -3,11 +3,11 @@
 use super::*;
 
 /// Writes until one is refused; answers how many were taken, and why the last was not.
-async fn write_until_refused(store: &Embedded, name: &str) -> (usize, String) {
-    for taken in 0.. {
-        match store.write(create(&format!("/{name}/{taken}"))).await {
+async fn write_until_rejected(store: &Embedded, name: &str) -> (usize, String) {
+    for accepted in 0.. {
+        match store.write(create(&format!("/{name}/{accepted}"))).await {
             Ok(_) => {}
-            Err(Error::Backend(reason)) => return (taken, reason),
+            Err(Error::Backend(reason)) => return (accepted, reason),
             Err(other) => panic!("{other}"),
         }
     }
@@ -15,81 +15,81 @@ async fn write_until_refused(store: &Embedded, name: &str) -> (usize, String) {
 }
 
 #[tokio::test]
-async fn full_disk_refuses_what_is_new_and_serves_reads() {
-    let platter = Platter::default();
-    let store = open(&platter);
+async fn full_disk_rejects_new_keys_and_serves_reads() {
+    let fake_disk = FakeDisk::default();
+    let store = open(&fake_disk);
     store.write(create("/a")).await.unwrap();
 
-    platter.set_full(true);
-    let (taken, reason) = write_until_refused(&store, "b").await;
-    assert!(taken > 0 && reason.contains("no space"), "{taken}: {reason}");
+    fake_disk.set_full(true);
+    let (accepted, reason) = write_until_rejected(&store, "b").await;
+    assert!(accepted > 0 && reason.contains("no space"), "{accepted}: {reason}");
     store.flush().await.expect("there is room for what was taken");
     let last = store.revision();
-    assert_eq!(everything(&store).await.len(), 1 + taken);
+    assert_eq!(contents(&store).await.len(), 1 + accepted);
     let mut watch = store.watch("", last).unwrap();
 
-    platter.set_full(false);
-    let again = store.write(create("/c")).await.unwrap();
-    assert_eq!(watch.next().await.unwrap().unwrap().revision, again);
-    assert_eq!(everything(&open(&platter.crash(0).platter)).await.len(), 2 + taken);
+    fake_disk.set_full(false);
+    let revision = store.write(create("/c")).await.unwrap();
+    assert_eq!(watch.next().await.unwrap().unwrap().revision, revision);
+    assert_eq!(contents(&open(&fake_disk.crash(0).disk)).await.len(), 2 + accepted);
 }
 
 #[tokio::test]
-async fn what_makes_room_is_written_on_a_full_disk_for_as_long_as_it_is_full() {
-    let mut platter = Platter::default();
-    let mut store = open(&platter);
-    platter.set_full(true);
-    let (taken, _) = write_until_refused(&store, "a").await;
-    assert!(taken > HALF);
+async fn updates_and_deletes_succeed_on_full_disk() {
+    let mut fake_disk = FakeDisk::default();
+    let mut store = open(&fake_disk);
+    fake_disk.set_full(true);
+    let (accepted, _) = write_until_rejected(&store, "a").await;
+    assert!(accepted > RECORDS_PER_HALF);
     // Each is marked and then removed, as what is deleted is; and for each a status is told many times.
-    for number in 0..taken {
+    for number in 0..accepted {
         let key = format!("/a/{number}");
         for text in ["going", "still going", "", "gone soon"] {
-            let (held, _) = store.get(&key).await.unwrap();
-            let expect = Expect::Revision(held.unwrap().revision);
+            let (current, _) = store.get(&key).await.unwrap();
+            let expect = Expect::Revision(current.unwrap().revision);
             store.write(put(&key, text, expect, Durability::Sync)).await.unwrap();
         }
         if number % 5 == 0 {
-            platter = platter.crash(number as u64).platter;
-            platter.set_full(true);
-            store = open(&platter);
+            fake_disk = fake_disk.crash(number as u64).disk;
+            fake_disk.set_full(true);
+            store = open(&fake_disk);
         }
-        let held = store.get(&key).await.unwrap().0.unwrap();
-        let expect = Expect::Revision(held.revision);
-        let gone = Write { key: held.key, value: None, expect, durability: Durability::Sync };
-        store.write(gone).await.unwrap();
+        let current = store.get(&key).await.unwrap().0.unwrap();
+        let expect = Expect::Revision(current.revision);
+        let delete = Write { key: current.key, value: None, expect, durability: Durability::Sync };
+        store.write(delete).await.unwrap();
     }
-    assert!(everything(&store).await.is_empty());
-    assert_eq!(write_until_refused(&store, "b").await.0, 0);
+    assert!(contents(&store).await.is_empty());
+    assert_eq!(write_until_rejected(&store, "b").await.0, 0);
     store.close().await.expect("closed cleanly");
-    assert!(everything(&open(&platter)).await.is_empty());
+    assert!(contents(&open(&fake_disk)).await.is_empty());
 }
 
 #[tokio::test]
-async fn store_opens_again_and_again_on_a_full_disk() {
-    let mut platter = Platter::default();
-    let store = open(&platter);
-    platter.set_full(true);
-    let (taken, _) = write_until_refused(&store, "a").await;
+async fn store_reopens_repeatedly_on_full_disk() {
+    let mut fake_disk = FakeDisk::default();
+    let store = open(&fake_disk);
+    fake_disk.set_full(true);
+    let (accepted, _) = write_until_rejected(&store, "a").await;
     for _ in 0..8 {
-        platter = platter.crash(0).platter;
-        platter.set_full(true);
-        let store = open(&platter);
-        assert_eq!(everything(&store).await.len(), taken);
-        assert_eq!(write_until_refused(&store, "b").await.0, 0);
+        fake_disk = fake_disk.crash(0).disk;
+        fake_disk.set_full(true);
+        let store = open(&fake_disk);
+        assert_eq!(contents(&store).await.len(), accepted);
+        assert_eq!(write_until_rejected(&store, "b").await.0, 0);
     }
-    platter.set_full(false);
-    open(&platter.crash(0).platter).write(create("/b")).await.unwrap();
+    fake_disk.set_full(false);
+    open(&fake_disk.crash(0).disk).write(create("/b")).await.unwrap();
 }
 
 #[tokio::test]
-async fn journal_is_missed_unless_the_store_was_closed() {
-    let platter = Platter::default();
-    let store = open(&platter);
+async fn journal_is_required_after_unclean_shutdown() {
+    let fake_disk = FakeDisk::default();
+    let store = open(&fake_disk);
     store.write(create("/a")).await.unwrap();
     for blocks in [0, 1] {
-        let crashed = platter.crash(0).platter;
-        crashed.cut_journal(blocks);
+        let crashed = fake_disk.crash(0).disk;
+        crashed.truncate_journal(blocks);
         let error = Embedded::start(crashed.opener()).err().unwrap();
         assert!(
             matches!(&error, OpenError::Damaged { reason, .. } if reason.contains("-journal")),
@@ -97,123 +97,126 @@ async fn journal_is_missed_unless_the_store_was_closed() {
         );
     }
     drop(store);
-    platter.cut_journal(0);
-    assert_eq!(everything(&open(&platter)).await.len(), 1);
+    fake_disk.truncate_journal(0);
+    assert_eq!(contents(&open(&fake_disk)).await.len(), 1);
 }
 
 /// First the process is killed in a commit, then the power fails while the next one begins.
 #[tokio::test]
 async fn power_cut_after_a_kill_damages_nothing() {
-    let platter = Platter::default();
-    let store = open(&platter);
+    let fake_disk = FakeDisk::default();
+    let store = open(&fake_disk);
     store.write(create("/a")).await.unwrap();
-    platter.hold();
+    fake_disk.block_syncs();
     let writing = tokio::spawn({
         let store = store.clone();
         async move { store.write(create("/b")).await }
     });
-    platter.held().await;
-    let left = platter.kill();
-    platter.release();
+    fake_disk.wait_for_blocked_sync().await;
+    let after_kill = fake_disk.kill();
+    fake_disk.release();
     writing.await.unwrap().unwrap();
     for seed in 0..16 {
         // At every operation that an opening consists of.
         for operation in 1.. {
-            let killed = left.kill();
+            let killed = after_kill.kill();
             killed.crash_at(operation, seed);
             let _next = open(&killed);
             let Some(crash) = killed.take_crash() else { break };
-            assert!(everything(&open(&crash.platter)).await.contains_key("/a"), "{operation}, {seed}");
+            assert!(contents(&open(&crash.disk)).await.contains_key("/a"), "{operation}, {seed}");
         }
     }
 }
 
 #[tokio::test]
-async fn damaged_record_is_named_unless_it_is_the_last() {
-    let platter = Platter::default();
-    let store = open(&platter);
+async fn corrupt_record_is_reported_unless_last() {
+    let fake_disk = FakeDisk::default();
+    let store = open(&fake_disk);
     for key in ["/a", "/b", "/c"] {
         store.write(create(key)).await.unwrap();
     }
-    let crashed = platter.crash(0).platter;
+    let crashed = fake_disk.crash(0).disk;
     crashed.damage_journal(1);
     let error = Embedded::start(crashed.opener()).err().unwrap();
     assert!(matches!(&error, OpenError::Damaged { .. }), "{error}");
     // As if the power had failed in it: nobody was told that it is there.
-    let crashed = platter.crash(0).platter;
+    let crashed = fake_disk.crash(0).disk;
     crashed.damage_journal(2);
-    assert_eq!(everything(&open(&crashed)).await.len(), 2);
+    assert_eq!(contents(&open(&crashed)).await.len(), 2);
 }
 
 /// How many small records a half of the journal has room for.
-const HALF: usize = 7;
+const RECORDS_PER_HALF: usize = 7;
 
 #[tokio::test]
 async fn no_commit_waits_for_the_database_until_both_halves_are_full() {
-    let platter = Platter::default();
-    let store = open(&platter);
-    platter.hold_database();
+    let fake_disk = FakeDisk::default();
+    let store = open(&fake_disk);
+    fake_disk.block_database_syncs();
     let written = async {
-        for number in 0..2 * HALF {
+        for number in 0..2 * RECORDS_PER_HALF {
             store.write(create(&format!("/{number}"))).await.unwrap();
         }
     };
     let written = tokio::time::timeout(Duration::from_secs(60), written).await;
-    let crash = platter.crash(0).platter;
+    let crash = fake_disk.crash(0).disk;
     let last = tokio::spawn({
         let store = store.clone();
         async move { store.write(create("/last")).await }
     });
-    while store.room.available_permits() == MAX_QUEUED {
+    while store.queue_permits.available_permits() == MAX_QUEUED {
         tokio::task::yield_now().await;
     }
-    let waits = !last.is_finished();
-    platter.release();
+    let is_blocked = !last.is_finished();
+    fake_disk.release();
     written.expect("the journal has room");
-    assert!(waits);
+    assert!(is_blocked);
     last.await.unwrap().unwrap();
-    assert_eq!(everything(&open(&crash)).await.len(), 2 * HALF);
-    assert_eq!(everything(&open(&platter.crash(0).platter)).await.len(), 2 * HALF + 1);
+    assert_eq!(contents(&open(&crash)).await.len(), 2 * RECORDS_PER_HALF);
+    assert_eq!(contents(&open(&fake_disk.crash(0).disk)).await.len(), 2 * RECORDS_PER_HALF + 1);
 }
 
 #[tokio::test]
-async fn what_the_database_could_not_take_does_not_come_back_over_what_is_newer() {
-    let platter = Platter::default();
-    let store = open(&platter);
+async fn failed_checkpoint_does_not_overwrite_newer_values() {
+    let fake_disk = FakeDisk::default();
+    let store = open(&fake_disk);
     let mut newest = store.write(create("/a")).await.unwrap();
-    platter.set_full(true);
-    for _ in 0..4 * HALF {
+    fake_disk.set_full(true);
+    for _ in 0..4 * RECORDS_PER_HALF {
         newest = store.write(put("/a", "", Expect::Revision(newest), Durability::Sync)).await.unwrap();
     }
-    platter.set_full(false);
+    fake_disk.set_full(false);
     store.write(create("/b")).await.unwrap();
-    let survived = everything(&open(&platter.crash(0).platter)).await;
+    let survived = contents(&open(&fake_disk.crash(0).disk)).await;
     assert_eq!(survived["/a"].1, newest);
 }
 
 /// Killed while the database takes over a half, and the next process has its power cut while it uses that half again.
 #[tokio::test]
 async fn halves_are_not_mixed_up_after_a_kill() {
-    let platter = Platter::default();
-    let store = open(&platter);
-    platter.hold_database();
-    for number in 0..=HALF {
+    let fake_disk = FakeDisk::default();
+    let store = open(&fake_disk);
+    fake_disk.block_database_syncs();
+    for number in 0..=RECORDS_PER_HALF {
         store.write(create(&format!("/{number}"))).await.unwrap();
     }
-    platter.held().await;
-    let left = platter.kill();
-    platter.release();
+    fake_disk.wait_for_blocked_sync().await;
+    let after_kill = fake_disk.kill();
+    fake_disk.release();
     for operation in 1.. {
-        let killed = left.kill();
+        let killed = after_kill.kill();
         killed.crash_at(operation, operation as u64);
         let store = open(&killed);
-        for number in 0..3 * HALF {
+        for number in 0..3 * RECORDS_PER_HALF {
             let revision = store.write(create(&format!("/again/{number}"))).await.unwrap();
             killed.acknowledge(&format!("/again/{number}"), revision, Durability::Sync);
         }
         let Some(crash) = killed.take_crash() else { break };
-        let survived = everything(&open(&crash.platter)).await;
-        assert!((0..=HALF).all(|number| survived.contains_key(&format!("/{number}"))), "{operation}");
+        let survived = contents(&open(&crash.disk)).await;
+        assert!(
+            (0..=RECORDS_PER_HALF).all(|number| survived.contains_key(&format!("/{number}"))),
+            "{operation}"
+        );
         assert!(crash.acknowledged.iter().all(|(key, ..)| survived.contains_key(key)), "{operation}");
     }
 }

@@ -7,60 +7,60 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use super::{BEAT, PAUSE, Server, TERM};
+use super::{Elector, HEARTBEAT_INTERVAL, LEASE_TTL, RETRY_DELAY};
 use crate::Error;
 use crate::etcd::client::Client;
-use crate::etcd::messages::{Done, TXN, Txn};
+use crate::etcd::messages::{TXN, Txn, TxnResponse};
 
 /// How long a leader that reaches nobody goes on trying: etcd gets another leader within two seconds, and then all is
 /// as before. Reads wait meanwhile.
-const GIVES_UP_AFTER: Duration = Duration::from_secs(5);
+const RENEW_TIMEOUT: Duration = Duration::from_secs(5);
 /// A beat without an answer is said once more after so long. While etcd changes its leader, as it does when a server
 /// is stopped, it drops writes without a word: waiting for them would use up most of the others' patience.
-const REPEATED_AFTER: Duration = Duration::from_millis(150);
+const HEDGE_DELAY: Duration = Duration::from_millis(150);
 
 /// Whoever has it leads, until it is [over](Self::over). Dropped, it ends, and the others take some seconds to notice.
 pub struct Term {
-    server: Arc<Server>,
-    validity: Validity,
-    beating: JoinHandle<()>,
+    server: Arc<Elector>,
+    lease: LeaderLease,
+    heartbeat_task: JoinHandle<()>,
 }
 
 /// Until when a leader may answer, for those who answer.
 #[derive(Clone)]
-pub(in crate::etcd) struct Validity {
+pub(in crate::etcd) struct LeaderLease {
     /// What the leader's key holds.
-    text: Arc<str>,
+    key_value: Arc<str>,
     /// `None` once it is over.
-    until: Arc<watch::Sender<Option<Instant>>>,
+    expiry: Arc<watch::Sender<Option<Instant>>>,
 }
 
 impl Term {
-    /// It was taken by a write that `began` then.
-    pub(super) fn begin(server: Arc<Server>, text: String, began: Instant) -> Self {
-        let (until, _) = watch::channel(Some(began + TERM));
-        let validity = Validity { text: text.into(), until: Arc::new(until) };
-        let beating = tokio::spawn(beat(Arc::clone(&server), validity.clone()));
-        Self { server, validity, beating }
+    /// It was taken by a write that `started` then.
+    pub(super) fn begin(server: Arc<Elector>, text: String, started: Instant) -> Self {
+        let (expiry, _) = watch::channel(Some(started + LEASE_TTL));
+        let lease = LeaderLease { key_value: text.into(), expiry: Arc::new(expiry) };
+        let heartbeat_task = tokio::spawn(send_heartbeats(Arc::clone(&server), lease.clone()));
+        Self { server, lease, heartbeat_task }
     }
 
     /// Waits until another server leads, or may for all that this one can tell: it must not answer any more.
-    pub fn over(&self) -> impl Future<Output = ()> + Send + use<> {
-        self.validity.clone().over()
+    pub fn ended(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.lease.clone().ended()
     }
 
     /// Ends it, so that another server leads at once.
     pub async fn resign(self) {
-        self.beating.abort();
-        self.validity.end();
-        let leader = &self.server.names.leader;
-        let txn = Txn::default().expect_value(leader, self.validity.text.as_bytes()).delete(leader, "");
+        self.heartbeat_task.abort();
+        self.lease.end();
+        let leader = &self.server.keys.leader;
+        let txn = Txn::default().expect_value(leader, self.lease.key_value.as_bytes()).delete(leader, "");
         // Without an answer the others wait as after a crash.
-        let _ = self.server.ask(TXN, &txn.message()).await;
+        let _ = self.server.call(TXN, &txn.message()).await;
     }
 
-    pub(in crate::etcd) fn validity(&self) -> Validity {
-        self.validity.clone()
+    pub(in crate::etcd) fn lease(&self) -> LeaderLease {
+        self.lease.clone()
     }
 
     pub(in crate::etcd) fn client(&self) -> &Client {
@@ -70,83 +70,83 @@ impl Term {
 
 impl Drop for Term {
     fn drop(&mut self) {
-        self.beating.abort();
-        self.validity.end();
+        self.heartbeat_task.abort();
+        self.lease.end();
     }
 }
 
-impl Validity {
-    pub(in crate::etcd) fn text(&self) -> &[u8] {
-        self.text.as_bytes()
+impl LeaderLease {
+    pub(in crate::etcd) fn key_value(&self) -> &[u8] {
+        self.key_value.as_bytes()
     }
 
     /// Whether what was read just now was the newest.
-    pub(in crate::etcd) fn is_sure(&self) -> bool {
-        self.until.borrow().is_some_and(|until| Instant::now() < until)
+    pub(in crate::etcd) fn is_valid(&self) -> bool {
+        self.expiry.borrow().is_some_and(|expiry| Instant::now() < expiry)
     }
 
     /// Waits until it is, again.
     ///
     /// # Errors
     /// When it will not be.
-    pub(in crate::etcd) async fn sure(&self) -> Result<(), Error> {
-        let mut until = self.until.subscribe();
-        let sure = until.wait_for(|until| until.is_none_or(|until| Instant::now() < until)).await;
-        match sure.as_deref() {
+    pub(in crate::etcd) async fn wait_until_valid(&self) -> Result<(), Error> {
+        let mut expiry = self.expiry.subscribe();
+        let result = expiry.wait_for(|expiry| expiry.is_none_or(|expiry| Instant::now() < expiry)).await;
+        match result.as_deref() {
             Ok(Some(_)) => Ok(()),
             _ => Err(Error::NotLeading),
         }
     }
 
-    pub(in crate::etcd) async fn over(self) {
-        let _ = self.until.subscribe().wait_for(Option::is_none).await;
+    pub(in crate::etcd) async fn ended(self) {
+        let _ = self.expiry.subscribe().wait_for(Option::is_none).await;
     }
 
     /// What is over stays so.
     fn renew(&self, next: Instant) {
-        self.until.send_if_modified(|until| until.as_mut().map(|until| *until = next).is_some());
+        self.expiry.send_if_modified(|expiry| expiry.as_mut().map(|expiry| *expiry = next).is_some());
     }
 
     fn end(&self) {
-        self.until.send_replace(None);
+        self.expiry.send_replace(None);
     }
 }
 
 /// Says that the leader is there, until it is not.
-async fn beat(server: Arc<Server>, validity: Validity) {
-    let leader = &server.names.leader;
-    let txn = Txn::default().expect_value(leader, validity.text()).put(leader, validity.text()).message();
+async fn send_heartbeats(server: Arc<Elector>, lease: LeaderLease) {
+    let leader = &server.keys.leader;
+    let txn = Txn::default().expect_value(leader, lease.key_value()).put(leader, lease.key_value()).message();
     let mut last = Instant::now();
     loop {
-        sleep(BEAT.saturating_sub(last.elapsed())).await;
-        let began = Instant::now();
-        let answer = server.soon(repeated(|| server.client.ask(TXN, &txn))).await;
-        match answer.map(|answer| Done::read(answer.message).succeeded) {
+        sleep(HEARTBEAT_INTERVAL.saturating_sub(last.elapsed())).await;
+        let started = Instant::now();
+        let response = server.with_failover(hedged(|| server.client.call(TXN, &txn))).await;
+        match response.map(|response| TxnResponse::read(response.message).succeeded) {
             Ok(true) => {
-                last = began;
-                validity.renew(began + TERM);
+                last = started;
+                lease.renew(started + LEASE_TTL);
             }
             Ok(false) => break,
-            Err(failure) if last.elapsed() > GIVES_UP_AFTER => {
+            Err(failure) if last.elapsed() > RENEW_TIMEOUT => {
                 tracing::warn!("this server leads no more, since it does not reach etcd: {failure}");
                 break;
             }
-            Err(_) => sleep(PAUSE).await,
+            Err(_) => sleep(RETRY_DELAY).await,
         }
     }
-    validity.end();
+    lease.end();
 }
 
-/// Whichever answer comes first, to a question that is asked again after [`REPEATED_AFTER`].
-async fn repeated<F: Future>(ask: impl Fn() -> F) -> F::Output {
-    let again = async {
-        sleep(REPEATED_AFTER).await;
-        ask().await
+/// Whichever answer comes first, to a question that is asked again after [`HEDGE_DELAY`].
+async fn hedged<F: Future>(send: impl Fn() -> F) -> F::Output {
+    let hedge = async {
+        sleep(HEDGE_DELAY).await;
+        send().await
     };
     tokio::select! {
         biased;
-        answer = ask() => answer,
-        answer = again => answer,
+        response = send() => response,
+        response = hedge => response,
     }
 }
 
@@ -157,17 +157,17 @@ mod tests {
     use super::*;
 
     /// When the answer is there and how many questions there were, if answers take so many milliseconds.
-    async fn answered(takes: [u64; 2]) -> (Duration, usize) {
-        let (asked, began) = (Cell::new(0), Instant::now());
-        repeated(|| sleep(Duration::from_millis(takes[asked.replace(asked.get() + 1)]))).await;
-        (began.elapsed(), asked.get())
+    async fn run_hedged(latencies: [u64; 2]) -> (Duration, usize) {
+        let (requests, started) = (Cell::new(0), Instant::now());
+        hedged(|| sleep(Duration::from_millis(latencies[requests.replace(requests.get() + 1)]))).await;
+        (started.elapsed(), requests.get())
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_beat_that_is_dropped_is_repeated_and_one_that_is_slow_still_counts() {
+    async fn dropped_heartbeat_is_resent_and_slow_one_still_counts() {
         let ms = Duration::from_millis;
-        assert_eq!(answered([10, 10]).await, (ms(10), 1));
-        assert_eq!(answered([60_000, 10]).await, (REPEATED_AFTER + ms(10), 2));
-        assert_eq!(answered([400, 400]).await, (ms(400), 2));
+        assert_eq!(run_hedged([10, 10]).await, (ms(10), 1));
+        assert_eq!(run_hedged([60_000, 10]).await, (HEDGE_DELAY + ms(10), 2));
+        assert_eq!(run_hedged([400, 400]).await, (ms(400), 2));
     }
 }

@@ -9,18 +9,18 @@ use redb::StorageBackend;
 use redb::backends::FileBackend;
 
 /// What places, lengths and memory must be multiples of. No disk in use has larger blocks.
-const ALIGNMENT: usize = super::journal::BLOCK;
+const ALIGNMENT: usize = super::journal::BLOCK_SIZE;
 
 /// The file, once as usual and once past the cache. The kernel keeps both at one.
 #[derive(Debug)]
-pub(super) struct PastCache {
+pub(super) struct DirectIoFile {
     cached: FileBackend,
     /// `None` where the file system cannot do that.
     direct: Option<File>,
     locked: File,
 }
 
-impl PastCache {
+impl DirectIoFile {
     /// Writes past the cache to `file`, which is the one at `path`, and nobody else's meanwhile.
     pub(super) fn new(file: File, path: &Path) -> io::Result<Self> {
         let locked = file.try_clone()?;
@@ -31,14 +31,14 @@ impl PastCache {
     }
 }
 
-impl Drop for PastCache {
+impl Drop for DirectIoFile {
     /// Gives up the file's lock. To close it is not enough: a process that another thread is starting has it open, too.
     fn drop(&mut self) {
         let _ = self.locked.unlock();
     }
 }
 
-impl StorageBackend for PastCache {
+impl StorageBackend for DirectIoFile {
     fn len(&self) -> io::Result<u64> {
         self.cached.len()
     }
@@ -57,9 +57,9 @@ impl StorageBackend for PastCache {
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let Some(direct) = &self.direct else { return self.cached.write(offset, data) };
-        let mut memory = vec![0; data.len() + ALIGNMENT];
-        let start = memory.as_ptr().align_offset(ALIGNMENT);
-        let aligned = &mut memory[start..][..data.len()];
+        let mut buffer = vec![0; data.len() + ALIGNMENT];
+        let start = buffer.as_ptr().align_offset(ALIGNMENT);
+        let aligned = &mut buffer[start..][..data.len()];
         aligned.copy_from_slice(data);
         match direct.write_all_at(aligned, offset) {
             // Some file systems say only now that they cannot.
@@ -74,12 +74,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn its_lock_goes_with_it_though_the_file_was_handed_down() {
+    fn drop_releases_lock_despite_inherited_descriptor() {
         let (file, path) = tempfile::NamedTempFile::new().unwrap().into_parts();
         let _inherited = file.try_clone().unwrap();
-        let (ours, next) = (PastCache::new(file, &path).unwrap(), File::open(&path).unwrap());
+        let (journal, next) = (DirectIoFile::new(file, &path).unwrap(), File::open(&path).unwrap());
         assert!(next.try_lock().is_err());
-        drop(ours);
+        drop(journal);
         next.try_lock().unwrap();
     }
 }

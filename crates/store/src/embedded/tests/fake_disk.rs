@@ -9,13 +9,13 @@ use redb::{Builder, StorageBackend};
 use tokio::sync::watch;
 
 use crate::embedded::disk::Opener;
-use crate::embedded::journal::BLOCK;
+use crate::embedded::journal::BLOCK_SIZE;
 use crate::embedded::reserve::Reserve;
 use crate::{Durability, Revision};
 
 /// The disk. Clones are handles of the same one.
 #[derive(Clone, Debug)]
-pub(super) struct Platter(Arc<Inner>);
+pub(super) struct FakeDisk(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -26,17 +26,17 @@ struct Inner {
 }
 
 /// How large the journal is: soon full.
-const JOURNAL_BYTES: usize = 48 * BLOCK;
+const JOURNAL_BYTES: usize = 48 * BLOCK_SIZE;
 
 const DATABASE: usize = 0;
 const JOURNAL: usize = 1;
 
 /// One of the files.
 #[derive(Debug)]
-struct Part(Platter, usize);
+struct FakeFile(FakeDisk, usize);
 
 #[derive(Clone, Debug, Default)]
-struct Bytes {
+struct FileContents {
     /// What reads see.
     cached: Vec<u8>,
     /// What is there after a power cut, without any of `unsynced`.
@@ -46,16 +46,16 @@ struct Bytes {
 
 #[derive(Clone, Debug, Default)]
 struct State {
-    files: [Bytes; 2],
+    files: [FileContents; 2],
     /// Of which file syncs wait.
-    held: [bool; 2],
+    syncs_blocked: [bool; 2],
     full: bool,
     /// Which blocks of the database have a place on the disk: what was written there can be written again.
-    placed: BTreeSet<usize>,
+    allocated: BTreeSet<usize>,
     /// How many blocks are kept in reserve, and how many of them the full disk has been given.
     reserve: usize,
-    given: usize,
-    lying: bool,
+    released_blocks: usize,
+    fail_syncs: bool,
     operations: usize,
     crash_at: Option<(usize, u64)>,
     acknowledged: Vec<(String, Revision, Durability)>,
@@ -70,17 +70,17 @@ enum Change {
 
 /// What a power cut leaves, and what the writers knew by then.
 pub(super) struct Crash {
-    pub(super) platter: Platter,
+    pub(super) disk: FakeDisk,
     pub(super) acknowledged: Vec<(String, Revision, Durability)>,
 }
 
-impl Default for Platter {
+impl Default for FakeDisk {
     fn default() -> Self {
         Self::from(State::default())
     }
 }
 
-impl From<State> for Platter {
+impl From<State> for FakeDisk {
     fn from(state: State) -> Self {
         Self(Arc::new(Inner {
             state: Mutex::new(state),
@@ -91,7 +91,7 @@ impl From<State> for Platter {
     }
 }
 
-impl Platter {
+impl FakeDisk {
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.state.lock().unwrap()
     }
@@ -101,9 +101,9 @@ impl Platter {
         Opener {
             path: "platter".into(),
             open: Box::new(move |builder: &Builder| {
-                builder.create_with_backend(Part(database.clone(), DATABASE))
+                builder.create_with_backend(FakeFile(database.clone(), DATABASE))
             }),
-            open_journal: Box::new(move || Ok(Box::new(Part(journal.clone(), JOURNAL)))),
+            open_journal: Box::new(move || Ok(Box::new(FakeFile(journal.clone(), JOURNAL)))),
             reserve: Box::new(self.clone()),
             journal_bytes: JOURNAL_BYTES,
         }
@@ -111,13 +111,13 @@ impl Platter {
 
     /// Cuts the power. Of what was not synced, a part that depends on `seed` is there all the same.
     pub(super) fn crash(&self, seed: u64) -> Crash {
-        Crash::from(self.state().cut(seed))
+        Crash::from(self.state().after_power_loss(seed))
     }
 
     /// What the next process finds when this one is killed: all that was written, synced or not.
     pub(super) fn kill(&self) -> Self {
         let state = self.state();
-        Self::from(state.with(state.files.clone()))
+        Self::from(state.with_files(state.files.clone()))
     }
 
     /// Cuts the power at the operation with this number; the run goes on, see [`Self::take_crash`].
@@ -135,22 +135,22 @@ impl Platter {
     }
 
     /// Makes the next sync wait for [`Self::release`].
-    pub(super) fn hold(&self) {
-        self.state().held = [true; 2];
+    pub(super) fn block_syncs(&self) {
+        self.state().syncs_blocked = [true; 2];
     }
 
     /// The same for syncs of the database alone.
-    pub(super) fn hold_database(&self) {
-        self.state().held[DATABASE] = true;
+    pub(super) fn block_database_syncs(&self) {
+        self.state().syncs_blocked[DATABASE] = true;
     }
 
     /// Waits until a sync waits.
-    pub(super) async fn held(&self) {
+    pub(super) async fn wait_for_blocked_sync(&self) {
         self.0.waiting.subscribe().wait_for(|waiting| *waiting).await.unwrap();
     }
 
     pub(super) fn release(&self) {
-        self.state().held = [false; 2];
+        self.state().syncs_blocked = [false; 2];
         self.0.released.notify_all();
     }
 
@@ -159,7 +159,7 @@ impl Platter {
     }
 
     pub(super) async fn synced_after(&self, syncs: usize) {
-        self.0.syncs.subscribe().wait_for(|now| *now > syncs).await.unwrap();
+        self.0.syncs.subscribe().wait_for(|count| *count > syncs).await.unwrap();
     }
 
     pub(super) fn set_full(&self, full: bool) {
@@ -167,35 +167,35 @@ impl Platter {
     }
 
     /// Makes syncs that work report a failure.
-    pub(super) fn lie_about_syncs(&self, lying: bool) {
-        self.state().lying = lying;
+    pub(super) fn set_fail_syncs(&self, fail_syncs: bool) {
+        self.state().fail_syncs = fail_syncs;
     }
 
     /// Leaves so many blocks of the journal, as somebody who needs room.
-    pub(super) fn cut_journal(&self, blocks: usize) {
+    pub(super) fn truncate_journal(&self, blocks: usize) {
         let journal = &mut self.state().files[JOURNAL];
-        let mut left = std::mem::take(journal).cached;
-        left.truncate(blocks * BLOCK);
-        *journal = Bytes { durable: left.clone(), cached: left, ..Bytes::default() };
+        let mut surviving = std::mem::take(journal).cached;
+        surviving.truncate(blocks * BLOCK_SIZE);
+        *journal = FileContents { durable: surviving.clone(), cached: surviving, ..FileContents::default() };
     }
 
     /// Writes such blocks at the beginning of the journal.
     pub(super) fn write_journal(&self, blocks: &[u8]) {
-        let journal = Part(self.clone(), JOURNAL);
+        let journal = FakeFile(self.clone(), JOURNAL);
         journal.set_len(JOURNAL_BYTES as u64).unwrap();
         journal.write(0, blocks).unwrap();
     }
 
     /// Changes a bit of the journal, `block` blocks from its beginning.
     pub(super) fn damage_journal(&self, block: usize) {
-        self.state().files[JOURNAL].cached[block * BLOCK + 60] ^= 1;
+        self.state().files[JOURNAL].cached[block * BLOCK_SIZE + 60] ^= 1;
     }
 }
 
 impl From<State> for Crash {
     fn from(mut state: State) -> Self {
         let acknowledged = std::mem::take(&mut state.acknowledged);
-        Self { platter: Platter::from(state), acknowledged }
+        Self { disk: FakeDisk::from(state), acknowledged }
     }
 }
 
@@ -210,61 +210,62 @@ impl Change {
 
 impl State {
     /// The same disk with these files, in another process.
-    fn with(&self, files: [Bytes; 2]) -> Self {
-        let (acknowledged, placed) = (self.acknowledged.clone(), self.placed.clone());
-        Self { files, acknowledged, placed, reserve: self.reserve, ..Self::default() }
+    fn with_files(&self, files: [FileContents; 2]) -> Self {
+        let (acknowledged, allocated) = (self.acknowledged.clone(), self.allocated.clone());
+        Self { files, acknowledged, allocated, reserve: self.reserve, ..Self::default() }
     }
 
     /// Whether the disk has a place for what is written to the database, which then has it.
-    fn place(&mut self, at: usize, length: usize) -> bool {
-        let blocks = (at / BLOCK..(at + length).div_ceil(BLOCK)).filter(|block| !self.placed.contains(block));
+    fn allocate(&mut self, at: usize, length: usize) -> bool {
+        let blocks = (at / BLOCK_SIZE..(at + length).div_ceil(BLOCK_SIZE))
+            .filter(|block| !self.allocated.contains(block));
         let new: Vec<usize> = blocks.collect();
-        if self.full && new.len() > self.given {
+        if self.full && new.len() > self.released_blocks {
             return false;
         }
-        self.given = self.given.saturating_sub(new.len());
-        self.placed.extend(new);
+        self.released_blocks = self.released_blocks.saturating_sub(new.len());
+        self.allocated.extend(new);
         true
     }
 
-    fn count(&mut self) {
+    fn count_operation(&mut self) {
         self.operations += 1;
         if let Some((at, seed)) = self.crash_at
             && at == self.operations
         {
-            self.crashed = Some(Box::new(self.cut(seed)));
+            self.crashed = Some(Box::new(self.after_power_loss(seed)));
         }
     }
 
-    fn cut(&self, mut seed: u64) -> State {
+    fn after_power_loss(&self, mut seed: u64) -> State {
         let files = self.files.each_ref().map(|file| {
-            let mut left = file.durable.clone();
+            let mut surviving = file.durable.clone();
             for change in &file.unsynced {
                 // Lengths are kept, so that the writes that survive have their place; of the writes, any may.
                 let length = matches!(change, Change::Length(_));
                 seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
                 if length || (seed >> 60) & 1 == 1 {
-                    change.apply(&mut left);
+                    change.apply(&mut surviving);
                 }
             }
-            Bytes { cached: left.clone(), durable: left, unsynced: VecDeque::new() }
+            FileContents { cached: surviving.clone(), durable: surviving, unsynced: VecDeque::new() }
         });
-        self.with(files)
+        self.with_files(files)
     }
 }
 
-impl Part {
+impl FakeFile {
     fn change(&self, change: Change) -> io::Result<()> {
         let mut state = self.0.state();
-        let has_place = match &change {
-            Change::Write(at, data) if self.1 == DATABASE => state.place(*at, data.len()),
+        let has_space = match &change {
+            Change::Write(at, data) if self.1 == DATABASE => state.allocate(*at, data.len()),
             // The journal has all of its own.
             _ => true,
         };
-        if !has_place {
+        if !has_space {
             return Err(io::Error::new(io::ErrorKind::StorageFull, "no space left on device"));
         }
-        state.count();
+        state.count_operation();
         let file = &mut state.files[self.1];
         change.apply(&mut file.cached);
         file.unsynced.push_back(change);
@@ -275,25 +276,25 @@ impl Part {
 /// How many blocks are kept in reserve.
 const RESERVE: usize = 64;
 
-impl Reserve for Platter {
-    fn keep(&mut self) -> bool {
+impl Reserve for FakeDisk {
+    fn replenish(&mut self) -> bool {
         let mut state = self.state();
         if !state.full {
-            (state.reserve, state.given) = (RESERVE, 0);
+            (state.reserve, state.released_blocks) = (RESERVE, 0);
         }
         state.reserve == RESERVE
     }
 
-    fn give(&mut self) -> bool {
+    fn release_part(&mut self) -> bool {
         let mut state = self.state();
         let part = state.reserve.div_ceil(2);
         state.reserve -= part;
-        state.given += part;
+        state.released_blocks += part;
         part > 0
     }
 }
 
-impl StorageBackend for Part {
+impl StorageBackend for FakeFile {
     fn len(&self) -> io::Result<u64> {
         Ok(self.0.state().files[self.1].cached.len() as u64)
     }
@@ -301,8 +302,8 @@ impl StorageBackend for Part {
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let offset = usize::try_from(offset).unwrap();
         let state = self.0.state();
-        let found = state.files[self.1].cached.get(offset..offset + out.len());
-        out.copy_from_slice(found.ok_or(io::ErrorKind::UnexpectedEof)?);
+        let range = state.files[self.1].cached.get(offset..offset + out.len());
+        out.copy_from_slice(range.ok_or(io::ErrorKind::UnexpectedEof)?);
         Ok(())
     }
 
@@ -311,20 +312,20 @@ impl StorageBackend for Part {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let platter = &self.0.0;
+        let inner = &self.0.0;
         let mut state = self.0.state();
-        while state.held[self.1] {
-            platter.waiting.send_replace(true);
-            state = platter.released.wait(state).unwrap();
+        while state.syncs_blocked[self.1] {
+            inner.waiting.send_replace(true);
+            state = inner.released.wait(state).unwrap();
         }
-        state.count();
+        state.count_operation();
         let file = &mut state.files[self.1];
         file.durable = file.cached.clone();
         file.unsynced.clear();
-        let lying = state.lying;
+        let fail_syncs = state.fail_syncs;
         drop(state);
-        platter.syncs.send_modify(|syncs| *syncs += 1);
-        if lying { Err(io::Error::other("input/output error")) } else { Ok(()) }
+        inner.syncs.send_modify(|syncs| *syncs += 1);
+        if fail_syncs { Err(io::Error::other("input/output error")) } else { Ok(()) }
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {

@@ -4,41 +4,41 @@ use std::sync::Arc;
 
 use futures::future::{self, BoxFuture, FutureExt};
 
-use crate::watch::Shared;
+use crate::watch::WatchCache;
 use crate::{Error, Page, Revision, Store, Versioned, Watch, Write};
 
 /// What is different from one such store to the next.
-pub(crate) trait Kept: Send + Sync + 'static {
+pub(crate) trait CachedBackend: Send + Sync + 'static {
     /// What is read.
-    fn shared(&self) -> &Arc<Shared>;
+    fn shared(&self) -> &Arc<WatchCache>;
 
     /// Whether what was read just now was the newest: others may write elsewhere.
-    fn is_sure(&self) -> bool {
+    fn is_fresh(&self) -> bool {
         true
     }
 
     /// Waits until it is, again.
-    fn sure(&self) -> BoxFuture<'_, Result<(), Error>> {
+    fn wait_until_fresh(&self) -> BoxFuture<'_, Result<(), Error>> {
         future::ready(Ok(())).boxed()
     }
 
     /// See [`Store::write`].
-    fn take(&self, write: Write) -> BoxFuture<'_, Result<Revision, Error>>;
+    fn submit(&self, write: Write) -> BoxFuture<'_, Result<Revision, Error>>;
 
     /// See [`Store::flush`]. Most have nothing left to do.
-    fn settle(&self) -> BoxFuture<'_, Result<(), Error>> {
+    fn sync(&self) -> BoxFuture<'_, Result<(), Error>> {
         future::ready(Ok(())).boxed()
     }
 }
 
-impl<S: Kept> Store for S {
+impl<S: CachedBackend> Store for S {
     fn get(&self, key: &str) -> BoxFuture<'_, Result<(Option<Versioned>, Revision), Error>> {
-        let found = self.shared().get(key);
-        if self.is_sure() {
-            return future::ready(Ok(found)).boxed();
+        let result = self.shared().get(key);
+        if self.is_fresh() {
+            return future::ready(Ok(result)).boxed();
         }
         let key = key.to_owned();
-        read_surely(self, move |shared| Ok(shared.get(&key))).boxed()
+        read_fresh(self, move |shared| Ok(shared.get(&key))).boxed()
     }
 
     fn list(
@@ -48,16 +48,16 @@ impl<S: Kept> Store for S {
         limit: usize,
         revision: Option<Revision>,
     ) -> BoxFuture<'_, Result<Page, Error>> {
-        let found = self.shared().list(prefix, after, limit, revision);
-        if self.is_sure() {
-            return future::ready(found).boxed();
+        let result = self.shared().list(prefix, after, limit, revision);
+        if self.is_fresh() {
+            return future::ready(result).boxed();
         }
         let (prefix, after) = (prefix.to_owned(), after.map(str::to_owned));
-        read_surely(self, move |shared| shared.list(&prefix, after.as_deref(), limit, revision)).boxed()
+        read_fresh(self, move |shared| shared.list(&prefix, after.as_deref(), limit, revision)).boxed()
     }
 
     fn write(&self, write: Write) -> BoxFuture<'_, Result<Revision, Error>> {
-        self.take(write)
+        self.submit(write)
     }
 
     fn watch(&self, prefix: &str, after: Revision) -> Result<Watch, Error> {
@@ -69,17 +69,20 @@ impl<S: Kept> Store for S {
     }
 
     fn flush(&self) -> BoxFuture<'_, Result<(), Error>> {
-        self.settle()
+        self.sync()
     }
 }
 
 /// Reads until that was the newest.
-async fn read_surely<S: Kept, T>(store: &S, read: impl Fn(&Shared) -> Result<T, Error>) -> Result<T, Error> {
+async fn read_fresh<S: CachedBackend, T>(
+    store: &S,
+    read: impl Fn(&WatchCache) -> Result<T, Error>,
+) -> Result<T, Error> {
     loop {
-        store.sure().await?;
-        let found = read(store.shared());
-        if store.is_sure() {
-            return found;
+        store.wait_until_fresh().await?;
+        let result = read(store.shared());
+        if store.is_fresh() {
+            return result;
         }
     }
 }

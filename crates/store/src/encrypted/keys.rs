@@ -46,7 +46,7 @@ pub enum KeyError {
          changed)",
         path.display()
     )]
-    Wrong {
+    WrongKey {
         /// The file.
         path: PathBuf,
         /// The first value that does not open.
@@ -86,12 +86,12 @@ impl Key {
     }
 
     /// As people and files have it.
-    pub(super) fn written_name(&self) -> String {
+    pub(super) fn hex_name(&self) -> String {
         to_hex(&self.name)
     }
 
     /// Seals in place; the answer is the nonce. `context` must be the same when the value is opened.
-    pub(super) fn seal(&self, context: &str, value: &mut Vec<u8>) -> Result<[u8; NONCE_LEN], KeyError> {
+    pub(super) fn encrypt(&self, context: &str, value: &mut Vec<u8>) -> Result<[u8; NONCE_LEN], KeyError> {
         let nonce = random()?;
         let aad = Aad::from(context.as_bytes());
         self.cipher
@@ -101,14 +101,14 @@ impl Key {
     }
 
     /// Opens in place; `None` when it was sealed with another key, in another context, or changed since.
-    pub(super) fn open<'v>(
+    pub(super) fn decrypt<'v>(
         &self,
         context: &str,
         nonce: [u8; NONCE_LEN],
-        sealed: &'v mut [u8],
+        ciphertext: &'v mut [u8],
     ) -> Option<&'v mut [u8]> {
         let aad = Aad::from(context.as_bytes());
-        self.cipher.open_in_place(Nonce::assume_unique_for_key(nonce), aad, sealed).ok()
+        self.cipher.open_in_place(Nonce::assume_unique_for_key(nonce), aad, ciphertext).ok()
     }
 }
 
@@ -131,18 +131,18 @@ impl Keys {
     /// When the file cannot be read or is no file of keys.
     pub fn load(path: &Path) -> Result<Option<Self>, KeyError> {
         match std::fs::read_to_string(path) {
-            Ok(text) => Self::read(path, &text).map(Some),
+            Ok(text) => Self::parse(path, &text).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(io_error(path, &error)),
         }
     }
 
     /// The keys that the text of such a file holds.
-    fn read(path: &Path, text: &str) -> Result<Self, KeyError> {
+    fn parse(path: &Path, text: &str) -> Result<Self, KeyError> {
         let malformed = |line| KeyError::Malformed { path: path.to_owned(), line };
         let mut keys = Vec::new();
-        for (at, line) in text.lines().enumerate() {
-            let key = parse_line(line).ok_or_else(|| malformed(at + 1))?;
+        for (index, line) in text.lines().enumerate() {
+            let key = parse_line(line).ok_or_else(|| malformed(index + 1))?;
             keys.push(key);
         }
         if keys.is_empty() || keys.len() > MAX_KEYS {
@@ -156,12 +156,12 @@ impl Keys {
     /// # Errors
     /// When those are no keys, or the file cannot be written; then nothing has changed.
     pub fn replace(path: &Path, text: &str) -> Result<(), KeyError> {
-        write(path, Self::read(path, text)?.keys.iter())
+        write(path, Self::parse(path, text)?.keys.iter())
     }
 
     /// What the file holds.
     pub fn text(&self) -> String {
-        written(self.keys.iter())
+        serialize(self.keys.iter())
     }
 
     /// Encrypts something that other servers are told by way of a place that others read, too. They open it with
@@ -173,21 +173,21 @@ impl Keys {
         // The oldest key is the one that all have.
         let key = &self.keys[self.keys.len() - 1];
         let mut wrapped = value.to_vec();
-        let nonce = key.seal(context, &mut wrapped)?;
+        let nonce = key.encrypt(context, &mut wrapped)?;
         Ok([&key.name[..], &nonce, &wrapped].concat())
     }
 
     /// Opens what another server has wrapped; `None` when it was not, or with a key that is not here.
-    pub fn open_wrapped(&self, context: &str, wrapped: &[u8]) -> Option<Vec<u8>> {
+    pub fn decrypt_wrapped(&self, context: &str, wrapped: &[u8]) -> Option<Vec<u8>> {
         let (name, rest) = wrapped.split_first_chunk::<NAME_LEN>()?;
         let (nonce, rest) = rest.split_first_chunk::<NONCE_LEN>()?;
         let mut rest = rest.to_vec();
-        Some(self.named(*name)?.open(context, *nonce, &mut rest)?.to_vec())
+        Some(self.by_name(*name)?.decrypt(context, *nonce, &mut rest)?.to_vec())
     }
 
     /// The names of all keys, the newest first.
     pub fn names(&self) -> Vec<String> {
-        self.keys.iter().map(Key::written_name).collect()
+        self.keys.iter().map(Key::hex_name).collect()
     }
 
     /// A new key in a new file.
@@ -219,7 +219,7 @@ impl Keys {
     ///
     /// # Errors
     /// When the file cannot be written; then nothing has changed.
-    pub fn forget_older(&mut self) -> Result<(), KeyError> {
+    pub fn retain_newest(&mut self) -> Result<(), KeyError> {
         write(&self.path, self.keys.iter().take(1))?;
         self.keys.truncate(1);
         Ok(())
@@ -231,16 +231,16 @@ impl Keys {
     }
 
     /// The key at this place; the newest is at 0.
-    pub(super) fn at(&self, place: usize) -> &Key {
-        &self.keys[place]
+    pub(super) fn at(&self, index: usize) -> &Key {
+        &self.keys[index]
     }
 
     /// Where the key of this name is.
-    pub(super) fn place_of(&self, name: &str) -> Option<usize> {
-        self.keys.iter().position(|key| key.written_name() == name)
+    pub(super) fn index_of(&self, name: &str) -> Option<usize> {
+        self.keys.iter().position(|key| key.hex_name() == name)
     }
 
-    pub(super) fn named(&self, name: [u8; NAME_LEN]) -> Option<&Key> {
+    pub(super) fn by_name(&self, name: [u8; NAME_LEN]) -> Option<&Key> {
         self.keys.iter().find(|key| key.name == name)
     }
 }
@@ -251,16 +251,16 @@ fn parse_line(line: &str) -> Option<Key> {
     (from_hex(name)? == key.name).then_some(key)
 }
 
-fn written<'k>(keys: impl Iterator<Item = &'k Key>) -> String {
+fn serialize<'k>(keys: impl Iterator<Item = &'k Key>) -> String {
     keys.map(|key| format!("{} {}\n", to_hex(&key.name), to_hex(&key.bytes))).collect()
 }
 
 /// Replaces the file as a whole: a crash leaves the old one or the new one.
 fn write<'k>(path: &Path, keys: impl Iterator<Item = &'k Key>) -> Result<(), KeyError> {
     // Whoever follows another server's keys may write beside who changes them.
-    static ALONE: Mutex<()> = Mutex::new(());
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
-    atomic_file::write(path, written(keys).as_bytes(), 0o600).map_err(|error| io_error(path, &error))
+    static LOCK: Mutex<()> = Mutex::new(());
+    let _guard = LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    atomic_file::write(path, serialize(keys).as_bytes(), 0o600).map_err(|error| io_error(path, &error))
 }
 
 fn io_error(path: &Path, error: &io::Error) -> KeyError {
@@ -276,8 +276,8 @@ fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
     if text.len() != 2 * N || !text.is_ascii() {
         return None;
     }
-    for (at, byte) in bytes.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&text[2 * at..2 * at + 2], 16).ok()?;
+    for (index, byte) in bytes.iter_mut().enumerate() {
+        *byte = u8::from_str_radix(&text[2 * index..2 * index + 2], 16).ok()?;
     }
     Some(bytes)
 }
