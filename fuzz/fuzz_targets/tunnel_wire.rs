@@ -3,25 +3,25 @@
 #![cfg_attr(fuzzing, no_main)]
 #![allow(dead_code, unreachable_pub, reason = "included modules are used only in part")]
 
-#[path = "../../crates/tunnel/src/ask.rs"]
-mod ask;
 #[path = "../../crates/tunnel/src/frames.rs"]
 mod frames;
+#[path = "../../crates/tunnel/src/protocol.rs"]
+mod protocol;
 
 use apimachinery::status::Status;
 use frames::Kind;
-use tunnel::{node_streams, pieces};
+use tunnel::{chunks, node_streams};
 
 fuzz::target!();
 
 fn check(input: &[u8]) -> Option<()> {
     let mut buffer = bytes::BytesMut::from(input);
-    while let Some(frame) = frames::take(&mut buffer).ok()? {
+    while let Some(frame) = frames::decode_frame(&mut buffer).ok()? {
         match frame.kind {
-            Kind::Ask => _ = frame.read::<ask::Ask>().ok()?,
-            Kind::Begun => _ = frame.read::<ask::Begun>().ok()?,
-            Kind::Size => _ = frame.read::<node_streams::TerminalSize>().ok()?,
-            Kind::Refused => _ = Status::from(frame.read::<ask::Refusal>().ok()?),
+            Kind::Request => _ = frame.parse_json::<protocol::TunnelRequest>().ok()?,
+            Kind::Started => _ = frame.parse_json::<protocol::SessionStarted>().ok()?,
+            Kind::Resize => _ = frame.parse_json::<node_streams::TerminalSize>().ok()?,
+            Kind::Failed => _ = Status::from(frame.parse_json::<protocol::RemoteError>().ok()?),
             _ => {}
         }
     }
@@ -34,11 +34,11 @@ fn seeds() -> Vec<impl AsRef<[u8]>> {
         r#""follow":true,"previous":true,"since":"1970-01-01T00:00:00Z","timestamps":true,"stream":"Stderr"}}}"#
     );
     let messages = [
-        (Kind::Ask, logs),
-        (Kind::Ask, r#"{"Dial":{"address":"127.0.0.1:80","with_tls":true}}"#),
-        (Kind::Begun, r#"{"stdout":true}"#),
-        (Kind::Size, r#"{"width":80,"height":24}"#),
-        (Kind::Refused, r#"{"code":404,"message":"no such pod"}"#),
+        (Kind::Request, logs),
+        (Kind::Request, r#"{"Dial":{"address":"127.0.0.1:80","with_tls":true}}"#),
+        (Kind::Started, r#"{"stdout":true}"#),
+        (Kind::Resize, r#"{"width":80,"height":24}"#),
+        (Kind::Failed, r#"{"code":404,"message":"no such pod"}"#),
     ];
     messages.map(|(kind, json)| [&[kind as u8, 0, 0, 0, json.len() as u8], json.as_bytes()].concat()).to_vec()
 }

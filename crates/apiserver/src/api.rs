@@ -35,7 +35,7 @@ use crate::endpoints::timeout;
 use crate::handlers;
 use crate::joining::members::Members;
 use crate::joining::servers::{self, HaState};
-use crate::metrics::{FigureSource, Metrics};
+use crate::metrics::{Metrics, MetricsSource};
 use crate::node_streams::NodeStreams;
 use crate::objects::attributes::AttributeCache;
 use crate::objects::object_cache::ObjectCache;
@@ -170,7 +170,7 @@ impl ApiServer {
     }
 
     /// Who else counts: what they say stands in `/metrics`, and behind metrics.k8s.io. The first to say so stays.
-    pub fn set_metrics_source(&self, source: Arc<dyn FigureSource>) {
+    pub fn set_metrics_source(&self, source: Arc<dyn MetricsSource>) {
         self.inner.metrics.set_source(source);
     }
 

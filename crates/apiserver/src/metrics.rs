@@ -12,7 +12,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 use registry::Scope;
-pub use tunnel::figures::{FigureSource, Measured, Usage};
+pub use tunnel::metrics::{MetricsSource, Usage, UsageSample};
 
 use crate::endpoints::query::Query;
 use crate::endpoints::respond::{self, ApiResponse};
@@ -60,7 +60,7 @@ pub(crate) struct Metrics {
     registry: Registry,
     requests: Family<ResponseLabels, Counter>,
     durations: Family<RequestLabels, Histogram>,
-    source: OnceLock<Arc<dyn FigureSource>>,
+    source: OnceLock<Arc<dyn MetricsSource>>,
 }
 
 impl Metrics {
@@ -79,11 +79,11 @@ impl Metrics {
     }
 
     /// Who else counts; the first to say so stays.
-    pub(crate) fn set_source(&self, source: Arc<dyn FigureSource>) {
+    pub(crate) fn set_source(&self, source: Arc<dyn MetricsSource>) {
         let _ = self.source.set(source);
     }
 
-    pub(crate) fn source(&self) -> Option<&Arc<dyn FigureSource>> {
+    pub(crate) fn source(&self) -> Option<&Arc<dyn MetricsSource>> {
         self.source.get()
     }
 

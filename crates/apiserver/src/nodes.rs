@@ -9,11 +9,11 @@ use futures::future::join_all;
 use serde_json::Value;
 
 use crate::api::ApiServer;
-use crate::metrics::{FigureSource, Measured};
+use crate::metrics::{MetricsSource, UsageSample};
 use crate::node_streams::NodeStreams;
 
 /// What pods use, by namespace and name.
-type UsageByPod = BTreeMap<(String, String), Measured>;
+type UsageByPod = BTreeMap<(String, String), UsageSample>;
 
 /// What pods use, as their nodes say it. A node that is connected is asked about its own pods alone.
 #[derive(Default)]
@@ -24,7 +24,7 @@ pub(crate) struct PodsUsage {
 
 impl PodsUsage {
     /// What the pod uses.
-    pub(crate) fn get(&self, pod: &Value) -> Option<&Measured> {
+    pub(crate) fn get(&self, pod: &Value) -> Option<&UsageSample> {
         let node = pod["spec"]["nodeName"].as_str().unwrap_or_default();
         self.connected
             .get(node)
@@ -43,7 +43,7 @@ impl ApiServer {
             return Ok(tunnel);
         }
         let local = self.streams();
-        if local.are_of(name) {
+        if local.serves_node(name) {
             return Ok(Arc::clone(local));
         }
         let message = format!(
@@ -64,7 +64,7 @@ impl ApiServer {
     }
 
     /// What nodes use, by name.
-    pub(crate) async fn nodes_usage(&self) -> BTreeMap<String, Measured> {
+    pub(crate) async fn nodes_usage(&self) -> BTreeMap<String, UsageSample> {
         let tunnels = self.tunnels().all();
         let local_request = self.metrics().source().map(|local| local.nodes()).into_iter();
         join_all(local_request.chain(tunnels.iter().map(|tunnel| tunnel.nodes())))
@@ -89,10 +89,10 @@ impl ApiServer {
     }
 
     /// The one that counts what happens on the node.
-    pub(crate) fn node_metrics_source(&self, node: &str) -> Option<Arc<dyn FigureSource>> {
+    pub(crate) fn node_metrics_source(&self, node: &str) -> Option<Arc<dyn MetricsSource>> {
         match self.tunnels().find(node) {
             Some(tunnel) => Some(tunnel),
-            None => self.metrics().source().filter(|_| self.streams().are_of(node)).cloned(),
+            None => self.metrics().source().filter(|_| self.streams().serves_node(node)).cloned(),
         }
     }
 }

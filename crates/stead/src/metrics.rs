@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use apiserver::metrics::{FigureSource, Measured, Usage};
+use apiserver::metrics::{MetricsSource, Usage, UsageSample};
 use client::Informers;
 use futures::future::BoxFuture;
 use serde_json::Value;
@@ -25,7 +25,7 @@ pub(crate) struct Metrics {
 /// What a node counts, itself and of its pods.
 pub(crate) struct NodeMetrics(pub(crate) NodeLink);
 
-impl FigureSource for Metrics {
+impl MetricsSource for Metrics {
     fn text(&self) -> BoxFuture<'_, String> {
         Box::pin(async move {
             let informers = self.informers.upgrade();
@@ -39,7 +39,7 @@ impl FigureSource for Metrics {
         })
     }
 
-    fn nodes(&self) -> BoxFuture<'_, BTreeMap<String, Measured>> {
+    fn nodes(&self) -> BoxFuture<'_, BTreeMap<String, UsageSample>> {
         Box::pin(async move {
             match &self.node {
                 Some(node) => node.nodes().await,
@@ -48,7 +48,7 @@ impl FigureSource for Metrics {
         })
     }
 
-    fn pods(&self) -> BoxFuture<'_, BTreeMap<(String, String), Measured>> {
+    fn pods(&self) -> BoxFuture<'_, BTreeMap<(String, String), UsageSample>> {
         Box::pin(async move {
             match &self.node {
                 Some(node) => node.pods().await,
@@ -62,7 +62,7 @@ impl FigureSource for Metrics {
     }
 }
 
-impl FigureSource for NodeMetrics {
+impl MetricsSource for NodeMetrics {
     fn text(&self) -> BoxFuture<'_, String> {
         Box::pin(async move {
             match self.0.get() {
@@ -72,7 +72,7 @@ impl FigureSource for NodeMetrics {
         })
     }
 
-    fn nodes(&self) -> BoxFuture<'_, BTreeMap<String, Measured>> {
+    fn nodes(&self) -> BoxFuture<'_, BTreeMap<String, UsageSample>> {
         Box::pin(async move {
             match self.0.get() {
                 Some(node) => [(node.name().to_owned(), convert_usage(node.usage().await))].into(),
@@ -81,7 +81,7 @@ impl FigureSource for NodeMetrics {
         })
     }
 
-    fn pods(&self) -> BoxFuture<'_, BTreeMap<(String, String), Measured>> {
+    fn pods(&self) -> BoxFuture<'_, BTreeMap<(String, String), UsageSample>> {
         Box::pin(async move {
             let Some(node) = self.0.get() else { return BTreeMap::new() };
             node.pods_usage().await.into_iter().map(|(pod, sample)| (pod, convert_usage(sample))).collect()
@@ -96,9 +96,9 @@ impl FigureSource for NodeMetrics {
     }
 }
 
-fn convert_usage(sample: node::UsageMetrics) -> Measured {
+fn convert_usage(sample: node::UsageMetrics) -> UsageSample {
     let node::UsageMetrics { timestamp, window, usage } = sample;
     let usage =
         usage.into_iter().map(|(name, (cpu_nanocores, memory))| (name, Usage { cpu_nanocores, memory }));
-    Measured { at: timestamp, window, usage: usage.collect() }
+    UsageSample { timestamp, window, usage: usage.collect() }
 }

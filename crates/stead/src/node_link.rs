@@ -16,7 +16,7 @@ use kube::client::Body;
 use node::{ContainerName, Exec, LogQuery, Node, Streams};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
-use tunnel::Answering;
+use tunnel::Handler;
 
 use crate::metrics::NodeMetrics;
 
@@ -57,9 +57,9 @@ impl NodeLink {
 pub(crate) async fn serve_tunnel(server: Client, node: Node) {
     let link = NodeLink::default();
     link.connect(node);
-    let handler = Answering { streams: Arc::new(link.clone()), figures: Arc::new(NodeMetrics(link)) };
+    let handler = Handler { streams: Arc::new(link.clone()), metrics: Arc::new(NodeMetrics(link)) };
     let send = |request: http::Request<()>| server.send(request.map(|()| Body::empty()));
-    match tunnel::keep(send, handler).await {}
+    match tunnel::maintain_connection(send, handler).await {}
 }
 
 fn container_name(container: &ContainerRef) -> ContainerName {
@@ -72,7 +72,7 @@ fn container_name(container: &ContainerRef) -> ContainerName {
 }
 
 impl NodeStreams for NodeLink {
-    fn are_of(&self, node: &str) -> bool {
+    fn serves_node(&self, node: &str) -> bool {
         self.get().is_some_and(|local| local.name() == node)
     }
 

@@ -11,41 +11,41 @@ use hyper::body::{Frame as BodyFrame, Incoming};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
-use crate::pieces::Pieces;
+use crate::chunks::ChunkSink;
 
 /// Frames that wait until their stream has room for them.
-const QUEUE: usize = 4;
+const QUEUE_SIZE: usize = 4;
 /// The largest frame that others take, older ones too. What is asked fits, since API servers take no longer requests
 /// for commands; the rest is cut.
 const MAX_FRAME: usize = 1 << 20;
 /// Kind and length.
-const HEAD: usize = 5;
+const HEADER_LEN: usize = 5;
 
 /// What a frame holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// What is asked: [`crate::ask::Ask`].
-    Ask = 0,
+    /// What is asked: [`crate::protocol::TunnelRequest`].
+    Request = 0,
     /// Bytes to the node; an empty one is their end.
     Input = 1,
     /// A terminal's size.
-    Size = 2,
-    /// It has begun: [`crate::ask::Begun`].
-    Begun = 3,
+    Resize = 2,
+    /// It has begun: [`crate::protocol::SessionStarted`].
+    Started = 3,
     /// Bytes from the node; an empty one is their end.
     Output = 4,
     /// The same of a command's errors.
-    Errors = 5,
+    Stderr = 5,
     /// It is done: a command's exit code.
     Done = 6,
-    /// It is not done, and why: [`crate::ask::Refusal`].
-    Refused = 7,
+    /// It is not done, and why: [`crate::protocol::RemoteError`].
+    Failed = 7,
 }
 
 impl Kind {
-    fn of(number: u8) -> Option<Self> {
-        use Kind::{Ask, Begun, Done, Errors, Input, Output, Refused, Size};
-        [Ask, Input, Size, Begun, Output, Errors, Done, Refused]
+    fn from_byte(number: u8) -> Option<Self> {
+        use Kind::{Done, Failed, Input, Output, Request, Resize, Started, Stderr};
+        [Request, Input, Resize, Started, Output, Stderr, Done, Failed]
             .into_iter()
             .find(|kind| *kind as u8 == number)
     }
@@ -60,7 +60,7 @@ pub(crate) struct Frame {
 
 impl Frame {
     /// What its JSON says.
-    pub(crate) fn read<'a, T: Deserialize<'a>>(&'a self) -> io::Result<T> {
+    pub(crate) fn parse_json<'a, T: Deserialize<'a>>(&'a self) -> io::Result<T> {
         serde_json::from_slice(&self.bytes).map_err(io::Error::from)
     }
 }
@@ -74,7 +74,7 @@ pub(crate) struct Writer(mpsc::Sender<Bytes>);
 
 /// A body, and where it is written.
 pub(crate) fn body() -> (Writer, Body) {
-    let (sender, mut queue) = mpsc::channel(QUEUE);
+    let (sender, mut queue) = mpsc::channel(QUEUE_SIZE);
     let frames = futures::stream::poll_fn(move |cx| queue.poll_recv(cx));
     (Writer(sender), StreamBody::new(frames.map(|frame| Ok(BodyFrame::data(frame))).boxed()))
 }
@@ -83,7 +83,7 @@ impl Writer {
     /// Sends one, and waits while there is no room. An error says that nobody reads any more.
     pub(crate) async fn send(&self, kind: Kind, bytes: &[u8]) -> io::Result<()> {
         debug_assert!(bytes.len() <= MAX_FRAME, "who sends more cuts it");
-        let mut frame = BytesMut::with_capacity(HEAD + bytes.len());
+        let mut frame = BytesMut::with_capacity(HEADER_LEN + bytes.len());
         frame.put_u8(kind as u8);
         frame.put_u32(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
         frame.put_slice(bytes);
@@ -91,14 +91,14 @@ impl Writer {
     }
 
     /// The same with something that is said in JSON.
-    pub(crate) async fn say(&self, kind: Kind, what: &impl Serialize) -> io::Result<()> {
-        self.send(kind, &serde_json::to_vec(what)?).await
+    pub(crate) async fn send_json(&self, kind: Kind, value: &impl Serialize) -> io::Result<()> {
+        self.send(kind, &serde_json::to_vec(value)?).await
     }
 
     /// Sends bytes of any length.
     pub(crate) async fn send_all(&self, kind: Kind, bytes: &[u8]) -> io::Result<()> {
-        for piece in bytes.chunks(MAX_FRAME) {
-            self.send(kind, piece).await?;
+        for chunk in bytes.chunks(MAX_FRAME) {
+            self.send(kind, chunk).await?;
         }
         Ok(())
     }
@@ -112,12 +112,12 @@ impl Writer {
 /// One kind of bytes within a stream.
 pub(crate) struct Channel {
     pub(crate) kind: Kind,
-    pub(crate) to: Writer,
+    pub(crate) writer: Writer,
 }
 
-impl Pieces for Channel {
-    async fn put(&mut self, piece: Bytes) -> io::Result<()> {
-        self.to.send(self.kind, &piece).await
+impl ChunkSink for Channel {
+    async fn send_chunk(&mut self, chunk: Bytes) -> io::Result<()> {
+        self.writer.send(self.kind, &chunk).await
     }
 }
 
@@ -138,7 +138,7 @@ impl Reader {
     /// When the connection or the stream is cut, or what comes is no frame.
     pub(crate) async fn next(&mut self) -> io::Result<Option<Frame>> {
         loop {
-            if let Some(frame) = take(&mut self.buffer)? {
+            if let Some(frame) = decode_frame(&mut self.buffer)? {
                 return Ok(Some(frame));
             }
             match self.body.frame().await {
@@ -156,18 +156,18 @@ impl Reader {
 }
 
 /// The first frame of a known kind, once all of it is there.
-pub(crate) fn take(buffer: &mut BytesMut) -> io::Result<Option<Frame>> {
+pub(crate) fn decode_frame(buffer: &mut BytesMut) -> io::Result<Option<Frame>> {
     loop {
-        let Some(mut head) = buffer.get(..HEAD) else { return Ok(None) };
-        let kind = Kind::of(head.get_u8());
-        let length = usize::try_from(head.get_u32()).unwrap_or(usize::MAX);
+        let Some(mut header) = buffer.get(..HEADER_LEN) else { return Ok(None) };
+        let kind = Kind::from_byte(header.get_u8());
+        let length = usize::try_from(header.get_u32()).unwrap_or(usize::MAX);
         if length > MAX_FRAME {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "a frame that is too long"));
         }
-        if buffer.len() < HEAD + length {
+        if buffer.len() < HEADER_LEN + length {
             return Ok(None);
         }
-        buffer.advance(HEAD);
+        buffer.advance(HEADER_LEN);
         let bytes = buffer.split_to(length).freeze();
         if let Some(kind) = kind {
             return Ok(Some(Frame { kind, bytes }));
@@ -180,13 +180,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_frame_of_a_newer_release_is_passed_over() {
+    fn unknown_frame_kind_is_skipped() {
         let mut buffer = BytesMut::from(&b"\x63\0\0\0\x03new\x04\0\0\0\x02ok\x06\0\0"[..]);
         let frame = Frame { kind: Kind::Output, bytes: Bytes::from_static(b"ok") };
-        assert_eq!(take(&mut buffer).unwrap(), Some(frame));
-        assert_eq!(take(&mut buffer).unwrap(), None, "half of the next one");
+        assert_eq!(decode_frame(&mut buffer).unwrap(), Some(frame));
+        assert_eq!(decode_frame(&mut buffer).unwrap(), None, "half of the next one");
         buffer.extend_from_slice(b"\0\x01\x30");
-        let done = take(&mut buffer).unwrap().expect("the other half");
-        assert_eq!((done.kind, done.read::<i32>().unwrap()), (Kind::Done, 0));
+        let done = decode_frame(&mut buffer).unwrap().expect("the other half");
+        assert_eq!((done.kind, done.parse_json::<i32>().unwrap()), (Kind::Done, 0));
     }
 }

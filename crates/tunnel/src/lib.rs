@@ -1,8 +1,8 @@
-//! What an API server asks of nodes ([`node_streams`], [`figures`]), and how it asks those that run elsewhere.
+//! What an API server asks of nodes ([`node_streams`], [`metrics`]), and how it asks those that run elsewhere.
 //!
 //! A node may be able to call out only, so it opens the connection: a request to [`PATH`] with its certificate, which
-//! becomes HTTP/2 with the roles reversed. Each log, command and connection to a pod is one of its streams, so that
-//! who reads slowly keeps nobody else waiting, and who goes away is noticed. [`keep`] is the node's end, [`Tunnels`]
+//! becomes HTTP/2 with the roles reversed. Each log, command and connection to a pod is one of its streams, so that who
+//! reads slowly keeps nobody else waiting, and who goes away is noticed. [`reconnect`] is the node's end, [`Tunnels`]
 //! the server's; a [`Link`] there answers as a node in the same process does.
 //!
 //! Both ends may be of different releases. What is said grows by fields that may be missing (`#[serde(default)]`),
@@ -12,21 +12,21 @@
 //! It does not know who may connect: that is the server's to say. **Its one rule: whatever waits for the other end
 //! waits for a named time, or until somebody has gone.**
 
-mod ask;
-pub mod figures;
+pub mod chunks;
 mod frames;
-mod keep;
 mod limits;
 mod link;
+pub mod metrics;
 pub mod node_streams;
-pub mod pieces;
+mod protocol;
+mod reconnect;
 mod serve;
 mod session;
 mod tunnels;
 
-pub use keep::keep;
 pub use link::Link;
-pub use serve::{Answering, serve};
+pub use reconnect::maintain_connection;
+pub use serve::{Handler, serve};
 pub use tunnels::Tunnels;
 
 /// Where nodes call a server.

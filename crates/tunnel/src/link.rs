@@ -16,13 +16,13 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::ask::{Ask, Refusal, SESSION_HEADER};
-use crate::figures::{FigureSource, Measured};
 use crate::frames::{self, Body, Frame, Kind, Reader, Writer};
-use crate::limits::{FAREWELL, MAX_SESSIONS, MEASURING};
+use crate::limits::{LINGER_TIMEOUT, MAX_SESSIONS, METRICS_TIMEOUT};
+use crate::metrics::{MetricsSource, UsageSample};
 use crate::node_streams::{
     ContainerRef, ExecOptions, ExecSession, LogOptions, LogStream, NodeStreams, PodConnection, StreamOptions,
 };
+use crate::protocol::{RemoteError, SESSION_HEADER, TunnelRequest};
 use crate::session;
 
 /// A node that is connected.
@@ -34,10 +34,10 @@ pub struct Link {
 }
 
 /// Something that the node does for somebody, and what it has said of it last.
-pub(crate) struct Talk {
-    pub(crate) from: Reader,
-    pub(crate) to: Writer,
-    pub(crate) begun: Frame,
+pub(crate) struct Session {
+    pub(crate) reader: Reader,
+    pub(crate) writer: Writer,
+    pub(crate) started: Frame,
     pub(crate) node: String,
     pub(crate) permit: OwnedSemaphorePermit,
     pub(crate) canceller: Canceller,
@@ -54,10 +54,10 @@ impl Canceller {
     /// Cancels the session in the background, after its last input has had time to arrive.
     pub(crate) fn cancel(mut self) {
         tokio::spawn(async move {
-            tokio::time::sleep(FAREWELL).await;
-            let (to, body) = frames::body();
-            to.say(Kind::Ask, &Ask::Cancel { session: self.session }).await.ok()?;
-            drop(to);
+            tokio::time::sleep(LINGER_TIMEOUT).await;
+            let (writer, body) = frames::body();
+            writer.send_json(Kind::Request, &TunnelRequest::Cancel { session: self.session }).await.ok()?;
+            drop(writer);
             let response = self.sender.send_request(request(body)).await.ok()?;
             Reader::new(response.into_body()).next().await.ok()
         });
@@ -72,7 +72,7 @@ fn request(body: Body) -> Request<Body> {
 }
 
 /// What those are told who were talking to a node when its connection ended.
-pub(crate) fn cut(node: &str) -> Status {
+pub(crate) fn connection_lost(node: &str) -> Status {
     let message = format!("the connection to node {node} was cut; try again when the node is back");
     Status::new(503, "ServiceUnavailable", message)
 }
@@ -93,57 +93,57 @@ impl Link {
     }
 
     /// Asks, and waits until the node has begun, or refused.
-    async fn ask(&self, ask: &Ask) -> Result<Talk, Refusal> {
+    async fn open_session(&self, tunnel_request: &TunnelRequest) -> Result<Session, RemoteError> {
         let node = &self.node;
         let permit = Arc::clone(&self.sessions).try_acquire_owned().map_err(|_| {
             let message = format!(
                 "node {node} already serves {MAX_SESSIONS} logs, commands and connections through this server: \
                  close some"
             );
-            Refusal::from(&Status::new(503, "ServiceUnavailable", message))
+            RemoteError::from(&Status::new(503, "ServiceUnavailable", message))
         })?;
-        let is_cut = || Refusal::from(&cut(node));
-        let (to, body) = frames::body();
-        to.say(Kind::Ask, ask).await.map_err(|error| Refusal::from(&error))?;
+        let lost = || RemoteError::from(&connection_lost(node));
+        let (writer, body) = frames::body();
+        writer.send_json(Kind::Request, tunnel_request).await.map_err(|error| RemoteError::from(&error))?;
         let (mut request, session) = (request(body), self.next_session.fetch_add(1, Ordering::Relaxed));
         request.headers_mut().insert(SESSION_HEADER, session.into());
-        let answer = self.sender.clone().send_request(request).await.map_err(|_| is_cut())?;
-        let mut from = Reader::new(answer.into_body());
-        match from.next().await {
-            Ok(Some(begun)) if begun.kind == Kind::Begun => {
+        let response = self.sender.clone().send_request(request).await.map_err(|_| lost())?;
+        let mut reader = Reader::new(response.into_body());
+        match reader.next().await {
+            Ok(Some(started)) if started.kind == Kind::Started => {
                 let canceller = Canceller { sender: self.sender.clone(), session };
-                Ok(Talk { from, to, begun, node: node.clone(), permit, canceller })
+                Ok(Session { reader, writer, started, node: node.clone(), permit, canceller })
             }
-            Ok(Some(refused)) => Err(refused.read().unwrap_or_else(|_| is_cut())),
-            _ => Err(is_cut()),
+            Ok(Some(failed)) => Err(failed.parse_json().unwrap_or_else(|_| lost())),
+            _ => Err(lost()),
         }
     }
 
     /// What a node tells of itself.
-    async fn tell(&self, ask: Ask) -> Option<Vec<u8>> {
-        let telling = async {
-            let Talk { mut from, to, .. } = self.ask(&ask).await.ok()?;
-            drop(to);
-            let mut told = Vec::new();
+    async fn fetch(&self, tunnel_request: TunnelRequest) -> Option<Vec<u8>> {
+        let fetching = async {
+            let Session { mut reader, writer, .. } = self.open_session(&tunnel_request).await.ok()?;
+            drop(writer);
+            let mut output = Vec::new();
             loop {
-                let frame = from.next().await.ok()??;
+                let frame = reader.next().await.ok()??;
                 match frame.kind {
-                    Kind::Output => told.extend_from_slice(&frame.bytes),
-                    Kind::Done => return Some(told),
+                    Kind::Output => output.extend_from_slice(&frame.bytes),
+                    Kind::Done => return Some(output),
                     _ => return None,
                 }
             }
         };
-        tokio::time::timeout(MEASURING, telling).await.ok()?
+        tokio::time::timeout(METRICS_TIMEOUT, fetching).await.ok()?
     }
 
-    async fn tell_json<T: DeserializeOwned>(&self, ask: Ask) -> Option<T> {
-        serde_json::from_slice(&self.tell(ask).await?).ok()
+    async fn fetch_json<T: DeserializeOwned>(&self, tunnel_request: TunnelRequest) -> Option<T> {
+        serde_json::from_slice(&self.fetch(tunnel_request).await?).ok()
     }
 }
 
 impl NodeStreams for Link {
-    fn are_of(&self, node: &str) -> bool {
+    fn serves_node(&self, node: &str) -> bool {
         self.node == node
     }
 
@@ -153,21 +153,21 @@ impl NodeStreams for Link {
         options: LogOptions,
     ) -> BoxFuture<'a, Result<LogStream, Status>> {
         Box::pin(async move {
-            let Talk { from, to, node, permit, .. } =
-                self.ask(&Ask::Logs { container: container.clone(), options }).await?;
-            drop(to);
-            let next = async move |(mut from, node, permit): (Reader, String, _)| {
-                let piece: io::Result<Bytes> = match from.next().await {
+            let Session { reader, writer, node, permit, .. } =
+                self.open_session(&TunnelRequest::Logs { container: container.clone(), options }).await?;
+            drop(writer);
+            let next = async move |(mut reader, node, permit): (Reader, String, _)| {
+                let chunk: io::Result<Bytes> = match reader.next().await {
                     Ok(Some(Frame { kind: Kind::Output, bytes })) => Ok(bytes),
                     Ok(Some(Frame { kind: Kind::Done, .. })) => return None,
-                    Ok(Some(refused)) => {
-                        Err(refused.read::<Refusal>().map_or_else(|error| error, io::Error::from))
+                    Ok(Some(failed)) => {
+                        Err(failed.parse_json::<RemoteError>().map_or_else(|error| error, io::Error::from))
                     }
-                    _ => Err(io::Error::other(cut(&node))),
+                    _ => Err(io::Error::other(connection_lost(&node))),
                 };
-                Some((piece, (from, node, permit)))
+                Some((chunk, (reader, node, permit)))
             };
-            Ok(futures::stream::unfold((from, node, permit), next).boxed())
+            Ok(futures::stream::unfold((reader, node, permit), next).boxed())
         })
     }
 
@@ -177,7 +177,9 @@ impl NodeStreams for Link {
         options: ExecOptions,
     ) -> BoxFuture<'a, Result<ExecSession, Status>> {
         Box::pin(async move {
-            Ok(session::command(self.ask(&Ask::Exec { container: container.clone(), options }).await?))
+            Ok(session::command(
+                self.open_session(&TunnelRequest::Exec { container: container.clone(), options }).await?,
+            ))
         })
     }
 
@@ -187,7 +189,9 @@ impl NodeStreams for Link {
         options: StreamOptions,
     ) -> BoxFuture<'a, Result<ExecSession, Status>> {
         Box::pin(async move {
-            Ok(session::command(self.ask(&Ask::Attach { container: container.clone(), options }).await?))
+            Ok(session::command(
+                self.open_session(&TunnelRequest::Attach { container: container.clone(), options }).await?,
+            ))
         })
     }
 
@@ -197,37 +201,41 @@ impl NodeStreams for Link {
         port: u16,
     ) -> BoxFuture<'a, io::Result<PodConnection>> {
         Box::pin(async move {
-            Ok(session::connection(self.ask(&Ask::PortForward { pod: pod.clone(), port }).await?))
+            Ok(session::connection(
+                self.open_session(&TunnelRequest::PortForward { pod: pod.clone(), port }).await?,
+            ))
         })
     }
 
     fn dial(&self, address: SocketAddr, with_tls: bool) -> BoxFuture<'_, io::Result<PodConnection>> {
-        Box::pin(async move { Ok(session::connection(self.ask(&Ask::Dial { address, with_tls }).await?)) })
+        Box::pin(async move {
+            Ok(session::connection(self.open_session(&TunnelRequest::Dial { address, with_tls }).await?))
+        })
     }
 }
 
 /// A node speaks for itself alone, whatever it says of others.
-impl FigureSource for Link {
+impl MetricsSource for Link {
     fn text(&self) -> BoxFuture<'_, String> {
         Box::pin(async move {
-            let text = self.tell(Ask::Figures).await.unwrap_or_default();
+            let text = self.fetch(TunnelRequest::Metrics).await.unwrap_or_default();
             String::from_utf8(text).unwrap_or_default()
         })
     }
 
-    fn nodes(&self) -> BoxFuture<'_, BTreeMap<String, Measured>> {
+    fn nodes(&self) -> BoxFuture<'_, BTreeMap<String, UsageSample>> {
         Box::pin(async move {
-            let mut nodes: BTreeMap<String, Measured> =
-                self.tell_json(Ask::NodeUsage).await.unwrap_or_default();
+            let mut nodes: BTreeMap<String, UsageSample> =
+                self.fetch_json(TunnelRequest::NodeUsage).await.unwrap_or_default();
             nodes.retain(|name, _| *name == self.node);
             nodes
         })
     }
 
-    fn pods(&self) -> BoxFuture<'_, BTreeMap<(String, String), Measured>> {
+    fn pods(&self) -> BoxFuture<'_, BTreeMap<(String, String), UsageSample>> {
         Box::pin(async move {
-            let pods: Vec<((String, String), Measured)> =
-                self.tell_json(Ask::PodsUsage).await.unwrap_or_default();
+            let pods: Vec<((String, String), UsageSample)> =
+                self.fetch_json(TunnelRequest::PodsUsage).await.unwrap_or_default();
             pods.into_iter().collect()
         })
     }
@@ -237,7 +245,8 @@ impl FigureSource for Link {
             if node != self.node {
                 return None;
             }
-            self.tell_json::<Option<Value>>(Ask::Summary { node: node.to_owned(), with_disk }).await?
+            self.fetch_json::<Option<Value>>(TunnelRequest::Summary { node: node.to_owned(), with_disk })
+                .await?
         })
     }
 }

@@ -125,7 +125,7 @@ pub type LogStream = BoxStream<'static, std::io::Result<Bytes>>;
 /// The node's side of streaming requests.
 pub trait NodeStreams: Send + Sync + 'static {
     /// Whether these are the streams of `node`.
-    fn are_of(&self, node: &str) -> bool {
+    fn serves_node(&self, node: &str) -> bool {
         let _ = node;
         true
     }
@@ -150,8 +150,8 @@ pub trait NodeStreams: Send + Sync + 'static {
         options: StreamOptions,
     ) -> BoxFuture<'a, Result<ExecSession, Status>> {
         let _ = options;
-        let words = format!("node {} has nothing to attach to", container.node);
-        Box::pin(err(Status::new(501, "NotImplemented", words)))
+        let message = format!("node {} has nothing to attach to", container.node);
+        Box::pin(err(Status::new(501, "NotImplemented", message)))
     }
 
     /// Connects to a port on the pod's own loopback (the container's name means nothing here). The error is the

@@ -17,22 +17,23 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::ask::{Ask, Begun, Refusal, SESSION_HEADER};
-use crate::figures::FigureSource;
+use crate::chunks::{copy, write_and_flush};
 use crate::frames::{self, Body, Channel, Kind, Reader, Writer};
 use crate::limits::{
-    CONNECTION_WINDOW, KEEP_ALIVE, KEEP_ALIVE_TIMEOUT, MAX_SESSIONS, SEND_BUFFER, STREAM_WINDOW, finish,
+    CONNECTION_WINDOW, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, MAX_SESSIONS, SEND_BUFFER, STREAM_WINDOW,
+    run_with_linger,
 };
+use crate::metrics::MetricsSource;
 use crate::node_streams::{ExecSession, Input, LogStream, NodeStreams, Output, PodConnection, TerminalSize};
-use crate::pieces::{copy, give};
+use crate::protocol::{RemoteError, SESSION_HEADER, SessionStarted, TunnelRequest};
 
 /// Who answers for a node.
 #[derive(Clone)]
-pub struct Answering {
+pub struct Handler {
     /// Logs, commands, connections.
     pub streams: Arc<dyn NodeStreams>,
     /// What it and its pods use.
-    pub figures: Arc<dyn FigureSource>,
+    pub metrics: Arc<dyn MetricsSource>,
 }
 
 /// The running sessions of one connection, by [`SESSION_HEADER`].
@@ -54,10 +55,10 @@ impl Sessions {
 /// Answers over a connection until it ends.
 ///
 /// # Errors
-/// When it breaks, or the other side has not answered for [`KEEP_ALIVE`] and [`KEEP_ALIVE_TIMEOUT`] together.
+/// When it breaks, or the other side has not answered for [`KEEP_ALIVE_INTERVAL`] and [`KEEP_ALIVE_TIMEOUT`] together.
 pub async fn serve(
     io: impl hyper::rt::Read + hyper::rt::Write + Unpin + Send + 'static,
-    node: Answering,
+    node: Handler,
 ) -> io::Result<()> {
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
@@ -67,37 +68,38 @@ pub async fn serve(
         // Those that are ending may still be there when others begin.
         .max_concurrent_streams(2 * MAX_SESSIONS as u32)
         .max_send_buf_size(SEND_BUFFER)
-        .keep_alive_interval(KEEP_ALIVE)
+        .keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         // The server is trusted, and a client of its that goes while something is sent to it is nobody's fault.
         .max_local_error_reset_streams(None)
         .max_pending_accept_reset_streams(MAX_SESSIONS);
     let sessions = Sessions::default();
-    let service = service_fn(move |request| std::future::ready(begin(&node, sessions.clone(), request)));
+    let service =
+        service_fn(move |request| std::future::ready(start_session(&node, sessions.clone(), request)));
     builder.serve_connection(io, service).await.map_err(io::Error::other)
 }
 
-fn begin(
-    node: &Answering,
+fn start_session(
+    node: &Handler,
     sessions: Sessions,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
-    let (to, body) = frames::body();
+    let (writer, body) = frames::body();
     let session =
         request.headers().get(SESSION_HEADER).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
-    let from = Reader::new(request.into_body());
+    let reader = Reader::new(request.into_body());
     let node = node.clone();
     tokio::spawn(async move {
-        let gone = to.clone();
-        let left = CancellationToken::new();
-        let _guard = left.clone().drop_guard();
-        sessions.lock().extend(session.map(|session| (session, left.clone())));
+        let peer = writer.clone();
+        let disconnected = CancellationToken::new();
+        let _guard = disconnected.clone().drop_guard();
+        sessions.lock().extend(session.map(|session| (session, disconnected.clone())));
         tokio::select! {
             biased;
             // Whoever asked has gone: what was begun is dropped, as if they had sat at this machine.
-            () = gone.closed() => {}
-            () = left.cancelled() => {}
-            () = answer(&node, &sessions, from, &to, &left) => {}
+            () = peer.closed() => {}
+            () = disconnected.cancelled() => {}
+            () = handle_request(&node, &sessions, reader, &writer, &disconnected) => {}
         }
         if let Some(session) = session {
             sessions.cancel(session);
@@ -106,155 +108,161 @@ fn begin(
     Ok(Response::new(body))
 }
 
-async fn answer(
-    node: &Answering,
+async fn handle_request(
+    node: &Handler,
     sessions: &Sessions,
-    mut from: Reader,
-    to: &Writer,
-    left: &CancellationToken,
+    mut reader: Reader,
+    writer: &Writer,
+    disconnected: &CancellationToken,
 ) {
-    let Ok(Some(asked)) = from.next().await else { return };
-    let ask = match asked.read::<Ask>() {
-        Ok(ask) if asked.kind == Kind::Ask => ask,
+    let Ok(Some(frame)) = reader.next().await else { return };
+    let request = match frame.parse_json::<TunnelRequest>() {
+        Ok(request) if frame.kind == Kind::Request => request,
         _ => {
-            let why =
+            let message =
                 "the node's stead is older than this server and does not know how to do that: upgrade it";
-            return refuse(to, &Refusal::from(&Status::new(501, "NotImplemented", why))).await;
+            return send_error(writer, &RemoteError::from(&Status::new(501, "NotImplemented", message)))
+                .await;
         }
     };
-    let outcome = match ask {
-        Ask::Logs { container, options } => log(node.streams.logs(&container, options), to).await,
-        Ask::Exec { container, options } => {
-            carry(node.streams.exec(&container, options), (from, left), to).await
+    let outcome = match request {
+        TunnelRequest::Logs { container, options } => {
+            stream_log(node.streams.logs(&container, options), writer).await
         }
-        Ask::Attach { container, options } => {
-            carry(node.streams.attach(&container, options), (from, left), to).await
+        TunnelRequest::Exec { container, options } => {
+            relay_command(node.streams.exec(&container, options), (reader, disconnected), writer).await
         }
-        Ask::PortForward { pod, port } => {
-            connect(node.streams.port_forward(&pod, port), (from, left), to).await
+        TunnelRequest::Attach { container, options } => {
+            relay_command(node.streams.attach(&container, options), (reader, disconnected), writer).await
         }
-        Ask::Dial { address, with_tls } => {
-            connect(node.streams.dial(address, with_tls), (from, left), to).await
+        TunnelRequest::PortForward { pod, port } => {
+            relay_connection(node.streams.port_forward(&pod, port), (reader, disconnected), writer).await
         }
-        Ask::Cancel { session } => return sessions.cancel(session),
-        Ask::Figures => tell(to, node.figures.text().await.as_bytes()).await,
-        Ask::NodeUsage => tell_json(to, &node.figures.nodes().await).await,
-        Ask::PodsUsage => {
+        TunnelRequest::Dial { address, with_tls } => {
+            relay_connection(node.streams.dial(address, with_tls), (reader, disconnected), writer).await
+        }
+        TunnelRequest::Cancel { session } => return sessions.cancel(session),
+        TunnelRequest::Metrics => respond(writer, node.metrics.text().await.as_bytes()).await,
+        TunnelRequest::NodeUsage => respond_json(writer, &node.metrics.nodes().await).await,
+        TunnelRequest::PodsUsage => {
             // Keys of JSON are words.
-            let pods = node.figures.pods().await.into_iter().collect::<Vec<_>>();
-            tell_json(to, &pods).await
+            let pods = node.metrics.pods().await.into_iter().collect::<Vec<_>>();
+            respond_json(writer, &pods).await
         }
-        Ask::Summary { node: name, with_disk } => {
-            tell_json(to, &node.figures.summary(&name, with_disk).await).await
+        TunnelRequest::Summary { node: name, with_disk } => {
+            respond_json(writer, &node.metrics.summary(&name, with_disk).await).await
         }
     };
-    if let Err(refusal) = outcome {
-        refuse(to, &refusal).await;
+    if let Err(remote_error) = outcome {
+        send_error(writer, &remote_error).await;
     }
 }
 
-async fn refuse(to: &Writer, refusal: &Refusal) {
+async fn send_error(writer: &Writer, remote_error: &RemoteError) {
     // Who has gone does not want to know.
-    let _ = to.say(Kind::Refused, refusal).await;
+    let _ = writer.send_json(Kind::Failed, remote_error).await;
 }
 
-async fn tell_json(to: &Writer, what: &impl serde::Serialize) -> Result<(), Refusal> {
-    match serde_json::to_vec(what) {
-        Ok(bytes) => tell(to, &bytes).await,
-        Err(error) => Err(Refusal::from(&Status::internal(error))),
+async fn respond_json(writer: &Writer, value: &impl serde::Serialize) -> Result<(), RemoteError> {
+    match serde_json::to_vec(value) {
+        Ok(bytes) => respond(writer, &bytes).await,
+        Err(error) => Err(RemoteError::from(&Status::internal(error))),
     }
 }
 
-async fn tell(to: &Writer, bytes: &[u8]) -> Result<(), Refusal> {
-    let all = async {
-        to.send(Kind::Begun, &[]).await?;
-        to.send_all(Kind::Output, bytes).await?;
-        to.send(Kind::Done, &[]).await
+async fn respond(writer: &Writer, bytes: &[u8]) -> Result<(), RemoteError> {
+    let sending = async {
+        writer.send(Kind::Started, &[]).await?;
+        writer.send_all(Kind::Output, bytes).await?;
+        writer.send(Kind::Done, &[]).await
     };
-    let _ = all.await;
+    let _ = sending.await;
     Ok(())
 }
 
-async fn log(reading: impl Future<Output = Result<LogStream, Status>>, to: &Writer) -> Result<(), Refusal> {
-    let mut log = reading.await.map_err(|status| Refusal::from(&status))?;
-    let mut told = to.send(Kind::Begun, &[]).await;
-    while told.is_ok()
-        && let Some(piece) = log.next().await
+async fn stream_log(
+    reading: impl Future<Output = Result<LogStream, Status>>,
+    writer: &Writer,
+) -> Result<(), RemoteError> {
+    let mut log = reading.await.map_err(|status| RemoteError::from(&status))?;
+    let mut sent = writer.send(Kind::Started, &[]).await;
+    while sent.is_ok()
+        && let Some(chunk) = log.next().await
     {
-        told = to.send_all(Kind::Output, &piece.map_err(|error| Refusal::from(&error))?).await;
+        sent = writer.send_all(Kind::Output, &chunk.map_err(|error| RemoteError::from(&error))?).await;
     }
-    let _ = to.send(Kind::Done, &[]).await;
+    let _ = writer.send(Kind::Done, &[]).await;
     Ok(())
 }
 
 /// What the other side sends, and when it has gone.
-type From<'a> = (Reader, &'a CancellationToken);
+type ClientInput<'a> = (Reader, &'a CancellationToken);
 
 /// Carries a command until it has ended.
-async fn carry(
+async fn relay_command(
     session: impl Future<Output = Result<ExecSession, Status>>,
-    (from, left): From<'_>,
-    to: &Writer,
-) -> Result<(), Refusal> {
+    (reader, disconnected): ClientInput<'_>,
+    writer: &Writer,
+) -> Result<(), RemoteError> {
     let ExecSession { stdin, stdout, stderr, resize, exit } =
-        session.await.map_err(|status| Refusal::from(&status))?;
-    let begun = Begun {
+        session.await.map_err(|status| RemoteError::from(&status))?;
+    let started = SessionStarted {
         stdin: stdin.is_some(),
         stdout: stdout.is_some(),
         stderr: stderr.is_some(),
         resize: resize.is_some(),
     };
-    if to.say(Kind::Begun, &begun).await.is_err() {
+    if writer.send_json(Kind::Started, &started).await.is_err() {
         return Ok(());
     }
-    tokio::spawn(take_input(from, stdin, resize, left.clone()));
-    let end = CancellationToken::new();
-    let ending = async {
+    tokio::spawn(forward_input(reader, stdin, resize, disconnected.clone()));
+    let exited = CancellationToken::new();
+    let wait_for_exit = async {
         let outcome = exit.await;
-        end.cancel();
+        exited.cancel();
         outcome
     };
     let (outcome, ..) = tokio::join!(
-        ending,
-        give_output(stdout, Kind::Output, to, &end),
-        give_output(stderr, Kind::Errors, to, &end)
+        wait_for_exit,
+        forward_output(stdout, Kind::Output, writer, &exited),
+        forward_output(stderr, Kind::Stderr, writer, &exited)
     );
-    let _ = to.say(Kind::Done, &outcome.map_err(|status| Refusal::from(&status))?).await;
+    let _ = writer.send_json(Kind::Done, &outcome.map_err(|status| RemoteError::from(&status))?).await;
     Ok(())
 }
 
-async fn give_output(output: Option<Output>, kind: Kind, to: &Writer, end: &CancellationToken) {
+async fn forward_output(output: Option<Output>, kind: Kind, writer: &Writer, exited: &CancellationToken) {
     let Some(output) = output else { return };
     // What breaks off has ended.
-    let _ = copy(output, &mut Channel { kind, to: to.clone() }, end).await;
-    let _ = to.send(kind, &[]).await;
+    let _ = copy(output, &mut Channel { kind, writer: writer.clone() }, exited).await;
+    let _ = writer.send(kind, &[]).await;
 }
 
 /// Hands on what the other side sends. It may have sent its last bytes and gone: they still arrive, if they are taken
 /// soon.
-async fn take_input(
-    mut from: Reader,
+async fn forward_input(
+    mut reader: Reader,
     mut stdin: Option<Input>,
     resize: Option<mpsc::Sender<TerminalSize>>,
-    left: CancellationToken,
+    disconnected: CancellationToken,
 ) {
-    let taking = async {
-        while let Ok(Some(frame)) = from.next().await {
+    let forwarding = async {
+        while let Ok(Some(frame)) = reader.next().await {
             match frame.kind {
                 Kind::Input if frame.bytes.is_empty() => {
-                    if let Some(mut ended) = stdin.take() {
-                        let _ = ended.shutdown().await;
+                    if let Some(mut closing) = stdin.take() {
+                        let _ = closing.shutdown().await;
                     }
                 }
                 Kind::Input => {
                     let Some(sink) = stdin.as_mut() else { continue };
-                    if give(sink, &frame.bytes).await.is_err() {
+                    if write_and_flush(sink, &frame.bytes).await.is_err() {
                         // It reads no more; what it says still counts.
                         stdin = None;
                     }
                 }
-                Kind::Size => {
-                    if let (Some(resize), Ok(size)) = (&resize, frame.read()) {
+                Kind::Resize => {
+                    if let (Some(resize), Ok(size)) = (&resize, frame.parse_json()) {
                         let _ = resize.send(size).await;
                     }
                 }
@@ -262,26 +270,26 @@ async fn take_input(
             }
         }
     };
-    finish(taking, left.cancelled()).await;
+    run_with_linger(forwarding, disconnected.cancelled()).await;
 }
 
 /// Carries a connection until both directions have ended.
-async fn connect(
+async fn relay_connection(
     connecting: impl Future<Output = io::Result<PodConnection>>,
-    (from, left): From<'_>,
-    to: &Writer,
-) -> Result<(), Refusal> {
-    let connection = connecting.await.map_err(|error| Refusal::from(&error))?;
-    if to.send(Kind::Begun, &[]).await.is_err() {
+    (reader, disconnected): ClientInput<'_>,
+    writer: &Writer,
+) -> Result<(), RemoteError> {
+    let connection = connecting.await.map_err(|error| RemoteError::from(&error))?;
+    if writer.send(Kind::Started, &[]).await.is_err() {
         return Ok(());
     }
     let (read, write) = tokio::io::split(connection);
-    let input = tokio::spawn(take_input(from, Some(Box::pin(write)), None, left.clone()));
-    let mut output = Channel { kind: Kind::Output, to: to.clone() };
-    copy(read, &mut output, &CancellationToken::new()).await.map_err(|error| Refusal::from(&error))?;
-    let _ = to.send(Kind::Output, &[]).await;
+    let input = tokio::spawn(forward_input(reader, Some(Box::pin(write)), None, disconnected.clone()));
+    let mut output = Channel { kind: Kind::Output, writer: writer.clone() };
+    copy(read, &mut output, &CancellationToken::new()).await.map_err(|error| RemoteError::from(&error))?;
+    let _ = writer.send(Kind::Output, &[]).await;
     // It has said all; it may still be told something.
     let _ = input.await;
-    let _ = to.send(Kind::Done, &[]).await;
+    let _ = writer.send(Kind::Done, &[]).await;
     Ok(())
 }

@@ -11,25 +11,25 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::ask::{Begun, Refusal};
+use crate::chunks::{copy, write_and_flush};
 use crate::frames::{Channel, Kind, Reader, Writer};
-use crate::limits::{PIPE, finish};
-use crate::link::{Talk, cut};
+use crate::limits::{PIPE_BUFFER, run_with_linger};
+use crate::link::{Session, connection_lost};
 use crate::node_streams::{ExecSession, PodConnection, TerminalSize};
-use crate::pieces::{copy, give};
+use crate::protocol::{RemoteError, SessionStarted};
 
 /// How many changes of a terminal's size may wait.
-const SIZES_WAITING: usize = 8;
+const RESIZE_QUEUE_SIZE: usize = 8;
 
 /// One end of a pipe. When all that belongs to a session is dropped, the node hears that nobody is there any more.
-struct End {
+struct PipeEnd {
     pipe: DuplexStream,
     /// What ended it, if it did not end by itself.
-    failure: Arc<OnceLock<Refusal>>,
+    failure: Arc<OnceLock<RemoteError>>,
     _alive: Arc<DropGuard>,
 }
 
-impl AsyncRead for End {
+impl AsyncRead for PipeEnd {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -37,15 +37,15 @@ impl AsyncRead for End {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.pipe).poll_read(cx, buffer))?;
-        let has_ended = buffer.filled().len() == before && buffer.remaining() > 0;
-        match self.failure.get().filter(|_| has_ended) {
+        let is_eof = buffer.filled().len() == before && buffer.remaining() > 0;
+        match self.failure.get().filter(|_| is_eof) {
             Some(failure) => Poll::Ready(Err(failure.clone().into())),
             None => Poll::Ready(Ok(())),
         }
     }
 }
 
-impl AsyncWrite for End {
+impl AsyncWrite for PipeEnd {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.pipe).poll_write(cx, bytes)
     }
@@ -60,66 +60,69 @@ impl AsyncWrite for End {
 }
 
 /// A connection to something that the node reaches.
-pub(crate) fn connection(talk: Talk) -> PodConnection {
-    let Talk { from, to, node, permit, canceller, .. } = talk;
-    let left = CancellationToken::new();
-    let (pipe, inner) = tokio::io::duplex(PIPE);
+pub(crate) fn connection(session: Session) -> PodConnection {
+    let Session { reader, writer, node, permit, canceller, .. } = session;
+    let disconnected = CancellationToken::new();
+    let (pipe, inner) = tokio::io::duplex(PIPE_BUFFER);
     let failure = Arc::default();
-    let end = End { pipe, failure: Arc::clone(&failure), _alive: Arc::new(left.clone().drop_guard()) };
+    let end =
+        PipeEnd { pipe, failure: Arc::clone(&failure), _alive: Arc::new(disconnected.clone().drop_guard()) };
     let (input, output) = tokio::io::split(inner);
-    tokio::spawn(give_input(input, to, left.clone()));
+    tokio::spawn(forward_input(input, writer, disconnected.clone()));
     tokio::spawn(async move {
         let _permit = permit;
-        let mut ends = Outputs { output: Some(output), errors: None };
-        let ended = tokio::select! {
+        let mut outputs = Outputs { output: Some(output), errors: None };
+        let outcome = tokio::select! {
             biased;
-            ended = ends.take(from) => ended,
-            () = left.cancelled() => return canceller.cancel(),
+            outcome = outputs.relay(reader) => outcome,
+            () = disconnected.cancelled() => return canceller.cancel(),
         };
-        if let Err(refusal) = ended {
-            let _ = failure.set(refusal.unwrap_or_else(|| Refusal::from(&cut(&node))));
+        if let Err(remote_error) = outcome {
+            let _ = failure.set(remote_error.unwrap_or_else(|| RemoteError::from(&connection_lost(&node))));
         }
         // Only now: who reads the end looks for what has ended it.
-        ends.close().await;
-        left.cancel();
+        outputs.close().await;
+        disconnected.cancel();
     });
     Box::pin(end)
 }
 
 /// A command that the node runs.
-pub(crate) fn command(talk: Talk) -> ExecSession {
-    let Talk { from, to, begun, node, permit, canceller } = talk;
-    let begun: Begun = begun.read().unwrap_or_default();
-    let left = CancellationToken::new();
-    let alive = Arc::new(left.clone().drop_guard());
+pub(crate) fn command(session: Session) -> ExecSession {
+    let Session { reader, writer, started, node, permit, canceller } = session;
+    let started: SessionStarted = started.parse_json().unwrap_or_default();
+    let disconnected = CancellationToken::new();
+    let alive = Arc::new(disconnected.clone().drop_guard());
     let pipe = || {
-        let (pipe, inner) = tokio::io::duplex(PIPE);
-        (End { pipe, failure: Arc::default(), _alive: Arc::clone(&alive) }, inner)
+        let (pipe, inner) = tokio::io::duplex(PIPE_BUFFER);
+        (PipeEnd { pipe, failure: Arc::default(), _alive: Arc::clone(&alive) }, inner)
     };
-    let (stdout, output) = begun.stdout.then(pipe).unzip();
-    let (stderr, errors) = begun.stderr.then(pipe).unzip();
-    let stdin = begun.stdin.then(|| {
-        let (stdin, inner) = tokio::io::duplex(PIPE);
-        tokio::spawn(give_input(inner, to.clone(), left.clone()));
+    let (stdout, output) = started.stdout.then(pipe).unzip();
+    let (stderr, errors) = started.stderr.then(pipe).unzip();
+    let stdin = started.stdin.then(|| {
+        let (stdin, inner) = tokio::io::duplex(PIPE_BUFFER);
+        tokio::spawn(forward_input(inner, writer.clone(), disconnected.clone()));
         Box::pin(stdin) as _
     });
-    let resize = begun.resize.then(|| {
-        let (resize, sizes) = mpsc::channel(SIZES_WAITING);
-        tokio::spawn(give_sizes(sizes, to, left.clone()));
+    let resize = started.resize.then(|| {
+        let (resize, sizes) = mpsc::channel(RESIZE_QUEUE_SIZE);
+        tokio::spawn(forward_resizes(sizes, writer, disconnected.clone()));
         resize
     });
-    let (told, exit) = oneshot::channel();
+    let (exit_tx, exit) = oneshot::channel();
     tokio::spawn(async move {
         let _permit = permit;
-        let mut ends = Outputs { output, errors };
-        let ended = tokio::select! {
+        let mut outputs = Outputs { output, errors };
+        let outcome = tokio::select! {
             biased;
-            ended = ends.take(from) => ended,
-            () = left.cancelled() => return canceller.cancel(),
+            outcome = outputs.relay(reader) => outcome,
+            () = disconnected.cancelled() => return canceller.cancel(),
         };
-        let refused = |refusal: Option<Refusal>| refusal.map_or_else(|| cut(&node), Status::from);
-        let _ = told.send(ended.map_err(refused));
-        left.cancel();
+        let to_status = |remote_error: Option<RemoteError>| {
+            remote_error.map_or_else(|| connection_lost(&node), Status::from)
+        };
+        let _ = exit_tx.send(outcome.map_err(to_status));
+        disconnected.cancel();
     });
     let exit = async move {
         let _alive = alive;
@@ -134,24 +137,28 @@ pub(crate) fn command(talk: Talk) -> ExecSession {
     }
 }
 
-async fn give_input(input: impl AsyncRead + Unpin, to: Writer, left: CancellationToken) {
-    let giving = async {
-        let mut channel = Channel { kind: Kind::Input, to: to.clone() };
+async fn forward_input(input: impl AsyncRead + Unpin, writer: Writer, disconnected: CancellationToken) {
+    let forwarding = async {
+        let mut channel = Channel { kind: Kind::Input, writer: writer.clone() };
         let _ = copy(input, &mut channel, &CancellationToken::new()).await;
-        let _ = to.send(Kind::Input, &[]).await;
+        let _ = writer.send(Kind::Input, &[]).await;
     };
-    finish(giving, left.cancelled()).await;
+    run_with_linger(forwarding, disconnected.cancelled()).await;
 }
 
-async fn give_sizes(mut sizes: mpsc::Receiver<TerminalSize>, to: Writer, left: CancellationToken) {
-    let giving = async {
+async fn forward_resizes(
+    mut sizes: mpsc::Receiver<TerminalSize>,
+    writer: Writer,
+    disconnected: CancellationToken,
+) {
+    let forwarding = async {
         while let Some(size) = sizes.recv().await {
-            if to.say(Kind::Size, &size).await.is_err() {
+            if writer.send_json(Kind::Resize, &size).await.is_err() {
                 return;
             }
         }
     };
-    left.run_until_cancelled(giving).await;
+    disconnected.run_until_cancelled(forwarding).await;
 }
 
 /// Where a node's bytes go.
@@ -163,19 +170,19 @@ struct Outputs<W> {
 impl<W: AsyncWrite + Unpin> Outputs<W> {
     /// Hands on what the node sends, until it is done: with a command's exit code. The error is why it is not done, or
     /// `None` when the connection was cut.
-    async fn take(&mut self, mut from: Reader) -> Result<i32, Option<Refusal>> {
+    async fn relay(&mut self, mut reader: Reader) -> Result<i32, Option<RemoteError>> {
         loop {
-            let frame = from.next().await.ok().flatten().ok_or(None)?;
+            let frame = reader.next().await.ok().flatten().ok_or(None)?;
             let sink = match frame.kind {
                 Kind::Output => &mut self.output,
-                Kind::Errors => &mut self.errors,
-                Kind::Done => return Ok(frame.read().unwrap_or_default()),
-                _ => return Err(frame.read().ok()),
+                Kind::Stderr => &mut self.errors,
+                Kind::Done => return Ok(frame.parse_json().unwrap_or_default()),
+                _ => return Err(frame.parse_json().ok()),
             };
-            let Some(open) = sink else { continue };
+            let Some(stream) = sink else { continue };
             if frame.bytes.is_empty() {
                 close(sink).await;
-            } else if give(open, &frame.bytes).await.is_err() {
+            } else if write_and_flush(stream, &frame.bytes).await.is_err() {
                 // Nobody reads it any more; the other one still counts.
                 *sink = None;
             }
@@ -189,7 +196,7 @@ impl<W: AsyncWrite + Unpin> Outputs<W> {
 
 /// Tells who reads that there is no more.
 async fn close(sink: &mut Option<impl AsyncWrite + Unpin>) {
-    if let Some(mut open) = sink.take() {
-        let _ = open.shutdown().await;
+    if let Some(mut stream) = sink.take() {
+        let _ = stream.shutdown().await;
     }
 }

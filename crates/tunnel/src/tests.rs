@@ -20,48 +20,48 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use super::*;
-use crate::figures::{FigureSource, Measured, Usage};
 use crate::limits::MAX_SESSIONS;
+use crate::metrics::{MetricsSource, Usage, UsageSample};
 use crate::node_streams::{
     ContainerRef, ExecOptions, ExecSession, LogOptions, LogStream, NodeStreams, PodConnection, StreamOptions,
 };
 
 /// Nothing here takes so long, unless it hangs.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A node. Each log that is read and each command that runs is counted.
 #[derive(Clone)]
-struct Node(Arc<watch::Sender<usize>>);
+struct FakeNode(Arc<watch::Sender<usize>>);
 
-struct Counted(Arc<watch::Sender<usize>>);
+struct SessionGuard(Arc<watch::Sender<usize>>);
 
-impl Node {
+impl FakeNode {
     fn new() -> Self {
         Self(Arc::new(watch::Sender::new(0)))
     }
 
-    fn begin(&self) -> Counted {
+    fn start_session(&self) -> SessionGuard {
         self.0.send_modify(|count| *count += 1);
-        Counted(Arc::clone(&self.0))
+        SessionGuard(Arc::clone(&self.0))
     }
 
-    async fn is_left_alone(&self) {
+    async fn wait_until_idle(&self) {
         let mut count = self.0.subscribe();
-        timeout(PATIENCE, count.wait_for(|count| *count == 0)).await.expect("an end").expect("a count");
+        timeout(TIMEOUT, count.wait_for(|count| *count == 0)).await.expect("an end").expect("a count");
     }
 
-    fn answering(&self) -> Answering {
-        Answering { streams: Arc::new(self.clone()), figures: Arc::new(self.clone()) }
+    fn handler(&self) -> Handler {
+        Handler { streams: Arc::new(self.clone()), metrics: Arc::new(self.clone()) }
     }
 }
 
-impl Drop for Counted {
+impl Drop for SessionGuard {
     fn drop(&mut self) {
         self.0.send_modify(|count| *count -= 1);
     }
 }
 
-impl NodeStreams for Node {
+impl NodeStreams for FakeNode {
     /// Without an end, when it is followed.
     fn logs<'a>(
         &'a self,
@@ -73,10 +73,10 @@ impl NodeStreams for Node {
                 return Err(Status::bad_request("container \"gone\" has written no log"));
             }
             if options.follow {
-                let (reads, piece) = (self.begin(), Bytes::from(vec![b'x'; 16 << 10]));
+                let (guard, chunk) = (self.start_session(), Bytes::from(vec![b'x'; 16 << 10]));
                 return Ok(stream::repeat_with(move || {
-                    let _ = &reads;
-                    Ok(piece.clone())
+                    let _ = &guard;
+                    Ok(chunk.clone())
                 })
                 .boxed());
             }
@@ -94,18 +94,18 @@ impl NodeStreams for Node {
             if options.command != ["cat"] {
                 return Err(Status::bad_request("exec: no such file"));
             }
-            let (runs, (stdin, mut input), (mut output, stdout)) =
-                (self.begin(), tokio::io::duplex(64), tokio::io::duplex(64));
+            let (guard, (stdin, mut input), (mut output, stdout)) =
+                (self.start_session(), tokio::io::duplex(64), tokio::io::duplex(64));
             let (resize, mut sizes) = mpsc::channel::<node_streams::TerminalSize>(1);
             let (mut errors, stderr) = tokio::io::duplex(64);
             let copied = tokio::spawn(async move {
-                let telling = async {
+                let report_size = async {
                     let size = sizes.recv().await.expect("a size");
-                    let said = format!("{}x{}", size.width, size.height);
-                    errors.write_all(said.as_bytes()).await.expect("somebody who reads");
+                    let text = format!("{}x{}", size.width, size.height);
+                    errors.write_all(text.as_bytes()).await.expect("somebody who reads");
                 };
-                let ((), _) = tokio::join!(telling, tokio::io::copy(&mut input, &mut output));
-                drop(runs);
+                let ((), _) = tokio::join!(report_size, tokio::io::copy(&mut input, &mut output));
+                drop(guard);
             });
             let exit = async move {
                 copied.await.map_err(Status::internal)?;
@@ -129,9 +129,9 @@ impl NodeStreams for Node {
     ) -> BoxFuture<'a, Result<ExecSession, Status>> {
         Box::pin(async move {
             let (silent, stdout) = tokio::io::duplex(64);
-            let joined = self.begin();
+            let attached = self.start_session();
             let exit = async move {
-                let _held = (silent, joined);
+                let _guards = (silent, attached);
                 std::future::pending().await
             };
             Ok(ExecSession {
@@ -154,46 +154,46 @@ impl NodeStreams for Node {
             if port != 7 {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
-            let (ours, mut theirs) = tokio::io::duplex(1024);
-            let open = self.begin();
+            let (local, mut remote) = tokio::io::duplex(1024);
+            let guard = self.start_session();
             tokio::spawn(async move {
                 let mut all = Vec::new();
-                let _ = theirs.read_to_end(&mut all).await;
-                let _ = theirs.write_all(&all).await;
-                drop(open);
+                let _ = remote.read_to_end(&mut all).await;
+                let _ = remote.write_all(&all).await;
+                drop(guard);
             });
-            Ok(Box::pin(ours) as PodConnection)
+            Ok(Box::pin(local) as PodConnection)
         })
     }
 
     /// Sends as many bytes as the port says, in KiB.
     fn dial(&self, address: SocketAddr, _: bool) -> BoxFuture<'_, io::Result<PodConnection>> {
         Box::pin(async move {
-            let (mut ours, theirs) = tokio::io::duplex(64 << 10);
+            let (mut local, remote) = tokio::io::duplex(64 << 10);
             tokio::spawn(async move {
-                let piece = vec![b'y'; 1 << 10];
+                let chunk = vec![b'y'; 1 << 10];
                 for _ in 0..address.port() {
-                    if ours.write_all(&piece).await.is_err() {
+                    if local.write_all(&chunk).await.is_err() {
                         return;
                     }
                 }
             });
-            Ok(Box::pin(theirs) as PodConnection)
+            Ok(Box::pin(remote) as PodConnection)
         })
     }
 }
 
-impl FigureSource for Node {
+impl MetricsSource for FakeNode {
     fn text(&self) -> BoxFuture<'_, String> {
         Box::pin(async move { "node_cpu 1\n".repeat(200_000) })
     }
 
-    fn nodes(&self) -> BoxFuture<'_, BTreeMap<String, Measured>> {
-        Box::pin(async move { ["b", "other"].map(|node| (node.to_owned(), measured())).into() })
+    fn nodes(&self) -> BoxFuture<'_, BTreeMap<String, UsageSample>> {
+        Box::pin(async move { ["b", "other"].map(|node| (node.to_owned(), sample())).into() })
     }
 
-    fn pods(&self) -> BoxFuture<'_, BTreeMap<(String, String), Measured>> {
-        Box::pin(async move { [(("default".to_owned(), "db-0".to_owned()), measured())].into() })
+    fn pods(&self) -> BoxFuture<'_, BTreeMap<(String, String), UsageSample>> {
+        Box::pin(async move { [(("default".to_owned(), "db-0".to_owned()), sample())].into() })
     }
 
     fn summary<'a>(&'a self, node: &'a str, with_disk: bool) -> BoxFuture<'a, Option<Value>> {
@@ -201,32 +201,32 @@ impl FigureSource for Node {
     }
 }
 
-fn measured() -> Measured {
+fn sample() -> UsageSample {
     let usage = [("db".to_owned(), Usage { cpu_nanocores: 5, memory: 6 })].into();
-    Measured { at: Timestamp::UNIX_EPOCH, window: Duration::from_millis(1500), usage }
+    UsageSample { timestamp: Timestamp::UNIX_EPOCH, window: Duration::from_millis(1500), usage }
 }
 
 fn container(name: &str) -> ContainerRef {
-    let word = str::to_owned;
+    let owned = str::to_owned;
     ContainerRef {
-        node: word("b"),
-        namespace: word("default"),
-        pod: word("db-0"),
-        uid: word("1"),
-        container: word(name),
+        node: owned("b"),
+        namespace: owned("default"),
+        pod: owned("db-0"),
+        uid: owned("1"),
+        container: owned(name),
     }
 }
 
 /// A server that a node has called.
 struct Server {
     tunnels: Arc<Tunnels>,
-    node: Node,
-    ends: Vec<JoinHandle<io::Result<()>>>,
+    node: FakeNode,
+    tasks: Vec<JoinHandle<io::Result<()>>>,
 }
 
 impl Server {
     async fn new() -> Self {
-        let mut server = Self { tunnels: Arc::default(), node: Node::new(), ends: Vec::new() };
+        let mut server = Self { tunnels: Arc::default(), node: FakeNode::new(), tasks: Vec::new() };
         server.connect().await;
         server
     }
@@ -235,15 +235,15 @@ impl Server {
     async fn connect(&mut self) {
         let before = self.tunnels.find("b");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let calling = TcpStream::connect(listener.local_addr().expect("an address"));
-        let (called, accepted) = tokio::join!(calling, listener.accept());
-        let node = self.node.answering();
-        self.ends.push(tokio::spawn(serve(TokioIo::new(called.expect("a connection")), node)));
+        let connecting = TcpStream::connect(listener.local_addr().expect("an address"));
+        let (connected, accepted) = tokio::join!(connecting, listener.accept());
+        let node = self.node.handler();
+        self.tasks.push(tokio::spawn(serve(TokioIo::new(connected.expect("a connection")), node)));
         let (tunnels, (stream, _)) = (Arc::clone(&self.tunnels), accepted.expect("a connection"));
-        self.ends.push(tokio::spawn(async move { tunnels.hold("b", TokioIo::new(stream)).await }));
+        self.tasks.push(tokio::spawn(async move { tunnels.run("b", TokioIo::new(stream)).await }));
         let is_new = || {
-            let now = self.tunnels.find("b");
-            now.is_some_and(|now| before.as_ref().is_none_or(|before| !Arc::ptr_eq(before, &now)))
+            let current = self.tunnels.find("b");
+            current.is_some_and(|current| before.as_ref().is_none_or(|before| !Arc::ptr_eq(before, &current)))
         };
         while !is_new() {
             tokio::task::yield_now().await;
@@ -257,16 +257,17 @@ impl Server {
     /// Reads so many KiB from a pod.
     async fn read(&self, size: u16) {
         let reading = async {
-            let mut from = self.link().dial(([10, 0, 0, 1], size).into(), false).await.expect("a connection");
-            tokio::io::copy(&mut from, &mut tokio::io::sink()).await.expect("all of it")
+            let mut connection =
+                self.link().dial(([10, 0, 0, 1], size).into(), false).await.expect("a connection");
+            tokio::io::copy(&mut connection, &mut tokio::io::sink()).await.expect("all of it")
         };
-        let count = timeout(PATIENCE, reading).await.expect("others keep nobody waiting");
+        let count = timeout(TIMEOUT, reading).await.expect("others keep nobody waiting");
         assert_eq!(count, u64::from(size) << 10);
     }
 }
 
 #[tokio::test]
-async fn a_command_feels_as_if_it_ran_here() {
+async fn exec_relays_streams_resize_and_exit_code() {
     let server = Server::new().await;
     let options = ExecOptions { command: vec!["cat".to_owned()], ..ExecOptions::default() };
     let session = server.link().exec(&container("db"), options).await.expect("a command");
@@ -278,45 +279,45 @@ async fn a_command_feels_as_if_it_ran_here() {
         stdin.write_all(sent.as_bytes()).await.expect("somebody who reads");
         drop(stdin);
     };
-    let (mut said, mut sizes) = (String::new(), String::new());
-    let reading = stdout.read_to_string(&mut said);
+    let (mut text, mut sizes) = (String::new(), String::new());
+    let reading = stdout.read_to_string(&mut text);
     let (exit, (), _) = tokio::join!(session.exit, writing, reading);
     session.stderr.expect("errors").read_to_string(&mut sizes).await.expect("an end");
-    assert!(said == sent, "{} bytes of {}", said.len(), sent.len());
+    assert!(text == sent, "{} bytes of {}", text.len(), sent.len());
     assert_eq!((exit, sizes.as_str()), (Ok(3), "80x24"));
 }
 
 #[tokio::test]
-async fn what_the_node_refuses_it_refuses_in_its_own_words() {
+async fn node_errors_are_passed_through() {
     let server = Server::new().await;
     let link = server.link();
-    let refusal = |message| Some(Status::bad_request(message));
+    let bad_request = |message| Some(Status::bad_request(message));
     let log = link.logs(&container("gone"), LogOptions::default()).await;
-    assert_eq!(log.err(), refusal("container \"gone\" has written no log"));
+    assert_eq!(log.err(), bad_request("container \"gone\" has written no log"));
     assert_eq!(
         link.exec(&container("db"), ExecOptions::default()).await.err(),
-        refusal("exec: no such file")
+        bad_request("exec: no such file")
     );
-    let refused = link.port_forward(&container("db"), 8).await.err().expect("nobody listens there");
+    let error = link.port_forward(&container("db"), 8).await.err().expect("nobody listens there");
     assert_eq!(
-        (refused.kind(), refused.to_string()),
+        (error.kind(), error.to_string()),
         (io::ErrorKind::ConnectionRefused, "connection refused".into())
     );
 }
 
 #[tokio::test]
-async fn a_connection_ends_one_way_at_a_time() {
+async fn connection_supports_half_close() {
     let server = Server::new().await;
     let mut pod = server.link().port_forward(&container("db"), 7).await.expect("a connection");
     pod.write_all(b"question").await.expect("a pod that reads");
     pod.shutdown().await.expect("an end");
-    let mut answer = String::new();
-    pod.read_to_string(&mut answer).await.expect("an answer");
-    assert_eq!(answer, "question");
+    let mut response = String::new();
+    pod.read_to_string(&mut response).await.expect("an answer");
+    assert_eq!(response, "question");
 }
 
 #[tokio::test]
-async fn the_last_bytes_of_who_has_gone_arrive() {
+async fn last_bytes_arrive_after_client_disconnects() {
     let server = Server::new().await;
     let options = ExecOptions { command: vec!["cat".to_owned()], ..ExecOptions::default() };
     let mut session = server.link().exec(&container("db"), options).await.expect("a command");
@@ -325,11 +326,11 @@ async fn the_last_bytes_of_who_has_gone_arrive() {
     let mut pod = server.link().port_forward(&container("db"), 7).await.expect("a connection");
     pod.write_all(&[b'x'; 1000]).await.expect("a pod that reads");
     drop((session, pod));
-    server.node.is_left_alone().await;
+    server.node.wait_until_idle().await;
 }
 
 #[tokio::test]
-async fn who_does_not_read_keeps_nobody_waiting() {
+async fn stalled_readers_do_not_block_other_sessions() {
     let server = Server::new().await;
     let following = LogOptions { follow: true, ..LogOptions::default() };
     let mut stalled = Vec::new();
@@ -339,31 +340,31 @@ async fn who_does_not_read_keeps_nobody_waiting() {
     server.read(u16::MAX).await;
     // Nor do those who went without having read.
     drop(stalled);
-    server.node.is_left_alone().await;
+    server.node.wait_until_idle().await;
     server.read(u16::MAX).await;
 }
 
 #[tokio::test]
-async fn who_asks_for_too_much_at_once_is_told() {
+async fn sessions_over_limit_are_rejected() {
     let server = Server::new().await;
     let link = server.link();
-    let mut joined = Vec::new();
+    let mut attached = Vec::new();
     for _ in 0..MAX_SESSIONS {
-        joined
+        attached
             .push(link.attach(&container("db"), StreamOptions::default()).await.expect("a silent container"));
     }
-    let refused = link.attach(&container("db"), StreamOptions::default()).await.err().expect("a refusal");
+    let error = link.attach(&container("db"), StreamOptions::default()).await.err().expect("a refusal");
     assert_eq!(
-        refused.message,
+        error.message,
         "node b already serves 500 logs, commands and connections through this server: close some"
     );
-    drop(joined);
-    server.node.is_left_alone().await;
+    drop(attached);
+    server.node.wait_until_idle().await;
     server.read(1).await;
 }
 
 #[tokio::test]
-async fn a_new_connection_takes_the_place_of_the_last_one() {
+async fn new_connection_replaces_previous_one() {
     let mut server = Server::new().await;
     let session =
         server.link().attach(&container("db"), StreamOptions::default()).await.expect("a container");
@@ -371,30 +372,30 @@ async fn a_new_connection_takes_the_place_of_the_last_one() {
     let log = server.link().logs(&container("db"), following).await.expect("a log");
     let mut pod = server.link().port_forward(&container("db"), 7).await.expect("a connection");
     server.connect().await;
-    let sentence = "the connection to node b was cut; try again when the node is back";
-    let exit = timeout(PATIENCE, session.exit).await.expect("an end");
-    assert_eq!(exit.expect_err("no exit code").message, sentence);
-    let mut ends = log.filter_map(async |piece| piece.err()).boxed();
+    let message = "the connection to node b was cut; try again when the node is back";
+    let exit = timeout(TIMEOUT, session.exit).await.expect("an end");
+    assert_eq!(exit.expect_err("no exit code").message, message);
+    let mut errors = log.filter_map(async |chunk| chunk.err()).boxed();
     assert_eq!(
-        timeout(PATIENCE, ends.next()).await.expect("an end").expect("an error").to_string(),
-        sentence
+        timeout(TIMEOUT, errors.next()).await.expect("an end").expect("an error").to_string(),
+        message
     );
-    let read = timeout(PATIENCE, pod.read_u8()).await.expect("an end");
-    assert_eq!(read.expect_err("no byte").to_string(), sentence);
+    let read = timeout(TIMEOUT, pod.read_u8()).await.expect("an end");
+    assert_eq!(read.expect_err("no byte").to_string(), message);
     server.read(1).await;
-    for end in server.ends.drain(..2) {
-        let _ = timeout(PATIENCE, end).await.expect("the first connection has ended");
+    for task in server.tasks.drain(..2) {
+        let _ = timeout(TIMEOUT, task).await.expect("the first connection has ended");
     }
-    for end in &server.ends {
-        assert!(!end.is_finished());
+    for task in &server.tasks {
+        assert!(!task.is_finished());
     }
 }
 
 #[tokio::test]
-async fn a_node_says_what_it_uses_and_nothing_of_others() {
+async fn node_reports_only_its_own_usage() {
     let server = Server::new().await;
     let link = server.link();
-    assert_eq!(link.nodes().await, [("b".to_owned(), measured())].into());
+    assert_eq!(link.nodes().await, [("b".to_owned(), sample())].into());
     assert_eq!(link.pods().await, server.node.pods().await);
     assert_eq!(link.summary("b", true).await, Some(json!({"node": "b", "disk": true})));
     assert_eq!(link.summary("other", true).await, None);
@@ -402,30 +403,30 @@ async fn a_node_says_what_it_uses_and_nothing_of_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_vanished_host_is_noticed_in_seconds() {
+async fn dead_peer_is_detected_within_seconds() {
     let (server, _vanished) = tokio::io::duplex(1 << 20);
-    let (tunnels, begun) = (Tunnels::default(), Instant::now());
-    tunnels.hold("b", TokioIo::new(server)).await.expect_err("nobody answers");
-    assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
+    let (tunnels, started) = (Tunnels::default(), Instant::now());
+    tunnels.run("b", TokioIo::new(server)).await.expect_err("nobody answers");
+    assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
     assert!(tunnels.find("b").is_none());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_calls_again_at_once_and_then_ever_later() {
-    let (calls, mut called) = mpsc::unbounded_channel();
+async fn node_reconnects_with_exponential_backoff() {
+    let (calls, mut connected) = mpsc::unbounded_channel();
     let refuse = move |request: http::Request<()>| {
         assert_eq!(request.uri().path(), PATH);
         assert_eq!(request.headers()["upgrade"], PROTOCOL);
         calls.send(Instant::now()).expect("somebody who counts");
         std::future::ready(Err::<http::Response<http_body_util::Empty<Bytes>>, _>("connection refused"))
     };
-    let keeping = tokio::spawn(keep(refuse, Node::new().answering()));
-    let mut at = Vec::new();
-    while at.len() < 12 {
-        at.push(called.recv().await.expect("a call"));
+    let task = tokio::spawn(maintain_connection(refuse, FakeNode::new().handler()));
+    let mut attempts = Vec::new();
+    while attempts.len() < 12 {
+        attempts.push(connected.recv().await.expect("a call"));
     }
-    keeping.abort();
-    let pauses: Vec<u128> = at.windows(2).map(|pair| (pair[1] - pair[0]).as_millis()).collect();
-    assert_eq!(pauses[..5], [0, 100, 200, 400, 800]);
-    assert_eq!(pauses.last(), Some(&10_000));
+    task.abort();
+    let delays: Vec<u128> = attempts.windows(2).map(|pair| (pair[1] - pair[0]).as_millis()).collect();
+    assert_eq!(delays[..5], [0, 100, 200, 400, 800]);
+    assert_eq!(delays.last(), Some(&10_000));
 }

@@ -11,27 +11,27 @@ use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-use crate::limits::{CONNECTION_WINDOW, KEEP_ALIVE, KEEP_ALIVE_TIMEOUT, SEND_BUFFER, STREAM_WINDOW};
+use crate::limits::{CONNECTION_WINDOW, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, SEND_BUFFER, STREAM_WINDOW};
 use crate::link::Link;
 
 /// The connections of nodes, by their names.
 #[derive(Default)]
-pub struct Tunnels(Mutex<HashMap<String, Held>>);
+pub struct Tunnels(Mutex<HashMap<String, ActiveTunnel>>);
 
-struct Held {
+struct ActiveTunnel {
     link: Arc<Link>,
-    end: CancellationToken,
+    cancel: CancellationToken,
 }
 
 impl Tunnels {
     /// The node, if it is connected.
     pub fn find(&self, node: &str) -> Option<Arc<Link>> {
-        self.all_held().get(node).map(|held| Arc::clone(&held.link))
+        self.lock().get(node).map(|tunnel| Arc::clone(&tunnel.link))
     }
 
     /// All that are connected.
     pub fn all(&self) -> Vec<Arc<Link>> {
-        self.all_held().values().map(|held| Arc::clone(&held.link)).collect()
+        self.lock().values().map(|tunnel| Arc::clone(&tunnel.link)).collect()
     }
 
     /// Holds a connection that a node has opened, until it ends or the node opens another one. What is asked over it
@@ -39,69 +39,69 @@ impl Tunnels {
     ///
     /// # Errors
     /// When it breaks.
-    pub async fn hold(&self, node: &str, io: impl Read + Write + Unpin + Send + 'static) -> io::Result<()> {
-        let end = CancellationToken::new();
+    pub async fn run(&self, node: &str, io: impl Read + Write + Unpin + Send + 'static) -> io::Result<()> {
+        let cancel = CancellationToken::new();
         // Whoever ends this future ends all that goes over the connection.
-        let _guard = end.clone().drop_guard();
-        let io = Cuttable { io, cut: Box::pin(end.clone().cancelled_owned()) };
+        let _guard = cancel.clone().drop_guard();
+        let io = CancellableIo { io, cancelled: Box::pin(cancel.clone().cancelled_owned()) };
         let mut builder = http2::Builder::new(TokioExecutor::new());
         builder
             .timer(TokioTimer::new())
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_send_buf_size(SEND_BUFFER)
-            .keep_alive_interval(KEEP_ALIVE)
+            .keep_alive_interval(KEEP_ALIVE_INTERVAL)
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
             .keep_alive_while_idle(true)
             // A pod that ends while something is sent to it is nobody's fault.
             .max_local_error_reset_streams(None);
         let (sender, connection) = builder.handshake(io).await.map_err(io::Error::other)?;
         let link = Arc::new(Link::new(node.to_owned(), sender));
-        let held = Held { link: Arc::clone(&link), end };
-        if let Some(before) = self.all_held().insert(node.to_owned(), held) {
+        let tunnel = ActiveTunnel { link: Arc::clone(&link), cancel };
+        if let Some(previous) = self.lock().insert(node.to_owned(), tunnel) {
             tracing::info!(node, "a node has connected again before its last connection had ended");
-            before.end.cancel();
+            previous.cancel.cancel();
         }
-        let _entry = Entry { tunnels: self, link };
+        let _entry = Registration { tunnels: self, link };
         connection.await.map_err(io::Error::other)
     }
 
-    fn all_held(&self) -> MutexGuard<'_, HashMap<String, Held>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<String, ActiveTunnel>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A connection's place among the others: empty when that has ended.
-struct Entry<'a> {
+struct Registration<'a> {
     tunnels: &'a Tunnels,
     link: Arc<Link>,
 }
 
-impl Drop for Entry<'_> {
+impl Drop for Registration<'_> {
     fn drop(&mut self) {
-        let mut all = self.tunnels.all_held();
-        if all.get(&self.link.node).is_some_and(|held| Arc::ptr_eq(&held.link, &self.link)) {
-            all.remove(&self.link.node);
+        let mut tunnels = self.tunnels.lock();
+        if tunnels.get(&self.link.node).is_some_and(|tunnel| Arc::ptr_eq(&tunnel.link, &self.link)) {
+            tunnels.remove(&self.link.node);
         }
     }
 }
 
 /// A connection that can be cut from here, whoever has it.
-struct Cuttable<Io> {
+struct CancellableIo<Io> {
     io: Io,
-    cut: Pin<Box<WaitForCancellationFutureOwned>>,
+    cancelled: Pin<Box<WaitForCancellationFutureOwned>>,
 }
 
-impl<Io> Cuttable<Io> {
+impl<Io> CancellableIo<Io> {
     fn check(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        match self.cut.as_mut().poll(cx) {
+        match self.cancelled.as_mut().poll(cx) {
             Poll::Ready(()) => Err(io::ErrorKind::ConnectionAborted.into()),
             Poll::Pending => Ok(()),
         }
     }
 }
 
-impl<Io: Read + Unpin> Read for Cuttable<Io> {
+impl<Io: Read + Unpin> Read for CancellableIo<Io> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -112,7 +112,7 @@ impl<Io: Read + Unpin> Read for Cuttable<Io> {
     }
 }
 
-impl<Io: Write + Unpin> Write for Cuttable<Io> {
+impl<Io: Write + Unpin> Write for CancellableIo<Io> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.io).poll_write(cx, bytes)
     }

@@ -16,7 +16,7 @@ use crate::api::{ApiServer, Request};
 use crate::endpoints::list_options::ListOptions;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::route::Target;
-use crate::metrics::{Measured, Usage};
+use crate::metrics::{Usage, UsageSample};
 use crate::nodes::PodsUsage;
 use crate::objects::codec::{self, Stored};
 use crate::objects::selection::Selection;
@@ -66,7 +66,7 @@ pub(crate) async fn handle(
 /// The figures of all objects of a kind.
 enum UsageSnapshot {
     Pods(PodsUsage),
-    Nodes(BTreeMap<String, Measured>),
+    Nodes(BTreeMap<String, UsageSample>),
 }
 
 impl UsageSnapshot {
@@ -77,7 +77,7 @@ impl UsageSnapshot {
         }
     }
 
-    fn get(&self, object: &Value) -> Option<&Measured> {
+    fn get(&self, object: &Value) -> Option<&UsageSample> {
         match self {
             Self::Pods(pods) => pods.get(object),
             Self::Nodes(nodes) => nodes.get(object.name()),
@@ -85,17 +85,17 @@ impl UsageSnapshot {
     }
 }
 
-fn metrics_object(target: &Target, object: &Value, sample: &Measured) -> Value {
+fn metrics_object(target: &Target, object: &Value, sample: &UsageSample) -> Value {
     let mut meta = Map::new();
     for field in ["name", "namespace", "labels"] {
         if let Some(value) = object["metadata"].get(field) {
             meta.insert(field.to_owned(), value.clone());
         }
     }
-    meta.insert("creationTimestamp".to_owned(), time::format_seconds(sample.at).into());
+    meta.insert("creationTimestamp".to_owned(), time::format_seconds(sample.timestamp).into());
     let mut item = json!({
         "kind": target.kind.kind, "apiVersion": target.kind.api_version(), "metadata": meta,
-        "timestamp": time::format_seconds(sample.at),
+        "timestamp": time::format_seconds(sample.timestamp),
         "window": format!("{:.3}s", sample.window.as_secs_f64()),
     });
     if target.kind.scope == registry::Scope::Namespaced {

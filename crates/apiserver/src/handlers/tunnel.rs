@@ -37,7 +37,7 @@ pub(crate) fn tunnel(api: &ApiServer, mut request: Request) -> Result<ApiRespons
     tokio::spawn(async move {
         let serving = async {
             let result = match connection.await {
-                Ok(connection) => tunnels.hold(&node, connection).await.map_err(|error| error.to_string()),
+                Ok(connection) => tunnels.run(&node, connection).await.map_err(|error| error.to_string()),
                 Err(error) => Err(error.to_string()),
             };
             tracing::info!(

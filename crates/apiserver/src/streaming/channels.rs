@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::chunks::{Channel, ChannelEncoding, Pieces, copy, give};
+use super::chunks::{Channel, ChannelEncoding, ChunkSink, copy, write_and_flush};
 use super::port_forward::Target;
 use super::stall::while_connected;
 use super::upgrade::Io;
@@ -80,12 +80,12 @@ fn input_of(
 async fn forward(mut data: Channel, port: u16, inbox: mpsc::Receiver<Bytes>, target: Arc<Target>) {
     let mut error = Channel { number: data.number + 1, encoding: data.encoding, queue: data.queue.clone() };
     for channel in [&mut data, &mut error] {
-        let _ = channel.put(Bytes::copy_from_slice(&port.to_le_bytes())).await;
+        let _ = channel.send_chunk(Bytes::copy_from_slice(&port.to_le_bytes())).await;
     }
     let pod = match (target.connect)(port).await {
         Ok(pod) => pod,
         Err(connect_error) => {
-            let _ = error.put(target.error_message(port, &connect_error).into()).await;
+            let _ = error.send_chunk(target.error_message(port, &connect_error).into()).await;
             return;
         }
     };
@@ -93,7 +93,7 @@ async fn forward(mut data: Channel, port: u16, inbox: mpsc::Receiver<Bytes>, tar
     let sending = copy_to_pod(inbox, to);
     let receiving = async {
         if let Err(failure) = copy(from, &mut data, &CancellationToken::new()).await {
-            let _ = error.put(target.error_message(port, &failure).into()).await;
+            let _ = error.send_chunk(target.error_message(port, &failure).into()).await;
         }
     };
     tokio::pin!(sending);
@@ -106,7 +106,7 @@ async fn forward(mut data: Channel, port: u16, inbox: mpsc::Receiver<Bytes>, tar
 
 async fn copy_to_pod(mut inbox: mpsc::Receiver<Bytes>, mut pod: impl AsyncWrite + Unpin) {
     while let Some(bytes) = inbox.recv().await {
-        if give(&mut pod, &bytes).await.is_err() {
+        if write_and_flush(&mut pod, &bytes).await.is_err() {
             return;
         }
     }

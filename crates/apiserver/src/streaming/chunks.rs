@@ -8,12 +8,12 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio_tungstenite::tungstenite::Message;
 
-pub(super) use tunnel::pieces::{Pieces, copy, give};
+pub(super) use tunnel::chunks::{ChunkSink, copy, write_and_flush};
 
 use crate::spdy::Writer;
 
-impl Pieces for Writer {
-    async fn put(&mut self, chunk: Bytes) -> io::Result<()> {
+impl ChunkSink for Writer {
+    async fn send_chunk(&mut self, chunk: Bytes) -> io::Result<()> {
         self.write(chunk).await
     }
 }
@@ -65,8 +65,8 @@ pub(super) struct Channel {
     pub(super) queue: mpsc::Sender<Message>,
 }
 
-impl Pieces for Channel {
-    async fn put(&mut self, chunk: Bytes) -> io::Result<()> {
+impl ChunkSink for Channel {
+    async fn send_chunk(&mut self, chunk: Bytes) -> io::Result<()> {
         let sent = self.queue.send(self.encoding.encode(self.number, &chunk)).await;
         sent.map_err(|_| io::ErrorKind::BrokenPipe.into())
     }

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::chunks::{copy, give};
+use super::chunks::{copy, write_and_flush};
 use super::upgrade::Upgrade;
 use super::{channels, tunnel};
 use crate::endpoints::respond::ApiResponse;
@@ -161,7 +161,7 @@ async fn forward(port: u16, pair: StreamPair, target: Arc<Target>) {
 /// What a client sends in pieces, given to the pod up to its end.
 async fn copy_to_pod(mut from: Reader, mut pod: impl AsyncWrite + Unpin) {
     while let Some(bytes) = from.read().await {
-        if give(&mut pod, &bytes).await.is_err() {
+        if write_and_flush(&mut pod, &bytes).await.is_err() {
             return;
         }
     }

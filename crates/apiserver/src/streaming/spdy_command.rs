@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::chunks::{copy, give};
+use super::chunks::{copy, write_and_flush};
 use super::outcome;
 use super::upgrade::Io;
 use crate::node_streams::{ExecSession, Input, Output, StreamOptions, TerminalSize};
@@ -116,7 +116,7 @@ async fn read_input(from: Option<Reader>, mut stdin: Option<Input>) {
     let Some(mut from) = from else { return };
     while let Some(bytes) = from.read().await {
         if let Some(sink) = stdin.as_mut()
-            && give(sink, &bytes).await.is_err()
+            && write_and_flush(sink, &bytes).await.is_err()
         {
             // The command reads no more; the client may still send.
             stdin = None;

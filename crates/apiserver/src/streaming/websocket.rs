@@ -14,7 +14,7 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig
 use tokio_tungstenite::tungstenite::{Error, Message};
 use tokio_util::sync::CancellationToken;
 
-use super::chunks::{Channel, ChannelEncoding, copy, give};
+use super::chunks::{Channel, ChannelEncoding, copy, write_and_flush};
 use super::outcome;
 use super::stall::while_connected;
 use super::upgrade::Io;
@@ -179,7 +179,10 @@ async fn read_client(
         match encoding.decode(&data) {
             Some((STDIN, input)) => {
                 let Some(sink) = stdin.as_mut() else { continue };
-                if !matches!(while_connected(give(sink, &input), || ping(&queue)).await, Some(Ok(()))) {
+                if !matches!(
+                    while_connected(write_and_flush(sink, &input), || ping(&queue)).await,
+                    Some(Ok(()))
+                ) {
                     // The command reads no more; its output still counts.
                     stdin = None;
                 }

@@ -249,7 +249,7 @@ pub(crate) const REMOTE_NODE: &str = "far";
 pub(crate) struct FakeNode;
 
 impl NodeStreams for FakeNode {
-    fn are_of(&self, node: &str) -> bool {
+    fn serves_node(&self, node: &str) -> bool {
         node != REMOTE_NODE
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver::metrics::{FigureSource, Measured, Usage};
+use apiserver::metrics::{MetricsSource, Usage, UsageSample};
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
 
@@ -18,21 +18,25 @@ pub(crate) struct FakeMetricsSource {
 
 const LOCAL_SOURCE: FakeMetricsSource = FakeMetricsSource { node: "node-1", pod: "a" };
 
-fn quarter_cpu_sample(name: &str) -> Measured {
+fn quarter_cpu_sample(name: &str) -> UsageSample {
     let usage = [(name.to_owned(), Usage { cpu_nanocores: 250_000_000, memory: 8 << 20 })].into();
-    Measured { at: "2026-01-01T00:00:00Z".parse().unwrap(), window: Duration::from_millis(1500), usage }
+    UsageSample {
+        timestamp: "2026-01-01T00:00:00Z".parse().unwrap(),
+        window: Duration::from_millis(1500),
+        usage,
+    }
 }
 
-impl FigureSource for FakeMetricsSource {
+impl MetricsSource for FakeMetricsSource {
     fn text(&self) -> BoxFuture<'_, String> {
         Box::pin(async move { "# TYPE others gauge\nothers 1\n".to_owned() })
     }
 
-    fn nodes(&self) -> BoxFuture<'_, BTreeMap<String, Measured>> {
+    fn nodes(&self) -> BoxFuture<'_, BTreeMap<String, UsageSample>> {
         Box::pin(async move { [(self.node.to_owned(), quarter_cpu_sample(""))].into() })
     }
 
-    fn pods(&self) -> BoxFuture<'_, BTreeMap<(String, String), Measured>> {
+    fn pods(&self) -> BoxFuture<'_, BTreeMap<(String, String), UsageSample>> {
         Box::pin(
             async move { [(("default".to_owned(), self.pod.to_owned()), quarter_cpu_sample("main"))].into() },
         )

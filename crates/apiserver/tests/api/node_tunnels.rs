@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use apiserver::metrics::FigureSource;
+use apiserver::metrics::MetricsSource;
 use http::Request;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, AttachParams, LogParams};
@@ -10,7 +10,7 @@ use kube::client::Body;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinHandle;
-use tunnel::Answering;
+use tunnel::Handler;
 
 use crate::harness::{FakeNode, PODS, REMOTE_NODE, pod};
 use crate::metrics::FakeMetricsSource;
@@ -30,10 +30,14 @@ async fn with_remote_pod() -> Server {
 /// The node connects. It stays so until the task is aborted.
 async fn connect(server: &Server) -> JoinHandle<()> {
     let client = server.as_node(REMOTE_NODE).await;
-    let metrics_source: Arc<dyn FigureSource> = Arc::new(FakeMetricsSource { node: REMOTE_NODE, pod: "p" });
+    let metrics_source: Arc<dyn MetricsSource> = Arc::new(FakeMetricsSource { node: REMOTE_NODE, pod: "p" });
     let tunnel_task = tokio::spawn(async move {
         let send = |request: Request<()>| client.send(request.map(|()| Body::empty()));
-        match tunnel::keep(send, Answering { streams: Arc::new(FakeNode), figures: metrics_source }).await {}
+        match tunnel::maintain_connection(
+            send,
+            Handler { streams: Arc::new(FakeNode), metrics: metrics_source },
+        )
+        .await {}
     });
     while server.harness.get(&format!("{PODS}/p/log")).await.code == 503 {
         tokio::task::yield_now().await;

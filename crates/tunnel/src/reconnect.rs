@@ -12,55 +12,55 @@ use http_body_util::{BodyExt, Limited};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::serve::{Answering, serve};
+use crate::serve::{Handler, serve};
 use crate::{PATH, PROTOCOL};
 
 /// How long a node waits before it calls a second time, and at most.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// A connection that has held for so long was a good one: the next call is made at once.
-const STEADY: Duration = Duration::from_secs(5);
+const BACKOFF_RESET_PERIOD: Duration = Duration::from_secs(5);
 /// How long a server may take to answer.
-const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The longest refusal that is read.
-const MAX_REFUSAL: usize = 64 << 10;
+const MAX_ERROR_BYTES: usize = 64 << 10;
 
 /// Keeps a connection to a server, over which that may ask the node. `send` makes a request to the server, with the
 /// node's certificate. Whoever drops the future ends the connection.
-pub async fn keep<F, B, E>(mut send: impl FnMut(Request<()>) -> F, node: Answering) -> Infallible
+pub async fn maintain_connection<F, B, E>(mut send: impl FnMut(Request<()>) -> F, node: Handler) -> Infallible
 where
     F: Future<Output = Result<Response<B>, E>>,
     B: http_body::Body<Data = Bytes>,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     E: Display,
 {
-    let (mut pause, mut told) = (Duration::ZERO, String::new());
+    let (mut backoff, mut last_error) = (Duration::ZERO, String::new());
     loop {
-        let begun = Instant::now();
-        let outcome = match call(&mut send).await {
+        let started = Instant::now();
+        let outcome = match connect(&mut send).await {
             Ok(connection) => {
                 tracing::info!("connected: the server can ask for logs and commands");
-                told.clear();
+                last_error.clear();
                 serve(connection, node.clone()).await.map_err(|error| error.to_string())
             }
-            Err(why) => Err(why),
+            Err(reason) => Err(reason),
         };
         // What is so still is said once.
-        if let Err(why) = outcome
-            && why != told
+        if let Err(reason) = outcome
+            && reason != last_error
         {
-            tracing::warn!("the server cannot ask for logs and commands until the next call: {why}");
-            told = why;
+            tracing::warn!("the server cannot ask for logs and commands until the next call: {reason}");
+            last_error = reason;
         }
-        if begun.elapsed() >= STEADY {
-            pause = Duration::ZERO;
+        if started.elapsed() >= BACKOFF_RESET_PERIOD {
+            backoff = Duration::ZERO;
         }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).clamp(FIRST_PAUSE, LONGEST_PAUSE);
+        tokio::time::sleep(backoff).await;
+        backoff = (backoff * 2).clamp(INITIAL_BACKOFF, MAX_BACKOFF);
     }
 }
 
-async fn call<F, B, E>(send: &mut impl FnMut(Request<()>) -> F) -> Result<hyper::upgrade::Upgraded, String>
+async fn connect<F, B, E>(send: &mut impl FnMut(Request<()>) -> F) -> Result<hyper::upgrade::Upgraded, String>
 where
     F: Future<Output = Result<Response<B>, E>>,
     B: http_body::Body<Data = Bytes>,
@@ -72,26 +72,26 @@ where
     *request.uri_mut() = Uri::from_static(PATH);
     request.headers_mut().insert(CONNECTION, HeaderValue::from_static("Upgrade"));
     request.headers_mut().insert(UPGRADE, HeaderValue::from_static(PROTOCOL));
-    let calling = async {
-        let answer = send(request).await.map_err(|error| error.to_string())?;
-        if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
-            return Err(refusal(answer).await);
+    let connecting = async {
+        let response = send(request).await.map_err(|error| error.to_string())?;
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            return Err(error_message(response).await);
         }
-        hyper::upgrade::on(answer).await.map_err(|error| error.to_string())
+        hyper::upgrade::on(response).await.map_err(|error| error.to_string())
     };
-    let called = tokio::time::timeout(CALL_TIMEOUT, calling).await;
-    called.unwrap_or_else(|_| Err(format!("no answer within {} seconds", CALL_TIMEOUT.as_secs())))
+    let result = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
+    result.unwrap_or_else(|_| Err(format!("no answer within {} seconds", CONNECT_TIMEOUT.as_secs())))
 }
 
 /// The server's sentence.
-async fn refusal<B>(answer: Response<B>) -> String
+async fn error_message<B>(response: Response<B>) -> String
 where
     B: http_body::Body<Data = Bytes>,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let code = answer.status();
-    let body = Limited::new(answer.into_body(), MAX_REFUSAL);
+    let code = response.status();
+    let body = Limited::new(response.into_body(), MAX_ERROR_BYTES);
     let body = std::pin::pin!(body).collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-    let said: Value = serde_json::from_slice(&body).unwrap_or_default();
-    said["message"].as_str().map_or_else(|| code.to_string(), str::to_owned)
+    let status: Value = serde_json::from_slice(&body).unwrap_or_default();
+    status["message"].as_str().map_or_else(|| code.to_string(), str::to_owned)
 }

@@ -19,9 +19,10 @@ pub struct Usage {
 
 /// What a node, or the containers of a pod, used lately.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Measured {
+pub struct UsageSample {
     /// When the window ended.
-    pub at: Timestamp,
+    #[serde(rename = "at")]
+    pub timestamp: Timestamp,
     /// How long the window was in which processor time was counted.
     pub window: Duration,
     /// By container; of a node there is one, without a name.
@@ -29,13 +30,13 @@ pub struct Measured {
 }
 
 /// Who counts besides the API.
-pub trait FigureSource: Send + Sync {
+pub trait MetricsSource: Send + Sync {
     /// What is counted, in OpenMetrics text without the end mark.
     fn text(&self) -> BoxFuture<'_, String>;
     /// What nodes use, by name.
-    fn nodes(&self) -> BoxFuture<'_, BTreeMap<String, Measured>>;
+    fn nodes(&self) -> BoxFuture<'_, BTreeMap<String, UsageSample>>;
     /// What pods use, by namespace and name.
-    fn pods(&self) -> BoxFuture<'_, BTreeMap<(String, String), Measured>>;
+    fn pods(&self) -> BoxFuture<'_, BTreeMap<(String, String), UsageSample>>;
     /// What a node and its pods use, as its kubelet says it at `/stats/summary`: with what they have on disk, when that
     /// is asked for. `None` when nobody here knows the node.
     fn summary<'a>(&'a self, node: &'a str, with_disk: bool) -> BoxFuture<'a, Option<Value>>;

@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::node_streams::{ContainerRef, ExecOptions, LogOptions, StreamOptions};
 
-/// Numbers the requests of one connection, for [`Ask::Cancel`].
+/// Numbers the requests of one connection, for [`TunnelRequest::Cancel`].
 pub(crate) const SESSION_HEADER: &str = "stead-session";
 
 /// A question. A node that is older than the server may not know it, and says so.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Ask {
+pub(crate) enum TunnelRequest {
     Logs {
         container: ContainerRef,
         options: LogOptions,
@@ -34,7 +34,8 @@ pub(crate) enum Ask {
         address: SocketAddr,
         with_tls: bool,
     },
-    Figures,
+    #[serde(rename = "Figures")]
+    Metrics,
     /// Ends the session whose request had this [`SESSION_HEADER`]. Older nodes refuse it.
     Cancel {
         session: u64,
@@ -50,7 +51,7 @@ pub(crate) enum Ask {
 /// A command has begun: which streams it has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Begun {
+pub(crate) struct SessionStarted {
     pub(crate) stdin: bool,
     pub(crate) stdout: bool,
     pub(crate) stderr: bool,
@@ -59,7 +60,7 @@ pub(crate) struct Begun {
 
 /// Why something is not done: the node's own sentence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Refusal {
+pub(crate) struct RemoteError {
     /// As HTTP has it.
     code: u16,
     message: String,
@@ -80,13 +81,13 @@ enum Cause {
     Other,
 }
 
-impl From<&Status> for Refusal {
+impl From<&Status> for RemoteError {
     fn from(status: &Status) -> Self {
         Self { code: status.code, message: status.message.clone(), kind: Cause::Other }
     }
 }
 
-impl From<&io::Error> for Refusal {
+impl From<&io::Error> for RemoteError {
     fn from(error: &io::Error) -> Self {
         let kind = match error.kind() {
             io::ErrorKind::ConnectionRefused => Cause::Refused,
@@ -98,28 +99,28 @@ impl From<&io::Error> for Refusal {
     }
 }
 
-impl From<Refusal> for Status {
-    fn from(refusal: Refusal) -> Self {
-        let reason = match refusal.code {
+impl From<RemoteError> for Status {
+    fn from(remote_error: RemoteError) -> Self {
+        let reason = match remote_error.code {
             400 => "BadRequest",
             404 => "NotFound",
             501 => "NotImplemented",
             503 => "ServiceUnavailable",
             _ => "InternalError",
         };
-        Self::new(refusal.code, reason, refusal.message)
+        Self::new(remote_error.code, reason, remote_error.message)
     }
 }
 
-impl From<Refusal> for io::Error {
-    fn from(refusal: Refusal) -> Self {
-        let kind = match refusal.kind {
+impl From<RemoteError> for io::Error {
+    fn from(remote_error: RemoteError) -> Self {
+        let kind = match remote_error.kind {
             Cause::Refused => io::ErrorKind::ConnectionRefused,
             Cause::Unreachable => io::ErrorKind::HostUnreachable,
             Cause::TimedOut => io::ErrorKind::TimedOut,
             Cause::Other => io::ErrorKind::Other,
         };
-        Self::new(kind, refusal.message)
+        Self::new(kind, remote_error.message)
     }
 }
 
@@ -131,32 +132,32 @@ mod tests {
     use jiff::Timestamp;
 
     use super::*;
-    use crate::figures::{Measured, Usage};
+    use crate::metrics::{Usage, UsageSample};
     use crate::node_streams::{LogSource, TerminalSize};
 
     #[test]
-    fn a_refusal_arrives_as_it_was_said() {
-        let carried = |refusal: Refusal| -> Refusal {
-            serde_json::from_slice(&serde_json::to_vec(&refusal).expect("JSON")).expect("a refusal")
+    fn remote_error_round_trips() {
+        let round_trip = |remote_error: RemoteError| -> RemoteError {
+            serde_json::from_slice(&serde_json::to_vec(&remote_error).expect("JSON")).expect("a refusal")
         };
         for status in [Status::bad_request("container not found (\"db\")"), Status::internal("no such file")]
         {
-            assert_eq!(Status::from(carried(Refusal::from(&status))), status);
+            assert_eq!(Status::from(round_trip(RemoteError::from(&status))), status);
         }
         let refused = io::Error::from(io::ErrorKind::ConnectionRefused);
-        let arrived = io::Error::from(carried(Refusal::from(&refused)));
-        assert_eq!((arrived.kind(), arrived.to_string()), (refused.kind(), refused.to_string()));
+        let decoded = io::Error::from(round_trip(RemoteError::from(&refused)));
+        assert_eq!((decoded.kind(), decoded.to_string()), (refused.kind(), refused.to_string()));
     }
 
     /// What the first release with several machines says, and understands. These texts do not change: others are added.
-    fn first_words() -> Vec<(&'static str, Ask)> {
-        let word = str::to_owned;
+    fn first_release_requests() -> Vec<(&'static str, TunnelRequest)> {
+        let owned = str::to_owned;
         let container = ContainerRef {
-            node: word("b"),
-            namespace: word("default"),
-            pod: word("db-0"),
-            uid: word("1"),
-            container: word("db"),
+            node: owned("b"),
+            namespace: owned("default"),
+            pod: owned("db-0"),
+            uid: owned("1"),
+            container: owned("db"),
         };
         let log = LogOptions {
             follow: true,
@@ -168,79 +169,83 @@ mod tests {
             stream: LogSource::Stderr,
         };
         let streams = StreamOptions { stdin: true, stdout: true, stderr: false, tty: true };
-        let command = ExecOptions { command: vec![word("ls")], streams };
+        let command = ExecOptions { command: vec![owned("ls")], streams };
         vec![
             (
                 r#"{"Logs":{"container":{"node":"b","namespace":"default","pod":"db-0","uid":"1","container":"db"},"options":{"follow":true,"previous":true,"since":"1970-01-01T00:00:00Z","timestamps":true,"tail_lines":5,"limit_bytes":6,"stream":"Stderr"}}}"#,
-                Ask::Logs { container: container.clone(), options: log },
+                TunnelRequest::Logs { container: container.clone(), options: log },
             ),
             (
                 r#"{"Exec":{"container":{"node":"b","namespace":"default","pod":"db-0","uid":"1","container":"db"},"options":{"command":["ls"],"streams":{"stdin":true,"stdout":true,"stderr":false,"tty":true}}}}"#,
-                Ask::Exec { container: container.clone(), options: command },
+                TunnelRequest::Exec { container: container.clone(), options: command },
             ),
             (
                 r#"{"Attach":{"container":{"node":"b","namespace":"default","pod":"db-0","uid":"1","container":"db"},"options":{"stdin":true,"stdout":true,"stderr":false,"tty":true}}}"#,
-                Ask::Attach { container: container.clone(), options: streams },
+                TunnelRequest::Attach { container: container.clone(), options: streams },
             ),
             (
                 r#"{"PortForward":{"pod":{"node":"b","namespace":"default","pod":"db-0","uid":"1","container":"db"},"port":80}}"#,
-                Ask::PortForward { pod: container, port: 80 },
+                TunnelRequest::PortForward { pod: container, port: 80 },
             ),
             (
                 r#"{"Dial":{"address":"10.42.0.7:80","with_tls":true}}"#,
-                Ask::Dial { address: ([10, 42, 0, 7], 80).into(), with_tls: true },
+                TunnelRequest::Dial { address: ([10, 42, 0, 7], 80).into(), with_tls: true },
             ),
-            (r#""Figures""#, Ask::Figures),
-            (r#""NodeUsage""#, Ask::NodeUsage),
-            (r#""PodsUsage""#, Ask::PodsUsage),
+            (r#""Figures""#, TunnelRequest::Metrics),
+            (r#""NodeUsage""#, TunnelRequest::NodeUsage),
+            (r#""PodsUsage""#, TunnelRequest::PodsUsage),
             (
                 r#"{"Summary":{"node":"b","with_disk":true}}"#,
-                Ask::Summary { node: word("b"), with_disk: true },
+                TunnelRequest::Summary { node: owned("b"), with_disk: true },
             ),
         ]
     }
 
     #[test]
-    fn a_node_understands_older_and_newer_servers_and_older_nodes_understand_it() {
-        for (text, ask) in first_words() {
-            assert_eq!(serde_json::from_str::<Ask>(text).expect(text), ask);
+    fn requests_are_compatible_across_releases() {
+        for (text, request) in first_release_requests() {
+            assert_eq!(serde_json::from_str::<TunnelRequest>(text).expect(text), request);
             // An older node wants all fields that it knows.
-            let said = serde_json::to_value(&ask).expect("JSON");
-            assert!(has_all(&said, &serde_json::from_str(text).expect("JSON")), "{said} has all of {text}");
+            let encoded = serde_json::to_value(&request).expect("JSON");
+            assert!(
+                is_superset(&encoded, &serde_json::from_str(text).expect("JSON")),
+                "{encoded} has all of {text}"
+            );
             // A newer server may say more.
-            let more = text.replace("{\"", "{\"new\":[{}],\"").replacen("\"new\":[{}],", "", 1);
-            assert_eq!(serde_json::from_str::<Ask>(&more).expect(&more), ask);
+            let extended = text.replace("{\"", "{\"new\":[{}],\"").replacen("\"new\":[{}],", "", 1);
+            assert_eq!(serde_json::from_str::<TunnelRequest>(&extended).expect(&extended), request);
         }
         assert!(
-            serde_json::from_str::<Ask>(r#"{"Rewind":{"to":1}}"#).is_err(),
+            serde_json::from_str::<TunnelRequest>(r#"{"Rewind":{"to":1}}"#).is_err(),
             "it is refused in a sentence"
         );
     }
 
-    fn has_all(said: &serde_json::Value, first: &serde_json::Value) -> bool {
-        match (said.as_object(), first.as_object()) {
-            (Some(said), Some(first)) => {
-                first.iter().all(|(field, value)| said.get(field).is_some_and(|said| has_all(said, value)))
-            }
-            _ => said == first,
+    fn is_superset(encoded: &serde_json::Value, first: &serde_json::Value) -> bool {
+        match (encoded.as_object(), first.as_object()) {
+            (Some(encoded), Some(first)) => first
+                .iter()
+                .all(|(field, value)| encoded.get(field).is_some_and(|encoded| is_superset(encoded, value))),
+            _ => encoded == first,
         }
     }
 
     #[test]
-    fn a_server_understands_older_and_newer_nodes() {
-        let begun: Begun = serde_json::from_str(r#"{"stdout":true,"new":1}"#).expect("a beginning");
-        assert_eq!(begun, Begun { stdout: true, ..Begun::default() });
-        let refusal = r#"{"code":404,"message":"no such pod","kind":"Asleep","new":1}"#;
-        let refusal: Refusal = serde_json::from_str(refusal).expect("a refusal");
-        assert_eq!(Status::from(refusal).message, "no such pod");
+    fn responses_are_compatible_across_releases() {
+        let started: SessionStarted =
+            serde_json::from_str(r#"{"stdout":true,"new":1}"#).expect("a beginning");
+        assert_eq!(started, SessionStarted { stdout: true, ..SessionStarted::default() });
+        let remote_error = r#"{"code":404,"message":"no such pod","kind":"Asleep","new":1}"#;
+        let remote_error: RemoteError = serde_json::from_str(remote_error).expect("a refusal");
+        assert_eq!(Status::from(remote_error).message, "no such pod");
         let size: TerminalSize = serde_json::from_str(r#"{"width":80,"height":24,"new":1}"#).expect("a size");
         assert_eq!((size.width, size.height), (80, 24));
         let measured = r#"{"b":{"at":"1970-01-01T00:00:00Z","window":{"secs":1,"nanos":0},"usage":{"":{"cpu_nanocores":5,"memory":6,"new":1}},"new":1}}"#;
-        let measured: BTreeMap<String, Measured> = serde_json::from_str(measured).expect("figures");
+        let measured: BTreeMap<String, UsageSample> = serde_json::from_str(measured).expect("figures");
         let usage = [(String::new(), Usage { cpu_nanocores: 5, memory: 6 })].into();
         assert_eq!(
             measured["b"],
-            Measured { at: Timestamp::UNIX_EPOCH, window: Duration::from_secs(1), usage }
+            UsageSample { timestamp: Timestamp::UNIX_EPOCH, window: Duration::from_secs(1), usage }
         );
     }
 }
