@@ -21,7 +21,7 @@ use planner::{Action, EventType, Object, ObjectRef};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use volumes::{FsType, SnapshotOf, VolumeSpec};
+use volumes::{FsType, SnapshotSource, VolumeSpec};
 
 use crate::host::{Host, lock, now};
 use copies::Copies;
@@ -251,7 +251,7 @@ async fn expand(host: &Arc<Host>, expansion: ExpansionStep) -> Result<(), Failur
 /// Says on the claim when its volume is larger than the disk. That can only be a folder, whose size nobody enforces.
 fn warn_if_larger_than_disk(host: &Host, claim: &ObjectRef, bytes: u64) {
     let Some(space) = host.volumes.space().ok().filter(|space| bytes > space.total) else { return };
-    let [requested, total, available] = [bytes, space.total, space.available].map(volumes::in_gib);
+    let [requested, total, available] = [bytes, space.total, space.available].map(volumes::format_gib);
     let message = format!(
         "the claim asks for {requested}, and the disk has {total}, of which {available} are free for all volumes: it cannot hold \
          more"
@@ -284,7 +284,7 @@ async fn create_volume(
             Backing::Directory => volumes::Backing::Directory,
             Backing::Image => volumes::Backing::Image,
         },
-        fs_type: pv_spec.local.and_then(|local| FsType::of(&local.fs_type?)),
+        fs_type: pv_spec.local.and_then(|local| FsType::from_name(&local.fs_type?)),
         mount_options: pv_spec.mount_options.unwrap_or_default(),
         storage_class: pv_spec.storage_class_name.unwrap_or_default(),
         access_modes: pv_spec.access_modes.unwrap_or_default(),
@@ -349,7 +349,7 @@ async fn snapshot(
     };
     let (write, failure) = match result {
         Ok(write) => (Some(write), None),
-        Err(volumes::VolumeError::Unwanted) => return Ok(()),
+        Err(volumes::VolumeError::Cancelled) => return Ok(()),
         Err(error) => {
             let write = work::mark_failed(&content, &now().to_string(), &error.to_string());
             // Events of cluster-scoped objects are stored in `default`, and the error may contain a command's output.
@@ -393,7 +393,7 @@ fn snapshot_spec(host: &Host, content: &VolumeSnapshotContent, name: String, vol
     let source_spec = host.volumes.describe(volume).unwrap_or_default();
     let is_device = content.spec.source_volume_mode.as_deref() == Some("Block");
     let backing = if is_device { volumes::Backing::Image } else { volumes::Backing::Directory };
-    let snapshot = Some(SnapshotOf { volume: volume.to_owned(), taken_at: 0 });
+    let snapshot = Some(SnapshotSource { volume: volume.to_owned(), taken_at: 0 });
     VolumeSpec { name, backing, fs_type: None, mount_options: Vec::new(), snapshot, ..source_spec }
 }
 

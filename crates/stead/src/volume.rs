@@ -283,7 +283,7 @@ async fn adopt(
     volumes.reassign(spec)?;
     let orphan = OrphanedVolume {
         name: name.clone(),
-        path: volumes.place(name)?.display().to_string(),
+        path: volumes.data_path(name)?.display().to_string(),
         capacity_bytes: spec.capacity_bytes,
         namespace: spec.namespace.clone(),
         claim: spec.claim.clone(),

@@ -36,22 +36,22 @@ pub struct EmptyDir {
 ///
 /// When the folder cannot be made or mounted on.
 pub fn set_up_empty_dir(path: &Path, volume: &EmptyDir) -> Result<(), VolumeError> {
-    make_folder(path)?;
+    create_world_writable_dir(path)?;
     match volume.medium {
         Medium::Disk => Ok(()),
         Medium::HugePages(page_size) => {
-            let real = path.canonicalize().map_err(VolumeError::io("look at", path))?;
-            mounts::mount_hugetlbfs(&real, page_size, volume.size_limit)
+            let canonical = path.canonicalize().map_err(VolumeError::io("look at", path))?;
+            mounts::mount_hugetlbfs(&canonical, page_size, volume.size_limit)
         }
         Medium::Memory => {
-            let real = path.canonicalize().map_err(VolumeError::io("look at", path))?;
-            mounts::mount_tmpfs(&real, volume.size_limit)
+            let canonical = path.canonicalize().map_err(VolumeError::io("look at", path))?;
+            mounts::mount_tmpfs(&canonical, volume.size_limit)
         }
     }
 }
 
 /// A folder that all may write, and those above it for root alone where they are missing.
-pub(crate) fn make_folder(path: &Path) -> Result<(), VolumeError> {
+pub(crate) fn create_world_writable_dir(path: &Path) -> Result<(), VolumeError> {
     if let Some(parent) = path.parent() {
         DirBuilder::new()
             .recursive(true)

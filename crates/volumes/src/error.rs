@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::persistent::in_gib;
+use crate::persistent::format_gib;
 
 /// Why a volume cannot be made, given or ended.
 #[derive(Debug, thiserror::Error)]
@@ -19,7 +19,7 @@ pub enum VolumeError {
     },
     /// More than the file system could ever hold.
     #[error("volume {name} is to hold {}, but the file system of {} has only {}: request less, or move --data-dir \
-             to a larger one", in_gib(*capacity), path.display(), in_gib(*total))]
+             to a larger one", format_gib(*capacity), path.display(), format_gib(*total))]
     TooLarge {
         /// The volume.
         name: String,
@@ -33,7 +33,7 @@ pub enum VolumeError {
     /// Less is free than an image needs: it is allocated in full.
     #[error("volume {name} needs {needed} bytes more, and {available} are left for volumes on the file system of \
              {} ({headroom} stay free for the machine): free space, or request less", path.display())]
-    NoRoom {
+    NoSpace {
         /// The volume.
         name: String,
         /// How much more, in bytes.
@@ -48,27 +48,27 @@ pub enum VolumeError {
     /// The file system below cannot set room aside, so an image could run out of it.
     #[error("the file system of {} cannot allocate files ahead, which volumes with backing image need: move \
              --data-dir to ext4, XFS or btrfs, or use backing directory", path.display())]
-    NotAllocated {
+    PreallocationUnsupported {
         /// Where volumes are kept.
         path: PathBuf,
     },
     /// A program that the machine lacks.
     #[error("{program} is not on this machine: install the package {package}")]
-    NoProgram {
+    ToolMissing {
         /// `mkfs.xfs`, …
         program: &'static str,
         /// Where it is in.
         package: &'static str,
     },
     /// A program said no.
-    #[error("{program} {} failed: {words}", path.display())]
-    Program {
+    #[error("{program} {} failed: {output}", path.display())]
+    ToolFailed {
         /// `mkfs.ext4`, …
         program: &'static str,
         /// What it was to work on.
         path: PathBuf,
         /// Its last words.
-        words: String,
+        output: String,
     },
     /// The file system in an image cannot be mounted.
     #[error(
@@ -132,17 +132,17 @@ pub enum VolumeError {
     },
     /// The copy is a file system and the original a block device, or the other way round.
     #[error("{from} cannot fill {name}: one has a file system and the other is a block device")]
-    OtherMode {
+    VolumeModeMismatch {
         /// The copy.
         name: String,
         /// The original.
         from: String,
     },
     /// Whoever writes to the original could not be held still.
-    #[error("{why}")]
-    NotHeld {
+    #[error("{reason}")]
+    FreezeFailed {
         /// One sentence.
-        why: String,
+        reason: String,
     },
     /// There is more in the original than fits into the copy.
     #[error("the data of {from} does not fit into {name}: request more")]
@@ -155,7 +155,7 @@ pub enum VolumeError {
     /// The disk is too full for a copy.
     #[error("there is no room for a copy of {from} on the file system of {} ({headroom} bytes stay free for the \
              machine): free space", path.display())]
-    NoRoomForCopy {
+    NoSpaceForCopy {
         /// The original.
         from: String,
         /// What stays free in any case, in bytes.
@@ -163,12 +163,13 @@ pub enum VolumeError {
         /// Where volumes are kept.
         path: PathBuf,
     },
-    /// There was no room while it was copied; [`VolumeError::DoesNotFit`] and [`VolumeError::NoRoomForCopy`] say where.
+    /// There was no room while it was copied; [`VolumeError::DoesNotFit`] and [`VolumeError::NoSpaceForCopy`] say
+    /// where.
     #[error("there is no room for the copy")]
     CopyFull,
     /// Nobody waits for the copy any more.
     #[error("the copy was given up")]
-    Unwanted,
+    Cancelled,
     /// Something is mounted where nothing but the pod's own files should be; it was left alone.
     #[error("{} is a mount, which is not removed: unmount it", path.display())]
     Mounted {
@@ -176,18 +177,18 @@ pub enum VolumeError {
         path: PathBuf,
     },
     /// A path within a configMap, secret or projected volume that cannot be.
-    #[error("path {path:?} {why}")]
+    #[error("path {path:?} {reason}")]
     ProjectedPath {
         /// What was given.
         path: String,
         /// `is absolute`, …
-        why: &'static str,
+        reason: &'static str,
     },
     /// The file system said no.
-    #[error("cannot {doing} {}: {error}", path.display())]
+    #[error("cannot {action} {}: {error}", path.display())]
     Io {
         /// `make`, `read`, …
-        doing: &'static str,
+        action: &'static str,
         /// What it was about.
         path: PathBuf,
         /// Why.
@@ -197,7 +198,7 @@ pub enum VolumeError {
 
 impl VolumeError {
     /// For `map_err` on whatever the file system answers.
-    pub(crate) fn io<E: Into<io::Error>>(doing: &'static str, path: &Path) -> impl FnOnce(E) -> VolumeError {
-        move |error| VolumeError::Io { doing, path: path.to_owned(), error: error.into() }
+    pub(crate) fn io<E: Into<io::Error>>(action: &'static str, path: &Path) -> impl FnOnce(E) -> VolumeError {
+        move |error| VolumeError::Io { action, path: path.to_owned(), error: error.into() }
     }
 }

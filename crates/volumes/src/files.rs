@@ -11,7 +11,7 @@ use crate::error::VolumeError;
 use crate::persistent::DATA;
 
 /// Makes the folder; answers whether it was missing.
-pub(crate) fn make_dir(path: &Path, mode: u32) -> Result<bool, VolumeError> {
+pub(crate) fn ensure_dir(path: &Path, mode: u32) -> Result<bool, VolumeError> {
     match DirBuilder::new().mode(mode).create(path) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
@@ -25,34 +25,34 @@ pub(crate) fn set_mode(path: &Path, mode: u32) -> Result<(), VolumeError> {
 }
 
 /// The folder that pods see, which all of their users may write. A new one comes with its mode, or not at all.
-pub(crate) fn make_data(folder: &Path) -> Result<PathBuf, VolumeError> {
-    let data = folder.join(DATA);
+pub(crate) fn ensure_data_dir(dir: &Path) -> Result<PathBuf, VolumeError> {
+    let data = dir.join(DATA);
     if !data.exists() {
-        let new = folder.join("data.new");
-        make_dir(&new, 0o700)?;
+        let new = dir.join("data.new");
+        ensure_dir(&new, 0o700)?;
         set_mode(&new, 0o777)?;
         fs::rename(&new, &data).map_err(VolumeError::io("make", &data))?;
-        sync(folder)?;
+        sync(dir)?;
     }
     Ok(data)
 }
 
 /// Waits until what is in the folder would survive a power cut.
-pub(crate) fn sync(folder: &Path) -> Result<(), VolumeError> {
-    File::open(folder).and_then(|folder| folder.sync_all()).map_err(VolumeError::io("sync", folder))
+pub(crate) fn sync(dir: &Path) -> Result<(), VolumeError> {
+    File::open(dir).and_then(|dir| dir.sync_all()).map_err(VolumeError::io("sync", dir))
 }
 
 /// Waits until all that is in the folder's file system would survive a power cut.
-pub(crate) fn sync_file_system(folder: &Path) -> Result<(), VolumeError> {
-    File::open(folder).and_then(|folder| Ok(syncfs(folder)?)).map_err(VolumeError::io("sync", folder))
+pub(crate) fn sync_file_system(dir: &Path) -> Result<(), VolumeError> {
+    File::open(dir).and_then(|dir| Ok(syncfs(dir)?)).map_err(VolumeError::io("sync", dir))
 }
 
 /// The names in the folder, in any order.
-pub(crate) fn entries(folder: &Path) -> Result<Vec<String>, VolumeError> {
+pub(crate) fn entries(dir: &Path) -> Result<Vec<String>, VolumeError> {
     let read = || {
-        fs::read_dir(folder)?
+        fs::read_dir(dir)?
             .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
             .collect::<io::Result<Vec<String>>>()
     };
-    read().map_err(VolumeError::io("read", folder))
+    read().map_err(VolumeError::io("read", dir))
 }

@@ -47,21 +47,21 @@ pub fn apply_fs_group(
     if policy == FsGroupChangePolicy::OnRootMismatch && group.owns(&root_stat) {
         return Ok(());
     }
-    let mut waiting = vec![PathBuf::new()];
-    while let Some(folder) = waiting.pop() {
-        match group.give_entries(root.as_fd(), &folder) {
-            Ok(folders) => waiting.extend(folders),
-            Err(errno) => left_alone(&path.join(&folder), errno),
+    let mut pending = vec![PathBuf::new()];
+    while let Some(directory) = pending.pop() {
+        match group.apply_to_entries(root.as_fd(), &directory) {
+            Ok(subdirs) => pending.extend(subdirs),
+            Err(errno) => warn_skipped(&path.join(&directory), errno),
         }
     }
     // The top comes last, because it tells OnRootMismatch that all the rest is done.
-    if let Err(errno) = group.give(root.as_fd(), &root_stat) {
-        left_alone(path, errno);
+    if let Err(errno) = group.apply(root.as_fd(), &root_stat) {
+        warn_skipped(path, errno);
     }
     Ok(())
 }
 
-fn left_alone(path: &Path, errno: Errno) {
+fn warn_skipped(path: &Path, errno: Errno) {
     tracing::warn!(path = %path.display(), error = %errno, "cannot give a file to the pod's fsGroup");
 }
 
@@ -72,7 +72,7 @@ struct Group {
 
 impl Group {
     /// The mode bits that such a file must have at least.
-    fn bits(&self, kind: FileType) -> u32 {
+    fn required_bits(&self, kind: FileType) -> u32 {
         let read_write = if self.read_only { GROUP_READ } else { GROUP_READ_WRITE };
         match kind {
             FileType::Directory => read_write | GROUP_SEARCH | SET_GID,
@@ -82,34 +82,34 @@ impl Group {
     }
 
     fn owns(&self, stat: &Stat) -> bool {
-        let bits = self.bits(FileType::from_raw_mode(stat.st_mode));
+        let bits = self.required_bits(FileType::from_raw_mode(stat.st_mode));
         stat.st_gid == self.gid && stat.st_mode & bits == bits
     }
 
-    /// Gives what is in the folder, `below` the root, and lists the folders among it.
-    fn give_entries(&self, root: BorrowedFd<'_>, below: &Path) -> Result<Vec<PathBuf>, Errno> {
-        let here = if below.as_os_str().is_empty() { Path::new(".") } else { below };
-        let folder = tree::open_folder(root, here)?;
-        let mut folders = Vec::new();
-        for name in tree::names(folder.as_fd(), usize::MAX)? {
-            let path = below.join(OsStr::from_bytes(name.to_bytes()));
-            match self.give_entry(folder.as_fd(), &name) {
-                Ok(FileType::Directory) => folders.push(path),
+    /// Gives what is in the folder, `relative` the root, and lists the folders among it.
+    fn apply_to_entries(&self, root: BorrowedFd<'_>, relative: &Path) -> Result<Vec<PathBuf>, Errno> {
+        let start = if relative.as_os_str().is_empty() { Path::new(".") } else { relative };
+        let directory = tree::open_dir(root, start)?;
+        let mut subdirs = Vec::new();
+        for name in tree::names(directory.as_fd(), usize::MAX)? {
+            let path = relative.join(OsStr::from_bytes(name.to_bytes()));
+            match self.apply_to_entry(directory.as_fd(), &name) {
+                Ok(FileType::Directory) => subdirs.push(path),
                 Ok(_) | Err(Errno::NOENT) => {}
-                Err(errno) => left_alone(&path, errno),
+                Err(errno) => warn_skipped(&path, errno),
             }
         }
-        Ok(folders)
+        Ok(subdirs)
     }
 
-    fn give_entry(&self, folder: BorrowedFd<'_>, name: &CStr) -> Result<FileType, Errno> {
-        let file = tree::open_below(folder, name, OFlags::PATH)?;
+    fn apply_to_entry(&self, directory: BorrowedFd<'_>, name: &CStr) -> Result<FileType, Errno> {
+        let file = tree::open_beneath(directory, name, OFlags::PATH)?;
         let stat = fstat(&file)?;
-        self.give(file.as_fd(), &stat)?;
+        self.apply(file.as_fd(), &stat)?;
         Ok(FileType::from_raw_mode(stat.st_mode))
     }
 
-    fn give(&self, file: BorrowedFd<'_>, stat: &Stat) -> Result<(), Errno> {
+    fn apply(&self, file: BorrowedFd<'_>, stat: &Stat) -> Result<(), Errno> {
         if self.owns(stat) {
             return Ok(());
         }
@@ -119,7 +119,7 @@ impl Group {
             return Ok(());
         }
         // A descriptor that was opened only as a place has no mode to set; its name in /proc has.
-        let mode = Mode::from_raw_mode(stat.st_mode & 0o7777 | self.bits(kind));
+        let mode = Mode::from_raw_mode(stat.st_mode & 0o7777 | self.required_bits(kind));
         chmod(format!("/proc/self/fd/{}", file.as_raw_fd()), mode)
     }
 }
@@ -139,13 +139,13 @@ mod tests {
     }
 
     /// `gid mode`, of the link itself.
-    fn look(path: &Path) -> String {
+    fn gid_and_mode(path: &Path) -> String {
         let stat = fs::symlink_metadata(path).unwrap();
         format!("{} {:o}", stat.gid(), stat.mode() & 0o7777)
     }
 
     #[test]
-    fn everything_in_the_volume_becomes_the_groups() {
+    fn fs_group_is_applied_recursively() {
         let dir = tempfile::tempdir().unwrap();
         let volume = dir.path().join("volume");
         fs::create_dir_all(volume.join("sub")).unwrap();
@@ -153,10 +153,10 @@ mod tests {
         file(&volume.join("plain"), 0o600);
         file(&volume.join("sub/tool"), 0o4755);
         apply_fs_group(&volume, GID, FsGroupChangePolicy::Always, false).unwrap();
-        assert_eq!(look(&volume), "4242 2775");
-        assert_eq!(look(&volume.join("plain")), "4242 660");
-        assert_eq!(look(&volume.join("sub")), "4242 2770");
-        assert_eq!(look(&volume.join("sub/tool")), "4242 4775");
+        assert_eq!(gid_and_mode(&volume), "4242 2775");
+        assert_eq!(gid_and_mode(&volume.join("plain")), "4242 660");
+        assert_eq!(gid_and_mode(&volume.join("sub")), "4242 2770");
+        assert_eq!(gid_and_mode(&volume.join("sub/tool")), "4242 4775");
     }
 
     #[test]
@@ -167,25 +167,25 @@ mod tests {
         file(&dir.path().join("shadow"), 0o600);
         std::os::unix::fs::symlink(dir.path().join("shadow"), volume.join("link")).unwrap();
         std::os::unix::fs::symlink(dir.path(), volume.join("up")).unwrap();
-        let before = look(&dir.path().join("shadow"));
+        let before = gid_and_mode(&dir.path().join("shadow"));
         apply_fs_group(&volume, GID, FsGroupChangePolicy::Always, false).unwrap();
-        assert_eq!(look(&dir.path().join("shadow")), before);
-        assert!(look(&volume.join("link")).starts_with("4242 "), "the link itself has the group");
+        assert_eq!(gid_and_mode(&dir.path().join("shadow")), before);
+        assert!(gid_and_mode(&volume.join("link")).starts_with("4242 "), "the link itself has the group");
     }
 
     #[test]
-    fn on_root_mismatch_looks_at_the_top_only() {
+    fn on_root_mismatch_checks_only_the_root() {
         let dir = tempfile::tempdir().unwrap();
         let volume = dir.path().join("volume");
         fs::create_dir(&volume).unwrap();
         apply_fs_group(&volume, GID, FsGroupChangePolicy::OnRootMismatch, false).unwrap();
-        assert_eq!(look(&volume), "4242 2775");
+        assert_eq!(gid_and_mode(&volume), "4242 2775");
         file(&volume.join("late"), 0o600);
         std::os::unix::fs::chown(volume.join("late"), None, Some(0)).unwrap();
         apply_fs_group(&volume, GID, FsGroupChangePolicy::OnRootMismatch, false).unwrap();
-        assert_eq!(look(&volume.join("late")), "0 600");
+        assert_eq!(gid_and_mode(&volume.join("late")), "0 600");
         apply_fs_group(&volume, GID, FsGroupChangePolicy::Always, false).unwrap();
-        assert_eq!(look(&volume.join("late")), "4242 660");
+        assert_eq!(gid_and_mode(&volume.join("late")), "4242 660");
     }
 
     #[test]
@@ -193,6 +193,6 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         file(&dir.path().join("key"), 0o400);
         apply_fs_group(dir.path(), GID, FsGroupChangePolicy::Always, true).unwrap();
-        assert_eq!(look(&dir.path().join("key")), "4242 440");
+        assert_eq!(gid_and_mode(&dir.path().join("key")), "4242 440");
     }
 }

@@ -25,33 +25,33 @@
 //! # }
 //! ```
 
-mod about;
 mod copy;
 mod empty_dir;
 mod error;
 mod files;
 mod fs_group;
+mod fs_tools;
 mod image;
 mod loop_device;
 mod mount_options;
 mod mounts;
 mod persistent;
-mod programs;
 mod projected;
+mod record;
 mod teardown;
 mod trash;
 mod tree;
 mod usage;
 mod xfs;
 
-pub use about::{Backing, FsType, SnapshotOf, VolumeSpec};
-pub use copy::{Nobody, Writers};
+pub use copy::{NoWriters, Writers};
 pub use empty_dir::{EmptyDir, Medium, set_up_empty_dir};
 pub use error::VolumeError;
 pub use fs_group::{FsGroupChangePolicy, apply_fs_group};
-pub use persistent::{Space, Volume, Volumes, in_gib};
+pub use persistent::{Space, Volume, Volumes, format_gib};
 pub use projected::{ProjectedFile, set_up_projected, write_projected};
+pub use record::{Backing, FsType, SnapshotSource, VolumeSpec};
 pub use teardown::{tear_down, unmount_below};
-pub use trash::Trashed;
-pub use usage::Room;
+pub use trash::TrashedVolume;
+pub use usage::FsStats;
 pub use usage::{TreeSize, tree_size};

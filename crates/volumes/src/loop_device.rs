@@ -16,7 +16,7 @@ use rustix::io::Errno;
 /// The devices that the kernel has, used and free.
 const DEVICES: &str = "/sys/block";
 /// Somebody else may take the free device that the kernel named: so often is another one asked for.
-const TRIES: usize = 32;
+const MAX_ATTEMPTS: usize = 32;
 
 /// A loop device, open: as long as it is, it does not go away by itself.
 #[derive(Debug)]
@@ -29,8 +29,8 @@ pub(crate) struct LoopDevice {
 impl LoopDevice {
     /// The device of a file, if it has one.
     pub(crate) fn find(image: &Path) -> io::Result<Option<Self>> {
-        let wanted = fs::metadata(image)?;
-        for path in in_use()? {
+        let image_meta = fs::metadata(image)?;
+        for path in attached_devices()? {
             let device = match OpenOptions::new().read(true).write(true).open(&path) {
                 Ok(device) => device,
                 // It has just gone.
@@ -39,7 +39,9 @@ impl LoopDevice {
                 Err(error) => return Err(error),
             };
             match sys::backing_file(&device) {
-                Ok(file) if file == (wanted.dev(), wanted.ino()) => return Ok(Some(Self { path, device })),
+                Ok(file) if file == (image_meta.dev(), image_meta.ino()) => {
+                    return Ok(Some(Self { path, device }));
+                }
                 // Of another file, or of none any more.
                 Ok(_) | Err(Errno::NXIO) => {}
                 Err(errno) => return Err(errno.into()),
@@ -54,12 +56,12 @@ impl LoopDevice {
     /// It reads and writes past the page cache, where the file system below can: pages would be kept twice, and what
     /// a database has synced would wait in the lower cache for a second sync.
     pub(crate) fn attach(image: &Path, transient: bool) -> io::Result<Self> {
-        if let Some(there) = Self::find(image)? {
-            return Ok(there);
+        if let Some(existing) = Self::find(image)? {
+            return Ok(existing);
         }
         let file = OpenOptions::new().read(true).write(true).open(image)?;
         let control = OpenOptions::new().read(true).write(true).open("/dev/loop-control")?;
-        for _ in 0..TRIES {
+        for _ in 0..MAX_ATTEMPTS {
             let path = PathBuf::from(format!("/dev/loop{}", sys::free_device(&control)?));
             let device = OpenOptions::new().read(true).write(true).open(&path)?;
             match sys::configure(&device, &file, transient) {
@@ -78,15 +80,15 @@ impl LoopDevice {
     }
 
     /// Takes over the file's size, after that has grown.
-    pub(crate) fn take_size(&self) -> io::Result<()> {
-        Ok(sys::take_size(&self.device)?)
+    pub(crate) fn refresh_capacity(&self) -> io::Result<()> {
+        Ok(sys::set_capacity(&self.device)?)
     }
 
     /// Lets the file go, at once or when the last user does.
     pub(crate) fn detach(self) -> io::Result<()> {
         // As the next user of the device finds it who never met this one.
-        if let Ok(most) = fs::read_to_string(self.queue().join("discard_max_hw_bytes")) {
-            self.set_discards(most.trim());
+        if let Ok(hw_limit) = fs::read_to_string(self.queue().join("discard_max_hw_bytes")) {
+            self.set_discards(hw_limit.trim());
         }
         match sys::detach(&self.device) {
             // It had let go already.
@@ -110,7 +112,7 @@ impl LoopDevice {
 }
 
 /// The devices that have a file.
-fn in_use() -> io::Result<Vec<PathBuf>> {
+fn attached_devices() -> io::Result<Vec<PathBuf>> {
     let mut devices = Vec::new();
     for entry in fs::read_dir(DEVICES)? {
         let entry = entry?;

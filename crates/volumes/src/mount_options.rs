@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_are_told_from_what_the_file_system_reads() {
+    fn flags_are_separated_from_file_system_options() {
         let options = ["noatime".to_owned(), "commit=30, nosuid".to_owned(), "rw".to_owned()];
         let parsed = MountOptions::parse(&options);
         assert_eq!(parsed.flags, MountFlags::NODEV | MountFlags::NOATIME | MountFlags::NOSUID);

@@ -16,9 +16,9 @@ use crate::mount_options::MountOptions;
 /// `TMPFS_MAGIC` of include/uapi/linux/magic.h.
 const TMPFS_MAGIC: u64 = 0x0102_1994;
 /// How long a process may take from its fork to its own program, on a busy machine.
-const START_OF_A_PROCESS: Duration = Duration::from_millis(500);
+const BUSY_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long nobody looks whether that is over.
-const PAUSE: Duration = Duration::from_millis(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Mounts a file system in memory, unless there is one at the path already. `size` is in bytes; `None` is
 /// the kernel's default of half the memory.
@@ -31,9 +31,9 @@ pub(crate) fn mount_tmpfs(path: &Path, size: Option<u64>) -> Result<(), VolumeEr
         return Ok(());
     }
     let size = size.map_or_else(String::new, |bytes| format!(",size={bytes}"));
-    let options = |more: &str| CString::new(format!("mode=1777{size}{more}")).expect("no NUL in options");
+    let options = |extra: &str| CString::new(format!("mode=1777{size}{extra}")).expect("no NUL in options");
     let flags = MountFlags::NODEV | MountFlags::NOSUID;
-    let attempt = |more| mount("tmpfs", path, "tmpfs", flags, options(more).as_c_str());
+    let attempt = |extra| mount("tmpfs", path, "tmpfs", flags, options(extra).as_c_str());
     match attempt(",noswap") {
         Err(Errno::INVAL) => attempt(""),
         other => other,
@@ -72,20 +72,20 @@ pub(crate) fn is_mounted(path: &Path) -> Result<bool, VolumeError> {
 /// that is started from here has open, too, until it runs its own program: who uses it for no longer than that does not
 /// count, and nobody tells when that is over.
 pub(crate) fn unmount_idle(path: &Path) -> Result<(), Errno> {
-    let end = Instant::now() + START_OF_A_PROCESS;
+    let deadline = Instant::now() + BUSY_TIMEOUT;
     loop {
         match unmount(path, UnmountFlags::NOFOLLOW) {
             // Nothing is mounted there, or there is no such place.
             Err(Errno::INVAL | Errno::NOENT) => return Ok(()),
-            Err(Errno::BUSY) if Instant::now() < end => thread::sleep(PAUSE),
+            Err(Errno::BUSY) if Instant::now() < deadline => thread::sleep(RETRY_INTERVAL),
             other => return other,
         }
     }
 }
 
 fn is_tmpfs_mount(path: &Path) -> Result<bool, VolumeError> {
-    let there = statfs(path).map_err(VolumeError::io("look at", path))?;
-    let is_tmpfs = u64::try_from(there.f_type) == Ok(TMPFS_MAGIC);
+    let stats = statfs(path).map_err(VolumeError::io("look at", path))?;
+    let is_tmpfs = u64::try_from(stats.f_type) == Ok(TMPFS_MAGIC);
     Ok(is_tmpfs && mount_points(path)?.iter().any(|mount| mount == path))
 }
 
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mount_points_are_read_as_the_kernel_writes_them() {
+    fn mountinfo_escapes_are_decoded() {
         let text = b"28 1 254:0 / / rw,relatime shared:1 - ext4 /dev/vda rw\n\
             40 28 0:31 / /var/lib/a\\040b\\134c rw - tmpfs tmpfs rw\n";
         let points: Vec<PathBuf> = parse_mount_points(text).collect();

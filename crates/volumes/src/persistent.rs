@@ -6,10 +6,10 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use crate::about::{self, Backing, VolumeSpec};
 use crate::error::VolumeError;
-use crate::files::{entries, make_data, make_dir, set_mode, sync, sync_file_system};
-use crate::trash::Trashed;
+use crate::files::{ensure_data_dir, ensure_dir, entries, set_mode, sync, sync_file_system};
+use crate::record::{self, Backing, VolumeSpec};
+use crate::trash::TrashedVolume;
 use crate::{image, usage};
 
 /// The folder of a volume's data, in the volume's folder.
@@ -38,7 +38,7 @@ pub struct Space {
 }
 
 /// A size for people: `98.4Gi`.
-pub fn in_gib(bytes: u64) -> String {
+pub fn format_gib(bytes: u64) -> String {
     let tenths = (u128::from(bytes) * 10) >> 30;
     match (tenths / 10, tenths % 10) {
         (whole, 0) => format!("{whole}Gi"),
@@ -51,7 +51,7 @@ pub fn in_gib(bytes: u64) -> String {
 pub struct Volumes {
     pub(crate) dir: PathBuf,
     /// Held by whoever gives an image its device or takes it away.
-    pub(crate) attaching: Arc<Mutex<()>>,
+    pub(crate) attach_lock: Arc<Mutex<()>>,
 }
 
 impl Volumes {
@@ -64,10 +64,10 @@ impl Volumes {
         DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(VolumeError::io("make", dir))?;
         set_mode(dir, 0o700)?;
         let dir = dir.canonicalize().map_err(VolumeError::io("look at", dir))?;
-        let volumes = Volumes { dir, attaching: Arc::default() };
+        let volumes = Volumes { dir, attach_lock: Arc::default() };
         // While there is room for it: on a disk that is full by then, volumes are deleted all the same. Without it all
         // else works, and who deletes tries again.
-        if let Err(error) = volumes.make_trash() {
+        if let Err(error) = volumes.ensure_trash() {
             tracing::warn!(%error, "there is no trash yet");
         }
         Ok(volumes)
@@ -81,48 +81,52 @@ impl Volumes {
     /// When the name is not one, there is no room, the volume was made for another claim, or the machine refuses:
     /// then nothing stays of a volume that was not there before.
     pub fn provision(&self, spec: &VolumeSpec) -> Result<PathBuf, VolumeError> {
-        let folder = self.folder(&spec.name)?;
-        let before = about::read(&folder);
-        if let Some(before) = &before
-            && (&before.namespace, &before.claim) != (&spec.namespace, &spec.claim)
+        let volume_dir = self.volume_dir(&spec.name)?;
+        let existing = record::read(&volume_dir);
+        if let Some(existing) = &existing
+            && (&existing.namespace, &existing.claim) != (&spec.namespace, &spec.claim)
         {
             return Err(VolumeError::Owned {
                 name: spec.name.clone(),
-                owner: format!("{}/{}", before.namespace, before.claim),
+                owner: format!("{}/{}", existing.namespace, existing.claim),
                 claim: format!("{}/{}", spec.namespace, spec.claim),
             });
         }
         self.check_total(spec)?;
-        let is_new = make_dir(&folder, 0o700)?;
-        let made = self.make(&folder, before.as_ref(), spec);
+        let is_new = ensure_dir(&volume_dir, 0o700)?;
+        let result = self.create(&volume_dir, existing.as_ref(), spec);
         // What was there before may have data, even if nothing is written down about it.
-        if made.is_err() && is_new {
-            image::remove_unfinished(&folder);
+        if result.is_err() && is_new {
+            image::remove_unfinished(&volume_dir);
         }
-        made
+        result
     }
 
-    fn make(
+    fn create(
         &self,
-        folder: &Path,
-        before: Option<&VolumeSpec>,
+        volume_dir: &Path,
+        existing: Option<&VolumeSpec>,
         spec: &VolumeSpec,
     ) -> Result<PathBuf, VolumeError> {
-        if before != Some(spec) {
-            about::write(folder, spec)?;
+        if existing != Some(spec) {
+            record::write(volume_dir, spec)?;
         }
         let data = match spec.backing {
             Backing::Directory => {
-                let data = make_data(folder)?;
+                let data = ensure_data_dir(volume_dir)?;
                 sync(&data)?;
                 data
             }
             Backing::Image => {
-                self.make_image(folder, spec)?;
-                if spec.is_device() { folder.join(image::IMAGE) } else { self.open_image(folder, spec)? }
+                self.create_image(volume_dir, spec)?;
+                if spec.is_device() {
+                    volume_dir.join(image::IMAGE)
+                } else {
+                    self.open_image(volume_dir, spec)?
+                }
             }
         };
-        sync(folder)?;
+        sync(volume_dir)?;
         sync(&self.dir)?;
         Ok(data)
     }
@@ -133,9 +137,9 @@ impl Volumes {
     ///
     /// When some of it could not be written.
     pub fn sync(&self, name: &str) -> Result<(), VolumeError> {
-        let folder = self.folder(name)?;
-        self.sync_image(&folder)?;
-        sync_file_system(&folder)
+        let volume_dir = self.volume_dir(name)?;
+        self.sync_image(&volume_dir)?;
+        sync_file_system(&volume_dir)
     }
 
     /// Where the volume's data is: an image is mounted for that.
@@ -145,14 +149,14 @@ impl Volumes {
     /// When there is no such volume: it is never made by looking for it. When it is a block device
     /// ([`Volumes::device`]), or its file system cannot be mounted.
     pub fn path(&self, name: &str) -> Result<PathBuf, VolumeError> {
-        let folder = self.folder(name)?;
-        if let Some(spec) = about::read(&folder).filter(|spec| spec.backing == Backing::Image) {
-            if spec.is_device() || !folder.join(image::IMAGE).is_file() {
-                return Err(VolumeError::Missing { name: name.to_owned(), path: folder.join(DATA) });
+        let volume_dir = self.volume_dir(name)?;
+        if let Some(spec) = record::read(&volume_dir).filter(|spec| spec.backing == Backing::Image) {
+            if spec.is_device() || !volume_dir.join(image::IMAGE).is_file() {
+                return Err(VolumeError::Missing { name: name.to_owned(), path: volume_dir.join(DATA) });
             }
-            return self.open_image(&folder, &spec);
+            return self.open_image(&volume_dir, &spec);
         }
-        let path = folder.join(DATA);
+        let path = volume_dir.join(DATA);
         match fs::symlink_metadata(&path) {
             Ok(metadata) if metadata.is_dir() => Ok(path),
             Ok(_) => Err(VolumeError::Missing { name: name.to_owned(), path }),
@@ -168,10 +172,10 @@ impl Volumes {
     /// # Errors
     ///
     /// As [`Volumes::path`].
-    pub fn place(&self, name: &str) -> Result<PathBuf, VolumeError> {
-        let folder = self.folder(name)?;
-        let image = folder.join(image::IMAGE);
-        let is_device = about::read(&folder).is_some_and(|spec| spec.is_device());
+    pub fn data_path(&self, name: &str) -> Result<PathBuf, VolumeError> {
+        let volume_dir = self.volume_dir(name)?;
+        let image = volume_dir.join(image::IMAGE);
+        let is_device = record::read(&volume_dir).is_some_and(|spec| spec.is_device());
         if is_device && image.is_file() { Ok(image) } else { self.path(name) }
     }
 
@@ -185,8 +189,8 @@ impl Volumes {
             .into_iter()
             .filter(|name| is_volume_name(name))
             .map(|name| {
-                let folder = self.dir.join(&name);
-                Volume { path: folder.join(DATA), spec: about::read(&folder), name }
+                let volume_dir = self.dir.join(&name);
+                Volume { path: volume_dir.join(DATA), spec: record::read(&volume_dir), name }
             })
             .collect();
         volumes.sort_by(|a, b| a.name.cmp(&b.name));
@@ -200,16 +204,16 @@ impl Volumes {
     ///
     /// When the name is not one.
     pub fn used(&self, name: &str) -> Result<Option<u64>, VolumeError> {
-        let folder = self.folder(name)?;
-        if folder.join(image::IMAGE).exists() {
-            return Ok(self.used_in_image(&folder));
+        let volume_dir = self.volume_dir(name)?;
+        if volume_dir.join(image::IMAGE).exists() {
+            return Ok(self.used_in_image(&volume_dir));
         }
-        Ok(Some(usage::of_tree(&folder.join(DATA))))
+        Ok(Some(usage::tree_bytes(&volume_dir.join(DATA))))
     }
 
     /// The bytes that a volume in the trash takes on disk.
-    pub fn used_in_trash(&self, trashed: &Trashed) -> u64 {
-        usage::of_tree(&trashed.folder)
+    pub fn used_in_trash(&self, trashed: &TrashedVolume) -> u64 {
+        usage::tree_bytes(&trashed.dir)
     }
 
     /// Writes down anew whose the volume is: one that nobody's objects know is adopted by a claim.
@@ -218,15 +222,15 @@ impl Volumes {
     ///
     /// When there is no such volume, or the file system refuses.
     pub fn reassign(&self, spec: &VolumeSpec) -> Result<(), VolumeError> {
-        let folder = self.folder(&spec.name)?;
-        if !folder.is_dir() {
-            return Err(VolumeError::Missing { name: spec.name.clone(), path: folder });
+        let volume_dir = self.volume_dir(&spec.name)?;
+        if !volume_dir.is_dir() {
+            return Err(VolumeError::Missing { name: spec.name.clone(), path: volume_dir });
         }
-        if about::read(&folder).as_ref() == Some(spec) {
+        if record::read(&volume_dir).as_ref() == Some(spec) {
             // A full disk would refuse to write the same again.
             return Ok(());
         }
-        about::write(&folder, spec)
+        record::write(&volume_dir, spec)
     }
 
     /// Whether the file system could ever hold so much, where it has to: the size of a folder is only written down, and
@@ -241,8 +245,9 @@ impl Volumes {
 
     /// The bytes that images of volumes take on disk: whatever is in them, nobody else has any of it.
     pub fn allocated(&self) -> u64 {
-        let folders = fs::read_dir(&self.dir).into_iter().flatten().flatten();
-        let images = folders.filter_map(|folder| fs::metadata(folder.path().join(image::IMAGE)).ok());
+        let volume_dirs = fs::read_dir(&self.dir).into_iter().flatten().flatten();
+        let images =
+            volume_dirs.filter_map(|volume_dir| fs::metadata(volume_dir.path().join(image::IMAGE)).ok());
         images.map(|image| image.blocks() * 512).sum()
     }
 
@@ -256,7 +261,7 @@ impl Volumes {
         Ok(Space { total: stat.f_blocks * stat.f_frsize, available: stat.f_bavail * stat.f_frsize })
     }
 
-    pub(crate) fn folder(&self, name: &str) -> Result<PathBuf, VolumeError> {
+    pub(crate) fn volume_dir(&self, name: &str) -> Result<PathBuf, VolumeError> {
         if is_volume_name(name) {
             Ok(self.dir.join(name))
         } else {
@@ -268,10 +273,10 @@ impl Volumes {
 /// A DNS subdomain as object names are (RFC 1123): it has no `/` and begins with a letter or digit, so it
 /// leads nowhere else.
 pub(crate) fn is_volume_name(name: &str) -> bool {
-    let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
+    let is_alphanumeric = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     name.len() <= NAME_MAX
-        && name.bytes().next().is_some_and(plain)
-        && name.bytes().all(|byte| plain(byte) || byte == b'-' || byte == b'.')
+        && name.bytes().next().is_some_and(is_alphanumeric)
+        && name.bytes().all(|byte| is_alphanumeric(byte) || byte == b'-' || byte == b'.')
 }
 
 #[cfg(test)]
@@ -301,7 +306,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_volume_is_a_folder_that_only_its_containers_reach() {
+    fn data_dir_is_world_writable_under_private_parents() {
         let (dir, volumes) = open();
         let data = volumes.provision(&spec("pvc-1")).unwrap();
         assert_eq!(data, dir.path().canonicalize().unwrap().join("volumes/pvc-1/data"));
@@ -328,7 +333,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_volume_of_another_claim_is_not_given_away() {
+    fn provisioning_for_another_pvc_is_rejected() {
         let (_dir, volumes) = open();
         volumes.provision(&spec("pvc-1")).unwrap();
         let other = VolumeSpec { claim: "data-postgres-1".into(), ..spec("pvc-1") };
@@ -340,7 +345,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_volume_that_is_given_to_another_claim_by_name_is_that_one_s() {
+    fn reassigned_volume_belongs_to_new_pvc() {
         let (_dir, volumes) = open();
         let data = volumes.provision(&spec("pvc-1")).unwrap();
         let other = VolumeSpec { claim: "data-postgres-1".into(), ..spec("pvc-1") };
@@ -355,12 +360,12 @@ pub(crate) mod tests {
         let first = VolumeSpec { namespace: "a".into(), claim: "b-data".into(), ..spec("pvc-1") };
         let second = VolumeSpec { namespace: "a-b".into(), claim: "data".into(), ..spec("pvc-1") };
         volumes.provision(&first).unwrap();
-        let refusal = volumes.provision(&second).unwrap_err().to_string();
-        assert!(refusal.contains("of PVC a/b-data and cannot be provisioned for a-b/data"), "{refusal}");
+        let message = volumes.provision(&second).unwrap_err().to_string();
+        assert!(message.contains("of PVC a/b-data and cannot be provisioned for a-b/data"), "{message}");
     }
 
     #[test]
-    fn names_that_would_lead_elsewhere_are_refused() {
+    fn unsafe_names_are_rejected() {
         let (_dir, volumes) = open();
         for name in
             ["", ".", "..", "../etc", "a/b", "/etc", ".trash", "-a", "A", "a\0b", "a b", &"a".repeat(254)]
@@ -371,26 +376,26 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn more_than_the_file_system_holds_is_refused_where_the_size_is_enforced() {
+    fn only_images_must_fit_the_file_system() {
         let (_dir, volumes) = open();
         let huge = VolumeSpec { capacity_bytes: 1 << 60, backing: Backing::Image, ..spec("pvc-1") };
-        let refusal = volumes.provision(&huge).unwrap_err().to_string();
-        assert!(refusal.contains("is to hold 1073741824Gi"), "{refusal}");
-        let total = in_gib(volumes.space().unwrap().total);
-        assert!(refusal.contains(&format!("has only {total}")), "{refusal}");
+        let message = volumes.provision(&huge).unwrap_err().to_string();
+        assert!(message.contains("is to hold 1073741824Gi"), "{message}");
+        let total = format_gib(volumes.space().unwrap().total);
+        assert!(message.contains(&format!("has only {total}")), "{message}");
         assert_eq!(volumes.list().unwrap(), [], "nothing was made");
         volumes.provision(&VolumeSpec { backing: Backing::Directory, ..huge }).unwrap();
         volumes.grow("pvc-1", 1 << 61).unwrap();
     }
 
     #[test]
-    fn sizes_are_told_in_gi_with_a_tenth() {
-        let sizes = [0, 1 << 30, 3 << 29, 105_688_743_936, u64::MAX].map(in_gib);
+    fn sizes_are_formatted_in_gi_with_one_decimal() {
+        let sizes = [0, 1 << 30, 3 << 29, 105_688_743_936, u64::MAX].map(format_gib);
         assert_eq!(sizes, ["0Gi", "1Gi", "1.5Gi", "98.4Gi", "17179869183.9Gi"]);
     }
 
     #[test]
-    fn a_missing_volume_is_not_made_by_looking_for_it() {
+    fn lookup_does_not_create_missing_volume() {
         let (_dir, volumes) = open();
         let missing = volumes.path("pvc-9").unwrap_err().to_string();
         assert!(missing.starts_with("volume pvc-9 has no folder "), "{missing}");
@@ -398,7 +403,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_volume_whose_making_was_cut_short_is_finished() {
+    fn interrupted_provisioning_is_completed() {
         let (dir, volumes) = open();
         fs::create_dir(dir.path().join("volumes/pvc-1")).unwrap();
         let data = volumes.provision(&spec("pvc-1")).unwrap();

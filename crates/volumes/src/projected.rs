@@ -10,7 +10,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::{Component, Path, PathBuf};
 
-use crate::empty_dir::make_folder;
+use crate::empty_dir::create_world_writable_dir;
 use crate::error::VolumeError;
 use crate::fs_group::{FsGroupChangePolicy, apply_fs_group};
 use crate::teardown::tear_down;
@@ -40,10 +40,10 @@ pub struct ProjectedFile {
 ///
 /// When the folder cannot be made or mounted on.
 pub fn set_up_projected(path: &Path, medium: Medium) -> Result<(), VolumeError> {
-    make_folder(path)?;
+    create_world_writable_dir(path)?;
     if medium == Medium::Memory {
-        let real = path.canonicalize().map_err(VolumeError::io("look at", path))?;
-        mounts::mount_tmpfs(&real, None)?;
+        let canonical = path.canonicalize().map_err(VolumeError::io("look at", path))?;
+        mounts::mount_tmpfs(&canonical, None)?;
     }
     Ok(())
 }
@@ -61,23 +61,23 @@ pub fn write_projected(
     fs_group: Option<u32>,
 ) -> Result<bool, VolumeError> {
     let files = validated(files)?;
-    let before = read_link(&volume.join(DATA))?.filter(|target| is_timed_folder(target));
-    if let Some(before) = &before
-        && holds(&volume.join(before), &files, fs_group).unwrap_or(false)
+    let old_dir = read_link(&volume.join(DATA))?.filter(|target| is_timestamp_dir(target));
+    if let Some(old_dir) = &old_dir
+        && is_up_to_date(&volume.join(old_dir), &files, fs_group).unwrap_or(false)
     {
-        show(volume, &files)?;
+        create_visible_links(volume, &files)?;
         return Ok(false);
     }
-    let fresh = new_folder(volume)?;
-    if let Err(error) = fill(volume, &fresh, &files, fs_group) {
+    let new_dir = new_timestamp_dir(volume)?;
+    if let Err(error) = write_payload(volume, &new_dir, &files, fs_group) {
         // What is left of the attempt is of no use to anybody.
-        let _ = tear_down(&fresh);
+        let _ = tear_down(&new_dir);
         return Err(error);
     }
-    show(volume, &files)?;
-    hide_others(volume, &files)?;
-    if let Some(before) = before {
-        tear_down(&volume.join(before))?;
+    create_visible_links(volume, &files)?;
+    remove_stale_links(volume, &files)?;
+    if let Some(old_dir) = old_dir {
+        tear_down(&volume.join(old_dir))?;
     }
     Ok(true)
 }
@@ -88,20 +88,20 @@ type Files<'a> = BTreeMap<&'a str, &'a ProjectedFile>;
 fn validated(files: &[ProjectedFile]) -> Result<Files<'_>, VolumeError> {
     let mut by_path = Files::new();
     for file in files {
-        let refused = |why| VolumeError::ProjectedPath { path: file.path.clone(), why };
-        if let Some(why) = path_fault(&file.path) {
-            return Err(refused(why));
+        let invalid = |reason| VolumeError::ProjectedPath { path: file.path.clone(), reason };
+        if let Some(reason) = path_error(&file.path) {
+            return Err(invalid(reason));
         }
         if by_path.insert(&file.path, file).is_some() {
-            return Err(refused("is there twice"));
+            return Err(invalid("is there twice"));
         }
     }
     for path in by_path.keys() {
-        let mut folders = path.match_indices('/').map(|(end, _)| &path[..end]);
-        if let Some(folder) = folders.find(|folder| by_path.contains_key(folder)) {
+        let mut parents = path.match_indices('/').map(|(end, _)| &path[..end]);
+        if let Some(dir) = parents.find(|dir| by_path.contains_key(dir)) {
             return Err(VolumeError::ProjectedPath {
-                path: folder.to_owned(),
-                why: "is a file and also a folder of another file",
+                path: dir.to_owned(),
+                reason: "is a file and also a folder of another file",
             });
         }
     }
@@ -109,7 +109,7 @@ fn validated(files: &[ProjectedFile]) -> Result<Files<'_>, VolumeError> {
 }
 
 /// As upstream's validatePath, and no empty or `.` parts, which upstream cleans away.
-fn path_fault(path: &str) -> Option<&'static str> {
+fn path_error(path: &str) -> Option<&'static str> {
     if path.is_empty() {
         Some("is empty")
     } else if path.starts_with('/') {
@@ -130,18 +130,18 @@ fn path_fault(path: &str) -> Option<&'static str> {
 }
 
 /// Whether the folder holds just these files. An error means no.
-fn holds(folder: &Path, files: &Files<'_>, fs_group: Option<u32>) -> io::Result<bool> {
-    let mut found = 0;
-    let mut waiting = vec![folder.to_owned()];
-    while let Some(here) = waiting.pop() {
-        for entry in fs::read_dir(here)? {
+fn is_up_to_date(dir: &Path, files: &Files<'_>, fs_group: Option<u32>) -> io::Result<bool> {
+    let mut matched = 0;
+    let mut pending = vec![dir.to_owned()];
+    while let Some(current) = pending.pop() {
+        for entry in fs::read_dir(current)? {
             let path = entry?.path();
             let metadata = fs::symlink_metadata(&path)?;
             if metadata.is_dir() {
-                waiting.push(path);
+                pending.push(path);
                 continue;
             }
-            let relative = path.strip_prefix(folder).ok().and_then(Path::to_str);
+            let relative = path.strip_prefix(dir).ok().and_then(Path::to_str);
             let Some(file) = relative.and_then(|relative| files.get(relative)) else { return Ok(false) };
             // A group adds bits to the mode; without one the mode is the file's own.
             let mode = metadata.permissions().mode() & 0o777;
@@ -151,14 +151,14 @@ fn holds(folder: &Path, files: &Files<'_>, fs_group: Option<u32>) -> io::Result<
             if !metadata.is_file() || !is_same || fs::read(&path)? != file.bytes {
                 return Ok(false);
             }
-            found += 1;
+            matched += 1;
         }
     }
-    Ok(found == files.len())
+    Ok(matched == files.len())
 }
 
 /// A folder that is named after the time, as upstream's: `..2006_01_02_15_04_05.<nanoseconds>`.
-fn new_folder(volume: &Path) -> Result<PathBuf, VolumeError> {
+fn new_timestamp_dir(volume: &Path) -> Result<PathBuf, VolumeError> {
     loop {
         let name = jiff::Timestamp::now().strftime("..%Y_%m_%d_%H_%M_%S.%N").to_string();
         let path = volume.join(name);
@@ -174,16 +174,21 @@ fn new_folder(volume: &Path) -> Result<PathBuf, VolumeError> {
 }
 
 /// Whether `..data` leads to a folder of ours, and not wherever somebody made it lead.
-fn is_timed_folder(target: &Path) -> bool {
+fn is_timestamp_dir(target: &Path) -> bool {
     let mut parts = target.components();
     matches!(parts.next(), Some(Component::Normal(name)) if name.as_encoded_bytes().starts_with(b".."))
         && parts.next().is_none()
 }
 
 /// Writes the files into the folder, and makes the folder the volume's data.
-fn fill(volume: &Path, fresh: &Path, files: &Files<'_>, fs_group: Option<u32>) -> Result<(), VolumeError> {
+fn write_payload(
+    volume: &Path,
+    new_dir: &Path,
+    files: &Files<'_>,
+    fs_group: Option<u32>,
+) -> Result<(), VolumeError> {
     for (path, file) in files {
-        let path = fresh.join(path);
+        let path = new_dir.join(path);
         if let Some(parent) = path.parent() {
             fs::create_dir_all(parent).map_err(VolumeError::io("make", parent))?;
         }
@@ -194,9 +199,9 @@ fn fill(volume: &Path, fresh: &Path, files: &Files<'_>, fs_group: Option<u32>) -
         }
     }
     if let Some(gid) = fs_group {
-        apply_fs_group(fresh, gid, FsGroupChangePolicy::Always, true)?;
+        apply_fs_group(new_dir, gid, FsGroupChangePolicy::Always, true)?;
     }
-    let name = fresh.file_name().unwrap_or_default();
+    let name = new_dir.file_name().unwrap_or_default();
     let link = volume.join(DATA_NEW);
     remove_file(&link)?;
     symlink(name, &link).map_err(VolumeError::io("make", &link))?;
@@ -204,7 +209,7 @@ fn fill(volume: &Path, fresh: &Path, files: &Files<'_>, fs_group: Option<u32>) -
 }
 
 /// Links to what is new at the top of the volume.
-fn show(volume: &Path, files: &Files<'_>) -> Result<(), VolumeError> {
+fn create_visible_links(volume: &Path, files: &Files<'_>) -> Result<(), VolumeError> {
     for name in top_names(files) {
         let link = volume.join(name);
         let target = Path::new(DATA).join(name);
@@ -216,14 +221,14 @@ fn show(volume: &Path, files: &Files<'_>) -> Result<(), VolumeError> {
 }
 
 /// Removes the links to what is no longer there.
-fn hide_others(volume: &Path, files: &Files<'_>) -> Result<(), VolumeError> {
+fn remove_stale_links(volume: &Path, files: &Files<'_>) -> Result<(), VolumeError> {
     let entries = fs::read_dir(volume).map_err(VolumeError::io("read", volume))?;
     for entry in entries {
         let path = entry.map_err(VolumeError::io("read", volume))?.path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let shown = top_names(files).any(|shown| shown == name);
-        let ours = read_link(&path)?.is_some_and(|target| target.starts_with(DATA));
-        if ours && !shown {
+        let visible = top_names(files).any(|visible| visible == name);
+        let is_managed = read_link(&path)?.is_some_and(|target| target.starts_with(DATA));
+        if is_managed && !visible {
             remove_file(&path)?;
         }
     }

@@ -22,7 +22,7 @@ pub fn tear_down(path: &Path) -> Result<(), VolumeError> {
         return Err(VolumeError::Name { name: path.display().to_string() });
     };
     match File::open(parent) {
-        Ok(folder) => tree::remove_unmounting(folder.as_fd(), name, path),
+        Ok(dir) => tree::remove_unmounting(dir.as_fd(), name, path),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(VolumeError::io("open", parent)(error)),
     }

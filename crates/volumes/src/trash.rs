@@ -13,10 +13,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rustix::fs::{CWD, FlockOperation, RenameFlags, flock, renameat_with};
 use rustix::io::Errno;
 
-use crate::about::{self, VolumeSpec};
 use crate::error::VolumeError;
-use crate::files::{entries, make_dir, sync};
+use crate::files::{ensure_dir, entries, sync};
 use crate::persistent::{Volumes, is_volume_name};
+use crate::record::{self, VolumeSpec};
 use crate::tree;
 
 /// No volume has this name: names begin with a letter or digit. Within the folder, so that moving there is a
@@ -25,13 +25,13 @@ const TRASH: &str = ".trash";
 
 /// A deleted volume that still has its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trashed {
+pub struct TrashedVolume {
     /// The name that it had.
     pub name: String,
     /// When it was deleted.
-    pub since: SystemTime,
+    pub deleted_at: SystemTime,
     /// Its folder.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// What was written down about it, if it can be read.
     pub spec: Option<VolumeSpec>,
 }
@@ -45,17 +45,17 @@ impl Volumes {
     ///
     /// When the name is not one, somebody still uses what is mounted of it, or the file system refuses.
     pub fn delete(&self, name: &str, now: SystemTime) -> Result<bool, VolumeError> {
-        let folder = self.folder(name)?;
-        self.close_image(name, &folder)?;
-        let trash = self.make_trash()?;
+        let directory = self.volume_dir(name)?;
+        self.close_image(name, &directory)?;
+        let trash = self.ensure_trash()?;
         let seconds = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let mut target = trash.join(format!("{name}@{seconds}"));
-        for again in 1.. {
-            match move_to(&folder, &target) {
+        for attempt in 1.. {
+            match rename_no_replace(&directory, &target) {
                 Ok(()) => break,
                 Err(Errno::NOENT) => return Ok(false),
-                Err(Errno::EXIST) => target = trash.join(format!("{name}@{seconds}.{again}")),
-                Err(errno) => return Err(VolumeError::io("move to the trash", &folder)(errno)),
+                Err(Errno::EXIST) => target = trash.join(format!("{name}@{seconds}.{attempt}")),
+                Err(errno) => return Err(VolumeError::io("move to the trash", &directory)(errno)),
             }
         }
         sync(&trash)?;
@@ -68,20 +68,25 @@ impl Volumes {
     /// # Errors
     ///
     /// When the trash cannot be read.
-    pub fn trash(&self) -> Result<Vec<Trashed>, VolumeError> {
+    pub fn trash(&self) -> Result<Vec<TrashedVolume>, VolumeError> {
         let trash = self.trash_dir();
         if !trash.exists() {
             return Ok(Vec::new());
         }
-        let mut all: Vec<Trashed> = entries(&trash)?
+        let mut all: Vec<TrashedVolume> = entries(&trash)?
             .into_iter()
             .filter_map(|entry| {
-                let (name, since) = parse(&entry)?;
-                let folder = trash.join(&entry);
-                Some(Trashed { name: name.to_owned(), since, spec: about::read(&folder), folder })
+                let (name, deleted_at) = parse(&entry)?;
+                let directory = trash.join(&entry);
+                Some(TrashedVolume {
+                    name: name.to_owned(),
+                    deleted_at,
+                    spec: record::read(&directory),
+                    dir: directory,
+                })
             })
             .collect();
-        all.sort_by(|a, b| (&a.name, a.since, &a.folder).cmp(&(&b.name, b.since, &b.folder)));
+        all.sort_by(|a, b| (&a.name, a.deleted_at, &a.dir).cmp(&(&b.name, b.deleted_at, &b.dir)));
         Ok(all)
     }
 
@@ -92,35 +97,35 @@ impl Volumes {
     ///
     /// When none of that name is in the trash, another volume has the name now, or the file system refuses.
     pub fn undelete(&self, name: &str) -> Result<(), VolumeError> {
-        let folder = self.folder(name)?;
+        let directory = self.volume_dir(name)?;
         let _lock = self.lock_trash()?;
         let last = self.trash()?.into_iter().rfind(|trashed| trashed.name == name);
         let Some(trashed) = last else {
             return Err(VolumeError::NotInTrash { name: name.to_owned() });
         };
-        match move_to(&trashed.folder, &folder) {
+        match rename_no_replace(&trashed.dir, &directory) {
             Ok(()) => {}
             Err(Errno::EXIST) => return Err(VolumeError::NameTaken { name: name.to_owned() }),
-            Err(errno) => return Err(VolumeError::io("take out of the trash", &trashed.folder)(errno)),
+            Err(errno) => return Err(VolumeError::io("take out of the trash", &trashed.dir)(errno)),
         }
         sync(&self.dir)?;
         sync(&self.trash_dir())
     }
 
-    /// Removes for good what has been in the trash for `keep` or longer, and lists it. What cannot be removed
+    /// Removes for good what has been in the trash for `retention` or longer, and lists it. What cannot be removed
     /// stays, with a word in the log.
     ///
     /// # Errors
     ///
     /// When the trash cannot be read.
-    pub fn empty_trash(&self, now: SystemTime, keep: Duration) -> Result<Vec<String>, VolumeError> {
+    pub fn empty_trash(&self, now: SystemTime, retention: Duration) -> Result<Vec<String>, VolumeError> {
         let trash = self.trash_dir();
-        let Some(folder) = self.lock_trash()? else { return Ok(Vec::new()) };
+        let Some(directory) = self.lock_trash()? else { return Ok(Vec::new()) };
         let mut removed = Vec::new();
         for name in entries(&trash)? {
-            let Some((_, since)) = parse(&name) else { continue };
-            if now.duration_since(since).is_ok_and(|age| age >= keep) {
-                match tree::reclaim(folder.as_fd(), name.as_ref(), &trash.join(&name)) {
+            let Some((_, deleted_at)) = parse(&name) else { continue };
+            if now.duration_since(deleted_at).is_ok_and(|age| age >= retention) {
+                match tree::reclaim(directory.as_fd(), name.as_ref(), &trash.join(&name)) {
                     Ok(()) => removed.push(name),
                     Err(error) => tracing::warn!(%error, "a deleted volume stays in the trash"),
                 }
@@ -135,14 +140,14 @@ impl Volumes {
     /// # Errors
     ///
     /// When it is not there any more, or the file system refuses.
-    pub fn remove_trashed(&self, trashed: &Trashed) -> Result<(), VolumeError> {
+    pub fn remove_trashed(&self, trashed: &TrashedVolume) -> Result<(), VolumeError> {
         let missing = || VolumeError::NotInTrash { name: trashed.name.clone() };
-        let folder = self.lock_trash()?.ok_or_else(missing)?;
+        let directory = self.lock_trash()?.ok_or_else(missing)?;
         // Somebody may have restored it meanwhile.
         if !self.trash()?.contains(trashed) {
             return Err(missing());
         }
-        tree::reclaim(folder.as_fd(), trashed.folder.file_name().unwrap_or_default(), &trashed.folder)
+        tree::reclaim(directory.as_fd(), trashed.dir.file_name().unwrap_or_default(), &trashed.dir)
     }
 
     /// Removes a snapshot for good, without a rest in the trash: for those that were only taken to be read.
@@ -155,18 +160,18 @@ impl Volumes {
             return Err(VolumeError::NotSnapshot { name: name.to_owned() });
         }
         self.delete(name, SystemTime::now())?;
-        let Some(folder) = self.lock_trash()? else { return Ok(()) };
+        let Some(directory) = self.lock_trash()? else { return Ok(()) };
         for trashed in self.trash()?.into_iter().filter(|trashed| trashed.name == name) {
-            let entry = trashed.folder.file_name().unwrap_or_default();
-            tree::reclaim(folder.as_fd(), entry, &trashed.folder)?;
+            let entry = trashed.dir.file_name().unwrap_or_default();
+            tree::reclaim(directory.as_fd(), entry, &trashed.dir)?;
         }
         Ok(())
     }
 
     /// The folder of the trash, which is made if it is missing.
-    pub(crate) fn make_trash(&self) -> Result<PathBuf, VolumeError> {
+    pub(crate) fn ensure_trash(&self) -> Result<PathBuf, VolumeError> {
         let trash = self.trash_dir();
-        make_dir(&trash, 0o700)?;
+        ensure_dir(&trash, 0o700)?;
         Ok(trash)
     }
 
@@ -177,18 +182,18 @@ impl Volumes {
     /// The trash, if there is one, for nobody else to change until it is closed.
     fn lock_trash(&self) -> Result<Option<File>, VolumeError> {
         let trash = self.trash_dir();
-        let folder = match File::open(&trash) {
-            Ok(folder) => folder,
+        let directory = match File::open(&trash) {
+            Ok(directory) => directory,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(VolumeError::io("open", &trash)(error)),
         };
-        flock(&folder, FlockOperation::LockExclusive).map_err(VolumeError::io("lock", &trash))?;
-        Ok(Some(folder))
+        flock(&directory, FlockOperation::LockExclusive).map_err(VolumeError::io("lock", &trash))?;
+        Ok(Some(directory))
     }
 }
 
 /// Renames, and never over something.
-fn move_to(from: &Path, to: &Path) -> Result<(), Errno> {
+fn rename_no_replace(from: &Path, to: &Path) -> Result<(), Errno> {
     renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE)
 }
 
@@ -196,8 +201,8 @@ fn move_to(from: &Path, to: &Path) -> Result<(), Errno> {
 fn parse(entry: &str) -> Option<(&str, SystemTime)> {
     let (name, stamp) = entry.rsplit_once('@')?;
     let seconds = stamp.split('.').next()?.parse().ok()?;
-    let since = UNIX_EPOCH.checked_add(Duration::from_secs(seconds))?;
-    is_volume_name(name).then_some((name, since))
+    let deleted_at = UNIX_EPOCH.checked_add(Duration::from_secs(seconds))?;
+    is_volume_name(name).then_some((name, deleted_at))
 }
 
 #[cfg(test)]
@@ -214,11 +219,11 @@ mod tests {
     }
 
     #[test]
-    fn only_a_snapshot_goes_without_a_rest_in_the_trash() {
+    fn only_snapshots_can_bypass_trash() {
         let (dir, volumes) = open();
         volumes.provision(&spec("pvc-1")).unwrap();
-        let snapshot = Some(crate::SnapshotOf { volume: "pvc-1".into(), taken_at: 0 });
-        volumes.copy(&VolumeSpec { snapshot, ..spec("snapshot-1") }, "pvc-1", &crate::Nobody).unwrap();
+        let snapshot = Some(crate::SnapshotSource { volume: "pvc-1".into(), taken_at: 0 });
+        volumes.copy(&VolumeSpec { snapshot, ..spec("snapshot-1") }, "pvc-1", &crate::NoWriters).unwrap();
         assert!(volumes.discard_snapshot("pvc-1").unwrap_err().to_string().contains("is no snapshot"));
         volumes.discard_snapshot("snapshot-1").unwrap();
         assert_eq!(volumes.list().unwrap().len(), 1);
@@ -227,22 +232,22 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_volume_rests_in_the_trash_for_a_day() {
+    fn deleted_volume_stays_in_trash_for_a_day() {
         let (dir, volumes) = open();
         let data = volumes.provision(&spec("pvc-1")).unwrap();
         fs::write(data.join("row"), "1").unwrap();
         assert!(volumes.delete("pvc-1", at(1000)).unwrap());
         assert!(!volumes.delete("pvc-1", at(1000)).unwrap(), "only once");
         assert_eq!(volumes.list().unwrap(), []);
-        let resting = dir.path().join("volumes/.trash/pvc-1@1000/data/row");
+        let trashed = dir.path().join("volumes/.trash/pvc-1@1000/data/row");
         assert_eq!(volumes.empty_trash(at(1000) + DAY - Duration::from_secs(1), DAY).unwrap(), [""; 0]);
-        assert_eq!(fs::read_to_string(&resting).unwrap(), "1");
+        assert_eq!(fs::read_to_string(&trashed).unwrap(), "1");
         assert_eq!(volumes.empty_trash(at(1000) + DAY, DAY).unwrap(), ["pvc-1@1000"]);
-        assert!(!resting.exists());
+        assert!(!trashed.exists());
     }
 
     #[test]
-    fn two_volumes_of_one_name_rest_side_by_side() {
+    fn trash_holds_several_volumes_with_same_name() {
         let (_dir, volumes) = open();
         for _ in 0..3 {
             volumes.provision(&spec("pvc-1")).unwrap();
@@ -255,18 +260,18 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_trashed_is_not_removed_from_the_trash() {
+    fn unrelated_entries_in_trash_are_kept() {
         let (dir, volumes) = open();
         volumes.provision(&spec("pvc-1")).unwrap();
         volumes.delete("pvc-1", at(5)).unwrap();
-        let mine = dir.path().join("volumes/.trash/kept-by-hand");
-        fs::create_dir(&mine).unwrap();
+        let unrelated = dir.path().join("volumes/.trash/kept-by-hand");
+        fs::create_dir(&unrelated).unwrap();
         volumes.empty_trash(at(u32::MAX.into()), Duration::ZERO).unwrap();
-        assert!(mine.exists());
+        assert!(unrelated.exists());
     }
 
     #[test]
-    fn names_that_would_lead_elsewhere_are_neither_deleted_nor_brought_back() {
+    fn delete_and_undelete_reject_unsafe_names() {
         let (_dir, volumes) = open();
         for name in ["", "..", "../etc", "/etc", ".trash", "pvc-1@5"] {
             assert!(matches!(volumes.delete(name, at(0)), Err(VolumeError::Name { .. })), "{name:?}");
@@ -275,25 +280,25 @@ mod tests {
     }
 
     #[test]
-    fn the_last_of_a_name_comes_back_with_its_data() {
+    fn undelete_restores_most_recent_volume() {
         let (_dir, volumes) = open();
         for row in ["first", "second"] {
             let data = volumes.provision(&spec("pvc-1")).unwrap();
             fs::write(data.join("row"), row).unwrap();
             volumes.delete("pvc-1", at(5)).unwrap();
         }
-        let resting = volumes.trash().unwrap();
-        assert_eq!(resting.len(), 2);
-        assert_eq!((resting[0].since, resting[0].spec.clone()), (at(5), Some(spec("pvc-1"))));
+        let trashed = volumes.trash().unwrap();
+        assert_eq!(trashed.len(), 2);
+        assert_eq!((trashed[0].deleted_at, trashed[0].spec.clone()), (at(5), Some(spec("pvc-1"))));
         volumes.undelete("pvc-1").unwrap();
         assert_eq!(fs::read_to_string(volumes.path("pvc-1").unwrap().join("row")).unwrap(), "second");
-        let refusal = volumes.undelete("pvc-1").unwrap_err().to_string();
-        assert!(refusal.starts_with("volume pvc-1 exists"), "{refusal}");
+        let message = volumes.undelete("pvc-1").unwrap_err().to_string();
+        assert!(message.starts_with("volume pvc-1 exists"), "{message}");
         assert_eq!(volumes.trash().unwrap().len(), 1, "the other one rests on");
     }
 
     #[test]
-    fn only_what_was_named_is_removed_before_its_time() {
+    fn remove_trashed_removes_only_that_entry() {
         let (_dir, volumes) = open();
         for name in ["pvc-1", "pvc-1", "pvc-2"] {
             volumes.provision(&spec(name)).unwrap();
@@ -303,35 +308,35 @@ mod tests {
         volumes.remove_trashed(&all[0]).unwrap();
         assert_eq!(volumes.trash().unwrap(), all[1..]);
         volumes.undelete("pvc-1").unwrap();
-        let refusal = volumes.remove_trashed(&all[1]).unwrap_err().to_string();
-        assert!(refusal.starts_with("volume pvc-1 is not in the trash"), "{refusal}");
+        let message = volumes.remove_trashed(&all[1]).unwrap_err().to_string();
+        assert!(message.starts_with("volume pvc-1 is not in the trash"), "{message}");
         assert!(volumes.path("pvc-1").is_ok());
     }
 
     #[test]
-    fn what_is_not_in_the_trash_cannot_come_back() {
+    fn undelete_fails_if_not_in_trash() {
         let (_dir, volumes) = open();
-        let refusal = volumes.undelete("pvc-1").unwrap_err().to_string();
-        assert!(refusal.starts_with("volume pvc-1 is not in the trash"), "{refusal}");
+        let message = volumes.undelete("pvc-1").unwrap_err().to_string();
+        assert!(message.starts_with("volume pvc-1 is not in the trash"), "{message}");
     }
 
     #[test]
-    fn nobody_empties_the_trash_while_something_is_taken_out() {
+    fn empty_trash_waits_for_concurrent_undelete() {
         let (_dir, volumes) = open();
         volumes.provision(&spec("pvc-1")).unwrap();
         volumes.delete("pvc-1", at(5)).unwrap();
-        let held = volumes.lock_trash().unwrap();
-        let (told, done) = std::sync::mpsc::channel();
+        let guard = volumes.lock_trash().unwrap();
+        let (sender, done) = std::sync::mpsc::channel();
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 let removed = volumes.empty_trash(at(6), Duration::ZERO).unwrap();
-                told.send(removed).unwrap();
+                sender.send(removed).unwrap();
             });
             // As `undelete` does, with the lock held.
-            let resting = volumes.trash().unwrap().remove(0);
-            move_to(&resting.folder, &volumes.folder("pvc-1").unwrap()).unwrap();
+            let trashed = volumes.trash().unwrap().remove(0);
+            rename_no_replace(&trashed.dir, &volumes.volume_dir("pvc-1").unwrap()).unwrap();
             assert!(done.try_recv().is_err(), "it waits for the lock");
-            drop(held);
+            drop(guard);
             assert_eq!(done.recv().unwrap(), [""; 0], "what was given back is not removed");
         });
         assert!(volumes.path("pvc-1").is_ok());

@@ -17,14 +17,14 @@ use crate::error::VolumeError;
 
 /// A folder deeper than this is moved up to the top before it is emptied: descriptors and stack are finite,
 /// the depth of what a container makes is not.
-const DEPTH_MAX: usize = 64;
+const MAX_DEPTH: usize = 64;
 /// Entries that are read before they are removed.
-const BATCH: usize = 1024;
+const BATCH_SIZE: usize = 1024;
 
-/// Opens what is below `folder`; `Errno::XDEV` for a mount.
-pub(crate) fn open_below(folder: BorrowedFd<'_>, name: impl Arg, flags: OFlags) -> Result<OwnedFd, Errno> {
+/// Opens what is below `dir_fd`; `Errno::XDEV` for a mount.
+pub(crate) fn open_beneath(dir_fd: BorrowedFd<'_>, name: impl Arg, flags: OFlags) -> Result<OwnedFd, Errno> {
     openat2(
-        folder,
+        dir_fd,
         name,
         flags | OFlags::NOFOLLOW | OFlags::CLOEXEC,
         Mode::empty(),
@@ -32,10 +32,10 @@ pub(crate) fn open_below(folder: BorrowedFd<'_>, name: impl Arg, flags: OFlags) 
     )
 }
 
-/// Opens the folder below `folder`; `Errno::NOTDIR` or `Errno::LOOP` for anything else.
-pub(crate) fn open_folder(folder: BorrowedFd<'_>, name: impl Arg) -> Result<OwnedFd, Errno> {
+/// Opens the folder below `dir_fd`; `Errno::NOTDIR` or `Errno::LOOP` for anything else.
+pub(crate) fn open_dir(dir_fd: BorrowedFd<'_>, name: impl Arg) -> Result<OwnedFd, Errno> {
     openat2(
-        folder,
+        dir_fd,
         name,
         OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC,
         Mode::empty(),
@@ -44,9 +44,9 @@ pub(crate) fn open_folder(folder: BorrowedFd<'_>, name: impl Arg) -> Result<Owne
 }
 
 /// Some of the names in the folder, at most `limit`.
-pub(crate) fn names(folder: BorrowedFd<'_>, limit: usize) -> Result<Vec<CString>, Errno> {
+pub(crate) fn names(dir_fd: BorrowedFd<'_>, limit: usize) -> Result<Vec<CString>, Errno> {
     let mut names = Vec::new();
-    for entry in Dir::read_from(folder)? {
+    for entry in Dir::read_from(dir_fd)? {
         let entry = entry?;
         let name = entry.file_name();
         if !matches!(name.to_bytes(), b"." | b"..") {
@@ -59,33 +59,33 @@ pub(crate) fn names(folder: BorrowedFd<'_>, limit: usize) -> Result<Vec<CString>
     Ok(names)
 }
 
-/// Removes `name` in `folder` and everything below it; nothing happens if it is not there. A mount stops it.
-/// `path` is for messages.
-pub(crate) fn remove(folder: BorrowedFd<'_>, name: &OsStr, path: &Path) -> Result<(), VolumeError> {
-    remove_all(folder, name, path, false)
+/// Removes `name` in `dir_fd` and everything below it; nothing happens if it is not there. A mount stops it. `path` is
+/// for messages.
+pub(crate) fn remove(dir_fd: BorrowedFd<'_>, name: &OsStr, path: &Path) -> Result<(), VolumeError> {
+    remove_all(dir_fd, name, path, false)
 }
 
 /// The same, and what is mounted there is unmounted, so that nothing of it is lost. (Looking for it among all mounts of
 /// the machine would take the longer the more pods there are.)
 pub(crate) fn remove_unmounting(
-    folder: BorrowedFd<'_>,
+    dir_fd: BorrowedFd<'_>,
     name: &OsStr,
     path: &Path,
 ) -> Result<(), VolumeError> {
-    remove_all(folder, name, path, true)
+    remove_all(dir_fd, name, path, true)
 }
 
 /// Like [`remove`], and waits until the space is free again.
-pub(crate) fn reclaim(folder: BorrowedFd<'_>, name: &OsStr, path: &Path) -> Result<(), VolumeError> {
-    remove(folder, name, path)?;
-    crate::xfs::wait_for_freed_blocks(folder);
+pub(crate) fn reclaim(dir_fd: BorrowedFd<'_>, name: &OsStr, path: &Path) -> Result<(), VolumeError> {
+    remove(dir_fd, name, path)?;
+    crate::xfs::wait_for_freed_blocks(dir_fd);
     Ok(())
 }
 
-fn remove_all(folder: BorrowedFd<'_>, name: &OsStr, path: &Path, unmounts: bool) -> Result<(), VolumeError> {
+fn remove_all(dir_fd: BorrowedFd<'_>, name: &OsStr, path: &Path, unmounts: bool) -> Result<(), VolumeError> {
     let name = CString::new(name.as_bytes())
         .map_err(|_| VolumeError::Name { name: name.to_string_lossy().into_owned() })?;
-    Removal { path, unmounts, top: None, moved: 0 }.remove(folder, &name, 0)
+    Removal { path, unmounts, root: None, moved: 0 }.remove(dir_fd, &name, 0)
 }
 
 struct Removal<'a> {
@@ -93,79 +93,79 @@ struct Removal<'a> {
     /// Whether mounts do not stop it.
     unmounts: bool,
     /// The folder that everything is in.
-    top: Option<OwnedFd>,
+    root: Option<OwnedFd>,
     /// How many folders were moved up to it.
     moved: u64,
 }
 
 impl Removal<'_> {
-    fn remove(&mut self, folder: BorrowedFd<'_>, name: &CStr, depth: usize) -> Result<(), VolumeError> {
-        match unlinkat(folder, name, AtFlags::empty()) {
+    fn remove(&mut self, dir_fd: BorrowedFd<'_>, name: &CStr, depth: usize) -> Result<(), VolumeError> {
+        match unlinkat(dir_fd, name, AtFlags::empty()) {
             Ok(()) | Err(Errno::NOENT) => Ok(()),
-            Err(Errno::BUSY) if self.unmount(folder, name)? => self.remove(folder, name, depth),
-            Err(Errno::ISDIR) if depth >= DEPTH_MAX => self.move_up(folder, name),
+            Err(Errno::BUSY) if self.unmount(dir_fd, name)? => self.remove(dir_fd, name, depth),
+            Err(Errno::ISDIR) if depth >= MAX_DEPTH => self.move_up(dir_fd, name),
             Err(Errno::ISDIR) => {
-                let opened = match open_folder(folder, name) {
-                    Err(Errno::XDEV) if self.unmount(folder, name)? => {
-                        return self.remove(folder, name, depth);
+                let opened = match open_dir(dir_fd, name) {
+                    Err(Errno::XDEV) if self.unmount(dir_fd, name)? => {
+                        return self.remove(dir_fd, name, depth);
                     }
-                    opened => opened.map_err(|errno| self.failed(errno))?,
+                    opened => opened.map_err(|errno| self.error(errno))?,
                 };
                 if depth == 0 {
-                    self.top = Some(opened.try_clone().map_err(VolumeError::io("open", self.path))?);
+                    self.root = Some(opened.try_clone().map_err(VolumeError::io("open", self.path))?);
                 }
                 self.empty(opened.as_fd(), depth)?;
-                match unlinkat(folder, name, AtFlags::REMOVEDIR) {
+                match unlinkat(dir_fd, name, AtFlags::REMOVEDIR) {
                     Ok(()) | Err(Errno::NOENT) => Ok(()),
-                    Err(errno) => Err(self.failed(errno)),
+                    Err(errno) => Err(self.error(errno)),
                 }
             }
-            Err(errno) => Err(self.failed(errno)),
+            Err(errno) => Err(self.error(errno)),
         }
     }
 
     /// Takes away what is mounted on `name`; answers whether something was.
-    fn unmount(&self, folder: BorrowedFd<'_>, name: &CStr) -> Result<bool, VolumeError> {
+    fn unmount(&self, dir_fd: BorrowedFd<'_>, name: &CStr) -> Result<bool, VolumeError> {
         if !self.unmounts {
             return Ok(false);
         }
-        let place = Path::new("/proc/thread-self/fd").join(folder.as_raw_fd().to_string());
+        let fd_path = Path::new("/proc/thread-self/fd").join(dir_fd.as_raw_fd().to_string());
         // A mount that containers still use goes when they do.
         let flags = UnmountFlags::DETACH | UnmountFlags::NOFOLLOW;
-        match unmount(place.join(OsStr::from_bytes(name.to_bytes())), flags) {
+        match unmount(fd_path.join(OsStr::from_bytes(name.to_bytes())), flags) {
             Ok(()) => Ok(true),
             Err(Errno::INVAL) => Ok(false),
             Err(errno) => Err(VolumeError::io("unmount what is in", self.path)(errno)),
         }
     }
 
-    fn empty(&mut self, folder: BorrowedFd<'_>, depth: usize) -> Result<(), VolumeError> {
+    fn empty(&mut self, dir_fd: BorrowedFd<'_>, depth: usize) -> Result<(), VolumeError> {
         loop {
-            let batch = names(folder, BATCH).map_err(|errno| self.failed(errno))?;
+            let batch = names(dir_fd, BATCH_SIZE).map_err(|errno| self.error(errno))?;
             if batch.is_empty() {
                 return Ok(());
             }
             for name in batch {
-                self.remove(folder, &name, depth + 1)?;
+                self.remove(dir_fd, &name, depth + 1)?;
             }
         }
     }
 
-    fn move_up(&mut self, folder: BorrowedFd<'_>, name: &CStr) -> Result<(), VolumeError> {
-        let top = self.top.as_ref().expect("the top was opened before anything below it");
+    fn move_up(&mut self, dir_fd: BorrowedFd<'_>, name: &CStr) -> Result<(), VolumeError> {
+        let root = self.root.as_ref().expect("the top was opened before anything below it");
         loop {
             self.moved += 1;
-            let above = format!(".removing-{}", self.moved);
-            match renameat_with(folder, name, top, above, RenameFlags::NOREPLACE) {
+            let new_name = format!(".removing-{}", self.moved);
+            match renameat_with(dir_fd, name, root, new_name, RenameFlags::NOREPLACE) {
                 Ok(()) => return Ok(()),
                 Err(Errno::EXIST) => {}
-                Err(Errno::BUSY | Errno::XDEV) if self.unmount(folder, name)? => {}
-                Err(errno) => return Err(self.failed(errno)),
+                Err(Errno::BUSY | Errno::XDEV) if self.unmount(dir_fd, name)? => {}
+                Err(errno) => return Err(self.error(errno)),
             }
         }
     }
 
-    fn failed(&self, errno: Errno) -> VolumeError {
+    fn error(&self, errno: Errno) -> VolumeError {
         match errno {
             Errno::XDEV | Errno::BUSY => VolumeError::Mounted { path: self.path.to_owned() },
             _ => VolumeError::io("remove", self.path)(errno),
@@ -180,15 +180,15 @@ mod tests {
     use super::*;
 
     fn remove_in(dir: &Path, name: &str) -> Result<(), VolumeError> {
-        let folder = fs::File::open(dir).unwrap();
-        remove(folder.as_fd(), OsStr::new(name), &dir.join(name))
+        let dir_fd = fs::File::open(dir).unwrap();
+        remove(dir_fd.as_fd(), OsStr::new(name), &dir.join(name))
     }
 
     #[test]
-    fn a_tree_goes_with_all_that_is_in_it() {
+    fn tree_is_removed_recursively() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir_all(dir.path().join("a/b/c")).unwrap();
-        for index in 0..BATCH + 10 {
+        for index in 0..BATCH_SIZE + 10 {
             fs::write(dir.path().join(format!("a/b/{index}")), "x").unwrap();
         }
         rustix::fs::mkfifoat(rustix::fs::CWD, dir.path().join("a/fifo"), Mode::RUSR).unwrap();
@@ -218,10 +218,10 @@ mod tests {
     fn any_depth_can_be_removed() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("a")).unwrap();
-        let mut folder = OwnedFd::from(fs::File::open(dir.path().join("a")).unwrap());
+        let mut dir_fd = OwnedFd::from(fs::File::open(dir.path().join("a")).unwrap());
         for _ in 0..5000 {
-            rustix::fs::mkdirat(&folder, "deeper", Mode::RWXU).unwrap();
-            folder = open_folder(folder.as_fd(), "deeper").unwrap();
+            rustix::fs::mkdirat(&dir_fd, "deeper", Mode::RWXU).unwrap();
+            dir_fd = open_dir(dir_fd.as_fd(), "deeper").unwrap();
         }
         // A name that the removal would like to use itself.
         fs::create_dir(dir.path().join("a/.removing-1")).unwrap();

@@ -7,9 +7,9 @@ use std::path::Path;
 
 use rustix::fs::{AtFlags, FileType, StatxFlags, statx};
 
-use crate::about::{self, Backing};
 use crate::image::MOUNT;
 use crate::persistent::DATA;
+use crate::record::{self, Backing};
 use crate::{Volumes, tree};
 
 /// What lies in a folder.
@@ -22,26 +22,26 @@ pub struct TreeSize {
 }
 
 /// The bytes on disk of what is in the folder.
-pub(crate) fn of_tree(folder: &Path) -> u64 {
-    tree_size(folder).bytes
+pub(crate) fn tree_bytes(dir: &Path) -> u64 {
+    tree_size(dir).bytes
 }
 
 /// What lies in the folder, or as much as could be seen: its containers change it meanwhile. Nothing is followed out of
 /// it, and what is mounted there is not counted.
-pub fn tree_size(folder: &Path) -> TreeSize {
+pub fn tree_size(dir: &Path) -> TreeSize {
     let mut size = TreeSize::default();
-    let Ok(root) = File::open(folder) else { return size };
+    let Ok(root) = File::open(dir) else { return size };
     // Paths, not descriptors: there may be more folders than a process may hold open.
-    let mut left = vec![std::path::PathBuf::from(".")];
-    while let Some(path) = left.pop() {
-        let Ok(open) = tree::open_folder(root.as_fd(), &path) else { continue };
-        let Ok(names) = tree::names(open.as_fd(), usize::MAX) else { continue };
+    let mut pending = vec![std::path::PathBuf::from(".")];
+    while let Some(path) = pending.pop() {
+        let Ok(dir_fd) = tree::open_dir(root.as_fd(), &path) else { continue };
+        let Ok(names) = tree::names(dir_fd.as_fd(), usize::MAX) else { continue };
         for name in names {
-            let wanted = StatxFlags::BASIC_STATS;
-            let Ok(stat) = statx(&open, name.as_c_str(), AtFlags::SYMLINK_NOFOLLOW, wanted) else { continue };
+            let mask = StatxFlags::BASIC_STATS;
+            let Ok(stat) = statx(&dir_fd, name.as_c_str(), AtFlags::SYMLINK_NOFOLLOW, mask) else { continue };
             if FileType::from_raw_mode(stat.stx_mode.into()).is_dir() {
                 let name: &std::ffi::OsStr = std::os::unix::ffi::OsStrExt::from_bytes(name.to_bytes());
-                left.push(path.join(name));
+                pending.push(path.join(name));
             }
             // A file with several names is counted once, all in all.
             size.bytes += stat.stx_blocks * 512 / u64::from(stat.stx_nlink).max(1);
@@ -52,14 +52,14 @@ pub fn tree_size(folder: &Path) -> TreeSize {
 }
 
 /// The bytes that are used of a file system that is mounted here.
-pub(crate) fn of_file_system(mount: &Path) -> Option<u64> {
+pub(crate) fn file_system_bytes(mount: &Path) -> Option<u64> {
     let stat = rustix::fs::statvfs(mount).ok()?;
     Some((stat.f_blocks - stat.f_bfree) * stat.f_frsize)
 }
 
 /// What the file system of a volume holds (CSI's `NodeGetVolumeStats`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Room {
+pub struct FsStats {
     /// Bytes in all.
     pub capacity: u64,
     /// Those that a pod may still use.
@@ -72,9 +72,9 @@ pub struct Room {
     pub inodes_free: u64,
 }
 
-impl Room {
+impl FsStats {
     /// The room in the file system that this lies on.
-    pub fn of(path: &Path) -> Option<Self> {
+    pub fn for_path(path: &Path) -> Option<Self> {
         let stat = rustix::fs::statvfs(path).ok()?;
         Some(Self {
             capacity: stat.f_blocks * stat.f_frsize,
@@ -89,15 +89,15 @@ impl Room {
 impl Volumes {
     /// The room in a volume's file system, which directories share with the machine. `None` when there is no such
     /// volume, or its image is not mounted.
-    pub fn room(&self, name: &str) -> Option<Room> {
-        let folder = self.folder(name).ok()?;
-        let place = match about::read(&folder)?.backing {
-            Backing::Directory => folder.join(DATA),
-            Backing::Image => folder.join(MOUNT),
+    pub fn stats(&self, name: &str) -> Option<FsStats> {
+        let dir = self.volume_dir(name).ok()?;
+        let data_path = match record::read(&dir)?.backing {
+            Backing::Directory => dir.join(DATA),
+            Backing::Image => dir.join(MOUNT),
         };
         let device = |path: &Path| std::fs::metadata(path).map(|meta| meta.dev()).ok();
-        let is_mounted = device(&place)? != device(&folder)?;
-        if is_mounted || place.ends_with(DATA) { Room::of(&place) } else { None }
+        let is_mounted = device(&data_path)? != device(&dir)?;
+        if is_mounted || data_path.ends_with(DATA) { FsStats::for_path(&data_path) } else { None }
     }
 }
 
@@ -108,17 +108,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_count_once_and_links_lead_nowhere() {
+    fn hard_links_count_once_and_symlinks_are_not_followed() {
         let dir = tempfile::tempdir().unwrap();
         let inside = dir.path().join("a/b");
         std::fs::create_dir_all(&inside).unwrap();
         std::fs::write(dir.path().join("elsewhere"), vec![1; 1 << 20]).unwrap();
-        let empty = of_tree(&dir.path().join("a"));
+        let empty = tree_bytes(&dir.path().join("a"));
         std::fs::write(inside.join("row"), vec![1; 64 << 10]).unwrap();
         std::fs::hard_link(inside.join("row"), inside.join("again")).unwrap();
         symlink("../../elsewhere", inside.join("link")).unwrap();
-        let used = of_tree(&dir.path().join("a")) - empty;
+        let used = tree_bytes(&dir.path().join("a")) - empty;
         assert!((64 << 10..256 << 10).contains(&used), "{used}");
-        assert_eq!(of_tree(&dir.path().join("missing")), 0);
+        assert_eq!(tree_bytes(&dir.path().join("missing")), 0);
     }
 }

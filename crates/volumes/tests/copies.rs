@@ -11,25 +11,25 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
-use common::with_own_mounts;
+use common::in_mount_namespace;
 use rustix::fs::{XattrFlags, lgetxattr, setxattr};
-use volumes::{Backing, FsType, Nobody, SnapshotOf, VolumeError, VolumeSpec, Volumes, Writers};
+use volumes::{Backing, FsType, NoWriters, SnapshotSource, VolumeError, VolumeSpec, Volumes, Writers};
 
 const MIB: u64 = 1 << 20;
 /// What the volumes lie on, and whether it shares blocks.
-const HOSTS: [(&str, bool); 2] = [("xfs", true), ("ext4", false)];
+const HOST_FILE_SYSTEMS: [(&str, bool); 2] = [("xfs", true), ("ext4", false)];
 
 /// Runs the test on file systems of its own, one after the other.
-fn on_each_host(mib: u64, test: impl Fn(&Volumes, &Path, bool) + Send + Sync) {
-    for (fs_type, shares) in HOSTS {
-        with_own_mounts(|dir| {
+fn on_each_file_system(mib: u64, test: impl Fn(&Volumes, &Path, bool) + Send + Sync) {
+    for (fs_type, supports_reflink) in HOST_FILE_SYSTEMS {
+        in_mount_namespace(|dir| {
             let (image, mount) = (dir.join("host"), dir.join("mount"));
             File::create(&image).unwrap().set_len(mib * MIB).unwrap();
             fs::create_dir(&mount).unwrap();
             run(Command::new(format!("mkfs.{fs_type}")).arg("-q").arg(&image));
             run(Command::new("mount").args(["-o", "loop"]).args([&image, &mount]));
             let volumes = Volumes::open(&mount.join("volumes")).unwrap();
-            test(&volumes, &mount.join("volumes"), shares);
+            test(&volumes, &mount.join("volumes"), supports_reflink);
             volumes.close_all().unwrap();
             unmount(&mount);
         });
@@ -39,8 +39,8 @@ fn on_each_host(mib: u64, test: impl Fn(&Volumes, &Path, bool) + Send + Sync) {
 /// Nothing may keep it busy for long. A program that another test starts does for a moment: until it runs, it has all
 /// that this one had open.
 fn unmount(mount: &Path) {
-    let late = Instant::now() + Duration::from_secs(5);
-    while Instant::now() < late {
+    let deadline = Instant::now() + Duration::from_secs(5);
+    while Instant::now() < deadline {
         if Command::new("umount").arg(mount).output().unwrap().status.success() {
             return;
         }
@@ -67,23 +67,23 @@ fn image(name: &str, mib: u64, fs_type: Option<FsType>) -> VolumeSpec {
     VolumeSpec { backing: Backing::Image, fs_type, ..volume(name, mib) }
 }
 
-fn snapshot(name: &str, of: &VolumeSpec) -> VolumeSpec {
-    let backing = if of.is_device() { Backing::Image } else { Backing::Directory };
-    let snapshot = Some(SnapshotOf { volume: of.name.clone(), taken_at: 0 });
-    VolumeSpec { name: name.into(), backing, fs_type: None, snapshot, ..of.clone() }
+fn snapshot(name: &str, source: &VolumeSpec) -> VolumeSpec {
+    let backing = if source.is_device() { Backing::Image } else { Backing::Directory };
+    let snapshot = Some(SnapshotSource { volume: source.name.clone(), taken_at: 0 });
+    VolumeSpec { name: name.into(), backing, fs_type: None, snapshot, ..source.clone() }
 }
 
-fn used(path: &Path) -> u64 {
+fn used_bytes(path: &Path) -> u64 {
     let stat = nix::sys::statvfs::statvfs(path).unwrap();
     (stat.blocks() - stat.blocks_free()) * stat.fragment_size()
 }
 
-fn left_behind(dir: &Path) -> usize {
+fn unfinished_copy_count(dir: &Path) -> usize {
     fs::read_dir(dir.join(".copying")).map_or(0, Iterator::count)
 }
 
 /// All that a file has, to be compared.
-fn described(path: &Path) -> String {
+fn describe_metadata(path: &Path) -> String {
     let stat = fs::symlink_metadata(path).unwrap();
     let link = fs::read_link(path).ok();
     let attribute = |name: &str| {
@@ -105,7 +105,7 @@ fn described(path: &Path) -> String {
 }
 
 /// One of everything that containers make.
-fn furnish(data: &Path) -> Vec<PathBuf> {
+fn create_sample_files(data: &Path) -> Vec<PathBuf> {
     fs::create_dir_all(data.join("deep/er")).unwrap();
     fs::write(data.join("plain"), vec![7; 3 << 20]).unwrap();
     fs::hard_link(data.join("plain"), data.join("deep/second-name")).unwrap();
@@ -126,8 +126,8 @@ fn furnish(data: &Path) -> Vec<PathBuf> {
     // An ACL: u::rw-, u:7:r--, g::r--, m::r--, o::---.
     let entries =
         [(1_u16, 6_u16, u32::MAX), (2, 4, 7), (4, 4, u32::MAX), (16, 4, u32::MAX), (32, 0, u32::MAX)];
-    let entries = entries.iter().flat_map(|(tag, rights, id)| {
-        [&tag.to_le_bytes()[..], &rights.to_le_bytes(), &id.to_le_bytes()].concat()
+    let entries = entries.iter().flat_map(|(tag, permissions, id)| {
+        [&tag.to_le_bytes()[..], &permissions.to_le_bytes(), &id.to_le_bytes()].concat()
     });
     let acl: Vec<u8> = 2_u32.to_le_bytes().into_iter().chain(entries).collect();
     fs::write(data.join("deep/er/shared"), "x").unwrap();
@@ -148,47 +148,53 @@ fn furnish(data: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn a_copy_has_all_that_the_files_have_and_takes_no_more_room() {
-    on_each_host(400, |volumes, dir, shares| {
+fn copy_preserves_metadata_links_and_holes() {
+    on_each_file_system(400, |volumes, dir, supports_reflink| {
         let original = volume("pvc-1", 200);
         let data = volumes.provision(&original).unwrap();
-        let files = furnish(&data);
+        let files = create_sample_files(&data);
         nix::unistd::sync();
-        let before = used(dir);
-        let copy = volumes.copy(&snapshot("snapshot-1", &original), "pvc-1", &Nobody).unwrap();
+        let before = used_bytes(dir);
+        let copy = volumes.copy(&snapshot("snapshot-1", &original), "pvc-1", &NoWriters).unwrap();
         nix::unistd::sync();
         assert_eq!(copy, dir.join("snapshot-1/data"));
         for file in &files {
-            assert_eq!(described(&copy.join(file)), described(&data.join(file)), "{}", file.display());
+            assert_eq!(
+                describe_metadata(&copy.join(file)),
+                describe_metadata(&data.join(file)),
+                "{}",
+                file.display()
+            );
         }
         assert_eq!(fs::read(copy.join("plain")).unwrap(), fs::read(data.join("plain")).unwrap());
         let inode = |path: &str| fs::metadata(copy.join(path)).unwrap().ino();
         assert_eq!(inode("plain"), inode("deep/second-name"), "one file with two names");
-        let taken = used(dir) - before;
-        assert!(taken < if shares { 2 * MIB } else { 6 * MIB }, "{taken} bytes");
+        let added_bytes = used_bytes(dir) - before;
+        assert!(added_bytes < if supports_reflink { 2 * MIB } else { 6 * MIB }, "{added_bytes} bytes");
         // What is overwritten in one is not in the other.
         File::options().write(true).open(data.join("plain")).unwrap().write_all_at(b"new", 0).unwrap();
         assert_eq!(fs::read(copy.join("plain")).unwrap()[0], 7);
-        assert_eq!(left_behind(dir), 0);
+        assert_eq!(unfinished_copy_count(dir), 0);
     });
 }
 
 /// A writer that can be held still: it writes a number to many files, one after the other, again and again.
-struct Counter {
-    held: Mutex<bool>,
-    released: Condvar,
+struct CountingWriter {
+    paused: Mutex<bool>,
+    resumed: Condvar,
     is_done: AtomicBool,
-    holds: AtomicU64,
-    numbers: AtomicU64,
+    pause_count: AtomicU64,
+    last_written: AtomicU64,
 }
 
-impl Counter {
+impl CountingWriter {
     const FILES: u64 = 8;
 
     fn new() -> Self {
-        let (held, released) = (Mutex::new(false), Condvar::new());
-        let (is_done, holds, numbers) = (AtomicBool::new(false), AtomicU64::new(0), AtomicU64::new(0));
-        Self { held, released, is_done, holds, numbers }
+        let (paused, resumed) = (Mutex::new(false), Condvar::new());
+        let (is_done, pause_count, last_written) =
+            (AtomicBool::new(false), AtomicU64::new(0), AtomicU64::new(0));
+        Self { paused, resumed, is_done, pause_count, last_written }
     }
 
     /// Writes until the test is done, a file at a time: whoever has seen a number in one file has seen it in those
@@ -198,11 +204,11 @@ impl Counter {
         let files: Vec<File> = (0..Self::FILES).map(|file| File::create(name(file)).unwrap()).collect();
         for number in 1_u64.. {
             for file in &files {
-                let held = self.released.wait_while(self.held.lock().unwrap(), |held| *held).unwrap();
+                let paused = self.resumed.wait_while(self.paused.lock().unwrap(), |paused| *paused).unwrap();
                 file.write_all_at(&number.to_le_bytes(), 0).unwrap();
-                drop(held);
+                drop(paused);
             }
-            self.numbers.store(number, Ordering::Relaxed);
+            self.last_written.store(number, Ordering::Relaxed);
             if self.is_done.load(Ordering::Relaxed) {
                 return;
             }
@@ -210,20 +216,20 @@ impl Counter {
     }
 
     /// Runs the test while it writes.
-    fn beside<T>(&self, data: &Path, test: impl FnOnce() -> T) -> T {
+    fn while_writing<T>(&self, data: &Path, test: impl FnOnce() -> T) -> T {
         std::thread::scope(|scope| {
             scope.spawn(|| self.write(data));
-            while self.numbers.load(Ordering::Relaxed) < 100 {
+            while self.last_written.load(Ordering::Relaxed) < 100 {
                 std::thread::yield_now();
             }
-            let answer = std::panic::catch_unwind(std::panic::AssertUnwindSafe(test));
+            let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(test));
             self.is_done.store(true, Ordering::Relaxed);
-            answer.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         })
     }
 
-    /// The copy is of one moment: no file has a number that the one before it lacks, and at least `least`.
-    fn check(copy: &Path, least: u64) {
+    /// The copy is of one moment: no file has a number that the one before it lacks, and at least `minimum`.
+    fn assert_point_in_time(copy: &Path, minimum: u64) {
         let number = |file: u64| {
             let bytes = fs::read(copy.join(format!("file-{file}"))).unwrap();
             u64::from_le_bytes(bytes.try_into().unwrap())
@@ -231,31 +237,31 @@ impl Counter {
         let numbers: Vec<u64> = (0..Self::FILES).map(number).collect();
         assert!(numbers.is_sorted_by(|a, b| a >= b), "{numbers:?}");
         assert!(numbers[0] - numbers[numbers.len() - 1] <= 1, "{numbers:?}");
-        assert!(numbers[0] >= least, "{numbers:?} has less than was written before, {least}");
+        assert!(numbers[0] >= minimum, "{numbers:?} has less than was written before, {minimum}");
     }
 }
 
-impl Writers for Counter {
+impl Writers for CountingWriter {
     fn exist(&self) -> bool {
         true
     }
 
-    fn hold(&self) -> Result<(), String> {
-        *self.held.lock().unwrap() = true;
-        self.holds.fetch_add(1, Ordering::Relaxed);
+    fn freeze(&self) -> Result<(), String> {
+        *self.paused.lock().unwrap() = true;
+        self.pause_count.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }
 
-    fn release(&self) -> Result<(), String> {
-        *self.held.lock().unwrap() = false;
-        self.released.notify_all();
+    fn thaw(&self) -> Result<(), String> {
+        *self.paused.lock().unwrap() = false;
+        self.resumed.notify_all();
         Ok(())
     }
 }
 
 #[test]
-fn a_copy_of_what_is_written_to_is_of_one_moment() {
-    on_each_host(1400, |volumes, _, _| {
+fn copy_during_writes_is_point_in_time() {
+    on_each_file_system(1400, |volumes, _, _| {
         let originals = [
             volume("pvc-folder", 100),
             image("pvc-ext4", 100, Some(FsType::Ext4)),
@@ -265,14 +271,14 @@ fn a_copy_of_what_is_written_to_is_of_one_moment() {
             let data = volumes.provision(&original).unwrap();
             fs::write(data.join("large"), vec![1; 40 << 20]).unwrap();
             for round in 0..3 {
-                let counter = Counter::new();
+                let counter = CountingWriter::new();
                 let name = format!("{}-{round}", original.name.replace("pvc", "snapshot"));
-                let (copy, least) = counter.beside(&data, || {
-                    let least = counter.numbers.load(Ordering::Relaxed);
-                    (volumes.copy(&snapshot(&name, &original), &original.name, &counter).unwrap(), least)
+                let (copy, minimum) = counter.while_writing(&data, || {
+                    let minimum = counter.last_written.load(Ordering::Relaxed);
+                    (volumes.copy(&snapshot(&name, &original), &original.name, &counter).unwrap(), minimum)
                 });
-                assert_eq!(counter.holds.load(Ordering::Relaxed), 1);
-                Counter::check(&copy, least);
+                assert_eq!(counter.pause_count.load(Ordering::Relaxed), 1);
+                CountingWriter::assert_point_in_time(&copy, minimum);
                 assert_eq!(fs::metadata(copy.join("large")).unwrap().len(), 40 << 20);
                 volumes.delete(&name, SystemTime::now()).unwrap();
                 volumes.empty_trash(SystemTime::now(), std::time::Duration::ZERO).unwrap();
@@ -285,64 +291,67 @@ fn a_copy_of_what_is_written_to_is_of_one_moment() {
 }
 
 #[test]
-fn a_disk_that_is_too_full_keeps_nothing_of_the_copy_and_says_so() {
-    on_each_host(400, |volumes, dir, shares| {
+fn copy_on_full_disk_fails_and_is_cleaned_up() {
+    on_each_file_system(400, |volumes, dir, supports_reflink| {
         let original = image("pvc-1", 200, Some(FsType::Ext4));
         let data = volumes.provision(&original).unwrap();
         fs::write(data.join("rows"), vec![1; 150 << 20]).unwrap();
         let ballast = dir.with_file_name("ballast");
         fs::write(&ballast, vec![1; 60 << 20]).unwrap();
         nix::unistd::sync();
-        let before = used(dir);
-        let refusal = volumes.copy(&snapshot("snapshot-1", &original), "pvc-1", &Nobody).unwrap_err();
-        assert!(matches!(refusal, VolumeError::NoRoomForCopy { .. }), "{refusal}");
-        assert!(
-            refusal.to_string().starts_with("there is no room for a copy of pvc-1 on the file system of")
-        );
-        if !shares {
+        let before = used_bytes(dir);
+        let error = volumes.copy(&snapshot("snapshot-1", &original), "pvc-1", &NoWriters).unwrap_err();
+        assert!(matches!(error, VolumeError::NoSpaceForCopy { .. }), "{error}");
+        assert!(error.to_string().starts_with("there is no room for a copy of pvc-1 on the file system of"));
+        if !supports_reflink {
             // ext4 frees blocks when its journal commits. On XFS the space must be free when `copy` returns.
             nix::unistd::sync();
         }
-        let kept = used(dir).abs_diff(before);
-        assert!(kept < 2 * MIB, "{kept} bytes stay (shares blocks: {shares})");
-        assert_eq!((left_behind(dir), volumes.list().unwrap().len()), (0, 1));
+        let leaked_bytes = used_bytes(dir).abs_diff(before);
+        assert!(leaked_bytes < 2 * MIB, "{leaked_bytes} bytes stay (shares blocks: {supports_reflink})");
+        assert_eq!((unfinished_copy_count(dir), volumes.list().unwrap().len()), (0, 1));
         // A copy that is smaller than what is in it is told in another way.
         // XFS takes its time with what a removed file had; cutting one off gives it back at once.
         fs::File::create(ballast).unwrap().sync_all().unwrap();
         let small = image("pvc-2", 32, Some(FsType::Ext4));
-        let refusal = volumes.copy(&small, "pvc-1", &Nobody).unwrap_err();
-        assert_eq!(refusal.to_string(), "the data of pvc-1 does not fit into pvc-2: request more");
-        assert_eq!((left_behind(dir), volumes.list().unwrap().len()), (0, 1));
+        let error = volumes.copy(&small, "pvc-1", &NoWriters).unwrap_err();
+        assert_eq!(error.to_string(), "the data of pvc-1 does not fit into pvc-2: request more");
+        assert_eq!((unfinished_copy_count(dir), volumes.list().unwrap().len()), (0, 1));
     });
 }
 
 #[test]
-fn a_volume_of_any_kind_and_size_is_made_from_a_snapshot() {
-    on_each_host(900, |volumes, _, _| {
+fn snapshot_restores_to_any_backing_and_size() {
+    on_each_file_system(900, |volumes, _, _| {
         let original = volume("pvc-1", 100);
-        let files = furnish(&volumes.provision(&original).unwrap());
-        let taken = volumes.copy(&snapshot("snapshot-1", &original), "pvc-1", &Nobody).unwrap();
-        let wanted = [
+        let files = create_sample_files(&volumes.provision(&original).unwrap());
+        let snapshot_path = volumes.copy(&snapshot("snapshot-1", &original), "pvc-1", &NoWriters).unwrap();
+        let specs = [
             volume("pvc-2", 200),
             image("pvc-3", 64, Some(FsType::Ext4)),
             image("pvc-4", 300, Some(FsType::Xfs)),
         ];
-        for spec in wanted {
-            let data = volumes.copy(&spec, "snapshot-1", &Nobody).unwrap();
+        for spec in specs {
+            let data = volumes.copy(&spec, "snapshot-1", &NoWriters).unwrap();
             for file in &files {
-                assert_eq!(described(&data.join(file)), described(&taken.join(file)), "{}", file.display());
+                assert_eq!(
+                    describe_metadata(&data.join(file)),
+                    describe_metadata(&snapshot_path.join(file)),
+                    "{}",
+                    file.display()
+                );
             }
             assert_eq!(volumes.path(&spec.name).unwrap(), data);
             fs::write(data.join("more"), "writable").unwrap();
-            assert_eq!(volumes.copy(&spec, "snapshot-1", &Nobody).unwrap(), data, "it is kept as it is");
+            assert_eq!(volumes.copy(&spec, "snapshot-1", &NoWriters).unwrap(), data, "it is kept as it is");
             assert!(data.join("more").exists());
         }
     });
 }
 
 #[test]
-fn a_block_device_is_copied_without_what_is_not_in_it() {
-    on_each_host(400, |volumes, dir, _| {
+fn block_device_snapshot_is_sparse() {
+    on_each_file_system(400, |volumes, dir, _| {
         let original = image("pvc-1", 64, None);
         volumes.provision(&original).unwrap();
         let device = volumes.device("pvc-1").unwrap();
@@ -351,67 +360,72 @@ fn a_block_device_is_copied_without_what_is_not_in_it() {
             device.write_all_at(text, at).unwrap();
         };
         write(b"precious", 32 * MIB);
-        let counter = Counter::new();
-        let taken = volumes.copy(&snapshot("snapshot-1", &original), "pvc-1", &counter).unwrap();
-        assert_eq!(counter.holds.load(Ordering::Relaxed), 1);
-        assert!(fs::metadata(&taken).unwrap().blocks() * 512 < 8 * MIB, "sparse");
+        let counter = CountingWriter::new();
+        let snapshot_path = volumes.copy(&snapshot("snapshot-1", &original), "pvc-1", &counter).unwrap();
+        assert_eq!(counter.pause_count.load(Ordering::Relaxed), 1);
+        assert!(fs::metadata(&snapshot_path).unwrap().blocks() * 512 < 8 * MIB, "sparse");
         write(b"replaced", 32 * MIB);
-        volumes.copy(&image("pvc-2", 128, None), "snapshot-1", &Nobody).unwrap();
+        volumes.copy(&image("pvc-2", 128, None), "snapshot-1", &NoWriters).unwrap();
         let mut restored = File::open(volumes.device("pvc-2").unwrap()).unwrap();
         restored.seek(SeekFrom::Start(32 * MIB)).unwrap();
         let mut text = [0; 8];
         restored.read_exact(&mut text).unwrap();
         assert_eq!(&text, b"precious");
-        let room = fs::metadata(dir.join("pvc-2/image")).unwrap();
-        assert!(room.blocks() * 512 >= 128 * MIB, "a volume has all the room that it was promised");
-        let refusal = volumes.copy(&volume("pvc-3", 64), "snapshot-1", &Nobody).unwrap_err().to_string();
-        assert!(refusal.contains("one has a file system and the other is a block device"), "{refusal}");
+        let metadata = fs::metadata(dir.join("pvc-2/image")).unwrap();
+        assert!(metadata.blocks() * 512 >= 128 * MIB, "a volume has all the room that it was promised");
+        let error = volumes.copy(&volume("pvc-3", 64), "snapshot-1", &NoWriters).unwrap_err().to_string();
+        assert!(error.contains("one has a file system and the other is a block device"), "{error}");
     });
 }
 
 /// Writers whom nobody can hold, or for whom nobody waits any more.
-struct Wild {
-    why: Option<&'static str>,
+struct FailingWriters {
+    pause_error: Option<&'static str>,
 }
 
-impl Writers for Wild {
+impl Writers for FailingWriters {
     fn exist(&self) -> bool {
         true
     }
 
-    fn hold(&self) -> Result<(), String> {
-        self.why.map_or(Ok(()), |why| Err(why.to_owned()))
+    fn freeze(&self) -> Result<(), String> {
+        self.pause_error.map_or(Ok(()), |message| Err(message.to_owned()))
     }
 
-    fn release(&self) -> Result<(), String> {
+    fn thaw(&self) -> Result<(), String> {
         Ok(())
     }
 
-    fn want_copy(&self) -> bool {
-        self.why.is_some()
+    fn is_copy_wanted(&self) -> bool {
+        self.pause_error.is_some()
     }
 }
 
 #[test]
-fn a_copy_that_fails_or_was_cut_short_leaves_nothing() {
-    on_each_host(400, |volumes, dir, shares| {
+fn failed_or_interrupted_copy_is_cleaned_up() {
+    on_each_file_system(400, |volumes, dir, supports_reflink| {
         let original = volume("pvc-1", 64);
         let data = volumes.provision(&original).unwrap();
         fs::write(data.join("rows"), vec![1; 8 << 20]).unwrap();
-        let taken =
+        let take_snapshot =
             |writers: &dyn Writers| volumes.copy(&snapshot("snapshot-1", &original), "pvc-1", writers);
-        let refusal = taken(&Wild { why: Some("the database said no") }).unwrap_err().to_string();
-        assert_eq!(refusal, "the database said no");
-        if !shares {
-            assert!(matches!(taken(&Wild { why: None }), Err(VolumeError::Unwanted)));
+        let error = take_snapshot(&FailingWriters { pause_error: Some("the database said no") })
+            .unwrap_err()
+            .to_string();
+        assert_eq!(error, "the database said no");
+        if !supports_reflink {
+            assert!(matches!(
+                take_snapshot(&FailingWriters { pause_error: None }),
+                Err(VolumeError::Cancelled)
+            ));
         }
-        assert_eq!((left_behind(dir), volumes.list().unwrap().len()), (0, 1));
+        assert_eq!((unfinished_copy_count(dir), volumes.list().unwrap().len()), (0, 1));
         // As after a power cut.
         fs::create_dir_all(dir.join(".copying/snapshot-1/data/half")).unwrap();
         assert_eq!(volumes.list().unwrap().len(), 1);
         volumes.remove_unfinished_copies().unwrap();
-        assert_eq!(left_behind(dir), 0);
-        let missing = volumes.copy(&volume("pvc-3", 64), "pvc-2", &Nobody).unwrap_err();
+        assert_eq!(unfinished_copy_count(dir), 0);
+        let missing = volumes.copy(&volume("pvc-3", 64), "pvc-2", &NoWriters).unwrap_err();
         assert!(matches!(missing, VolumeError::Missing { .. }), "{missing}");
     });
 }

@@ -6,7 +6,7 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 
-use common::with_own_mounts;
+use common::in_mount_namespace;
 use nix::mount::{MsFlags, mount};
 use volumes::{
     EmptyDir, FsGroupChangePolicy, Medium, ProjectedFile, VolumeSpec, Volumes, apply_fs_group,
@@ -22,7 +22,7 @@ fn mounts_below(path: &Path) -> usize {
     mountinfo.lines().filter(|line| line.contains(path.to_str().unwrap())).count()
 }
 
-fn persistent(dir: &Path) -> std::path::PathBuf {
+fn provision_persistent_volume(dir: &Path) -> std::path::PathBuf {
     let volumes = Volumes::open(&dir.join("volumes")).unwrap();
     let data = volumes
         .provision(&VolumeSpec {
@@ -37,14 +37,14 @@ fn persistent(dir: &Path) -> std::path::PathBuf {
     data
 }
 
-fn memory(size_limit: Option<u64>) -> EmptyDir {
+fn memory_empty_dir(size_limit: Option<u64>) -> EmptyDir {
     EmptyDir { medium: Medium::Memory, size_limit }
 }
 
 #[test]
-fn volumes_that_only_rest_keep_what_is_on_disk() {
-    with_own_mounts(|dir| {
-        let data = persistent(dir);
+fn unmounting_keeps_data_on_disk() {
+    in_mount_namespace(|dir| {
+        let data = provision_persistent_volume(dir);
         let pod = dir.join("pods/uid/volumes");
         fs::create_dir_all(pod.join("data")).unwrap();
         bind(&data, &pod.join("data"));
@@ -59,9 +59,9 @@ fn volumes_that_only_rest_keep_what_is_on_disk() {
 }
 
 #[test]
-fn a_persistent_volume_mounted_into_a_pod_survives_the_pods_end() {
-    with_own_mounts(|dir| {
-        let data = persistent(dir);
+fn mounted_persistent_volume_survives_pod_teardown() {
+    in_mount_namespace(|dir| {
+        let data = provision_persistent_volume(dir);
         let pod = dir.join("pods/uid/volumes");
         let scratch = pod.join("scratch");
         set_up_empty_dir(&scratch, &EmptyDir::default()).unwrap();
@@ -96,28 +96,28 @@ fn a_persistent_volume_mounted_into_a_pod_survives_the_pods_end() {
 
 #[test]
 fn a_mount_in_the_trash_is_not_emptied() {
-    with_own_mounts(|dir| {
-        let data = persistent(dir);
-        let precious = dir.join("precious");
+    in_mount_namespace(|dir| {
+        let data = provision_persistent_volume(dir);
+        let outside_dir = dir.join("precious");
         fs::create_dir_all(data.join("sub")).unwrap();
-        fs::create_dir(&precious).unwrap();
-        fs::write(precious.join("row"), "1").unwrap();
+        fs::create_dir(&outside_dir).unwrap();
+        fs::write(outside_dir.join("row"), "1").unwrap();
         let volumes = Volumes::open(&dir.join("volumes")).unwrap();
         let long_ago = std::time::UNIX_EPOCH;
         volumes.delete("pvc-1", long_ago).unwrap();
-        let resting = dir.join("volumes/.trash/pvc-1@0/data/sub");
-        bind(&precious, &resting);
+        let trashed_dir = dir.join("volumes/.trash/pvc-1@0/data/sub");
+        bind(&outside_dir, &trashed_dir);
         let removed = volumes.empty_trash(std::time::SystemTime::now(), std::time::Duration::ZERO).unwrap();
         assert_eq!(removed, [""; 0]);
-        assert_eq!(fs::read_to_string(precious.join("row")).unwrap(), "1");
-        assert!(resting.exists());
+        assert_eq!(fs::read_to_string(outside_dir.join("row")).unwrap(), "1");
+        assert!(trashed_dir.exists());
     });
 }
 
 #[test]
-fn a_planted_link_leads_the_teardown_nowhere() {
-    with_own_mounts(|dir| {
-        let data = persistent(dir);
+fn teardown_does_not_follow_symlinks() {
+    in_mount_namespace(|dir| {
+        let data = provision_persistent_volume(dir);
         let scratch = dir.join("pods/uid/volumes/scratch");
         set_up_empty_dir(&scratch, &EmptyDir::default()).unwrap();
         symlink("/", scratch.join("root")).unwrap();
@@ -136,8 +136,8 @@ fn a_planted_link_leads_the_teardown_nowhere() {
 }
 
 #[test]
-fn an_empty_dir_is_for_any_user_and_stays_when_it_is_set_up_again() {
-    with_own_mounts(|dir| {
+fn empty_dir_is_world_writable_and_setup_is_idempotent() {
+    in_mount_namespace(|dir| {
         let scratch = dir.join("pods/uid/volumes/scratch");
         set_up_empty_dir(&scratch, &EmptyDir::default()).unwrap();
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o7777;
@@ -150,14 +150,14 @@ fn an_empty_dir_is_for_any_user_and_stays_when_it_is_set_up_again() {
 }
 
 #[test]
-fn memory_is_limited_and_ends_with_the_volume() {
-    with_own_mounts(|dir| {
+fn memory_empty_dir_is_limited_and_freed_on_teardown() {
+    in_mount_namespace(|dir| {
         let shm = dir.join("pods/uid/volumes/sh m");
-        set_up_empty_dir(&shm, &memory(Some(64 << 10))).unwrap();
+        set_up_empty_dir(&shm, &memory_empty_dir(Some(64 << 10))).unwrap();
         fs::write(shm.join("fits"), vec![0; 16 << 10]).unwrap();
         let full = fs::write(shm.join("too-much"), vec![0; 128 << 10]).unwrap_err();
         assert_eq!(full.kind(), std::io::ErrorKind::StorageFull);
-        set_up_empty_dir(&shm, &memory(Some(64 << 10))).unwrap();
+        set_up_empty_dir(&shm, &memory_empty_dir(Some(64 << 10))).unwrap();
         assert!(shm.join("fits").exists(), "mounted once only");
         assert_eq!(mounts_below(dir), 1);
         tear_down(&shm).unwrap();
@@ -167,24 +167,24 @@ fn memory_is_limited_and_ends_with_the_volume() {
 }
 
 #[test]
-fn the_mode_of_an_empty_dir_is_upstream_s_in_both_media() {
-    with_own_mounts(|dir| {
+fn empty_dir_mode_matches_upstream_for_both_media() {
+    in_mount_namespace(|dir| {
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o7777;
-        for (name, volume, alone, of_a_group) in
-            [("disk", EmptyDir::default(), 0o777, 0o2777), ("memory", memory(None), 0o1777, 0o3777)]
+        for (name, volume, default_mode, fs_group_mode) in
+            [("disk", EmptyDir::default(), 0o777, 0o2777), ("memory", memory_empty_dir(None), 0o1777, 0o3777)]
         {
             let path = dir.join("pods/uid/volumes").join(name);
             set_up_empty_dir(&path, &volume).unwrap();
-            assert_eq!(mode(&path), alone, "{name}");
+            assert_eq!(mode(&path), default_mode, "{name}");
             apply_fs_group(&path, 4242, FsGroupChangePolicy::Always, false).unwrap();
-            assert_eq!(mode(&path), of_a_group, "{name}");
+            assert_eq!(mode(&path), fs_group_mode, "{name}");
         }
     });
 }
 
 #[test]
 fn a_secret_is_in_memory_only() {
-    with_own_mounts(|dir| {
+    in_mount_namespace(|dir| {
         let secret = dir.join("pods/uid/volumes/secret");
         for text in ["one", "two"] {
             set_up_projected(&secret, Medium::Memory).unwrap();
@@ -199,8 +199,8 @@ fn a_secret_is_in_memory_only() {
 }
 
 #[test]
-fn what_never_was_is_torn_down_too() {
-    with_own_mounts(|dir| {
+fn teardown_of_missing_volume_succeeds() {
+    in_mount_namespace(|dir| {
         tear_down(&dir.join("pods/uid/volumes/none")).unwrap();
         assert!(tear_down(Path::new("/")).is_err());
     });

@@ -18,7 +18,7 @@ fn volume() -> (tempfile::TempDir, std::path::PathBuf) {
 }
 
 /// What the pod sees at the top, and where it leads.
-fn top(volume: &Path) -> Vec<String> {
+fn top_level_links(volume: &Path) -> Vec<String> {
     let mut names: Vec<String> = fs::read_dir(volume)
         .unwrap()
         .map(|entry| entry.unwrap())
@@ -33,7 +33,7 @@ fn top(volume: &Path) -> Vec<String> {
     names
 }
 
-fn timed_folders(volume: &Path) -> usize {
+fn timestamped_dir_count(volume: &Path) -> usize {
     let entries = fs::read_dir(volume).unwrap();
     entries.filter(|entry| entry.as_ref().unwrap().file_name().to_str().unwrap().starts_with("..2")).count()
 }
@@ -43,7 +43,10 @@ fn files_are_seen_through_the_data_link() {
     let (_dir, volume) = volume();
     let key = ProjectedFile { mode: 0o400, ..file("tls/server.key", "secret") };
     assert!(write_projected(&volume, &[file("app.conf", "a=1"), key], None).unwrap());
-    assert_eq!(top(&volume), ["..data -> ..<time>", "app.conf -> ..data/app.conf", "tls -> ..data/tls"]);
+    assert_eq!(
+        top_level_links(&volume),
+        ["..data -> ..<time>", "app.conf -> ..data/app.conf", "tls -> ..data/tls"]
+    );
     assert_eq!(fs::read_to_string(volume.join("app.conf")).unwrap(), "a=1");
     assert_eq!(fs::read_to_string(volume.join("tls/server.key")).unwrap(), "secret");
     assert_eq!(fs::metadata(volume.join("tls/server.key")).unwrap().mode() & 0o7777, 0o400);
@@ -51,19 +54,22 @@ fn files_are_seen_through_the_data_link() {
 }
 
 #[test]
-fn a_change_replaces_everything_in_one_step() {
+fn update_replaces_all_files_atomically() {
     let (_dir, volume) = volume();
     write_projected(&volume, &[file("a", "1"), file("b", "1"), file("gone/x", "1")], None).unwrap();
     let before = fs::read_link(volume.join("..data")).unwrap();
     assert!(write_projected(&volume, &[file("a", "2"), file("b", "1"), file("new", "2")], None).unwrap());
     assert_ne!(fs::read_link(volume.join("..data")).unwrap(), before);
-    assert_eq!(top(&volume), ["..data -> ..<time>", "a -> ..data/a", "b -> ..data/b", "new -> ..data/new"]);
+    assert_eq!(
+        top_level_links(&volume),
+        ["..data -> ..<time>", "a -> ..data/a", "b -> ..data/b", "new -> ..data/new"]
+    );
     assert_eq!(fs::read_to_string(volume.join("a")).unwrap(), "2");
-    assert_eq!(timed_folders(&volume), 1, "the old one is gone");
+    assert_eq!(timestamped_dir_count(&volume), 1, "the old one is gone");
 }
 
 #[test]
-fn the_same_files_change_nothing() {
+fn writing_identical_files_is_a_noop() {
     let (_dir, volume) = volume();
     let files = [file("a", "1"), file("d/b", "2")];
     assert!(write_projected(&volume, &files, None).unwrap());
@@ -84,11 +90,11 @@ fn an_empty_volume_has_only_its_data_link() {
     let (_dir, volume) = volume();
     assert!(write_projected(&volume, &[], None).unwrap());
     assert!(!write_projected(&volume, &[], None).unwrap());
-    assert_eq!(top(&volume), ["..data -> ..<time>"]);
+    assert_eq!(top_level_links(&volume), ["..data -> ..<time>"]);
 }
 
 #[test]
-fn an_interrupted_change_is_made_again() {
+fn interrupted_update_is_completed() {
     let (_dir, volume) = volume();
     write_projected(&volume, &[file("a", "1")], None).unwrap();
     // As stead leaves it when it is killed before the rename, and after it but before the links.
@@ -101,45 +107,45 @@ fn an_interrupted_change_is_made_again() {
 }
 
 #[test]
-fn paths_that_leave_the_volume_are_refused_and_nothing_changes() {
+fn escaping_paths_are_rejected_without_changes() {
     let (dir, volume) = volume();
     write_projected(&volume, &[file("a", "1")], None).unwrap();
     for path in ["", "/etc/passwd", "../x", "a/../../x", "..data", "..x/y", "a//b", "./a", "x\0y"] {
-        let refused = write_projected(&volume, &[file(path, "2")], None);
-        assert!(matches!(refused, Err(VolumeError::ProjectedPath { .. })), "{path:?}");
+        let result = write_projected(&volume, &[file(path, "2")], None);
+        assert!(matches!(result, Err(VolumeError::ProjectedPath { .. })), "{path:?}");
     }
     let clash = write_projected(&volume, &[file("a", "2"), file("a/b", "2")], None).unwrap_err();
     assert_eq!(clash.to_string(), "path \"a\" is a file and also a folder of another file");
-    assert_eq!(top(&volume), ["..data -> ..<time>", "a -> ..data/a"]);
+    assert_eq!(top_level_links(&volume), ["..data -> ..<time>", "a -> ..data/a"]);
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
 }
 
 #[test]
-fn a_data_link_that_leads_away_is_replaced_and_what_it_led_to_stays() {
+fn escaping_data_link_is_replaced_and_its_target_kept() {
     let (dir, volume) = volume();
-    let precious = dir.path().join("precious");
-    fs::create_dir(&precious).unwrap();
-    for target in ["../precious", precious.to_str().unwrap(), "..", "."] {
+    let outside_dir = dir.path().join("precious");
+    fs::create_dir(&outside_dir).unwrap();
+    for target in ["../precious", outside_dir.to_str().unwrap(), "..", "."] {
         let _ = fs::remove_file(volume.join("..data"));
         std::os::unix::fs::symlink(target, volume.join("..data")).unwrap();
         assert!(write_projected(&volume, &[file("a", target)], None).unwrap());
-        assert!(precious.exists(), "{target}");
+        assert!(outside_dir.exists(), "{target}");
         assert_eq!(fs::read_to_string(volume.join("a")).unwrap(), target);
     }
 }
 
 #[test]
-fn a_group_may_read_the_files() {
+fn fs_group_can_read_files() {
     let (_dir, volume) = volume();
     let key = ProjectedFile { mode: 0o400, ..file("key", "secret") };
     assert!(write_projected(&volume, std::slice::from_ref(&key), Some(4242)).unwrap());
-    let seen = fs::metadata(volume.join("key")).unwrap();
-    assert_eq!((seen.gid(), seen.mode() & 0o7777), (4242, 0o440));
+    let metadata = fs::metadata(volume.join("key")).unwrap();
+    assert_eq!((metadata.gid(), metadata.mode() & 0o7777), (4242, 0o440));
     assert!(!write_projected(&volume, &[key], Some(4242)).unwrap());
 }
 
 #[test]
-fn a_volume_ends_with_all_that_is_in_it() {
+fn teardown_removes_all_contents() {
     let (dir, volume) = volume();
     write_projected(&volume, &[file("a", "1"), file("d/b", "2")], None).unwrap();
     tear_down(&volume).unwrap();

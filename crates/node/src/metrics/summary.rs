@@ -12,7 +12,7 @@ use planner::node_pressure::DiskUsage;
 use planner::{Key, claimed_volumes};
 use runtime::{PodUsage, Usage};
 use serde_json::{Value, json};
-use volumes::Room;
+use volumes::FsStats;
 
 use super::sizes::{DiskUsageCache, PodDiskUsage};
 use super::{Sample, Samples, rate};
@@ -71,14 +71,14 @@ impl Window {
             "workingSetBytes": used.memory_working_set})
     }
 
-    fn fs_stats(&self, filesystem: &Room) -> Value {
+    fn fs_stats(&self, filesystem: &FsStats) -> Value {
         json!({"time": format_seconds(self.timestamp), "availableBytes": filesystem.available, "capacityBytes": filesystem.capacity,
             "usedBytes": filesystem.used, "inodes": filesystem.inodes, "inodesFree": filesystem.inodes_free,
             "inodesUsed": filesystem.inodes.saturating_sub(filesystem.inodes_free)})
     }
 
     /// What somebody has written to a file system that others write to as well.
-    fn shared_fs_stats(&self, filesystem: &Room, used: DiskUsage) -> Value {
+    fn shared_fs_stats(&self, filesystem: &FsStats, used: DiskUsage) -> Value {
         let mut stats = self.fs_stats(filesystem);
         (stats["usedBytes"], stats["inodesUsed"]) = (used.bytes.into(), used.inodes.into());
         stats
@@ -114,7 +114,7 @@ fn add_disk(
     window: &Window,
     host: &Host,
     pod: &Pod,
-    disk: &Room,
+    disk: &FsStats,
     disk_usage: Option<&PodDiskUsage>,
 ) {
     let local = disk_usage.into_iter().flat_map(|disk_usage| &disk_usage.pod.volumes).map(|(name, used)| {
@@ -124,7 +124,7 @@ fn add_disk(
     });
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let claims = claimed_volumes(pod).filter_map(|(mounted, claim)| {
-        let filesystem = host.volumes.room(&claims::volume(host, namespace, &claim)?)?;
+        let filesystem = host.volumes.stats(&claims::volume(host, namespace, &claim)?)?;
         let mut volume = window.fs_stats(&filesystem);
         volume["name"] = mounted.name.as_str().into();
         volume["pvcRef"] = json!({"name": claim, "namespace": namespace});
@@ -143,6 +143,6 @@ fn add_disk(
 }
 
 /// The machine's disk, on which all of it lies.
-fn disk(host: &Host) -> Option<Room> {
-    Room::of(host.data_dir())
+fn disk(host: &Host) -> Option<FsStats> {
+    FsStats::for_path(host.data_dir())
 }

@@ -9,7 +9,7 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use volumes::Room;
+use volumes::FsStats;
 
 use crate::host::Host;
 
@@ -19,7 +19,7 @@ struct PvcLabels {
     persistentvolumeclaim: String,
 }
 
-type VolumeMetric = (&'static str, &'static str, fn(&Room) -> u64);
+type VolumeMetric = (&'static str, &'static str, fn(&FsStats) -> u64);
 
 const METRICS: [VolumeMetric; 6] = [
     ("kubelet_volume_stats_capacity_bytes", "Capacity in bytes of the volume", |stats| stats.capacity),
@@ -47,7 +47,10 @@ pub(super) async fn register(registry: &mut Registry, host: &Arc<Host>) {
     };
     let volumes = Arc::clone(&host.volumes);
     let stats_task = tokio::task::spawn_blocking(move || {
-        claims.into_iter().filter_map(|(claim, name)| Some((claim, volumes.room(&name)?))).collect::<Vec<_>>()
+        claims
+            .into_iter()
+            .filter_map(|(claim, name)| Some((claim, volumes.stats(&name)?)))
+            .collect::<Vec<_>>()
     });
     let volume_stats = stats_task.await.unwrap_or_default();
     for (name, help, value_of) in METRICS {

@@ -144,7 +144,7 @@ impl Writers for PodWriters {
         !self.pods().is_empty()
     }
 
-    fn hold(&self) -> Result<(), String> {
+    fn freeze(&self) -> Result<(), String> {
         self.handle.block_on(async {
             let result = self.cancellation.run_until_cancelled(self.run_before_hooks()).await;
             result.unwrap_or_else(|| Err("the copy is not wanted any more".to_owned()))?;
@@ -152,7 +152,7 @@ impl Writers for PodWriters {
         })
     }
 
-    fn release(&self) -> Result<(), String> {
+    fn thaw(&self) -> Result<(), String> {
         let stayed_frozen = self.handle.block_on(self.stayed_frozen());
         // First of all they go on.
         let QuiesceState { hooked_pods, frozen, guard } = std::mem::take(&mut *self.lock());
@@ -167,7 +167,7 @@ impl Writers for PodWriters {
         stayed_frozen.then_some(()).ok_or_else(reason)
     }
 
-    fn want_copy(&self) -> bool {
+    fn is_copy_wanted(&self) -> bool {
         !self.cancellation.is_cancelled()
     }
 }

@@ -177,7 +177,7 @@ fn volume_parts(snapshotter: &Snapshotter, source: &SourceVolume) -> Result<Vec<
             };
             Part { path: data_path, content: Content::Disk(snapshot.data_path()?), hold: Some(snapshot) }
         }
-        None => disk_part(data_path, snapshotter.volumes.place(name)?),
+        None => disk_part(data_path, snapshotter.volumes.data_path(name)?),
     };
     let spec = Content::Bytes(serde_json::to_vec_pretty(&spec)?);
     Ok(vec![data, Part { path: base.join(SPEC_FILE), content: spec, hold: None }])

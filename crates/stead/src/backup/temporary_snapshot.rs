@@ -139,7 +139,7 @@ impl Snapshotter {
 impl TemporarySnapshot {
     /// Where its data is: a folder, or the image of a block device.
     pub(super) fn data_path(&self) -> Result<PathBuf> {
-        Ok(self.snapshotter.volumes.place(&self.handle)?)
+        Ok(self.snapshotter.volumes.data_path(&self.handle)?)
     }
 }
 

@@ -106,7 +106,12 @@ pub(super) fn rows(volumes: &Volumes, world: Option<&World>, local_node: &str) -
     let trash = volumes.trash()?;
     for trashed in &trash {
         let used = volumes.used_in_trash(trashed);
-        rows.push(Row::new(&trashed.name, trashed.spec.as_ref(), Some(used), State::InTrash(trashed.since)));
+        rows.push(Row::new(
+            &trashed.name,
+            trashed.spec.as_ref(),
+            Some(used),
+            State::InTrash(trashed.deleted_at),
+        ));
     }
     if let Some(world) = world {
         // The data of a volume goes to the trash before its object is deleted.

@@ -13,7 +13,7 @@ use anyhow::{Result, bail};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use planner::World;
 use planner::volume_binder::inventory;
-use volumes::{Backing, Trashed, Volumes};
+use volumes::{Backing, TrashedVolume, Volumes};
 
 use super::objects::ClusterView;
 use super::output::{format_bytes, trash_time_left};
@@ -45,7 +45,7 @@ enum Location {
     /// On the disk, with its object if there is one.
     Disk(Option<Arc<PersistentVolume>>),
     /// In the trash, each time that it was deleted.
-    Trash(Vec<Trashed>),
+    Trash(Vec<TrashedVolume>),
 }
 
 /// Deletes volumes, after all of them were found to be unused and the user has agreed.
@@ -102,13 +102,14 @@ fn find(
             location,
         });
     }
-    let trashed: Vec<Trashed> = volumes.trash()?.into_iter().filter(|trashed| trashed.name == name).collect();
+    let trashed: Vec<TrashedVolume> =
+        volumes.trash()?.into_iter().filter(|trashed| trashed.name == name).collect();
     if let Some(last) = trashed.last() {
         let bytes = trashed.iter().map(|trashed| volumes.used_in_trash(trashed)).sum();
         if !now {
             bail!(
                 "volume {name} is in the trash, which deletes it in {}; to free its {} now, add --now",
-                trash_time_left(last.since, SystemTime::now()),
+                trash_time_left(last.deleted_at, SystemTime::now()),
                 format_bytes(bytes)
             );
         }

@@ -11,9 +11,9 @@ use rustix::fs::{
 use rustix::io::Errno;
 
 /// The longest value, and the longest list of names, that the kernel has (`XATTR_SIZE_MAX`, `XATTR_LIST_MAX`).
-const LONGEST: usize = 64 << 10;
+const MAX_XATTR_BYTES: usize = 64 << 10;
 /// Labels are the machine's to give, by where a file is.
-const LABEL: &CStr = c"security.selinux";
+const SELINUX_LABEL: &CStr = c"security.selinux";
 
 /// Gives a file or folder all that another one has.
 pub(crate) fn copy(from: BorrowedFd<'_>, to: BorrowedFd<'_>, stat: &Stat) -> Result<(), Errno> {
@@ -25,10 +25,10 @@ pub(crate) fn copy(from: BorrowedFd<'_>, to: BorrowedFd<'_>, stat: &Stat) -> Res
 }
 
 /// Gives what cannot be opened, such as a symbolic link, the owner and times of another one.
-pub(crate) fn copy_at(folder: BorrowedFd<'_>, name: &CStr, stat: &Stat) -> Result<(), Errno> {
+pub(crate) fn copy_at(dir: BorrowedFd<'_>, name: &CStr, stat: &Stat) -> Result<(), Errno> {
     let (owner, group) = (Uid::from_raw(stat.st_uid), Gid::from_raw(stat.st_gid));
-    chownat(folder, name, Some(owner), Some(group), AtFlags::SYMLINK_NOFOLLOW)?;
-    utimensat(folder, name, &times(stat), AtFlags::SYMLINK_NOFOLLOW)
+    chownat(dir, name, Some(owner), Some(group), AtFlags::SYMLINK_NOFOLLOW)?;
+    utimensat(dir, name, &times(stat), AtFlags::SYMLINK_NOFOLLOW)
 }
 
 fn times(stat: &Stat) -> Timestamps {
@@ -43,15 +43,15 @@ fn times(stat: &Stat) -> Timestamps {
 }
 
 fn copy_extended(from: BorrowedFd<'_>, to: BorrowedFd<'_>) -> Result<(), Errno> {
-    let (wanted, there) = (names(from)?, names(to)?);
-    if wanted.is_empty() && there.is_empty() {
+    let (wanted, existing) = (names(from)?, names(to)?);
+    if wanted.is_empty() && existing.is_empty() {
         return Ok(());
     }
-    for name in split(&there).filter(|name| !split(&wanted).any(|wanted| wanted == *name)) {
+    for name in split(&existing).filter(|name| !split(&wanted).any(|wanted| wanted == *name)) {
         // Such as an ACL that a new file got from its folder.
         fremovexattr(to, name)?;
     }
-    let mut value = vec![0; LONGEST];
+    let mut value = vec![0; MAX_XATTR_BYTES];
     for name in split(&wanted) {
         match fgetxattr(from, name, &mut value[..]) {
             Ok(length) => fsetxattr(to, name, &value[..length], XattrFlags::empty())?,
@@ -65,7 +65,7 @@ fn copy_extended(from: BorrowedFd<'_>, to: BorrowedFd<'_>) -> Result<(), Errno> 
 
 /// The names, each with a zero behind it.
 fn names(file: BorrowedFd<'_>) -> Result<Vec<u8>, Errno> {
-    let mut names = vec![0; LONGEST];
+    let mut names = vec![0; MAX_XATTR_BYTES];
     match flistxattr(file, &mut names[..]) {
         Ok(length) => names.truncate(length),
         // A file system without any.
@@ -78,5 +78,5 @@ fn names(file: BorrowedFd<'_>) -> Result<Vec<u8>, Errno> {
 fn split(names: &[u8]) -> impl Iterator<Item = &CStr> {
     let all =
         names.split_inclusive(|byte| *byte == 0).filter_map(|name| CStr::from_bytes_with_nul(name).ok());
-    all.filter(|name| *name != LABEL)
+    all.filter(|name| *name != SELINUX_LABEL)
 }

@@ -7,9 +7,9 @@ use rustix::fs::{FallocateFlags, SeekFrom, fallocate, fstat, fstatvfs, ftruncate
 use rustix::io::{Errno, pread, pwrite};
 
 /// Read and written at a time, in bytes.
-const PIECE: usize = 1 << 20;
+const CHUNK_SIZE: usize = 1 << 20;
 /// So many bytes are written before it is asked again whether there is room.
-const UNASKED: u64 = 64 << 20;
+const SPACE_CHECK_BYTES: u64 = 64 << 20;
 
 /// What to make of places where the source has nothing, and the copy may have something.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,21 +21,28 @@ pub(crate) enum Holes {
 }
 
 /// Copies one file after another.
-pub(crate) struct Contents<'a> {
+pub(crate) struct FileCopier<'a> {
     /// Whether blocks may be shared; until a file system says that it cannot.
-    pub(crate) shares: bool,
+    pub(crate) use_reflinks: bool,
     /// Bytes that stay free on the file system of the copies.
     pub(crate) headroom: u64,
     /// Whether anybody still waits for them.
     pub(crate) is_wanted: &'a dyn Fn() -> bool,
     written: u64,
-    unasked: u64,
-    pieces: [Vec<u8>; 2],
+    unchecked_bytes: u64,
+    buffers: [Vec<u8>; 2],
 }
 
-impl<'a> Contents<'a> {
-    pub(crate) fn new(shares: bool, headroom: u64, is_wanted: &'a dyn Fn() -> bool) -> Self {
-        Self { shares, headroom, is_wanted, written: 0, unasked: 0, pieces: [vec![0; PIECE], vec![0; PIECE]] }
+impl<'a> FileCopier<'a> {
+    pub(crate) fn new(use_reflinks: bool, headroom: u64, is_wanted: &'a dyn Fn() -> bool) -> Self {
+        Self {
+            use_reflinks,
+            headroom,
+            is_wanted,
+            written: 0,
+            unchecked_bytes: 0,
+            buffers: [vec![0; CHUNK_SIZE], vec![0; CHUNK_SIZE]],
+        }
     }
 
     /// The bytes written since this was asked last.
@@ -51,12 +58,14 @@ impl<'a> Contents<'a> {
         to: BorrowedFd<'_>,
         fresh: bool,
     ) -> Result<(), Errno> {
-        if self.shares {
+        if self.use_reflinks {
             // A clone does not cut what is longer.
             ftruncate(to, 0)?;
             match ioctl_ficlone(to, from) {
                 Ok(()) => return Ok(()),
-                Err(Errno::OPNOTSUPP | Errno::XDEV | Errno::NOTTY | Errno::NOSYS) => self.shares = false,
+                Err(Errno::OPNOTSUPP | Errno::XDEV | Errno::NOTTY | Errno::NOSYS) => {
+                    self.use_reflinks = false
+                }
                 // This one cannot be, for instance as it is never copied on write (btrfs).
                 Err(Errno::INVAL | Errno::TXTBSY) => {}
                 Err(errno) => return Err(errno),
@@ -78,30 +87,30 @@ impl<'a> Contents<'a> {
         fresh: bool,
         holes: Holes,
     ) -> Result<(), Errno> {
-        let mut at = 0;
-        while at < length {
-            let data = match seek(from, SeekFrom::Data(at)) {
+        let mut offset = 0;
+        while offset < length {
+            let data = match seek(from, SeekFrom::Data(offset)) {
                 Ok(data) => data.min(length),
                 Err(Errno::NXIO) => length,
                 Err(errno) => return Err(errno),
             };
-            if data > at && !fresh {
-                let how = match holes {
+            if data > offset && !fresh {
+                let flags = match holes {
                     Holes::Punched => FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
                     Holes::Zeros => FallocateFlags::ZERO_RANGE | FallocateFlags::KEEP_SIZE,
                 };
-                fallocate(to, how, at, data - at)?;
+                fallocate(to, flags, offset, data - offset)?;
             }
             if data == length {
                 break;
             }
-            at = match seek(from, SeekFrom::Hole(data)) {
+            offset = match seek(from, SeekFrom::Hole(data)) {
                 Ok(hole) => hole.min(length),
                 // It was cut meanwhile.
                 Err(Errno::NXIO) => break,
                 Err(errno) => return Err(errno),
             };
-            self.copy_range(from, to, data, at, fresh)?;
+            self.copy_range(from, to, data, offset, fresh)?;
         }
         Ok(())
     }
@@ -110,38 +119,38 @@ impl<'a> Contents<'a> {
         &mut self,
         from: BorrowedFd<'_>,
         to: BorrowedFd<'_>,
-        mut at: u64,
+        mut offset: u64,
         end: u64,
         fresh: bool,
     ) -> Result<(), Errno> {
-        while at < end {
+        while offset < end {
             if !(self.is_wanted)() {
                 return Err(Errno::CANCELED);
             }
-            let most = usize::try_from(end - at).unwrap_or(PIECE).min(PIECE);
-            let [piece, there] = &mut self.pieces;
-            let read = pread(from, &mut piece[..most], at)?;
+            let chunk_len = usize::try_from(end - offset).unwrap_or(CHUNK_SIZE).min(CHUNK_SIZE);
+            let [chunk, existing] = &mut self.buffers;
+            let read = pread(from, &mut chunk[..chunk_len], offset)?;
             if read == 0 {
                 return Ok(());
             }
-            let is_same = !fresh && is_there(to, &piece[..read], &mut there[..read], at)?;
+            let is_same = !fresh && has_same_bytes(to, &chunk[..read], &mut existing[..read], offset)?;
             if !is_same {
-                write_all(to, &self.pieces[0][..read], at)?;
-                self.count(to, read as u64)?;
+                write_all(to, &self.buffers[0][..read], offset)?;
+                self.record_written(to, read as u64)?;
             }
-            at += read as u64;
+            offset += read as u64;
         }
         Ok(())
     }
 
     /// A file system that is full for a moment has broken what others write there.
-    fn count(&mut self, to: BorrowedFd<'_>, bytes: u64) -> Result<(), Errno> {
+    fn record_written(&mut self, to: BorrowedFd<'_>, bytes: u64) -> Result<(), Errno> {
         self.written += bytes;
-        self.unasked += bytes;
-        if self.unasked >= UNASKED {
-            self.unasked = 0;
-            let room = fstatvfs(to)?;
-            if room.f_bavail * room.f_frsize < self.headroom {
+        self.unchecked_bytes += bytes;
+        if self.unchecked_bytes >= SPACE_CHECK_BYTES {
+            self.unchecked_bytes = 0;
+            let stats = fstatvfs(to)?;
+            if stats.f_bavail * stats.f_frsize < self.headroom {
                 return Err(Errno::NOSPC);
             }
         }
@@ -154,21 +163,26 @@ fn length(file: impl AsFd) -> Result<u64, Errno> {
 }
 
 /// Whether the copy has these bytes at this place.
-fn is_there(to: BorrowedFd<'_>, wanted: &[u8], buffer: &mut [u8], at: u64) -> Result<bool, Errno> {
+fn has_same_bytes(
+    to: BorrowedFd<'_>,
+    expected: &[u8],
+    buffer: &mut [u8],
+    offset: u64,
+) -> Result<bool, Errno> {
     let mut read = 0;
-    while read < wanted.len() {
-        match pread(to, &mut buffer[read..], at + read as u64)? {
+    while read < expected.len() {
+        match pread(to, &mut buffer[read..], offset + read as u64)? {
             0 => return Ok(false),
-            more => read += more,
+            count => read += count,
         }
     }
-    Ok(buffer == wanted)
+    Ok(buffer == expected)
 }
 
-fn write_all(to: BorrowedFd<'_>, mut bytes: &[u8], mut at: u64) -> Result<(), Errno> {
+fn write_all(to: BorrowedFd<'_>, mut bytes: &[u8], mut offset: u64) -> Result<(), Errno> {
     while !bytes.is_empty() {
-        let written = pwrite(to, bytes, at)?;
-        at += written as u64;
+        let written = pwrite(to, bytes, offset)?;
+        offset += written as u64;
         bytes = &bytes[written..];
     }
     Ok(())

@@ -21,25 +21,25 @@ use rustix::fs::{
 use rustix::io::Errno;
 
 use super::attributes;
-use super::contents::Contents;
+use super::contents::FileCopier;
 use crate::error::VolumeError;
-use crate::tree::{self, names, open_below, open_folder};
+use crate::tree::{self, names, open_beneath, open_dir};
 
 /// The kernel's clock for change times is never further behind than this.
-const TICK: Duration = Duration::from_millis(100);
+const CTIME_GRANULARITY: Duration = Duration::from_millis(100);
 /// What was written longer ago than this is on the disk: the kernel writes it after 30 s.
-const WRITTEN_BACK: Duration = Duration::from_secs(600);
+const WRITEBACK_PERIOD: Duration = Duration::from_secs(600);
 
 /// Which state of a file was copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Stamp {
+struct FileVersion {
     inode: u64,
-    changed: (i64, u64),
+    ctime: (i64, u64),
 }
 
-impl Stamp {
-    fn of(stat: &Stat) -> Self {
-        Self { inode: stat.st_ino, changed: (stat.st_ctime, stat.st_ctime_nsec) }
+impl FileVersion {
+    fn from_stat(stat: &Stat) -> Self {
+        Self { inode: stat.st_ino, ctime: (stat.st_ctime, stat.st_ctime_nsec) }
     }
 }
 
@@ -49,30 +49,30 @@ pub(crate) struct TreeCopy<'a> {
     to: OwnedFd,
     /// For messages.
     from_path: &'a Path,
-    contents: Contents<'a>,
+    copier: FileCopier<'a>,
     /// What is copied, by its path in the folder.
-    copied: HashMap<PathBuf, Stamp>,
+    copied: HashMap<PathBuf, FileVersion>,
     /// Files with several names, by inode: one of them that is copied in this round.
-    linked: HashMap<u64, PathBuf>,
+    hard_links: HashMap<u64, PathBuf>,
     /// Whether somebody may be writing there.
     is_live: bool,
 }
 
 impl<'a> TreeCopy<'a> {
     /// Both folders are there.
-    pub(crate) fn new(from: &'a Path, to: &Path, contents: Contents<'a>) -> Result<Self, VolumeError> {
+    pub(crate) fn new(from: &'a Path, to: &Path, copier: FileCopier<'a>) -> Result<Self, VolumeError> {
         let open = |path: &Path| {
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
             rustix::fs::open(path, flags, Mode::empty()).map_err(VolumeError::io("open", path))
         };
-        let (copied, linked) = (HashMap::new(), HashMap::new());
+        let (copied, hard_links) = (HashMap::new(), HashMap::new());
         Ok(Self {
             from: open(from)?,
             to: open(to)?,
             from_path: from,
-            contents,
+            copier,
             copied,
-            linked,
+            hard_links,
             is_live: false,
         })
     }
@@ -80,106 +80,113 @@ impl<'a> TreeCopy<'a> {
     /// Copies what has changed since the last round. Answers with how many bytes had to be written.
     pub(crate) fn round(&mut self, is_live: bool) -> Result<u64, VolumeError> {
         self.is_live = is_live;
-        self.linked.clear();
-        let before = std::mem::take(&mut self.copied);
-        let none = HashMap::new();
-        let mut left = vec![Folder { path: PathBuf::from("."), is_new: false }];
-        while let Some(Folder { path, is_new }) = left.pop() {
+        self.hard_links.clear();
+        let previous = std::mem::take(&mut self.copied);
+        let empty = HashMap::new();
+        let mut pending = vec![PendingDir { path: PathBuf::from("."), is_new: false }];
+        while let Some(PendingDir { path, is_new }) = pending.pop() {
             // A new one has nothing of what was copied below its name.
-            let before = if is_new { &none } else { &before };
-            match self.folder(&path, before, &mut left) {
+            let previous = if is_new { &empty } else { &previous };
+            match self.copy_dir(&path, previous, &mut pending) {
                 // It was removed or replaced meanwhile: the next round sees what is there then.
                 Err((_, Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::STALE)) if is_live => {}
-                Err((name, errno)) => return Err(self.failed(&path.join(name), errno)),
+                Err((name, errno)) => return Err(self.error(&path.join(name), errno)),
                 Ok(()) => {}
             }
         }
-        Ok(self.contents.take_written())
+        Ok(self.copier.take_written())
     }
 
-    fn failed(&self, path: &Path, errno: Errno) -> VolumeError {
+    fn error(&self, path: &Path, errno: Errno) -> VolumeError {
         let path = self.from_path.join(path.strip_prefix(".").unwrap_or(path));
         match errno {
             Errno::NOSPC | Errno::DQUOT => VolumeError::CopyFull,
-            Errno::CANCELED => VolumeError::Unwanted,
+            Errno::CANCELED => VolumeError::Cancelled,
             Errno::XDEV => VolumeError::Mounted { path },
             errno => VolumeError::io("copy", &path)(errno),
         }
     }
 
     /// Copies one folder, without those in it: they are left for later. An error comes with the name that it is about.
-    fn folder(
+    fn copy_dir(
         &mut self,
         path: &Path,
-        before: &HashMap<PathBuf, Stamp>,
-        left: &mut Vec<Folder>,
+        previous: &HashMap<PathBuf, FileVersion>,
+        pending: &mut Vec<PendingDir>,
     ) -> Result<(), (PathBuf, Errno)> {
-        let here = |errno| (PathBuf::new(), errno);
-        let from = open_folder(self.from.as_fd(), path).map_err(here)?;
-        let to = open_folder(self.to.as_fd(), path).map_err(here)?;
-        let all = names(from.as_fd(), usize::MAX).map_err(here)?;
-        for name in &all {
-            let place = Place { from: from.as_fd(), to: to.as_fd(), name, path: path.join(spelled(name)) };
-            match self.entry(&place, before, left) {
+        let dir_error = |errno| (PathBuf::new(), errno);
+        let from = open_dir(self.from.as_fd(), path).map_err(dir_error)?;
+        let to = open_dir(self.to.as_fd(), path).map_err(dir_error)?;
+        let entries = names(from.as_fd(), usize::MAX).map_err(dir_error)?;
+        for name in &entries {
+            let entry =
+                EntryPair { from: from.as_fd(), to: to.as_fd(), name, path: path.join(as_os_str(name)) };
+            match self.copy_entry(&entry, previous, pending) {
                 Err(Errno::NOENT | Errno::STALE) if self.is_live => {}
-                Err(errno) => return Err((spelled(name).into(), errno)),
+                Err(errno) => return Err((as_os_str(name).into(), errno)),
                 Ok(()) => {}
             }
         }
-        let wanted: HashSet<&CString> = all.iter().collect();
-        for name in names(to.as_fd(), usize::MAX).map_err(here)? {
+        let wanted: HashSet<&CString> = entries.iter().collect();
+        for name in names(to.as_fd(), usize::MAX).map_err(dir_error)? {
             if !wanted.contains(&name) {
-                remove(to.as_fd(), &name).map_err(here)?;
+                remove(to.as_fd(), &name).map_err(dir_error)?;
             }
         }
-        let stat = fstat(&from).map_err(here)?;
-        attributes::copy(from.as_fd(), to.as_fd(), &stat).map_err(here)
+        let stat = fstat(&from).map_err(dir_error)?;
+        attributes::copy(from.as_fd(), to.as_fd(), &stat).map_err(dir_error)
     }
 
-    fn entry(
+    fn copy_entry(
         &mut self,
-        place: &Place<'_>,
-        before: &HashMap<PathBuf, Stamp>,
-        left: &mut Vec<Folder>,
+        entry: &EntryPair<'_>,
+        previous: &HashMap<PathBuf, FileVersion>,
+        pending: &mut Vec<PendingDir>,
     ) -> Result<(), Errno> {
-        let stat = statat(place.from, place.name, AtFlags::SYMLINK_NOFOLLOW)?;
-        let (stamp, seen_at) = (Stamp::of(&stat), SystemTime::now());
-        let known = before.get(&place.path);
-        let was_this_one = known.is_some_and(|known| known.inode == stamp.inode);
+        let stat = statat(entry.from, entry.name, AtFlags::SYMLINK_NOFOLLOW)?;
+        let (version, seen_at) = (FileVersion::from_stat(&stat), SystemTime::now());
+        let known = previous.get(&entry.path);
+        let is_same_inode = known.is_some_and(|known| known.inode == version.inode);
         let kind = FileType::from_raw_mode(stat.st_mode);
         if kind == FileType::Directory {
-            if !was_this_one {
-                remove(place.to, place.name)?;
-                mkdirat(place.to, place.name, Mode::RWXU)?;
+            if !is_same_inode {
+                remove(entry.to, entry.name)?;
+                mkdirat(entry.to, entry.name, Mode::RWXU)?;
             }
-            left.push(Folder { path: place.path.clone(), is_new: !was_this_one });
-        } else if known != Some(&stamp) {
-            match self.linked.get(&stamp.inode) {
+            pending.push(PendingDir { path: entry.path.clone(), is_new: !is_same_inode });
+        } else if known != Some(&version) {
+            match self.hard_links.get(&version.inode) {
                 Some(first) if stat.st_nlink > 1 => {
-                    remove(place.to, place.name)?;
-                    linkat(&self.to, first, place.to, place.name, AtFlags::empty())?;
+                    remove(entry.to, entry.name)?;
+                    linkat(&self.to, first, entry.to, entry.name, AtFlags::empty())?;
                 }
-                _ => self.file(place, kind, &stat, was_this_one)?,
+                _ => self.copy_non_dir(entry, kind, &stat, is_same_inode)?,
             }
         }
         if stat.st_nlink > 1 {
-            self.linked.entry(stamp.inode).or_insert_with(|| place.path.clone());
+            self.hard_links.entry(version.inode).or_insert_with(|| entry.path.clone());
         }
         // What may change yet without a trace is copied again, over what is there of it.
-        let is_settled = !self.is_live || age(stamp.changed, seen_at) > TICK;
-        let changed = if is_settled { stamp.changed } else { (i64::MIN, 0) };
-        self.copied.insert(place.path.clone(), Stamp { changed, ..stamp });
+        let is_settled = !self.is_live || age(version.ctime, seen_at) > CTIME_GRANULARITY;
+        let ctime = if is_settled { version.ctime } else { (i64::MIN, 0) };
+        self.copied.insert(entry.path.clone(), FileVersion { ctime, ..version });
         Ok(())
     }
 
     /// Anything but a folder. What is there of the same file is made the same again; anything else gives way.
-    fn file(&mut self, place: &Place<'_>, kind: FileType, stat: &Stat, is_there: bool) -> Result<(), Errno> {
-        let &Place { from, to, name, .. } = place;
+    fn copy_non_dir(
+        &mut self,
+        entry: &EntryPair<'_>,
+        kind: FileType,
+        stat: &Stat,
+        exists: bool,
+    ) -> Result<(), Errno> {
+        let &EntryPair { from, to, name, .. } = entry;
         if kind == FileType::RegularFile {
-            if !is_there {
+            if !exists {
                 remove(to, name)?;
             }
-            return self.regular(place, stat, !is_there);
+            return self.copy_regular(entry, stat, !exists);
         }
         remove(to, name)?;
         if kind == FileType::Symlink {
@@ -192,27 +199,27 @@ impl<'a> TreeCopy<'a> {
         attributes::copy_at(to, name, stat)
     }
 
-    fn regular(&mut self, place: &Place<'_>, stat: &Stat, fresh: bool) -> Result<(), Errno> {
+    fn copy_regular(&mut self, entry: &EntryPair<'_>, stat: &Stat, fresh: bool) -> Result<(), Errno> {
         // Without blocking: a pipe may have taken its place.
         let flags = OFlags::RDONLY | OFlags::NOATIME | OFlags::NONBLOCK;
-        let from = open_below(place.from, place.name, flags)?;
+        let from = open_beneath(entry.from, entry.name, flags)?;
         let opened = fstat(&from)?;
         if opened.st_ino != stat.st_ino {
             return Err(Errno::STALE);
         }
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let to = openat(place.to, place.name, flags, Mode::RUSR | Mode::WUSR)?;
+        let to = openat(entry.to, entry.name, flags, Mode::RUSR | Mode::WUSR)?;
         let modified = (stat.st_mtime, stat.st_mtime_nsec);
-        if self.is_live && !self.contents.shares && age(modified, SystemTime::now()) < WRITTEN_BACK {
+        if self.is_live && !self.copier.use_reflinks && age(modified, SystemTime::now()) < WRITEBACK_PERIOD {
             fdatasync(&from)?;
         }
-        self.contents.copy(from.as_fd(), to.as_fd(), fresh)?;
+        self.copier.copy(from.as_fd(), to.as_fd(), fresh)?;
         attributes::copy(from.as_fd(), to.as_fd(), &opened)
     }
 }
 
 /// A folder that is yet to be copied.
-struct Folder {
+struct PendingDir {
     /// From the top.
     path: PathBuf,
     /// Whether another one, or none, was copied under its name.
@@ -220,7 +227,7 @@ struct Folder {
 }
 
 /// A name in both folders.
-struct Place<'p> {
+struct EntryPair<'p> {
     from: BorrowedFd<'p>,
     to: BorrowedFd<'p>,
     name: &'p CStr,
@@ -228,7 +235,7 @@ struct Place<'p> {
     path: PathBuf,
 }
 
-fn spelled(name: &CStr) -> &OsStr {
+fn as_os_str(name: &CStr) -> &OsStr {
     OsStr::from_bytes(name.to_bytes())
 }
 
@@ -238,8 +245,8 @@ fn age((seconds, nanoseconds): (i64, u64), now: SystemTime) -> Duration {
     now.duration_since(UNIX_EPOCH + at).unwrap_or_default()
 }
 
-fn remove(folder: BorrowedFd<'_>, name: &CStr) -> Result<(), Errno> {
-    let removed = tree::remove(folder, spelled(name), Path::new(spelled(name)));
+fn remove(dir: BorrowedFd<'_>, name: &CStr) -> Result<(), Errno> {
+    let removed = tree::remove(dir, as_os_str(name), Path::new(as_os_str(name)));
     removed.map_err(|error| match error {
         VolumeError::Io { error, .. } => Errno::from_io_error(&error).unwrap_or(Errno::IO),
         _ => Errno::BUSY,

@@ -39,7 +39,7 @@ struct Info {
 }
 
 impl Info {
-    const NONE: Self = Self {
+    const ZEROED: Self = Self {
         device: 0,
         inode: 0,
         rdevice: 0,
@@ -68,9 +68,9 @@ struct Config {
 /// The number of a device that nobody uses.
 pub(super) fn free_device(control: &File) -> Result<u32, Errno> {
     /// The answer is what the call returns.
-    struct Free;
+    struct GetFree;
     // SAFETY: the call takes no argument, and its return value is the number.
-    unsafe impl rustix::ioctl::Ioctl for Free {
+    unsafe impl rustix::ioctl::Ioctl for GetFree {
         type Output = u32;
         const IS_MUTATING: bool = false;
         fn opcode(&self) -> Opcode {
@@ -87,28 +87,29 @@ pub(super) fn free_device(control: &File) -> Result<u32, Errno> {
         }
     }
     // SAFETY: as above.
-    unsafe { ioctl(control, Free) }
+    unsafe { ioctl(control, GetFree) }
 }
 
 /// Makes `device` the device of `file`.
 pub(super) fn configure(device: &File, file: &File, transient: bool) -> Result<(), Errno> {
     let fd = u32::try_from(file.as_raw_fd()).map_err(|_| Errno::BADF)?;
     let flags = DIRECT_IO | if transient { AUTOCLEAR } else { 0 };
-    let config = Config { fd, block_size: BLOCK_SIZE, info: Info { flags, ..Info::NONE }, reserved: [0; 8] };
+    let config =
+        Config { fd, block_size: BLOCK_SIZE, info: Info { flags, ..Info::ZEROED }, reserved: [0; 8] };
     // SAFETY: LOOP_CONFIGURE reads a `struct loop_config`, which `Config` is.
     unsafe { ioctl(device, Setter::<CONFIGURE, Config>::new(config)) }
 }
 
 /// Device and inode of the file that the device is of.
 pub(super) fn backing_file(device: &File) -> Result<(u64, u64), Errno> {
-    let mut info = Info::NONE;
+    let mut info = Info::ZEROED;
     // SAFETY: LOOP_GET_STATUS64 writes a `struct loop_info64`, which `Info` is: numbers and bytes only.
     unsafe { ioctl(device, Updater::<GET_STATUS64, Info>::new(&mut info)) }?;
     Ok((info.device, info.inode))
 }
 
 /// Lets the device take over its file's size.
-pub(super) fn take_size(device: &File) -> Result<(), Errno> {
+pub(super) fn set_capacity(device: &File) -> Result<(), Errno> {
     // SAFETY: LOOP_SET_CAPACITY takes no argument.
     unsafe { ioctl(device, NoArg::<SET_CAPACITY>::new()) }
 }

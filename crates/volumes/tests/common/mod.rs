@@ -6,7 +6,7 @@ use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 
 /// Runs the test on a thread whose mounts nobody else sees and which go with it.
-pub(crate) fn with_own_mounts(test: impl FnOnce(&Path) + Send) {
+pub(crate) fn in_mount_namespace(test: impl FnOnce(&Path) + Send) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().canonicalize().unwrap();
     std::thread::scope(|scope| {

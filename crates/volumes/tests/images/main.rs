@@ -11,7 +11,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-use common::with_own_mounts;
+use common::in_mount_namespace;
 use volumes::{Backing, FsType, VolumeError, VolumeSpec, Volumes};
 
 const MIB: u64 = 1 << 20;
@@ -23,20 +23,20 @@ struct Disk {
 }
 
 impl Disk {
-    fn at(dir: &Path) -> Self {
+    fn open(dir: &Path) -> Self {
         Self { volumes: Volumes::open(&dir.join("volumes")).unwrap(), dir: dir.join("volumes") }
     }
 
     /// That none of its images has a device. Who looks through all devices, as other tests do, keeps each for a moment.
-    fn has_no_devices(&self) {
-        let late = Instant::now() + Duration::from_secs(60);
-        while !self.devices().is_empty() {
-            assert!(Instant::now() < late, "{:?} stay", self.devices());
+    fn assert_no_loop_devices(&self) {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while !self.loop_devices().is_empty() {
+            assert!(Instant::now() < deadline, "{:?} stay", self.loop_devices());
         }
     }
 
     /// The devices of its images.
-    fn devices(&self) -> Vec<String> {
+    fn loop_devices(&self) -> Vec<String> {
         let all = fs::read_dir("/sys/block").unwrap().map(|entry| entry.unwrap().path());
         let file = |device: PathBuf| fs::read_to_string(device.join("loop/backing_file")).ok();
         all.filter_map(file).filter(|file| file.contains(self.dir.to_str().unwrap())).collect()
@@ -48,14 +48,14 @@ impl Drop for Disk {
         let closed = self.volumes.close_all();
         if !std::thread::panicking() {
             closed.unwrap();
-            self.has_no_devices();
+            self.assert_no_loop_devices();
         }
     }
 }
 
 /// Runs the test with a disk of its own.
 fn with_disk(test: impl FnOnce(&Disk) + Send) {
-    with_own_mounts(|dir| test(&Disk::at(dir)));
+    in_mount_namespace(|dir| test(&Disk::open(dir)));
 }
 
 fn image(name: &str, mib: u64, fs_type: Option<FsType>) -> VolumeSpec {
@@ -79,13 +79,13 @@ fn available(path: &Path) -> u64 {
     stat.blocks_available() * stat.fragment_size()
 }
 
-fn mounted_at(path: &Path) -> Option<String> {
+fn mountinfo_line(path: &Path) -> Option<String> {
     let mountinfo = fs::read_to_string("/proc/thread-self/mountinfo").unwrap();
     mountinfo.lines().find(|line| line.contains(&format!(" {} ", path.display()))).map(str::to_owned)
 }
 
 /// Whether this process has CAP_SYS_RESOURCE (24), as root has outside of containers.
-fn may_go_beyond_limits() -> bool {
+fn has_cap_sys_resource() -> bool {
     let status = fs::read_to_string("/proc/thread-self/status").unwrap();
     let caps = status.lines().find_map(|line| line.strip_prefix("CapEff:")).unwrap();
     u64::from_str_radix(caps.trim(), 16).unwrap() & (1 << 24) != 0
@@ -97,19 +97,19 @@ fn fill(path: &Path) -> u64 {
     let mut written = 0;
     for size in [1 << 20, 1 << 12, 1 << 10] {
         let block = vec![7; size];
-        let refusal = loop {
+        let error = loop {
             match file.write(&block) {
                 Ok(bytes) => written += bytes as u64,
                 Err(error) => break error,
             }
         };
-        assert_eq!(refusal.kind(), io::ErrorKind::StorageFull);
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
     }
     written
 }
 
 #[test]
-fn a_full_image_takes_nothing_of_the_host() {
+fn full_image_uses_no_extra_host_space() {
     with_disk(|disk| {
         let data = disk.volumes.provision(&ext4("pvc-1", 32)).unwrap();
         assert_eq!(data, disk.dir.join("pvc-1/mount/data"));
@@ -118,9 +118,9 @@ fn a_full_image_takes_nothing_of_the_host() {
         assert_eq!((file.len(), file.mode() & 0o7777), (32 * MIB, 0o600));
         assert!(file.blocks() * 512 >= 32 * MIB, "all of it is allocated");
         assert_eq!(disk.volumes.allocated(), file.blocks() * 512);
-        for closed in ["pvc-1", "pvc-1/mount"] {
-            let mode = fs::metadata(disk.dir.join(closed)).unwrap().permissions().mode();
-            assert_eq!(mode & 0o077, 0, "{closed}");
+        for private_dir in ["pvc-1", "pvc-1/mount"] {
+            let mode = fs::metadata(disk.dir.join(private_dir)).unwrap().permissions().mode();
+            assert_eq!(mode & 0o077, 0, "{private_dir}");
         }
         let written = fill(&data.join("rows"));
         assert!((16 * MIB..=32 * MIB).contains(&written), "{written}");
@@ -132,12 +132,12 @@ fn a_full_image_takes_nothing_of_the_host() {
 }
 
 #[test]
-fn after_a_reboot_an_image_is_mounted_again_where_it_was() {
+fn image_is_remounted_at_same_path_after_reboot() {
     with_disk(|disk| {
         let data = disk.volumes.provision(&ext4("pvc-1", 16)).unwrap();
         fs::write(data.join("row"), "1").unwrap();
         disk.volumes.close_all().unwrap();
-        disk.has_no_devices();
+        disk.assert_no_loop_devices();
         assert!(!data.exists(), "nobody writes to the host's disk meanwhile");
         assert_eq!(disk.volumes.used("pvc-1").unwrap(), None);
         assert_eq!(disk.volumes.path("pvc-1").unwrap(), data);
@@ -145,44 +145,41 @@ fn after_a_reboot_an_image_is_mounted_again_where_it_was() {
         // Asked again, by somebody else: it is the same device.
         let other = Volumes::open(&disk.dir).unwrap();
         assert_eq!(other.path("pvc-1").unwrap(), data);
-        assert_eq!(disk.devices().len(), 1);
+        assert_eq!(disk.loop_devices().len(), 1);
     });
 }
 
 #[test]
-fn an_image_whose_making_was_cut_short_is_begun_anew_in_the_room_that_it_had() {
+fn retry_of_interrupted_image_creation_reuses_its_space() {
     with_disk(|outer| {
-        let disk = Disk::at(&outer.volumes.provision(&ext4("pvc-0", 64)).unwrap());
+        let disk = Disk::open(&outer.volumes.provision(&ext4("pvc-0", 64)).unwrap());
         fs::create_dir(disk.dir.join("pvc-1")).unwrap();
-        let half = File::create(disk.dir.join("pvc-1/image.new")).unwrap();
-        nix::fcntl::fallocate(&half, nix::fcntl::FallocateFlags::empty(), 0, 32 << 20).unwrap();
+        let partial_image = File::create(disk.dir.join("pvc-1/image.new")).unwrap();
+        nix::fcntl::fallocate(&partial_image, nix::fcntl::FallocateFlags::empty(), 0, 32 << 20).unwrap();
         let data = disk.volumes.provision(&ext4("pvc-1", 32)).unwrap();
         assert!(data.is_dir() && !disk.dir.join("pvc-1/image.new").exists());
     });
 }
 
 #[test]
-fn a_file_system_grows_while_it_is_used() {
+fn file_system_expands_online() {
     with_disk(|disk| {
         for (name, fs_type, before, after) in
             [("pvc-1", FsType::Ext4, 32, 96), ("pvc-2", FsType::Xfs, 300, 400)]
         {
             let data = disk.volumes.provision(&image(name, before, Some(fs_type))).unwrap();
             let mut open = File::create(data.join("row")).unwrap();
-            let had = available(&data);
+            let available_before = available(&data);
             disk.volumes.grow(name, after * MIB).unwrap();
             let grown = disk.volumes.grow_file_system(name);
-            if fs_type == FsType::Ext4 && !may_go_beyond_limits() {
+            if fs_type == FsType::Ext4 && !has_cap_sys_resource() {
                 // As in a container: then that is what is said.
-                let refusal = grown.unwrap_err().to_string();
-                assert!(
-                    refusal.ends_with("needs CAP_SYS_RESOURCE to grow an ext4 that is mounted"),
-                    "{refusal}"
-                );
+                let error = grown.unwrap_err().to_string();
+                assert!(error.ends_with("needs CAP_SYS_RESOURCE to grow an ext4 that is mounted"), "{error}");
                 continue;
             }
             grown.unwrap();
-            let gained = available(&data) - had;
+            let gained = available(&data) - available_before;
             assert!(gained > (after - before) * MIB * 8 / 10, "{name}: {gained}");
             open.write_all(b"still open").unwrap();
             open.sync_all().unwrap();
@@ -198,7 +195,7 @@ fn a_file_system_grows_while_it_is_used() {
 }
 
 #[test]
-fn a_block_device_has_its_size_and_grows() {
+fn block_device_has_requested_size_and_expands() {
     with_disk(|disk| {
         let path = disk.volumes.provision(&image("pvc-1", 8, None)).unwrap();
         assert_eq!(path, disk.dir.join("pvc-1/image"));
@@ -219,16 +216,16 @@ fn a_block_device_has_its_size_and_grows() {
 }
 
 #[test]
-fn an_image_in_use_is_not_deleted_and_comes_back_from_the_trash() {
+fn image_is_deleted_only_when_unused_and_can_be_undeleted() {
     with_disk(|disk| {
         let data = disk.volumes.provision(&ext4("pvc-1", 16)).unwrap();
         let mut open = File::create(data.join("row")).unwrap();
-        let refusal = disk.volumes.delete("pvc-1", SystemTime::now()).unwrap_err();
-        assert!(matches!(refusal, VolumeError::InUse { .. }), "{refusal}");
+        let error = disk.volumes.delete("pvc-1", SystemTime::now()).unwrap_err();
+        assert!(matches!(error, VolumeError::InUse { .. }), "{error}");
         open.write_all(b"1").unwrap();
         drop(open);
         assert!(disk.volumes.delete("pvc-1", SystemTime::now()).unwrap());
-        disk.has_no_devices();
+        disk.assert_no_loop_devices();
         assert!(disk.volumes.used_in_trash(&disk.volumes.trash().unwrap()[0]) >= 16 * MIB);
         disk.volumes.undelete("pvc-1").unwrap();
         assert_eq!(fs::read_to_string(disk.volumes.path("pvc-1").unwrap().join("row")).unwrap(), "1");
@@ -236,36 +233,36 @@ fn an_image_in_use_is_not_deleted_and_comes_back_from_the_trash() {
 }
 
 #[test]
-fn mount_options_reach_the_file_system_and_wrong_ones_are_told() {
+fn mount_options_are_applied_and_invalid_ones_reported() {
     with_disk(|disk| {
         let options = vec!["noatime".to_owned(), "commit=17".to_owned()];
         let data =
             disk.volumes.provision(&VolumeSpec { mount_options: options, ..ext4("pvc-1", 16) }).unwrap();
-        let mounted = mounted_at(data.parent().unwrap()).unwrap();
+        let mounted = mountinfo_line(data.parent().unwrap()).unwrap();
         assert!(mounted.contains("noatime") && mounted.contains("commit=17"), "{mounted}");
         let wrong = VolumeSpec { mount_options: vec!["colour=red".into()], ..ext4("pvc-2", 16) };
-        let refusal = disk.volumes.provision(&wrong).unwrap_err().to_string();
+        let error = disk.volumes.provision(&wrong).unwrap_err().to_string();
         assert!(
-            refusal.starts_with("cannot mount the ext4 of volume pvc-2 with options \"colour=red\":"),
-            "{refusal}"
+            error.starts_with("cannot mount the ext4 of volume pvc-2 with options \"colour=red\":"),
+            "{error}"
         );
         assert!(!disk.dir.join("pvc-2").exists(), "it takes no room");
     });
 }
 
 #[test]
-fn a_volume_that_was_there_keeps_its_data_when_it_cannot_be_mounted() {
+fn existing_volume_keeps_data_when_mount_fails() {
     with_disk(|disk| {
         let spec = ext4("pvc-1", 16);
         let wrong = VolumeSpec { mount_options: vec!["colour=red".into()], ..spec.clone() };
         fs::write(disk.volumes.provision(&spec).unwrap().join("row"), "1").unwrap();
-        for is_described in [true, false] {
+        for has_metadata_file in [true, false] {
             disk.volumes.close_all().unwrap();
-            if !is_described {
+            if !has_metadata_file {
                 fs::remove_file(disk.dir.join("pvc-1/volume.json")).unwrap();
             }
-            let refusal = disk.volumes.provision(&wrong).unwrap_err();
-            assert!(matches!(refusal, VolumeError::Mount { .. }), "{refusal}");
+            let error = disk.volumes.provision(&wrong).unwrap_err();
+            assert!(matches!(error, VolumeError::Mount { .. }), "{error}");
             let data = disk.volumes.provision(&spec).unwrap();
             assert_eq!(fs::read_to_string(data.join("row")).unwrap(), "1");
         }

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use planner::EventType;
 use planner::explain::{VOLUME_FULL, reports_no_space, volume_full_message};
 use runtime::{ContainerState, ContainerStatus};
-use volumes::Room;
+use volumes::FsStats;
 
 use crate::records;
 use crate::worker::Worker;
@@ -43,7 +43,7 @@ impl Worker {
         tokio::task::spawn_blocking(move || {
             let device = |path: &Path| std::fs::metadata(path).ok().map(|meta| meta.dev());
             let volume_stats: Vec<_> =
-                volumes.iter().filter_map(|volume| Some((volume, Room::of(&volume.1)?))).collect();
+                volumes.iter().filter_map(|volume| Some((volume, FsStats::for_path(&volume.1)?))).collect();
             for (name, path) in full(&volume_stats, reports_no_space(&records::log_tail(&log))) {
                 let message = volume_full_message(name, device(path) == device(&host.config.volumes_dir));
                 host.container_event(&pod, &id.name, EventType::Warning, VOLUME_FULL, &message);
@@ -53,8 +53,8 @@ impl Worker {
 }
 
 /// Returns the full volumes; failing that, after an `ENOSPC`, the nearly full one with the least free space.
-fn full<T: Copy>(volume_stats: &[(T, Room)], saw_enospc: bool) -> Vec<T> {
-    let is_full = |stats: &Room| {
+fn full<T: Copy>(volume_stats: &[(T, FsStats)], saw_enospc: bool) -> Vec<T> {
+    let is_full = |stats: &FsStats| {
         stats.available < FULL_BELOW.min(stats.capacity / 20) || (stats.inodes > 0 && stats.inodes_free == 0)
     };
     let mut full: Vec<_> = volume_stats.iter().filter(|(_, stats)| is_full(stats)).collect();
@@ -70,9 +70,9 @@ fn full<T: Copy>(volume_stats: &[(T, Room)], saw_enospc: bool) -> Vec<T> {
 mod tests {
     use super::*;
 
-    fn fs_stats(used_mib: u64, free_mib: u64) -> Room {
+    fn fs_stats(used_mib: u64, free_mib: u64) -> FsStats {
         let (used, available) = (used_mib << 20, free_mib << 20);
-        Room { capacity: used + available, available, used, inodes: 100, inodes_free: 50 }
+        FsStats { capacity: used + available, available, used, inodes: 100, inodes_free: 50 }
     }
 
     #[test]
@@ -80,7 +80,7 @@ mod tests {
         let volume_stats = [
             ("data", fs_stats(90, 10)),
             ("wal", fs_stats(100, 0)),
-            ("mail", Room { inodes_free: 0, ..fs_stats(1, 99) }),
+            ("mail", FsStats { inodes_free: 0, ..fs_stats(1, 99) }),
         ];
         assert_eq!(full(&volume_stats, false), ["wal", "mail"]);
     }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::VolumeError;
 
-const ABOUT: &str = "volume.json";
+const RECORD_FILE: &str = "volume.json";
 
 /// What a volume is made of.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ pub enum FsType {
 
 impl FsType {
     /// The file system of this name.
-    pub fn of(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         [Self::Ext4, Self::Xfs].into_iter().find(|known| known.name() == name)
     }
 
@@ -76,13 +76,13 @@ pub struct VolumeSpec {
     pub mount_options: Vec<String>,
     /// Of what this is a snapshot. Nobody writes to one; one of files is a folder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub snapshot: Option<SnapshotOf>,
+    pub snapshot: Option<SnapshotSource>,
 }
 
 /// What a snapshot is of.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct SnapshotOf {
+pub struct SnapshotSource {
     /// The volume.
     pub volume: String,
     /// The moment, in nanoseconds since 1970.
@@ -97,14 +97,14 @@ impl VolumeSpec {
 }
 
 /// What is written down in the volume's folder, if it can be read.
-pub(crate) fn read(folder: &Path) -> Option<VolumeSpec> {
-    let text = fs::read(folder.join(ABOUT)).ok()?;
+pub(crate) fn read(dir: &Path) -> Option<VolumeSpec> {
+    let text = fs::read(dir.join(RECORD_FILE)).ok()?;
     serde_json::from_slice(&text).ok()
 }
 
 /// Writes the record atomically and durably.
-pub(crate) fn write(folder: &Path, spec: &VolumeSpec) -> Result<(), VolumeError> {
-    let path = folder.join(ABOUT);
+pub(crate) fn write(dir: &Path, spec: &VolumeSpec) -> Result<(), VolumeError> {
+    let path = dir.join(RECORD_FILE);
     let write = || {
         let mut text = serde_json::to_vec_pretty(spec)?;
         text.push(b'\n');
