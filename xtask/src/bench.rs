@@ -19,12 +19,12 @@ pub(crate) struct Args {
 
 /// Builds stead and the bench, sees to the image that it runs, and runs it.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    setup::need_root("cargo xtask bench")?;
+    setup::require_root("cargo xtask bench")?;
     setup::ensure_to_build(&[MMDEBSTRAP, FIO, MKFS_EXT4, MKFS_XFS])?;
     let runner = Runner::new()?;
     // One after the other: together, the bench's wishes would become part of stead.
     shipped::build(|build| runner.run(build))?;
-    let mut bench = program(&runner)?;
+    let mut bench = bench_command(&runner)?;
     images::ensure(&["busybox:latest"], &root().join("target/images"))?;
     let etcd = ("etcd", "etcd-server", "the state is measured in it, too");
     bench.env("PATH", setup::path_with(&[etcd], &root().join("target/tools"))?);
@@ -32,7 +32,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
 }
 
 /// Builds the bench, and what runs it.
-pub(crate) fn program(runner: &Runner) -> Result<Command> {
+pub(crate) fn bench_command(runner: &Runner) -> Result<Command> {
     runner.run(cargo().args(["build", "--release", "--locked", "--package", "bench"]))?;
     let mut bench = Command::new(root().join("target/release/bench"));
     bench.current_dir(root());

@@ -1,7 +1,7 @@
 //! `cargo xtask demo`: from a fresh machine to three PostgreSQL servers, told as it happens.
 
+pub(crate) mod addresses;
 mod images;
-pub(crate) mod place;
 mod progress;
 
 use std::io::{BufRead, BufReader};
@@ -13,18 +13,18 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
-use crate::first_look::{self, Line};
 use crate::instance::Instance;
+use crate::quick_build::{self, StatusLine};
 use crate::setup;
 use crate::{root, shell, sweep};
-use images::Making;
+use images::ImageBuild;
 use progress::Progress;
 
 /// What a user would apply.
 const MANIFESTS: &str = "examples/postgres";
 const REPLICAS: usize = 3;
 /// How long the servers may take to come up.
-const PATIENCE: Duration = Duration::from_secs(180);
+const READY_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The command line of `cargo xtask demo`.
 #[derive(Clone, Debug, clap::Args)]
@@ -45,30 +45,30 @@ pub(crate) struct Args {
 
 /// Starts the demo, or goes on with the one that runs; or ends it.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    setup::need_root("cargo xtask demo")?;
+    setup::require_root("cargo xtask demo")?;
     let data = root().join(&args.data_dir);
-    let stead = Stead { program: args.program.clone().unwrap_or_else(first_look::program), data };
+    let stead = Stead { program: args.program.clone().unwrap_or_else(quick_build::binary_path), data };
     if args.down {
         return stead.down();
     }
     // What makes images is installed with them, while the compiler is at work.
     setup::ensure_compiler()?;
-    let line = Arc::new(Line::new());
-    let images = Making::begin(args.local_images, &line);
+    let line = Arc::new(StatusLine::new());
+    let images = ImageBuild::start(args.local_images, &line);
     if args.program.is_none() {
-        first_look::build(&line)?;
+        quick_build::build(&line)?;
     }
-    images.bring_into(&stead)?;
+    images.load_into(&stead)?;
     stead.up()?;
-    stead.bring_up()?;
+    stead.deploy()?;
     stead.show()?;
-    stead.say_what_next();
+    stead.print_next_steps();
     Ok(())
 }
 
 /// The command that plays the demo for `cargo xtask test` with the stead `program`, and with everything of its
 /// own in `data`; and the one that ends it.
-pub(crate) fn rehearsal(program: &Path, data: &Path) -> Result<[Command; 2]> {
+pub(crate) fn test_commands(program: &Path, data: &Path) -> Result<[Command; 2]> {
     let xtask = std::env::current_exe().context("where is this program?")?;
     Ok(["--local-images", "--down"].map(|last| {
         let mut command = Command::new(&xtask);
@@ -84,10 +84,10 @@ struct Stead {
 }
 
 impl Stead {
-    fn command(&self, words: &[&str]) -> Command {
+    fn command(&self, argv: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         // In front: what follows `--` is not for stead.
-        command.arg("--data-dir").arg(&self.data).args(words).current_dir(root()).stdin(Stdio::null());
+        command.arg("--data-dir").arg(&self.data).args(argv).current_dir(root()).stdin(Stdio::null());
         command
     }
 
@@ -96,43 +96,45 @@ impl Stead {
             println!("stead runs already");
             return Ok(());
         }
-        let flags = place::flags(&self.data)?;
-        let mut words = vec!["up", "--detach"];
-        words.extend(flags.iter().map(String::as_str));
-        println!("$ stead {}", words.join(" "));
-        shell::run(&mut self.command(&words))
+        let flags = addresses::flags(&self.data)?;
+        let mut argv = vec!["up", "--detach"];
+        argv.extend(flags.iter().map(String::as_str));
+        println!("$ stead {}", argv.join(" "));
+        shell::run(&mut self.command(&argv))
     }
 
     /// Applies the manifests and follows the pods until all of them are ready.
-    fn bring_up(&self) -> Result<()> {
+    fn deploy(&self) -> Result<()> {
         let mut watch = Watch::start(self)?;
-        let words = ["apply", "-f", MANIFESTS];
-        println!("\n$ stead {}", words.join(" "));
+        let argv = ["apply", "-f", MANIFESTS];
+        println!("\n$ stead {}", argv.join(" "));
         let start = Instant::now();
-        shell::run(&mut self.command(&words))?;
+        shell::run(&mut self.command(&argv))?;
         println!("\nthe pods come up, each after the one before it is ready:");
         let mut progress = Progress::default();
         while progress.ready() < REPLICAS {
-            match watch.lines.recv_timeout(PATIENCE.saturating_sub(start.elapsed())) {
+            match watch.lines.recv_timeout(READY_TIMEOUT.saturating_sub(start.elapsed())) {
                 Ok((at, line)) => {
                     for event in progress.read(&line) {
                         println!("  {:>7.2} s  {event}", at.saturating_duration_since(start).as_secs_f64());
                     }
                 }
-                Err(reason) => return Err(self.what_is_wrong(reason)),
+                Err(reason) => return Err(self.diagnose(reason)),
             }
         }
-        watch.end()
+        watch.stop()
     }
 
-    fn what_is_wrong(&self, reason: RecvTimeoutError) -> anyhow::Error {
-        let why = shell::output(&mut self.command(&["why", "statefulset/postgres"]));
-        let why = why.unwrap_or_else(|error| format!("{error:#}"));
-        let what = match reason {
-            RecvTimeoutError::Timeout => format!("not all pods are ready after {} s", PATIENCE.as_secs()),
+    fn diagnose(&self, reason: RecvTimeoutError) -> anyhow::Error {
+        let explanation = shell::output(&mut self.command(&["why", "statefulset/postgres"]));
+        let explanation = explanation.unwrap_or_else(|error| format!("{error:#}"));
+        let summary = match reason {
+            RecvTimeoutError::Timeout => {
+                format!("not all pods are ready after {} s", READY_TIMEOUT.as_secs())
+            }
             RecvTimeoutError::Disconnected => "the watch of pods ended".to_owned(),
         };
-        anyhow::anyhow!("{what}\n{why}\nstead's log: {}", self.data.join("stead.log").display())
+        anyhow::anyhow!("{summary}\n{explanation}\nstead's log: {}", self.data.join("stead.log").display())
     }
 
     /// Shows what there is, and that it works: a row written over the network, by name.
@@ -140,11 +142,11 @@ impl Stead {
         println!("\n$ stead get pods,pvc");
         shell::run(&mut self.command(&["get", "pods,pvc"]))?;
         // Ready without a readiness probe means started; the first start makes the database first.
-        let answers = "until pg_isready --quiet --host 127.0.0.1; do sleep 0.1; done";
+        let wait_script = "until pg_isready --quiet --host 127.0.0.1; do sleep 0.1; done";
         for ordinal in 0..REPLICAS {
             let pod = format!("postgres-{ordinal}");
-            let limited = ["exec", &pod, "--", "timeout", "120", "bash", "-c", answers];
-            shell::run(&mut self.command(&limited)).with_context(|| format!("{pod} does not answer"))?;
+            let with_timeout = ["exec", &pod, "--", "timeout", "120", "bash", "-c", wait_script];
+            shell::run(&mut self.command(&with_timeout)).with_context(|| format!("{pod} does not answer"))?;
         }
         let write = r#"PGPASSWORD=$POSTGRES_PASSWORD psql --quiet -h postgres-0.database -U postgres \
     -c "create table if not exists visits (visitor inet default inet_client_addr(), at timestamptz default now())" \
@@ -153,8 +155,8 @@ impl Stead {
         shell::run(&mut self.command(&["exec", "postgres-2", "--", "bash", "-c", write]))
     }
 
-    fn say_what_next(&self) {
-        let programs = self.program.parent().unwrap_or(&self.program).display();
+    fn print_next_steps(&self) {
+        let bin_dir = self.program.parent().unwrap_or(&self.program).display();
         let kubeconfig = self.data.join("kubeconfig");
         let kubeconfig = kubeconfig.display();
         println!(
@@ -163,7 +165,7 @@ stead runs on. Its kubeconfig: {kubeconfig}
 
 Try next (with kubectl in place of stead, if you have it):
 
-  export PATH=\"{programs}:$PATH\" KUBECONFIG=\"{kubeconfig}\"
+  export PATH=\"{bin_dir}:$PATH\" KUBECONFIG=\"{kubeconfig}\"
   stead delete pod postgres-0 && stead get pods -w        # the same name, volume and rows come back
   stead scale statefulset postgres --replicas=5           # 3, then 4
   # A rolling update within a major version. Another major version cannot read the data without pg_upgrade.
@@ -182,14 +184,14 @@ Try next (with kubectl in place of stead, if you have it):
             return Ok(());
         }
         if !self.program.exists() {
-            first_look::build(&Line::new())?;
+            quick_build::build(&StatusLine::new())?;
         }
         let instance = Instance::at(&self.data)?;
         println!("stopping the demo and removing {}", self.data.display());
         sweep::purge(&self.program, &self.data)?;
-        let left = instance.traces()?;
-        if self.data.exists() || !left.is_empty() {
-            bail!("this is left of the demo in {}:\n  {}", self.data.display(), left.join("\n  "));
+        let leftovers = instance.leftovers()?;
+        if self.data.exists() || !leftovers.is_empty() {
+            bail!("this is left of the demo in {}:\n  {}", self.data.display(), leftovers.join("\n  "));
         }
         println!("no trace of the demo is left; built images stay in target/images");
         Ok(())
@@ -204,9 +206,9 @@ struct Watch {
 
 impl Watch {
     fn start(stead: &Stead) -> Result<Self> {
-        let words = ["get", "pods", "--selector", "app=postgres", "--watch", "--no-headers"];
+        let argv = ["get", "pods", "--selector", "app=postgres", "--watch", "--no-headers"];
         // That nothing is there yet is no news.
-        let mut command = stead.command(&words);
+        let mut command = stead.command(&argv);
         let mut child =
             command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().context("cannot watch")?;
         let output = child.stdout.take().context("the watch has no output")?;
@@ -221,7 +223,7 @@ impl Watch {
         Ok(Self { child, lines })
     }
 
-    fn end(&mut self) -> Result<()> {
+    fn stop(&mut self) -> Result<()> {
         self.child.kill().context("cannot end the watch")?;
         self.child.wait().map(drop).context("cannot end the watch")
     }
@@ -230,6 +232,6 @@ impl Watch {
 impl Drop for Watch {
     fn drop(&mut self) {
         // Ended already, when all went well.
-        let _ = self.end();
+        let _ = self.stop();
     }
 }

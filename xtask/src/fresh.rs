@@ -14,7 +14,7 @@ use crate::{images, root, shell};
 /// What the machine has besides Debian's essential packages. Whoever clones has git.
 const PACKAGES: &str = "apt,ca-certificates,gcc,git,libc6-dev";
 /// How this machine reaches its package sources.
-const CONNECTION: [&str; 5] = [
+const NETWORK_CONFIG: [&str; 5] = [
     "/etc/apt/apt.conf.d",
     "/etc/hosts",
     "/etc/resolv.conf",
@@ -23,7 +23,7 @@ const CONNECTION: [&str; 5] = [
 ];
 /// Run in mount and process namespaces of its own: `$1` is the root, `$2` Rust's folder, the rest the command. With
 /// the last process its mounts are gone.
-const ENTER: &str = r#"set -eu
+const ENTER_SCRIPT: &str = r#"set -eu
 machine=$1 rust=$2; shift 2
 mount --bind "$machine" "$machine"
 cd "$machine"
@@ -50,9 +50,9 @@ pub(crate) struct Args {
 
 /// Makes the machine, clones the last commit into it, and runs the command there.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    setup::need_root("cargo xtask fresh")?;
+    setup::require_root("cargo xtask fresh")?;
     setup::ensure(&[MMDEBSTRAP])?;
-    let machine = Machine::make(&root().join("target/fresh"))?;
+    let machine = CleanSystem::create(&root().join("target/fresh"))?;
     let command: Vec<&str> = args.command.iter().map(String::as_str).collect();
     let commands = match command[..] {
         [] => vec![vec!["cargo", "xtask", "demo"], vec!["cargo", "xtask", "demo", "--down"]],
@@ -60,37 +60,37 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     };
     for command in commands {
         println!("# {}", command.join(" "));
-        let (took, worked) = machine.run(&command)?;
+        let (elapsed, cpu_time) = machine.run(&command)?;
         println!(
             "-- {}: {:.0} s, {:.0} s of processor time",
             command.join(" "),
-            took.as_secs_f64(),
-            worked.as_secs_f64()
+            elapsed.as_secs_f64(),
+            cpu_time.as_secs_f64()
         );
     }
     Ok(())
 }
 
 /// A Debian like this machine's, in a folder.
-struct Machine {
+struct CleanSystem {
     root: PathBuf,
 }
 
-impl Machine {
-    fn make(folder: &Path) -> Result<Self> {
-        if folder.exists() {
-            fs::remove_dir_all(folder).with_context(|| format!("cannot clear {}", folder.display()))?;
+impl CleanSystem {
+    fn create(dir: &Path) -> Result<Self> {
+        if dir.exists() {
+            fs::remove_dir_all(dir).with_context(|| format!("cannot clear {}", dir.display()))?;
         }
-        fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
-        let machine = folder.join("root");
+        fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
+        let machine = dir.join("root");
         println!("making a machine with {PACKAGES} in {}", machine.display());
-        images::machine(PACKAGES, &machine)?;
-        for path in CONNECTION.iter().filter(|path| Path::new(path).exists()) {
-            let here = machine.join(path.trim_start_matches('/'));
-            let parent = here.parent().context("none of them is the root")?;
+        images::bootstrap_system(PACKAGES, &machine)?;
+        for path in NETWORK_CONFIG.iter().filter(|path| Path::new(path).exists()) {
+            let target = machine.join(path.trim_start_matches('/'));
+            let parent = target.parent().context("none of them is the root")?;
             fs::create_dir_all(parent).with_context(|| format!("cannot make {}", parent.display()))?;
             // With what links lead to: it may be anywhere on this machine.
-            shell::run(Command::new("cp").args(["-rLT", "--remove-destination", path]).arg(&here))?;
+            shell::run(Command::new("cp").args(["-rLT", "--remove-destination", path]).arg(&target))?;
         }
         let clone = machine.join("root/stead");
         shell::run(Command::new("git").args(["clone", "--quiet", "--no-hardlinks"]).arg(root()).arg(clone))?;
@@ -100,17 +100,17 @@ impl Machine {
     /// Runs a command there; answers with how long it took, and how long processors worked for it.
     fn run(&self, command: &[&str]) -> Result<(Duration, Duration)> {
         let rust = shell::output(Command::new("rustc").args(["--print", "sysroot"]))?;
-        let (start, before) = (Instant::now(), worked()?);
+        let (start, before) = (Instant::now(), children_cpu_time()?);
         let mut enter = Command::new("unshare");
-        enter.args(["--mount", "--propagation=private", "sh", "-c", ENTER, "enter"]);
+        enter.args(["--mount", "--propagation=private", "sh", "-c", ENTER_SCRIPT, "enter"]);
         enter.arg(&self.root).arg(rust.trim()).args(command);
         shell::run(&mut enter)?;
-        Ok((start.elapsed(), worked()?.saturating_sub(before)))
+        Ok((start.elapsed(), children_cpu_time()?.saturating_sub(before)))
     }
 }
 
 /// The processor time of all programs that this one, and those that it ran, have waited for (proc_pid_stat(5)).
-fn worked() -> Result<Duration> {
+fn children_cpu_time() -> Result<Duration> {
     let stat = fs::read_to_string("/proc/self/stat").context("cannot read the processor time")?;
     // The name may have spaces, and ends with a bracket; `cutime` and `cstime` are the 14th and 15th after it.
     let (_, fields) = stat.rsplit_once(')').context("/proc/self/stat has no name")?;

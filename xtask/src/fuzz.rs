@@ -8,10 +8,11 @@ use std::thread;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::setup::{self, Need};
+use crate::setup::{self, Requirement};
 use crate::{cargo, root, shell};
 
-const CXX: Need = Need { program: "c++", packages: &["g++"], why: "libFuzzer is written in C++" };
+const CXX: Requirement =
+    Requirement { program: "c++", packages: &["g++"], purpose: "libFuzzer is written in C++" };
 
 /// libFuzzer reports an input that needs more memory or more seconds than this as a finding.
 const LIMITS: [&str; 2] = ["-rss_limit_mb=1024", "-timeout=60"];
@@ -52,8 +53,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     println!("fuzzing {} targets for {} s each, {jobs} at a time", targets.len(), args.seconds);
     let pending = Mutex::new(targets.iter());
     let work = || {
-        let taken = std::iter::from_fn(|| pending.lock().ok()?.next());
-        let errors = taken.filter_map(|target| fuzz(target, args.seconds).context(target.clone()).err());
+        let assigned = std::iter::from_fn(|| pending.lock().ok()?.next());
+        let errors = assigned.filter_map(|target| fuzz(target, args.seconds).context(target.clone()).err());
         errors.inspect(|error| eprintln!("{error:#}")).count()
     };
     let failed: usize = thread::scope(|scope| {

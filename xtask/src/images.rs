@@ -17,16 +17,16 @@ use std::thread;
 use anyhow::{Context, Result, bail};
 
 use debian::Essentials;
-pub(crate) use debian::machine;
+pub(crate) use debian::bootstrap_system;
 use layout::Layout;
 use recipe::{Recipe, Root};
 
 use crate::setup::{self, MMDEBSTRAP};
 
 /// Raised when what is built from an unchanged recipe changes.
-const BUILDER: &str = "2";
+const BUILDER_VERSION: &str = "2";
 /// So many big layers are made at the same time: each waits for the network and the disk now and then.
-const LANES: usize = 2;
+const BUILD_THREADS: usize = 2;
 
 /// The command line of `cargo xtask images`.
 #[derive(Clone, Debug, clap::Args)]
@@ -58,15 +58,15 @@ pub(crate) fn run(args: &Args) -> Result<()> {
 pub(crate) fn ensure(names: &[&str], out: &Path) -> Result<Vec<PathBuf>> {
     let recipes = recipe::read_all(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../images"))?;
     for name in names {
-        if !recipes.iter().any(|recipe| recipe.makes(name)) {
+        if !recipes.iter().any(|recipe| recipe.provides(name)) {
             let known: Vec<_> = recipes.iter().flat_map(Recipe::names).collect();
             bail!("there is no recipe for image {name:?}; there are {}", known.join(", "));
         }
     }
     fs::create_dir_all(out).with_context(|| format!("cannot make {}", out.display()))?;
-    let wanted = |recipe: &&Recipe| names.is_empty() || names.iter().any(|name| recipe.makes(name));
+    let wanted = |recipe: &&Recipe| names.is_empty() || names.iter().any(|name| recipe.provides(name));
     let wanted = buildable(recipes.iter().filter(wanted), conda::unavailable().as_deref(), out)?;
-    let essentials = Essentials::beside(out)?;
+    let essentials = Essentials::in_dir(out)?;
     ensure_roots(&wanted, &recipes, &essentials, out)?;
     wanted.into_iter().map(|recipe| build(recipe, &recipes, &essentials, out)).collect()
 }
@@ -109,7 +109,7 @@ fn ensure_roots(wanted: &[&Recipe], all: &[Recipe], essentials: &Essentials, out
     ensure_tools(&bases)?;
     let bases = Mutex::new(bases.into_iter());
     let next = || bases.lock().expect("no lane panics").next();
-    let lane = || -> Result<()> {
+    let worker = || -> Result<()> {
         while let Some(base) = next() {
             root::ensure(base, essentials, out)
                 .with_context(|| format!("cannot make the layer of {}", base.name))?;
@@ -117,8 +117,8 @@ fn ensure_roots(wanted: &[&Recipe], all: &[Recipe], essentials: &Essentials, out
         Ok(())
     };
     thread::scope(|scope| {
-        let lanes = [(); LANES].map(|()| scope.spawn(lane));
-        lanes.into_iter().try_for_each(|lane| lane.join().expect("making images does not panic"))
+        let workers = [(); BUILD_THREADS].map(|()| scope.spawn(worker));
+        workers.into_iter().try_for_each(|worker| worker.join().expect("making images does not panic"))
     })
 }
 
@@ -128,13 +128,13 @@ pub(crate) fn layer(name: &str, out: &Path) -> Result<PathBuf> {
     let recipe = recipes.iter().find(|recipe| recipe.name == name);
     let base = recipe.with_context(|| format!("there is no recipe {name}"))?.base(&recipes)?;
     ensure_tools(&[base])?;
-    root::ensure(base, &Essentials::beside(out)?, out)
+    root::ensure(base, &Essentials::in_dir(out)?, out)
 }
 
 /// Installs what the big layers of these recipes are made with.
 fn ensure_tools(bases: &[&Recipe]) -> Result<()> {
     if bases.iter().any(|base| matches!(base.root, Root::Debian(_))) {
-        setup::need_root("cargo xtask images")?;
+        setup::require_root("cargo xtask images")?;
         return setup::ensure(&[MMDEBSTRAP]);
     }
     // busybox is only downloaded, for which apt must know its packages.
@@ -143,9 +143,9 @@ fn ensure_tools(bases: &[&Recipe]) -> Result<()> {
 
 /// This machine's package sources as they would be on another release of its distribution, by file name.
 pub(crate) fn sources_of(suite: &str) -> Result<Vec<(&'static str, String)>> {
-    let own = sources::suite()?;
-    let sources = sources::sources(&own)?.into_iter();
-    Ok(sources.map(|(name, text)| (name, text.replace(&own, suite))).collect())
+    let host_suite = sources::suite()?;
+    let sources = sources::sources(&host_suite)?.into_iter();
+    Ok(sources.map(|(name, text)| (name, text.replace(&host_suite, suite))).collect())
 }
 
 fn archive(recipe: &Recipe, out: &Path) -> PathBuf {
@@ -159,7 +159,7 @@ fn key_file(recipe: &Recipe, out: &Path) -> PathBuf {
 
 fn key(recipe: &Recipe, base: &Recipe) -> Result<String> {
     let variant = if recipe.fallback().is_some() { " fallback" } else { "" };
-    Ok(format!("{BUILDER} {} {} {}{variant}", recipe.key, base.root_key(), sources::suite()?))
+    Ok(format!("{BUILDER_VERSION} {} {} {}{variant}", recipe.key, base.root_key(), sources::suite()?))
 }
 
 fn is_up_to_date(recipe: &Recipe, base: &Recipe, out: &Path) -> Result<bool> {

@@ -39,7 +39,7 @@ impl Instance {
 
     /// All that is there besides files: stead itself, processes, cgroups, mounts, loop devices, links, sockets. A line
     /// each.
-    pub(crate) fn traces(&self) -> Result<Vec<String>> {
+    pub(crate) fn leftovers(&self) -> Result<Vec<String>> {
         let mounts = fs::read_to_string("/proc/self/mountinfo").context("cannot read mountinfo")?;
         let mut traces = Vec::new();
         if self.is_up() {
@@ -109,12 +109,12 @@ fn loops_below(dir: &Path) -> impl Iterator<Item = String> {
 
 fn processes(cgroup: &Path) -> impl Iterator<Item = i32> {
     let mut pids = Vec::new();
-    let mut folders = vec![cgroup.to_owned()];
-    while let Some(folder) = folders.pop() {
-        let text = fs::read_to_string(folder.join("cgroup.procs")).unwrap_or_default();
+    let mut dirs = vec![cgroup.to_owned()];
+    while let Some(dir) = dirs.pop() {
+        let text = fs::read_to_string(dir.join("cgroup.procs")).unwrap_or_default();
         pids.extend(text.lines().filter_map(|line| line.parse::<i32>().ok()));
-        let entries = fs::read_dir(&folder).into_iter().flatten().flatten();
-        folders.extend(entries.map(|entry| entry.path()).filter(|path| path.is_dir()));
+        let entries = fs::read_dir(&dir).into_iter().flatten().flatten();
+        dirs.extend(entries.map(|entry| entry.path()).filter(|path| path.is_dir()));
     }
     pids.into_iter()
 }
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn cgroups_of_both_versions_are_looked_at() {
+    fn finds_cgroup_v1_and_v2_mounts() {
         let mounts: Vec<_> = cgroup_mounts(MOUNTINFO).collect();
         assert_eq!(mounts, [Path::new("/sys/fs/cgroup/unified"), Path::new("/sys/fs/cgroup/memory")]);
     }
@@ -155,21 +155,21 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_never_was_a_stead_has_no_traces() {
+    fn unused_directory_has_no_leftovers() {
         let dir = tempfile::tempdir().unwrap();
         assert!(!Instance::is_data_dir(dir.path()));
         let instance = Instance::at(&dir.path().join("gone")).unwrap();
-        assert_eq!(instance.traces().unwrap(), Vec::<String>::new());
+        assert_eq!(instance.leftovers().unwrap(), Vec::<String>::new());
     }
 
     #[test]
-    fn a_held_lock_is_a_trace() {
+    fn held_lock_is_a_leftover() {
         let dir = tempfile::tempdir().unwrap();
         let file = File::create(dir.path().join("lock")).unwrap();
         let held = Flock::lock(file, FlockArg::LockExclusive).unwrap();
         let instance = Instance::at(dir.path()).unwrap();
-        assert_eq!(instance.traces().unwrap(), [format!("stead runs in {}", instance.dir.display())]);
+        assert_eq!(instance.leftovers().unwrap(), [format!("stead runs in {}", instance.dir.display())]);
         drop(held);
-        assert_eq!(instance.traces().unwrap(), Vec::<String>::new());
+        assert_eq!(instance.leftovers().unwrap(), Vec::<String>::new());
     }
 }

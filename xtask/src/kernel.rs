@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 
 use crate::clients::link;
-use crate::setup::{self, BUSYBOX, Need};
+use crate::setup::{self, BUSYBOX, Requirement};
 use crate::shell;
 
 /// Names the unpacked package of the kernel to the tests.
@@ -16,15 +16,15 @@ pub(crate) const KERNEL: &str = "STEAD_KERNEL";
 
 /// Depends on today's kernel for virtual machines.
 const PACKAGE: &str = "linux-image-cloud-amd64";
-const QEMU: Need = Need {
+const QEMU: Requirement = Requirement {
     program: "qemu-system-x86_64",
     packages: &["qemu-system-x86"],
-    why: "tests start machines of their own in it",
+    purpose: "tests start machines of their own in it",
 };
 
 /// What the kernel runs before it has a disk: it goes on with `/sbin/init` of the first one of virtio. Without modules
 /// it drives only NVMe, and such a disk of QEMU 7.2 was seen to stop answering for good.
-const EARLY: &str = "#!/bin/sh
+const INITRD_SCRIPT: &str = "#!/bin/sh
 mount -t devtmpfs dev /dev
 modprobe -a virtio_pci virtio_blk
 mount -t ext4 /dev/vda /disk
@@ -32,7 +32,7 @@ exec switch_root /disk /sbin/init
 ";
 /// Packs that (`$2`), busybox and the modules of the package (`$1`) as the kernel wants them, in an empty folder.
 /// The kernel gets a name without its release.
-const PACK: &str = r#"set -eu
+const BUILD_INITRD_SCRIPT: &str = r#"set -eu
 mkdir bin dev disk lib
 printf %s "$2" > init
 chmod +x init
@@ -76,14 +76,19 @@ pub(crate) fn ensure(tools: &Path) -> Result<()> {
     if !["vmlinuz", "initrd"].iter().all(|name| kernel.join(name).exists()) {
         let files = tempfile::tempdir_in(tools).context("cannot make a folder")?;
         let mut pack = Command::new("sh");
-        shell::output(pack.args(["-c", PACK, "pack"]).arg(&kernel).arg(EARLY).current_dir(files.path()))
-            .context("cannot make the kernel's initrd")?;
+        shell::output(
+            pack.args(["-c", BUILD_INITRD_SCRIPT, "pack"])
+                .arg(&kernel)
+                .arg(INITRD_SCRIPT)
+                .current_dir(files.path()),
+        )
+        .context("cannot make the kernel's initrd")?;
     }
     link(&kernel, &tools.join("kernel"))
 }
 
 /// What the kernel runs in, where the distribution is known to have the kernel.
-pub(crate) fn emulator() -> Option<Need> {
+pub(crate) fn emulator() -> Option<Requirement> {
     has_kernel(&fs::read_to_string("/etc/os-release").unwrap_or_default()).then_some(QEMU)
 }
 
@@ -97,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn debian_has_the_kernel_and_what_is_like_it_may_not() {
+    fn only_debian_has_the_kernel_package() {
         let ubuntu = "NAME=\"Ubuntu\"\nID=ubuntu\nID_LIKE=debian\n";
         assert!(!has_kernel(ubuntu) && !has_kernel(""));
         assert_eq!(has_kernel("NAME=\"Debian GNU/Linux\"\nID=debian\n"), cfg!(target_arch = "x86_64"));

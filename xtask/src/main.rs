@@ -6,7 +6,6 @@
 mod bench;
 mod clients;
 mod demo;
-mod first_look;
 mod fresh;
 mod fuzz;
 mod images;
@@ -15,6 +14,7 @@ mod kernel;
 mod package;
 mod page;
 mod profile;
+mod quick_build;
 mod sabotage;
 mod schema;
 mod setup;
@@ -122,9 +122,9 @@ fn cargo() -> std::process::Command {
     // Set by the cargo that runs this program. Some build scripts look at them (ring's), and half the tree would be
     // built again whenever somebody calls cargo by hand in between.
     for (name, _) in std::env::vars_os() {
-        let of_package =
-            |name: &str| ["CARGO_MANIFEST_", "CARGO_PKG_"].iter().any(|start| name.starts_with(start));
-        if name.to_str().is_some_and(of_package) {
+        let is_package_var =
+            |name: &str| ["CARGO_MANIFEST_", "CARGO_PKG_"].iter().any(|prefix| name.starts_with(prefix));
+        if name.to_str().is_some_and(is_package_var) {
             command.env_remove(name);
         }
     }

@@ -5,8 +5,8 @@
 mod archive;
 mod contents;
 mod debian;
-mod machine;
 mod trial;
+mod vm;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -31,12 +31,12 @@ pub(crate) struct Args {
     out: PathBuf,
     /// Then install, use, upgrade and remove the packages, each in a root of its own
     #[arg(long = "try", value_name = "WHERE", num_args = 0..=1, default_missing_value = "everywhere")]
-    trial: Option<Where>,
+    trial: Option<TrialScope>,
 }
 
 /// Where the packages are tried.
 #[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
-enum Where {
+enum TrialScope {
     /// On Debian 11, 12 and 13, and where there is no library at all
     Everywhere,
     /// On this machine's release
@@ -52,7 +52,7 @@ struct Release {
     /// same again gives the same.
     time: u64,
     /// Whether packing may take long, to save room.
-    is_small: bool,
+    use_best_compression: bool,
 }
 
 /// Makes both packages, and says where they are.
@@ -66,7 +66,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
             shipped::program()
         }
     };
-    let release = Release::of(args)?;
+    let release = Release::from_args(args)?;
     fs::create_dir_all(&args.out).with_context(|| format!("cannot make {}", args.out.display()))?;
     let scratch = tempfile::tempdir_in(&args.out).context("cannot make a folder")?;
     let program = stripped(&program, scratch.path())?;
@@ -76,24 +76,25 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     let archive = archive::pack(&files, &release, &args.out)?;
     println!("{}", archive.display());
     remove_older(&args.out, &[&package, &archive])?;
-    let Some(place) = args.trial else { return Ok(()) };
-    let next = Release { version: format!("{}+next", release.version), is_small: false, ..release };
+    let Some(scope) = args.trial else { return Ok(()) };
+    let next =
+        Release { version: format!("{}+next", release.version), use_best_compression: false, ..release };
     let upgrade = debian::pack(&files, &next, scratch.path(), scratch.path())?;
     let packages = trial::Packages { debian: package, upgrade, archive };
-    match place {
-        Where::Everywhere => trial::everywhere(&packages, scratch.path()),
-        Where::Reboot => trial::reboot(&packages, scratch.path()),
-        Where::Here => trial::here(&packages, scratch.path()),
+    match scope {
+        TrialScope::Everywhere => trial::everywhere(&packages, scratch.path()),
+        TrialScope::Reboot => trial::reboot(&packages, scratch.path()),
+        TrialScope::Here => trial::on_host_release(&packages, scratch.path()),
     }
 }
 
 /// Removes the packages of other versions, so that `stead_*.deb` names one file.
-fn remove_older(out: &Path, made: &[&PathBuf]) -> Result<()> {
+fn remove_older(out: &Path, built: &[&PathBuf]) -> Result<()> {
     for entry in fs::read_dir(out).with_context(|| format!("cannot read {}", out.display()))? {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let is_package = name.starts_with("stead") && (name.ends_with(".deb") || name.ends_with(".tar.gz"));
-        if is_package && !made.contains(&&path) {
+        if is_package && !built.contains(&&path) {
             fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))?;
         }
     }
@@ -101,7 +102,7 @@ fn remove_older(out: &Path, made: &[&PathBuf]) -> Result<()> {
 }
 
 impl Release {
-    fn of(args: &Args) -> Result<Self> {
+    fn from_args(args: &Args) -> Result<Self> {
         let git = |format: &str| {
             let mut git = Command::new("git");
             git.args(["log", "-1", "--date=format-local:%Y%m%d.%H%M%S"]).arg(format!("--format={format}"));
@@ -115,7 +116,7 @@ impl Release {
             (None, Ok(date)) => format!("{sources}+{}", date.trim()),
             (None, Err(_)) => sources.to_owned(),
         };
-        Ok(Self { version, time: time.unwrap_or_else(now), is_small: args.program.is_none() })
+        Ok(Self { version, time: time.unwrap_or_else(now), use_best_compression: args.program.is_none() })
     }
 }
 

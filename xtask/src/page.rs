@@ -10,14 +10,14 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
-use crate::setup::{self, NODE, NPM, Need};
+use crate::setup::{self, NODE, NPM, Requirement};
 use crate::{root, shell};
 
 /// The fonts are those that the page is seen with where nothing else is installed.
-pub(crate) const CHROMIUM: Need = Need {
+pub(crate) const CHROMIUM: Requirement = Requirement {
     program: "chromium",
     packages: &["chromium", "fonts-liberation"],
-    why: "tests look at the page with a real browser",
+    purpose: "tests look at the page with a real browser",
 };
 /// What was installed, beside the modules.
 const INSTALLED: &str = "node_modules/.installed-lock.json";
@@ -45,14 +45,14 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         return shell::run(npm(&ui).args(["run", "build"]));
     }
     if args.picture {
-        return picture::make(args.program.as_deref());
+        return picture::generate(args.program.as_deref());
     }
     for script in ["lint", "check", "test"] {
         shell::run(npm(&ui).args(["run", script])).with_context(|| format!("npm run {script}, in ui/"))?;
     }
-    let again = ui.join("target/dist");
-    shell::run(npm(&ui).args(["run", "build", "--", "--out"]).arg(&again))?;
-    compare(&files(&ui.join("dist"))?, &files(&again)?)
+    let rebuilt = ui.join("target/dist");
+    shell::run(npm(&ui).args(["run", "build", "--", "--out"]).arg(&rebuilt))?;
+    compare(&files(&ui.join("dist"))?, &files(&rebuilt)?)
 }
 
 fn npm(ui: &Path) -> Command {
@@ -74,8 +74,8 @@ fn install(ui: &Path) -> Result<()> {
 }
 
 /// Names and contents of a folder's files.
-fn files(folder: &Path) -> Result<BTreeMap<String, Vec<u8>>> {
-    let entries = fs::read_dir(folder).with_context(|| format!("cannot list {}", folder.display()))?;
+fn files(dir: &Path) -> Result<BTreeMap<String, Vec<u8>>> {
+    let entries = fs::read_dir(dir).with_context(|| format!("cannot list {}", dir.display()))?;
     let file = |entry: std::io::Result<fs::DirEntry>| {
         let entry = entry?;
         Ok((entry.file_name().to_string_lossy().into_owned(), fs::read(entry.path())?))
@@ -83,22 +83,22 @@ fn files(folder: &Path) -> Result<BTreeMap<String, Vec<u8>>> {
     entries
         .map(file)
         .collect::<std::io::Result<_>>()
-        .with_context(|| format!("cannot read {}", folder.display()))
+        .with_context(|| format!("cannot read {}", dir.display()))
 }
 
 /// Whether what lies in the repository is what the sources build.
-fn compare(there: &BTreeMap<String, Vec<u8>>, built: &BTreeMap<String, Vec<u8>>) -> Result<()> {
-    let names = there.keys().chain(built.keys().filter(|name| !there.contains_key(*name)));
+fn compare(committed: &BTreeMap<String, Vec<u8>>, built: &BTreeMap<String, Vec<u8>>) -> Result<()> {
+    let names = committed.keys().chain(built.keys().filter(|name| !committed.contains_key(*name)));
     let other: Vec<&str> =
-        names.filter(|name| there.get(*name) != built.get(*name)).map(String::as_str).collect();
+        names.filter(|name| committed.get(*name) != built.get(*name)).map(String::as_str).collect();
     if !other.is_empty() {
         bail!(
             "ui/dist is not what the sources build ({}): run `cargo xtask page --build` and commit it",
             other.join(", ")
         );
     }
-    let size: usize = there.values().map(Vec::len).sum();
-    println!("ui/dist is what its sources build: {} files, {} kB", there.len(), size / 1000);
+    let size: usize = committed.values().map(Vec::len).sum();
+    println!("ui/dist is what its sources build: {} files, {} kB", committed.len(), size / 1000);
     Ok(())
 }
 
@@ -111,9 +111,10 @@ mod tests {
         let files = |list: &[(&str, &str)]| {
             list.iter().map(|(name, text)| ((*name).to_owned(), text.as_bytes().to_vec())).collect()
         };
-        let there = files(&[("a", "1"), ("b", "1"), ("c", "1")]);
-        compare(&there, &there).unwrap();
-        let error = compare(&there, &files(&[("a", "1"), ("b", "2"), ("d", "1")])).unwrap_err().to_string();
+        let committed = files(&[("a", "1"), ("b", "1"), ("c", "1")]);
+        compare(&committed, &committed).unwrap();
+        let error =
+            compare(&committed, &files(&[("a", "1"), ("b", "2"), ("d", "1")])).unwrap_err().to_string();
         assert!(error.contains("(b, c, d)"), "{error}");
     }
 }

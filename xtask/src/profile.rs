@@ -20,7 +20,7 @@ const PARTS: &str = "api,scale,start,sets,jobs";
 
 /// Makes the profile for the Rust that is installed; those for others go.
 pub(crate) fn run() -> Result<()> {
-    setup::need_root("cargo xtask profile")?;
+    setup::require_root("cargo xtask profile")?;
     setup::ensure_to_build(&[MMDEBSTRAP])?;
     let (runner, compiler) = (Runner::new()?, Compiler::installed()?);
     let tool = setup::ensure_profdata(&compiler.host)?;
@@ -36,7 +36,7 @@ pub(crate) fn run() -> Result<()> {
     let mut build = compiler.build(&flags);
     runner.run(build.args(["--config", "profile.shipped.lto=false", "--target-dir"]).arg(&dir))?;
     let stead = dir.join(&compiler.host).join("shipped/stead");
-    let mut bench = bench::program(&runner)?;
+    let mut bench = bench::bench_command(&runner)?;
     bench.args(["--only", PARTS, "--runs", "2", "--stead"]).arg(stead);
     // A file for each process: one that is killed as it writes leaves those of the others whole.
     bench.env("LLVM_PROFILE_FILE", counts.join("%p.profraw"));
@@ -48,11 +48,11 @@ pub(crate) fn run() -> Result<()> {
     merge.args(["merge", "--sparse", "--failure-mode=all", "-o"]);
     shell::run(merge.arg(&whole).arg(&counts))?;
     let profile = compiler.profile();
-    let folder = profile.parent().context("profiles have a folder")?;
-    if folder.exists() {
-        fs::remove_dir_all(folder).with_context(|| format!("cannot clear {}", folder.display()))?;
+    let dir = profile.parent().context("profiles have a folder")?;
+    if dir.exists() {
+        fs::remove_dir_all(dir).with_context(|| format!("cannot clear {}", dir.display()))?;
     }
-    fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
+    fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
     pack(&whole, &profile).with_context(|| format!("cannot write {}", profile.display()))?;
     println!("{} is made; `cargo xtask bench` builds stead with it", profile.display());
     Ok(())

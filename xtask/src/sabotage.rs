@@ -23,7 +23,7 @@ struct Suite {
     /// Whether the suite is asked what the planner's own checker says.
     shows_checker: bool,
     /// Tests that are about the checker itself: they say nothing about a suite without it.
-    of_checker: Option<&'static str>,
+    checker_tests: Option<&'static str>,
 }
 
 const SUITES: [Suite; 4] = [
@@ -35,16 +35,16 @@ const SUITES: [Suite; 4] = [
         package: "simulator",
         test: "seeds",
         shows_checker: false,
-        of_checker: Some("a_plan_that_breaks_a_rule_is_seen_before_it_is_carried_out"),
+        checker_tests: Some("invalid_plan_is_detected_before_execution"),
     },
 ];
 
 const fn of_planner(name: &'static str, shows_checker: bool) -> Suite {
-    Suite { name, package: "planner", test: name, shows_checker, of_checker: None }
+    Suite { name, package: "planner", test: name, shows_checker, checker_tests: None }
 }
 
 /// How the checker's assertion begins in a test's output: where it stands, and the first rule that is broken.
-const CHECKER_SPEAKS: ([&str; 2], &str) =
+const CHECKER_ASSERTION: ([&str; 2], &str) =
     (["crates/planner/src/stateful_set/mod.rs", "crates/planner/src/job/mod.rs"], "left: [\"");
 
 /// What the copy's packages have behind their version: what is built of them is never taken for the tree's own.
@@ -64,9 +64,9 @@ pub(crate) struct Args {
 ///
 /// When an edit does not apply any more or does not compile, a suite fails without a breakage, or nobody notices one.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    let is_asked =
+    let is_selected =
         |suite: &&Suite| args.suites.is_empty() || args.suites.iter().any(|name| name == suite.name);
-    let suites: Vec<&Suite> = SUITES.iter().filter(is_asked).collect();
+    let suites: Vec<&Suite> = SUITES.iter().filter(is_selected).collect();
     let tree = Tree::copy(&root(), &root().join("target/sabotage"))?;
     for breakage in BREAKAGES {
         breakage.edits.iter().chain(&NO_CHECKER).try_for_each(|edit| tree.changed(edit).map(drop))?;
@@ -74,7 +74,12 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     println!("copied the tree to {}; first without a breakage", tree.root.display());
     for (suite, program) in suites.iter().zip(tree.compile(&suites)?) {
         let output = tree.test(suite, &program)?;
-        ensure!(output.status.success(), "{} fails without a breakage:\n{}", suite.name, said(&output));
+        ensure!(
+            output.status.success(),
+            "{} fails without a breakage:\n{}",
+            suite.name,
+            output_text(&output)
+        );
     }
     let mut rows = Vec::new();
     for breakage in BREAKAGES {
@@ -84,8 +89,11 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         rows.push((breakage, caught));
     }
     print!("{}", table(&suites, &rows));
-    let missed: Vec<&str> =
-        rows.iter().filter(|(_, caught)| !caught.by_any()).map(|(breakage, _)| breakage.what).collect();
+    let missed: Vec<&str> = rows
+        .iter()
+        .filter(|(_, caught)| !caught.by_any())
+        .map(|(breakage, _)| breakage.description)
+        .collect();
     ensure!(missed.is_empty(), "nobody notices: {}", missed.join("; "));
     Ok(())
 }
@@ -132,18 +140,18 @@ impl Tree {
     fn changed(&self, edit: &Edit) -> Result<String> {
         let path = self.path(edit);
         let text = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        let places = text.matches(edit.find).count();
+        let occurrences = text.matches(edit.find).count();
         ensure!(
-            places == 1,
-            "{} has {places} places with {:?}, not one: mend the breakage",
+            occurrences == 1,
+            "{} has {occurrences} places with {:?}, not one: mend the breakage",
             edit.file,
             edit.find
         );
-        Ok(text.replace(edit.find, edit.put))
+        Ok(text.replace(edit.find, edit.replacement))
     }
 
     /// Makes the edits, does the work, and takes the edits back.
-    fn with<T>(&self, edits: &[&Edit], work: impl FnOnce() -> Result<T>) -> Result<T> {
+    fn with_edits<T>(&self, edits: &[&Edit], work: impl FnOnce() -> Result<T>) -> Result<T> {
         let mut before = Vec::new();
         for edit in edits {
             let path = self.path(edit);
@@ -159,21 +167,23 @@ impl Tree {
 
     fn sabotage(&self, breakage: &Breakage, suites: &[&Suite]) -> Result<Caught> {
         let mut edits: Vec<&Edit> = breakage.edits.iter().collect();
-        let checker = self.with(&edits, || {
-            let asked: Vec<&Suite> = suites.iter().copied().filter(|suite| suite.shows_checker).collect();
-            if asked.is_empty() {
+        let checker = self.with_edits(&edits, || {
+            let requested: Vec<&Suite> = suites.iter().copied().filter(|suite| suite.shows_checker).collect();
+            if requested.is_empty() {
                 return Ok(None);
             }
-            for (suite, program) in asked.iter().zip(self.compile(&asked).context(breakage.what)?) {
-                if let Some(rule) = checker_in(&said(&self.test(suite, &program)?)) {
+            for (suite, program) in
+                requested.iter().zip(self.compile(&requested).context(breakage.description)?)
+            {
+                if let Some(rule) = checker_violation(&output_text(&self.test(suite, &program)?)) {
                     return Ok(Some(rule));
                 }
             }
             Ok(None)
         })?;
         edits.extend(&NO_CHECKER);
-        let suites = self.with(&edits, || {
-            let programs = self.compile(suites).context(breakage.what)?;
+        let suites = self.with_edits(&edits, || {
+            let programs = self.compile(suites).context(breakage.description)?;
             let noticed =
                 |(suite, program): (&&Suite, &PathBuf)| Ok(!self.test(suite, program)?.status.success());
             suites.iter().zip(&programs).map(noticed).collect::<Result<Vec<bool>>>()
@@ -193,8 +203,9 @@ impl Tree {
         if !output.status.success() {
             bail!("it does not compile:\n{}", String::from_utf8_lossy(&output.stderr));
         }
-        let told = String::from_utf8_lossy(&output.stdout).into_owned();
-        let messages: Vec<Value> = told.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
+        let reported = String::from_utf8_lossy(&output.stdout).into_owned();
+        let messages: Vec<Value> =
+            reported.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
         let program = |suite: &&Suite| {
             let mut built = messages.iter().filter(|message| message["target"]["name"] == suite.test);
             let program = built.find_map(|message| message["executable"].as_str()).map(PathBuf::from);
@@ -206,7 +217,7 @@ impl Tree {
     /// Runs a suite as cargo would.
     fn test(&self, suite: &Suite, program: &Path) -> Result<Output> {
         let mut test = Command::new(program);
-        test.arg("--quiet").args(suite.of_checker.iter().flat_map(|test| ["--skip", test]));
+        test.arg("--quiet").args(suite.checker_tests.iter().flat_map(|test| ["--skip", test]));
         test.current_dir(self.root.join("crates").join(suite.package));
         test.env("RUST_BACKTRACE", "0").env("INSTA_WORKSPACE_ROOT", &self.root).env("INSTA_UPDATE", "no");
         test.output().with_context(|| format!("cannot start {}", program.display()))
@@ -231,14 +242,15 @@ fn copy(from: &Path, to: &Path, is_wanted: &dyn Fn(&str) -> bool) -> Result<()> 
     Ok(())
 }
 
-fn said(output: &Output) -> String {
+fn output_text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
 /// The rule that the planner's own checker says is broken, if it says so.
-fn checker_in(said: &str) -> Option<String> {
-    let mut lines = said.lines().skip_while(|line| !CHECKER_SPEAKS.0.iter().any(|file| line.contains(file)));
-    let rules = lines.find_map(|line| line.split_once(CHECKER_SPEAKS.1))?.1;
+fn checker_violation(output: &str) -> Option<String> {
+    let mut lines =
+        output.lines().skip_while(|line| !CHECKER_ASSERTION.0.iter().any(|file| line.contains(file)));
+    let rules = lines.find_map(|line| line.split_once(CHECKER_ASSERTION.1))?.1;
     let rule = rules.split("\", \"").next().unwrap_or(rules);
     Some(rule.trim_end_matches("\"]").trim_end_matches("\"],").replace("\\\"", "\""))
 }
@@ -253,7 +265,7 @@ fn suffixed(manifest: &str) -> Option<String> {
 fn row(breakage: &Breakage, caught: &Caught) -> String {
     let suites: String =
         caught.suites.iter().map(|caught| if *caught { " caught |" } else { " – |" }).collect();
-    format!("| {} | {} |{suites}", breakage.what, caught.checker.as_deref().unwrap_or("–"))
+    format!("| {} | {} |{suites}", breakage.description, caught.checker.as_deref().unwrap_or("–"))
 }
 
 fn table(suites: &[&Suite], rows: &[(&Breakage, Caught)]) -> String {
@@ -268,11 +280,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_breakage_still_has_its_place() {
+    fn every_breakage_applies() {
         let tree = Tree { root: root(), target: PathBuf::new() };
         for breakage in BREAKAGES {
             for edit in breakage.edits.iter().chain(&NO_CHECKER) {
-                assert!(tree.changed(edit).unwrap().contains(edit.put), "{}", breakage.what);
+                assert!(tree.changed(edit).unwrap().contains(edit.replacement), "{}", breakage.description);
             }
         }
     }
@@ -280,7 +292,7 @@ mod tests {
     #[test]
     fn tests_of_the_checker_are_left_out_by_their_names() {
         for suite in SUITES {
-            let Some(test) = suite.of_checker else { continue };
+            let Some(test) = suite.checker_tests else { continue };
             let file = root().join("crates").join(suite.package).join(format!("tests/{}.rs", suite.test));
             assert!(fs::read_to_string(file).unwrap().contains(&format!("fn {test}()")), "{test}");
         }
@@ -294,13 +306,13 @@ mod tests {
     }
 
     #[test]
-    fn what_the_checker_says_is_told_from_what_a_test_says() {
+    fn checker_violations_differ_from_test_failures() {
         let checker = "thread 'x' panicked at crates/planner/src/stateful_set/mod.rs:108:9:\n\
                        assertion `left == right` failed\n  left: [\"makes web-0 of \\\"x\\\" again\", \"more\"]\n right: []\n";
-        assert_eq!(checker_in(checker).as_deref(), Some("makes web-0 of \"x\" again"));
+        assert_eq!(checker_violation(checker).as_deref(), Some("makes web-0 of \"x\" again"));
         let single = checker.replace(", \"more\"", "");
-        assert_eq!(checker_in(&single), checker_in(checker));
+        assert_eq!(checker_violation(&single), checker_violation(checker));
         let test = "thread 'x' panicked at crates/planner/tests/model/main.rs:50:1:\n  left: [\"another\"]\n";
-        assert_eq!(checker_in(test), None);
+        assert_eq!(checker_violation(test), None);
     }
 }

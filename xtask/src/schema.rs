@@ -38,46 +38,46 @@ pub(crate) fn run() -> anyhow::Result<()> {
     let facts = Facts::read(&root.join(FACTS))?;
     let definitions = openapi::read(&sources.definitions)?;
     let numbers = Numbers::read(&sources.k8s_pb)?;
-    let maker = Maker { facts, definitions, numbers };
-    let made = maker.table()?;
-    descriptions::compare(root, &maker.definitions, &made)?;
+    let generator = Generator { facts, definitions, numbers };
+    let generated = generator.table()?;
+    descriptions::compare(root, &generator.definitions, &generated)?;
 
     let checked_in = std::fs::read_to_string(root.join(TABLE)).context(TABLE)?;
-    if made == checked_in {
+    if generated == checked_in {
         println!("{TABLE} is what the packages say about Kubernetes {RELEASE}");
         return Ok(());
     }
-    let (gone, new) = (in_first_only(&checked_in, &made), in_first_only(&made, &checked_in));
+    let (gone, new) = (in_first_only(&checked_in, &generated), in_first_only(&generated, &checked_in));
     gone.iter().for_each(|line| println!("- {line}"));
     new.iter().for_each(|line| println!("+ {line}"));
     let target = root.join("target/fields.txt");
-    std::fs::write(&target, made)?;
+    std::fs::write(&target, generated)?;
     bail!("{TABLE} is not what the packages say; if they are right, replace it with {}", target.display());
 }
 
 /// The lines that only the first table has, each with the type that it is about.
 fn in_first_only(first: &str, second: &str) -> Vec<String> {
     let qualified = |text: &str| -> BTreeSet<String> {
-        let mut about = String::new();
+        let mut current_type = String::new();
         let with_type = |line: &str| match line.strip_prefix("type ") {
             Some(name) => {
-                name.clone_into(&mut about);
+                name.clone_into(&mut current_type);
                 line.to_owned()
             }
-            None => format!("{about}: {line}"),
+            None => format!("{current_type}: {line}"),
         };
         text.lines().map(with_type).collect()
     };
     qualified(first).difference(&qualified(second)).cloned().collect()
 }
 
-struct Maker {
+struct Generator {
     facts: Facts,
     definitions: Definitions,
     numbers: Numbers,
 }
 
-impl Maker {
+impl Generator {
     fn table(&self) -> anyhow::Result<String> {
         let mut table = format!("{HEADER}release {RELEASE}\n");
         for (kind, name) in self.kinds() {

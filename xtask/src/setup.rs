@@ -11,79 +11,88 @@ use crate::{cargo, root, shell};
 
 /// A program, and where it comes from.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Need {
+pub(crate) struct Requirement {
     pub(crate) program: &'static str,
     pub(crate) packages: &'static [&'static str],
-    pub(crate) why: &'static str,
+    pub(crate) purpose: &'static str,
 }
 
 /// For building stead.
-const BUILD: Need = Need {
+const BUILD: Requirement = Requirement {
     program: "cc",
     packages: &["gcc", "libc6-dev"],
-    why: "dependencies, ring and mimalloc, are partly written in C",
+    purpose: "dependencies, ring and mimalloc, are partly written in C",
 };
 /// For building images.
-pub(crate) const MMDEBSTRAP: Need = Need {
+pub(crate) const MMDEBSTRAP: Requirement = Requirement {
     program: "mmdebstrap",
     packages: &["mmdebstrap"],
-    why: "it builds container images from Debian packages",
+    purpose: "it builds container images from Debian packages",
 };
 /// For tests that run containers.
-pub(crate) const BUSYBOX: Need = Need {
+pub(crate) const BUSYBOX: Requirement = Requirement {
     program: "busybox",
     packages: &["busybox-static"],
-    why: "tests of the runtime run it in containers",
+    purpose: "tests of the runtime run it in containers",
 };
 /// For tests that look at links and addresses.
-pub(crate) const IPROUTE2: Need =
-    Need { program: "ip", packages: &["iproute2"], why: "tests of the network look at it with ip" };
+pub(crate) const IPROUTE2: Requirement = Requirement {
+    program: "ip",
+    packages: &["iproute2"],
+    purpose: "tests of the network look at it with ip",
+};
 
 /// For tests of hosts with a legacy firewall.
-pub(crate) const IPTABLES: Need =
-    Need { program: "iptables-legacy", packages: &["iptables"], why: "tests block pod traffic with it" };
+pub(crate) const IPTABLES: Requirement = Requirement {
+    program: "iptables-legacy",
+    packages: &["iptables"],
+    purpose: "tests block pod traffic with it",
+};
 
 /// For tests that run the commands that `stead why` advises.
-pub(crate) const SYSCTL: Need =
-    Need { program: "sysctl", packages: &["procps"], why: "tests run advised commands that use sysctl" };
+pub(crate) const SYSCTL: Requirement = Requirement {
+    program: "sysctl",
+    packages: &["procps"],
+    purpose: "tests run advised commands that use sysctl",
+};
 
 /// For tests that look at the firewall as people do.
-pub(crate) const NFTABLES: Need = Need {
+pub(crate) const NFTABLES: Requirement = Requirement {
     program: "nft",
     packages: &["nftables"],
-    why: "tests list the firewall's rules and load them again with nft",
+    purpose: "tests list the firewall's rules and load them again with nft",
 };
 
 /// For tests of volumes with a file system of their own.
-pub(crate) const MKFS_EXT4: Need =
-    Need { program: "mkfs.ext4", packages: &["e2fsprogs"], why: "tests make volumes with ext4" };
+pub(crate) const MKFS_EXT4: Requirement =
+    Requirement { program: "mkfs.ext4", packages: &["e2fsprogs"], purpose: "tests make volumes with ext4" };
 /// The same, of the other file system.
-pub(crate) const MKFS_XFS: Need =
-    Need { program: "mkfs.xfs", packages: &["xfsprogs"], why: "tests make volumes with XFS" };
+pub(crate) const MKFS_XFS: Requirement =
+    Requirement { program: "mkfs.xfs", packages: &["xfsprogs"], purpose: "tests make volumes with XFS" };
 
 /// For the page, and the JavaScript client.
-pub(crate) const NODE: Need = Need {
+pub(crate) const NODE: Requirement = Requirement {
     program: "node",
     packages: &["nodejs"],
-    why: "it builds and checks the page, and tests drive stead with the JavaScript client",
+    purpose: "it builds and checks the page, and tests drive stead with the JavaScript client",
 };
 /// For their modules.
-pub(crate) const NPM: Need =
-    Need { program: "npm", packages: &["npm"], why: "it fetches modules for Node.js" };
+pub(crate) const NPM: Requirement =
+    Requirement { program: "npm", packages: &["npm"], purpose: "it fetches modules for Node.js" };
 
 /// For the scripts of examples and images.
-pub(crate) const SHELLCHECK: Need = Need {
+pub(crate) const SHELLCHECK: Requirement = Requirement {
     program: "shellcheck",
     packages: &["shellcheck"],
-    why: "tests check the examples' scripts with it",
+    purpose: "tests check the examples' scripts with it",
 };
 
 /// For measuring disks.
-pub(crate) const FIO: Need =
-    Need { program: "fio", packages: &["fio"], why: "the bench measures disks with it" };
+pub(crate) const FIO: Requirement =
+    Requirement { program: "fio", packages: &["fio"], purpose: "the bench measures disks with it" };
 
 /// Containers, mounts and apt-get are root's.
-pub(crate) fn need_root(command: &str) -> Result<()> {
+pub(crate) fn require_root(command: &str) -> Result<()> {
     if nix::unistd::geteuid().is_root() {
         return Ok(());
     }
@@ -95,10 +104,11 @@ pub(crate) fn need_root(command: &str) -> Result<()> {
 /// # Errors
 ///
 /// When something is missing and this is not a Debian, or apt-get fails.
-pub(crate) fn ensure(needs: &[Need]) -> Result<()> {
-    let missing: Vec<&Need> = needs.iter().filter(|need| shell::on_path(need.program).is_none()).collect();
+pub(crate) fn ensure(needs: &[Requirement]) -> Result<()> {
+    let missing: Vec<&Requirement> =
+        needs.iter().filter(|need| shell::on_path(need.program).is_none()).collect();
     let apt = shell::on_path("apt-get").is_some();
-    if missing.is_empty() && (!apt || knows_packages()) {
+    if missing.is_empty() && (!apt || has_package_lists()) {
         return Ok(());
     }
     if !apt {
@@ -127,7 +137,7 @@ pub(crate) fn ensure_compiler() -> Result<()> {
 /// # Errors
 ///
 /// See [`ensure`].
-pub(crate) fn ensure_to_build(needs: &[Need]) -> Result<()> {
+pub(crate) fn ensure_to_build(needs: &[Requirement]) -> Result<()> {
     ensure(&[&[BUILD], needs].concat())
 }
 
@@ -136,23 +146,26 @@ pub(crate) fn ensure_to_build(needs: &[Need]) -> Result<()> {
 /// # Errors
 ///
 /// When apt-get fails for one of them; the others are installed then.
-pub(crate) fn install(needs: &[&Need]) -> Result<()> {
+pub(crate) fn install(needs: &[&Requirement]) -> Result<()> {
     for need in needs {
-        eprintln!("apt-get install {} ({})", need.packages.join(" "), need.why);
+        eprintln!("apt-get install {} ({})", need.packages.join(" "), need.purpose);
     }
     together_or_each(needs, |needs| {
-        let mut words = vec!["install", "-qq", "--yes", "--no-install-recommends"];
-        words.extend(needs.iter().flat_map(|need| need.packages));
-        apt_get(&words, Path::new("/"))
+        let mut args = vec!["install", "-qq", "--yes", "--no-install-recommends"];
+        args.extend(needs.iter().flat_map(|need| need.packages));
+        apt_get(&args, Path::new("/"))
     })
 }
 
 /// All in one go, since each takes seconds besides what it installs. But apt-get installs nothing if one is not there.
-fn together_or_each(needs: &[&Need], mut install: impl FnMut(&[&Need]) -> Result<()>) -> Result<()> {
+fn together_or_each(
+    needs: &[&Requirement],
+    mut install: impl FnMut(&[&Requirement]) -> Result<()>,
+) -> Result<()> {
     if needs.is_empty() || needs.len() > 1 && install(needs).is_ok() {
         return Ok(());
     }
-    let failed = |need: &&Need| {
+    let failed = |need: &&Requirement| {
         let error = install(&[need]).err()?;
         Some(format!("cannot install {}: {error:#}", need.packages.join(" ")))
     };
@@ -161,12 +174,12 @@ fn together_or_each(needs: &[&Need], mut install: impl FnMut(&[&Need]) -> Result
 }
 
 /// Unpacks a package into a folder without installing it, so that no service of it is started; returns the folder.
-pub(crate) fn unpack(package: &str, why: &str, tools: &Path) -> Result<PathBuf> {
-    let folder = tools.join(package);
-    if folder.is_dir() {
-        return Ok(folder);
+pub(crate) fn unpack(package: &str, purpose: &str, tools: &Path) -> Result<PathBuf> {
+    let dir = tools.join(package);
+    if dir.is_dir() {
+        return Ok(dir);
     }
-    println!("unpacking the package {package} into {} ({why})", folder.display());
+    println!("unpacking the package {package} into {} ({purpose})", dir.display());
     let unfinished = tools.join(format!("{package}.new"));
     if unfinished.exists() {
         fs::remove_dir_all(&unfinished).with_context(|| format!("cannot clear {}", unfinished.display()))?;
@@ -179,29 +192,30 @@ pub(crate) fn unpack(package: &str, why: &str, tools: &Path) -> Result<PathBuf> 
         .find(|path| path.extension().is_some_and(|extension| extension == "deb"))
         .with_context(|| format!("apt-get download left no package {package}"))?;
     shell::run(Command::new("dpkg-deb").arg("--extract").arg(&deb).arg(&unfinished))?;
-    fs::rename(&unfinished, &folder).with_context(|| format!("cannot make {}", folder.display()))?;
-    Ok(folder)
+    fs::rename(&unfinished, &dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    Ok(dir)
 }
 
 /// The PATH with these programs of packages in it: (program, package, why). Installed, some would be a service that
 /// runs from then on.
 pub(crate) fn path_with(programs: &[(&str, &str, &str)], tools: &Path) -> Result<OsString> {
-    let mut folders = Vec::new();
-    for (program, package, why) in programs {
+    let mut dirs = Vec::new();
+    for (program, package, purpose) in programs {
         if shell::on_path(program).is_none() {
-            folders.push(unpack(package, why, tools)?.join("usr/bin"));
+            dirs.push(unpack(package, purpose, tools)?.join("usr/bin"));
         }
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
-    folders.extend(std::env::split_paths(&path));
-    std::env::join_paths(folders).context("the PATH cannot be extended")
+    dirs.extend(std::env::split_paths(&path));
+    std::env::join_paths(dirs).context("the PATH cannot be extended")
 }
 
 /// Adds cargo's own helpers, which a minimal Rust lacks.
 pub(crate) fn ensure_components() -> Result<()> {
     for (command, component) in [("fmt", "rustfmt"), ("clippy", "clippy")] {
-        let there = cargo().args([command, "--version"]).stdout(Stdio::null()).stderr(Stdio::null()).status();
-        if there.is_ok_and(|status| status.success()) {
+        let status =
+            cargo().args([command, "--version"]).stdout(Stdio::null()).stderr(Stdio::null()).status();
+        if status.is_ok_and(|status| status.success()) {
             continue;
         }
         println!("rustup component add {component} (cargo {command} is missing)");
@@ -224,34 +238,34 @@ pub(crate) fn ensure_profdata(host: &str) -> Result<PathBuf> {
 }
 
 /// Whether apt has lists of packages at all: images of Debian come without.
-fn knows_packages() -> bool {
+fn has_package_lists() -> bool {
     let lists = fs::read_dir("/var/lib/apt/lists").into_iter().flatten().flatten();
     lists.map(|entry| entry.file_name()).any(|name| name.to_string_lossy().contains("_Packages"))
 }
 
 /// A program of apt's, with a place for its cache: images of Debian keep none, and it takes seconds to make.
 pub(crate) fn apt(program: &str) -> Command {
-    let (mut command, folder) = (Command::new(program), root().join("target/apt"));
-    if fs::create_dir_all(&folder).is_ok() {
+    let (mut command, dir) = (Command::new(program), root().join("target/apt"));
+    if fs::create_dir_all(&dir).is_ok() {
         for cache in ["pkgcache", "srcpkgcache"] {
-            command.arg(format!("--option=Dir::Cache::{cache}={}", folder.join(cache).display()));
+            command.arg(format!("--option=Dir::Cache::{cache}={}", dir.join(cache).display()));
         }
     }
     command
 }
 
-fn apt_get(args: &[&str], folder: &Path) -> Result<()> {
+fn apt_get(args: &[&str], dir: &Path) -> Result<()> {
     let mut command = apt("apt-get");
-    command.args(args).current_dir(folder).env("DEBIAN_FRONTEND", "noninteractive").stdin(Stdio::null());
+    command.args(args).current_dir(dir).env("DEBIAN_FRONTEND", "noninteractive").stdin(Stdio::null());
     // dpkg has three lines for each package, whatever apt-get is told: they are of use only when it fails.
     let output = command.output().context("cannot start apt-get")?;
-    let complaints = String::from_utf8_lossy(&output.stderr);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     if !output.status.success() {
         eprint!("{}", String::from_utf8_lossy(&output.stdout));
-        bail!("apt-get {} failed: {}", args[0], complaints.trim());
+        bail!("apt-get {} failed: {}", args[0], stderr.trim());
     }
     // A source that is out of reach is only a warning, and the reason for what fails next.
-    complaints.lines().filter(|line| line.starts_with("W: ")).for_each(|line| eprintln!("{line}"));
+    stderr.lines().filter(|line| line.starts_with("W: ")).for_each(|line| eprintln!("{line}"));
     Ok(())
 }
 
@@ -260,8 +274,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_package_that_is_not_there_is_named_and_keeps_no_other_from_being_installed() {
-        let tried = |needs: &[&Need]| {
+    fn missing_package_is_reported_and_others_are_installed() {
+        let tried = |needs: &[&Requirement]| {
             let mut installed = Vec::new();
             let outcome = together_or_each(needs, |needs| {
                 let programs: Vec<_> = needs.iter().map(|need| need.program).collect();

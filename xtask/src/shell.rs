@@ -16,7 +16,7 @@ use signal_hook::iterator::Signals;
 /// Where a program is found.
 pub(crate) fn on_path(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).map(|folder| folder.join(program)).find(|path| path.is_file())
+    std::env::split_paths(&path).map(|dir| dir.join(program)).find(|path| path.is_file())
 }
 
 /// Runs a program to its end; that it fails is an error.
@@ -102,9 +102,9 @@ impl Runner {
             state.running.push(group);
             (child, group)
         };
-        let (runs, ended) = channel::<()>();
+        let (runs, exited) = channel::<()>();
         let (status, watched) = std::thread::scope(|scope| {
-            let watched = scope.spawn(move || watch_over(group, &ended, watch));
+            let watched = scope.spawn(move || supervise(group, &exited, watch));
             let status = child.wait();
             drop(runs);
             (status, watched.join().expect("watching does not panic"))
@@ -126,13 +126,13 @@ impl Runner {
 }
 
 /// Asks `watch` until the program has ended, and kills its group where that finds something.
-fn watch_over(group: Pid, ended: &Receiver<()>, watch: impl Fn() -> Result<Duration>) -> Result<()> {
+fn supervise(group: Pid, exited: &Receiver<()>, watch: impl Fn() -> Result<Duration>) -> Result<()> {
     loop {
-        let pause = watch().inspect_err(|_| {
+        let delay = watch().inspect_err(|_| {
             // It may have ended by itself just now.
             let _ = killpg(group, Signal::SIGKILL);
         })?;
-        if ended.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
+        if exited.recv_timeout(delay) != Err(RecvTimeoutError::Timeout) {
             return Ok(());
         }
     }

@@ -43,9 +43,9 @@ pub(crate) struct Compiler {
 impl Compiler {
     pub(crate) fn installed() -> Result<Self> {
         let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
-        let said = shell::output(Command::new(rustc).arg("-vV"))?;
+        let output = shell::output(Command::new(rustc).arg("-vV"))?;
         let line = |name: &str| {
-            let value = said.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
+            let value = output.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
             value.map(str::to_owned).with_context(|| format!("rustc -vV does not say {name}"))
         };
         Ok(Self { release: line("release:")?, host: line("host:")? })
@@ -97,7 +97,7 @@ pub(crate) fn build(run: impl FnOnce(&mut Command) -> Result<()>) -> Result<()> 
     run(compiler.build(&flags).env("STEAD_BUILD", "shipped"))?;
     let built = root().join("target").join(&compiler.host).join("shipped/stead");
     if let Some(profile) = &unpacked {
-        println!("{}", fit::told(&fs::read(profile)?, &fs::read(&built)?));
+        println!("{}", fit::summary(&fs::read(profile)?, &fs::read(&built)?));
     }
     // It may run: it is replaced, not written to.
     let new = program().with_extension("new");

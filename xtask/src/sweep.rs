@@ -17,7 +17,7 @@ use crate::shell;
 /// Names the folder of a run to its tests.
 pub(crate) const TEST_ROOT: &str = "STEAD_TEST_ROOT";
 /// Data directories are not looked for deeper than this below the folder of a run.
-const DEPTH: usize = 6;
+const MAX_DEPTH: usize = 6;
 
 /// Removes what is left of a run, its folder too.
 ///
@@ -29,22 +29,22 @@ pub(crate) fn sweep(run: &Path, stead: &Path) -> Result<()> {
         return Ok(());
     }
     let run = run.canonicalize().with_context(|| format!("cannot look at {}", run.display()))?;
-    let mut left = Vec::new();
+    let mut leftovers = Vec::new();
     let mut stuck = Vec::new();
-    for dir in data_dirs(&run, DEPTH) {
+    for dir in data_dirs(&run, MAX_DEPTH) {
         let instance = Instance::at(&dir)?;
-        let traces = instance.traces()?;
+        let traces = instance.leftovers()?;
         if traces.is_empty() {
             continue;
         }
-        left.extend(traces);
+        leftovers.extend(traces);
         if let Err(error) = purge(stead, &dir) {
             stuck.push(format!("{error:#}"));
         }
-        stuck.extend(instance.traces()?);
+        stuck.extend(instance.leftovers()?);
     }
     for pid in processes_of(&run) {
-        left.push(format!("process {pid}, {}", command_line(pid)));
+        leftovers.push(format!("process {pid}, {}", command_line(pid)));
         // It may have ended just now.
         let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
     }
@@ -54,8 +54,8 @@ pub(crate) fn sweep(run: &Path, stead: &Path) -> Result<()> {
         bail!("this is left and could not be removed:\n  {}", stuck.join("\n  "));
     }
     fs::remove_dir_all(&run).with_context(|| format!("cannot remove {}", run.display()))?;
-    if !left.is_empty() {
-        bail!("tests left this behind (it is removed now):\n  {}", left.join("\n  "));
+    if !leftovers.is_empty() {
+        bail!("tests left this behind (it is removed now):\n  {}", leftovers.join("\n  "));
     }
     Ok(())
 }
@@ -87,16 +87,16 @@ pub(crate) fn purge(stead: &Path, dir: &Path) -> Result<()> {
     shell::output(&mut command).map(drop).with_context(|| format!("cannot purge {}", dir.display()))
 }
 
-fn data_dirs(folder: &Path, depth: usize) -> Vec<PathBuf> {
-    if Instance::is_data_dir(folder) {
-        return vec![folder.to_owned()];
+fn data_dirs(dir: &Path, depth: usize) -> Vec<PathBuf> {
+    if Instance::is_data_dir(dir) {
+        return vec![dir.to_owned()];
     }
     if depth == 0 {
         return Vec::new();
     }
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    let folders = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-    folders.flat_map(|entry| data_dirs(&entry.path(), depth - 1)).collect()
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let dirs = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    dirs.flat_map(|entry| data_dirs(&entry.path(), depth - 1)).collect()
 }
 
 /// The processes whose environment names the run.
@@ -131,13 +131,13 @@ mod tests {
             fs::create_dir_all(dir.join("pki")).unwrap();
             fs::write(dir.join("lock"), "").unwrap();
         }
-        let mut found = data_dirs(run.path(), DEPTH);
+        let mut found = data_dirs(run.path(), MAX_DEPTH);
         found.sort();
         assert_eq!(found, [run.path().join("other"), run.path().join("walk/data")]);
     }
 
     #[test]
-    fn a_process_left_by_a_run_is_ended_and_told() {
+    fn leftover_process_is_killed_and_reported() {
         let run = tempfile::tempdir().unwrap();
         let run = run.path().canonicalize().unwrap();
         // The kernel shows a process's environment a moment after it was started: it says when.
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn files_alone_are_removed_without_a_word() {
+    fn leftover_files_are_removed_silently() {
         let run = tempfile::tempdir().unwrap().keep();
         fs::write(run.join("notes"), "").unwrap();
         sweep(&run, Path::new("stead")).unwrap();

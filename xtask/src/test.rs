@@ -1,6 +1,6 @@
 //! `cargo xtask test`: everything that CI checks, on a machine with nothing but Rust and apt.
 
-mod beside;
+mod background;
 pub(crate) mod chaos;
 mod compile;
 pub(crate) mod examples;
@@ -22,79 +22,79 @@ use crate::setup::{
 use crate::shell::{self, Runner};
 use crate::sweep::{self, TEST_ROOT};
 use crate::{cargo, clients, demo, kernel, page, root, tidy};
-use beside::Aside;
-use compile::{Built, Program};
+use background::BackgroundStep;
+use compile::{BuildSummary, TestBinary};
 use report::Report;
 use results::Results;
-use suites::Surroundings;
+use suites::TestEnv;
 
 /// Runs every step, whatever becomes of those before it, and fails if one of them failed.
 pub(crate) fn run() -> Result<()> {
-    setup::need_root("cargo xtask test")?;
+    setup::require_root("cargo xtask test")?;
     let runner = Runner::new()?;
     let mut report = Report::new();
-    let places = Places::new()?;
+    let paths = RunPaths::new()?;
     report.step(&runner, "setup", || {
         setup::ensure_components()?;
         setup::ensure_compiler()
     });
-    let (surroundings, end_to_end) = (OnceLock::new(), OnceLock::new());
-    let ((on_waiting, waiting), (on_computing, computing)) = (channel(), channel());
+    let (environment, end_to_end) = (OnceLock::new(), OnceLock::new());
+    let ((e2e_sender, e2e_binaries), (other_sender, other_binaries)) = (channel(), channel());
     let (on_ended, ended) = channel();
     thread::scope(|scope| {
         // What waits for the network, the disk and containers goes on while the compiler has the processor.
-        let (runner, places, surroundings, end_to_end) = (&runner, &places, &surroundings, &end_to_end);
-        let beside = scope.spawn(move || {
-            let mut asides = fetch(runner, places);
-            let surroundings = surroundings.get_or_init(|| Surroundings::new(places));
-            if let (Ok(surroundings), Ok(program)) = (surroundings, waiting.recv()) {
+        let (runner, paths, environment, end_to_end) = (&runner, &paths, &environment, &end_to_end);
+        let background_task = scope.spawn(move || {
+            let mut steps = fetch(runner, paths);
+            let environment = environment.get_or_init(|| TestEnv::new(paths));
+            if let (Ok(environment), Ok(program)) = (environment, e2e_binaries.recv()) {
                 thread::scope(|scope| {
-                    let package = scope.spawn(|| package(runner, places));
-                    asides.push(suites::wait(runner, surroundings, end_to_end.get_or_init(|| program)));
-                    asides.push(package.join().expect("packing does not panic"));
+                    let package = scope.spawn(|| package(runner, paths));
+                    steps.push(suites::run_e2e(runner, environment, end_to_end.get_or_init(|| program)));
+                    steps.push(package.join().expect("packing does not panic"));
                 });
             }
-            asides
+            steps
         });
         let is_built = check_and_build(runner, &mut report, move |program| {
-            let to = if program.waits() { &on_waiting } else { &on_computing };
+            let to = if program.is_end_to_end() { &e2e_sender } else { &other_sender };
             // Nobody waits for it any more after an interrupt.
             let _ = to.send(program);
         });
-        for aside in beside.join().expect("what is done beside does not panic") {
-            aside.tell(&mut report);
+        for step in background_task.join().expect("what is done beside does not panic") {
+            step.report_to(&mut report);
         }
         scope.spawn(move || {
-            if let (true, Ok(surroundings)) = (is_built, surroundings.wait()) {
-                suites::compute(runner, surroundings, computing, &on_ended);
+            if let (true, Ok(environment)) = (is_built, environment.wait()) {
+                suites::run_others(runner, environment, other_binaries, &on_ended);
             }
         });
         let mut results = Results::default();
-        report.step(runner, "tests", || match surroundings.wait() {
+        report.step(runner, "tests", || match environment.wait() {
             Ok(_) if !is_built => bail!("not all were built"),
-            Ok(surroundings) => {
-                let shown = suites::documentation(runner, surroundings);
-                suites::tell(ended.into_iter().chain([shown]), &mut results)
+            Ok(environment) => {
+                let doctests = suites::run_doctests(runner, environment);
+                suites::print_results(ended.into_iter().chain([doctests]), &mut results)
             }
             Err(error) => bail!("{error:#}"),
         });
         report.add_results(results);
     });
-    if let (Some(Ok(surroundings)), Some(program)) = (surroundings.get(), end_to_end.get()) {
-        suites::power_cut(&runner, surroundings, program).tell(&mut report);
+    if let (Some(Ok(environment)), Some(program)) = (environment.get(), end_to_end.get()) {
+        suites::power_cut(&runner, environment, program).report_to(&mut report);
     }
     report.step(&runner, "demo", || {
-        let mut commands = demo::rehearsal(&places.stead, &places.run.join("demo"))?;
-        commands.iter_mut().try_for_each(|command| runner.run(command.env(TEST_ROOT, &places.run)))
+        let mut commands = demo::test_commands(&paths.stead, &paths.run.join("demo"))?;
+        commands.iter_mut().try_for_each(|command| runner.run(command.env(TEST_ROOT, &paths.run)))
     });
     // Also after an interrupt: what the tests started must not stay.
     report.begin("what tests left");
-    report.end(sweep::sweep(&places.run, &places.stead));
+    report.end(sweep::sweep(&paths.run, &paths.stead));
     report.print()
 }
 
 /// The steps that need the tree alone; answers whether all tests were built. `on_ready` hears of each program of them.
-fn check_and_build(runner: &Runner, report: &mut Report, on_ready: impl FnMut(Program) + Send) -> bool {
+fn check_and_build(runner: &Runner, report: &mut Report, on_ready: impl FnMut(TestBinary) + Send) -> bool {
     report.step(runner, "format", || runner.run(cargo().args(["fmt", "--all", "--check"])));
     report.step(runner, "tidy", || tidy::run(&root()));
     match shell::on_path("cargo-deny") {
@@ -105,7 +105,7 @@ fn check_and_build(runner: &Runner, report: &mut Report, on_ready: impl FnMut(Pr
     let mut built = None;
     report.step(runner, "build", || compile::build(runner, on_ready).map(|all| built = Some(all)));
     // Compiling told it: nothing is compiled only to be looked at.
-    report.step(runner, "lints", || built.as_ref().map_or(Ok(()), Built::refuse_warnings));
+    report.step(runner, "lints", || built.as_ref().map_or(Ok(()), BuildSummary::refuse_warnings));
     built.is_some()
 }
 
@@ -121,10 +121,10 @@ pub(crate) fn install() -> Result<()> {
 
 /// What tests need besides programs. Images wait for the network for a long time; of the others each may ask apt-get
 /// for something, and only one at a time can.
-fn fetch(runner: &Runner, places: &Places) -> Vec<Aside> {
+fn fetch(runner: &Runner, paths: &RunPaths) -> Vec<BackgroundStep> {
     let fetch = |name| {
-        let mut command = std::process::Command::new(&places.xtask);
-        Aside::run(runner, name, &places.run, command.current_dir(root()).arg(name))
+        let mut command = std::process::Command::new(&paths.xtask);
+        BackgroundStep::run(runner, name, &paths.run, command.current_dir(root()).arg(name))
     };
     let installed = fetch("tools");
     thread::scope(|scope| {
@@ -135,14 +135,14 @@ fn fetch(runner: &Runner, places: &Places) -> Vec<Aside> {
 }
 
 /// Installs, uses, upgrades and removes the packages of the program that tests run.
-fn package(runner: &Runner, places: &Places) -> Aside {
-    let mut command = std::process::Command::new(&places.xtask);
-    command.args(["package", "--try", "here", "--program"]).arg(&places.stead);
-    command.arg("--out").arg(places.run.join("package")).env(TEST_ROOT, &places.run);
-    Aside::run(runner, "package", &places.run, &mut command)
+fn package(runner: &Runner, paths: &RunPaths) -> BackgroundStep {
+    let mut command = std::process::Command::new(&paths.xtask);
+    command.args(["package", "--try", "here", "--program"]).arg(&paths.stead);
+    command.arg("--out").arg(paths.run.join("package")).env(TEST_ROOT, &paths.run);
+    BackgroundStep::run(runner, "package", &paths.run, &mut command)
 }
 
-struct Places {
+struct RunPaths {
     images: PathBuf,
     /// Where this run's tests have their data directories.
     run: PathBuf,
@@ -153,7 +153,7 @@ struct Places {
     xtask: PathBuf,
 }
 
-impl Places {
+impl RunPaths {
     fn new() -> Result<Self> {
         let target = root().join("target");
         let runs = target.join("e2e");

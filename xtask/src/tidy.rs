@@ -5,22 +5,22 @@
 
 mod dependencies;
 mod deviations;
-mod floors;
-mod house;
+mod forbidden;
+mod layers;
 mod lengths;
 mod licences;
 mod purity;
+mod repository;
 mod source;
 mod text;
 mod unsafety;
-mod words;
 
 use std::fmt;
 use std::path::Path;
 
 use anyhow::{Result, bail};
 
-use house::House;
+use repository::Repository;
 use source::Source;
 
 /// A place that breaks a rule.
@@ -29,20 +29,20 @@ pub(crate) struct Finding {
     path: String,
     /// From 1; 0 when it is about the whole file.
     line: usize,
-    what: String,
+    message: String,
 }
 
 impl Finding {
     fn new(path: &str, line: usize, what: impl Into<String>) -> Self {
-        Self { path: path.to_owned(), line, what: what.into() }
+        Self { path: path.to_owned(), line, message: what.into() }
     }
 }
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.line {
-            0 => write!(f, "{}: {}", self.path, self.what),
-            line => write!(f, "{}:{line}: {}", self.path, self.what),
+            0 => write!(f, "{}: {}", self.path, self.message),
+            line => write!(f, "{}:{line}: {}", self.path, self.message),
         }
     }
 }
@@ -53,27 +53,27 @@ impl fmt::Display for Finding {
 ///
 /// When a rule is broken; each place is printed.
 pub(crate) fn run(root: &Path) -> Result<()> {
-    let house = House::read(root)?;
-    let mut findings = text::check(&house.files);
+    let repository = Repository::read(root)?;
+    let mut findings = text::check(&repository.files);
     let mut sources = Vec::new();
-    for file in house.files.iter().filter(|file| file.path.ends_with(".rs")) {
+    for file in repository.files.iter().filter(|file| file.path.ends_with(".rs")) {
         match Source::parse(&file.path, &file.text) {
             Ok(source) => sources.push(source),
             Err(finding) => findings.push(finding),
         }
     }
     for source in &sources {
-        findings.extend(words::check(source));
-        if house.is_pure(&source.path) {
+        findings.extend(forbidden::check(source));
+        if repository.is_pure(&source.path) {
             findings.extend(purity::check(source));
         }
     }
     findings.extend(lengths::check(&sources));
     findings.extend(unsafety::check(&sources));
-    findings.extend(floors::check(&house));
-    findings.extend(dependencies::check(&house));
-    findings.extend(licences::check(&house));
-    findings.extend(deviations::check(&house.files));
+    findings.extend(layers::check(&repository));
+    findings.extend(dependencies::check(&repository));
+    findings.extend(licences::check(&repository));
+    findings.extend(deviations::check(&repository.files));
     findings.sort();
     findings.iter().for_each(|finding| println!("{finding}"));
     println!("{}", lengths::summary(&sources));
@@ -89,6 +89,6 @@ fn parse(path: &str, text: &str) -> Source {
 }
 
 #[cfg(test)]
-fn shown(findings: &[Finding]) -> Vec<String> {
+fn formatted(findings: &[Finding]) -> Vec<String> {
     findings.iter().map(Finding::to_string).collect()
 }

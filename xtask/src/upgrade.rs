@@ -17,13 +17,13 @@ const TEST: &str =
 /// Names the older program to it.
 const OLDER: &str = "STEAD_TEST_OLDER";
 /// From here on, releases promise to work beside the next one.
-const FIRST: &str = "7254a90f00fad2b90a36f67f0211d1ad2e4a3ec3";
+const OLDEST_COMPATIBLE_COMMIT: &str = "7254a90f00fad2b90a36f67f0211d1ad2e4a3ec3";
 
 /// The command line of `cargo xtask upgrade`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
     /// What the machines begin with: a commit, or its tag
-    #[arg(long, value_name = "COMMIT", default_value = FIRST)]
+    #[arg(long, value_name = "COMMIT", default_value = OLDEST_COMPATIBLE_COMMIT)]
     from: String,
 }
 
@@ -33,7 +33,7 @@ pub(crate) struct Args {
 ///
 /// When a write fails, a pod is touched, or the two do not understand each other.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    setup::need_root("cargo xtask upgrade")?;
+    setup::require_root("cargo xtask upgrade")?;
     setup::ensure_to_build(&[MMDEBSTRAP, BUSYBOX, IPROUTE2])?;
     let (runner, target) = (Runner::new()?, root().join("target"));
     let older = build(&runner, &args.from, &target)?;
@@ -55,13 +55,13 @@ fn build(runner: &Runner, commit: &str, target: &Path) -> Result<PathBuf> {
     let commit = format!("{commit}^{{commit}}");
     let found = shell::output(git().args(["rev-parse", "--verify", "--quiet", &commit]));
     let found = found.with_context(|| format!("{commit} is no commit that this clone has"))?;
-    let folder = target.join("upgrade").join(found.trim());
-    let program = folder.join("stead");
+    let dir = target.join("upgrade").join(found.trim());
+    let program = dir.join("stead");
     if program.exists() {
         return Ok(program);
     }
-    fs::create_dir_all(&folder).with_context(|| format!("cannot make {}", folder.display()))?;
-    let source = folder.join("source");
+    fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    let source = dir.join("source");
     if !source.exists() {
         // One that somebody has removed by hand is still on git's list.
         shell::run(git().args(["worktree", "add", "--force", "--detach"]).arg(&source).arg(found.trim()))?;
@@ -71,7 +71,7 @@ fn build(runner: &Runner, commit: &str, target: &Path) -> Result<PathBuf> {
     // What both have in common is built already.
     build.args(["build", "--locked", "-p", "stead"]).current_dir(&source).env("CARGO_TARGET_DIR", target);
     runner.run(&mut build)?;
-    let unfinished = folder.join("stead.new");
+    let unfinished = dir.join("stead.new");
     fs::copy(target.join("debug/stead"), &unfinished).context("cargo has left no program")?;
     fs::rename(&unfinished, &program).with_context(|| format!("cannot make {}", program.display()))?;
     shell::run(git().args(["worktree", "remove", "--force"]).arg(&source))?;

@@ -12,87 +12,88 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::Stead;
-use crate::first_look::Line;
+use crate::quick_build::StatusLine;
 use crate::{images, root, shell};
 
 /// The smallest one comes first: it shows whether a registry is in reach.
-const PUBLIC: [&str; 3] = ["busybox:latest", "postgres:17", "postgres:17.10"];
+const PUBLIC_IMAGES: [&str; 3] = ["busybox:latest", "postgres:17", "postgres:17.10"];
 /// The user's own program in the example; no registry has it.
-const OWN: &str = "myapp:latest";
+const APP_IMAGE: &str = "myapp:latest";
 /// How long the smallest image may take.
-const SOON: Duration = Duration::from_secs(15);
+const PULL_TIMEOUT: Duration = Duration::from_secs(15);
 /// Where Docker Hub has its images.
 const REGISTRY: (&str, u16) = ("registry-1.docker.io", 443);
 
 /// Images that are being made from Debian's packages.
-pub(super) struct Making(JoinHandle<Result<Which>>);
+pub(super) struct ImageBuild(JoinHandle<Result<BuildScope>>);
 
 #[derive(Clone, Copy, PartialEq)]
-enum Which {
+enum BuildScope {
     All,
     /// The others can probably be pulled, once there is a stead to do it.
-    Own,
+    AppOnly,
 }
 
-impl Making {
+impl ImageBuild {
     /// Begins with those that no registry in reach has.
-    pub(super) fn begin(local: bool, line: &Arc<Line>) -> Self {
+    pub(super) fn start(local: bool, line: &Arc<StatusLine>) -> Self {
         let line = Arc::clone(line);
         Self(thread::spawn(move || {
-            let which = if local || !answers(REGISTRY) { Which::All } else { Which::Own };
-            make(which, &line).map(|()| which)
+            let scope =
+                if local || !accepts_connections(REGISTRY) { BuildScope::All } else { BuildScope::AppOnly };
+            build(scope, &line).map(|()| scope)
         }))
     }
 
     /// Sees to it that stead has all images, and says where they come from.
-    pub(super) fn bring_into(self, stead: &Stead) -> Result<()> {
-        let made = self.0.join().map_err(|_| anyhow!("making images panicked"))??;
+    pub(super) fn load_into(self, stead: &Stead) -> Result<()> {
+        let built = self.0.join().map_err(|_| anyhow!("making images panicked"))??;
         // The first time there is no data directory to look into.
-        let there = match stead.data.exists() {
+        let listing = match stead.data.exists() {
             true => shell::output(&mut stead.command(&["image", "ls"]))?,
             false => String::new(),
         };
-        let has = |image: &&str| there.lines().any(|line| is_named(line, image));
-        if PUBLIC.iter().chain([&OWN]).all(has) {
+        let is_present = |image: &&str| listing.lines().any(|line| is_named(line, image));
+        if PUBLIC_IMAGES.iter().chain([&APP_IMAGE]).all(is_present) {
             println!("images: all there");
             return Ok(());
         }
-        if made == Which::All || !is_in_reach(stead, PUBLIC[0])? {
+        if built == BuildScope::All || !can_pull(stead, PUBLIC_IMAGES[0])? {
             println!("images: built on this machine, under the names that the manifests use");
-            return import(stead, &Which::All.names());
+            return import(stead, &BuildScope::All.names());
         }
         println!(
-            "images: pulled from their registry, except {OWN}, which is made here from Debian's packages"
+            "images: pulled from their registry, except {APP_IMAGE}, which is made here from Debian's packages"
         );
-        for image in PUBLIC {
+        for image in PUBLIC_IMAGES {
             shell::run(&mut stead.command(&["image", "pull", image]))?;
         }
-        import(stead, &Which::Own.names())
+        import(stead, &BuildScope::AppOnly.names())
     }
 }
 
-impl Which {
+impl BuildScope {
     fn names(self) -> Vec<&'static str> {
         match self {
-            Self::All => PUBLIC.into_iter().chain([OWN]).collect(),
-            Self::Own => vec![OWN],
+            Self::All => PUBLIC_IMAGES.into_iter().chain([APP_IMAGE]).collect(),
+            Self::AppOnly => vec![APP_IMAGE],
         }
     }
 }
 
 /// Whether somebody accepts connections there. That is no proof of a registry, but says what to do in the meantime.
-fn answers(address: (&str, u16)) -> bool {
+fn accepts_connections(address: (&str, u16)) -> bool {
     let addresses = address.to_socket_addrs().into_iter().flatten();
-    addresses.take(2).any(|address| TcpStream::connect_timeout(&address, SOON / 5).is_ok())
+    addresses.take(2).any(|address| TcpStream::connect_timeout(&address, PULL_TIMEOUT / 5).is_ok())
 }
 
 /// Runs `cargo xtask images`, and passes on what it says line by line.
-fn make(which: Which, line: &Line) -> Result<()> {
+fn build(scope: BuildScope, line: &StatusLine) -> Result<()> {
     let mut command = Command::new(std::env::current_exe().context("where is this program?")?);
-    command.arg("images").args(which.names()).current_dir(root());
+    command.arg("images").args(scope.names()).current_dir(root());
     let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
-    let said = child.stderr.take().context("the images' maker has no standard error")?;
-    BufReader::new(said).lines().map_while(Result::ok).for_each(|words| line.say(&words));
+    let stderr = child.stderr.take().context("the images' maker has no standard error")?;
+    BufReader::new(stderr).lines().map_while(Result::ok).for_each(|text| line.print(&text));
     match child.wait()? {
         status if status.success() => Ok(()),
         status => bail!("the images were not made ({status}): see above"),
@@ -102,17 +103,17 @@ fn make(which: Which, line: &Line) -> Result<()> {
 /// Whether a line of `stead image ls` is about an image: names are shown in full.
 fn is_named(line: &str, image: &str) -> bool {
     let name = line.split_whitespace().next().unwrap_or_default();
-    name.strip_suffix(image).is_some_and(|before| before.is_empty() || before.ends_with('/'))
+    name.strip_suffix(image).is_some_and(|prefix| prefix.is_empty() || prefix.ends_with('/'))
 }
 
-fn is_in_reach(stead: &Stead, image: &str) -> Result<bool> {
+fn can_pull(stead: &Stead, image: &str) -> Result<bool> {
     println!("images: is a registry in reach?");
     let mut command = stead.command(&["image", "pull", image]);
     let mut child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().context("cannot pull")?;
     let pid = Pid::from_raw(child.id().cast_signed());
     let (done, wait) = std::sync::mpsc::channel::<()>();
     let watchdog = std::thread::spawn(move || {
-        if wait.recv_timeout(SOON) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
+        if wait.recv_timeout(PULL_TIMEOUT) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
             // Not waited for yet, so the number is still its own.
             let _ = kill(pid, Signal::SIGKILL);
         }
@@ -137,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn images_are_recognised_by_their_last_words() {
+    fn images_are_matched_by_last_path_component() {
         let line = "docker.io/library/postgres:14    0123456789ab   90.1 MB";
         assert!(is_named(line, "postgres:14"));
         assert!(!is_named(line, "gres:14"));

@@ -12,12 +12,12 @@ pub(super) struct Progress {
 impl Progress {
     /// Takes in one line (name, ready/all, status, …) and returns what is new in it.
     pub(super) fn read(&mut self, line: &str) -> Vec<String> {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let [name, ready, status, ..] = words[..] else { return Vec::new() };
-        let Some((ready, all)) = ready.split_once('/') else { return Vec::new() };
-        let is_ready = ready == all && status != "Terminating";
-        let before = self.pods.insert(name.to_owned(), is_ready);
-        match (before, is_ready) {
+        let columns: Vec<&str> = line.split_whitespace().collect();
+        let [name, ready, status, ..] = columns[..] else { return Vec::new() };
+        let Some((ready, total)) = ready.split_once('/') else { return Vec::new() };
+        let is_ready = ready == total && status != "Terminating";
+        let was_ready = self.pods.insert(name.to_owned(), is_ready);
+        match (was_ready, is_ready) {
             (None, false) => vec![format!("{name} is created")],
             (None, true) => vec![format!("{name} is ready already")],
             (Some(false), true) => vec![format!("{name} is ready")],
@@ -36,15 +36,15 @@ impl Progress {
 mod tests {
     use super::*;
 
-    fn told(lines: &[&str]) -> (Vec<String>, usize) {
+    fn events_for(lines: &[&str]) -> (Vec<String>, usize) {
         let mut progress = Progress::default();
         let events = lines.iter().flat_map(|line| progress.read(line)).collect();
         (events, progress.ready())
     }
 
     #[test]
-    fn a_pod_is_told_when_it_is_created_and_when_it_is_ready() {
-        let (events, ready) = told(&[
+    fn pod_creation_and_readiness_are_reported() {
+        let (events, ready) = events_for(&[
             "postgres-0   0/1   Pending             0     0s",
             "postgres-0   0/1   ContainerCreating   0     0s",
             "postgres-0   1/1   Running             0     1s",
@@ -55,8 +55,8 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_ends_is_not_ready() {
-        let (events, ready) = told(&["postgres-0 1/1 Running 0 9s", "postgres-0 1/1 Terminating 0 9s"]);
+    fn terminating_pod_is_not_ready() {
+        let (events, ready) = events_for(&["postgres-0 1/1 Running 0 9s", "postgres-0 1/1 Terminating 0 9s"]);
         assert_eq!(events, ["postgres-0 is ready already", "postgres-0 is not ready any more (Terminating)"]);
         assert_eq!(ready, 0);
     }

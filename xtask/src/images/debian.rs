@@ -17,7 +17,7 @@ use super::sources::{suite, write_sources};
 const EXCLUDED: [&str; 5] =
     ["/usr/share/man/*", "/usr/share/info/*", "/usr/share/locale/*", "/usr/share/i18n/*", "/usr/share/doc/*"];
 /// The packages' licences stay with the packages. And dpkg need not sync: what is not finished is thrown away.
-const FOR_DPKG: &str = "cat >> \"$1\"/etc/dpkg/dpkg.cfg.d/excluded <<'END'\n\
+const DPKG_CONFIG: &str = "cat >> \"$1\"/etc/dpkg/dpkg.cfg.d/excluded <<'END'\n\
                         path-include=/usr/share/doc/*/copyright\nforce-unsafe-io\nEND";
 /// Names the folder with the essential packages to the two scripts below.
 const ESSENTIALS: &str = "ESSENTIALS";
@@ -47,7 +47,7 @@ pub(crate) struct Essentials {
 
 impl Essentials {
     /// They will be among the roots of the images, and under one name: what an interrupt leaves goes the next time.
-    pub(super) fn beside(images: &Path) -> Result<Self> {
+    pub(super) fn in_dir(images: &Path) -> Result<Self> {
         Ok(Self {
             root: std::path::absolute(images.join(ROOTS).join("essentials"))?,
             installed: OnceLock::new(),
@@ -55,7 +55,7 @@ impl Essentials {
     }
 
     /// Writes a root with them and with the packages of a recipe, as a tar archive.
-    pub(super) fn with(&self, debian: &Debian, archive: &Path) -> Result<()> {
+    pub(super) fn build_root(&self, debian: &Debian, archive: &Path) -> Result<()> {
         self.installed.get_or_init(|| self.install()).as_ref().map_err(|error| anyhow!("{error:#}"))?;
         eprintln!("installing {} with mmdebstrap (half a minute)", debian.packages.join(", "));
         let options = ["--variant=custom", "--skip=update,output/dev,cleanup/run,cleanup/apt"];
@@ -89,7 +89,7 @@ impl Essentials {
         eprintln!("installing Debian's essential packages with mmdebstrap (half a minute)");
         let mut command = mmdebstrap(&["--variant=essential", "--skip=cleanup/run,cleanup/apt"]);
         command.env("SOURCE_DATE_EPOCH", EPOCH.to_string());
-        let hooks = [("extract", &*exclude(EXCLUDED.into_iter())), ("extract", FOR_DPKG)];
+        let hooks = [("extract", &*exclude(EXCLUDED.into_iter())), ("extract", DPKG_CONFIG)];
         bootstrap(command, &hooks, &self.root)
     }
 }
@@ -104,8 +104,8 @@ impl Drop for Essentials {
 }
 
 /// A folder with this machine's Debian and these packages, separated by commas.
-pub(crate) fn machine(packages: &str, folder: &Path) -> Result<()> {
-    bootstrap(mmdebstrap(&["--variant=required", "--include", packages]), &[], folder)
+pub(crate) fn bootstrap_system(packages: &str, dir: &Path) -> Result<()> {
+    bootstrap(mmdebstrap(&["--variant=required", "--include", packages]), &[], dir)
 }
 
 /// A script that does what `--dpkgopt=path-exclude` would, which starts a Python program for every package. What is
@@ -137,8 +137,8 @@ fn bootstrap(mut command: Command, hooks: &[(&str, &str)], target: &Path) -> Res
 }
 
 /// A program for mmdebstrap to run; it gives the root as the one argument.
-fn script(folder: &Path, text: &str) -> Result<PathBuf> {
-    let (mut file, path) = tempfile::NamedTempFile::new_in(folder)?.keep()?;
+fn script(dir: &Path, text: &str) -> Result<PathBuf> {
+    let (mut file, path) = tempfile::NamedTempFile::new_in(dir)?.keep()?;
     write!(file, "#!/bin/bash\nset -euo pipefail\n{text}")?;
     fs::set_permissions(&path, fs::Permissions::from_mode(0o755))?;
     Ok(path)

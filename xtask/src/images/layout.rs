@@ -36,7 +36,7 @@ impl Layout {
 
     /// Adds a layer from its tar archive.
     pub(crate) fn layer(&mut self, mut content: impl Read + Seek) -> Result<Layer> {
-        let mut hash = Hash(Sha256::new());
+        let mut hash = HashWriter(Sha256::new());
         let size = io::copy(&mut content, &mut hash)?;
         let digest = hex::encode(hash.0.finalize());
         content.seek(SeekFrom::Start(0))?;
@@ -102,9 +102,9 @@ impl Layout {
 }
 
 /// Takes in what is written to it.
-struct Hash(Sha256);
+struct HashWriter(Sha256);
 
-impl Write for Hash {
+impl Write for HashWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.update(bytes);
         Ok(bytes.len())

@@ -33,7 +33,7 @@ pub(crate) struct Recipe {
     /// Exceptions to `remove`, by tag.
     keep: BTreeMap<String, Vec<PathBuf>>,
     config: Config,
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 /// The big layer.
@@ -122,28 +122,28 @@ impl File {
 }
 
 /// All recipes, by name.
-pub(crate) fn read_all(folder: &Path) -> Result<Vec<Recipe>> {
+pub(crate) fn read_all(dir: &Path) -> Result<Vec<Recipe>> {
     let mut recipes = Vec::new();
-    for entry in fs::read_dir(folder).with_context(|| format!("cannot read {}", folder.display()))? {
-        let folder = entry?.path();
-        if folder.join("recipe.yaml").exists() {
-            recipes.push(read(folder)?);
+    for entry in fs::read_dir(dir).with_context(|| format!("cannot read {}", dir.display()))? {
+        let dir = entry?.path();
+        if dir.join("recipe.yaml").exists() {
+            recipes.push(read(dir)?);
         }
     }
     recipes.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(recipes)
 }
 
-fn read(folder: PathBuf) -> Result<Recipe> {
-    let path = folder.join("recipe.yaml");
+fn read(dir: PathBuf) -> Result<Recipe> {
+    let path = dir.join("recipe.yaml");
     let text = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
     let file: File =
         serde_yaml_ng::from_str(&text).with_context(|| format!("cannot understand {}", path.display()))?;
     file.validate().with_context(|| format!("{} is invalid", path.display()))?;
     let mut hash = Sha256::new();
-    hash_folder(&folder, &mut hash).with_context(|| format!("cannot read {}", folder.display()))?;
+    hash_dir(&dir, &mut hash).with_context(|| format!("cannot read {}", dir.display()))?;
     let File { note, repository, root, tags, config, conda, remove, keep } = file;
-    let name = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let repository = repository.unwrap_or_else(|| name.clone());
     if repository.rsplit('/').next() != Some(&name) {
         bail!("{}: repository {repository} must end in the folder's name, {name}", path.display());
@@ -159,17 +159,17 @@ fn read(folder: PathBuf) -> Result<Recipe> {
         remove,
         keep,
         config,
-        folder,
+        dir,
     })
 }
 
-fn hash_folder(folder: &Path, hash: &mut Sha256) -> Result<()> {
-    for path in sorted(folder)? {
+fn hash_dir(dir: &Path, hash: &mut Sha256) -> Result<()> {
+    for path in sorted(dir)? {
         let meta = fs::symlink_metadata(&path)?;
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         hash.update(format!("{name} {:o} {}\n", meta.permissions().mode(), meta.len()));
         if meta.is_dir() {
-            hash_folder(&path, hash)?;
+            hash_dir(&path, hash)?;
         } else {
             hash.update(fs::read(&path)?);
         }
@@ -178,9 +178,9 @@ fn hash_folder(folder: &Path, hash: &mut Sha256) -> Result<()> {
 }
 
 /// What is in a folder, in an order that does not depend on the disk.
-pub(crate) fn sorted(folder: &Path) -> Result<Vec<PathBuf>> {
+pub(crate) fn sorted(dir: &Path) -> Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(dir)? {
         paths.push(entry?.path());
     }
     paths.sort();
@@ -194,7 +194,7 @@ impl Recipe {
     }
 
     /// Whether this is the recipe for an image, or goes by that name itself.
-    pub(crate) fn makes(&self, name: &str) -> bool {
+    pub(crate) fn provides(&self, name: &str) -> bool {
         self.name == name || self.names().iter().any(|own| own == name)
     }
 
@@ -236,7 +236,7 @@ impl Recipe {
 
     /// The files of the small layer, when there are any.
     pub(crate) fn rootfs(&self) -> Option<PathBuf> {
-        Some(self.folder.join("rootfs")).filter(|rootfs| rootfs.is_dir())
+        Some(self.dir.join("rootfs")).filter(|rootfs| rootfs.is_dir())
     }
 
     /// The configuration of one tag.

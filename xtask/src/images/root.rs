@@ -28,7 +28,7 @@ pub(crate) fn ensure(recipe: &Recipe, essentials: &Essentials, out: &Path) -> Re
     remove_older(&roots, &recipe.name)?;
     let unfinished = roots.join(format!("{}.tar", recipe.name));
     match &recipe.root {
-        Root::Debian(debian) => essentials.with(debian, &unfinished)?,
+        Root::Debian(debian) => essentials.build_root(debian, &unfinished)?,
         Root::Busybox(package) => busybox(package, &unfinished)?,
         Root::From(base) => bail!("recipe {} has no layer of its own, but that of {base}", recipe.name),
     }
@@ -47,17 +47,17 @@ fn remove_older(roots: &Path, name: &str) -> Result<()> {
 /// The small layer: a recipe's `rootfs/`.
 pub(crate) fn pack(rootfs: &Path) -> Result<Cursor<Vec<u8>>> {
     let mut tar = tar::Builder::new(Vec::new());
-    pack_folder(&mut tar, rootfs, Path::new(""))?;
+    pack_dir(&mut tar, rootfs, Path::new(""))?;
     Ok(Cursor::new(tar.into_inner()?))
 }
 
-fn pack_folder(tar: &mut tar::Builder<Vec<u8>>, folder: &Path, name: &Path) -> Result<()> {
-    for path in sorted(folder)? {
+fn pack_dir(tar: &mut tar::Builder<Vec<u8>>, dir: &Path, name: &Path) -> Result<()> {
+    for path in sorted(dir)? {
         let name = name.join(path.file_name().unwrap_or_default());
         let executable = fs::metadata(&path)?.permissions().mode() & 0o100 != 0;
         append(tar, &path, &name, if executable { 0o755 } else { 0o644 })?;
         if path.is_dir() {
-            pack_folder(tar, &path, &name)?;
+            pack_dir(tar, &path, &name)?;
         }
     }
     Ok(())
@@ -82,14 +82,14 @@ fn busybox(package: &str, archive: &Path) -> Result<()> {
     let mut tar = tar::Builder::new(File::create(archive)?);
     let empty = scratch.path().join("empty");
     fs::create_dir(&empty)?;
-    for (folder, mode) in
+    for (dir, mode) in
         [("bin", 0o755), ("etc", 0o755), ("root", 0o700), ("tmp", 0o1777), ("usr", 0o755), ("var", 0o755)]
     {
-        append(&mut tar, &empty, Path::new(folder), mode)?;
+        append(&mut tar, &empty, Path::new(dir), mode)?;
     }
     append(&mut tar, program, Path::new("bin/busybox"), 0o755)?;
-    for folder in ["sbin", "usr/bin", "usr/sbin"] {
-        append_link(&mut tar, folder, "/bin")?;
+    for dir in ["sbin", "usr/bin", "usr/sbin"] {
+        append_link(&mut tar, dir, "/bin")?;
     }
     for applet in applets.lines().filter(|applet| *applet != "busybox") {
         append_link(&mut tar, &format!("bin/{applet}"), "busybox")?;

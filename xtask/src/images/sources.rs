@@ -17,10 +17,10 @@ pub(crate) fn suite() -> Result<String> {
 }
 
 /// [`sources`] as files, for mmdebstrap to read.
-pub(super) fn write_sources(suite: &str, folder: &Path) -> Result<Vec<PathBuf>> {
+pub(super) fn write_sources(suite: &str, dir: &Path) -> Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for (name, text) in sources(suite)? {
-        let path = folder.join(name);
+        let path = dir.join(name);
         fs::write(&path, text)?;
         paths.push(path);
     }

@@ -13,18 +13,18 @@ use crate::root;
 
 /// Packs the files, and answers where.
 pub(super) fn pack(files: &[contents::File], release: &Release, out: &Path) -> Result<PathBuf> {
-    let folder = format!("stead-{}", release.version);
-    let path = out.join(format!("{folder}-linux-{}.tar.gz", std::env::consts::ARCH));
+    let dir = format!("stead-{}", release.version);
+    let path = out.join(format!("{dir}-linux-{}.tar.gz", std::env::consts::ARCH));
     let unfinished = path.with_extension("new");
     let archive = File::create(&unfinished).with_context(|| format!("cannot write {}", path.display()))?;
-    let effort = if release.is_small { Compression::best() } else { Compression::fast() };
+    let effort = if release.use_best_compression { Compression::best() } else { Compression::fast() };
     let mut tar = tar::Builder::new(GzEncoder::new(archive, effort));
     for (name, from) in [("INSTALL", "packaging/INSTALL"), ("LICENSE", "LICENSE"), ("NOTICE", "NOTICE")] {
         let text = fs::read(root().join(from)).with_context(|| format!("cannot read {from}"))?;
-        append(&mut tar, &format!("{folder}/{name}"), 0o644, &text, release)?;
+        append(&mut tar, &format!("{dir}/{name}"), 0o644, &text, release)?;
     }
     for file in files {
-        append(&mut tar, &format!("{folder}/{}", file.archived), file.mode, &file.bytes, release)?;
+        append(&mut tar, &format!("{dir}/{}", file.archived), file.mode, &file.bytes, release)?;
     }
     tar.into_inner()?.finish()?.sync_all()?;
     fs::rename(&unfinished, &path).with_context(|| format!("cannot write {}", path.display()))?;

@@ -43,7 +43,7 @@ pub(super) fn files(program: &Path) -> Result<Vec<File>> {
         files.push(file(&format!("usr/lib/systemd/system/{unit}"), unit, read(&packaging.join(unit))?));
     }
     files.push(file("etc/stead/stead.yaml", "stead.yaml", read(&packaging.join("stead.yaml"))?));
-    let changes = packed(&fs::read(root().join("CHANGELOG.md"))?)?;
+    let changes = gzip(&fs::read(root().join("CHANGELOG.md"))?)?;
     files.push(file("usr/share/doc/stead/changelog.gz", "CHANGELOG.gz", changes));
     for (shell, installed, archived) in SHELLS {
         let script = shell::output(Command::new(program).args(["completion", shell]))?;
@@ -57,7 +57,7 @@ pub(super) fn files(program: &Path) -> Result<Vec<File>> {
         files.push(file(
             &format!("usr/share/man/{name}"),
             &format!("man/{name}"),
-            packed(&fs::read(page.path())?)?,
+            gzip(&fs::read(page.path())?)?,
         ));
     }
     files.sort_by(|one, other| one.installed.cmp(&other.installed));
@@ -65,7 +65,7 @@ pub(super) fn files(program: &Path) -> Result<Vec<File>> {
 }
 
 /// Text as gzip has it, without a name and a time.
-fn packed(text: &[u8]) -> Result<Vec<u8>> {
+fn gzip(text: &[u8]) -> Result<Vec<u8>> {
     let mut packed = GzEncoder::new(Vec::new(), Compression::best());
     packed.write_all(text)?;
     Ok(packed.finish()?)

@@ -15,7 +15,7 @@ use crate::{root, shell};
 const SCRIPTS: [&str; 3] = ["postinst", "postrm", "prerm"];
 /// Files below this folder are the administrator's once they are installed: an upgrade asks before it replaces one that
 /// was changed.
-const SETTINGS: &str = "etc/";
+const CONFFILES_DIR: &str = "etc/";
 
 /// Packs the files, and answers where.
 pub(super) fn pack(files: &[File], release: &Release, scratch: &Path, out: &Path) -> Result<PathBuf> {
@@ -32,7 +32,7 @@ pub(super) fn pack(files: &[File], release: &Release, scratch: &Path, out: &Path
     for script in SCRIPTS {
         write(&tree.join("DEBIAN").join(script), &text(script)?, 0o755)?;
     }
-    let settings = files.iter().filter(|file| file.installed.starts_with(SETTINGS));
+    let settings = files.iter().filter(|file| file.installed.starts_with(CONFFILES_DIR));
     let settings: String = settings.map(|file| format!("/{}\n", file.installed)).collect();
     if !settings.is_empty() {
         write(&tree.join("DEBIAN/conffiles"), settings.as_bytes(), 0o644)?;
@@ -49,7 +49,7 @@ pub(super) fn pack(files: &[File], release: &Release, scratch: &Path, out: &Path
     let package = out.join(format!("stead_{}_{architecture}.deb", release.version));
     let mut dpkg = Command::new("dpkg-deb");
     // Debian 11 cannot read the compression that newer ones prefer.
-    let compression = if release.is_small { ["-Zxz", "-z9"] } else { ["-Zgzip", "-z1"] };
+    let compression = if release.use_best_compression { ["-Zxz", "-z9"] } else { ["-Zgzip", "-z1"] };
     dpkg.arg("--root-owner-group").args(compression).arg("--build").arg(&tree).arg(&package);
     shell::output(dpkg.env("SOURCE_DATE_EPOCH", release.time.to_string()))?;
     Ok(package)

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::machine;
+use super::vm;
 use crate::setup::{self, BUSYBOX, IPROUTE2, MMDEBSTRAP};
 use crate::{images, root, shell};
 
@@ -26,9 +26,9 @@ pub(super) struct Packages {
 }
 
 /// Tries the Debian package on this machine's release.
-pub(super) fn here(packages: &Packages, scratch: &Path) -> Result<()> {
+pub(super) fn on_host_release(packages: &Packages, scratch: &Path) -> Result<()> {
     prepare()?;
-    try_debian(packages, &images::layer("redis", &made())?, scratch)
+    try_debian(packages, &images::layer("redis", &images_dir())?, scratch)
 }
 
 /// Tries the Debian package on every release, the archive where there is no library at all, and whether systemd starts
@@ -39,10 +39,10 @@ pub(super) fn everywhere(packages: &Packages, scratch: &Path) -> Result<()> {
         try_debian(packages, &debian(suite, &[])?, scratch)?;
     }
     println!("-- a root without libraries: the archive");
-    let system = system(&images::layer("busybox", &made())?, scratch)?;
-    let folder = system.path().join("trial/archive");
-    fs::create_dir(&folder)?;
-    shell::run(Command::new("tar").arg("-xzf").arg(&packages.archive).arg("-C").arg(folder))?;
+    let system = system(&images::layer("busybox", &images_dir())?, scratch)?;
+    let dir = system.path().join("trial/archive");
+    fs::create_dir(&dir)?;
+    shell::run(Command::new("tar").arg("-xzf").arg(&packages.archive).arg("-C").arg(dir))?;
     run(system.path(), &["archive.sh"])?;
     reboot(packages, scratch)
 }
@@ -52,11 +52,11 @@ pub(super) fn reboot(packages: &Packages, scratch: &Path) -> Result<()> {
     prepare()?;
     println!("-- a machine with systemd that is started twice (three minutes)");
     let system = with_packages(packages, &debian(SUITES[1], &SYSTEMD)?, scratch)?;
-    machine::start_twice(system.path(), scratch)
+    vm::start_twice(system.path(), scratch)
 }
 
 fn prepare() -> Result<()> {
-    setup::need_root("cargo xtask package --try")?;
+    setup::require_root("cargo xtask package --try")?;
     setup::ensure(&[MMDEBSTRAP, BUSYBOX, IPROUTE2])
 }
 
@@ -82,7 +82,7 @@ fn system(layer: &Path, scratch: &Path) -> Result<tempfile::TempDir> {
         let path = entry?.path();
         fs::copy(&path, trial.join(path.file_name().unwrap_or_default()))?;
     }
-    for image in images::ensure(&["busybox"], &made())? {
+    for image in images::ensure(&["busybox"], &images_dir())? {
         fs::copy(image, trial.join("busybox.tar"))?;
     }
     Ok(system)
@@ -123,6 +123,6 @@ fn debian(suite: &str, others: &[&str]) -> Result<PathBuf> {
 }
 
 /// Where images and their layers are kept.
-fn made() -> PathBuf {
+fn images_dir() -> PathBuf {
     root().join("target/images")
 }

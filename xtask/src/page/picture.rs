@@ -7,8 +7,8 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
-use crate::demo::place;
-use crate::first_look::{self, Line};
+use crate::demo::addresses;
+use crate::quick_build::{self, StatusLine};
 use crate::setup::{self, MMDEBSTRAP};
 use crate::{images, root, shell, sweep};
 
@@ -16,25 +16,25 @@ use crate::{images, root, shell, sweep};
 const PICTURE: &str = "docs/ui.webp";
 const SETS: &str = "ui/test/browser/picture.yaml";
 /// More than that makes the README slow to read.
-const MOST: u64 = 200_000;
+const MAX_BYTES: u64 = 200_000;
 /// The images that the sets run.
 const IMAGES: [&str; 3] = ["postgres:17.10", "redis:7", "busybox"];
 
 /// Starts a stead of its own, brings up the sets, and takes the picture.
-pub(super) fn make(program: Option<&Path>) -> Result<()> {
-    setup::need_root("cargo xtask page --picture")?;
+pub(super) fn generate(program: Option<&Path>) -> Result<()> {
+    setup::require_root("cargo xtask page --picture")?;
     setup::ensure_to_build(&[MMDEBSTRAP])?;
     if program.is_none() {
-        first_look::build(&Line::new())?;
+        quick_build::build(&StatusLine::new())?;
     }
-    let program = program.map_or_else(first_look::program, Path::to_owned);
+    let program = program.map_or_else(quick_build::binary_path, Path::to_owned);
     let stead = Stead { program, data: root().join("target/picture") };
     for archive in images::ensure(&IMAGES, &root().join("target/images"))? {
         shell::run(stead.command(&["image", "import"]).arg(archive))?;
     }
-    let mut words = vec!["up".to_owned(), "--detach".to_owned(), "--node-name=house".to_owned()];
-    words.extend(place::flags(&stead.data)?);
-    shell::run(stead.command(&[]).args(words))?;
+    let mut args = vec!["up".to_owned(), "--detach".to_owned(), "--node-name=house".to_owned()];
+    args.extend(addresses::flags(&stead.data)?);
+    shell::run(stead.command(&[]).args(args))?;
     shell::run(&mut stead.command(&["apply", "-f", SETS]))?;
     let (page, address) = stead.page()?;
     let mut browser = Command::new("node");
@@ -43,8 +43,8 @@ pub(super) fn make(program: Option<&Path>) -> Result<()> {
     drop(page);
     taken?;
     let size = fs::metadata(root().join(PICTURE))?.len();
-    if size > MOST {
-        bail!("{PICTURE} has {size} bytes, and {MOST} are the most: show less");
+    if size > MAX_BYTES {
+        bail!("{PICTURE} has {size} bytes, and {MAX_BYTES} are the most: show less");
     }
     println!("{PICTURE}: {} kB", size / 1000);
     Ok(())
@@ -60,9 +60,9 @@ struct Stead {
 struct Page(Child);
 
 impl Stead {
-    fn command(&self, words: &[&str]) -> Command {
+    fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
-        command.arg("--data-dir").arg(&self.data).args(words).current_dir(root()).stdin(Stdio::null());
+        command.arg("--data-dir").arg(&self.data).args(args).current_dir(root()).stdin(Stdio::null());
         command
     }
 

@@ -9,19 +9,19 @@ pub(super) struct Edit {
     /// What stands there, once.
     pub(super) find: &'static str,
     /// What comes in its place.
-    pub(super) put: &'static str,
+    pub(super) replacement: &'static str,
 }
 
 /// One way to break the planner.
 pub(super) struct Breakage {
     /// What is broken.
-    pub(super) what: &'static str,
+    pub(super) description: &'static str,
     /// How.
     pub(super) edits: &'static [Edit],
 }
 
-const fn edit(file: &'static str, find: &'static str, put: &'static str) -> Edit {
-    Edit { package: "planner", file, find, put }
+const fn edit(file: &'static str, find: &'static str, replacement: &'static str) -> Edit {
+    Edit { package: "planner", file, find, replacement }
 }
 
 /// The planner judges its own plans in debug builds, and the simulator does in all; without that, suites show what
@@ -41,14 +41,14 @@ pub(super) const NO_CHECKER: [Edit; 3] = [
         package: "simulator",
         file: "judged.rs",
         find: "if !sim.options.unchecked {",
-        put: "if !sim.options.unchecked && !is_sets {",
+        replacement: "if !sim.options.unchecked && !is_sets {",
     },
 ];
 
 /// All of them.
 pub(super) const BREAKAGES: &[Breakage] = &[
     Breakage {
-        what: "a pod's successor does not wait for its termination",
+        description: "a pod's successor does not wait for its termination",
         edits: &[
             edit(
                 "stateful_set/mod.rs",
@@ -63,7 +63,7 @@ pub(super) const BREAKAGES: &[Breakage] = &[
         ],
     },
     Breakage {
-        what: "in order, a pod does not wait for its predecessor to be Ready",
+        description: "in order, a pod does not wait for its predecessor to be Ready",
         edits: &[edit(
             "stateful_set/scale.rs",
             "wait_for_pod(set, pod, reasons::PREDECESSOR_NOT_READY, message, plan);\n            false",
@@ -71,7 +71,7 @@ pub(super) const BREAKAGES: &[Breakage] = &[
         )],
     },
     Breakage {
-        what: "updates forget the partition",
+        description: "updates forget the partition",
         edits: &[edit(
             "stateful_set/rolling_update.rs",
             "view.rank(pod.ordinal) >= partition)",
@@ -79,7 +79,7 @@ pub(super) const BREAKAGES: &[Breakage] = &[
         )],
     },
     Breakage {
-        what: "a missing pod below the partition is made of the new revision",
+        description: "a missing pod below the partition is made of the new revision",
         edits: &[edit(
             "stateful_set/scale.rs",
             "Some(partition) => self.rank(ordinal) < partition,",
@@ -87,7 +87,7 @@ pub(super) const BREAKAGES: &[Breakage] = &[
         )],
     },
     Breakage {
-        what: "updates ignore maxUnavailable",
+        description: "updates ignore maxUnavailable",
         edits: &[edit(
             "stateful_set/rolling_update.rs",
             "let mut budget = max_unavailable(view) - unavailable;",
@@ -95,7 +95,7 @@ pub(super) const BREAKAGES: &[Breakage] = &[
         )],
     },
     Breakage {
-        what: "a pod is made on the claim that goes with its last one",
+        description: "a pod is made on the claim that goes with its last one",
         edits: &[edit(
             "stateful_set/storage.rs",
             "stale.then_some(Blocked::Stale(claim))",
@@ -103,11 +103,11 @@ pub(super) const BREAKAGES: &[Breakage] = &[
         )],
     },
     Breakage {
-        what: "claims of pods that are wanted again still go with them",
+        description: "claims of pods that are wanted again still go with them",
         edits: &[edit("stateful_set/storage.rs", "None => owners.len() == held.len(),", "None => true,")],
     },
     Breakage {
-        what: "a scale-down does not wait for those who stay",
+        description: "a scale-down does not wait for those who stay",
         edits: &[edit(
             "stateful_set/mod.rs",
             "        if complete {\n            scale::do_plan_condemned",
@@ -115,7 +115,7 @@ pub(super) const BREAKAGES: &[Breakage] = &[
         )],
     },
     Breakage {
-        what: "a bad rollout does not heal: pods that are stuck are left alone",
+        description: "a bad rollout does not heal: pods that are stuck are left alone",
         edits: &[edit(
             "stateful_set/rolling_update.rs",
             "!view.is_ordered() || stuck(pod, view.now).is_some()",
@@ -123,7 +123,7 @@ pub(super) const BREAKAGES: &[Breakage] = &[
         )],
     },
     Breakage {
-        what: "nobody looks again when minReadySeconds are over",
+        description: "nobody looks again when minReadySeconds are over",
         edits: &[
             edit(
                 "stateful_set/scale.rs",
@@ -138,15 +138,15 @@ pub(super) const BREAKAGES: &[Breakage] = &[
         ],
     },
     Breakage {
-        what: "a job makes a pod in place of one that has succeeded and is not counted yet",
+        description: "a job makes a pod in place of one that has succeeded and is not counted yet",
         edits: &[edit(
-            "job/tally.rs",
+            "job/counts.rs",
             "new.iter().filter(has_succeeded).count())",
             "new.iter().filter(has_succeeded).take(0).count())",
         )],
     },
     Breakage {
-        what: "a suspended job goes on",
+        description: "a suspended job goes on",
         edits: &[edit(
             "job/pods.rs",
             "if view.is_suspended() {",
@@ -154,7 +154,7 @@ pub(super) const BREAKAGES: &[Breakage] = &[
         )],
     },
     Breakage {
-        what: "a job does not wait for the end of deleted pods that it should wait for",
+        description: "a job does not wait for the end of deleted pods that it should wait for",
         edits: &[edit(
             "job/pods.rs",
             "let leaving = if view.waits_for_ends() { view.terminating().count() } else { 0 };",

@@ -17,19 +17,19 @@ const PACKED: &str = "crates/apimachinery/data/descriptions.txt.gz";
 /// Makes the descriptions of the table's types anew and compares them with those that are checked in. How they are
 /// packed does not count.
 pub(super) fn compare(root: &Path, definitions: &Definitions, table: &str) -> anyhow::Result<()> {
-    let made = text(definitions, table)?;
+    let generated = text(definitions, table)?;
     let checked_in = std::fs::File::open(root.join(PACKED)).ok().map(GzDecoder::new);
     let mut unpacked = String::new();
     if let Some(mut packed) = checked_in {
         packed.read_to_string(&mut unpacked).context(PACKED)?;
     }
-    if made == unpacked {
+    if generated == unpacked {
         println!("{PACKED} is what the packages say");
         return Ok(());
     }
     let target = root.join("target/descriptions.txt.gz");
     let mut packed = GzEncoder::new(Vec::new(), Compression::best());
-    packed.write_all(made.as_bytes())?;
+    packed.write_all(generated.as_bytes())?;
     std::fs::write(&target, packed.finish()?)?;
     bail!("{PACKED} is not what the packages say; if they are right, replace it with {}", target.display());
 }

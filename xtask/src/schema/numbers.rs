@@ -12,7 +12,7 @@ pub(super) struct Numbers(HashMap<String, HashMap<String, u32>>);
 impl Numbers {
     pub(super) fn read(src: &Path) -> anyhow::Result<Self> {
         let mut numbers = Self(HashMap::new());
-        numbers.folder(src, "").with_context(|| src.display().to_string())?;
+        numbers.read_dir(src, "").with_context(|| src.display().to_string())?;
         Ok(numbers)
     }
 
@@ -30,21 +30,21 @@ impl Numbers {
         self.0.get(&fold(&module))?.get(&fold(field)).copied()
     }
 
-    fn folder(&mut self, folder: &Path, module: &str) -> anyhow::Result<()> {
-        for entry in std::fs::read_dir(folder)? {
+    fn read_dir(&mut self, dir: &Path, module: &str) -> anyhow::Result<()> {
+        for entry in std::fs::read_dir(dir)? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
             if entry.file_type()?.is_dir() {
-                self.folder(&entry.path(), &format!("{module}{name}."))?;
+                self.read_dir(&entry.path(), &format!("{module}{name}."))?;
             } else if name == "mod.rs" {
-                self.file(module, &std::fs::read_to_string(entry.path())?);
+                self.read_file(module, &std::fs::read_to_string(entry.path())?);
             }
         }
         Ok(())
     }
 
     /// A `pub struct`, and in it a `#[prost(…, tag = "1")]` before each `pub field:`.
-    fn file(&mut self, module: &str, text: &str) {
+    fn read_file(&mut self, module: &str, text: &str) {
         let mut message = String::new();
         let mut number = None;
         for line in text.lines().map(str::trim_start) {
@@ -86,7 +86,7 @@ mod tests {
                 #[prost(string, optional, tag = "12")]
                 pub r#type: ::core::option::Option<String>,
             }"#;
-        numbers.file("api.core.v1.", source);
+        numbers.read_file("api.core.v1.", source);
         assert_eq!(numbers.get("core.v1.FCVolumeSource", "targetWWNs"), Some(1));
         assert_eq!(numbers.get("core.v1.FCVolumeSource", "type"), Some(12));
         assert_eq!(numbers.get("core.v1.FCVolumeSource", "lun"), None);

@@ -47,7 +47,7 @@ pub(super) fn read(path: &Path) -> anyhow::Result<Definitions> {
         .collect()
 }
 
-fn described(of: &Value) -> String {
+fn description_of(of: &Value) -> String {
     of["description"].as_str().unwrap_or_default().to_owned()
 }
 
@@ -59,7 +59,7 @@ fn definition(definition: &Value) -> anyhow::Result<Definition> {
             shape: shape(property).with_context(|| name.clone())?,
             required: required.contains(&name.as_str()),
             facts: facts(property),
-            description: described(property),
+            description: description_of(property),
         };
         properties.insert(name.clone(), property);
     }
@@ -68,7 +68,7 @@ fn definition(definition: &Value) -> anyhow::Result<Definition> {
         let text = |field: &str| gvk[field].as_str().unwrap_or_default();
         format!("{}/{}/{}", text("group"), text("version"), text("kind")).trim_start_matches('/').to_owned()
     });
-    let (kinds, description) = (kinds.collect(), described(definition));
+    let (kinds, description) = (kinds.collect(), description_of(definition));
     Ok(Definition { properties, kinds, description })
 }
 
@@ -117,12 +117,12 @@ fn facts(property: &Value) -> String {
         ("merge", "x-kubernetes-patch-merge-key"),
         ("map", "x-kubernetes-map-type"),
     ];
-    let said = extensions.iter().filter_map(|(word, extension)| match &property[*extension] {
+    let output = extensions.iter().filter_map(|(word, extension)| match &property[*extension] {
         Value::String(text) => Some(format!("{word}={text}")),
         list @ Value::Array(_) => Some(format!("{word}={}", texts(list).join(","))),
         _ => None,
     });
-    said.collect::<Vec<_>>().join(" ")
+    output.collect::<Vec<_>>().join(" ")
 }
 
 fn texts(list: &Value) -> Vec<&str> {
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn properties_become_the_tables_words() {
+    fn properties_convert_to_table_syntax() {
         let definition = definition(&json!({
             "required": ["ports"],
             "properties": {

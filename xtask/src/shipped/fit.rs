@@ -8,7 +8,7 @@ use memchr::memmem;
 const HASH_BYTES: usize = 20;
 
 /// Below so many percent a profile is of little use.
-const LEAST_PERCENT: usize = 50;
+const MIN_MATCH_PERCENT: usize = 50;
 
 /// The symbols of Rust's functions in a program or a profile.
 pub(super) fn symbols(file: &[u8]) -> impl Iterator<Item = &[u8]> {
@@ -22,16 +22,16 @@ pub(super) fn symbols(file: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 /// A line for whoever has built the program. Most functions of a profile are inlined, and cannot be looked for: it is
 /// about those of whose name, but for the hash, the program has one.
-pub(super) fn told(profile: &[u8], program: &[u8]) -> String {
+pub(super) fn summary(profile: &[u8], program: &[u8]) -> String {
     let name = |symbol: &[u8]| symbol[..symbol.len() - HASH_BYTES].to_vec();
-    let there: HashSet<&[u8]> = symbols(program).collect();
-    let names: HashSet<Vec<u8>> = there.iter().map(|symbol| name(symbol)).collect();
-    let counted: HashSet<&[u8]> = symbols(profile).collect();
-    let asked: HashSet<_> =
-        counted.iter().map(|symbol| name(symbol)).filter(|it| names.contains(it)).collect();
-    let found: HashSet<_> = counted.intersection(&there).map(|symbol| name(symbol)).collect();
-    match found.len() * 100 / asked.len().max(1) {
-        percent @ LEAST_PERCENT.. => {
+    let in_binary: HashSet<&[u8]> = symbols(program).collect();
+    let names: HashSet<Vec<u8>> = in_binary.iter().map(|symbol| name(symbol)).collect();
+    let in_profile: HashSet<&[u8]> = symbols(profile).collect();
+    let comparable: HashSet<_> =
+        in_profile.iter().map(|symbol| name(symbol)).filter(|it| names.contains(it)).collect();
+    let found: HashSet<_> = in_profile.intersection(&in_binary).map(|symbol| name(symbol)).collect();
+    match found.len() * 100 / comparable.len().max(1) {
+        percent @ MIN_MATCH_PERCENT.. => {
             format!("the profile fits: {percent} % of its functions are found again")
         }
         percent => format!(
@@ -46,12 +46,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_profile_fits_where_hashes_are_the_same_and_what_is_inlined_does_not_count() {
+    fn match_rate_compares_hashes_and_ignores_inlined_functions() {
         let symbol = |name: &str, hash: u64| format!("_ZN2db4{name}17h{hash:016x}E");
         let profile = format!("\0db-cgu.0;{}{}\0{}", symbol("open", 1), symbol("read", 2), symbol("tiny", 3));
         let with = |open, read| {
             let program = format!("\0{}.llvm.7\0{}\0_ZN\0", symbol("open", open), symbol("read", read));
-            told(profile.as_bytes(), program.as_bytes())
+            summary(profile.as_bytes(), program.as_bytes())
         };
         assert_eq!(with(1, 2), "the profile fits: 100 % of its functions are found again");
         assert_eq!(with(1, 9), "the profile fits: 50 % of its functions are found again");

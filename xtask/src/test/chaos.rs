@@ -2,9 +2,9 @@
 
 use anyhow::{Context, Result};
 
-use super::Places;
+use super::RunPaths;
 use super::compile;
-use super::suites::Surroundings;
+use super::suites::TestEnv;
 use crate::setup::{self, BUSYBOX, IPROUTE2, MKFS_EXT4, MMDEBSTRAP, NFTABLES};
 use crate::shell::Runner;
 use crate::{images, sweep};
@@ -40,9 +40,9 @@ pub(crate) struct Args {
 ///
 /// When a write is lost, or something does not recover.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    setup::need_root("cargo xtask chaos")?;
+    setup::require_root("cargo xtask chaos")?;
     setup::ensure_to_build(&[MMDEBSTRAP, BUSYBOX, IPROUTE2, NFTABLES, MKFS_EXT4])?;
-    let (runner, places) = (Runner::new()?, Places::new()?);
+    let (runner, places) = (Runner::new()?, RunPaths::new()?);
     let tests = compile::end_to_end(&runner)?;
     images::ensure(&["mirrored-coreos-etcd", "postgres", "redis", "busybox"], &places.images)?;
     let seed = args.seed.unwrap_or_else(|| u64::from(std::process::id()));
@@ -51,7 +51,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     command.args(filters).args(["--nocapture", "--test-threads=1"]);
     command.envs(args.machines.map(|machines| (MACHINES, machines.to_string())));
     command.env(SECONDS, (args.minutes * 60).to_string()).env(SEED, seed.to_string());
-    let outcome = runner.run(Surroundings::new(&places)?.of(&mut command));
+    let outcome = runner.run(TestEnv::new(&places)?.apply_to(&mut command));
     sweep::sweep(&places.run, &places.stead)?;
     outcome.with_context(|| format!("repeat it with --seed {seed}"))
 }

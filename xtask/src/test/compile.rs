@@ -13,51 +13,52 @@ use crate::shell::Runner;
 use crate::{cargo, root};
 
 /// The tests that wait more than they compute.
-const WAITING: &str = "crates/stead/tests/e2e/main.rs";
+const E2E_SOURCE: &str = "crates/stead/tests/e2e/main.rs";
 /// The tests that keep all processors busy from their beginning to their end.
-const BUSY: [&str; 3] = ["crates/apiserver/tests/", "crates/planner/", "crates/simulator/tests/"];
+const CPU_BOUND_SOURCES: [&str; 3] =
+    ["crates/apiserver/tests/", "crates/planner/", "crates/simulator/tests/"];
 /// The `nice` value of the compiler and of CPU-bound tests.
 pub(super) const NICE: &str = "10";
 
 /// A program full of tests, as cargo built it.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Program {
+pub(super) struct TestBinary {
     /// The file it begins with, from the workspace's folder: `crates/store/src/lib.rs`.
     pub(super) source: String,
     /// Its package's folder, in which cargo would run it.
-    pub(super) folder: PathBuf,
+    pub(super) dir: PathBuf,
     pub(super) path: PathBuf,
 }
 
-impl Program {
+impl TestBinary {
     /// Whether it is the one that waits more than it computes: the end-to-end tests.
-    pub(super) fn waits(&self) -> bool {
-        self.source == WAITING
+    pub(super) fn is_end_to_end(&self) -> bool {
+        self.source == E2E_SOURCE
     }
 
     /// Whether it only computes.
-    pub(super) fn is_busy(&self) -> bool {
-        BUSY.iter().any(|folder| self.source.starts_with(folder))
+    pub(super) fn is_cpu_bound(&self) -> bool {
+        CPU_BOUND_SOURCES.iter().any(|dir| self.source.starts_with(dir))
     }
 
     /// Runs it in its package's folder, as cargo would.
     pub(super) fn command(&self) -> Command {
         let mut command = Command::new(&self.path);
-        command.current_dir(&self.folder);
+        command.current_dir(&self.dir);
         command
     }
 }
 
 /// What compiling came to.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Built {
+pub(super) struct BuildSummary {
     /// How many programs there are with tests.
     programs: usize,
     /// How often rustc and clippy warned.
     warnings: usize,
 }
 
-impl Built {
+impl BuildSummary {
     /// # Errors
     ///
     /// When there was a warning.
@@ -107,19 +108,19 @@ struct Profile {
 /// # Errors
 ///
 /// When something does not compile.
-pub(super) fn build(runner: &Runner, on_ready: impl FnMut(Program) + Send) -> Result<Built> {
-    let (said, says) = io::pipe().context("cannot make a pipe for what cargo says")?;
+pub(super) fn build(runner: &Runner, on_ready: impl FnMut(TestBinary) + Send) -> Result<BuildSummary> {
+    let (output, writer) = io::pipe().context("cannot make a pipe for what cargo says")?;
     let mut command = cargo_with_clippy();
     command.args(["test", "--workspace", "--locked", "--no-run", "--message-format=json"]);
-    let (outcome, understood) = thread::scope(|scope| {
-        let understood = scope.spawn(|| understand(BufReader::new(said), &root(), has_program, on_ready));
-        let outcome = runner.run(command.stdout(says));
+    let (outcome, parsed) = thread::scope(|scope| {
+        let parsed = scope.spawn(|| parse_messages(BufReader::new(output), &root(), has_binary, on_ready));
+        let outcome = runner.run(command.stdout(writer));
         // It holds the pipe open, too.
         drop(command);
-        (outcome, understood.join().expect("understanding does not panic"))
+        (outcome, parsed.join().expect("understanding does not panic"))
     });
-    let (built, words) = understood?;
-    print!("{words}");
+    let (built, diagnostics) = parsed?;
+    print!("{diagnostics}");
     println!("{} programs with tests", built.programs);
     outcome.map(|()| built)
 }
@@ -129,9 +130,10 @@ pub(super) fn build(runner: &Runner, on_ready: impl FnMut(Program) + Send) -> Re
 /// # Errors
 ///
 /// When something does not compile.
-pub(super) fn end_to_end(runner: &Runner) -> Result<Program> {
+pub(super) fn end_to_end(runner: &Runner) -> Result<TestBinary> {
     let mut tests = None;
-    let on_ready = |program: Program| tests = Some(program).filter(Program::waits).or(tests.take());
+    let on_ready =
+        |program: TestBinary| tests = Some(program).filter(TestBinary::is_end_to_end).or(tests.take());
     build(runner, on_ready)?;
     tests.context("the tests were not built")
 }
@@ -151,45 +153,45 @@ pub(super) fn cargo_with_clippy() -> Command {
 }
 
 /// Whether the package in this folder is a program itself, or has one: its tests may run that.
-fn has_program(package: &Path) -> bool {
+fn has_binary(package: &Path) -> bool {
     ["src/main.rs", "src/bin"].iter().any(|source| package.join(source).exists())
 }
 
 /// What cargo tells of: the programs with tests, and what the compiler said, to be read.
-fn understand(
+fn parse_messages(
     messages: impl BufRead,
     root: &Path,
     has_program: impl Fn(&Path) -> bool,
-    mut on_ready: impl FnMut(Program),
-) -> Result<(Built, String)> {
-    let (mut programs, mut warnings, mut words) = (0, 0, String::new());
+    mut on_ready: impl FnMut(TestBinary),
+) -> Result<(BuildSummary, String)> {
+    let (mut programs, mut warnings, mut diagnostics) = (0, 0, String::new());
     // Tests that wait for the program of their package, which is another artifact, and packages that have it.
-    let (mut waiting, mut complete) = (Vec::<Program>::new(), HashSet::new());
+    let (mut waiting, mut complete) = (Vec::<TestBinary>::new(), HashSet::new());
     for line in messages.lines() {
         let line = line.context("cannot read what cargo says")?;
         let message: Message = serde_json::from_str(&line).context("cargo's words are not understood")?;
-        if let Some(said) = message.message {
-            words.push_str(&said.rendered.unwrap_or_default());
-            warnings += usize::from(said.level == "warning" && !said.spans.is_empty());
+        if let Some(output) = message.message {
+            diagnostics.push_str(&output.rendered.unwrap_or_default());
+            warnings += usize::from(output.level == "warning" && !output.spans.is_empty());
         }
         let is_test = message.profile.is_some_and(|profile| profile.test);
         let (Some(target), Some(path)) = (message.target, message.executable) else { continue };
         if message.reason != "compiler-artifact" {
             continue;
         }
-        let folder = message.manifest_path.parent().unwrap_or(root).to_owned();
+        let dir = message.manifest_path.parent().unwrap_or(root).to_owned();
         if is_test {
             let source = target.src_path.strip_prefix(root).unwrap_or(&target.src_path).display().to_string();
             programs += 1;
-            waiting.push(Program { source, folder, path });
-        } else if !target.src_path.starts_with(folder.join("examples")) {
-            complete.insert(folder);
+            waiting.push(TestBinary { source, dir, path });
+        } else if !target.src_path.starts_with(dir.join("examples")) {
+            complete.insert(dir);
         }
         let is_ready =
-            |program: &mut Program| complete.contains(&program.folder) || !has_program(&program.folder);
+            |program: &mut TestBinary| complete.contains(&program.dir) || !has_program(&program.dir);
         waiting.extract_if(.., is_ready).for_each(&mut on_ready);
     }
-    Ok((Built { programs, warnings }, words))
+    Ok((BuildSummary { programs, warnings }, diagnostics))
 }
 
 #[cfg(test)]
@@ -197,13 +199,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_what_cargo_builds_only_programs_with_tests_are_run_each_in_its_package() {
+    fn only_test_binaries_are_reported_with_their_package_dir() {
         let line = |reason: &str, source: &str, test: bool, executable: &str| {
             format!(
                 r#"{{"reason":"{reason}","package_id":"x","manifest_path":"/w/crates/store/Cargo.toml","target":{{"kind":["test"],"src_path":"/w/crates/store/{source}"}},"profile":{{"opt_level":"0","test":{test}}},"executable":{executable}}}"#
             )
         };
-        let said = [
+        let output = [
             line("compiler-artifact", "tests/contract.rs", true, r#""/w/target/debug/deps/contract-1""#),
             line("compiler-artifact", "src/lib.rs", true, r#""/w/target/debug/deps/store-2""#),
             line("compiler-artifact", "src/lib.rs", false, "null"),
@@ -214,15 +216,19 @@ mod tests {
                 .to_owned(),
             r#"{"reason":"build-finished","success":true}"#.to_owned(),
         ];
-        let program = |source: &str, path: &str| Program {
+        let program = |source: &str, path: &str| TestBinary {
             source: source.to_owned(),
-            folder: PathBuf::from("/w/crates/store"),
+            dir: PathBuf::from("/w/crates/store"),
             path: PathBuf::from(path),
         };
         let mut ready = Vec::new();
-        let (built, words) =
-            understand(said.join("\n").as_bytes(), Path::new("/w"), |_| false, |program| ready.push(program))
-                .unwrap();
+        let (built, diagnostics) = parse_messages(
+            output.join("\n").as_bytes(),
+            Path::new("/w"),
+            |_| false,
+            |program| ready.push(program),
+        )
+        .unwrap();
         assert_eq!(
             ready,
             [
@@ -230,10 +236,10 @@ mod tests {
                 program("crates/store/src/lib.rs", "/w/target/debug/deps/store-2"),
             ]
         );
-        assert_eq!(built, Built { programs: 2, warnings: 1 });
-        assert_eq!(words, "warning: odd\n1 warning emitted\n");
-        assert!(built.refuse_warnings().is_err() && Built::default().refuse_warnings().is_ok());
-        assert!(understand("warning: words".as_bytes(), Path::new("/w"), |_| false, |_| ()).is_err());
+        assert_eq!(built, BuildSummary { programs: 2, warnings: 1 });
+        assert_eq!(diagnostics, "warning: odd\n1 warning emitted\n");
+        assert!(built.refuse_warnings().is_err() && BuildSummary::default().refuse_warnings().is_ok());
+        assert!(parse_messages("warning: words".as_bytes(), Path::new("/w"), |_| false, |_| ()).is_err());
     }
 
     #[test]
@@ -244,11 +250,16 @@ mod tests {
             )
         };
         let (tests, program) = (line("tests/e2e/main.rs", true), line("src/main.rs", false));
-        let ready = |said: &[&str]| {
+        let ready = |output: &[&str]| {
             let mut ready = None;
-            let said = said.join("\n");
-            understand(said.as_bytes(), Path::new("/w"), |_| true, |program| ready = Some(program.path))
-                .unwrap();
+            let output = output.join("\n");
+            parse_messages(
+                output.as_bytes(),
+                Path::new("/w"),
+                |_| true,
+                |program| ready = Some(program.path),
+            )
+            .unwrap();
             ready
         };
         assert_eq!(ready(&[&tests]), None);

@@ -5,11 +5,11 @@ use std::time::Instant;
 
 use anyhow::{Result, bail};
 
-use super::Places;
-use super::beside::Aside;
-use super::compile::{self, Program};
+use super::RunPaths;
+use super::background::BackgroundStep;
+use super::compile::{self, TestBinary};
 use super::results::SKIPPED;
-use super::suites::Surroundings;
+use super::suites::TestEnv;
 use crate::setup::{self, BUSYBOX, IPROUTE2, MKFS_EXT4, MKFS_XFS, MMDEBSTRAP};
 use crate::shell::{self, Runner};
 use crate::{images, sweep};
@@ -21,7 +21,7 @@ const MODULE: &str = "examples::";
 /// The module of the fault matrix. Its tests run with the example that they belong to.
 const FAULTS: &str = "faults";
 /// How lines of tests begin that are for whoever runs them by name: why one cannot be run here, and what was measured.
-const TOLD: [&str; 2] = [SKIPPED, "measured: "];
+const REPORTED_PREFIXES: [&str; 2] = [SKIPPED, "measured: "];
 
 /// The command line of `cargo xtask examples`.
 #[derive(Clone, Debug, clap::Args)]
@@ -39,46 +39,46 @@ pub(crate) struct Args {
 ///
 /// When one of them fails; what it said is printed.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    setup::need_root("cargo xtask examples")?;
+    setup::require_root("cargo xtask examples")?;
     setup::ensure_to_build(&[MMDEBSTRAP, BUSYBOX, IPROUTE2, MKFS_EXT4, MKFS_XFS, setup::SHELLCHECK])?;
-    let (runner, places) = (Runner::new()?, Places::new()?);
+    let (runner, paths) = (Runner::new()?, RunPaths::new()?);
     let tests = compile::end_to_end(&runner)?;
     if !args.online {
-        images::ensure(&[], &places.images)?;
+        images::ensure(&[], &paths.images)?;
     }
-    let outcome = each(&runner, &places, &tests, args);
-    sweep::sweep(&places.run, &places.stead)?;
+    let outcome = run_each(&runner, &paths, &tests, args);
+    sweep::sweep(&paths.run, &paths.stead)?;
     outcome
 }
 
-fn each(runner: &Runner, places: &Places, tests: &Program, args: &Args) -> Result<()> {
+fn run_each(runner: &Runner, paths: &RunPaths, tests: &TestBinary, args: &Args) -> Result<()> {
     let known = names(&shell::output(tests.command().args(["--list", MODULE]))?);
     if let Some(unknown) = args.names.iter().find(|name| !known.contains(*name)) {
         let known: Vec<&str> = known.iter().map(String::as_str).collect();
         bail!("there is no example {unknown:?}; there are {}", known.join(", "));
     }
-    let surroundings = Surroundings::new(places)?;
+    let environment = TestEnv::new(paths)?;
     let mut failed = Vec::new();
     for name in known.iter().filter(|name| args.names.is_empty() || args.names.contains(name)) {
         let start = Instant::now();
         let mut command = tests.command();
         let module = format!("{MODULE}{}::", name.replace('-', "_"));
         let faults = format!("{MODULE}{FAULTS}::{}::", name.replace('-', "_"));
-        surroundings.of(command.args([&module, &faults, "--show-output"]).env("STEAD_FAULTS", "all"));
+        environment.apply_to(command.args([&module, &faults, "--show-output"]).env("STEAD_FAULTS", "all"));
         if args.online {
             command.env(ONLINE, "1");
         }
-        let aside = Aside::run(runner, "example", &places.run, &mut command);
-        let word = match (aside.is_ok(), aside.results().passed) {
+        let step = BackgroundStep::run(runner, "example", &paths.run, &mut command);
+        let status = match (step.is_ok(), step.results().passed) {
             (false, _) => "FAILED",
             (true, 0) => "skipped",
             (true, _) => "works",
         };
-        println!("{name:<20} {word:<7} {:>6.1} s", start.elapsed().as_secs_f64());
-        let told = |line: &&str| TOLD.iter().any(|start| line.starts_with(start));
-        aside.said().lines().filter(told).for_each(|line| println!("  {line}"));
-        if !aside.is_ok() {
-            aside.print();
+        println!("{name:<20} {status:<7} {:>6.1} s", start.elapsed().as_secs_f64());
+        let is_reported = |line: &&str| REPORTED_PREFIXES.iter().any(|start| line.starts_with(start));
+        step.output().lines().filter(is_reported).for_each(|line| println!("  {line}"));
+        if !step.is_ok() {
+            step.print();
             failed.push(name.as_str());
         }
     }

@@ -10,7 +10,7 @@ use crate::shell::Runner;
 /// The steps so far.
 pub(super) struct Report {
     start: Instant,
-    begun: Option<(&'static str, Instant)>,
+    current: Option<(&'static str, Instant)>,
     steps: Vec<(&'static str, Duration, Outcome)>,
     results: Results,
 }
@@ -25,7 +25,7 @@ enum Outcome {
 
 impl Report {
     pub(super) fn new() -> Self {
-        Self { start: Instant::now(), begun: None, steps: Vec::new(), results: Results::default() }
+        Self { start: Instant::now(), current: None, steps: Vec::new(), results: Results::default() }
     }
 
     /// Does a step, unless somebody has asked to end.
@@ -39,23 +39,23 @@ impl Report {
     }
 
     /// Notes a step that cannot be done here, and why that is no failure.
-    pub(super) fn skip(&mut self, name: &'static str, why: &'static str) {
-        self.steps.push((name, Duration::ZERO, Outcome::Skipped(why)));
+    pub(super) fn skip(&mut self, name: &'static str, cause: &'static str) {
+        self.steps.push((name, Duration::ZERO, Outcome::Skipped(cause)));
     }
 
     pub(super) fn begin(&mut self, name: &'static str) {
         println!("\n== {name}");
-        self.begun = Some((name, Instant::now()));
+        self.current = Some((name, Instant::now()));
     }
 
     pub(super) fn end(&mut self, result: Result<()>) {
-        if let Some((name, start)) = self.begun.take() {
-            self.note(name, start.elapsed(), result);
+        if let Some((name, start)) = self.current.take() {
+            self.record(name, start.elapsed(), result);
         }
     }
 
     /// Notes a step that was done beside others.
-    pub(super) fn note(&mut self, name: &'static str, took: Duration, result: Result<()>) {
+    pub(super) fn record(&mut self, name: &'static str, elapsed: Duration, result: Result<()>) {
         let outcome = match result {
             Ok(()) => Outcome::Passed,
             Err(error) => {
@@ -63,7 +63,7 @@ impl Report {
                 Outcome::Failed(error)
             }
         };
-        self.steps.push((name, took, outcome));
+        self.steps.push((name, elapsed, outcome));
     }
 
     /// Adds the outcomes of tests to the totals.
@@ -99,7 +99,7 @@ impl Report {
                 // All of them are above.
                 Outcome::Failed(error) => format!("FAILED: {}", first_line(error)),
                 Outcome::LeftOut => "left out".to_owned(),
-                Outcome::Skipped(why) => format!("skipped: {why}"),
+                Outcome::Skipped(cause) => format!("skipped: {cause}"),
             };
             println!("{name:<24} {:>7.1} s  {outcome}", duration.as_secs_f64());
         }
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_step_that_fails_does_not_keep_the_others_from_being_tried_and_fails_the_whole() {
+    fn failed_step_fails_the_run_but_later_steps_still_run() {
         let runner = Runner::new().unwrap();
         let mut report = Report::new();
         let mut tried = Vec::new();

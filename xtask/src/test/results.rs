@@ -102,8 +102,8 @@ mod tests {
 
     #[test]
     fn real_libtest_output_is_classified() {
-        let folder = tempfile::tempdir().unwrap();
-        let (source, binary) = (folder.path().join("sample.rs"), folder.path().join("sample"));
+        let dir = tempfile::tempdir().unwrap();
+        let (source, binary) = (dir.path().join("sample.rs"), dir.path().join("sample"));
         std::fs::write(&source, SAMPLE).unwrap();
         shell::output(Command::new("rustc").arg("--test").arg(&source).arg("-o").arg(&binary)).unwrap();
         let run = |tests: &[&str]| {

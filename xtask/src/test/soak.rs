@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 
-use super::suites::Surroundings;
-use super::{Places, compile};
+use super::suites::TestEnv;
+use super::{RunPaths, compile};
 use crate::setup::{self, BUSYBOX, IPROUTE2, NFTABLES};
 use crate::shell::Runner;
 use crate::{images, sweep};
@@ -25,16 +25,16 @@ pub(crate) struct Args {
 ///
 /// If an operation fails or a resource keeps growing.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    setup::need_root("cargo xtask soak")?;
+    setup::require_root("cargo xtask soak")?;
     setup::ensure_to_build(&[BUSYBOX, IPROUTE2, NFTABLES])?;
-    let (runner, places) = (Runner::new()?, Places::new()?);
+    let (runner, places) = (Runner::new()?, RunPaths::new()?);
     let tests = compile::end_to_end(&runner)?;
     images::ensure(&["busybox"], &places.images)?;
     let mut command = tests.command();
     command.args(["soak::nothing_keeps_growing", "--nocapture", "--test-threads=2"]);
     command.env("STEAD_SOAK_SECONDS", (u64::from(args.minutes) * 60).to_string());
     command.env("STEAD_SOAK_PAUSE", args.pause.to_string());
-    let outcome = runner.run(Surroundings::new(&places)?.of(&mut command));
+    let outcome = runner.run(TestEnv::new(&places)?.apply_to(&mut command));
     sweep::sweep(&places.run, &places.stead)?;
     outcome
 }

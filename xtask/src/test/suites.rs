@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-use super::Places;
-use super::beside::Aside;
-use super::compile::{NICE, Program, cargo_with_clippy};
+use super::RunPaths;
+use super::background::BackgroundStep;
+use super::compile::{NICE, TestBinary, cargo_with_clippy};
 use super::results::Results;
-use crate::clients::CLIENTS;
+use crate::clients::CLIENTS_ENV;
 use crate::kernel::KERNEL;
 use crate::setup;
 use crate::shell::Runner;
@@ -30,62 +30,62 @@ const PANIC_LINES: usize = 12;
 const POWER_CUT: &str = "chaos::power::";
 
 /// Tests that say nothing for so long wait for what never comes: none of them is as patient.
-const SILENCE: Duration = Duration::from_secs(20 * 60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 
 /// Runs the end-to-end tests beside something else.
-pub(super) fn wait(runner: &Runner, surroundings: &Surroundings, program: &Program) -> Aside {
+pub(super) fn run_e2e(runner: &Runner, environment: &TestEnv, program: &TestBinary) -> BackgroundStep {
     // Most wait most of the time.
     let at_once = std::thread::available_parallelism().map_or(1, usize::from) + 2;
     let arguments = [&format!("--test-threads={at_once}"), "--skip", POWER_CUT];
-    end_to_end(runner, surroundings, program, "end-to-end tests", &arguments)
+    end_to_end(runner, environment, program, "end-to-end tests", &arguments)
 }
 
 /// Runs the end-to-end test that needs an otherwise idle machine.
-pub(super) fn power_cut(runner: &Runner, surroundings: &Surroundings, program: &Program) -> Aside {
-    end_to_end(runner, surroundings, program, "power cut of a server", &[POWER_CUT])
+pub(super) fn power_cut(runner: &Runner, environment: &TestEnv, program: &TestBinary) -> BackgroundStep {
+    end_to_end(runner, environment, program, "power cut of a server", &[POWER_CUT])
 }
 
 /// Runs end-to-end tests. Those that time out are retried once, one at a time; no other test is ever retried.
 fn end_to_end(
     runner: &Runner,
-    surroundings: &Surroundings,
-    program: &Program,
+    environment: &TestEnv,
+    program: &TestBinary,
     name: &'static str,
     arguments: &[&str],
-) -> Aside {
-    let run = |name, command: &mut Command| surroundings.run(runner, name, command.arg("--show-output"));
-    run(name, program.command().args(arguments)).explained(gist).retry_timeouts(|tests| {
-        run("retry", program.command().args(["--exact", "--test-threads=1"]).args(tests)).remembered()
-    })
+) -> BackgroundStep {
+    let run = |name, command: &mut Command| environment.run(runner, name, command.arg("--show-output"));
+    run(name, program.command().args(arguments)).with_failure_summary(failure_summary).retry_timeouts(
+        |tests| run("retry", program.command().args(["--exact", "--test-threads=1"]).args(tests)).buffered(),
+    )
 }
 
 /// A program that computed, and what became of it.
-pub(super) struct Ended {
+pub(super) struct FinishedSuite {
     name: String,
-    took: Duration,
-    aside: Aside,
+    elapsed: Duration,
+    step: BackgroundStep,
 }
 
-/// Runs all other binaries, even if some fail, and sends each outcome to `ended`. Those that wait for etcd, the disk or
-/// the kernel run two at a time; the CPU-bound ones run beside them, one at a time and at a lower priority.
-pub(super) fn compute(
+/// Runs all other binaries, even if some fail, and sends each outcome to `finished`. Those that wait for etcd, the disk
+/// or the kernel run two at a time; the CPU-bound ones run beside them, one at a time and at a lower priority.
+pub(super) fn run_others(
     runner: &Runner,
-    surroundings: &Surroundings,
-    programs: Receiver<Program>,
-    ended: &Sender<Ended>,
+    environment: &TestEnv,
+    programs: Receiver<TestBinary>,
+    finished: &Sender<FinishedSuite>,
 ) {
-    let computing = |program: &Program| {
+    let command_for = |program: &TestBinary| {
         let mut command = Command::new("nice");
-        let nice = if program.is_busy() { NICE } else { "0" };
-        command.args(["-n", nice]).arg(&program.path).arg("--show-output").current_dir(&program.folder);
+        let nice = if program.is_cpu_bound() { NICE } else { "0" };
+        command.args(["-n", nice]).arg(&program.path).arg("--show-output").current_dir(&program.dir);
         command
     };
-    let run = |lane: &'static str, program: Program| {
+    let run = |lane: &'static str, program: TestBinary| {
         let start = Instant::now();
-        let aside = surroundings.run(runner, lane, &mut computing(&program));
-        let aside = aside.explained(gist).remembered();
+        let step = environment.run(runner, lane, &mut command_for(&program));
+        let step = step.with_failure_summary(failure_summary).buffered();
         // Nobody waits for it any more after an interrupt.
-        let _ = ended.send(Ended { name: program.source, took: start.elapsed(), aside });
+        let _ = finished.send(FinishedSuite { name: program.source, elapsed: start.elapsed(), step });
     };
     let (at_once, left) = channel();
     let left = Mutex::new(left);
@@ -96,7 +96,7 @@ pub(super) fn compute(
         scope.spawn(|| lane("more tests"));
         let mut busy = Vec::new();
         for program in programs {
-            match program.is_busy() {
+            match program.is_cpu_bound() {
                 true => busy.push(program),
                 false => at_once.send(program).expect("the lanes' end is kept here"),
             }
@@ -108,11 +108,11 @@ pub(super) fn compute(
 }
 
 /// Runs what documentation shows, which cargo builds when it has built the others.
-pub(super) fn documentation(runner: &Runner, surroundings: &Surroundings) -> Ended {
+pub(super) fn run_doctests(runner: &Runner, environment: &TestEnv) -> FinishedSuite {
     let (mut command, start) = (cargo_with_clippy(), Instant::now());
     command.args(["test", "--workspace", "--locked", "--no-fail-fast", "--doc"]);
-    let aside = surroundings.run(runner, "documentation", &mut command).explained(gist);
-    Ended { name: "what documentation shows".to_owned(), took: start.elapsed(), aside }
+    let step = environment.run(runner, "documentation", &mut command).with_failure_summary(failure_summary);
+    FinishedSuite { name: "what documentation shows".to_owned(), elapsed: start.elapsed(), step }
 }
 
 /// Prints what programs that computed said, as they end. Their outcomes are added to `results`.
@@ -120,34 +120,37 @@ pub(super) fn documentation(runner: &Runner, surroundings: &Surroundings) -> End
 /// # Errors
 ///
 /// When a program failed; all that did are named.
-pub(super) fn tell(ended: impl Iterator<Item = Ended>, results: &mut Results) -> Result<()> {
+pub(super) fn print_results(
+    finished: impl Iterator<Item = FinishedSuite>,
+    results: &mut Results,
+) -> Result<()> {
     let mut failed = Vec::new();
-    for Ended { name, took, aside } in ended {
+    for FinishedSuite { name, elapsed, step } in finished {
         println!("\n-- {name}");
-        results.add(aside.results());
-        failed.extend(aside.into_result().err().map(|error| format!("{name}: {error}")));
-        println!("-- {name}: {:.1} s", took.as_secs_f64());
+        results.add(step.results());
+        failed.extend(step.into_result().err().map(|error| format!("{name}: {error}")));
+        println!("-- {name}: {:.1} s", elapsed.as_secs_f64());
     }
     if failed.is_empty() { Ok(()) } else { bail!("{}", failed.join("\n")) }
 }
 
 /// What the summary repeats of a program that failed.
-fn gist(said: &str) -> String {
-    panics(&super::results::for_display(said)) + &unfinished(said)
+fn failure_summary(output: &str) -> String {
+    panics(&super::results::for_display(output)) + &unfinished(output)
 }
 
 /// The tests that a program called slow and never named again, a line below the other.
-fn unfinished(said: &str) -> String {
+fn unfinished(output: &str) -> String {
     let slow =
-        said.lines().filter_map(|line| line.strip_prefix("test ")?.split_once(" has been running for"));
-    let unfinished = slow.filter(|(test, _)| !said.contains(&format!("test {test} ... ")));
+        output.lines().filter_map(|line| line.strip_prefix("test ")?.split_once(" has been running for"));
+    let unfinished = slow.filter(|(test, _)| !output.contains(&format!("test {test} ... ")));
     unfinished.map(|(test, _)| format!("\n  {test} did not end")).collect()
 }
 
 /// Who panicked, where and with which words, a line below the other; without the stack, which is above.
-fn panics(said: &str) -> String {
+fn panics(output: &str) -> String {
     let is_rest = |line: &&str| !line.starts_with("stack backtrace:") && !line.starts_with("note: ");
-    let panics = said.split("\nthread ").skip(1).filter(|words| words.contains(" panicked at "));
+    let panics = output.split("\nthread ").skip(1).filter(|words| words.contains(" panicked at "));
     let lines = panics.flat_map(|words| {
         words.lines().take_while(is_rest).filter(|line| !line.is_empty()).take(PANIC_LINES)
     });
@@ -155,38 +158,44 @@ fn panics(said: &str) -> String {
 }
 
 /// What tests find in their environment.
-pub(super) struct Surroundings<'a> {
-    places: &'a Places,
+pub(super) struct TestEnv<'a> {
+    paths: &'a RunPaths,
     clients: PathBuf,
     path: std::ffi::OsString,
 }
 
-impl<'a> Surroundings<'a> {
-    pub(super) fn new(places: &'a Places) -> Result<Self> {
-        let clients = places.tools.join("clients");
+impl<'a> TestEnv<'a> {
+    pub(super) fn new(paths: &'a RunPaths) -> Result<Self> {
+        let clients = paths.tools.join("clients");
         let programs = [
             ("docker-registry", "docker-registry", "tests pull images from it"),
             ("etcd", "etcd-server", "tests keep state in it"),
             ("restic", "restic", "tests compare backups with its own"),
         ];
-        let path = setup::path_with(&programs, &places.tools)?;
+        let path = setup::path_with(&programs, &paths.tools)?;
         let path =
             std::env::join_paths([clients.join("bin")].into_iter().chain(std::env::split_paths(&path)))?;
-        Ok(Self { places, clients, path })
+        Ok(Self { paths, clients, path })
     }
 
     /// Runs a program with tests beside others.
-    fn run(&self, runner: &Runner, name: &'static str, command: &mut Command) -> Aside {
-        Aside::run_while_heard(runner, name, &self.places.run, self.of(command), SILENCE)
+    fn run(&self, runner: &Runner, name: &'static str, command: &mut Command) -> BackgroundStep {
+        BackgroundStep::run_with_idle_timeout(
+            runner,
+            name,
+            &self.paths.run,
+            self.apply_to(command),
+            IDLE_TIMEOUT,
+        )
     }
 
-    pub(super) fn of<'c>(&self, command: &'c mut Command) -> &'c mut Command {
-        command.env(IMAGES, &self.places.images).env(TEST_ROOT, &self.places.run);
+    pub(super) fn apply_to<'c>(&self, command: &'c mut Command) -> &'c mut Command {
+        command.env(IMAGES, &self.paths.images).env(TEST_ROOT, &self.paths.run);
         // kubectl is run hundreds of times, and collects garbage several times over before it begins.
         command.env("GOGC", "400");
         command
-            .env(CLIENTS, &self.clients)
-            .env(KERNEL, self.places.tools.join("kernel"))
+            .env(CLIENTS_ENV, &self.clients)
+            .env(KERNEL, self.paths.tools.join("kernel"))
             .env("PATH", &self.path)
     }
 }
@@ -197,18 +206,18 @@ mod tests {
 
     #[test]
     fn a_test_that_did_not_end_is_named() {
-        let said = "test a has been running for over 60 seconds\ntest b has been running for over 60 seconds\n\
+        let output = "test a has been running for over 60 seconds\ntest b has been running for over 60 seconds\n\
                     test a ... ok\ntest c ... ok\n";
-        assert_eq!(gist(said), "\n  b did not end");
+        assert_eq!(failure_summary(output), "\n  b did not end");
     }
 
     #[test]
-    fn of_a_test_that_fails_its_words_are_repeated_and_not_the_stack() {
-        let said = "test a ... FAILED\n\n---- a stdout ----\n\nthread 'a' (7) panicked at src/a.rs:4:5:\nno row\n\nin t\n\
+    fn summary_has_panic_message_without_backtrace() {
+        let output = "test a ... FAILED\n\n---- a stdout ----\n\nthread 'a' (7) panicked at src/a.rs:4:5:\nno row\n\nin t\n\
                     stack backtrace:\n   0: begin\n\nthread b has ended\n\
                     thread 'b' (8) panicked at src/b.rs:1:1:\nodd\nnote: run with `RUST_BACKTRACE=1`\n";
         assert_eq!(
-            panics(said),
+            panics(output),
             "\n  'a' (7) panicked at src/a.rs:4:5:\n  no row\n  in t\n  'b' (8) panicked at src/b.rs:1:1:\n  odd"
         );
     }

@@ -3,25 +3,26 @@
 use std::collections::BTreeSet;
 
 use super::Finding;
-use super::house::{Dependency, House};
+use super::repository::{Dependency, Repository};
 
 const REASONS: &str = "ARCHITECTURE.md";
 const TABLE: &str = "Cargo.toml";
 
 /// Dependencies without a reason, reasons without a dependency, versions that no crate uses.
-pub(crate) fn check(house: &House) -> Vec<Finding> {
-    let all = || house.crates.iter().flat_map(|of| &of.dependencies);
+pub(crate) fn check(repository: &Repository) -> Vec<Finding> {
+    let all = || repository.crates.iter().flat_map(|member| &member.dependencies);
     let used: BTreeSet<&str> = all().map(|dependency| dependency.name.as_str()).collect();
-    let theirs: BTreeSet<&str> = all().filter(|d| !Dependency::is_ours(d)).map(|d| d.name.as_str()).collect();
+    let external: BTreeSet<&str> =
+        all().filter(|d| !Dependency::is_workspace_member(d)).map(|d| d.name.as_str()).collect();
     let unused = |name: &&String| !used.contains(name.as_str());
 
-    let without_reason = theirs.iter().filter(|name| !house.reasons.contains(**name));
+    let without_reason = external.iter().filter(|name| !repository.reasons.contains(**name));
     let without_reason = without_reason
         .map(|name| Finding::new(REASONS, 0, format!("no line under Dependencies says why {name} is used")));
-    let reason_only = house.reasons.iter().filter(unused);
+    let reason_only = repository.reasons.iter().filter(unused);
     let reason_only = reason_only
         .map(|name| Finding::new(REASONS, 0, format!("says why {name} is used, but no crate uses it")));
-    let version_only = house.workspace_dependencies.iter().filter(unused);
+    let version_only = repository.workspace_dependencies.iter().filter(unused);
     let version_only = version_only
         .map(|name| Finding::new(TABLE, 0, format!("has a version of {name}, but no crate uses it")));
     without_reason.chain(reason_only).chain(version_only).collect()
@@ -29,16 +30,19 @@ pub(crate) fn check(house: &House) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::shown;
+    use super::super::formatted;
     use super::*;
 
     #[test]
     fn dependencies_and_reasons_go_together() {
-        let mut house = House::of(&[("a", "F1", &["b", "their serde", "dev their insta"]), ("b", "F0", &[])]);
-        house.reasons = BTreeSet::from(["serde".to_owned(), "rand".to_owned()]);
-        house.workspace_dependencies = ["b", "serde", "insta", "tar"].map(str::to_owned).into();
+        let mut repository = Repository::with_crates(&[
+            ("a", "F1", &["b", "their serde", "dev their insta"]),
+            ("b", "F0", &[]),
+        ]);
+        repository.reasons = BTreeSet::from(["serde".to_owned(), "rand".to_owned()]);
+        repository.workspace_dependencies = ["b", "serde", "insta", "tar"].map(str::to_owned).into();
         assert_eq!(
-            shown(&check(&house)),
+            formatted(&check(&repository)),
             [
                 "ARCHITECTURE.md: no line under Dependencies says why insta is used",
                 "ARCHITECTURE.md: says why rand is used, but no crate uses it",

@@ -1,7 +1,7 @@
 //! docs/COMPATIBILITY.md: a deviation that no test holds stead to may be gone, or have grown.
 
 use super::Finding;
-use super::house::{File, cells, in_backticks};
+use super::repository::{File, cells, in_backticks};
 
 const PAGE: &str = "docs/COMPATIBILITY.md";
 
@@ -15,14 +15,14 @@ pub(crate) fn check(files: &[File]) -> Vec<Finding> {
         if is_heading || cells.is_empty() {
             continue;
         }
-        let wrong = match cells[..] {
-            [what, why, _] if what.is_empty() || why.is_empty() => {
+        let problem = match cells[..] {
+            [what, cause, _] if what.is_empty() || cause.is_empty() => {
                 Some("say what differs, and why it does".to_owned())
             }
             [.., test] => missing(test, files),
             [] => None,
         };
-        findings.extend(wrong.map(|wrong| Finding::new(PAGE, number, wrong)));
+        findings.extend(problem.map(|problem| Finding::new(PAGE, number, problem)));
     }
     findings
 }
@@ -42,11 +42,11 @@ fn missing(test: &str, files: &[File]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::shown;
+    use super::super::formatted;
     use super::*;
 
     #[test]
-    fn each_deviation_needs_a_reason_and_a_test_that_there_is() {
+    fn each_deviation_needs_a_reason_and_an_existing_test() {
         let page = "# Page\n\n| what differs | why | test |\n|---|---|---|\n\
             | a | because | `t.rs` `holds` |\n\
             | b | | `t.rs` `holds` |\n\
@@ -56,7 +56,7 @@ mod tests {
         let file = |path: &str, text: &str| File { path: path.to_owned(), text: text.to_owned() };
         let files = [file(PAGE, page), file("t.rs", "#[test]\nfn holds() {}\n")];
         assert_eq!(
-            shown(&check(&files)),
+            formatted(&check(&files)),
             [
                 "docs/COMPATIBILITY.md:6: say what differs, and why it does",
                 "docs/COMPATIBILITY.md:7: there is no test lost in t.rs",

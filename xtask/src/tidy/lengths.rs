@@ -26,15 +26,15 @@ fn check_with(
     for source in sources {
         let lines = file_lines(source);
         let allowed = long_files.iter().find(|(path, _)| *path == source.path).map(|(_, lines)| *lines);
-        if let Some(what) = judge("the file", lines, FILE_LIMIT, allowed) {
-            findings.push(Finding::new(&source.path, 0, what));
+        if let Some(message) = length_violation("the file", lines, FILE_LIMIT, allowed) {
+            findings.push(Finding::new(&source.path, 0, message));
         }
         for function in functions(source) {
             let exception =
                 |(path, name, _): &&(&str, &str, usize)| *path == source.path && *name == function.name;
             let allowed = long_functions.iter().find(exception).map(|(_, _, lines)| *lines);
-            if let Some(what) = judge(&function.name, function.lines, FUNCTION_LIMIT, allowed) {
-                findings.push(Finding::new(&source.path, function.line, what));
+            if let Some(message) = length_violation(&function.name, function.lines, FUNCTION_LIMIT, allowed) {
+                findings.push(Finding::new(&source.path, function.line, message));
             }
         }
     }
@@ -42,7 +42,7 @@ fn check_with(
 }
 
 /// What is wrong with a length, if anything is.
-fn judge(name: &str, lines: usize, limit: usize, allowed: Option<usize>) -> Option<String> {
+fn length_violation(name: &str, lines: usize, limit: usize, allowed: Option<usize>) -> Option<String> {
     match allowed {
         None if lines > limit => {
             Some(format!("{name} has {lines} lines of code, more than {limit}: split it by idea"))
@@ -112,7 +112,7 @@ fn body_end(tokens: &[Token], start: usize) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{parse, shown};
+    use super::super::{formatted, parse};
     use super::*;
 
     fn long(lines: usize) -> Source {
@@ -122,9 +122,9 @@ mod tests {
 
     #[test]
     fn a_function_may_have_70_lines_and_no_more() {
-        assert_eq!(shown(&check(&[long(70)])), [""; 0]);
+        assert_eq!(formatted(&check(&[long(70)])), [""; 0]);
         assert_eq!(
-            shown(&check(&[long(71)])),
+            formatted(&check(&[long(71)])),
             ["a.rs:1: long has 71 lines of code, more than 70: split it by idea"]
         );
     }
@@ -137,17 +137,17 @@ mod tests {
             "// why\n".repeat(500),
             "const B: u8 = 1;\n".repeat(500)
         );
-        assert_eq!(shown(&check(&[parse("a.rs", &text)])), [""; 0]);
+        assert_eq!(formatted(&check(&[parse("a.rs", &text)])), [""; 0]);
         let one_more = parse("a.rs", &format!("{text}const C: u8 = 1;\n"));
         assert_eq!(
-            shown(&check(&[one_more])),
+            formatted(&check(&[one_more])),
             ["a.rs: the file has 501 lines of code, more than 500: split it by idea"]
         );
     }
 
     #[test]
     fn an_exception_may_only_shrink_until_it_goes() {
-        let with = |lines, allowed| shown(&check_with(&[long(lines)], &[], &[("a.rs", "long", allowed)]));
+        let with = |lines, allowed| formatted(&check_with(&[long(lines)], &[], &[("a.rs", "long", allowed)]));
         assert_eq!(with(80, 80), [""; 0]);
         for lines in [79, 81] {
             let expected = format!(

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 
 use super::Finding;
-use super::house::House;
+use super::repository::Repository;
 
 const LIST: &str = "deny.toml";
 
@@ -53,17 +53,17 @@ impl Allowed {
             self.licences.contains(licence) || more.is_some_and(|more| more.contains(licence))
         };
         let Some(expression) = package.license.as_deref() else { return false };
-        Expression::of(expression).holds(&is_listed)
+        Expression::parse(expression).eval_or(&is_listed)
     }
 }
 
 /// Packages whose licence is not on the list.
-pub(crate) fn check(house: &House) -> Vec<Finding> {
-    let refused = house.packages.iter().filter(|package| !house.allowed.allows(package));
+pub(crate) fn check(repository: &Repository) -> Vec<Finding> {
+    let refused = repository.packages.iter().filter(|package| !repository.allowed.allows(package));
     let finding = |package: &Package| {
         let licence = package.license.as_deref().unwrap_or("no licence that cargo knows of");
-        let what = format!("{} {} has {licence}, which is not on the list", package.name, package.version);
-        Finding::new(LIST, 0, what)
+        let message = format!("{} {} has {licence}, which is not on the list", package.name, package.version);
+        Finding::new(LIST, 0, message)
     };
     refused.map(finding).collect()
 }
@@ -75,7 +75,7 @@ struct Expression<'a> {
 }
 
 impl<'a> Expression<'a> {
-    fn of(text: &'a str) -> Self {
+    fn parse(text: &'a str) -> Self {
         let mut words = Vec::new();
         for part in text.split_inclusive(['(', ')', '/', ' ']) {
             let (word, mark) = match part.strip_suffix(['(', ')', '/', ' ']) {
@@ -88,36 +88,36 @@ impl<'a> Expression<'a> {
         Self { words, at: 0 }
     }
 
-    fn takes(&mut self, word: &str) -> bool {
+    fn consume(&mut self, word: &str) -> bool {
         let is_next = self.words.get(self.at) == Some(&word);
         self.at += usize::from(is_next);
         is_next
     }
 
-    fn holds(&mut self, is_listed: &dyn Fn(&str) -> bool) -> bool {
-        let mut holds = self.all(is_listed);
-        while self.takes("OR") {
-            holds |= self.all(is_listed);
+    fn eval_or(&mut self, is_listed: &dyn Fn(&str) -> bool) -> bool {
+        let mut holds = self.eval_and(is_listed);
+        while self.consume("OR") {
+            holds |= self.eval_and(is_listed);
         }
         holds
     }
 
-    fn all(&mut self, is_listed: &dyn Fn(&str) -> bool) -> bool {
-        let mut holds = self.one(is_listed);
-        while self.takes("AND") {
-            holds &= self.one(is_listed);
+    fn eval_and(&mut self, is_listed: &dyn Fn(&str) -> bool) -> bool {
+        let mut holds = self.eval_term(is_listed);
+        while self.consume("AND") {
+            holds &= self.eval_term(is_listed);
         }
         holds
     }
 
-    fn one(&mut self, is_listed: &dyn Fn(&str) -> bool) -> bool {
-        if self.takes("(") {
-            let holds = self.holds(is_listed);
-            return self.takes(")") && holds;
+    fn eval_term(&mut self, is_listed: &dyn Fn(&str) -> bool) -> bool {
+        if self.consume("(") {
+            let holds = self.eval_or(is_listed);
+            return self.consume(")") && holds;
         }
         let Some(licence) = self.words.get(self.at).copied() else { return false };
         self.at += 1;
-        if !self.takes("WITH") {
+        if !self.consume("WITH") {
             return is_listed(licence);
         }
         let Some(exception) = self.words.get(self.at).copied() else { return false };
@@ -128,7 +128,7 @@ impl<'a> Expression<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::shown;
+    use super::super::formatted;
     use super::*;
 
     const DENY: &str = "\
@@ -165,7 +165,7 @@ x = \"Nor-this\"
     }
 
     #[test]
-    fn expressions_hold_when_what_they_ask_for_is_listed() {
+    fn spdx_expressions_are_evaluated() {
         let allowed = Allowed::parse(DENY);
         for (expression, holds) in [
             ("MIT", true),
@@ -187,14 +187,14 @@ x = \"Nor-this\"
     }
 
     #[test]
-    fn what_is_not_on_the_list_is_named() {
-        let house = House {
+    fn unlisted_licence_is_reported() {
+        let repository = Repository {
             allowed: Allowed::parse(DENY),
             packages: vec![package("a", Some("MIT")), package("b", Some("GPL-3.0")), package("c", None)],
-            ..House::default()
+            ..Repository::default()
         };
         assert_eq!(
-            shown(&check(&house)),
+            formatted(&check(&repository)),
             [
                 "deny.toml: b 1.0.0 has GPL-3.0, which is not on the list",
                 "deny.toml: c 1.0.0 has no licence that cargo knows of, which is not on the list",

@@ -142,12 +142,12 @@ fn use_tree(
 
 #[cfg(test)]
 mod tests {
-    use super::super::{parse, shown};
+    use super::super::{formatted, parse};
     use super::*;
 
     fn found(text: &str) -> Vec<String> {
         let words = |finding: String| finding.split(" in a pure crate").next().unwrap_or_default().to_owned();
-        shown(&check(&parse("a.rs", text))).into_iter().map(words).collect()
+        formatted(&check(&parse("a.rs", text))).into_iter().map(words).collect()
     }
 
     #[test]

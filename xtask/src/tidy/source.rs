@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn modules_of_tests_are_told_from_the_rest() {
+    fn test_modules_are_excluded() {
         let source = parse(
             "a.rs",
             "fn a() {}\n#[cfg(test)]\nmod tests {\n    fn b() {}\n}\n#[cfg(test)]\nfn c() {}\n",
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_rust_is_a_finding() {
+    fn invalid_rust_is_a_finding() {
         let finding = Source::parse("a.rs", "fn a() {\n}}\n").unwrap_err();
         assert!(finding.to_string().starts_with("a.rs:2: this is not Rust"), "{finding}");
     }

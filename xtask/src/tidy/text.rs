@@ -2,7 +2,7 @@
 //! long a line of a comment is: rustfmt leaves those as they are.
 
 use super::Finding;
-use super::house::File;
+use super::repository::File;
 
 /// In pieces, so that this file may say them. A path counts when it begins there.
 const MACHINE_PATHS: &[&str] =
@@ -16,7 +16,7 @@ const HOSTS: &[&str] = &[
     concat!("security.debian", ".org"),
 ];
 /// The most characters of a line of a comment.
-const WIDTH: usize = 120;
+const MAX_COMMENT_WIDTH: usize = 120;
 /// Written by cargo.
 const EXEMPT: &[&str] = &["Cargo.lock"];
 
@@ -28,16 +28,16 @@ pub(crate) fn check(files: &[File]) -> Vec<Finding> {
             let machine = MACHINE_PATHS.iter().find(|path| begins_in(line, path));
             let host = HOSTS.iter().find(|host| line.contains(**host));
             if let Some(path) = machine {
-                let what = format!("{path} is a place on one machine: name it from the top of the tree");
-                findings.push(Finding::new(&file.path, number + 1, what));
+                let message = format!("{path} is a place on one machine: name it from the top of the tree");
+                findings.push(Finding::new(&file.path, number + 1, message));
             }
             if let Some(host) = host {
-                let what = format!("{host}: which registry is used is the machine's matter");
-                findings.push(Finding::new(&file.path, number + 1, what));
+                let message = format!("{host}: which registry is used is the machine's matter");
+                findings.push(Finding::new(&file.path, number + 1, message));
             }
             if file.path.ends_with(".rs") && is_too_wide(line) {
-                let what = format!("a comment of more than {WIDTH} characters in a line");
-                findings.push(Finding::new(&file.path, number + 1, what));
+                let message = format!("a comment of more than {MAX_COMMENT_WIDTH} characters in a line");
+                findings.push(Finding::new(&file.path, number + 1, message));
             }
         }
     }
@@ -46,7 +46,7 @@ pub(crate) fn check(files: &[File]) -> Vec<Finding> {
 
 /// Whether a line is a comment that could end sooner: a link cannot.
 fn is_too_wide(line: &str) -> bool {
-    line.trim_start().starts_with("//") && line.chars().count() > WIDTH && !line.contains("://")
+    line.trim_start().starts_with("//") && line.chars().count() > MAX_COMMENT_WIDTH && !line.contains("://")
 }
 
 /// Whether a path begins in a line, and is not the middle of a longer one.
@@ -59,16 +59,16 @@ fn begins_in(line: &str, path: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::shown;
+    use super::super::formatted;
     use super::*;
 
     #[test]
-    fn places_and_hosts_are_found_in_any_file() {
+    fn local_paths_and_registry_hosts_are_found() {
         let text = format!("see {0}a\nsee x{0}a, a{0}b\nfrom {1}\n", MACHINE_PATHS[0], HOSTS[0]);
         let files =
             ["README.md", "Cargo.lock"].map(|path| File { path: path.to_owned(), text: text.clone() });
         assert_eq!(
-            shown(&check(&files)),
+            formatted(&check(&files)),
             [
                 format!(
                     "README.md:1: {} is a place on one machine: name it from the top of the tree",
@@ -80,10 +80,11 @@ mod tests {
     }
 
     #[test]
-    fn comments_end_in_time_where_they_can() {
-        let (long, link) = ("a ".repeat(WIDTH), format!("<https://{}>", "a".repeat(WIDTH)));
+    fn long_comments_are_found_unless_they_contain_a_url() {
+        let (long, link) =
+            ("a ".repeat(MAX_COMMENT_WIDTH), format!("<https://{}>", "a".repeat(MAX_COMMENT_WIDTH)));
         let text = format!("// a\n    /// {long}\n// {link}\nlet a = \"{long}\";\n");
         let file = File { path: "a.rs".to_owned(), text };
-        assert_eq!(shown(&check(&[file])), ["a.rs:2: a comment of more than 120 characters in a line"]);
+        assert_eq!(formatted(&check(&[file])), ["a.rs:2: a comment of more than 120 characters in a line"]);
     }
 }

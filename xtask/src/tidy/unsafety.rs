@@ -5,16 +5,16 @@ use super::source::Source;
 
 /// Each module with unsafe code.
 const MODULES: &[&str] = &[
-    "crates/blocks/src/lanes.rs",
+    "crates/blocks/src/blake2b_avx2.rs",
     "crates/mover/src/files/sys.rs",
     "crates/network/src/diagnosis/sys.rs",
     "crates/node/src/async_fd.rs",
     "crates/proxy/src/keepalive/sys.rs",
     "crates/runtime/src/cgroup/devices.rs",
-    "crates/runtime/src/program.rs",
+    "crates/runtime/src/binary_pages.rs",
     "crates/runtime/src/shim/sys.rs",
     "crates/runtime/src/shim/title.rs",
-    "crates/stead/src/names.rs",
+    "crates/stead/src/nss.rs",
     "crates/stead/src/up/memory.rs",
     "crates/volumes/src/loop_device/sys.rs",
     "crates/volumes/src/xfs.rs",
@@ -34,8 +34,8 @@ fn check_with(sources: &[Source], modules: &[&str]) -> Vec<Finding> {
         if modules.contains(&source.path.as_str()) {
             listed.retain(|module| *module != source.path);
         } else {
-            let what = "unsafe code outside the modules that are for it (xtask/src/tidy/unsafety.rs)";
-            findings.push(Finding::new(&source.path, first.line, what));
+            let message = "unsafe code outside the modules that are for it (xtask/src/tidy/unsafety.rs)";
+            findings.push(Finding::new(&source.path, first.line, message));
         }
     }
     let stale =
@@ -46,18 +46,18 @@ fn check_with(sources: &[Source], modules: &[&str]) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{parse, shown};
+    use super::super::{formatted, parse};
     use super::*;
 
     #[test]
-    fn unsafe_code_is_only_where_the_list_says_and_the_list_is_true() {
+    fn unsafe_code_matches_the_allowlist() {
         let sources = [
             parse("sys.rs", "#![allow(unsafe_code)]\n"),
             parse("a.rs", "\nfn a() { unsafe { b() } }\n"),
             parse("b.rs", "// unsafe\n"),
         ];
         assert_eq!(
-            shown(&check_with(&sources, &["sys.rs", "b.rs"])),
+            formatted(&check_with(&sources, &["sys.rs", "b.rs"])),
             [
                 "a.rs:2: unsafe code outside the modules that are for it (xtask/src/tidy/unsafety.rs)",
                 "b.rs: is listed for unsafe code, but has none",

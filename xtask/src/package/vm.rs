@@ -12,11 +12,11 @@ use crate::setup::{self, MKFS_EXT4};
 use crate::{kernel, root, shell};
 
 /// How large its disk is.
-const DISK: u64 = 8 << 30;
+const DISK_BYTES: u64 = 8 << 30;
 /// What the machine says when all went well, at its first start and at its second.
-const DONE: [&str; 2] = ["FIRST START DONE", "SECOND START DONE"];
+const SUCCESS_MARKERS: [&str; 2] = ["FIRST START DONE", "SECOND START DONE"];
 /// How long it may be on each time.
-const MINUTES: u32 = 15;
+const TIMEOUT_MINUTES: u32 = 15;
 /// What timeout(1) ends with when it has ended its program.
 const TIMED_OUT: i32 = 124;
 
@@ -35,9 +35,9 @@ pub(super) fn start_twice(files: &Path, scratch: &Path) -> Result<()> {
     symlink("/trial/boot.service", units.join("boot.service"))?;
     symlink("/trial/boot.service", units.join("graphical.target.wants/boot.service"))?;
     let disk = scratch.join("disk");
-    fs::File::create(&disk)?.set_len(DISK)?;
+    fs::File::create(&disk)?.set_len(DISK_BYTES)?;
     shell::run(Command::new("mkfs.ext4").args(["-q", "-d"]).arg(files).arg(&disk))?;
-    for done in DONE {
+    for done in SUCCESS_MARKERS {
         if !start(&package, &disk)?.iter().any(|line| line == done) {
             bail!("the machine did not come to {done:?}");
         }
@@ -48,7 +48,7 @@ pub(super) fn start_twice(files: &Path, scratch: &Path) -> Result<()> {
 /// Runs the machine until it switches itself off. Answers with the lines that it has said, and shows them as they come.
 fn start(package: &Path, disk: &Path) -> Result<Vec<String>> {
     let mut machine = Command::new("timeout");
-    machine.args(["--foreground", &format!("{MINUTES}m"), "qemu-system-x86_64"]);
+    machine.args(["--foreground", &format!("{TIMEOUT_MINUTES}m"), "qemu-system-x86_64"]);
     machine.args(["-accel", "tcg,thread=multi", "-cpu", "max", "-smp", "2", "-m", "2048", "-no-reboot"]);
     machine.args(["-nodefaults", "-display", "none", "-serial", "stdio"]);
     machine.args(["-device", "virtio-blk-pci,drive=disk", "-drive"]);
@@ -60,9 +60,9 @@ fn start(package: &Path, disk: &Path) -> Result<Vec<String>> {
     let console = BufReader::new(machine.stdout.take().expect("it is piped"));
     let lines = console.split(b'\n').map_while(Result::ok);
     let lines = lines.map(|line| String::from_utf8_lossy(&line).trim().to_owned());
-    let said = lines.inspect(|line| println!("{line}")).collect();
+    let output = lines.inspect(|line| println!("{line}")).collect();
     if machine.wait().context("cannot wait for the machine")?.code() == Some(TIMED_OUT) {
-        bail!("the machine has not switched itself off within {MINUTES} minutes");
+        bail!("the machine has not switched itself off within {TIMEOUT_MINUTES} minutes");
     }
-    Ok(said)
+    Ok(output)
 }

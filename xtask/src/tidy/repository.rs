@@ -21,12 +21,12 @@ pub(crate) struct File {
 
 /// Everything that rules look at.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct House {
+pub(crate) struct Repository {
     /// Files of text.
     pub(crate) files: Vec<File>,
     pub(crate) crates: Vec<Crate>,
     /// The floor of each crate, by ARCHITECTURE.md.
-    pub(crate) floors: BTreeMap<String, Floor>,
+    pub(crate) layers: BTreeMap<String, Layer>,
     /// Dependencies with a reason, by ARCHITECTURE.md.
     pub(crate) reasons: BTreeSet<String>,
     /// The names in the workspace's table of dependencies.
@@ -59,21 +59,21 @@ impl Dependency {
     }
 
     /// Whether it is a crate of the workspace.
-    pub(crate) fn is_ours(&self) -> bool {
+    pub(crate) fn is_workspace_member(&self) -> bool {
         self.path.is_some()
     }
 }
 
 /// Higher ones stand on lower ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Floor {
+pub(crate) enum Layer {
     /// F0 to F5.
     F(u32),
     /// Tools, which nothing stands on.
     T,
 }
 
-impl Floor {
+impl Layer {
     fn parse(text: &str) -> Option<Self> {
         match text {
             "T" => Some(Self::T),
@@ -82,7 +82,7 @@ impl Floor {
     }
 }
 
-impl House {
+impl Repository {
     /// Reads the tree whose top folder this is.
     pub(crate) fn read(root: &Path) -> Result<Self> {
         let architecture =
@@ -92,7 +92,7 @@ impl House {
         Ok(Self {
             files: files(root)?,
             crates: crates()?,
-            floors: floors(&architecture),
+            layers: layers(&architecture),
             reasons: reasons(&architecture),
             workspace_dependencies: workspace_dependencies(&manifest),
             packages: packages()?,
@@ -103,7 +103,7 @@ impl House {
     /// Whether a file is the source of a crate on the lowest floors.
     pub(crate) fn is_pure(&self, path: &str) -> bool {
         let name = path.strip_prefix("crates/").and_then(|rest| rest.split_once("/src/"));
-        name.is_some_and(|(name, _)| self.floors.get(name).is_some_and(|floor| *floor <= Floor::F(1)))
+        name.is_some_and(|(name, _)| self.layers.get(name).is_some_and(|layer| *layer <= Layer::F(1)))
     }
 }
 
@@ -155,12 +155,12 @@ fn packages() -> Result<Vec<Package>> {
         id: String,
     }
     let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
-    let words = ["metadata", "--format-version", "1", "--locked", "--filter-platform", &target];
-    let text = shell::output(cargo().args(words))?;
+    let args = ["metadata", "--format-version", "1", "--locked", "--filter-platform", &target];
+    let text = shell::output(cargo().args(args))?;
     let metadata: Metadata = serde_json::from_str(&text).context("cannot read what cargo metadata says")?;
     let used: BTreeSet<String> = metadata.resolve.nodes.into_iter().map(|node| node.id).collect();
-    let is_theirs = |package: &Package| package.source.is_some() && used.contains(&package.id);
-    Ok(metadata.packages.into_iter().filter(is_theirs).collect())
+    let is_external = |package: &Package| package.source.is_some() && used.contains(&package.id);
+    Ok(metadata.packages.into_iter().filter(is_external).collect())
 }
 
 /// The cells of a table's row: `| F0 | `apimachinery` | … |`.
@@ -173,9 +173,9 @@ pub(crate) fn in_backticks(cell: &str) -> Option<&str> {
     cell.strip_prefix('`')?.strip_suffix('`')
 }
 
-fn floors(architecture: &str) -> BTreeMap<String, Floor> {
+fn layers(architecture: &str) -> BTreeMap<String, Layer> {
     let row = |line: &str| match cells(line)[..] {
-        [floor, name, _] => Some((in_backticks(name)?.to_owned(), Floor::parse(floor)?)),
+        [layer, name, _] => Some((in_backticks(name)?.to_owned(), Layer::parse(layer)?)),
         _ => None,
     };
     architecture.lines().filter_map(row).collect()
@@ -199,23 +199,23 @@ fn workspace_dependencies(manifest: &str) -> BTreeSet<String> {
 }
 
 #[cfg(test)]
-impl House {
+impl Repository {
     /// A house of crates, each with its floor and its dependencies: `("a", "F1", &["b", "dev c", "their d"])`.
-    pub(crate) fn of(crates: &[(&str, &str, &[&str])]) -> Self {
-        let mut house = Self::default();
-        for (name, floor, dependencies) in crates {
-            house.floors.extend(Floor::parse(floor).map(|floor| ((*name).to_owned(), floor)));
-            let dependencies = dependencies.iter().map(|words| {
-                let (kind, name) = words.rsplit_once(' ').unwrap_or_default();
+    pub(crate) fn with_crates(crates: &[(&str, &str, &[&str])]) -> Self {
+        let mut repository = Self::default();
+        for (name, layer, dependencies) in crates {
+            repository.layers.extend(Layer::parse(layer).map(|layer| ((*name).to_owned(), layer)));
+            let dependencies = dependencies.iter().map(|args| {
+                let (kind, name) = args.rsplit_once(' ').unwrap_or_default();
                 Dependency {
-                    name: if name.is_empty() { (*words).to_owned() } else { name.to_owned() },
+                    name: if name.is_empty() { (*args).to_owned() } else { name.to_owned() },
                     kind: kind.contains("dev").then(|| "dev".to_owned()),
                     path: (!kind.contains("their")).then(String::new),
                 }
             });
-            house.crates.push(Crate { name: (*name).to_owned(), dependencies: dependencies.collect() });
+            repository.crates.push(Crate { name: (*name).to_owned(), dependencies: dependencies.collect() });
         }
-        house
+        repository
     }
 }
 
@@ -244,18 +244,18 @@ mod tests {
 
     #[test]
     fn floors_and_reasons_are_read_from_the_tables() {
-        let floors = floors(ARCHITECTURE);
-        assert_eq!(floors, BTreeMap::from([("words".into(), Floor::F(0)), ("xtask".into(), Floor::T)]));
+        let floors = layers(ARCHITECTURE);
+        assert_eq!(floors, BTreeMap::from([("words".into(), Layer::F(0)), ("xtask".into(), Layer::T)]));
         assert_eq!(reasons(ARCHITECTURE), BTreeSet::from(["serde".to_owned()]));
     }
 
     #[test]
-    fn only_sources_of_the_lowest_floors_are_pure() {
-        let house = House::of(&[("a", "F0", &[]), ("b", "F2", &[])]);
-        assert!(house.is_pure("crates/a/src/deep/er.rs"));
-        assert!(!house.is_pure("crates/a/tests/t.rs"));
-        assert!(!house.is_pure("crates/b/src/lib.rs"));
-        assert!(!house.is_pure("xtask/src/main.rs"));
+    fn only_sources_of_the_lowest_layers_are_pure() {
+        let repository = Repository::with_crates(&[("a", "F0", &[]), ("b", "F2", &[])]);
+        assert!(repository.is_pure("crates/a/src/deep/er.rs"));
+        assert!(!repository.is_pure("crates/a/tests/t.rs"));
+        assert!(!repository.is_pure("crates/b/src/lib.rs"));
+        assert!(!repository.is_pure("xtask/src/main.rs"));
     }
 
     #[test]

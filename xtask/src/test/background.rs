@@ -13,40 +13,41 @@ use crate::test::report::Report;
 use crate::test::results::{self, Results};
 
 /// A program that ran beside something else.
-pub(super) struct Aside {
+pub(super) struct BackgroundStep {
     name: &'static str,
     log: PathBuf,
     /// What it said, when the file is not kept for it.
-    said: Option<String>,
-    took: Duration,
+    output: Option<String>,
+    elapsed: Duration,
     result: Result<()>,
     /// The second run of the tests that timed out in this one.
     retry: Option<Box<Self>>,
 }
 
-impl Aside {
-    /// Runs a program to its end; what it says goes into a file in `folder`.
-    pub(super) fn run(runner: &Runner, name: &'static str, folder: &Path, command: &mut Command) -> Self {
-        Self::run_while_heard(runner, name, folder, command, Duration::MAX)
+impl BackgroundStep {
+    /// Runs a program to its end; what it says goes into a file in `dir`.
+    pub(super) fn run(runner: &Runner, name: &'static str, dir: &Path, command: &mut Command) -> Self {
+        Self::run_with_idle_timeout(runner, name, dir, command, Duration::MAX)
     }
 
-    /// The same, but it is ended once it has said nothing for as long as `silence`.
-    pub(super) fn run_while_heard(
+    /// The same, but it is ended once it has said nothing for as long as `idle_timeout`.
+    pub(super) fn run_with_idle_timeout(
         runner: &Runner,
         name: &'static str,
-        folder: &Path,
+        dir: &Path,
         command: &mut Command,
-        silence: Duration,
+        idle_timeout: Duration,
     ) -> Self {
-        let (log, start) = (folder.join(format!("{name}.log")), Instant::now());
-        let left = || {
+        let (log, start) = (dir.join(format!("{name}.log")), Instant::now());
+        let remaining = || {
             let silent =
                 fs::metadata(&log).and_then(|log| log.modified()).ok().and_then(|at| at.elapsed().ok());
-            let left = silence.checked_sub(silent.unwrap_or_default());
-            left.with_context(|| format!("it said nothing for {} s, and was ended", silence.as_secs()))
+            let remaining = idle_timeout.checked_sub(silent.unwrap_or_default());
+            remaining
+                .with_context(|| format!("it said nothing for {} s, and was ended", idle_timeout.as_secs()))
         };
-        let result = into(&log, command).and_then(|()| runner.run_watched(command, left));
-        Self { name, log, said: None, took: start.elapsed(), result, retry: None }
+        let result = into(&log, command).and_then(|()| runner.run_watched(command, remaining));
+        Self { name, log, output: None, elapsed: start.elapsed(), result, retry: None }
     }
 
     /// Whether it ended well.
@@ -55,25 +56,25 @@ impl Aside {
     }
 
     /// What it said.
-    pub(super) fn said(&self) -> String {
+    pub(super) fn output(&self) -> String {
         // Without the file it has not begun, and the result says why.
         let read = || String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned();
-        self.said.clone().unwrap_or_else(read)
+        self.output.clone().unwrap_or_else(read)
     }
 
     /// The same, when another one is to have its file.
-    pub(super) fn remembered(mut self) -> Self {
-        self.said = Some(self.said());
+    pub(super) fn buffered(mut self) -> Self {
+        self.output = Some(self.output());
         self
     }
 
-    /// The same, with what `gist` finds in its words as the reason, should it have failed.
-    pub(super) fn explained(mut self, gist: impl FnOnce(&str) -> String) -> Self {
+    /// The same, with what `summarize` finds in its words as the reason, should it have failed.
+    pub(super) fn with_failure_summary(mut self, summarize: impl FnOnce(&str) -> String) -> Self {
         if self.result.is_ok() {
             return self;
         }
-        let gist = gist(&self.said());
-        self.result = self.result.map_err(|error| anyhow!("{error}{gist}"));
+        let summarize = summarize(&self.output());
+        self.result = self.result.map_err(|error| anyhow!("{error}{summarize}"));
         self
     }
 
@@ -92,7 +93,7 @@ impl Aside {
 
     /// Returns the outcomes of the tests that it ran.
     pub(super) fn results(&self) -> Results {
-        let mut results = Results::parse(&self.said());
+        let mut results = Results::parse(&self.output());
         let recovered = self.retry.as_ref().map_or(0, |retry| retry.results().passed);
         results.passed += recovered;
         results.failed -= recovered;
@@ -101,7 +102,7 @@ impl Aside {
 
     /// Prints its output.
     pub(super) fn print(&self) {
-        print!("{}", results::for_display(&self.said()));
+        print!("{}", results::for_display(&self.output()));
         if let Some(retry) = &self.retry {
             println!("-- retrying the tests that timed out");
             retry.print();
@@ -115,11 +116,11 @@ impl Aside {
     }
 
     /// Prints what it said, and notes what became of it.
-    pub(super) fn tell(self, report: &mut Report) {
+    pub(super) fn report_to(self, report: &mut Report) {
         println!("\n== {}", self.name);
         self.print();
         report.add_results(self.results());
-        report.note(self.name, self.took, self.result);
+        report.record(self.name, self.elapsed, self.result);
     }
 }
 
@@ -135,11 +136,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_that_falls_silent_is_ended() {
-        let (runner, folder) = (Runner::new().unwrap(), tempfile::tempdir().unwrap());
+    fn silent_command_is_killed() {
+        let (runner, dir) = (Runner::new().unwrap(), tempfile::tempdir().unwrap());
         let mut sleep = Command::new("sleep");
-        let aside =
-            Aside::run_while_heard(&runner, "a", folder.path(), sleep.arg("1000"), Duration::from_millis(10));
-        assert_eq!(aside.into_result().unwrap_err().to_string(), "it said nothing for 0 s, and was ended");
+        let step = BackgroundStep::run_with_idle_timeout(
+            &runner,
+            "a",
+            dir.path(),
+            sleep.arg("1000"),
+            Duration::from_millis(10),
+        );
+        assert_eq!(step.into_result().unwrap_err().to_string(), "it said nothing for 0 s, and was ended");
     }
 }

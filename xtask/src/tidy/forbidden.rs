@@ -19,13 +19,14 @@ const POLLING_HELPERS: &[&str] =
 /// Every such place in a file.
 pub(crate) fn check(source: &Source) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for (sequence, what) in UNFINISHED {
-        findings.extend(source.find(sequence).map(|token| Finding::new(&source.path, token.line, *what)));
+    for (sequence, message) in UNFINISHED {
+        findings.extend(source.find(sequence).map(|token| Finding::new(&source.path, token.line, *message)));
     }
     if source.is_test() && !POLLING_HELPERS.contains(&source.path.as_str()) {
-        let what = "a test that sleeps is slow and fails on a busy machine: wait for the event";
+        let message = "a test that sleeps is slow and fails on a busy machine: wait for the event";
         for sequence in SLEEPS {
-            findings.extend(source.find(sequence).map(|token| Finding::new(&source.path, token.line, what)));
+            findings
+                .extend(source.find(sequence).map(|token| Finding::new(&source.path, token.line, message)));
         }
     }
     findings
@@ -33,15 +34,15 @@ pub(crate) fn check(source: &Source) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{parse, shown};
+    use super::super::{formatted, parse};
     use super::*;
 
     #[test]
-    fn unfinished_code_is_found_and_talk_about_it_is_not() {
+    fn forbidden_macros_are_found_only_in_code() {
         let text = "// todo!()\nfn a() { todo!(); }\nfn b() { dbg!(1); f(\"todo!()\"); }\n\
                     #[test]\n#[ignore = \"slow\"]\nfn c() { unimplemented!() }\nfn todo() {}\n";
         assert_eq!(
-            shown(&check(&parse("src/a.rs", text))),
+            formatted(&check(&parse("src/a.rs", text))),
             [
                 "src/a.rs:2: todo! is not done: do it, or leave out what needs it",
                 "src/a.rs:6: unimplemented! is not done: do it, or leave out what needs it",

@@ -10,12 +10,12 @@ use std::process::Stdio;
 use anyhow::{Context, Result, bail};
 
 use crate::{cargo, root};
-pub(crate) use progress::Line;
-use progress::{Heard, Progress};
+pub(crate) use progress::StatusLine;
+use progress::{CargoOutput, Progress};
 
 /// Settings besides those of cargo's `dev` profile, which xtask was just built with: what both need is built once. What
 /// the tests want optimised because they run it for minutes, a first look does without.
-const QUICK: [&str; 8] = [
+const PROFILE_OVERRIDES: [&str; 8] = [
     "profile.dev.debug=false",
     "profile.dev.incremental=false",
     "profile.dev.package.bytes.opt-level=0",
@@ -27,7 +27,7 @@ const QUICK: [&str; 8] = [
 ];
 
 /// Where stead lies when it has been built.
-pub(crate) fn program() -> PathBuf {
+pub(crate) fn binary_path() -> PathBuf {
     root().join("target/debug/stead")
 }
 
@@ -36,10 +36,10 @@ pub(crate) fn program() -> PathBuf {
 /// # Errors
 ///
 /// When it does not compile; what the compiler said is printed.
-pub(crate) fn build(line: &Line) -> Result<()> {
+pub(crate) fn build(line: &StatusLine) -> Result<()> {
     let mut command = cargo();
     command.args(["build", "--locked", "--package", "stead"]);
-    command.args(QUICK.iter().flat_map(|setting| ["--config", setting]));
+    command.args(PROFILE_OVERRIDES.iter().flat_map(|setting| ["--config", setting]));
     // Its bar says how many crates are done; it is not made to be read by anyone else.
     command.env("CARGO_TERM_PROGRESS_WHEN", "always").env("CARGO_TERM_PROGRESS_WIDTH", "80");
     command.env("CARGO_TERM_COLOR", "never");
@@ -49,22 +49,22 @@ pub(crate) fn build(line: &Line) -> Result<()> {
         .stderr(Stdio::piped())
         .spawn()
         .context("cannot start cargo")?;
-    let mut said = child.stderr.take().context("cargo has no standard error")?;
-    let (mut progress, mut heard, mut bytes) = (Progress::start(), Heard::default(), [0; 4096]);
+    let mut stderr = child.stderr.take().context("cargo has no standard error")?;
+    let (mut progress, mut output, mut bytes) = (Progress::start(), CargoOutput::default(), [0; 4096]);
     loop {
-        let length = said.read(&mut bytes).context("cannot read what cargo says")?;
+        let length = stderr.read(&mut bytes).context("cannot read what cargo says")?;
         if length == 0 {
             break;
         }
-        if let Some(count) = heard.listen(&bytes[..length]) {
-            line.show(&progress.at(count));
+        if let Some(count) = output.feed(&bytes[..length]) {
+            line.show(&progress.status(count));
         }
     }
     let status = child.wait().context("cannot wait for cargo")?;
     line.clear();
     if !status.success() {
-        bail!("stead was not built: cargo failed ({status})\n{}", heard.words());
+        bail!("stead was not built: cargo failed ({status})\n{}", output.diagnostics());
     }
-    line.say(&format!("built stead for a first look in {}", progress::in_words(progress.elapsed())));
+    line.print(&format!("built stead for a first look in {}", progress::format_duration(progress.elapsed())));
     Ok(())
 }

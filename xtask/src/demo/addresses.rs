@@ -38,22 +38,22 @@ fn second_octet(cidr: &str) -> Option<u8> {
 }
 
 fn free_octet(routes: &str) -> Option<u8> {
-    let used: Vec<(u32, u32)> = routes.lines().filter_map(route).collect();
+    let used: Vec<(u32, u32)> = routes.lines().filter_map(parse_route).collect();
     SECOND_OCTETS.step_by(2).find(|octet| {
         let (pods, mask) = (u32::from(Ipv4Addr::new(10, *octet, 0, 0)), 0xfffe_0000);
-        !used.iter().any(|(to, route_mask)| (pods ^ to) & mask & route_mask == 0)
+        !used.iter().any(|(destination, route_mask)| (pods ^ destination) & mask & route_mask == 0)
     })
 }
 
 /// Destination and mask of a line of /proc/net/route, save the default route's: hexadecimal numbers in the
 /// machine's order of bytes.
-fn route(line: &str) -> Option<(u32, u32)> {
-    let mut words = line.split_whitespace();
-    let number = |word: Option<&str>| {
-        u32::from_str_radix(word?, 16).ok().map(|number| u32::from_be_bytes(number.to_ne_bytes()))
+fn parse_route(line: &str) -> Option<(u32, u32)> {
+    let mut fields = line.split_whitespace();
+    let number = |field: Option<&str>| {
+        u32::from_str_radix(field?, 16).ok().map(|number| u32::from_be_bytes(number.to_ne_bytes()))
     };
-    let (to, mask) = (number(words.nth(1))?, number(words.nth(5))?);
-    (mask != 0).then_some((to, mask))
+    let (destination, mask) = (number(fields.nth(1))?, number(fields.nth(5))?);
+    (mask != 0).then_some((destination, mask))
 }
 
 #[cfg(test)]
@@ -63,22 +63,26 @@ mod tests {
     const HEADER: &str = "Iface\tDestination\tGateway\tFlags\tRefCnt\tUse\tMetric\tMask\tMTU\tWindow\tIRTT\n";
     const DEFAULT: &str = "eth0\t00000000\t0100000A\t0003\t0\t0\t0\t00000000\t0\t0\t0\n";
 
-    fn with(to: [u8; 4], mask: [u8; 4]) -> String {
+    fn routes_with(destination: [u8; 4], mask: [u8; 4]) -> String {
         let hex = |address| format!("{:08X}", u32::from_ne_bytes(address));
-        format!("{HEADER}{DEFAULT}br\t{}\t00000000\t0001\t0\t0\t0\t{}\t0\t0\t0\n", hex(to), hex(mask))
+        format!(
+            "{HEADER}{DEFAULT}br\t{}\t00000000\t0001\t0\t0\t0\t{}\t0\t0\t0\n",
+            hex(destination),
+            hex(mask)
+        )
     }
 
     #[test]
-    fn the_usual_ranges_are_taken_when_no_route_leads_there() {
+    fn default_cidrs_are_used_without_conflicting_route() {
         assert_eq!(free_octet(&format!("{HEADER}{DEFAULT}")), Some(42));
-        assert_eq!(free_octet(&with([192, 168, 0, 0], [255, 255, 0, 0])), Some(42));
+        assert_eq!(free_octet(&routes_with([192, 168, 0, 0], [255, 255, 0, 0])), Some(42));
     }
 
     #[test]
-    fn ranges_that_overlap_a_route_are_passed_over() {
-        assert_eq!(free_octet(&with([10, 42, 0, 0], [255, 255, 0, 0])), Some(44));
-        assert_eq!(free_octet(&with([10, 43, 7, 0], [255, 255, 255, 0])), Some(44));
-        assert_eq!(free_octet(&with([10, 0, 0, 0], [255, 0, 0, 0])), None);
+    fn cidrs_that_overlap_a_route_are_skipped() {
+        assert_eq!(free_octet(&routes_with([10, 42, 0, 0], [255, 255, 0, 0])), Some(44));
+        assert_eq!(free_octet(&routes_with([10, 43, 7, 0], [255, 255, 255, 0])), Some(44));
+        assert_eq!(free_octet(&routes_with([10, 0, 0, 0], [255, 0, 0, 0])), None);
     }
 
     #[test]

@@ -1,0 +1,85 @@
+//! Crates depend on lower floors only; their tests may also use neighbours.
+
+use super::Finding;
+use super::purity::FORBIDDEN_CRATES;
+use super::repository::{Layer, Repository};
+
+const MAP: &str = "ARCHITECTURE.md";
+
+/// Arrows that go up or sideways, crates that the map lacks, and the other way round.
+pub(crate) fn check(repository: &Repository) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for member in &repository.crates {
+        let Some(layer) = repository.layers.get(&member.name) else {
+            findings.push(Finding::new(MAP, 0, format!("the map has no line for crate {}", member.name)));
+            continue;
+        };
+        for dependency in &member.dependencies {
+            let is_violation = if dependency.is_workspace_member() {
+                let dependency_layer = repository.layers.get(&dependency.name);
+                dependency_layer.is_some_and(|dependency_layer| {
+                    if dependency.is_dev() { dependency_layer > layer } else { dependency_layer >= layer }
+                })
+            } else {
+                let impure = FORBIDDEN_CRATES.contains(&dependency.name.as_str());
+                *layer <= Layer::F(1) && impure && !dependency.is_dev()
+            };
+            if is_violation {
+                let message = match dependency.is_workspace_member() {
+                    true => format!("depends on {}, which is not on a lower floor", dependency.name),
+                    false => format!("is pure and does not depend on {}", dependency.name),
+                };
+                findings.push(Finding::new(&member.name, 0, message));
+            }
+        }
+    }
+    for name in
+        repository.layers.keys().filter(|name| !repository.crates.iter().any(|member| member.name == **name))
+    {
+        findings.push(Finding::new(MAP, 0, format!("the map has a line for {name}, which is no crate")));
+    }
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::formatted;
+    use super::*;
+
+    #[test]
+    fn dependencies_point_to_lower_layers() {
+        let repository = Repository::with_crates(&[
+            ("words", "F0", &[]),
+            ("planner", "F1", &["words", "their serde"]),
+            ("node", "F3", &["planner", "dev dns"]),
+            ("dns", "F3", &["node", "their tokio"]),
+            ("xtask", "T", &[]),
+        ]);
+        assert_eq!(formatted(&check(&repository)), ["dns: depends on node, which is not on a lower floor"]);
+    }
+
+    #[test]
+    fn tests_may_use_neighbours_but_nothing_above() {
+        let repository = Repository::with_crates(&[("a", "F1", &["dev b"]), ("b", "F2", &[])]);
+        assert_eq!(formatted(&check(&repository)), ["a: depends on b, which is not on a lower floor"]);
+    }
+
+    #[test]
+    fn pure_crates_do_not_depend_on_runtimes_save_in_tests() {
+        let repository = Repository::with_crates(&[("a", "F1", &["their tokio", "dev their tempfile"])]);
+        assert_eq!(formatted(&check(&repository)), ["a: is pure and does not depend on tokio"]);
+    }
+
+    #[test]
+    fn the_map_and_the_workspace_agree() {
+        let mut repository = Repository::with_crates(&[("a", "none", &[])]);
+        repository.layers.insert("b".to_owned(), Layer::T);
+        assert_eq!(
+            formatted(&check(&repository)),
+            [
+                "ARCHITECTURE.md: the map has no line for crate a",
+                "ARCHITECTURE.md: the map has a line for b, which is no crate",
+            ]
+        );
+    }
+}
