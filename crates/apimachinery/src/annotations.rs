@@ -1,29 +1,27 @@
-//! Annotations with a meaning: those by which users ask of stead what stock fields cannot say, and kubectl's own.
+//! Well-known annotations: stead's extensions to the standard API, and kubectl's.
 
-/// What all of them begin with.
+/// The prefix of stead's annotations.
 pub const PREFIX: &str = "stead.dev/";
 
-/// On a StatefulSet: ordinals that it must not use, for instance `1,4-6` ([`crate::ordinals`]). The count of
-/// replicas stays what it is.
+/// On a StatefulSet: ordinals to skip, for example `1,4-6` ([`crate::ordinals`]). The replica count is unchanged.
 pub const RESERVE_ORDINALS: &str = "stead.dev/reserve-ordinals";
 
-/// On a StatefulSet: `true` while no pod is to be replaced because of its revision.
+/// On a StatefulSet: `true` pauses the rollout, so no pod is replaced because of its revision.
 pub const PAUSED: &str = "stead.dev/paused";
 
-/// On a StatefulSet: what becomes of a replica whose machine is lost, and with it its volumes. Without it, the replica
-/// waits for them.
+/// On a StatefulSet: the policy for a replica whose node and volumes are lost. By default the replica waits for them to
+/// return.
 pub const WHEN_NODE_LOST: &str = "stead.dev/when-node-lost";
 
-/// The value of [`WHEN_NODE_LOST`] by which the replica begins anew on another machine, with empty volumes: for sets
-/// whose members copy their data from each other.
+/// The [`WHEN_NODE_LOST`] value that recreates the replica on another node with empty volumes. Intended for
+/// StatefulSets whose members replicate their data.
 pub const REBUILD: &str = "rebuild";
 
-/// All that users can ask of a StatefulSet.
+/// All annotations that users can set on a StatefulSet.
 pub const STATEFUL_SET_ANNOTATIONS: [&str; 3] = [RESERVE_ORDINALS, PAUSED, WHEN_NODE_LOST];
 
-/// The manifest that client-side apply has applied last (`k8s.io/api/core/v1.LastAppliedConfigAnnotation`).
+/// The manifest most recently applied by client-side apply (`k8s.io/api/core/v1.LastAppliedConfigAnnotation`).
 pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// The most that all annotations of an object may hold together, keys and values (upstream:
-/// `TotalAnnotationSizeLimitB`).
+/// The maximum total size of an object's annotation keys and values (upstream: `TotalAnnotationSizeLimitB`).
 pub const MAX_BYTES: usize = 256 << 10;

@@ -1,4 +1,4 @@
-//! Spans of time as Go writes them: `30s`, `1m30s`, `1.5h`, `0`, `-1s` (`time.ParseDuration`).
+//! Durations in Go's format: `30s`, `1m30s`, `1.5h`, `0`, `-1s` (`time.ParseDuration`).
 
 use jiff::SignedDuration;
 
@@ -14,7 +14,7 @@ const UNITS: [(&str, i64); 8] = [
     ("h", 3_600_000_000_000),
 ];
 
-/// Reads a span of time; `None` when the text is none, or one longer than Go's.
+/// Parses a duration. Returns `None` if it is malformed or exceeds Go's range.
 pub fn parse(text: &str) -> Option<SignedDuration> {
     let (sign, mut rest) = match text.as_bytes().first()? {
         b'-' => (-1, &text[1..]),

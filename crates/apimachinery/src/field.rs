@@ -1,11 +1,10 @@
-//! Where in an object something is wrong, and how, in upstream's words
-//! (`k8s.io/apimachinery/pkg/util/validation/field`).
+//! Field paths and validation errors, with upstream's messages (`k8s.io/apimachinery/pkg/util/validation/field`).
 
 use std::fmt;
 
 use serde_json::Value;
 
-/// The path of a field as people write it: `spec.containers[0].ports[1].name`, `data[a/b]`.
+/// A field path, such as `spec.containers[0].ports[1].name` or `data[a/b]`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Path(String);
 
@@ -15,22 +14,22 @@ impl Path {
         Self(root.to_owned())
     }
 
-    /// The path before the first field: its children are top-level fields.
+    /// Returns the empty path, whose children are top-level fields.
     pub fn root() -> Self {
         Self(String::new())
     }
 
-    /// The field `name` inside this one.
+    /// Returns the path of the child field `name`.
     pub fn child(&self, name: &str) -> Self {
         if self.0.is_empty() { Self::new(name) } else { Self([&self.0, ".", name].concat()) }
     }
 
-    /// Item `index` of this list.
+    /// Returns the path of the list item at `index`.
     pub fn index(&self, index: usize) -> Self {
         Self(format!("{}[{index}]", self.0))
     }
 
-    /// The entry `key` of this map.
+    /// Returns the path of the map entry `key`.
     pub fn key(&self, key: &str) -> Self {
         Self([&self.0, "[", key, "]"].concat())
     }
@@ -47,7 +46,7 @@ impl fmt::Display for Path {
     }
 }
 
-/// What is wrong with a field; the names that `Status.details.causes[].reason` carries.
+/// The type of a field error, reported in `Status.details.causes[].reason`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorType {
     /// The field must be set.
@@ -60,18 +59,18 @@ pub enum ErrorType {
     NotSupported,
     /// The field may not be set, or not be changed.
     Forbidden,
-    /// The value stands elsewhere already.
+    /// The value is a duplicate.
     Duplicate,
     /// The value is longer than allowed.
     TooLong,
     /// The list or map has more entries than allowed.
     TooMany,
-    /// What the value names does not exist.
+    /// The value refers to something that does not exist.
     NotFound,
 }
 
 impl ErrorType {
-    /// The reason as `Status` causes carry it, for instance `FieldValueRequired`.
+    /// Returns the reason used in `Status` causes, such as `FieldValueRequired`.
     pub fn reason(self) -> &'static str {
         match self {
             Self::Required => "FieldValueRequired",
@@ -104,36 +103,36 @@ impl ErrorType {
     }
 }
 
-/// One thing wrong with one field. Its text is upstream's: `spec.replicas: Invalid value: -1: must be …`.
+/// A validation error for one field, formatted like upstream's: `spec.replicas: Invalid value: -1: must be …`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FieldError {
-    /// What kind of fault it is.
+    /// The type of error.
     pub error_type: ErrorType,
     /// The field's path.
     pub field: Path,
-    /// The value found there; not shown for faults that are not about a value.
+    /// The offending value; omitted from messages that are not about a value.
     pub bad_value: Value,
-    /// What is wrong and what would be right; may be empty.
+    /// An explanation of the error; may be empty.
     pub detail: String,
 }
 
 impl FieldError {
-    /// The field must be set.
+    /// Creates an error for a missing required field.
     pub fn required(field: &Path, detail: impl Into<String>) -> Self {
         Self::new(ErrorType::Required, field, Value::Null, detail)
     }
 
-    /// The value breaks a rule.
+    /// Creates an error for an invalid value.
     pub fn invalid(field: &Path, value: impl Into<Value>, detail: impl Into<String>) -> Self {
         Self::new(ErrorType::Invalid, field, value.into(), detail)
     }
 
-    /// The value is of the wrong JSON type.
+    /// Creates an error for a value of the wrong JSON type.
     pub fn type_invalid(field: &Path, value: impl Into<Value>, detail: impl Into<String>) -> Self {
         Self::new(ErrorType::TypeInvalid, field, value.into(), detail)
     }
 
-    /// The value is none of `supported`.
+    /// Creates an error for a value that is not in `supported`.
     pub fn not_supported(field: &Path, value: impl Into<Value>, supported: &[&str]) -> Self {
         let list: Vec<String> = supported.iter().map(|s| format!("{s:?}")).collect();
         Self::new(
@@ -144,28 +143,28 @@ impl FieldError {
         )
     }
 
-    /// The field may not be set, or not be changed.
+    /// Creates an error for a field that may not be set or changed.
     pub fn forbidden(field: &Path, detail: impl Into<String>) -> Self {
         Self::new(ErrorType::Forbidden, field, Value::Null, detail)
     }
 
-    /// The value stands elsewhere already.
+    /// Creates an error for a duplicate value.
     pub fn duplicate(field: &Path, value: impl Into<Value>) -> Self {
         Self::new(ErrorType::Duplicate, field, value.into(), "")
     }
 
-    /// The value has more than `max` bytes.
+    /// Creates an error for a value longer than `max` bytes.
     pub fn too_long(field: &Path, max: usize) -> Self {
         Self::new(ErrorType::TooLong, field, Value::Null, format!("may not be more than {max} bytes"))
     }
 
-    /// The list has `count` items, and may have `max`.
+    /// Creates an error for a list whose `count` items exceed `max`.
     pub fn too_many(field: &Path, count: usize, max: usize) -> Self {
         let detail = format!("{count}: must have at most {max} items");
         Self::new(ErrorType::TooMany, field, Value::Null, detail)
     }
 
-    /// What the value names does not exist.
+    /// Creates an error for a reference to something that does not exist.
     pub fn not_found(field: &Path, value: impl Into<Value>) -> Self {
         Self::new(ErrorType::NotFound, field, value.into(), "")
     }
@@ -174,7 +173,7 @@ impl FieldError {
         Self { error_type, field: field.clone(), bad_value, detail: detail.into() }
     }
 
-    /// The text without the field's path, as `Status` causes carry it.
+    /// Returns the message without the field path, as used in `Status` causes.
     pub fn body(&self) -> String {
         let mut text = self.error_type.description().to_owned();
         if self.error_type.shows_value() {

@@ -3,13 +3,13 @@
 
 use std::fmt;
 
-/// What a list or a watch asks of fields; all terms must hold. Which fields can be asked for is the kind's say.
+/// A field selector for a list or watch; all terms must match. Each kind defines which fields are selectable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selector {
     terms: Vec<Term>,
 }
 
-/// One comparison of a field with a text.
+/// A comparison of a field with a string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Term {
     /// The field's path, for instance `metadata.name`.
@@ -20,18 +20,18 @@ pub struct Term {
     pub equal: bool,
 }
 
-/// Why a text is no field selector.
+/// A field selector parse error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// A term has no operator.
     #[error("invalid selector: '{selector}'; can't understand '{term}'")]
     NoOperator {
-        /// The whole text.
+        /// The full selector.
         selector: String,
-        /// The term at fault.
+        /// The invalid term.
         term: String,
     },
-    /// A backslash that escapes nothing that can be escaped.
+    /// An invalid escape sequence.
     #[error("invalid field selector: invalid escape sequence: {sequence}")]
     Escape {
         /// The backslash and what follows it.
@@ -40,16 +40,17 @@ pub enum Error {
     /// A `,` or `=` in a value must be written with a backslash before it.
     #[error("invalid field selector: unescaped character in value: {character}")]
     Unescaped {
-        /// The character at fault.
+        /// The unescaped character.
         character: char,
     },
 }
 
 impl Selector {
-    /// Reads the query form. In values a backslash escapes `,`, `=` and itself.
+    /// Parses a selector string. In values, a backslash escapes `,`, `=` and itself.
     ///
     /// # Errors
-    /// When a term has no operator or a value is escaped wrongly.
+    ///
+    /// Fails if a term has no operator or a value is escaped incorrectly.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let mut terms = Vec::new();
         for term in split_terms(text) {
@@ -64,12 +65,12 @@ impl Selector {
         Ok(Self { terms })
     }
 
-    /// Whether nothing is asked.
+    /// Returns whether the selector has no terms.
     pub fn is_empty(&self) -> bool {
         self.terms.is_empty()
     }
 
-    /// The fields that must have a certain value, with that value.
+    /// Returns the field and value of each equality term.
     pub fn exact_matches(&self) -> Vec<(String, String)> {
         let equal = self.terms.iter().filter(|term| term.equal);
         equal.map(|term| (term.field.clone(), term.value.clone())).collect()
@@ -80,17 +81,17 @@ impl Selector {
         &self.terms
     }
 
-    /// The fields that are asked for, to give them other names.
+    /// Returns the field names mutably, so that they can be converted.
     pub fn fields_mut(&mut self) -> impl Iterator<Item = &mut String> {
         self.terms.iter_mut().map(|term| &mut term.field)
     }
 
-    /// The text that `field` must equal, when the selector says so: `metadata.name=x` makes a list a get.
+    /// Returns the value that `field` must equal, if any. For example, `metadata.name=x` turns a list into a get.
     pub fn required_value(&self, field: &str) -> Option<&str> {
         self.terms.iter().find(|t| t.equal && t.field == field).map(|t| t.value.as_str())
     }
 
-    /// Whether an object matches; `value_of` tells the object's fields, absent ones as empty.
+    /// Returns whether an object matches. `value_of` returns a field's value, or an empty string if it is absent.
     pub fn matches<'a>(&self, value_of: impl Fn(&str) -> &'a str) -> bool {
         self.terms.iter().all(|t| (value_of(&t.field) == t.value) == t.equal)
     }

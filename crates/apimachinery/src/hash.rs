@@ -1,21 +1,21 @@
-//! FNV-1a (draft-eastlake-fnv): the same on every machine and in every release, which a standard library's hasher is
-//! not. For names that follow from something, never where somebody could gain by two that are alike.
+//! FNV-1a (draft-eastlake-fnv). Unlike the standard library's hasher, it is stable across hosts and releases. Use it to
+//! derive names, never where an attacker could benefit from a collision.
 
-/// What the hash of nothing is with 64 bits: where [`extend_fnv1a_64`] begins.
+/// The 64-bit offset basis: the hash of empty input and the initial value for [`extend_fnv1a_64`].
 pub const FNV1A_64_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 
-/// The hash with 32 bits.
+/// Returns the 32-bit hash.
 pub fn fnv1a_32(bytes: impl IntoIterator<Item = u8>) -> u32 {
     let mix = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
     bytes.into_iter().fold(0x811c_9dc5, mix)
 }
 
-/// The hash with 64 bits.
+/// Returns the 64-bit hash.
 pub fn fnv1a_64(bytes: impl IntoIterator<Item = u8>) -> u64 {
     extend_fnv1a_64(FNV1A_64_OFFSET_BASIS, bytes)
 }
 
-/// The hash of what `hash` is of, with more bytes behind it.
+/// Continues `hash` with more bytes.
 pub fn extend_fnv1a_64(hash: u64, bytes: impl IntoIterator<Item = u8>) -> u64 {
     let mix = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     bytes.into_iter().fold(hash, mix)

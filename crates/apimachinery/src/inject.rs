@@ -1,5 +1,4 @@
-//! What programs are handed from outside instead of taking it: the time of day, and chance. A test or a simulator
-//! hands in its own, and then nothing differs from one run to the next.
+//! Injectable sources of time and randomness. Tests and the simulator supply their own to make runs deterministic.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,17 +6,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use jiff::Timestamp;
 
-/// Says what time it is. Cheap to clone.
+/// A source of wall-clock time. Cheap to clone.
 #[derive(Clone)]
 pub struct Clock(Arc<dyn Fn() -> Timestamp + Send + Sync>);
 
 impl Clock {
-    /// A clock that asks `now`.
+    /// Creates a clock that calls `now`.
     pub fn new(now: impl Fn() -> Timestamp + Send + Sync + 'static) -> Self {
         Self(Arc::new(now))
     }
 
-    /// The time of day.
+    /// Returns the current time.
     pub fn now(&self) -> Timestamp {
         (self.0)()
     }
@@ -29,18 +28,18 @@ impl fmt::Debug for Clock {
     }
 }
 
-/// Draws numbers. Cheap to clone: all clones draw from one source.
+/// A random number generator. Cheap to clone; clones share their state.
 #[derive(Clone)]
 pub struct Random(Arc<dyn Fn() -> u64 + Send + Sync>);
 
 impl Random {
-    /// A source that draws with `next`, which must give every number equally often.
+    /// Creates a generator backed by `next`, which must be uniformly distributed.
     pub fn new(next: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
         Self(Arc::new(next))
     }
 
-    /// A source whose numbers follow from `seed` alone (SplitMix64: Steele, Lea and Flood, "Fast splittable
-    /// pseudorandom number generators", 2014). For tests: who knows one of them knows all that follow.
+    /// Creates a deterministic generator from `seed` (SplitMix64: Steele, Lea and Flood, "Fast splittable pseudorandom
+    /// number generators", 2014). For tests only: one output predicts all later ones.
     pub fn seeded(seed: u64) -> Self {
         const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
         let state = AtomicU64::new(seed);
@@ -52,19 +51,19 @@ impl Random {
         })
     }
 
-    /// The next number.
+    /// Returns the next random number.
     pub fn next(&self) -> u64 {
         (self.0)()
     }
 
-    /// A number below `bound`, or 0 when the bound is 0.
+    /// Returns a random number below `bound`, or 0 if `bound` is 0.
     pub fn below(&self, bound: u64) -> u64 {
-        // The high half of the product: even enough for every bound that is far below 2^64 (Lemire, 2019).
+        // Take the high half of the product. The bias is negligible for bounds far below 2^64 (Lemire, 2019).
         let product = u128::from(self.next()) * u128::from(bound);
         u64::try_from(product >> 64).unwrap_or(0)
     }
 
-    /// Sixteen bytes, for a uid.
+    /// Returns 16 random bytes for a UID.
     pub fn bytes(&self) -> [u8; 16] {
         let mut bytes = [0; 16];
         bytes[..8].copy_from_slice(&self.next().to_le_bytes());

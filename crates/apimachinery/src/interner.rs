@@ -1,12 +1,11 @@
-//! Words that name kinds. The kinds that are built in have theirs in the program; those of definitions come while it
-//! runs, and are kept as these are, so that a name is a pointer everywhere.
+//! Interning of kind names. Built-in kinds have static names; names from CRDs are interned at runtime, so that every
+//! name is a `&'static str`.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
-/// The word, for as long as the program runs. It is kept once, however often it comes: a definition that comes and
-/// goes leaves its names behind, some hundred bytes, and nothing when it comes again. For names alone: what can be as
-/// long as somebody likes is no word.
+/// Interns a name for the lifetime of the process. A deleted CRD leaks its names, a few hundred bytes, but recreating
+/// it leaks nothing more. Use this only for names, never for strings of unbounded length.
 pub fn intern(name: &str) -> &'static str {
     static INTERNED: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
     let mut interned = INTERNED.lock().unwrap_or_else(PoisonError::into_inner);

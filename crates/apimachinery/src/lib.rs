@@ -1,12 +1,10 @@
-//! The Kubernetes API's vocabulary: what every other crate means by metadata, a selector, a quantity,
-//! a patch or a refusal.
+//! Shared building blocks of the Kubernetes API: metadata, selectors, quantities, patches and `Status` errors.
 //!
-//! It is not a client, not a server and holds nothing about one kind of object. **Its one rule: no IO, no
-//! clock, no randomness**; time and random suffixes are arguments, so that everything here can be tested
-//! as data.
+//! This crate contains no client, no server and no kind-specific logic. **Its one rule: no IO, no clock, no
+//! randomness**; time and random suffixes are arguments, so that everything here can be tested as data.
 //!
-//! Objects travel as [`serde_json::Value`]: the API is generic over kinds, and [`meta::ObjectExt`] reads
-//! what all of them share. Code that acts on one kind turns the value into `k8s-openapi`'s type.
+//! Objects are passed as [`serde_json::Value`]: the API is generic over kinds, and [`meta::ObjectExt`] reads the fields
+//! they all share. Kind-specific code converts the value to the `k8s-openapi` type.
 //!
 //! ```
 //! use apimachinery::{labels::Selector, meta::ObjectExt, patch::strategic, schema::Schema};

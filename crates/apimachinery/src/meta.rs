@@ -1,12 +1,12 @@
-//! What all objects share: `metadata`, read from and written to JSON values.
+//! Accessors for the `metadata` of JSON objects.
 
 use serde_json::{Map, Value};
 
-/// Reads and writes the metadata of an object that travels as JSON. Absent fields read as empty.
+/// Reads and writes the metadata of a JSON object. Absent fields read as empty.
 pub trait ObjectExt {
     /// A string inside `metadata`; empty when absent.
     fn meta_str(&self, field: &str) -> &str;
-    /// `metadata` to write to, made when absent.
+    /// Returns `metadata` mutably, creating it if absent.
     fn meta_mut(&mut self) -> &mut Map<String, Value>;
     /// A map of strings inside `metadata` (`labels`, `annotations`) by key.
     fn meta_map(&self, field: &str) -> Option<&Map<String, Value>>;

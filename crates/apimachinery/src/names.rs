@@ -1,5 +1,5 @@
-//! Which names are allowed where, in upstream's words
-//! (`k8s.io/apimachinery/pkg/util/validation`, `pkg/api/validation/path`, `k8s.io/apiserver/pkg/storage/names`).
+//! Name validation, with upstream's messages (`k8s.io/apimachinery/pkg/util/validation`, `pkg/api/validation/path`,
+//! `k8s.io/apiserver/pkg/storage/names`).
 
 /// The longest DNS label, in bytes (RFC 1123).
 pub const DNS1123_LABEL_MAX_LENGTH: usize = 63;
@@ -10,7 +10,7 @@ pub const LABEL_VALUE_MAX_LENGTH: usize = 63;
 /// The longest name of a port, in bytes (RFC 6335).
 pub const PORT_NAME_MAX_LENGTH: usize = 15;
 
-/// The longest name that a generated suffix still fits behind, in bytes.
+/// The maximum length of a generated name including its suffix, in bytes.
 const MAX_GENERATED_NAME_LENGTH: usize = 63;
 
 const QUALIFIED_NAME: RegexRule = RegexRule {
@@ -55,7 +55,7 @@ const CONFIG_MAP_KEY: RegexRule = RegexRule {
     examples: &["key.name", "KEY_NAME", "key-name"],
 };
 
-/// A rule that upstream states as a regular expression: what it says when a name breaks it.
+/// The parts of the error message for a rule that upstream defines as a regular expression.
 struct RegexRule {
     description: &'static str,
     regex: &'static str,
@@ -74,12 +74,12 @@ impl RegexRule {
     }
 }
 
-/// A label of a DNS name: the names of namespaces, containers, volumes and services' pods.
+/// Validates a DNS label, as used for namespaces, containers, volumes and the pods of a Service.
 pub fn dns1123_label(value: &str) -> Result<(), String> {
     let mut violations = Violations::default();
     violations.check_length(value, DNS1123_LABEL_MAX_LENGTH, "characters");
     if !is_dns1123_label(value) {
-        // What is a subdomain but not a label has dots.
+        // A valid subdomain that is not a valid label must contain dots.
         violations.add(if is_dns1123_subdomain(value) {
             "must not contain dots".to_owned()
         } else {
@@ -89,7 +89,7 @@ pub fn dns1123_label(value: &str) -> Result<(), String> {
     violations.into_result()
 }
 
-/// A DNS name of one or more labels: the names of most objects.
+/// Validates a DNS subdomain, as used for most object names.
 pub fn dns1123_subdomain(value: &str) -> Result<(), String> {
     let mut violations = Violations::default();
     violations.check_length(value, DNS1123_SUBDOMAIN_MAX_LENGTH, "characters");
@@ -99,7 +99,7 @@ pub fn dns1123_subdomain(value: &str) -> Result<(), String> {
     violations.into_result()
 }
 
-/// A DNS label that begins with a letter (RFC 1035): the names of services.
+/// Validates a DNS label that starts with a letter (RFC 1035), as used for Service names.
 pub fn dns1035_label(value: &str) -> Result<(), String> {
     let mut violations = Violations::default();
     violations.check_length(value, DNS1123_LABEL_MAX_LENGTH, "characters");
@@ -109,7 +109,8 @@ pub fn dns1035_label(value: &str) -> Result<(), String> {
     violations.into_result()
 }
 
-/// A name with an optional DNS subdomain and `/` in front: keys of labels, annotations, finalizers, resources.
+/// Validates a name with an optional DNS subdomain prefix and `/`, as used for label and annotation keys, finalizers
+/// and resources.
 pub fn qualified_name(value: &str) -> Result<(), String> {
     let mut violations = Violations::default();
     let mut parts = value.split('/');
@@ -141,7 +142,7 @@ pub fn qualified_name(value: &str) -> Result<(), String> {
     violations.into_result()
 }
 
-/// The value of a label; empty is fine.
+/// Validates a label value, which may be empty.
 pub fn label_value(value: &str) -> Result<(), String> {
     let mut violations = Violations::default();
     violations.check_length(value, LABEL_VALUE_MAX_LENGTH, "bytes");
@@ -151,7 +152,7 @@ pub fn label_value(value: &str) -> Result<(), String> {
     violations.into_result()
 }
 
-/// The name of a container's or a service's port (IANA service names, RFC 6335).
+/// Validates a container or Service port name (IANA service names, RFC 6335).
 pub fn port_name(value: &str) -> Result<(), String> {
     let mut violations = Violations::default();
     violations.check_length(value, PORT_NAME_MAX_LENGTH, "characters");
@@ -170,7 +171,7 @@ pub fn port_name(value: &str) -> Result<(), String> {
     violations.into_result()
 }
 
-/// A port's number: 1 to 65535.
+/// Validates a port number: 1 to 65535.
 pub fn port_number(value: i64) -> Result<(), String> {
     if (1..=65535).contains(&value) {
         Ok(())
@@ -179,8 +180,8 @@ pub fn port_number(value: i64) -> Result<(), String> {
     }
 }
 
-/// The name of an environment variable: any printable ASCII but `=`
-/// (upstream's `IsRelaxedEnvVarName`, the rule since 1.34).
+/// Validates an environment variable name: any printable ASCII except `=` (upstream's `IsRelaxedEnvVarName`, the rule
+/// since 1.34).
 pub fn env_var_name(value: &str) -> Result<(), String> {
     if value.is_empty() {
         return Err("environment variable name must be non-empty".to_owned());
@@ -192,8 +193,8 @@ pub fn env_var_name(value: &str) -> Result<(), String> {
         .to_owned())
 }
 
-/// The name of an environment variable as most programs expect it
-/// (upstream's `IsEnvVarName`): keys that `envFrom` turns into variables, `envFrom[].prefix`.
+/// Validates a conventional environment variable name (upstream's `IsEnvVarName`), for `envFrom` keys and
+/// `envFrom[].prefix`.
 pub fn strict_env_var_name(value: &str) -> Result<(), String> {
     let mut violations = Violations::default();
     let has_valid_start = value.starts_with(|c: char| !c.is_ascii_digit());
@@ -204,7 +205,7 @@ pub fn strict_env_var_name(value: &str) -> Result<(), String> {
     violations.into_result()
 }
 
-/// A key of a ConfigMap or a Secret, which becomes the name of a file.
+/// Validates a ConfigMap or Secret key, which becomes a file name.
 pub fn config_map_key(value: &str) -> Result<(), String> {
     let mut violations = Violations::default();
     violations.check_length(value, DNS1123_SUBDOMAIN_MAX_LENGTH, "characters");
@@ -215,7 +216,7 @@ pub fn config_map_key(value: &str) -> Result<(), String> {
     violations.into_result()
 }
 
-/// A name that can stand as one segment of a URL's path: the loosest rule that any object's name obeys.
+/// Validates a name for use as a URL path segment, the minimum rule for every object name.
 pub fn path_segment_name(value: &str) -> Result<(), String> {
     let mut violations = Violations::default();
     if value == "." || value == ".." {
@@ -229,8 +230,8 @@ pub fn path_segment_name(value: &str) -> Result<(), String> {
     violations.into_result()
 }
 
-/// The name that `metadata.generateName` and five random characters make. A long `base` is cut so that the
-/// result stays a DNS label (`k8s.io/apiserver/pkg/storage/names.SimpleNameGenerator`).
+/// Joins `metadata.generateName` and a five-character random suffix. A long `base` is truncated so that the result fits
+/// a DNS label (`k8s.io/apiserver/pkg/storage/names.SimpleNameGenerator`).
 pub fn generate_name(base: &str, suffix: &str) -> String {
     let max_base_len = MAX_GENERATED_NAME_LENGTH.saturating_sub(suffix.len());
     let mut end = base.len().min(max_base_len);
@@ -244,7 +245,7 @@ pub fn generate_name(base: &str, suffix: &str) -> String {
 /// words arise (`k8s.io/apimachinery/pkg/util/rand`).
 pub const SUFFIX_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 
-/// Everything that is wrong with one name, in upstream's order.
+/// The validation errors for one name, in upstream's order.
 #[derive(Default)]
 struct Violations(Vec<String>);
 
@@ -259,7 +260,7 @@ impl Violations {
         }
     }
 
-    /// Names that become files may not lead out of their directory.
+    /// Rejects file names that could escape their directory.
     fn check_path_traversal(&mut self, value: &str) {
         if value == "." || value == ".." {
             self.add(format!("must not be '{value}'"));

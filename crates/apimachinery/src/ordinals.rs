@@ -1,14 +1,14 @@
-//! Which ordinals a StatefulSet may use: those from its start on that nobody has reserved.
+//! The ordinals available to a StatefulSet: all unreserved ones from its start ordinal upward.
 //!
-//! A reservation is written `1,4-6`. Ranges stay ranges: `0-2147483647` costs as little as `0`.
+//! A reservation is written `1,4-6`. Ranges are never expanded, so `0-2147483647` is as cheap as `0`.
 
 use std::fmt;
 use std::ops::Range;
 
-/// The highest ordinal there is: upstream counts replicas in 32 bits.
+/// The maximum ordinal: upstream counts replicas in 32 bits.
 pub const MAX: i64 = i32::MAX as i64;
 
-/// Ordinals that a set must not use.
+/// Ordinals that a StatefulSet must not use.
 ///
 /// ```
 /// use apimachinery::ordinals::Reserved;
@@ -20,11 +20,11 @@ pub const MAX: i64 = i32::MAX as i64;
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReservedOrdinals {
-    /// First and last of each range: ascending, and never two that touch.
+    /// Inclusive ranges in ascending order, never overlapping or adjacent.
     ranges: Vec<(i64, i64)>,
 }
 
-/// What is wrong with a reservation.
+/// An error in parsing reserved ordinals.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParseError {
     /// Neither an ordinal nor a range.
@@ -36,10 +36,11 @@ pub enum ParseError {
 }
 
 impl ReservedOrdinals {
-    /// Reads `1,4-6`. Blanks around numbers do no harm, and an empty text reserves nothing.
+    /// Parses a list such as `1,4-6`. Whitespace around numbers is ignored; an empty string reserves nothing.
     ///
     /// # Errors
-    /// When a part is neither an ordinal (0 to 2147483647) nor a range of them, or a range runs backwards.
+    ///
+    /// Fails if a part is neither an ordinal (0 to 2147483647) nor a range, or if a range is reversed.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
         let mut ranges = Vec::new();
         for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
@@ -78,7 +79,7 @@ impl ReservedOrdinals {
         self.gaps(start).into_iter().flatten()
     }
 
-    /// The free ordinal from `start` on before which there are `rank` others.
+    /// Returns the free ordinal at zero-based position `rank`, counting from `start`.
     pub fn nth_free(&self, start: i64, mut rank: i64) -> Option<i64> {
         self.gaps(start).into_iter().find_map(|gap| {
             let length = (gap.end - gap.start).max(0);
@@ -90,7 +91,7 @@ impl ReservedOrdinals {
         })
     }
 
-    /// What lies between the ranges, from `start` on; some gaps are empty.
+    /// Returns the unreserved ranges from `start` upward. Some may be empty.
     fn gaps(&self, start: i64) -> Vec<Range<i64>> {
         let mut gaps = Vec::new();
         let mut next = start.max(0);
@@ -102,14 +103,15 @@ impl ReservedOrdinals {
         gaps
     }
 
-    /// How many free ordinals from `start` on come before this one; `None` when it is not one of them.
+    /// Returns the zero-based position of `ordinal` among the free ordinals from `start`, or `None` if it is not one of
+    /// them.
     pub fn rank(&self, start: i64, ordinal: i64) -> Option<i64> {
         let start = start.max(0);
         let is_free = (start..=MAX).contains(&ordinal) && !self.contains(ordinal);
         is_free.then(|| self.free_between(start, ordinal))
     }
 
-    /// How many ordinals are free from `start` on.
+    /// Returns the number of free ordinals from `start` upward.
     pub fn free_count(&self, start: i64) -> i64 {
         self.free_between(start.max(0), MAX + 1)
     }
@@ -123,7 +125,7 @@ impl ReservedOrdinals {
     }
 }
 
-/// `1,4-6`, in order and without what is said twice.
+/// Formats as `1,4-6`, sorted and without duplicates.
 impl fmt::Display for ReservedOrdinals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, (first, last)) in self.ranges.iter().enumerate() {
@@ -137,7 +139,7 @@ impl fmt::Display for ReservedOrdinals {
     }
 }
 
-/// An ordinal in digits alone.
+/// Parses an ordinal, which must consist only of digits.
 fn parse_ordinal(text: &str) -> Option<i64> {
     let text = text.trim();
     let all_digits = text.bytes().all(|byte| byte.is_ascii_digit());

@@ -1,19 +1,18 @@
-//! Amounts of resources: `1500m`, `10Gi`, `1e3` (`k8s.io/apimachinery/pkg/api/resource`).
+//! Resource quantities: `1500m`, `10Gi`, `1e3` (`k8s.io/apimachinery/pkg/api/resource`).
 
 use std::cmp::Ordering;
 use std::fmt;
 
 use serde_json::Value;
 
-/// An amount, exact to the billionth, and the family of suffixes that it prints with.
-/// Two quantities are equal when their amounts are.
+/// A resource quantity with nano precision and a display format. Equality ignores the format.
 #[derive(Clone, Copy, Debug)]
 pub struct Quantity {
     nanos: i128,
     format: Format,
 }
 
-/// A family of suffixes.
+/// The suffix style used to display a quantity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// `n u m k M G T P E`: powers of 1000.
@@ -24,15 +23,15 @@ pub enum Format {
     DecimalExponent,
 }
 
-/// Why a text is no quantity.
+/// A quantity parse error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The text has the wrong shape.
+    /// The string is malformed.
     #[error(
         "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$', like 1, 500m or 10Gi"
     )]
     Malformed,
-    /// The suffix is not one of those that exist.
+    /// The suffix is unknown.
     #[error(
         "unable to parse quantity's suffix; the suffixes are n u m k M G T P E, Ki Mi Gi Ti Pi Ei, and e3"
     )]
@@ -40,9 +39,9 @@ pub enum Error {
 }
 
 const NANOS_PER_UNIT: i128 = 1_000_000_000;
-/// Larger amounts are cut to this one, as upstream does.
+/// The maximum magnitude. Larger values are clamped, as upstream.
 const MAX_ALLOWED: i128 = i64::MAX as i128 * NANOS_PER_UNIT;
-/// More digits than this say nothing about any amount up to [`MAX_ALLOWED`] to the billionth.
+/// The maximum input length. More digits add no precision to any value up to [`MAX_ALLOWED`].
 const MAX_LENGTH: usize = 128;
 
 const DECIMAL_SUFFIXES: [(&str, i32); 10] =
@@ -50,14 +49,15 @@ const DECIMAL_SUFFIXES: [(&str, i32); 10] =
 const BINARY_SUFFIXES: [&str; 6] = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
 
 impl Quantity {
-    /// No amount.
+    /// The zero quantity.
     pub const ZERO: Self = Self { nanos: 0, format: Format::DecimalSi };
 
-    /// Reads a quantity. Amounts above 2^63-1 are cut to it, and those finer than a billionth are rounded
-    /// away from zero, as upstream does.
+    /// Parses a quantity. As upstream, values above 2^63-1 are clamped and fractions finer than a billionth are rounded
+    /// away from zero.
     ///
     /// # Errors
-    /// When the text has the wrong shape or an unknown suffix.
+    ///
+    /// Fails if the string is malformed or has an unknown suffix.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let (negative, rest) = match text.as_bytes().first() {
             Some(b'-') => (true, &text[1..]),
@@ -79,10 +79,11 @@ impl Quantity {
         Ok(Self { nanos: if negative { -nanos } else { nanos }, format })
     }
 
-    /// Reads a quantity in JSON: a string, or a plain number.
+    /// Parses a quantity from a JSON string or number.
     ///
     /// # Errors
-    /// As [`Quantity::parse`]; any other JSON type is malformed.
+    ///
+    /// Fails as [`Quantity::parse`] does, and for any other JSON type.
     pub fn from_value(value: &Value) -> Result<Self, Error> {
         match value {
             Value::String(text) => Self::parse(text.trim()),
@@ -91,22 +92,22 @@ impl Quantity {
         }
     }
 
-    /// So many bytes, printed with binary suffixes.
+    /// Creates a quantity of bytes, displayed with binary suffixes.
     pub fn from_bytes(bytes: i64) -> Self {
         Self { nanos: i128::from(bytes) * NANOS_PER_UNIT, format: Format::BinarySi }
     }
 
-    /// So many whole units (cores, pods), printed with decimal suffixes.
+    /// Creates a quantity of whole units (cores, pods), displayed with decimal suffixes.
     pub fn from_units(units: i64) -> Self {
         Self { nanos: i128::from(units) * NANOS_PER_UNIT, format: Format::DecimalSi }
     }
 
-    /// So many thousandths (of a core), printed with decimal suffixes.
+    /// Creates a quantity from thousandths, such as millicores, displayed with decimal suffixes.
     pub fn from_millis(millis: i64) -> Self {
         Self { nanos: i128::from(millis) * (NANOS_PER_UNIT / 1000), format: Format::DecimalSi }
     }
 
-    /// The same amount, printed with suffixes of this family.
+    /// Returns the quantity with a different display format.
     #[must_use]
     pub fn with_format(self, format: Format) -> Self {
         Self { format, ..self }
@@ -117,17 +118,17 @@ impl Quantity {
         self.scaled(NANOS_PER_UNIT)
     }
 
-    /// The amount in thousandths (of a core), rounded up; cut to what 64 bits hold.
+    /// Returns the value in thousandths, such as millicores, rounded up and clamped to 64 bits.
     pub fn milli_value(self) -> i64 {
         self.scaled(NANOS_PER_UNIT / 1000)
     }
 
-    /// About the amount.
+    /// Returns the approximate value.
     pub fn as_f64(self) -> f64 {
         self.nanos as f64 / NANOS_PER_UNIT as f64
     }
 
-    /// Whether there is nothing.
+    /// Returns whether the quantity is zero.
     pub fn is_zero(self) -> bool {
         self.nanos == 0
     }
@@ -137,38 +138,38 @@ impl Quantity {
         self.nanos < 0
     }
 
-    /// The family of suffixes that it prints with.
+    /// Returns the display format.
     pub fn format(self) -> Format {
         self.format
     }
 
-    /// Both amounts together, cut to what a quantity holds. Zero takes the other's suffixes.
+    /// Returns the saturating sum. If `self` is zero, the result uses the format of `other`.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         let format = if self.is_zero() { other.format } else { self.format };
         Self { nanos: (self.nanos + other.nanos).clamp(-MAX_ALLOWED, MAX_ALLOWED), format }
     }
 
-    /// What is left without `other`; may be below zero.
+    /// Returns the difference, which may be negative.
     #[must_use]
     pub fn minus(self, other: Self) -> Self {
         self.plus(Self { nanos: -other.nanos, ..other })
     }
 
-    /// The same amount, rounded up to thousandths.
+    /// Rounds up to thousandths.
     #[must_use]
     pub fn round_up_to_millis(self) -> Self {
         let milli = NANOS_PER_UNIT / 1000;
         Self { nanos: ceil_units(self.nanos, milli) * milli, ..self }
     }
 
-    /// The same amount, rounded up to whole units.
+    /// Rounds up to whole units.
     #[must_use]
     pub fn round_up_to_units(self) -> Self {
         Self { nanos: ceil_units(self.nanos, NANOS_PER_UNIT) * NANOS_PER_UNIT, ..self }
     }
 
-    /// Whether there is no part of a whole.
+    /// Returns whether the quantity has no fractional part.
     pub fn is_whole(self) -> bool {
         self.nanos % NANOS_PER_UNIT == 0
     }
@@ -199,7 +200,7 @@ impl Ord for Quantity {
     }
 }
 
-/// The canonical form: no fraction, and the largest suffix that leaves none.
+/// Formats canonically, using the largest suffix that needs no fraction.
 impl fmt::Display for Quantity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.nanos == 0 {
@@ -220,7 +221,7 @@ impl fmt::Display for Quantity {
     }
 }
 
-/// Divides by `base` as often as it goes without a remainder, at most `max_power` times.
+/// Repeatedly divides by `base` while there is no remainder, at most `max_power` times.
 fn divide_out(mut amount: i128, base: i128, max_power: usize) -> (i128, usize) {
     let mut power = 0;
     while power < max_power && amount % base == 0 {
@@ -254,7 +255,7 @@ fn parse_suffix(suffix: &str) -> Result<(Format, Scale), Error> {
 
 /// `whole.fraction * 10^exponent` in billionths, rounded up, at most a little over [`MAX_ALLOWED`].
 fn decimal_nanos(whole: &str, fraction: &str, exponent: i32) -> i128 {
-    // The digits that count stand left of the cut; one more that is not zero behind it rounds up.
+    // Drop digits beyond nano precision, rounding up if any of them is non-zero.
     let fraction_digits = i32::try_from(fraction.len()).unwrap_or(i32::MAX);
     let mut shift = exponent.saturating_sub(fraction_digits).saturating_add(9);
     let mut digits: Vec<i128> = whole.bytes().chain(fraction.bytes()).map(|b| i128::from(b - b'0')).collect();
@@ -292,7 +293,7 @@ fn binary_nanos(whole: &str, fraction: &str, exponent: u32) -> i128 {
     whole.saturating_add(nanos).min(MAX_ALLOWED)
 }
 
-/// How many units that is, rounded up.
+/// Converts `nanos` to multiples of `unit`, rounding up.
 fn ceil_units(nanos: i128, unit: i128) -> i128 {
     nanos.div_euclid(unit) + i128::from(nanos.rem_euclid(unit) != 0)
 }

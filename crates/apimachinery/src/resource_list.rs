@@ -1,12 +1,12 @@
-//! Amounts of resources by name, and what a pod takes of each, added up from what its containers ask for.
+//! Arithmetic on resource lists, and a pod's total requests or limits.
 
 use std::collections::BTreeMap;
 
 use crate::quantity::Quantity;
 
-/// How much there is of something.
+/// An amount of a resource.
 pub trait Amount: Copy + Ord {
-    /// Both together.
+    /// Returns the sum of both amounts.
     #[must_use]
     fn saturating_sum(self, other: Self) -> Self;
 }
@@ -23,21 +23,21 @@ impl Amount for i64 {
     }
 }
 
-/// Adds the one to the other, name by name.
+/// Adds each resource in `other` to `to`.
 pub fn add<K: Ord, A: Amount>(to: &mut BTreeMap<K, A>, other: BTreeMap<K, A>) {
     for (name, amount) in other {
         to.entry(name).and_modify(|sum| *sum = sum.saturating_sum(amount)).or_insert(amount);
     }
 }
 
-/// Raises the one to the other, name by name.
+/// Raises each resource in `to` to at least its value in `minimums`.
 pub fn merge_max<K: Ord + Clone, A: Amount>(to: &mut BTreeMap<K, A>, minimums: &BTreeMap<K, A>) {
     for (name, amount) in minimums {
         to.entry(name.clone()).and_modify(|current| *current = (*current).max(*amount)).or_insert(*amount);
     }
 }
 
-/// Whether a pod can ask for a resource as a whole, in place of its containers (`IsSupportedPodLevelResource`).
+/// Returns whether the resource can be specified at pod level (`IsSupportedPodLevelResource`).
 #[must_use]
 pub fn is_pod_level_resource(name: &str) -> bool {
     matches!(name, "cpu" | "memory") || name.starts_with("hugepages-")
@@ -56,10 +56,9 @@ pub fn bounded_grace_seconds(seconds: i64) -> i64 {
     seconds.clamp(0, 100 * 365 * 24 * 3600)
 }
 
-/// What a pod takes, without its overhead: all containers and sidecars together, or the greediest init container with
-/// the sidecars that were started before it, whichever is more; and what the pod asks for as a whole stands for that
-/// of its containers (`resourcehelper.PodRequests`, `PodLimits`). Of init containers it is also told which are
-/// sidecars.
+/// Returns a pod's total resources, excluding overhead (`resourcehelper.PodRequests`, `PodLimits`). This is the greater
+/// of the sum of all containers and sidecars, and the largest init container plus the sidecars started before it.
+/// Pod-level resources override that total. The flag in `init_containers` marks sidecars.
 pub fn pod_total<K: Ord + Clone + AsRef<str>, A: Amount>(
     containers: impl Iterator<Item = BTreeMap<K, A>>,
     init_containers: impl Iterator<Item = (bool, BTreeMap<K, A>)>,

@@ -1,7 +1,7 @@
-//! What somebody probably meant who wrote a word that is not known.
+//! Spelling suggestions for unknown words.
 
-/// The known word that differs from `input` by a slip or two of the pen, if one does; in any case of letters. The
-/// nearest of several, and of equally near ones the first by the alphabet.
+/// Returns the candidate closest to `input`, ignoring case, if it is within a small edit distance. Ties are broken
+/// alphabetically.
 ///
 /// ```
 /// use apimachinery::spelling::nearest;
@@ -22,8 +22,8 @@ pub fn nearest<'a>(input: &str, candidates: impl IntoIterator<Item = &'a str>) -
     scored.filter(|(distance, _)| *distance <= max_distance).min().map(|(_, word)| word)
 }
 
-/// How many letters must be put in, taken out, exchanged or swapped with their neighbour
-/// (optimal string alignment).
+/// Returns the number of insertions, deletions, substitutions and adjacent transpositions between two strings (optimal
+/// string alignment).
 fn edit_distance(a: &str, b: &str) -> usize {
     let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
     let mut rows: Vec<Vec<usize>> = vec![(0..=b.len()).collect()];

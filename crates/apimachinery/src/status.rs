@@ -1,5 +1,4 @@
-//! `Status`: the one shape in which the API refuses something
-//! (`meta/v1.Status`, built as `k8s.io/apimachinery/pkg/api/errors` builds it).
+//! `Status`, the body of every API error (`meta/v1.Status`, constructed as in `k8s.io/apimachinery/pkg/api/errors`).
 
 use std::fmt;
 
@@ -7,18 +6,18 @@ use serde_json::{Value, json};
 
 use crate::field::FieldError;
 
-/// A refusal, or the outcome of a delete, as clients read it.
+/// An API error, or the result of a delete.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Status {
     /// The HTTP code.
     pub code: u16,
-    /// The machine's word for it: `NotFound`, `Conflict`, `Invalid`, …
+    /// The machine-readable reason: `NotFound`, `Conflict`, `Invalid`, …
     pub reason: &'static str,
-    /// One clear sentence.
+    /// The human-readable message.
     pub message: String,
     /// `details`, an object; `null` when there is nothing to add.
     pub details: Value,
-    /// `metadata.continue`: where a list may go on, told with the refusal of a page that is too old; else empty.
+    /// `metadata.continue`: the token for resuming a list whose page has expired; otherwise empty.
     pub continue_token: String,
 }
 
@@ -46,7 +45,7 @@ impl Status {
         Self::for_object(409, "AlreadyExists", resource, name, format!("{resource} {name:?} already exists"))
     }
 
-    /// 409: the write lost against another one, or a precondition failed.
+    /// 409: the write conflicted with another one, or a precondition failed.
     pub fn conflict(resource: &str, name: &str, cause: &str) -> Self {
         Self::for_object(
             409,
@@ -57,7 +56,7 @@ impl Status {
         )
     }
 
-    /// 409 for a stale `resourceVersion`, in upstream's words.
+    /// 409 for a stale `resourceVersion`, with upstream's message.
     pub fn stale(resource: &str, name: &str) -> Self {
         Self::conflict(
             resource,
@@ -66,7 +65,7 @@ impl Status {
         )
     }
 
-    /// 403: not allowed, and why.
+    /// 403: the request is forbidden for the given reason.
     pub fn forbidden(resource: &str, name: &str, cause: &str) -> Self {
         Self::for_object(
             403,
@@ -77,7 +76,7 @@ impl Status {
         )
     }
 
-    /// 422: the object breaks rules. `kind` is `Kind` or `Kind.group`.
+    /// 422: the object failed validation. `kind` is `Kind` or `Kind.group`.
     pub fn invalid(kind: &str, name: &str, errors: &[FieldError]) -> Self {
         // A long list of invalid items would otherwise produce a response hundreds of times the size of the request.
         const MAX_CAUSES: usize = 1000;
@@ -106,7 +105,7 @@ impl Status {
         Self::new(400, "BadRequest", message)
     }
 
-    /// 401: nobody vouches for the client.
+    /// 401: the client is not authenticated.
     pub fn unauthorized() -> Self {
         Self::new(401, "Unauthorized", "Unauthorized")
     }
@@ -116,12 +115,12 @@ impl Status {
         Self::new(405, "MethodNotAllowed", "the server does not allow this method on the requested resource")
     }
 
-    /// 404 for a path that no kind lives at.
+    /// 404 for a path that serves no resource.
     pub fn no_such_path() -> Self {
         Self::new(404, "NotFound", "the server could not find the requested resource")
     }
 
-    /// 410: the revision asked for is no longer in the history; list again.
+    /// 410: the requested revision is no longer in the history, so the client must relist.
     pub fn expired(message: impl Into<String>) -> Self {
         Self::new(410, "Expired", message)
     }
@@ -135,7 +134,7 @@ impl Status {
         )
     }
 
-    /// 406: none of the forms that the client accepts is one that the server speaks.
+    /// 406: the server supports none of the media types that the client accepts.
     pub fn not_acceptable(message: impl Into<String>) -> Self {
         Self::new(406, "NotAcceptable", message)
     }
@@ -150,7 +149,7 @@ impl Status {
         Self::new(500, "InternalError", format!("Internal error occurred: {message}"))
     }
 
-    /// The status as the JSON object that goes over the wire.
+    /// Serializes the status as a JSON response body.
     pub fn to_json(&self) -> Value {
         let mut out = json!({
             "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",

@@ -1,26 +1,27 @@
-//! Kernel parameters by name: which names are ones, whose they are and where the kernel has them
-//! (`pkg/apis/core/validation`, `k8s.io/component-helpers/node/util/sysctl`).
+//! Sysctl names: validation, kernel namespaces and `/proc/sys` paths (`pkg/apis/core/validation`,
+//! `k8s.io/component-helpers/node/util/sysctl`).
 
 /// The longest name, in bytes.
 const MAX_LENGTH: usize = 253;
 
-/// What upstream says of a name that is none.
+/// Upstream's message for an invalid name.
 const INVALID_NAME_MESSAGE: &str = "must have at most 253 characters and match regex \
                       ^([a-z0-9]([-_a-z0-9]*[a-z0-9])?[\\./])*[a-z0-9]([-_a-z0-9]*[a-z0-9])?$";
 
-/// A namespace that a pod has of its own, and with it the parameters in it.
+/// A kernel namespace that isolates sysctls per pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Namespace {
-    /// Of `hostIPC`.
+    /// The IPC namespace, shared with the host by `hostIPC`.
     Ipc,
-    /// Of `hostNetwork`.
+    /// The network namespace, shared with the host by `hostNetwork`.
     Network,
 }
 
-/// Whether a pod may name a parameter so: words between single dots or slashes.
+/// Validates a sysctl name: segments separated by single dots or slashes.
 ///
 /// # Errors
-/// Upstream's sentence.
+///
+/// Returns upstream's message if the name is invalid.
 pub fn validate_name(value: &str) -> Result<(), String> {
     let is_boundary_byte = |b: Option<&u8>| b.is_some_and(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
     let is_inner_byte = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_');
@@ -37,8 +38,8 @@ pub fn validate_name(value: &str) -> Result<(), String> {
     }
 }
 
-/// The name with dots between its parts. sysctl(8) takes both: the separator that comes first separates, and the other
-/// one then stands for a dot within a part, as in `net.ipv4.conf.eth0/100.rp_filter`.
+/// Returns the dot-separated form of a name. sysctl(8) accepts both forms: the first dot or slash is the separator, and
+/// the other character denotes a dot within a segment, as in `net.ipv4.conf.eth0/100.rp_filter`.
 pub fn normalized(name: &str) -> String {
     match name.find(['.', '/']).map(|first| name.as_bytes()[first]) {
         Some(b'/') => swap_separators(name),
@@ -46,8 +47,8 @@ pub fn normalized(name: &str) -> String {
     }
 }
 
-/// Where the kernel has the parameter, below `/proc/sys`. `None` for what is no [`validate_name`]: it could lead
-/// anywhere.
+/// Returns the sysctl's path under `/proc/sys`. Returns `None` if [`validate_name`] rejects it, because the path could
+/// then escape that directory.
 pub fn path(name: &str) -> Option<String> {
     self::validate_name(name).ok()?;
     Some(swap_separators(&normalized(name)))
@@ -62,7 +63,7 @@ fn swap_separators(name: &str) -> String {
     name.chars().map(swap).collect()
 }
 
-/// Which namespace holds a parameter, or all that begin so; `None` for those of the machine.
+/// Returns the namespace of a sysctl or sysctl prefix, or `None` if it is host-wide.
 pub fn namespace(name: &str) -> Option<Namespace> {
     let name = normalized(name);
     let ipc = ["kernel.shm", "kernel.msg", "fs.mqueue."];

@@ -1,4 +1,4 @@
-//! Moments as the API writes them, and durations as people read them. The moment "now" is always an argument.
+//! API timestamps and human-readable durations. The current time is always passed as an argument.
 
 use std::time::Duration;
 
@@ -26,9 +26,9 @@ pub fn format_micros(time: Timestamp) -> String {
     time.strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string()
 }
 
-/// Reads RFC 3339: a date, `T`, a time to the second or finer, and `Z` or an offset.
+/// Parses RFC 3339: a date, `T`, a time with at least second precision, and `Z` or an offset.
 pub fn parse(text: &str) -> Option<Timestamp> {
-    // jiff reads more than RFC 3339 (no seconds, a space for `T`, a zone in brackets); clients of the API may not.
+    // jiff accepts more than RFC 3339 (no seconds, a space for `T`, a zone in brackets); the API must not.
     let bytes = text.as_bytes();
     let has_byte = |index: usize, expected: u8| bytes.get(index) == Some(&expected);
     let digits =
@@ -48,7 +48,7 @@ pub fn parse(text: &str) -> Option<Timestamp> {
     text.parse().ok().filter(|time| *time >= EARLIEST)
 }
 
-/// How long ago, as kubectl's AGE column says it: `45s`, `2m30s`, `5h`, `3d4h`, `400d`, `2y30d`
+/// Formats a duration like kubectl's AGE column: `45s`, `2m30s`, `5h`, `3d4h`, `400d`, `2y30d`
 /// (`k8s.io/apimachinery/pkg/util/duration.HumanDuration`).
 pub fn human_duration(duration: Duration) -> String {
     let seconds = duration.as_secs();
@@ -65,8 +65,8 @@ pub fn human_duration(duration: Duration) -> String {
     }
 }
 
-/// How long before `now` a moment was, as [`human_duration`] says it; a moment that is still to come by a
-/// second or more (clocks differ) is `<invalid>`, as kubectl prints it.
+/// Formats the age of `then` with [`human_duration`]. As in kubectl, a future time is `<invalid>`, apart from a small
+/// allowance for clock skew.
 pub fn human_age(then: Timestamp, now: Timestamp) -> String {
     let age = now.duration_since(then);
     match Duration::try_from(age) {

@@ -1,4 +1,4 @@
-//! What differs between two versions of an object, field by field (upstream: `typed/compare.go`).
+//! Field-by-field comparison of two versions of an object (upstream: `typed/compare.go`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,12 +8,12 @@ use super::field_set::{FieldSet, Node};
 use super::merge_strategy::MergeStrategy;
 use super::path;
 
-/// What differs.
+/// The differences between two objects.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Comparison {
-    /// What is new or has another value.
+    /// Fields that were added or modified.
     pub(super) changed: FieldSet,
-    /// What is gone.
+    /// Fields that were removed.
     pub(super) removed: FieldSet,
 }
 
@@ -46,7 +46,7 @@ fn diff(old: Option<&Value>, new: Option<&Value>, strategy: MergeStrategy<'_>) -
         (MergeStrategy::Leaf, _) => false,
         _ => true,
     };
-    // What is empty on both sides is told apart as one value: null, empty and absent differ.
+    // Compare atomically if both sides are empty, because null, empty and absent are distinct.
     if matches!(strategy, MergeStrategy::Leaf) || (is_empty(old) && is_empty(new)) {
         return diff_atomic(old, new);
     }
@@ -72,7 +72,7 @@ fn diff_fields(old: Option<&Value>, new: Option<&Value>, strategy: MergeStrategy
     let mut delta = Delta::default();
     let (before, after) = (old.and_then(Value::as_object), new.and_then(Value::as_object));
     let mut field = |name: &String| {
-        // A struct that is there has all its fields, as Go has them.
+        // As in Go, the unset fields of a present struct have their zero values.
         let old = before.and_then(|fields| fields.get(name).or_else(|| strategy.zero_value(name)));
         let new = after.and_then(|fields| fields.get(name).or_else(|| strategy.zero_value(name)));
         if old == new {
@@ -96,7 +96,7 @@ fn diff_items(old: Option<&Value>, new: Option<&Value>, strategy: MergeStrategy<
         let before = old.get(step).unwrap_or(&empty);
         let after = new.get(step).unwrap_or(&empty);
         let mut item = if before.len() > 1 && after.len() > 1 {
-            // What stands several times in a list is one value.
+            // Duplicate list items are compared as one atomic value.
             let mut item = Delta::default();
             item.changed.member = before != after;
             item
@@ -117,7 +117,7 @@ fn single_item<'a>(items: &[&'a Value]) -> Option<&'a Value> {
     }
 }
 
-/// The items by their step; an item that has none is nobody's.
+/// Groups list items by path element. Items without a valid one are unowned and skipped.
 fn group_by_path_element<'v>(
     list: Option<&'v Value>,
     strategy: MergeStrategy<'_>,

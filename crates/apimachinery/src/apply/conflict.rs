@@ -1,25 +1,24 @@
-//! Fields that a configuration would take from their owners, in upstream's words
-//! (`managedfields/internal/conflict.go`).
+//! Field ownership conflicts, with upstream's messages (`managedfields/internal/conflict.go`).
 
 use super::managed_fields::{Manager, Operation};
 
-/// A field that belongs to somebody else.
+/// A field owned by another manager.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conflict {
-    /// Whose it is.
+    /// The manager that owns the field.
     pub manager: Manager,
-    /// The field: `.spec.replicas`.
+    /// The field path, such as `.spec.replicas`.
     pub path: String,
 }
 
 impl Conflict {
-    /// `conflict with "kubectl-edit" using apps/v1`.
+    /// Returns the cause message, such as `conflict with "kubectl-edit" using apps/v1`.
     pub fn cause(&self) -> String {
         format!("conflict with {}", format_manager(&self.manager))
     }
 }
 
-/// What all conflicts come to, in one text.
+/// Formats all conflicts as one error message.
 pub fn message(conflicts: &[Conflict]) -> String {
     if let [conflict] = conflicts {
         return format!("Apply failed with 1 conflict: {}: {}", conflict.cause(), conflict.path);

@@ -1,4 +1,4 @@
-//! What a write makes of an object and of its managers (upstream: `merge/update.go` of structured-merge-diff and
+//! Updates an object and its field managers on each write (upstream: `merge/update.go` of structured-merge-diff and
 //! `managedfields/internal/{fieldmanager,managedfieldsupdater,skipnonapplied,stripmeta,structuredmerge}.go`).
 
 use std::sync::OnceLock;
@@ -20,21 +20,21 @@ use crate::schema::normalize::normalize;
 use crate::time;
 
 const MANAGED_FIELDS: &str = "managedFields";
-/// Who owns what stood in an object of which nobody had kept the owners, when it is first applied.
+/// The manager that receives the existing fields when an object without `managedFields` is first applied.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
 
-/// Who writes, and when.
+/// The manager, target and time of a write.
 #[derive(Clone, Copy, Debug)]
 pub struct WriteContext<'a> {
-    /// What the client calls itself; empty is `unknown`.
+    /// The field manager name; defaults to `unknown` if empty.
     pub manager: &'a str,
-    /// The subresource that it writes to; empty for the object itself.
+    /// The subresource being written; empty for the main resource.
     pub subresource: &'a str,
     /// The object's `apiVersion`.
     pub api_version: &'a str,
     /// The object's type.
     pub types: TypeInfo<'a>,
-    /// The time of day.
+    /// The current time.
     pub now: Timestamp,
 }
 
@@ -57,22 +57,22 @@ impl WriteContext<'_> {
     }
 }
 
-/// Why a configuration is not applied.
+/// An error from server-side apply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
-    /// It would take fields from others; they are sorted by manager.
+    /// The configuration changes fields owned by other managers. Conflicts are sorted by manager.
     #[error("{}", super::conflict::message(.0))]
     Conflicts(Vec<Conflict>),
-    /// It does not fit its type: unknown fields, items that stand twice.
+    /// The configuration does not match its type, for example because of unknown fields or duplicate items.
     #[error("{0}")]
     Malformed(String),
 }
 
-/// Keeps `metadata.managedFields` of `new`, which came of `live` by another write than an apply; `live` is `None`
-/// for an object that is created. What the writer changed becomes its own and nobody else's.
+/// Updates `metadata.managedFields` of `new` after a non-apply write; `live` is `None` on creation. The manager becomes
+/// the sole owner of the fields it changed.
 ///
-/// `new` may say `managedFields` itself, as who moves ownership does; a list with one empty entry forgets all. An
-/// object whose owners nobody keeps stays so until it is applied.
+/// `new` may set `managedFields` itself to transfer ownership; a single empty entry resets it. An object without
+/// `managedFields` stays untracked until it is applied.
 pub fn update(live: Option<&Value>, new: &mut Value, context: &WriteContext<'_>) {
     let sent = new.meta_mut().remove(MANAGED_FIELDS).unwrap_or_default();
     let stored = live.map_or(&Value::Null, |live| &live["metadata"][MANAGED_FIELDS]);
@@ -91,7 +91,7 @@ pub fn update(live: Option<&Value>, new: &mut Value, context: &WriteContext<'_>)
     set_managed_fields(new, entries);
 }
 
-/// The managers that a plain write begins with.
+/// Returns the entries that a non-apply write starts from.
 fn initial_entries(stored: &Value, sent: Value, context: &WriteContext<'_>) -> Vec<Entry> {
     if sent == *stored {
         return managed_fields::decode_stored(sent);
@@ -106,7 +106,7 @@ fn initial_entries(stored: &Value, sent: Value, context: &WriteContext<'_>) -> V
     managed_fields::decode(sent).ok().filter(|entries| !entries.is_empty()).unwrap_or_else(stored_entries)
 }
 
-/// Gives the manager what differs between the two.
+/// Makes `manager` the owner of the fields that differ between `live` and `new`.
 fn record_ownership(
     live: &Value,
     new: &Value,
@@ -133,11 +133,12 @@ fn record_ownership(
     entries.retain(|entry| !entry.fields.is_empty());
 }
 
-/// What `config` makes of `live`, and who owns what then; `live` is `None` when the object is created. Fields that
-/// the manager applied before, does not apply now and nobody else owns are gone.
+/// Applies `config` to `live` and updates field ownership; `live` is `None` on creation. Fields that the manager no
+/// longer applies are removed unless another manager owns them.
 ///
 /// # Errors
-/// When the configuration does not fit its type, or unless `force`d when it changes what others own.
+///
+/// Fails if the configuration does not match its type or, without `force`, changes another manager's fields.
 pub fn apply(
     live: Option<&Value>,
     config: &Value,
@@ -166,13 +167,13 @@ pub fn apply(
     let last = index.map(|index| entries.remove(index));
     let merged = merge(Some(&live), config, strategy);
     let mut object = match &last {
-        // Once more: what pruning has emptied is gone where the configuration says `null`.
+        // Merge again so that values emptied by pruning are removed where the configuration has `null`.
         Some(last) => {
             merge(Some(&prune(&merged, &last.fields, &applied_fields, &entries, strategy)), config, strategy)
         }
         None => merged,
     };
-    // What is empty is absent in Go's types, and so no change.
+    // Go's types omit empty values, so these must not count as changes.
     if let TypeInfo::BuiltIn(type_id) = context.types {
         normalize(&mut object, type_id);
     }
@@ -189,7 +190,7 @@ pub fn apply(
     Ok(object)
 }
 
-/// What a writer to the subresource can have written: the status alone, or all but the status.
+/// Returns the part of the object writable through `subresource`: only the status, or everything else.
 fn writable_fields(object: &Value, subresource: &str) -> Value {
     let mut part = object.clone();
     if let Some(fields) = part.as_object_mut() {
@@ -201,8 +202,8 @@ fn writable_fields(object: &Value, subresource: &str) -> Value {
     part
 }
 
-/// Takes what the configuration changes from its owners, if they are asked at all. To empty a field is to change it:
-/// only what the configuration does not name (`applied_fields`) may go without a word.
+/// Removes changed fields from their current owners, or reports conflicts unless forced. Clearing a field counts as a
+/// change: only fields outside `applied_fields` can be removed without a conflict.
 fn take_ownership(
     live: &Value,
     object: &Value,
@@ -237,8 +238,8 @@ fn take_ownership(
     Ok(())
 }
 
-/// Takes out of the merged object what the manager applied `last`, does not want any more, and nobody else owns
-/// (upstream: `Updater.prune`).
+/// Removes fields that the manager applied in `last` but no longer applies, unless another manager owns them (upstream:
+/// `Updater.prune`).
 fn prune(
     merged: &Value,
     last: &FieldSet,
@@ -247,7 +248,8 @@ fn prune(
     strategy: MergeStrategy<'_>,
 ) -> Value {
     let with_names = |fields: &FieldSet| with_named_fields(fields, strategy);
-    // The merged object was read from the store or is applied: what does not fit its type is nobody's.
+    // The merged object comes from the store or the applied configuration; content that does not match its type is
+    // unowned.
     let field_set = |object: &Value| {
         with_names(&extract_fields(object, strategy, Duplicates::Atomic).unwrap_or_default())
     };
@@ -255,7 +257,7 @@ fn prune(
     let last = with_names(last);
     let pruned = remove(merged, &last, strategy);
     let owned = others.iter().fold(applied_fields.clone(), |owned, entry| owned.union(&entry.fields));
-    // What somebody owns comes back, and what stood below a removed field without being the manager's.
+    // Add back fields that a manager still owns, then children of removed fields that this manager never applied.
     let pruned =
         remove(merged, &all_fields.difference(&field_set(&pruned)).difference(&with_names(&owned)), strategy);
     remove(merged, &all_fields.difference(&field_set(&pruned)).intersection(&last), strategy)
@@ -267,7 +269,7 @@ fn set_managed_fields(object: &mut Value, entries: Vec<Entry>) {
     }
 }
 
-/// The fields that nobody owns but the server (upstream: `stripMetaManager`).
+/// Returns the server-maintained fields, which no manager can own (upstream: `stripMetaManager`).
 fn server_owned_fields() -> &'static FieldSet {
     static FIELDS: OnceLock<FieldSet> = OnceLock::new();
     FIELDS.get_or_init(|| {

@@ -1,7 +1,7 @@
-//! Sets of fields, kept as the JSON that FieldsV1 is (upstream: `fieldpath/{set,serialize}.go`).
+//! Field sets, represented as FieldsV1 JSON (upstream: `fieldpath/{set,serialize}.go`).
 //!
-//! A key is a step, its value what stands below it. `{}` is a field of the set with nothing below; where fields
-//! below belong to the set too, `".": {}` says that the field itself does. A step that leads nowhere never stands.
+//! Each key is a path element and its value holds the children. `{}` is a member without children; a member with
+//! children contains `".": {}`. Subtrees without members are never stored.
 
 use serde_json::{Map, Value};
 
@@ -11,7 +11,7 @@ use super::path::{self, SELF_KEY};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct FieldSet(pub(super) Map<String, Value>);
 
-/// FieldsV1 that cannot be read.
+/// An error for invalid FieldsV1.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "fieldsV1: {0:?} is no step of a path: it must begin with f:, k:, v: or i:, and an object must follow"
@@ -19,7 +19,7 @@ pub(super) struct FieldSet(pub(super) Map<String, Value>);
 pub(super) struct MalformedFieldsV1(pub(super) String);
 
 impl FieldSet {
-    /// Reads FieldsV1. An error when a key is no step, or a value no object.
+    /// Parses FieldsV1. Fails if a key is not a path element or a value is not an object.
     pub(super) fn parse(fields: &Value) -> Result<Self, MalformedFieldsV1> {
         let Value::Object(fields) = fields else { return Err(MalformedFieldsV1(fields.to_string())) };
         let mut out = Map::new();
@@ -40,41 +40,41 @@ impl FieldSet {
         Value::Object(self.0)
     }
 
-    /// Whether no field belongs to it.
+    /// Returns whether the set has no fields.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Adds the fields of the other.
+    /// Adds the fields of `other`.
     pub(super) fn add(&mut self, other: &Self) {
         add(&mut self.0, &other.0);
     }
 
-    /// Takes out the fields that the other has. A field below one that the other has stays.
+    /// Removes the fields of `other`, but not their descendants.
     pub(super) fn subtract(&mut self, other: &Self) {
         subtract(&mut self.0, &other.0);
     }
 
-    /// The fields of either.
+    /// Returns the fields in either set.
     pub(super) fn union(&self, other: &Self) -> Self {
         let mut out = self.clone();
         out.add(other);
         out
     }
 
-    /// The fields that the other does not have. A field below one that the other has stays.
+    /// Returns the fields that are not in `other`. Descendants of removed fields are kept.
     pub(super) fn difference(&self, other: &Self) -> Self {
         let mut out = self.clone();
         out.subtract(other);
         out
     }
 
-    /// The fields of both.
+    /// Returns the fields in both sets.
     pub(super) fn intersection(&self, other: &Self) -> Self {
         self.difference(&self.difference(other))
     }
 
-    /// The paths of its fields, as conflicts show them, in order.
+    /// Returns the field paths in order, formatted for conflict messages.
     pub(super) fn paths(&self) -> Vec<String> {
         fn collect(fields: &Map<String, Value>, prefix: &str, out: &mut Vec<String>) {
             for (step, children) in fields.iter().filter(|(step, _)| *step != SELF_KEY) {
@@ -93,32 +93,32 @@ impl FieldSet {
     }
 }
 
-/// Whether a field whose value in the JSON is this belongs to the set, and not only fields below it.
+/// Returns whether the field with this FieldsV1 value is itself a member, rather than only an ancestor of members.
 pub(super) fn is_member(children: &Value) -> bool {
     children.as_object().is_none_or(|fields| fields.is_empty() || fields.contains_key(SELF_KEY))
 }
 
-/// A field under construction.
+/// A field set node under construction.
 #[derive(Debug, Default)]
 pub(super) struct Node {
     /// The field itself belongs to the set.
     pub(super) member: bool,
-    /// What belongs to it below.
+    /// The members nested under this field.
     pub(super) children: Map<String, Value>,
 }
 
 impl Node {
-    /// A field with nothing below.
+    /// Returns a member without children.
     pub(super) fn leaf() -> Self {
         Self { member: true, children: Map::new() }
     }
 
-    /// Whether nothing of it belongs to the set.
+    /// Returns whether neither this field nor any descendant is a member.
     pub(super) fn is_empty(&self) -> bool {
         !self.member && self.children.is_empty()
     }
 
-    /// Puts it among the fields of its parent, if anything of it belongs to the set.
+    /// Inserts this node into `parent` unless it is empty.
     pub(super) fn insert_into(mut self, parent: &mut Map<String, Value>, step: String) {
         if self.is_empty() {
             return;
@@ -154,8 +154,7 @@ fn subtract(fields: &mut Map<String, Value>, others: &Map<String, Value>) {
     }
 }
 
-/// Changes what stands below a field, and says whether the field itself belongs to the set from now on. Whether
-/// anything of it is left.
+/// Applies `change` to a field's children and sets its own membership. Returns whether the node is still non-empty.
 fn update_children(field: &mut Value, member: bool, change: impl FnOnce(&mut Map<String, Value>)) -> bool {
     let Value::Object(children) = field else { return member };
     children.remove(SELF_KEY);

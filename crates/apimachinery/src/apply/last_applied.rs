@@ -1,5 +1,5 @@
-//! The way from client-side to server-side apply: what kubectl applied on the client's side, as its annotation says,
-//! is no conflict for kubectl itself (upstream: `managedfields/internal/lastapplied{manager,updater}.go`).
+//! Migration from client-side to server-side apply: fields in the last-applied annotation do not conflict when kubectl
+//! applies them (upstream: `managedfields/internal/lastapplied{manager,updater}.go`).
 
 use serde_json::Value;
 
@@ -10,10 +10,10 @@ use super::to_field_set::{Duplicates, extract_fields};
 use crate::annotations::{LAST_APPLIED, MAX_BYTES};
 use crate::meta::ObjectExt;
 
-/// The only manager that the annotation speaks for; who calls itself otherwise has chosen not to be.
+/// The only manager that the annotation applies to. Using another manager name opts out.
 const KUBECTL: &str = "kubectl";
 
-/// The fields that the annotation sets and that still have its values: the manager may take them from others.
+/// Returns the fields whose live values still match the annotation. The manager may take them over without a conflict.
 pub(super) fn allowed_conflicts(live: &Value, manager: &str, strategy: MergeStrategy<'_>) -> FieldSet {
     let config: Option<Value> = live
         .annotation(LAST_APPLIED)
@@ -27,8 +27,8 @@ pub(super) fn allowed_conflicts(live: &Value, manager: &str, strategy: MergeStra
     fields.difference(&drifted.changed).difference(&drifted.removed)
 }
 
-/// Keeps the annotation, where there is one, at what is applied, for who goes back to client-side apply. One that has
-/// become too long goes: that is why many go over to server-side apply.
+/// Updates an existing last-applied annotation so that users can return to client-side apply. Removes it if it exceeds
+/// the size limit, which is a common reason for switching to server-side apply.
 pub(super) fn update_annotation(object: &mut Value, config: &Value, manager: &str) {
     if manager != KUBECTL || object.annotation(LAST_APPLIED).is_none() {
         return;

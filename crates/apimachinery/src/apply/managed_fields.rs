@@ -1,4 +1,5 @@
-//! `metadata.managedFields`: who owns what (upstream: `managedfields/internal/{managedfields,capmanagers}.go`).
+//! Encoding and decoding of `metadata.managedFields` (upstream:
+//! `managedfields/internal/{managedfields,capmanagers}.go`).
 
 use std::cmp::Reverse;
 
@@ -6,18 +7,18 @@ use serde_json::{Map, Value, json};
 
 use super::field_set::{FieldSet, MalformedFieldsV1};
 
-/// How many entries of plain writes an object has; the oldest are put together (upstream:
+/// The maximum number of Update entries per object; beyond it the oldest are merged (upstream:
 /// `DefaultMaxUpdateManagers`).
 const MAX_UPDATE_MANAGERS: usize = 10;
-/// Who owns what the entries owned that were put together.
+/// The manager name given to merged old entries.
 const ANCIENT_CHANGES_MANAGER: &str = "ancient-changes";
 
-/// How a manager came to own fields.
+/// The operation through which a manager acquired its fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Operation {
-    /// It applied a configuration that speaks of them.
+    /// A server-side apply.
     Apply,
-    /// It wrote them otherwise.
+    /// Any other write.
     Update,
 }
 
@@ -30,21 +31,21 @@ impl Operation {
     }
 }
 
-/// Who owns fields.
+/// The identity of a field manager.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Manager {
-    /// What it calls itself: `kubectl`.
+    /// The manager name, such as `kubectl`.
     pub name: String,
-    /// How it came to own them.
+    /// The operation through which the manager acquired its fields.
     pub operation: Operation,
-    /// The version in which the fields are named.
+    /// The API version that the field paths refer to.
     pub api_version: String,
-    /// The part of the object that it wrote: `status`; empty for the object itself.
+    /// The subresource written, such as `status`; empty for the main resource.
     pub subresource: String,
 }
 
 impl Manager {
-    /// Whether two entries are one manager's: who applies is the same in every version.
+    /// Returns whether both identify the same manager. The API version is ignored for Apply operations.
     pub(super) fn is_same_as(&self, other: &Self) -> bool {
         let same_version = self.operation == Operation::Apply || self.api_version == other.api_version;
         same_version
@@ -58,12 +59,12 @@ impl Manager {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Entry {
     pub(super) manager: Manager,
-    /// RFC 3339 in UTC to the second; so texts sort as times do. Empty when nobody knows.
+    /// RFC 3339 in UTC with second precision, so string order is chronological. Empty if unknown.
     pub(super) time: String,
     pub(super) fields: FieldSet,
 }
 
-/// Why `managedFields` that a client sent is not taken; the object keeps what it had.
+/// An error in client-supplied `managedFields`. The object keeps its previous entries.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DecodeError {
     #[error("an entry has no operation, apiVersion or fieldsType that is known")]
@@ -72,7 +73,7 @@ pub(super) enum DecodeError {
     Fields(#[from] MalformedFieldsV1),
 }
 
-/// Reads a list that a client sent; `null` is an empty one.
+/// Parses client-supplied `managedFields`; `null` is treated as an empty list.
 pub(super) fn decode(list: Value) -> Result<Vec<Entry>, DecodeError> {
     let mut entries: Vec<Entry> = Vec::new();
     for item in items(list) {
@@ -90,7 +91,7 @@ pub(super) fn decode(list: Value) -> Result<Vec<Entry>, DecodeError> {
     Ok(entries)
 }
 
-/// Reads the list of an object that is stored: [`encode`] wrote it.
+/// Parses the `managedFields` of a stored object, as written by [`encode`].
 pub(super) fn decode_stored(list: Value) -> Vec<Entry> {
     items(list).into_iter().filter_map(Entry::parse).collect()
 }
@@ -102,7 +103,7 @@ fn items(list: Value) -> Vec<Value> {
     }
 }
 
-/// The list in its order: those who applied first, each group by time; without those who own nothing.
+/// Encodes the non-empty entries, sorted by operation (Apply first) and then by time.
 pub(super) fn encode(mut entries: Vec<Entry>) -> Option<Value> {
     entries.retain(|entry| !entry.fields.is_empty());
     entries.sort_by(|a, b| a.sort_key().cmp(&b.sort_key()));
@@ -110,13 +111,14 @@ pub(super) fn encode(mut entries: Vec<Entry>) -> Option<Value> {
 }
 
 impl Entry {
-    /// What decides where it stands in the list.
+    /// Returns the entry's sort key.
     fn sort_key(&self) -> (Operation, &str, &str, &str, &str) {
         let Manager { name, operation, api_version, subresource } = &self.manager;
         (*operation, &self.time, name, api_version, subresource)
     }
 
-    /// Reads an entry as it stands. `None` when nobody knows such an operation, or its fields are no object.
+    /// Parses an entry without further validation. Returns `None` if the operation is unknown or `fieldsV1` is not an
+    /// object.
     fn parse(mut item: Value) -> Option<Self> {
         let item = item.as_object_mut()?;
         let mut text = |field: &str| match item.remove(field) {
@@ -161,14 +163,14 @@ impl Entry {
     }
 }
 
-/// Puts the oldest entries of plain writes together until there are no more than the bound, one for each version.
+/// Merges the oldest Update entries, into one per API version, until their number is within the limit.
 pub(super) fn cap_update_managers(entries: &mut Vec<Entry>) {
     let is_update = |entry: &Entry| entry.manager.operation == Operation::Update;
     let mut excess = entries.iter().filter(|e| is_update(e)).count().saturating_sub(MAX_UPDATE_MANAGERS);
     if excess == 0 {
         return;
     }
-    // Newest first, so that the oldest are at the end, where they can be taken off.
+    // Sort newest first so that the oldest can be popped.
     let (mut updates, mut kept): (Vec<Entry>, Vec<Entry>) = entries.drain(..).partition(is_update);
     updates.sort_by_cached_key(|entry| Reverse((entry.time.clone(), entry.manager.clone())));
     let mut ancient: Vec<Entry> = Vec::new();
@@ -189,7 +191,7 @@ pub(super) fn cap_update_managers(entries: &mut Vec<Entry>) {
     *entries = kept;
 }
 
-/// Whether two values of `managedFields` say the same, whenever it was written.
+/// Returns whether two `managedFields` values are equal, ignoring timestamps.
 pub fn equal_ignoring_timestamps(left: &Value, right: &Value) -> bool {
     let strip_timestamps = |list: &Value| match list {
         Value::Array(entries) => {
@@ -197,7 +199,7 @@ pub fn equal_ignoring_timestamps(left: &Value, right: &Value) -> bool {
             for entry in &mut entries {
                 entry.as_object_mut().map(|entry| entry.remove("time"));
             }
-            // Their order depends on the times.
+            // Sort again, because the original order depends on the timestamps.
             entries.sort_by_cached_key(Value::to_string);
             Value::Array(entries)
         }
@@ -206,7 +208,7 @@ pub fn equal_ignoring_timestamps(left: &Value, right: &Value) -> bool {
     strip_timestamps(left) == strip_timestamps(right)
 }
 
-/// Whether the client asks to forget who owns what: one empty entry (upstream: `isResetManagedFields`).
+/// Returns whether the list is a single empty entry, which resets field ownership (upstream: `isResetManagedFields`).
 pub(super) fn is_reset(list: &Value) -> bool {
     *list == json!([{}])
 }

@@ -1,4 +1,4 @@
-//! A configuration put into an object (upstream: `typed/merge.go`).
+//! Merges an applied configuration into an object (upstream: `typed/merge.go`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 use super::merge_strategy::MergeStrategy;
 
-/// The live value with the configuration's on top: fields and items that the configuration does not speak of stay.
+/// Merges `config` over the live value, keeping fields and items that `config` does not specify.
 pub(super) fn merge(live: Option<&Value>, config: &Value, strategy: MergeStrategy<'_>) -> Value {
     match (strategy, live, config) {
         (MergeStrategy::Fields(_), Some(Value::Object(live)), Value::Object(config)) => {
@@ -20,7 +20,7 @@ pub(super) fn merge(live: Option<&Value>, config: &Value, strategy: MergeStrateg
         {
             merge_items(live, config, strategy)
         }
-        // To speak of a map or a list and to say nothing about what is in it takes nothing out of it.
+        // Specifying a map or list without contents removes nothing from it.
         (MergeStrategy::Fields(_), Some(live @ Value::Object(inner)), Value::Null) if !inner.is_empty() => {
             live.clone()
         }
@@ -47,8 +47,7 @@ fn merge_fields(
     Value::Object(out)
 }
 
-/// Merges two lists. Items of both stand as the configuration orders them; items of the live list alone stay where
-/// they stood among those.
+/// Merges two lists. Shared items follow the configuration's order; live-only items keep their relative position.
 fn merge_items(live: &[Value], config: &[Value], strategy: MergeStrategy<'_>) -> Value {
     let step = |item: &Value| strategy.path_element(item).unwrap_or_default();
     let live_steps: Vec<String> = live.iter().map(step).collect();
@@ -56,7 +55,7 @@ fn merge_items(live: &[Value], config: &[Value], strategy: MergeStrategy<'_>) ->
     let configured: BTreeSet<&String> = config_steps.iter().collect();
     let mut live_items: BTreeMap<&String, Option<&Value>> = BTreeMap::new();
     for (step, item) in live_steps.iter().zip(live) {
-        // An item that stands twice is not merged with: it is not clear with which.
+        // Duplicate items are ambiguous, so they are not merged.
         live_items.entry(step).and_modify(|item| *item = None).or_insert(Some(item));
     }
     let mut shared = config_steps.iter().filter(|step| live_items.contains_key(step)).peekable();
@@ -70,7 +69,7 @@ fn merge_items(live: &[Value], config: &[Value], strategy: MergeStrategy<'_>) ->
                 out.push(live[live_index].clone());
                 live_index += 1;
             }
-            // It is in the configuration, and its turn comes or came there.
+            // The item is also in the configuration and is emitted at its position there.
             (Some(ours), Some(theirs))
                 if ours != theirs && shared.peek().is_some_and(|next| *next != ours) =>
             {

@@ -1,4 +1,4 @@
-//! How apply treats a value: as one, field by field, or item by item.
+//! The merge strategy of a value in server-side apply: atomic, per field or per item.
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -9,8 +9,8 @@ use super::path;
 use crate::schema::{ElementType, Field, FieldShape, JsonForm, Schema, Topology, TypeId};
 use crate::structural::{SchemaNode, Structural};
 
-/// Structs that have one owner each (`+structType=atomic`; in OpenAPI `x-kubernetes-map-type: atomic` on the type,
-/// which the table of fields has no place for).
+/// Structs that are owned atomically (`+structType=atomic`). OpenAPI sets `x-kubernetes-map-type: atomic` on the type,
+/// which the field table cannot represent.
 const ATOMIC_STRUCTS: [&str; 36] = [
     "admissionregistration.v1.MatchResources",
     "admissionregistration.v1.NamedRuleWithOperations",
@@ -50,51 +50,51 @@ const ATOMIC_STRUCTS: [&str; 36] = [
     "rbac.v1.Subject",
 ];
 
-/// What an item that does not say a key of its list is taken to say (the defaults in OpenAPI).
+/// The OpenAPI defaults for list keys that an item omits.
 const DEFAULT_KEYS: [(&str, &str, &str); 3] = [
     ("core.v1.ContainerPort", "protocol", "TCP"),
     ("core.v1.ServicePort", "protocol", "TCP"),
     ("core.v1.LocalObjectReference", "name", ""),
 ];
 
-/// What says who may own what of an object.
+/// The type information that determines the granularity of field ownership.
 #[derive(Clone, Copy, Debug)]
 pub enum TypeInfo<'a> {
-    /// The facts about a type that is built in.
+    /// A built-in type.
     BuiltIn(TypeId),
     /// The schema of a custom resource.
     Custom(&'a Structural),
 }
 
-/// How apply treats a value.
+/// The way server-side apply merges a value.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum MergeStrategy<'a> {
-    /// As one: it has one owner, and is replaced.
+    /// Atomic: the value has one owner and is replaced as a whole.
     Leaf,
-    /// Field by field, or entry by entry.
+    /// Merged per field or map entry.
     Fields(Fields<'a>),
-    /// Item by item; an item is its value.
+    /// Merged per item; items are identified by value.
     Set,
-    /// Item by item; an item is known by its keys.
+    /// Merged per item; items are identified by their key fields.
     Keyed(ListKeys<'a>),
 }
 
-/// What is known of the fields of an object.
+/// Type information for an object's fields.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fields<'a> {
-    /// Those of a type that is built in.
+    /// The fields of a built-in type.
     Struct(TypeId),
     /// Entries of a map.
     Map(ElementType),
-    /// Those that a schema names.
+    /// The fields declared by a custom resource schema.
     Schema(SchemaNode<'a>),
-    /// The same of an object that says what it is.
+    /// The fields declared by a schema, plus `apiVersion`, `kind` and `metadata`.
     Resource(SchemaNode<'a>),
-    /// Nothing (upstream: `DeducedParseableType`).
+    /// No type information (upstream: `DeducedParseableType`).
     Any,
 }
 
-/// What tells the items of a list apart.
+/// The source of the keys that identify list items.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ListKeys<'a> {
     Field(&'static Field),
@@ -102,7 +102,7 @@ pub(super) enum ListKeys<'a> {
 }
 
 impl<'a> MergeStrategy<'a> {
-    /// The place of a whole object.
+    /// Returns the strategy for a top-level object.
     pub(super) fn for_object(types: TypeInfo<'a>) -> Self {
         match types {
             TypeInfo::BuiltIn(type_id) => Self::for_type(type_id),
@@ -145,7 +145,7 @@ impl<'a> MergeStrategy<'a> {
         }
     }
 
-    /// The place of the field or entry `name`; `None` when there is no such field.
+    /// Returns the strategy for the field or map entry `name`, or `None` if there is no such field.
     pub(super) fn child(self, name: &str) -> Option<Self> {
         let Self::Fields(fields) = self else { return None };
         match fields {
@@ -171,7 +171,7 @@ impl<'a> MergeStrategy<'a> {
         }
     }
 
-    /// Whether the field is one by its name, and no entry of a map.
+    /// Returns whether `name` is a declared field rather than a map entry.
     pub(super) fn is_named_field(self, name: &str) -> bool {
         match self {
             Self::Fields(Fields::Struct(_)) => self.child(name).is_some(),
@@ -183,7 +183,7 @@ impl<'a> MergeStrategy<'a> {
         }
     }
 
-    /// The place of the list's items.
+    /// Returns the strategy for the list's items.
     pub(super) fn item(self) -> Self {
         match self {
             Self::Keyed(ListKeys::Field(field)) => Self::for_item(field.shape.item()),
@@ -192,13 +192,13 @@ impl<'a> MergeStrategy<'a> {
         }
     }
 
-    /// Where a step leads to.
+    /// Returns the strategy for the child at the given path element.
     pub(super) fn descend(self, step: &str) -> Self {
         path::field_name(step).map_or(self.item(), |name| self.child(name).unwrap_or(Self::Leaf))
     }
 
-    /// What a struct holds in Go when nobody set the field: what is no pointer is always there, and is written
-    /// unless it is empty and may be left out.
+    /// Returns the Go zero value of an unset struct field. Non-pointer fields are always serialized unless `omitempty`
+    /// applies.
     pub(super) fn zero_value(self, name: &str) -> Option<&'static Value> {
         static EMPTY: OnceLock<[Value; 5]> = OnceLock::new();
         let Self::Fields(Fields::Struct(type_id)) = self else { return None };
@@ -221,7 +221,7 @@ impl<'a> MergeStrategy<'a> {
         }
     }
 
-    /// The step to an item of this list (upstream: `typed/helpers.go`, `listItemToPathElement`).
+    /// Returns the path element for an item of this list (upstream: `typed/helpers.go`, `listItemToPathElement`).
     pub(super) fn path_element(self, item: &Value) -> Result<String, String> {
         match (self, item) {
             (Self::Keyed(keys), Value::Object(fields)) => keys.path_element(fields),

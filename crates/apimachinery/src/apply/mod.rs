@@ -1,11 +1,11 @@
-//! Server-side apply: who owns which field, and what an applied configuration makes of an object (KEP-555;
-//! upstream: `sigs.k8s.io/structured-merge-diff` and `k8s.io/apimachinery/pkg/util/managedfields`).
+//! Server-side apply: field ownership and merging of applied configurations (KEP-555; upstream:
+//! `sigs.k8s.io/structured-merge-diff` and `k8s.io/apimachinery/pkg/util/managedfields`).
 //!
-//! [`apply()`] merges a configuration into an object and refuses what belongs to others; [`update`] keeps
-//! `metadata.managedFields` after any other write. Both take the moment as an argument and read what they need of
-//! types from the [schema](crate::schema).
+//! [`apply()`] merges a configuration into an object and rejects conflicts with other managers; [`update`] maintains
+//! `metadata.managedFields` after any other write. Both take the current time as an argument and read type information
+//! from the [schema](crate::schema).
 //!
-//! A set of fields is kept as FieldsV1 itself: sets are read, compared and written without a form of their own.
+//! Field sets are read, compared and written directly as FieldsV1, with no separate in-memory representation.
 
 mod compare;
 mod conflict;

@@ -1,34 +1,34 @@
-//! The steps of a field's path as FieldsV1 writes them: `f:NAME` a field, `k:{KEYS}` an item of a list with keys,
-//! `v:VALUE` an item of a set, `i:INDEX` an item by its place (upstream: `fieldpath/serialize-pe.go`).
+//! FieldsV1 path elements: `f:NAME` is a field, `k:{KEYS}` an item of a keyed list, `v:VALUE` an item of a set and
+//! `i:INDEX` an item by index (upstream: `fieldpath/serialize-pe.go`).
 
 use serde_json::{Map, Value};
 
 use crate::schema::strict_json;
 
-/// Stands for the field itself among the fields inside it.
+/// The key that marks a field with children as a member of the set itself.
 pub(super) const SELF_KEY: &str = ".";
 
-/// The step to a field.
+/// Returns the path element for a field.
 pub(super) fn field(name: &str) -> String {
     ["f:", name].concat()
 }
 
-/// The step to an item of a set.
+/// Returns the path element for an item of a set.
 pub(super) fn value(item: &Value) -> String {
     format!("v:{item}")
 }
 
-/// The step to an item of a list with keys.
+/// Returns the path element for an item of a keyed list.
 pub(super) fn keys(keys: Map<String, Value>) -> String {
     format!("k:{}", Value::Object(keys))
 }
 
-/// The name of the field that a step leads to.
+/// Returns the field name of an `f:` path element.
 pub(super) fn field_name(step: &str) -> Option<&str> {
     step.strip_prefix("f:")
 }
 
-/// A step in its one form, whichever way a client spelled its JSON. `None` for what is no step.
+/// Returns a path element with its JSON in canonical form, or `None` if it is invalid.
 pub(super) fn canonical(step: &str) -> Option<String> {
     let (prefix, rest) = step.split_once(':')?;
     let parse = |json: &str| Some(strict_json::parse(json.as_bytes()).ok()?.value);
@@ -41,7 +41,8 @@ pub(super) fn canonical(step: &str) -> Option<String> {
     }
 }
 
-/// A step as conflicts show it: `.image`, `[name="db"]`, `[="a/b"]`, `[3]` (upstream: `PathElement.String`).
+/// Formats a path element for conflict messages: `.image`, `[name="db"]`, `[="a/b"]`, `[3]` (upstream:
+/// `PathElement.String`).
 pub(super) fn display(step: &str) -> String {
     let parsed = |text: &str| serde_json::from_str::<Value>(text).unwrap_or_default();
     match step.split_once(':') {

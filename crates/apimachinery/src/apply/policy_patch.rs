@@ -1,4 +1,4 @@
-//! What a policy sets in an object: merged as an applied configuration is, but nobody comes to own it (upstream:
+//! Merges a mutating admission policy's apply configuration without recording ownership (upstream:
 //! `ApplyStructuredMergeDiff` in `apiserver/pkg/admission/plugin/policy/mutating/patch`).
 
 use serde_json::Value;
@@ -8,11 +8,12 @@ use super::merge_strategy::{MergeStrategy, TypeInfo};
 use super::to_field_set::{Duplicates, extract_fields};
 use crate::schema::normalize::normalize;
 
-/// The object with the fields of `patch` in it, which need not say what it is.
+/// Returns `object` merged with `patch`, which may omit `apiVersion` and `kind`.
 ///
 /// # Errors
-/// When the patch does not fit the object's type, or would replace what has one owner as a whole: whoever names a part
-/// of that takes the rest out without knowing.
+///
+/// Fails if the patch does not match the object's type or would replace an atomic value, because setting part of one
+/// silently drops the rest.
 pub fn apply_policy_patch(object: &Value, mut patch: Value, types: TypeInfo<'_>) -> Result<Value, String> {
     for field in ["apiVersion", "kind"] {
         patch[field] = object[field].clone();

@@ -1,4 +1,4 @@
-//! Fields taken out of an object (upstream: `typed/remove.go`).
+//! Removes fields from an object (upstream: `typed/remove.go`).
 
 use serde_json::{Map, Value};
 
@@ -6,14 +6,14 @@ use super::field_set::{FieldSet, is_member};
 use super::merge_strategy::MergeStrategy;
 use super::path::{self, SELF_KEY};
 
-/// The value without the fields of the set. What nothing is left of stays, empty: to have an empty `securityContext` is
-/// not the same as to have none.
+/// Returns `value` without the given fields. Emptied parents are kept, because an empty `securityContext` differs from
+/// an absent one.
 pub(super) fn remove(value: &Value, fields: &FieldSet, strategy: MergeStrategy<'_>) -> Value {
     remove_fields(value, &fields.0, strategy)
 }
 
 fn remove_fields(value: &Value, fields: &Map<String, Value>, strategy: MergeStrategy<'_>) -> Value {
-    // What is left of a value whose step is this; `None` when it goes.
+    // Returns the remainder of the value at this path element, or `None` if all of it is removed.
     let remainder = |step: &str, value: &Value| match fields.get(step) {
         Some(children) if is_member(children) => None,
         Some(Value::Object(children)) => Some(remove_fields(value, children, strategy.descend(step))),
@@ -34,8 +34,8 @@ fn remove_fields(value: &Value, fields: &Map<String, Value>, strategy: MergeStra
     }
 }
 
-/// The set, and each named field that something of the set stands below; entries of maps and items of lists are
-/// not (upstream: `Set.EnsureNamedFieldsAreMembers`).
+/// Returns the set plus every named field that is an ancestor of a member. Map entries and list items are not added
+/// (upstream: `Set.EnsureNamedFieldsAreMembers`).
 pub(super) fn with_named_fields(fields: &FieldSet, strategy: MergeStrategy<'_>) -> FieldSet {
     FieldSet(mark_named_fields(&fields.0, strategy))
 }

@@ -10,7 +10,7 @@ use super::field_set::FieldSet;
 use super::*;
 use crate::schema::Schema;
 
-/// An object and who writes it; each write is a minute after the one before.
+/// An object under test. Each write happens one minute after the previous one.
 struct Scenario {
     api_version: &'static str,
     kind: &'static str,
@@ -34,7 +34,7 @@ impl Scenario {
         }
     }
 
-    /// What is stored is in Go's form, as the API stores it.
+    /// Normalizes the object to Go's serialized form, as the API server stores it.
     fn normalize_object(&self, mut object: Value) -> Value {
         object["apiVersion"] = self.api_version.into();
         object["kind"] = self.kind.into();
@@ -83,7 +83,7 @@ impl Scenario {
         self.object.as_ref().expect("an object")
     }
 
-    /// Who owns what, a line for each field: `Apply a .spec.replicas`.
+    /// Returns one ownership line per field, such as `Apply a .spec.replicas`.
     fn owners(&self) -> Vec<String> {
         let mut out = Vec::new();
         for entry in self.object()["metadata"]["managedFields"].as_array().into_iter().flatten() {

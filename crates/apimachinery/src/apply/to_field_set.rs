@@ -1,4 +1,4 @@
-//! Which fields a configuration speaks of (upstream: `typed/tofieldset.go`, `typed/validate.go`).
+//! Computes the set of fields that a configuration specifies (upstream: `typed/tofieldset.go`, `typed/validate.go`).
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,7 +9,7 @@ use super::field_set::{FieldSet, Node};
 use super::merge_strategy::{Fields, MergeStrategy};
 use super::path;
 
-/// What is wrong with a configuration, in upstream's words.
+/// A validation error in a configuration, with upstream's message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ValidationError {
     path: String,
@@ -22,16 +22,16 @@ impl fmt::Display for ValidationError {
     }
 }
 
-/// What to do with an item that stands twice in a list.
+/// The policy for duplicate list items.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Duplicates {
-    /// It is a fault: a configuration that is applied must be clear.
+    /// Duplicates are an error: an applied configuration must be unambiguous.
     Rejected,
-    /// The item is owned as a whole: objects may hold such lists.
+    /// Duplicates are owned atomically: stored objects may contain them.
     Atomic,
 }
 
-/// The fields that the value speaks of.
+/// Returns the set of fields that `value` specifies.
 pub(super) fn extract_fields(
     value: &Value,
     strategy: MergeStrategy<'_>,

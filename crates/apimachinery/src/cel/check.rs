@@ -1,5 +1,5 @@
-//! Finds out the type of an expression, and what in it can never work (language definition, "Gradual Type Checking").
-//! The words are those of upstream's checker.
+//! Infers the type of an expression and reports type errors (language definition, "Gradual Type Checking"). Messages
+//! match upstream's checker.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const MAX_TYPE_SIZE: usize = 128;
 /// The limit on reported issues, each of which repeats its source line, and on the argument types listed in one.
 const MAX_REPORTED: usize = 10;
 
-/// Names that stand for types.
+/// Identifiers that denote types.
 const TYPE_NAMES: [&str; 13] = [
     "optional_type",
     "bool",
@@ -45,13 +45,13 @@ pub(super) struct Checker<'e> {
     env: &'e Env,
     locals: Vec<(Arc<str>, Type)>,
     pub(super) issues: Vec<Issue>,
-    /// The regular expressions that stand in the text.
+    /// The literal regular expressions in the source.
     pub(super) patterns: Vec<Arc<str>>,
-    /// Their total compiled size.
+    /// The total compiled size of those regular expressions.
     pattern_size: u64,
     /// Whether literals may mix types, as they may anywhere inside a call of `format`.
     allows_mixed: bool,
-    /// The types of all parts, by their addresses, for whoever asks for them.
+    /// The type of each subexpression, keyed by address, if recording is enabled.
     pub(super) types: Option<HashMap<usize, Type>>,
 }
 
@@ -222,7 +222,7 @@ impl<'e> Checker<'e> {
             match &result {
                 None => result = Some(inferred),
                 Some(existing) if *existing == inferred => {}
-                // What it is shows when it is evaluated.
+                // The overloads differ in result type, so it is only known at runtime.
                 Some(_) => return Type::Dyn,
             }
         }
@@ -240,7 +240,7 @@ impl<'e> Checker<'e> {
         self.report(offset, format!("found no matching overload for '{name}' applied to '{applied}'"))
     }
 
-    /// What stands in the text is read now: nobody is to find out later that it is no regular expression.
+    /// Validates literal regular expressions, durations and timestamps at compile time.
     fn validate_literal_args(&mut self, name: &str, is_member: bool, args: &[Expr]) {
         let literal = |arg: Option<&Expr>| match arg.map(|arg| (arg.offset, &arg.kind)) {
             Some((offset, Kind::Literal(Literal::Text(text)))) => Some((offset, Arc::clone(text))),
@@ -308,7 +308,7 @@ impl<'e> Checker<'e> {
         }
     }
 
-    /// The type of a list's items so far, and of one more: literals hold values of one type.
+    /// Unifies the type of the preceding items with that of `item`. Aggregate literals must be homogeneous.
     fn unify_item_type(&mut self, existing: Option<Type>, item: &Expr, is_optional: bool) -> Type {
         let mut inferred = self.check(item);
         if is_optional {
@@ -393,7 +393,7 @@ impl<'e> Checker<'e> {
             };
             return self.report(comprehension.range.offset, message);
         };
-        // With one variable it stands for the items of a list, and for the keys of a map.
+        // A single variable binds to the items of a list or the keys of a map.
         let item = if matches!(range_type, Type::List(_)) { value.clone() } else { key.clone() };
         let count = self.locals.len();
         match comprehension.variables.as_slice() {

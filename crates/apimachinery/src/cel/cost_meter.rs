@@ -1,18 +1,18 @@
-//! What an evaluation costs. Whatever takes time or memory asks for it first, so that an expression ends within its
-//! budget whatever it says. The units are upstream's: one for a step, a tenth for a letter that is looked at
-//! (`cel-go/interpreter/runtimecost.go`, `pkg/cel/library/cost.go`).
+//! Runtime cost accounting. Time and memory are charged before they are used, so every expression ends within its
+//! budget. The units are upstream's: 1 per step and 0.1 per character scanned (`cel-go/interpreter/runtimecost.go`,
+//! `pkg/cel/library/cost.go`).
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
 use crate::structural::patterns::Pattern;
 
-/// Why an expression has no value.
+/// An evaluation error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EvalError {
-    /// Its evaluation would cost more than it may.
+    /// The evaluation exceeded its cost limit.
     CostLimitExceeded,
-    /// It makes no sense for these values: `division by zero`.
+    /// A runtime error, such as `division by zero`.
     Failed(String),
 }
 
@@ -33,7 +33,7 @@ impl std::fmt::Display for EvalError {
 
 impl std::error::Error for EvalError {}
 
-/// The work that is left, and what was made ready on the way.
+/// Tracks an evaluation's remaining budget and the patterns it has compiled.
 #[derive(Debug)]
 pub(super) struct CostMeter {
     remaining: u64,
@@ -58,7 +58,7 @@ impl CostMeter {
         self.patterns.extend(patterns.iter().cloned());
     }
 
-    /// So many steps.
+    /// Charges for `steps` steps.
     pub(super) fn charge(&mut self, steps: u64) -> Result<(), EvalError> {
         match self.remaining.checked_sub(steps) {
             Some(remaining) => {
@@ -72,12 +72,12 @@ impl CostMeter {
         }
     }
 
-    /// A look at so many letters, or so many that are written.
+    /// Charges for scanning or writing `count` characters.
     pub(super) fn charge_chars(&mut self, count: usize) -> Result<(), EvalError> {
         self.charge((count as u64).div_ceil(10))
     }
 
-    /// A regular expression that is about to look at so many letters.
+    /// Returns the compiled pattern and charges for matching it against `input_len` characters.
     pub(super) fn charge_pattern(
         &mut self,
         pattern: &str,

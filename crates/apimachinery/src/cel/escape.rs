@@ -1,8 +1,8 @@
-//! Names of fields as CEL writes them: `foo-bar` is `foo__dash__bar` (upstream: `pkg/cel/escaping.go`).
+//! Escaping of field names in CEL: `foo-bar` becomes `foo__dash__bar` (upstream: `pkg/cel/escaping.go`).
 
 use std::borrow::Cow;
 
-/// Words that are no names in CEL.
+/// CEL's reserved words.
 const RESERVED: [&str; 21] = [
     "true",
     "false",
@@ -27,16 +27,16 @@ const RESERVED: [&str; 21] = [
     "while",
 ];
 
-/// What stands for letters that no name may have.
+/// Escape sequences for characters that identifiers cannot contain.
 const ESCAPES: [(&str, &str); 4] =
     [("__", "__underscores__"), (".", "__dot__"), ("-", "__dash__"), ("/", "__slash__")];
 
-/// Whether the word is none that a variable may have as its name.
+/// Returns whether `word` is reserved in CEL.
 pub(super) fn is_reserved(word: &str) -> bool {
     RESERVED.contains(&word)
 }
 
-/// The name by which expressions reach a field; `None`: they cannot.
+/// Returns the CEL identifier for a field, or `None` if the name cannot be escaped.
 pub fn escape(name: &str) -> Option<Cow<'_, str>> {
     if name.is_empty() || name.starts_with(|c: char| c.is_ascii_digit()) {
         return None;
@@ -66,7 +66,7 @@ pub fn escape(name: &str) -> Option<Cow<'_, str>> {
     Some(out.into())
 }
 
-/// The field that an expression means by a name.
+/// Returns the field name for an escaped CEL identifier.
 pub(super) fn unescape(name: &str) -> Cow<'_, str> {
     if !name.contains("__") {
         return name.into();

@@ -1,4 +1,4 @@
-//! Evaluates expressions (language definition, "Evaluation"). Every step is paid for ([`CostMeter`]).
+//! Evaluates expressions (language definition, "Evaluation"). Every step is charged to a [`CostMeter`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,15 +12,15 @@ use super::syntax::{Access, Comprehension, Expr, Kind, Literal, MacroKind};
 use super::value::{Key, Text, Value};
 use super::well_known;
 
-/// How deep evaluation goes, variables that ask for others included.
+/// The maximum evaluation depth, including variables that reference other variables.
 const MAX_EVAL_DEPTH: usize = 300;
 /// The limit on the nesting of values, which are compared and dropped recursively. Chained macros add to it.
 const MAX_VALUE_DEPTH: u16 = 250;
 
-/// What expressions see.
+/// The variable bindings and state of an evaluation.
 pub struct Scope<'a> {
     globals: Vec<(&'a str, Value<'a>)>,
-    /// `variables.NAME`, each evaluated when it is first asked for.
+    /// The expressions behind `variables.NAME`, evaluated lazily.
     variables: &'a [(String, Program)],
     variable_cache: Vec<Option<EvalResult<'a>>>,
     locals: Vec<(&'a str, Value<'a>)>,
@@ -29,7 +29,7 @@ pub struct Scope<'a> {
 }
 
 impl<'a> Scope<'a> {
-    /// A scope with these variables.
+    /// Creates a scope with the given global variables.
     pub fn new(globals: impl IntoIterator<Item = (&'a str, Value<'a>)>) -> Self {
         Self {
             globals: globals.into_iter().collect(),
@@ -41,7 +41,7 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// The same with expressions that others call `variables.NAME`.
+    /// Adds named expressions that can be referenced as `variables.NAME`.
     #[must_use]
     pub fn with_variables(mut self, variables: &'a [(String, Program)]) -> Self {
         self.variable_cache = variables.iter().map(|_| None).collect();
@@ -179,7 +179,7 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// What a variable says; it sees nothing of whoever asks.
+    /// Evaluates and caches a variable. The caller's local variables are not visible to it.
     fn variable(&mut self, index: usize) -> EvalResult<'a> {
         if let Some(existing) = &self.variable_cache[index] {
             return existing.clone();
@@ -193,7 +193,7 @@ impl<'a> Scope<'a> {
         value
     }
 
-    /// `&&` and `||` look at all parts before they give up: one may decide, whatever is wrong with others.
+    /// Evaluates `&&` or `||`. Errors are deferred, because a later operand may still determine the result.
     fn eval_logical(&mut self, operands: &'a [Expr], short_circuit_value: bool) -> EvalResult<'a> {
         let mut error = None;
         for part in operands {
@@ -210,7 +210,7 @@ impl<'a> Scope<'a> {
         error.map_or(Ok(Value::Bool(!short_circuit_value)), Err)
     }
 
-    /// The value of an entry; `None`: an optional one that has none.
+    /// Evaluates an entry of a literal. Returns `None` for an empty optional entry.
     fn entry(&mut self, is_optional: bool, expr: &'a Expr) -> Result<Option<Value<'a>>, EvalError> {
         match self.eval(expr)? {
             Value::Optional(value) if is_optional => Ok(value.map(|value| (*value).clone())),
@@ -266,7 +266,7 @@ impl<'a> Scope<'a> {
         well_known::convert(name, &object).unwrap_or_else(|| Ok(Value::object(Arc::clone(name), object)))
     }
 
-    /// `optMap`, `optFlatMap`
+    /// Evaluates `optMap` or `optFlatMap`.
     fn eval_optional_macro(&mut self, comprehension: &'a Comprehension) -> EvalResult<'a> {
         let inner = match self.eval(&comprehension.range)? {
             Value::Optional(Some(inner)) => (*inner).clone(),
@@ -310,7 +310,7 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// One turn of a loop.
+    /// Runs one iteration of a comprehension.
     fn run_iteration(
         &mut self,
         comprehension: &'a Comprehension,
@@ -392,7 +392,7 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// Why a loop ends before its last turn.
+/// The reason a comprehension exits early.
 enum LoopExit {
     ShortCircuit(bool),
     Failed(EvalError),
@@ -404,10 +404,10 @@ impl From<EvalError> for LoopExit {
     }
 }
 
-/// What a loop has come to so far.
+/// The accumulated result of a comprehension.
 struct Accumulator<'a> {
     kind: MacroKind,
-    /// Of `all` and `exists`: what was wrong with a turn, should no other decide.
+    /// For `all` and `exists`: the first error, reported unless another iteration determines the result.
     error: Option<EvalError>,
     count: usize,
     list: Vec<Value<'a>>,

@@ -1,11 +1,11 @@
-//! What is wrong with an expression, and where, as upstream's messages show it.
+//! Compilation errors with source positions, in upstream's format.
 
 use std::fmt::Write as _;
 
-/// One fault.
+/// A compilation error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Issue {
-    /// The byte where it is.
+    /// The byte offset in the source.
     pub(super) offset: usize,
     message: String,
 }
@@ -20,7 +20,7 @@ impl Issue {
     }
 }
 
-/// All faults, each with its line and a mark below it.
+/// Formats the issues, each with its source line and a caret.
 pub(super) fn format_issues(text: &str, issues: &[Issue]) -> String {
     let mut out = String::new();
     for issue in issues {

@@ -1,11 +1,12 @@
-//! The Common Expression Language, as Kubernetes speaks it: rules of custom resources, admission policies and webhooks'
-//! `matchConditions` are written in it (kubernetes.io/docs/reference/using-api/cel).
+//! The Common Expression Language as Kubernetes uses it for CRD validation rules, admission policies and webhook
+//! `matchConditions` (kubernetes.io/docs/reference/using-api/cel).
 //!
-//! A [`Program`] is read and checked once, against the types of its variables ([`Env`]), and evaluated often, in a
-//! [`Scope`]. **Its one rule: an evaluation ends within its budget**, whatever the expression says and whatever the
-//! values are: each step, letter and item is paid for before it is looked at.
+//! A [`Program`] is parsed and type-checked once against an [`Env`], then evaluated any number of times in a [`Scope`].
+//! **Its one rule: an evaluation ends within its budget**, for any expression and input: every step, character and item
+//! is charged before it is processed.
 //!
-//! It is our own because the crate `cel` brings the runtime of a parser generator, knows no schemas, and has no budget.
+//! The `cel` crate is not used because it pulls in a parser generator's runtime and supports neither schemas nor cost
+//! budgets.
 //!
 //! ```
 //! use apimachinery::cel::{Env, Program, Scope, Type, Value, BUDGET};
@@ -52,9 +53,9 @@ pub use opaque::{AUTHORIZER, Authorizer, AuthzCheck, Decision, Opaque};
 pub use types::{ItemIdentity, ListType, ObjectType, Type};
 pub use value::{Key, List, Map, Text, Value};
 
-/// What one evaluation may cost (upstream: `PerCallLimit`): about a tenth of a second.
+/// The cost limit for one evaluation (upstream: `PerCallLimit`): about a tenth of a second.
 pub const CALL_LIMIT: u64 = 1_000_000;
-/// What all evaluations for one object may cost (upstream: `RuntimeCELCostBudget`): about a second.
+/// The cost budget for all evaluations on one object (upstream: `RuntimeCELCostBudget`): about a second.
 pub const BUDGET: u64 = 10_000_000;
 
 /// The variables that expressions may use, with their types.
@@ -65,19 +66,19 @@ pub struct Env {
 }
 
 impl Env {
-    /// These variables.
+    /// Creates an environment with the given variables.
     pub fn new(variables: impl IntoIterator<Item = (&'static str, Type)>) -> Self {
         let variables = variables.into_iter().map(|(name, ty)| (name.to_owned(), ty)).collect();
         Self { variables, allows_object_literals: false }
     }
 
-    /// One variable more; it takes the place of another one of its name.
+    /// Declares a variable, replacing any existing one with the same name.
     pub fn set(&mut self, name: &str, ty: Type) {
         self.variables.retain(|(declared, _)| declared != name);
         self.variables.push((name.to_owned(), ty));
     }
 
-    /// The same, where expressions may also make objects: `Object{…}`, `JSONPatch{…}`.
+    /// Allows expressions to construct objects: `Object{…}`, `JSONPatch{…}`.
     #[must_use]
     pub fn with_object_literals(self) -> Self {
         Self { allows_object_literals: true, ..self }
@@ -88,7 +89,7 @@ impl Env {
     }
 }
 
-/// An expression that was read and checked.
+/// A parsed and type-checked expression.
 #[derive(Debug)]
 pub struct Program {
     root: Expr,
@@ -97,10 +98,11 @@ pub struct Program {
 }
 
 impl Program {
-    /// Reads an expression.
+    /// Parses and type-checks an expression.
     ///
     /// # Errors
-    /// All that is wrong with it, with lines and columns, in upstream's words.
+    ///
+    /// Returns the compilation errors in upstream's format, with line and column numbers.
     pub fn compile(text: &str, env: &Env) -> Result<Self, String> {
         let root = parse::parse(text).map_err(|error| issue::format_issues(text, &[error]))?;
         let mut checker = Checker::new(env);
@@ -111,7 +113,7 @@ impl Program {
         Ok(Self { root, result, patterns: checker.patterns })
     }
 
-    /// The type of what it gives.
+    /// Returns the result type.
     pub fn result(&self) -> &Type {
         &self.result
     }
@@ -121,15 +123,16 @@ impl Program {
         self.patterns.iter().try_for_each(|pattern| Pattern::parse(pattern).map(drop))
     }
 
-    /// Whether it asks for a variable.
+    /// Returns whether the expression references `variable`.
     pub fn uses(&self, variable: &str) -> bool {
         self.root.references(variable)
     }
 
-    /// Evaluates it; what that costs is taken from the budget.
+    /// Evaluates the expression and deducts its cost from `budget`.
     ///
     /// # Errors
-    /// When the expression makes no sense for these values, or costs more than it may.
+    ///
+    /// Fails on a runtime error or if the cost limit is exceeded.
     pub fn evaluate<'a>(&'a self, scope: &mut Scope<'a>, budget: &mut u64) -> Result<Value<'a>, EvalError> {
         let limit = CALL_LIMIT.min(*budget);
         scope.meter.set_limit(limit);
@@ -139,10 +142,11 @@ impl Program {
         value
     }
 
-    /// Evaluates it as a condition.
+    /// Evaluates the expression as a condition.
     ///
     /// # Errors
-    /// As [`Program::evaluate`], and when it gives neither true nor false.
+    ///
+    /// Fails as [`Program::evaluate`] does, or if the result is not a boolean.
     pub fn is_true<'a>(&'a self, scope: &mut Scope<'a>, budget: &mut u64) -> Result<bool, EvalError> {
         match self.evaluate(scope, budget)? {
             Value::Bool(value) => Ok(value),

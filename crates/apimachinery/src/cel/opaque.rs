@@ -1,4 +1,4 @@
-//! Values that only functions look into: addresses, amounts, versions, and questions to the authorizer.
+//! Opaque CEL values, accessible only through functions: addresses, quantities, versions and authorization checks.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -22,9 +22,9 @@ pub enum Opaque<'a> {
     Semver(Arc<Semver>),
     /// `format.dns1123Label()`
     Format(&'static str),
-    /// `authorizer`, and what is made of it.
+    /// `authorizer`, or a check built from it.
     AuthzCheck(Arc<AuthzCheck<'a>>),
-    /// The answer.
+    /// The result of an authorization check.
     Decision(Arc<Decision>),
 }
 
@@ -36,36 +36,36 @@ pub struct Semver {
     pub(super) build: String,
 }
 
-/// Who can say what users may do.
+/// The authorizer behind CEL's `authorizer` variable.
 pub trait Authorizer: Sync {
-    /// Whether it is allowed.
+    /// Decides whether the action is allowed.
     fn authorize(&self, check: &AuthzCheck<'_>) -> Decision;
 }
 
-/// What somebody may want to do.
+/// The attributes of an authorization check.
 #[derive(Clone)]
 pub struct AuthzCheck<'a> {
     pub(super) authorizer: &'a dyn Authorizer,
     pub(super) stage: CheckStage,
-    /// `NAMESPACE`, `NAME` of a ServiceAccount; `None`: whoever sends the request.
+    /// The namespace and name of the ServiceAccount to check, or `None` for the requesting user.
     pub service_account: Option<(String, String)>,
     /// The verb.
     pub verb: String,
-    /// A path that is none of a resource's.
+    /// The non-resource URL path.
     pub path: String,
-    /// The group.
+    /// The API group.
     pub group: String,
-    /// The resource, in plural.
+    /// The plural resource name.
     pub resource: String,
-    /// Its part.
+    /// The subresource.
     pub subresource: String,
-    /// Where it is.
+    /// The object's namespace.
     pub namespace: String,
-    /// Its name.
+    /// The object's name.
     pub name: String,
 }
 
-/// How much of a question has been asked.
+/// The builder stage of an authorization check, which determines its CEL type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CheckStage {
     Principal,
@@ -74,17 +74,17 @@ pub(super) enum CheckStage {
     Resource,
 }
 
-/// What came of a question.
+/// The result of an authorization check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decision {
-    /// Whether it is allowed.
+    /// Whether the action is allowed.
     pub allowed: bool,
-    /// Why.
+    /// The reason for the decision.
     pub reason: String,
 }
 
 impl<'a> AuthzCheck<'a> {
-    /// `authorizer`: who sends the request, and nothing more.
+    /// Creates the value of `authorizer`: an empty check for the requesting user.
     pub fn new(authorizer: &'a dyn Authorizer) -> Self {
         let empty = String::new;
         Self {
@@ -101,7 +101,7 @@ impl<'a> AuthzCheck<'a> {
         }
     }
 
-    /// `authorizer.requestResource`: what the request is about.
+    /// Sets the target resource, as for `authorizer.requestResource`.
     #[must_use]
     pub fn for_resource(
         mut self,

@@ -1,4 +1,4 @@
-//! Reads expressions (language definition, "Syntax" and "Macros").
+//! The CEL parser (language definition, "Syntax" and "Macros").
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
@@ -10,7 +10,7 @@ use super::library;
 use super::syntax::{Access, Comprehension, Expr, Kind, Literal, MacroKind};
 use super::token::{Token, tokenize};
 
-/// The longest text, in letters (upstream: `expressionSizeCodePointLimit`).
+/// The maximum expression length in code points (upstream: `expressionSizeCodePointLimit`).
 const MAX_EXPRESSION_LEN: usize = 100_000;
 /// The limit on nesting and on operator and member chains (upstream: `maxRecursionDepth`, plus the leaf).
 const MAX_RECURSION_DEPTH: usize = 251;
@@ -61,7 +61,7 @@ impl Parser {
         token
     }
 
-    /// Takes the sign when it comes next; answers with where it stood.
+    /// Consumes the symbol if it is next and returns its offset.
     fn eat_symbol(&mut self, symbol: &str) -> Option<usize> {
         let offset = self.offset();
         (matches!(self.peek(), Token::Symbol(next) if *next == symbol)).then(|| {
@@ -109,7 +109,7 @@ impl Parser {
         )
     }
 
-    /// `a ? b : c`
+    /// Parses a full expression, including `a ? b : c`.
     fn expression(&mut self) -> ParseResult {
         self.depth += 1;
         if self.depth > MAX_RECURSION_DEPTH {
@@ -156,7 +156,7 @@ impl Parser {
     fn prefixed(&mut self) -> ParseResult {
         for (symbol, name) in [("!", "!_"), ("-", "-_")] {
             let Some(offset) = self.eat_symbol(symbol) else { continue };
-            // Two of them are none.
+            // Double negation cancels out.
             let mut is_odd = true;
             while self.eat_symbol(symbol).is_some() {
                 is_odd = !is_odd;
@@ -170,7 +170,7 @@ impl Parser {
         self.member()
     }
 
-    /// A number below zero: the least of them is none without its sign.
+    /// Parses a negative literal together with its sign, because the magnitude of `i64::MIN` alone would overflow.
     fn negative(&mut self, offset: usize) -> ParseResult {
         let literal = match self.advance() {
             Token::Int(value) => 0_i64.checked_sub_unsigned(value).map(Literal::Int),
@@ -187,7 +187,7 @@ impl Parser {
         self.suffixes(primary)
     }
 
-    /// `.field`, `.function(…)`, `[index]`, `.Type{…}`
+    /// Parses postfix operations: `.field`, `.function(…)`, `[index]`, `.Type{…}`.
     fn suffixes(&mut self, mut operand: Expr) -> ParseResult {
         loop {
             let offset = self.offset();
@@ -241,7 +241,7 @@ impl Parser {
             Token::Symbol("(") => self.enclosed(")"),
             Token::Symbol("[") => self.list(offset),
             Token::Symbol("{") => self.map(offset),
-            // A leading dot asks for the outermost name, and there are no others.
+            // A leading dot selects the root scope, which is the only one.
             Token::Symbol(".") if matches!(self.peek(), Token::Name(_)) => self.primary(),
             _ => {
                 self.next = before;
@@ -283,7 +283,7 @@ impl Parser {
         Ok(args)
     }
 
-    /// Entries up to the closing sign; a comma may follow the last one.
+    /// Parses entries up to the closing delimiter, allowing a trailing comma.
     fn entries<T>(
         &mut self,
         end: &str,
@@ -353,7 +353,7 @@ fn combine(first: Expr, rest: &mut Operations, levels: &[&[&str]]) -> ParseResul
     Parser::node(start, if level.contains(&"&&") { Kind::And(operands) } else { Kind::Or(operands) })
 }
 
-/// `a.b.c`, when the expression is nothing but that.
+/// Returns the dotted name, such as `a.b.c`, if the expression consists only of one.
 fn qualified_name(operand: &Expr) -> Option<String> {
     match &operand.kind {
         Kind::Name(name) => Some(name.to_string()),

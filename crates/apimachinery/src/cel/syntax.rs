@@ -1,15 +1,15 @@
-//! An expression, read.
+//! The CEL syntax tree.
 
 use std::sync::{Arc, OnceLock};
 
 use super::library::Function;
 
-/// An expression or a part of one.
+/// A node of the syntax tree.
 #[derive(Debug)]
 pub(super) struct Expr {
-    /// The byte that errors point at.
+    /// The byte offset reported in errors.
     pub(super) offset: usize,
-    /// How deep it nests.
+    /// The height of this subtree.
     pub(super) height: usize,
     pub(super) kind: Kind,
 }
@@ -23,10 +23,10 @@ pub(super) enum Kind {
         field: Arc<str>,
         kind: Access,
     },
-    /// A function or an operator; what it is called on comes first.
+    /// A function or operator call. The receiver, if any, is the first argument.
     Call {
         name: Arc<str>,
-        /// `None`: there is none of this name.
+        /// The resolved function, or `None` if the name is undeclared.
         function: Option<&'static Function>,
         /// Set by the checker to replace `function` where the result depends on a static type.
         specialized: OnceLock<&'static Function>,
@@ -36,9 +36,9 @@ pub(super) enum Kind {
     And(Vec<Expr>),
     Or(Vec<Expr>),
     If(Box<[Expr; 3]>),
-    /// Items; those with `true` are optional.
+    /// A list literal. The flag marks optional items.
     List(Vec<(bool, Expr)>),
-    /// Keys and values.
+    /// A map literal. The flag marks optional entries.
     Map(Vec<(bool, Expr, Expr)>),
     /// `Object.spec{replicas: 3}`
     ObjectLiteral {
@@ -59,7 +59,7 @@ pub(super) enum Literal {
     Bytes(Arc<[u8]>),
 }
 
-/// How a field is asked for.
+/// The form of a field selection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
     /// `a.b`
@@ -70,18 +70,18 @@ pub(super) enum Access {
     Presence,
 }
 
-/// A macro that goes over a list or a map, or looks into an optional value.
+/// A macro that iterates over a list or map, or maps an optional value.
 #[derive(Debug)]
 pub(super) struct Comprehension {
     pub(super) kind: MacroKind,
     pub(super) range: Expr,
-    /// With two names: places and items, or keys and values.
+    /// The iteration variables. Two variables bind index and item, or key and value.
     pub(super) variables: Vec<Arc<str>>,
     pub(super) filter: Option<Expr>,
     pub(super) body: Expr,
 }
 
-/// What becomes of each item.
+/// The kind of comprehension macro.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MacroKind {
     All,
@@ -97,7 +97,7 @@ pub(super) enum MacroKind {
 }
 
 impl Expr {
-    /// The parts, as they stand in the text.
+    /// Returns the direct subexpressions in source order.
     pub(super) fn children(&self) -> Vec<&Self> {
         match &self.kind {
             Kind::Literal(_) | Kind::Name(_) => Vec::new(),
@@ -116,7 +116,7 @@ impl Expr {
         }
     }
 
-    /// Whether the variable is asked for anywhere.
+    /// Returns whether the expression references `variable`.
     pub(super) fn references(&self, variable: &str) -> bool {
         matches!(&self.kind, Kind::Name(name) if **name == *variable)
             || self.children().into_iter().any(|child| child.references(variable))

@@ -1,4 +1,4 @@
-//! What expressions give, by the language's definition and Kubernetes' documentation, and what is refused.
+//! Tests CEL results and errors against the language definition and the Kubernetes documentation.
 
 mod budget;
 mod upstream_compat;
@@ -15,7 +15,7 @@ fn evaluate(text: &str, object: &Json, ty: &Type) -> Result<String, String> {
     Ok(value.to_json().map_or_else(|| format!("{value:?}"), |json| json.to_string()))
 }
 
-/// Each line: an expression, ` => `, its value as JSON.
+/// Checks a table whose lines have the form `EXPRESSION => JSON`.
 fn check(table: &str, object: &Json, ty: &Type) {
     let lines = table.lines().map(str::trim).filter(|line| !line.is_empty());
     let failures = lines.filter_map(|line| {

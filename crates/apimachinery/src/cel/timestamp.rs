@@ -20,7 +20,7 @@ const GREGORIAN_CYCLE_SECONDS: i64 = 146_097 * 86_400;
 #[derive(Clone, Copy, Debug)]
 pub struct Timestamp {
     pub(super) since_epoch: SignedDuration,
-    /// In seconds.
+    /// The UTC offset in seconds.
     offset: i32,
 }
 

@@ -1,31 +1,31 @@
-//! The words of CEL (language definition, "Syntax").
+//! The CEL lexer (language definition, "Syntax").
 
 use std::sync::Arc;
 
 use super::issue::Issue;
 
-/// A word and what it means.
+/// A lexical token.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Token {
     Name(Arc<str>),
-    /// A whole number without its sign.
+    /// An integer without its sign.
     Int(u64),
     Uint(u64),
     Double(f64),
     Text(Arc<str>),
     Bytes(Arc<[u8]>),
-    /// `<=`, `(`, `?`, …
+    /// An operator or punctuation, such as `<=`, `(` or `?`.
     Symbol(&'static str),
     End,
 }
 
-/// The longest come first.
+/// Operators and punctuation, longest first.
 const SYMBOLS: [&str; 27] = [
     "==", "!=", "<=", ">=", "&&", "||", "<", ">", "!", "+", "-", "*", "/", "%", "(", ")", "[", "]", "{", "}",
     ".", ",", "?", ":", "=", "&", "|",
 ];
 
-/// Takes a text apart; each word with the byte where it begins.
+/// Splits the source into tokens, each with its byte offset.
 pub(super) fn tokenize(text: &str) -> Result<Vec<(usize, Token)>, Issue> {
     let mut lexer = Lexer { text, offset: 0 };
     let mut output = Vec::new();
@@ -140,7 +140,7 @@ impl<'a> Lexer<'a> {
         Ok(Token::Int(value))
     }
 
-    /// A text or bytes, when one begins here: `'a'`, `r"\d"`, `b'''…'''`.
+    /// Lexes a string or bytes literal if one starts here: `'a'`, `r"\d"`, `b'''…'''`.
     fn quoted(&mut self) -> Result<Option<Token>, Issue> {
         let (start, rest) = (self.offset, self.rest());
         let body = rest.trim_start_matches(['r', 'R', 'b', 'B']);
@@ -185,7 +185,7 @@ impl<'a> Lexer<'a> {
         }))
     }
 
-    /// What follows a backslash.
+    /// Decodes the escape sequence after a backslash.
     fn escape(&mut self, is_bytes: bool, out: &mut Vec<u8>) -> Result<(), Issue> {
         let error = self.error("unable to unescape string");
         let ch = self.rest().chars().next().ok_or_else(|| error.clone())?;

@@ -1,4 +1,4 @@
-//! The types of CEL's values, as the checker knows them before anything is evaluated.
+//! The static types of CEL values, used by the type checker.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +9,7 @@ use crate::schema::{ElementType, FieldShape, JsonForm, Schema, TypeId};
 /// A type. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Type {
-    /// Anything: checked when it is evaluated.
+    /// Any type; checked at runtime.
     Dyn,
     /// `null`
     Null,
@@ -29,7 +29,7 @@ pub enum Type {
     Timestamp,
     /// `google.protobuf.Duration`
     Duration,
-    /// What `type(…)` gives.
+    /// The result of `type(…)`.
     Type,
     /// A list.
     List(Arc<ListType>),
@@ -41,67 +41,67 @@ pub enum Type {
     Object(Arc<ObjectType>),
     /// An object of a built-in kind, or a part of one.
     BuiltIn(TypeId),
-    /// An object that a mutation makes: `Object.spec`, `JSONPatch`.
+    /// An object constructed by a mutation: `Object.spec`, `JSONPatch`.
     Constructed(Arc<str>),
-    /// A value that only functions look into: `net.IP`.
+    /// An opaque type, accessible only through functions, such as `net.IP`.
     Opaque(&'static str),
-    /// In signatures: any type, the same wherever the letter stands.
+    /// A type parameter in a function signature.
     Param(char),
 }
 
 /// The type of a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListType {
-    /// What it holds.
+    /// The item type.
     pub item: Type,
-    /// What tells its items apart.
+    /// The way items are identified.
     pub keys: ItemIdentity,
 }
 
-/// What tells the items of a list apart (`x-kubernetes-list-type`): it says when two lists are equal, and what `+` is.
+/// The way list items are identified (`x-kubernetes-list-type`). Determines list equality and the behaviour of `+`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum ItemIdentity {
-    /// Their places.
+    /// By position: an `atomic` list.
     #[default]
     Position,
-    /// Their values: a set.
+    /// By value: a `set` list.
     Value,
-    /// These fields: a map.
+    /// By these key fields: a `map` list.
     Fields(Vec<String>),
 }
 
 /// The type of an object.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ObjectType {
-    /// How errors call it.
+    /// The type name used in error messages.
     pub name: String,
-    /// Its fields, by the name that expressions use.
+    /// The field types, by escaped name.
     pub fields: BTreeMap<String, Type>,
 }
 
 impl Type {
-    /// A list of such values.
+    /// Creates a list type.
     pub fn list(item: Self) -> Self {
         Self::List(Arc::new(ListType { item, keys: ItemIdentity::Position }))
     }
 
-    /// A map of such keys and values.
+    /// Creates a map type.
     pub fn map(key: Self, value: Self) -> Self {
         Self::Map(Arc::new((key, value)))
     }
 
-    /// A value of this type, or none.
+    /// Creates an optional type.
     pub fn optional(inner: Self) -> Self {
         Self::Optional(Arc::new(inner))
     }
 
-    /// An object with these fields.
+    /// Creates an object type with the given fields.
     pub fn object(name: &str, fields: impl IntoIterator<Item = (&'static str, Self)>) -> Self {
         let fields = fields.into_iter().map(|(name, field)| (name.to_owned(), field)).collect();
         Self::Object(Arc::new(ObjectType { name: name.to_owned(), fields }))
     }
 
-    /// The type of a field, by its escaped or plain name; `None`: there is no such field.
+    /// Returns the type of a field, by escaped or plain name, or `None` if there is no such field.
     pub(super) fn field(&self, name: &str) -> Option<Self> {
         match self {
             Self::Dyn => Some(Self::Dyn),
@@ -115,7 +115,7 @@ impl Type {
         }
     }
 
-    /// What a `for` over the value gives, with two variables: places and items, or keys and values.
+    /// Returns the variable types of a two-variable comprehension: index and item, or key and value.
     pub(super) fn iteration_types(&self) -> Option<(Self, Self)> {
         match self {
             Self::Dyn => Some((Self::Dyn, Self::Dyn)),
@@ -125,8 +125,8 @@ impl Type {
         }
     }
 
-    /// Whether a value of type `other` may stand where this one is wanted. Letters of signatures come to mean the
-    /// most general type that they meet.
+    /// Returns whether `other` is assignable to this type. Type parameters are bound to the most general type they
+    /// match.
     pub(super) fn is_assignable_from(&self, other: &Self, bindings: &mut Vec<(char, Self)>) -> bool {
         match (self, other) {
             (Self::Param(param), _) => {
@@ -190,7 +190,7 @@ impl Type {
         }
     }
 
-    /// The type of a signature with what its letters have come to mean.
+    /// Replaces type parameters with their bindings.
     pub(super) fn substitute(&self, bindings: &[(char, Self)]) -> Self {
         match self {
             Self::Param(param) => {
@@ -204,7 +204,7 @@ impl Type {
     }
 }
 
-/// The field of a built-in type. Numbers of instants and amounts are read as OpenAPI describes them.
+/// Returns the CEL type of a built-in type's field. Timestamps and quantities follow their OpenAPI description.
 fn built_in_field(id: TypeId, name: &str) -> Option<Type> {
     let schema = Schema::builtin();
     if schema.has_type_meta(id) && matches!(name, "apiVersion" | "kind") {
@@ -231,7 +231,7 @@ fn built_in_field(id: TypeId, name: &str) -> Option<Type> {
     })
 }
 
-/// As upstream's messages name types (`checker.FormatCELType`).
+/// Formats the type as upstream's messages do (`checker.FormatCELType`).
 impl fmt::Display for Type {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

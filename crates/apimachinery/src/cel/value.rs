@@ -1,4 +1,4 @@
-//! CEL's values. What stands in JSON is borrowed, and read as its type says when an expression asks for it.
+//! CEL values. JSON input is borrowed and converted lazily according to its type.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -42,9 +42,9 @@ pub enum Value<'a> {
     String(Text<'a>),
     /// `bytes`
     Bytes(Arc<[u8]>),
-    /// A moment.
+    /// A timestamp.
     Timestamp(Timestamp),
-    /// A span of time.
+    /// A duration.
     Duration(SignedDuration),
     /// A list.
     List(List<'a>),
@@ -52,18 +52,18 @@ pub enum Value<'a> {
     Map(Map<'a>),
     /// A value that may be absent.
     Optional(Option<Arc<Value<'a>>>),
-    /// What `type(…)` gives.
+    /// The result of `type(…)`.
     Type(Arc<str>),
-    /// What only functions look into.
+    /// An opaque value, accessible only through functions.
     Opaque(Opaque<'a>),
 }
 
-/// A text, borrowed or shared.
+/// A borrowed or shared string.
 #[derive(Clone, Debug)]
 pub enum Text<'a> {
-    /// Of an object or an expression.
+    /// Borrowed from an object or an expression's source.
     Borrowed(&'a str),
-    /// Made by an expression.
+    /// Computed by an expression.
     Shared(Arc<str>),
 }
 
@@ -82,7 +82,7 @@ impl Deref for Text<'_> {
 #[derive(Clone, Debug)]
 pub struct List<'a> {
     items: Items<'a>,
-    /// What it says of its items; `None`: their places tell them apart.
+    /// The type of a `set` or `map` list; `None` if items are identified by position.
     pub(super) list_type: Option<Arc<ListType>>,
 }
 
@@ -122,15 +122,15 @@ impl<'a> List<'a> {
 /// A map, or an object.
 #[derive(Clone, Debug)]
 pub enum Map<'a> {
-    /// What stands in JSON, and its type.
+    /// A borrowed JSON object and its type.
     Json(&'a serde_json::Map<String, Json>, Type),
     /// A map built by an expression, and its nesting depth.
     Owned(Arc<BTreeMap<Key, Value<'a>>>, u16),
-    /// An object that a mutation makes, with the name of its type and its nesting depth.
+    /// An object constructed by a mutation, with its type name and nesting depth.
     Object(Arc<str>, Arc<BTreeMap<Arc<str>, Value<'a>>>, u16),
 }
 
-/// A key of a map. Numbers are equal when they say the same.
+/// A map key. Numbers of different types compare by value.
 #[derive(Clone, Debug)]
 pub enum Key {
     /// `bool`
@@ -198,7 +198,7 @@ impl<'a> Map<'a> {
         }
     }
 
-    /// The value of a key that is looked up.
+    /// Returns the value for `key`.
     pub(super) fn get(&self, key: &Key) -> Option<Value<'a>> {
         match (self, key) {
             (Self::Json(fields, ty), Key::Text(name)) => {
@@ -270,17 +270,17 @@ impl<'a> Map<'a> {
 }
 
 impl<'a> Value<'a> {
-    /// A text that was made.
+    /// Creates a string value.
     pub fn text(text: impl Into<Arc<str>>) -> Self {
         Self::String(Text::Shared(text.into()))
     }
 
-    /// A list that was made.
+    /// Creates a list value.
     pub fn list(items: Vec<Self>) -> Self {
         Self::typed_list(items, None)
     }
 
-    /// A list that was made of others of this type.
+    /// Creates a list that keeps the given `set` or `map` list type.
     pub(super) fn typed_list(items: Vec<Self>, ty: Option<Arc<ListType>>) -> Self {
         let depth = container_depth(items.iter());
         Self::List(List { items: Items::Owned(items.into(), depth), list_type: ty })
@@ -340,7 +340,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The value as a key; `None`: it can be none.
+    /// Converts the value to a map key. Returns `None` if its type cannot be a key.
     pub(super) fn to_key(&self) -> Option<Key> {
         Some(match self {
             Self::Bool(value) => Key::Bool(*value),
@@ -356,7 +356,7 @@ impl<'a> Value<'a> {
         })
     }
 
-    /// What stands in JSON, read as a type says.
+    /// Converts JSON to a value of the given type.
     pub fn from_json(json: &'a Json, ty: &Type) -> Self {
         match json {
             Json::Null => Self::Null,
@@ -381,7 +381,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The value in JSON, as messages and patches need it; `None`: it has no form there, or is too large.
+    /// Converts the value to JSON for messages and patches. Returns `None` if it has no JSON form or is too large.
     pub fn to_json(&self) -> Option<Json> {
         self.charge_expansion(&mut CostMeter::new(MAX_JSON_COST)).ok()?;
         self.expand()
@@ -435,7 +435,7 @@ impl<'a> Value<'a> {
         })
     }
 
-    /// The name of the value's type, which `type(…)` gives.
+    /// Returns the type name, as reported by `type(…)`.
     pub(super) fn type_name(&self) -> &str {
         match self {
             Self::Null => "null_type",
@@ -456,7 +456,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Whether a function takes the value where its signature says so.
+    /// Returns whether the value matches a parameter type.
     pub(super) fn matches_type(&self, expected: &Type) -> bool {
         match (expected, self) {
             (Type::Param(_) | Type::Dyn, _)
@@ -472,7 +472,7 @@ impl<'a> Value<'a> {
             | (Type::Type, Self::Type(_))
             | (Type::Map(_), Self::Map(_))
             | (Type::Optional(_), Self::Optional(_)) => true,
-            // Of the items the first one tells.
+            // Only the first item is checked.
             (Type::List(ty), Self::List(list)) => {
                 list.get(0).is_none_or(|first| first.matches_type(&ty.item))
             }
@@ -486,7 +486,7 @@ fn container_depth<'v, 'a: 'v>(values: impl Iterator<Item = &'v Value<'a>>) -> u
     values.map(Value::depth).max().unwrap_or(0) + 1
 }
 
-/// A text of a type that has another form in CEL.
+/// Parses a JSON string that CEL represents as a timestamp, duration or bytes.
 fn parse_formatted<'a>(text: &str, ty: &Type) -> Option<Value<'a>> {
     match ty {
         Type::Timestamp => {

@@ -1,4 +1,4 @@
-//! Steps over values.
+//! Evaluates JSONPath templates.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -64,7 +64,7 @@ pub(super) fn find(parts: &[Part], value: &Value) -> Result<Vec<Value>, Error> {
     Ok(found)
 }
 
-/// Calls `out` with every text, and with the values of every action.
+/// Calls `out` with each literal text and with the values of each action.
 fn visit_parts(
     parts: &[Part],
     value: &Value,
@@ -139,7 +139,7 @@ fn children(value: Cow<'_, Value>) -> Values<'_> {
     }
 }
 
-/// Every collection below and including the value, parents first.
+/// Collects the value and all nested collections, parents first.
 fn descend<'a>(value: Cow<'a, Value>, results: &mut Values<'a>) {
     let nested = children(value.clone());
     if !nested.is_empty() {
@@ -148,7 +148,7 @@ fn descend<'a>(value: Cow<'a, Value>, results: &mut Values<'a>) {
     }
 }
 
-/// Applies `select` to every list; `null` has no items, anything else is no list.
+/// Applies `select` to every list. `null` is treated as empty; other values are errors.
 fn map_lists<'a>(
     values: Values<'a>,
     select: impl Fn(Values<'a>) -> Result<Values<'a>, Error>,
@@ -172,7 +172,7 @@ fn item_at(mut list: Values<'_>, index: i64) -> Result<Values<'_>, Error> {
     }
 }
 
-/// An index from the start; `None` when it lies before it.
+/// Resolves a possibly negative index. Returns `None` if it is before the start.
 fn resolve_index(index: i64, length: usize) -> Option<usize> {
     match usize::try_from(index) {
         Ok(index) => Some(index),

@@ -7,7 +7,7 @@ mod parse;
 
 use serde_json::Value;
 
-/// A template, read once and used many times.
+/// A parsed, reusable JSONPath template.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Template(Vec<Part>);
 
@@ -21,10 +21,10 @@ enum Part {
     Range(Vec<Step>, Vec<Part>),
 }
 
-/// One step from values to values.
+/// A path step, which maps input values to output values.
 #[derive(Clone, Debug, PartialEq)]
 enum Step {
-    /// A quoted text, whatever the input.
+    /// A quoted string, independent of the input.
     Text(Value),
     /// A number or a boolean, one for each input.
     Literal(Value),
@@ -40,7 +40,7 @@ enum Step {
     Union(Vec<Vec<Step>>),
     Filter {
         left: Vec<Step>,
-        /// `None`: whether `left` is there at all.
+        /// The comparison, or `None` to test only whether `left` exists.
         comparison: Option<(Operator, Vec<Step>)>,
     },
 }
@@ -55,7 +55,7 @@ enum Operator {
     GreaterOrEqual,
 }
 
-/// What is wrong with a template, or with what it asks of an object.
+/// An error in parsing or evaluating a template.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Error(String);
@@ -67,18 +67,20 @@ impl Error {
 }
 
 impl Template {
-    /// Reads a template as `-o jsonpath=` takes it: text, and actions in braces.
+    /// Parses a `-o jsonpath=` template: literal text with actions in braces.
     ///
     /// # Errors
-    /// When the template is malformed.
+    ///
+    /// Fails if the template is malformed.
     pub fn parse(text: &str) -> Result<Self, Error> {
         parse::template(text).map(Self)
     }
 
-    /// Reads one path as `--sort-by`, `wait` and custom columns take it: `{.a.b}`, `.a.b` or `a.b`.
+    /// Parses a single path as accepted by `--sort-by`, `wait` and custom columns: `{.a.b}`, `.a.b` or `a.b`.
     ///
     /// # Errors
-    /// When the path is malformed.
+    ///
+    /// Fails if the path is malformed.
     pub fn parse_relaxed(path: &str) -> Result<Self, Error> {
         let inner = match path.strip_prefix('{') {
             None => path,
@@ -93,18 +95,20 @@ impl Template {
         Self::parse(&format!("{{{dot}{inner}}}"))
     }
 
-    /// Fills the template in. What is not there is left out.
+    /// Renders the template, omitting missing fields.
     ///
     /// # Errors
-    /// When an index is out of bounds, or values cannot be compared.
+    ///
+    /// Fails if an index is out of bounds or values cannot be compared.
     pub fn render(&self, value: &Value) -> Result<String, Error> {
         eval::render(&self.0, value)
     }
 
-    /// The values that the template finds, all actions together.
+    /// Returns the values selected by all of the template's actions.
     ///
     /// # Errors
-    /// As [`Template::render`].
+    ///
+    /// Fails as [`Template::render`] does.
     pub fn find(&self, value: &Value) -> Result<Vec<Value>, Error> {
         eval::find(&self.0, value)
     }

@@ -1,20 +1,20 @@
-//! Templates into steps.
+//! Parses JSONPath templates.
 
 use serde_json::{Number, Value};
 
 use super::{Error, Operator, Part, Step};
 
-/// What ends a field's name.
+/// The characters that end a field name.
 const TERMINATORS: [char; 12] = [' ', '\t', '\r', '\n', '.', ',', '[', ']', '$', '@', '{', '}'];
 
 /// The limit on nested `range` actions, which are evaluated recursively.
 const MAX_RANGES: usize = 32;
 
-/// Reads a whole template.
+/// Parses a whole template.
 pub(super) fn template(text: &str) -> Result<Vec<Part>, Error> {
     let mut rest = text;
     let mut current = Vec::new();
-    // The ranges that are open, each with what came before it.
+    // The stack of open `range` actions, each with the parts that precede it.
     let mut ranges: Vec<(Vec<Step>, Vec<Part>)> = Vec::new();
     while !rest.is_empty() {
         let Some(brace) = rest.find('{') else {
@@ -54,7 +54,7 @@ struct Scanner<'a> {
 }
 
 impl<'a> Scanner<'a> {
-    /// Reads up to and over the closing brace.
+    /// Parses an action, including its closing brace.
     fn action(&mut self) -> Result<Action, Error> {
         let mut steps = Vec::new();
         let mut keyword = None;
@@ -83,7 +83,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Reads an expression to its end: one side of a filter, one part of a union.
+    /// Parses a complete expression: a filter operand or a union branch.
     fn expression(text: &'a str) -> Result<Vec<Step>, Error> {
         let mut scanner = Self { rest: text };
         let mut steps = Vec::new();
@@ -110,7 +110,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// A bare word: `range`, `end`, `true`.
+    /// Consumes an identifier, such as `range`, `end` or `true`.
     fn identifier(&mut self) -> Option<&'a str> {
         if !self.rest.starts_with(|c: char| c == '_' || c.is_alphabetic()) {
             return None;
@@ -154,7 +154,7 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
-    /// A field's name up to a terminator; a backslash takes the next character as it is. `{.}` names none.
+    /// Parses a field name up to a terminator; a backslash escapes the next character. `{.}` adds no step.
     fn field(&mut self, steps: &mut Vec<Step>) {
         let mut name = String::new();
         let mut chars = self.rest.char_indices();
@@ -212,7 +212,7 @@ impl<'a> Scanner<'a> {
         number.map(Value::Number).ok_or_else(|| Error::new(format!("cannot parse number {text}")))
     }
 
-    /// `[0]`, `[1:3]`, `[*]`, `['key']`, `[0,2]`.
+    /// Parses a subscript: `[0]`, `[1:3]`, `[*]`, `['key']`, `[0,2]`.
     fn brackets(&mut self, steps: &mut Vec<Step>) -> Result<(), Error> {
         let unterminated = || Error::new("unterminated array: a ] is missing");
         let end = self.rest.find([']', '\n']).filter(|offset| self.rest[*offset..].starts_with(']'));
@@ -278,11 +278,11 @@ impl<'a> Scanner<'a> {
     }
 }
 
-/// What stands inside brackets, unions taken apart.
+/// Parses the contents of brackets, or one branch of a union.
 fn parse_subscript(text: &str, steps: &mut Vec<Step>) -> Result<(), Error> {
     let quoted = |quote: char| text.strip_prefix(quote).and_then(|rest| rest.strip_suffix(quote));
     if let Some(key) = quoted('\'').or_else(|| quoted('"')) {
-        // The key is read like a path: dots part it, unless a backslash stands before them.
+        // The key is parsed as a path and split at unescaped dots.
         let mut scanner = Scanner { rest: key };
         scanner.field(steps);
         while scanner.eat(".") {

@@ -1,4 +1,4 @@
-//! Labels and what selects by them: the query form `a=b,c notin (d,e)` and `LabelSelector` objects
+//! Labels and label selectors, both as strings (`a=b,c notin (d,e)`) and as `LabelSelector` objects
 //! (`k8s.io/apimachinery/pkg/labels`, `meta/v1.LabelSelectorAsSelector`).
 
 mod parse;
@@ -10,14 +10,14 @@ use serde_json::{Map, Value};
 
 use crate::names;
 
-/// On an IPAddress: who looks after it (`networking.LabelManagedBy`).
+/// On an IPAddress: the controller that manages it (`networking.LabelManagedBy`).
 pub const IP_ADDRESS_MANAGED_BY: &str = "ipaddress.kubernetes.io/managed-by";
-/// The value of [`IP_ADDRESS_MANAGED_BY`] for addresses of services; those that others make are theirs.
+/// The value of [`IP_ADDRESS_MANAGED_BY`] for Service addresses. Other addresses are left to their own managers.
 pub const IP_ALLOCATOR: &str = "ipallocator.k8s.io";
-/// On a Namespace: how the labels begin that choose its Pod Security Standards, before `enforce`, `warn` or `audit`.
+/// On a Namespace: the prefix of the Pod Security Standards labels `enforce`, `warn` and `audit`.
 pub const POD_SECURITY_PREFIX: &str = "pod-security.kubernetes.io/";
 
-/// Something that has labels.
+/// A set of labels.
 pub trait Labels {
     /// The value of the label `key`.
     fn label(&self, key: &str) -> Option<&str>;
@@ -41,21 +41,21 @@ impl<L: Labels + ?Sized> Labels for &L {
     }
 }
 
-/// An object without labels has none that match.
+/// `None` behaves as an empty set of labels.
 impl<L: Labels> Labels for Option<L> {
     fn label(&self, key: &str) -> Option<&str> {
         self.as_ref()?.label(key)
     }
 }
 
-/// Which objects are meant. All requirements must hold; no requirement at all selects everything.
+/// A label selector. All requirements must match; an empty selector selects everything.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selector {
-    /// `None`: nothing is selected, whatever its labels.
+    /// The requirements, or `None` to select nothing.
     requirements: Option<Vec<Requirement>>,
 }
 
-/// What one label must be.
+/// A condition on one label.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Requirement {
     key: String,
@@ -63,14 +63,14 @@ pub struct Requirement {
     values: BTreeSet<String>,
 }
 
-/// How a label is compared.
+/// A label selector operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operator {
     /// The label is one of the values: `key in (a,b)`, `key=a`.
     In,
     /// The label is absent or none of the values: `key notin (a,b)`, `key!=a`.
     NotIn,
-    /// The label is there: `key`.
+    /// The label exists: `key`.
     Exists,
     /// The label is absent: `!key`.
     DoesNotExist,
@@ -80,33 +80,33 @@ pub enum Operator {
     LessThan,
 }
 
-/// Why a text or an object is no selector.
+/// An error for an invalid label selector.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Something else stands where a key, an operator or a value belongs.
+    /// An unexpected token in place of a key, operator or value.
     #[error("unable to parse requirement: found '{found}', expected: {expected}")]
     Unexpected {
-        /// What stands there; empty at the end.
+        /// The token found; empty at the end of input.
         found: String,
-        /// What belongs there.
+        /// A description of the expected token.
         expected: &'static str,
     },
-    /// The key is no label key.
+    /// The label key is invalid.
     #[error("invalid label key {key:?}: {reason}")]
     Key {
         /// The key.
         key: String,
-        /// Which rule it breaks.
+        /// The violated rule.
         reason: String,
     },
-    /// The value can be no label's.
+    /// The label value is invalid.
     #[error("invalid value {value:?} for label key {key:?}: {reason}")]
     Value {
         /// The label's key.
         key: String,
         /// The value.
         value: String,
-        /// Which rule it breaks.
+        /// The violated rule.
         reason: String,
     },
     /// The number of values does not fit the operator.
@@ -116,7 +116,7 @@ pub enum Error {
         key: String,
         /// The operator as written in a `LabelSelector`.
         operator: &'static str,
-        /// How many values there must be.
+        /// The operator's rule for the number of values.
         rule: &'static str,
     },
     /// A `LabelSelector` with an operator that does not exist.
@@ -130,7 +130,7 @@ pub enum Error {
     Shape {
         /// The field inside the selector.
         field: &'static str,
-        /// What it must be.
+        /// The expected type.
         expected: &'static str,
     },
 }
@@ -146,18 +146,20 @@ impl Selector {
         Self { requirements: None }
     }
 
-    /// Reads the query form: `a=b,c!=d,e in (x,y),f notin (z),g,!h,i>1,j<9`. Empty selects everything.
+    /// Parses a selector string: `a=b,c!=d,e in (x,y),f notin (z),g,!h,i>1,j<9`. An empty string selects everything.
     ///
     /// # Errors
-    /// When the text does not follow the grammar, or a key or a value can be no label's.
+    ///
+    /// Fails on a syntax error or an invalid label key or value.
     pub fn parse(text: &str) -> Result<Self, Error> {
         parse::parse(text).map(Self::from_requirements)
     }
 
-    /// Reads a `LabelSelector` object. Absent (`null`) selects nothing, empty (`{}`) everything, as upstream.
+    /// Converts a `LabelSelector` object. As upstream, `null` selects nothing and `{}` selects everything.
     ///
     /// # Errors
-    /// When the object has the wrong shape, an unknown operator, or a key or value that can be no label's.
+    ///
+    /// Fails if the object is malformed or has an unknown operator or an invalid label key or value.
     pub fn from_label_selector(selector: &Value) -> Result<Self, Error> {
         let Value::Object(selector) = selector else {
             return match selector {
@@ -190,11 +192,11 @@ impl Selector {
         Ok(Self::from_requirements(requirements))
     }
 
-    /// Makes a selector of what a typed `LabelSelector` holds: its labels, and its expressions as
-    /// (key, operator, values).
+    /// Builds a selector from a typed `LabelSelector`'s labels and its (key, operator, values) expressions.
     ///
     /// # Errors
-    /// As [`Selector::from_label_selector`].
+    ///
+    /// Fails as [`Selector::from_label_selector`] does.
     pub fn from_parts<'a>(
         match_labels: impl IntoIterator<Item = (&'a String, &'a String)>,
         match_expressions: impl IntoIterator<Item = (&'a str, &'a str, &'a [String])>,
@@ -210,7 +212,8 @@ impl Selector {
         Ok(Self::from_requirements(requirements))
     }
 
-    /// Selects what has all of these labels, as a Service's `selector` does. None selects everything.
+    /// Builds a selector that requires all of these labels, like a Service's `selector`. An empty set selects
+    /// everything.
     pub fn from_set<'a>(labels: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
         let equals = |(key, value): (&str, &str)| Requirement {
             key: key.to_owned(),
@@ -232,7 +235,7 @@ impl Selector {
         self.requirements.as_ref().is_some_and(Vec::is_empty)
     }
 
-    /// The requirements, sorted by key; none also for a selector of nothing.
+    /// Returns the requirements sorted by key. Empty for a selector that selects nothing.
     pub fn requirements(&self) -> &[Requirement] {
         self.requirements.as_deref().unwrap_or_default()
     }
@@ -243,7 +246,8 @@ impl Selector {
     }
 }
 
-/// The query form, as `/scale` and tables show it; of nothing: the empty text, as upstream.
+/// Formats the selector string used by `/scale` and tables. As upstream, it is empty for a selector that selects
+/// nothing.
 impl fmt::Display for Selector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (i, requirement) in self.requirements().iter().enumerate() {
@@ -276,17 +280,17 @@ impl Requirement {
         &self.key
     }
 
-    /// How the label is compared.
+    /// Returns the operator.
     pub fn operator(&self) -> Operator {
         self.operator
     }
 
-    /// What the label is compared with, sorted.
+    /// Returns the values in sorted order.
     pub fn values(&self) -> impl Iterator<Item = &str> {
         self.values.iter().map(String::as_str)
     }
 
-    /// Whether a label with this value (`None`: absent) will do.
+    /// Returns whether a label value (`None` if absent) satisfies the requirement.
     pub fn matches(&self, value: Option<&str>) -> bool {
         match self.operator {
             Operator::In => value.is_some_and(|v| self.values.contains(v)),
@@ -344,7 +348,7 @@ impl Operator {
         }
     }
 
-    /// The rule about the number of values that these break.
+    /// Returns the operator's rule for values if `values` violates it.
     fn violated_values_rule(self, values: &BTreeSet<String>) -> Option<&'static str> {
         match self {
             Self::In | Self::NotIn => values.is_empty().then_some("the values must be non-empty"),

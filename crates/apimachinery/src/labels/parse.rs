@@ -96,7 +96,7 @@ impl<'a> Parser<'a> {
         Requirement::new(key, operator, values.into_iter().map(str::to_owned))
     }
 
-    /// A value after an operator; nothing there means the empty value.
+    /// Parses the value after an operator. A missing value is the empty string.
     fn value(&mut self) -> Result<&'a str, Error> {
         match self.peek() {
             Token::End | Token::Symbol(",") => Ok(""),
@@ -108,7 +108,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// `(a,b,c)`; an empty place is the empty value.
+    /// Parses `(a,b,c)`. A missing element is the empty string.
     fn set(&mut self) -> Result<Vec<&'a str>, Error> {
         match self.next() {
             Token::Symbol("(") => {}

@@ -8,57 +8,58 @@ use serde_json::Value;
 use crate::footprint::{self, depth};
 use crate::schema::strict_json::MAX_DEPTH;
 
-/// How many operations one patch may have, as upstream bounds them.
+/// The maximum number of operations in a patch, as upstream.
 pub const MAX_OPERATIONS: usize = 10_000;
 
-/// How many bytes of memory one patch may copy or move: copies of copies grow without bound.
+/// The maximum bytes of memory that one patch may copy or move. Repeated copies would otherwise grow without bound.
 pub const MAX_COPIED_BYTES: usize = 8 << 20;
 
-/// Why a patch cannot be applied. The API answers [`Error::Malformed`] with 400, [`Error::TooLarge`] with 413 and
-/// all else with 422.
+/// An error in applying a JSON patch. The API responds with 400 for [`Error::Malformed`], 413 for [`Error::TooLarge`]
+/// and 422 otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The patch is not what RFC 6902 calls one.
+    /// An operation is invalid under RFC 6902.
     #[error("json patch: operation {index}: {reason}")]
     Malformed {
-        /// Which operation, from 0.
+        /// The zero-based index of the operation.
         index: usize,
-        /// What is wrong with it.
+        /// The reason the operation is invalid.
         reason: &'static str,
     },
-    /// The patch is not even a list.
+    /// The patch is not a list.
     #[error("json patch: must be a list of operations")]
     NotAList,
-    /// More work than one request may ask for.
+    /// The patch exceeds a per-request limit.
     #[error("json patch: {subject} exceed the limit of {limit}")]
     TooLarge {
-        /// Of what there is too much.
+        /// The quantity that exceeds its limit.
         subject: &'static str,
-        /// How much there may be.
+        /// The limit.
         limit: usize,
     },
-    /// A `test` found something else.
+    /// A `test` operation found a different value.
     #[error("json patch: operation {index}: testing value {path:?} failed")]
     TestFailed {
-        /// Which operation, from 0.
+        /// The zero-based index of the operation.
         index: usize,
         /// The pointer tested.
         path: String,
     },
-    /// The pointer leads nowhere.
+    /// The pointer's target does not exist.
     #[error("json patch: operation {index}: {path:?} does not exist")]
     NoSuchPath {
-        /// Which operation, from 0.
+        /// The zero-based index of the operation.
         index: usize,
         /// The pointer.
         path: String,
     },
 }
 
-/// The object that `patch` makes of `object`. All operations apply or none.
+/// Returns `object` with `patch` applied atomically.
 ///
 /// # Errors
-/// When the patch is malformed or too large, a pointer leads nowhere, or a test fails.
+///
+/// Fails if the patch is malformed or too large, a path does not exist, or a test fails.
 pub fn apply(object: &Value, patch: &Value) -> Result<Value, Error> {
     let operations = patch.as_array().ok_or(Error::NotAList)?;
     if operations.len() > MAX_OPERATIONS {
@@ -132,13 +133,14 @@ impl Operation<'_> {
         self.pointer("from", "needs a from, a JSON pointer like /spec/replicas")
     }
 
-    /// The value. One that is left out is `null`, as in the library that upstream uses: clients in Go leave out nothing
-    /// else.
+    /// Returns the operation's value. As in upstream's library, a missing value is `null`, the only value that Go
+    /// clients omit.
     fn value(&self) -> &Value {
         self.fields.get("value").unwrap_or(&Value::Null)
     }
 
-    /// Copies of copies could nest without bound, and what nests too deep overflows the stack of its readers.
+    /// Limits nesting. Repeated copies could otherwise nest deeply enough to overflow the stack of code that reads the
+    /// object.
     fn check_depth(path: &str, value: &Value) -> Result<(), Error> {
         if path.matches('/').count() + depth(value) > MAX_DEPTH {
             return Err(Error::TooLarge { subject: "levels of nesting", limit: MAX_DEPTH });
@@ -150,7 +152,7 @@ impl Operation<'_> {
         find(object, path).ok_or_else(|| self.no_such_path(path))
     }
 
-    /// In an object the field need not be there: clients of Kubernetes count on that, whatever the RFC says.
+    /// Replaces a value. Contrary to the RFC, an object field need not exist; Kubernetes clients rely on this.
     fn replace(&self, object: &mut Value, path: &str, value: Value) -> Result<(), Error> {
         if let Some((parent, field)) = path.rsplit_once('/')
             && let Some(Value::Object(fields)) = find(object, parent)
@@ -200,7 +202,7 @@ fn unescape(token: &str) -> String {
     token.replace("~1", "/").replace("~0", "~")
 }
 
-/// What a pointer leads to.
+/// Resolves a JSON pointer.
 fn find<'v>(object: &'v mut Value, pointer: &str) -> Option<&'v mut Value> {
     pointer.split('/').skip(1).try_fold(object, |value, token| match value {
         Value::Object(fields) => fields.get_mut(&unescape(token)),
@@ -209,14 +211,14 @@ fn find<'v>(object: &'v mut Value, pointer: &str) -> Option<&'v mut Value> {
     })
 }
 
-/// The place that is meant in a list of so many. Below zero it counts from the end, as upstream's library has it.
+/// Parses an index into a list of length `len`. Negative indices count from the end, as in upstream's library.
 fn resolve_index(token: &str, len: usize) -> Option<usize> {
     let index: isize = token.parse().ok()?;
     let index = if index < 0 { len.checked_add_signed(index)? } else { index.unsigned_abs() };
     (index < len).then_some(index)
 }
 
-/// Numbers are equal when their amounts are (RFC 6902, 4.6): `1` and `1.0`.
+/// Compares values, treating numbers such as `1` and `1.0` as equal (RFC 6902, 4.6).
 fn equal(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Number(a), Value::Number(b)) => {

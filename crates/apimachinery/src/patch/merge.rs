@@ -1,8 +1,8 @@
-//! JSON merge patch (RFC 7396): what the patch names is set, what it sets to `null` goes, lists are replaced.
+//! JSON merge patch (RFC 7396): fields in the patch are set, `null` removes a field, and lists are replaced.
 
 use serde_json::{Map, Value};
 
-/// Changes `target` as `patch` says.
+/// Applies `patch` to `target`.
 pub fn apply(target: &mut Value, patch: &Value) {
     let Value::Object(patch) = patch else {
         *target = patch.clone();
@@ -27,8 +27,8 @@ pub fn apply(target: &mut Value, patch: &Value) {
     }
 }
 
-/// The patch that makes `modified` of `original`; an empty object when they are equal. A merge patch cannot set
-/// a field to `null`: such fields of `modified` are removed.
+/// Returns the patch that turns `original` into `modified`, or an empty object if they are equal. A merge patch cannot
+/// set a field to `null`, so such fields of `modified` are removed.
 pub fn diff(original: &Value, modified: &Value) -> Value {
     let (Value::Object(before), Value::Object(after)) = (original, modified) else {
         return modified.clone();

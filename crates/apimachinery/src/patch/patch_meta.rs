@@ -1,32 +1,32 @@
-//! Where in a type a strategic merge is: what is known there about the fields below.
+//! Looks up the schema metadata that strategic merge needs.
 
 use crate::schema::{ElementType, FieldShape, JsonForm, Schema, TypeId};
 
-/// The type of a value, as far as patches care.
+/// The type of a value, as relevant to patching.
 #[derive(Clone, Copy)]
 pub(super) enum PatchSchema {
     /// An object with the type's fields.
     Struct(TypeId),
     /// A map whose values are all of one type.
     Map(ElementType),
-    /// Not described: maps merge, lists are replaced.
+    /// No schema: maps are merged and lists are replaced.
     Unknown,
-    /// Any JSON, taken as one value: what looks like a directive inside is data
-    /// (the `data` of a ControllerRevision is a patch).
+    /// Arbitrary JSON, treated atomically. Directives inside it are plain data (a ControllerRevision's `data` is itself
+    /// a patch).
     Opaque,
 }
 
-/// What a strategic merge must know of one field.
+/// The strategic merge metadata of one field.
 pub(super) struct PatchMeta {
-    /// The field's own place; for a list that of its items.
+    /// The schema of the field, or of its items if it is a list.
     pub(super) schema: PatchSchema,
     /// The list is merged, not replaced.
     pub(super) merges: bool,
-    /// The field that tells a merged list's items apart; none for scalars.
+    /// The key that identifies the items of a merged list; `None` for scalars.
     pub(super) merge_key: Option<&'static str>,
     /// The struct is replaced, not merged.
     pub(super) replaces: bool,
-    /// The struct (or a list's item) loses the keys that the patch does not keep.
+    /// The `retainKeys` strategy applies to the struct or list item.
     pub(super) retains_keys: bool,
 }
 

@@ -1,9 +1,9 @@
-//! The patches of a client-side apply: from what was applied last, what shall be applied now, and what is
-//! there. Fields that others set stay; fields that were applied last and are no longer wanted go
+//! Three-way patches for client-side apply, computed from the last applied configuration, the new one and the live
+//! object. Fields set by other clients are kept; fields dropped from the configuration are removed
 //! (`strategicpatch.CreateThreeWayMergePatch`, `jsonmergepatch.CreateThreeWayJSONMergePatch`).
 //!
-//! Unlike upstream, which merges two patches into a third, this applies them one after the other to what is
-//! there and takes the difference: the same outcome, and a patch that names nothing that stays.
+//! Upstream merges two patches into a third. This module applies both to the live object and diffs the result, which
+//! has the same outcome and omits unchanged fields from the patch.
 
 use serde_json::{Map, Value};
 
@@ -12,11 +12,12 @@ use super::patch_meta::PatchSchema;
 use super::strategic::{self, DiffMode, Error};
 use crate::schema::TypeId;
 
-/// The strategic merge patch that brings `current` to what `modified` wants. `original` is what was applied
-/// last; an empty object when nothing was.
+/// Returns the strategic merge patch that applies `modified` to `current`. `original` is the last applied
+/// configuration, or an empty object if there is none.
 ///
 /// # Errors
-/// When one of the objects is none, or a list's item lacks its key.
+///
+/// Fails if an argument is not an object or a list item lacks its merge key.
 pub fn three_way_strategic(
     original: &Value,
     modified: &Value,
@@ -50,7 +51,7 @@ fn desired_object(
     Ok(desired)
 }
 
-/// As [`three_way_strategic`], for kinds whose fields are not known: a JSON merge patch.
+/// Like [`three_way_strategic`], but returns a JSON merge patch, for kinds without a known schema.
 pub fn three_way_merge(original: &Value, modified: &Value, current: &Value) -> Value {
     let mut desired = current.clone();
     merge::apply(&mut desired, &deletions(original, modified));
@@ -59,7 +60,7 @@ pub fn three_way_merge(original: &Value, modified: &Value, current: &Value) -> V
     merge::diff(current, &desired)
 }
 
-/// The merge patch that removes what `modified` lacks.
+/// Returns the merge patch that removes the fields missing from `modified`.
 fn deletions(original: &Value, modified: &Value) -> Value {
     let (Value::Object(before), Value::Object(after)) = (original, modified) else {
         return Value::Object(Map::new());

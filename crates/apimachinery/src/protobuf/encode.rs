@@ -1,5 +1,5 @@
-//! JSON objects into the messages that Go's generated code makes of them, byte for byte: fields by their numbers, each
-//! scalar and struct that is no pointer also where it is zero, maps by their keys.
+//! Encodes JSON objects as protobuf, byte for byte like Go's generated code: fields in tag order, non-pointer scalars
+//! and structs even when zero, and maps in key order.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,18 +16,19 @@ use crate::time;
 const VARINT: u32 = 0;
 const FIXED64: u32 = 1;
 const BYTES: u32 = 2;
-/// The group of what is not an object of its own: metadata alone.
+/// The API group of metadata-only responses.
 const META_GROUP: &str = "meta.k8s.io/";
 
 type RawObject<'a> = BTreeMap<Cow<'a, str>, &'a RawValue>;
 
-/// Writes the JSON of an object or a list as a body. `None` when there are no messages for its kind: custom resources
-/// and tables have none.
+/// Encodes the JSON of an object or list as a protobuf body. Returns `None` for kinds without protobuf messages, such
+/// as custom resources and tables.
 ///
-/// Items of a list are taken apart one by one, so that a long one needs no room besides its bytes.
+/// List items are parsed one at a time, so a long list needs no memory beyond its bytes.
 ///
 /// # Errors
-/// When this is no JSON object, or a field holds what it cannot.
+///
+/// Fails if the input is not a JSON object or a field has an unrepresentable value.
 pub fn encode(json: &[u8]) -> Result<Option<Vec<u8>>, Error> {
     let object: RawObject<'_> = parse(json)?;
     let string_field =
@@ -42,17 +43,18 @@ pub fn encode(json: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         Ok(())
     })?;
     write_nested(&mut out, 2, |out| message.write(out, &object))?;
-    // No encoding and no type of the content: both are this one.
+    // Empty content encoding and content type mean plain protobuf.
     length_delimited(&mut out, 3, b"");
     length_delimited(&mut out, 4, b"");
     Ok(Some(out))
 }
 
-/// Writes the JSON of one event of a watch as a frame: its length in four bytes, and `meta/v1.WatchEvent` with the
-/// object's body in it. `None` as for [`encode`].
+/// Encodes the JSON of a watch event as a frame: a four-byte length, then a `meta/v1.WatchEvent` containing the object.
+/// Returns `None` when [`encode`] does.
 ///
 /// # Errors
-/// As [`encode`].
+///
+/// Fails as [`encode`] does.
 pub fn encode_event(json: &[u8]) -> Result<Option<Vec<u8>>, Error> {
     let event: RawObject<'_> = parse(json)?;
     let field = |name: &str| event.get(name).map_or("null", |raw| raw.get()).as_bytes();
@@ -72,7 +74,7 @@ fn parse<'a, T: serde::Deserialize<'a>>(json: &'a [u8]) -> Result<T, Error> {
     serde_json::from_slice(json).map_err(|error| Error::EmbeddedJson(error.to_string()))
 }
 
-/// What a body holds.
+/// The message type of a body.
 #[derive(Clone, Copy)]
 enum Message {
     Typed(TypeId),
@@ -111,7 +113,7 @@ impl Message {
     }
 }
 
-/// The items of a list as they stand.
+/// Returns the unparsed items of a list.
 fn items<'a>(list: &RawObject<'a>) -> Result<Vec<&'a RawValue>, Error> {
     list.get("items").map_or(Ok(None), |raw| parse(raw.get().as_bytes())).map(Option::unwrap_or_default)
 }
@@ -125,7 +127,7 @@ fn write_metadata(out: &mut Vec<u8>, object: &RawObject<'_>, type_name: &'static
     }
 }
 
-/// The fields of a whole object, of which only one is ever taken apart.
+/// Writes a top-level object, parsing only one field at a time.
 fn write_top_level(out: &mut Vec<u8>, object: &RawObject<'_>, type_id: TypeId) -> Result<(), Error> {
     let schema = Schema::builtin();
     for field in schema.message_fields(type_id) {
@@ -150,7 +152,7 @@ fn write_top_level(out: &mut Vec<u8>, object: &RawObject<'_>, type_id: TypeId) -
     Ok(())
 }
 
-/// The fields of a struct of this type.
+/// Writes the fields of a struct of the given type.
 pub(super) fn write_message(
     out: &mut Vec<u8>,
     object: &Map<String, Value>,
@@ -190,7 +192,7 @@ fn write_field(
     }
 }
 
-/// What Go writes of a value that nobody has set and that is no pointer.
+/// Writes the zero value that Go emits for an unset non-pointer field.
 fn write_zero(out: &mut Vec<u8>, tag: u32, item: ElementType) -> Result<(), Error> {
     match item {
         ElementType::String => length_delimited(out, tag, b""),
@@ -198,7 +200,7 @@ fn write_zero(out: &mut Vec<u8>, tag: u32, item: ElementType) -> Result<(), Erro
         ElementType::Double => write_fixed64(out, tag, 0.0),
         ElementType::Bytes => {}
         ElementType::Type(type_id) => match Schema::builtin().json_form(type_id) {
-            // A list that is not there.
+            // An absent list is not written.
             JsonForm::WrappedList(_) => {}
             JsonForm::Struct => {
                 return write_nested(out, tag, |out| write_message(out, &Map::new(), type_id));
@@ -221,7 +223,7 @@ fn write_zero(out: &mut Vec<u8>, tag: u32, item: ElementType) -> Result<(), Erro
     Ok(())
 }
 
-/// Whose value is being written, for messages.
+/// Writes the values of one field and identifies it in errors.
 #[derive(Clone, Copy)]
 struct FieldWriter {
     parent_type: TypeId,
@@ -237,9 +239,9 @@ impl FieldWriter {
         value.as_str().ok_or_else(|| self.invalid_value())
     }
 
-    /// A whole number, which JSON may also write as `3.0`.
+    /// Reads an integer, also accepting forms such as `3.0`.
     fn integer(self, value: &Value) -> Result<i64, Error> {
-        #[allow(clippy::cast_possible_truncation)] // whole, and no larger than a double can tell
+        #[allow(clippy::cast_possible_truncation)] // the value is integral and within a double's precision
         let from_double = |number: f64| (number.fract() == 0.0).then_some(number as i64);
         value.as_i64().or_else(|| value.as_f64().and_then(from_double)).ok_or_else(|| self.invalid_value())
     }
@@ -256,7 +258,7 @@ impl FieldWriter {
 
     fn write_value(self, out: &mut Vec<u8>, tag: u32, value: &Value, item: ElementType) -> Result<(), Error> {
         match item {
-            // In a list or a map this is a zero.
+            // In a list or map, null encodes as the zero value.
             _ if value.is_null() => return write_zero(out, tag, item),
             ElementType::String => length_delimited(out, tag, self.text(value)?.as_bytes()),
             ElementType::Bytes => {
@@ -313,7 +315,7 @@ impl FieldWriter {
         Ok(())
     }
 
-    /// `JSONSchemaPropsOr…`: a schema, or what may stand in its place.
+    /// Writes a `JSONSchemaPropsOr…` value: a schema or its alternative.
     fn write_schema_union(self, out: &mut Vec<u8>, value: &Value, type_id: TypeId) -> Result<(), Error> {
         let field = Schema::builtin().field(type_id, "Schema").ok_or_else(|| self.invalid_value())?;
         let (schema, tag) = (field.shape.item(), u32::from(field.tag));
@@ -339,7 +341,7 @@ fn int_or_string(out: &mut Vec<u8>, discriminant: u64, int: i64, text: &str) {
     length_delimited(out, 3, text.as_bytes());
 }
 
-/// A message within a message. Its length stands before it, and is known after it.
+/// Writes a nested message, filling in its length prefix afterwards.
 pub(super) fn write_nested(
     out: &mut Vec<u8>,
     tag: u32,
@@ -347,7 +349,7 @@ pub(super) fn write_nested(
 ) -> Result<(), Error> {
     write_tag(out, tag, BYTES);
     let start = out.len();
-    // Most are shorter than 128 bytes.
+    // Reserve one length byte: most messages are shorter than 128 bytes.
     out.push(0);
     write(out)?;
     let length = out.len() - start - 1;

@@ -1,9 +1,8 @@
-//! One message into the fields of a JSON object, as Go would print the struct.
+//! Decodes a message into a JSON object, as Go would serialize the struct.
 //!
-//! Clients write every scalar that is no pointer, zero included, so that presence says nothing about it: with
-//! `omitempty` a zero is left out, else printed. Of pointers presence counts. A struct that is no pointer is
-//! always there, even when the message lacks it. Empty lists and maps do not survive: left out with `omitempty`,
-//! `null` without.
+//! Clients encode every non-pointer scalar, including zeros, so presence carries no information: a zero is omitted with
+//! `omitempty` and emitted otherwise. For pointers, presence matters. A non-pointer struct is always emitted, even if
+//! the message lacks it. Empty lists and maps are omitted with `omitempty` and become `null` otherwise.
 
 use std::borrow::Cow;
 
@@ -22,11 +21,11 @@ pub(super) struct Decoder {
     pub(super) budget: Budget,
 }
 
-/// What the message says about one field.
+/// The value accumulated for one field of a message.
 enum FieldValue<'a> {
     Absent,
     Scalar(Value),
-    /// A message that has not been read yet; of several the runs of fields follow each other.
+    /// An undecoded nested message. Repeated occurrences are concatenated.
     Message(Cow<'a, [u8]>),
     List(Vec<Value>),
     Map(Map<String, Value>),
@@ -37,7 +36,7 @@ impl Decoder {
         Self { schema: Schema::builtin(), budget: Budget::default() }
     }
 
-    /// Puts a message's fields into `object`, which stands `depth` levels deep in the outcome.
+    /// Decodes a message's fields into `object`, which is nested `depth` levels deep in the result.
     pub(super) fn decode_fields(
         &mut self,
         object: &mut Map<String, Value>,
@@ -59,7 +58,7 @@ impl Decoder {
         Ok(())
     }
 
-    /// A list's item, a map's value or a field that is there.
+    /// Decodes a list item, map value or present field of the given type.
     pub(super) fn decode_typed(
         &mut self,
         type_id: TypeId,
@@ -78,7 +77,7 @@ impl Decoder {
         }
     }
 
-    /// What the message says about each of the type's fields, in the table's order.
+    /// Collects the value of each of the type's fields, in table order.
     fn scan<'a>(
         &mut self,
         type_id: TypeId,
@@ -90,7 +89,7 @@ impl Decoder {
             std::iter::repeat_with(|| FieldValue::Absent).take(fields.len()).collect();
         let mut reader = Reader::new(bytes, self.schema.type_name(type_id));
         while let Some((tag, wire)) = reader.next_field()? {
-            // Numbers that are not known belong to newer clients.
+            // Skip unknown field numbers, which newer clients may send.
             let Some(index) = fields.iter().position(|f| u32::from(f.tag) == tag) else { continue };
             self.merge_wire_value(&mut values[index], &fields[index], type_id, wire, depth)?;
         }
@@ -183,7 +182,7 @@ impl Decoder {
         Ok((key, value))
     }
 
-    /// The field's value in JSON; `None` when it is left out. An inlined struct's fields go into `object`.
+    /// Returns the field's JSON value, or `None` if it is omitted. An inlined struct's fields are added to `object`.
     fn finish_field(
         &mut self,
         object: &mut Map<String, Value>,
@@ -243,7 +242,7 @@ impl FieldValue<'_> {
     }
 }
 
-/// A scalar from the wire; `None` when it is of another type. Integers of 32 bits are cut, as in Go.
+/// Decodes a scalar, or returns `None` on a wire type mismatch. 32-bit integers are truncated, as in Go.
 pub(super) fn scalar(item: ElementType, wire: WireValue<'_>) -> Option<Value> {
     Some(match (item, wire) {
         (ElementType::String, WireValue::Bytes(bytes)) => String::from_utf8_lossy(bytes).into_owned().into(),
@@ -265,11 +264,11 @@ pub(super) fn int32(number: u64) -> i32 {
     i32::from_le_bytes([a, b, c, d])
 }
 
-/// Whole numbers print as integers; what JSON cannot say is `null`.
+/// Converts a double to JSON. Whole numbers become integers and non-finite values `null`.
 fn double(number: f64) -> Value {
     const MAX_EXACT_INTEGER: f64 = 9_007_199_254_740_992.0;
     if number.fract() == 0.0 && number.abs() < MAX_EXACT_INTEGER {
-        #[allow(clippy::cast_possible_truncation)] // whole, and below 2^53
+        #[allow(clippy::cast_possible_truncation)] // the value is integral and below 2^53
         return (number as i64).into();
     }
     Number::from_f64(number).map_or(Value::Null, Value::Number)

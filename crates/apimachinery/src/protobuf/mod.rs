@@ -1,9 +1,9 @@
-//! Reads and writes `application/vnd.kubernetes.protobuf`, which client-go's typed clients speak: the table of field
-//! facts says what each number in a message is, and what it stands for is the JSON that the same object has.
+//! Decodes and encodes `application/vnd.kubernetes.protobuf`, which client-go's typed clients use. The field table maps
+//! each protobuf field number to the equivalent JSON field.
 //!
-//! The format is `k8s\0` and then `runtime.Unknown`, an envelope with the kind and the object's own message
-//! (`k8s.io/apimachinery/pkg/runtime/serializer/protobuf`). Go's rules on what JSON leaves out are in
-//! `message.rs`, and the types with JSON of their own in `special.rs`; `encode.rs` is the way back.
+//! A body is `k8s\0` followed by `runtime.Unknown`, an envelope with the kind and the object's message
+//! (`k8s.io/apimachinery/pkg/runtime/serializer/protobuf`). `message.rs` implements Go's rules for omitting JSON
+//! fields, `special.rs` the types with custom JSON, and `encode.rs` encoding.
 
 mod encode;
 mod message;
@@ -22,22 +22,22 @@ use wire::{Reader, WireValue};
 
 pub use encode::{encode, encode_event};
 
-/// What a body of this content type begins with.
+/// The prefix of every Kubernetes protobuf body.
 pub const MAGIC: &[u8] = b"k8s\0";
 
-/// Why a body cannot be read; the API answers with 400.
+/// An error in decoding a body. The API responds with 400.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The first four bytes are not [`MAGIC`].
     #[error("the body is no Kubernetes protobuf: it does not begin with k8s\\0")]
     NoMagic,
-    /// The object inside is not protobuf but something else.
+    /// The enclosed object uses an encoding other than protobuf.
     #[error("the body's object is encoded as {encoding:?}; send it as plain protobuf or as JSON")]
     Encoding {
         /// The envelope's content type or encoding.
         encoding: String,
     },
-    /// Neither the body nor the route says a kind that has a built-in message.
+    /// Neither the body nor the route specifies a kind with a built-in protobuf message.
     #[error("no kind {kind:?} is registered for version {api_version:?}; send it as JSON")]
     UnknownKind {
         /// The group and version, for instance `apps/v1`.
@@ -45,39 +45,39 @@ pub enum Error {
         /// The kind.
         kind: String,
     },
-    /// The bytes end early, or are no protobuf.
+    /// The input is truncated or is not protobuf.
     #[error("protobuf: {context}: {reason}")]
     Malformed {
         /// The type or field being read.
         context: &'static str,
-        /// What is wrong.
+        /// A description of the problem.
         reason: &'static str,
     },
-    /// A field has another type in the message than it should.
+    /// A field has the wrong wire type.
     #[error("protobuf: {message}.{field} is of the wrong type")]
     WrongWireType {
-        /// The message's type, as the table of facts calls it.
+        /// The message's type name in the field table.
         message: &'static str,
         /// The field's name.
         field: &'static str,
     },
-    /// A field holds in JSON what its message cannot.
+    /// A field's JSON value cannot be represented in protobuf.
     #[error("protobuf: {message}.{field} cannot hold its value")]
     WrongValue {
-        /// The message's type, as the table of facts calls it.
+        /// The message's type name in the field table.
         message: &'static str,
         /// The field's name.
         field: &'static str,
     },
-    /// A quantity that is none.
+    /// An invalid quantity.
     #[error("protobuf: {text:?} is no quantity: {source}")]
     Quantity {
         /// The text found.
         text: String,
-        /// What is wrong with it.
+        /// The parse error.
         source: crate::quantity::Error,
     },
-    /// Embedded JSON that is none.
+    /// Invalid embedded JSON.
     #[error("protobuf: embedded JSON: {0}")]
     EmbeddedJson(String),
     /// Messages nest too deep.
@@ -88,11 +88,12 @@ pub enum Error {
     TooLarge(#[from] TooLarge),
 }
 
-/// Reads a body. `route` is the `apiVersion` and the kind that the request's path stands for; it counts when the
-/// body does not say its own.
+/// Decodes a body to JSON. `route` is the `apiVersion` and kind implied by the request path, used if the body specifies
+/// none.
 ///
 /// # Errors
-/// When the body is not what its content type says, or names a kind without a built-in type.
+///
+/// Fails if the body is not valid Kubernetes protobuf or its kind has no built-in type.
 pub fn decode(body: &[u8], route: Option<(&str, &str)>) -> Result<Value, Error> {
     let envelope = Envelope::parse(body.strip_prefix(MAGIC).ok_or(Error::NoMagic)?)?;
     let encoding =

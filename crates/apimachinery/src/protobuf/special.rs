@@ -1,4 +1,4 @@
-//! The types whose JSON is not an object of their fields.
+//! Decodes the types that have a custom JSON representation.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -50,7 +50,7 @@ impl Decoder {
         Ok(Value::Array(items))
     }
 
-    /// `JSONSchemaPropsOr…`: of a schema and something else, the one that is there.
+    /// Decodes a `JSONSchemaPropsOr…` value to whichever alternative is set.
     fn decode_schema_union(
         &mut self,
         form: JsonForm,
@@ -109,7 +109,8 @@ fn quantity(bytes: &[u8], name: &'static str) -> Result<Value, Error> {
     }
 }
 
-/// Seconds and nanoseconds since 1970; `print` gets the moment to the second and to the nanosecond.
+/// Decodes seconds and nanoseconds since the Unix epoch. `print` receives the time at second and at nanosecond
+/// precision.
 fn timestamp(
     bytes: &[u8],
     name: &'static str,
@@ -149,7 +150,7 @@ fn int_or_string(bytes: &[u8], name: &'static str) -> Result<Value, Error> {
     Ok(if is_string { text.into() } else { number.into() })
 }
 
-/// A message with JSON in its first field.
+/// Decodes a message that holds JSON in its first field.
 fn embedded_json(
     bytes: &[u8],
     name: &'static str,

@@ -9,7 +9,7 @@ use super::*;
 use crate::inject::Random;
 use crate::schema::normalize::normalize;
 
-/// Objects of many kinds, as bytes that a client sends and as the JSON that the same client sends.
+/// Sample objects of many kinds, as the protobuf and the JSON sent by the same client.
 const SAMPLES: &str = include_str!("../../testdata/protobuf.jsonl");
 
 fn samples() -> Vec<(Vec<u8>, Value)> {
@@ -45,17 +45,17 @@ fn bodies_decode_to_equivalent_json() {
     }
 }
 
-/// The samples were sent by a client of upstream's: what it makes of an object is what the same object must be here.
+/// The samples come from an upstream client, so encoding must reproduce them exactly.
 #[test]
 fn objects_are_written_byte_for_byte_as_upstream_writes_them() {
     for (body, json) in samples() {
-        // Options are never answered.
+        // Options never appear in responses.
         let Some(written) = encode(json.to_string().as_bytes()).expect("written") else {
             assert_eq!(json["kind"], "DeleteOptions");
             continue;
         };
         assert_eq!(decode(&written, None).as_ref(), Ok(&json));
-        // Go tells bytes that are not there from none; JSON has one word for both.
+        // Go distinguishes nil from empty bytes, but the JSON does not.
         let has_bytes =
             ["APIService", "CertificateSigningRequest", "Secret"].map(|kind| json["kind"] == kind);
         if !has_bytes.contains(&true) {
@@ -147,7 +147,7 @@ proptest! {
 }
 
 proptest! {
-    // Each case is all kinds.
+    // Each case covers every kind.
     #![proptest_config(ProptestConfig { cases: 4, ..ProptestConfig::default() })]
 
     /// Upstream decodes both into the same Go value; here both have the same normal form.

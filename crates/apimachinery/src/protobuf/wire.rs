@@ -1,8 +1,8 @@
-//! The wire format: a run of fields, each a number and a value (protobuf's "Encoding" page).
+//! The wire format: a sequence of fields, each a number and a value (protobuf's "Encoding" page).
 
 use super::Error;
 
-/// A field's value as it stands on the wire.
+/// A field's raw wire value.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum WireValue<'a> {
     Varint(u64),
@@ -14,7 +14,7 @@ pub(super) enum WireValue<'a> {
 
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
-    /// What is being read, for messages.
+    /// The type or field being read, for error messages.
     context: &'static str,
 }
 

@@ -1,11 +1,11 @@
-//! Reads schedules. What is wrong is said in the words of upstream's parser, which people search for.
+//! Parses cron schedules. Error messages match upstream's parser so that users can search for them.
 
 use jiff::SignedDuration;
 
 use super::{CronFields, Recurrence};
 use crate::duration;
 
-/// A field's lowest and highest number, and what people may write in place of numbers.
+/// The bounds of a cron field and the names accepted in place of numbers.
 struct Field {
     min: u32,
     max: u32,
@@ -33,7 +33,7 @@ pub(super) fn parse_recurrence(text: &str) -> Result<Recurrence, String> {
     let [minutes, hours, days, months, weekdays] = fields[..] else {
         return Err(format!("expected exactly 5 fields, found {}: [{}]", fields.len(), fields.join(" ")));
     };
-    // With steps a star is a choice like any other.
+    // A star with a step above 1 does not count as a wildcard.
     let is_wildcard = |field: &str| field.split(',').any(|part| matches!(part, "*" | "?" | "*/1" | "?/1"));
     Ok(Recurrence::CronFields(CronFields {
         minutes: MINUTES.parse(minutes)?,
@@ -58,21 +58,21 @@ fn parse_descriptor(text: &str) -> Result<Recurrence, String> {
             };
             let period = duration::parse(period)
                 .ok_or_else(|| format!("failed to parse duration {text}: invalid duration"))?;
-            // Nothing is due more than once a second, nor at parts of one.
+            // Intervals are whole seconds, at least one.
             return Ok(Recurrence::Every(SignedDuration::from_secs(period.as_secs().max(1))));
         }
     })
 }
 
 impl Field {
-    /// The numbers that a list of ranges names, as bits.
+    /// Parses a comma-separated list of ranges into a bit set.
     fn parse(&self, text: &str) -> Result<u64, String> {
         text.split(',')
             .filter(|part| !part.is_empty())
             .try_fold(0, |bits, part| Ok(bits | self.parse_range(part)?))
     }
 
-    /// `5`, `2-10`, `*/15`, `mon-fri`, `10/5` (from ten on, every fifth).
+    /// Parses one range: `5`, `2-10`, `*/15`, `mon-fri` or `10/5` (every fifth value from 10).
     fn parse_range(&self, text: &str) -> Result<u64, String> {
         let mut parts = text.split('/');
         let (range, step, extra) = (parts.next().unwrap_or_default(), parts.next(), parts.next());

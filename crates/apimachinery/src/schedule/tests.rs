@@ -17,7 +17,7 @@ fn schedules_parse_as_upstream() {
     check("*/15 * * * *", None, "2026-01-01T00:14:59Z", "2026-01-01T00:15:00Z");
     check("0 3 * * mon-FRI", None, "2026-01-02T04:00:00Z", "2026-01-05T03:00:00Z");
     check("5/20 4 * jan *", None, "2026-01-31T04:45:00Z", "2027-01-01T04:05:00Z");
-    // The 13th or a friday; with an open one of the two both must fit.
+    // Matches the 13th or any Friday. If either day field is a wildcard, both must match.
     check("0 0 13 * fri", None, "2026-01-01T00:00:00Z", "2026-01-02T00:00:00Z");
     check("0 0 13 * *", None, "2026-01-01T00:00:00Z", "2026-01-13T00:00:00Z");
     check("0 0 */2 * fri", None, "2026-01-01T00:00:00Z", "2026-01-02T00:00:00Z");
@@ -68,7 +68,7 @@ fn impossible_date_never_fires() {
     assert_eq!(schedule.latest(timestamp("2020-01-01T00:00:00Z"), timestamp("2026-01-01T00:00:00Z")), None);
 }
 
-/// A field with lists, ranges and steps, mostly within its bounds.
+/// Generates a cron field with lists, ranges and steps, mostly within bounds.
 fn field(lowest: u32, highest: u32) -> impl Strategy<Value = String> {
     let number = move || lowest..=highest;
     let part = prop_oneof![
@@ -93,7 +93,7 @@ const ZONES: [&str; 5] =
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
-    /// The next and the last time are those that somebody finds who looks at the clock each minute.
+    /// The next and latest times agree with a scan of every minute.
     #[test]
     fn search_matches_minute_by_minute_scan(
         text in fields(), zone in prop::sample::select(&ZONES[..]), second in 1_767_225_600_i64..1_830_000_000
@@ -115,7 +115,7 @@ proptest! {
         prop_assert_eq!(schedule.count(start, end, 100), due.len().min(100));
     }
 
-    /// Whatever somebody writes is read or refused, and what is read has times that go on.
+    /// Any input is either rejected or yields a schedule whose times advance.
     #[test]
     fn arbitrary_input_never_panics(text in "[0-9*?/,@a-z -]{0,24}|@every [0-9]{1,20}[a-z]{1,2}") {
         if let Ok(schedule) = Schedule::parse(&text, None) {

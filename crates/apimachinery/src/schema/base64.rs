@@ -4,11 +4,11 @@ use base64::Engine as _;
 use base64::alphabet;
 use base64::engine::general_purpose::{GeneralPurpose, PAD, STANDARD};
 
-/// Go does not mind bits behind the last byte.
+/// Go ignores trailing bits after the last byte.
 const LENIENT: GeneralPurpose =
     GeneralPurpose::new(&alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
 
-/// The one way to write these bytes; `None` when it is not base64. Lines may end anywhere.
+/// Returns the canonical encoding, or `None` if the text is not base64. Line breaks are ignored.
 pub(crate) fn canonical(text: &str) -> Option<String> {
     Some(STANDARD.encode(decode(text)?))
 }

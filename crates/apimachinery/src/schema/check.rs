@@ -14,20 +14,19 @@ use crate::field::FieldError;
 use crate::quantity::Quantity;
 use crate::time;
 
-/// How many faults of a kind are told, as upstream bounds them.
+/// The maximum number of errors reported per category, as upstream.
 const MAX_ERRORS: usize = 100;
 
-/// What is wrong with an object's shape.
+/// The problems found by strict decoding.
 #[derive(Debug, Default)]
 pub struct CheckResult {
     /// Values of the wrong JSON type: the object cannot be used.
     pub errors: Vec<FieldError>,
-    /// Fields that the type does not have: refused, warned of or dropped, as the client asks (`fieldValidation`).
+    /// Unknown fields. They are rejected, warned about or dropped according to the request's `fieldValidation`.
     pub unknown: Vec<UnknownField>,
 }
 
-/// A field that the type does not have. Its text is upstream's, `unknown field "spec.replica"`, and what was
-/// probably meant.
+/// An unknown field. Displays as upstream's `unknown field "spec.replica"`, followed by a suggestion if there is one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnknownField {
     /// The field's path.
@@ -42,7 +41,7 @@ impl fmt::Display for UnknownField {
     }
 }
 
-/// Compares a value with its type. `null` stands for an absent value everywhere, as in Go.
+/// Checks a value against its type. As in Go, `null` is treated as absent.
 pub fn check(value: &Value, type_id: TypeId) -> CheckResult {
     let mut checker = Checker { schema: Schema::builtin(), result: CheckResult::default() };
     checker.check_typed(value, type_id, &LazyPath::root());
@@ -71,7 +70,7 @@ struct Checker {
 impl Checker {
     fn report(&mut self, path: &LazyPath<'_>, value: &Value, detail: impl Into<String>) {
         if self.result.errors.len() < MAX_ERRORS {
-            // What was found is named by its type when it is large: nobody wants a pod in a message.
+            // Report objects and arrays by type name to keep the message short.
             let bad_value = match value {
                 Value::Object(_) => "object".into(),
                 Value::Array(_) => "array".into(),
@@ -128,7 +127,7 @@ impl Checker {
     }
 
     fn check_bytes(&mut self, value: &Value, path: &LazyPath<'_>) {
-        // A Secret's value is not repeated in messages, which end in logs.
+        // Hide the value: it may be Secret data, and messages end up in logs.
         let hidden = Value::from("(hidden)");
         match value.as_str() {
             Some(text) if base64::canonical(text).is_some() => {}

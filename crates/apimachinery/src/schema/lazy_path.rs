@@ -1,10 +1,10 @@
-//! The way down to a value, kept on the stack: a path is text only where there is something to say about it.
+//! A field path kept on the stack and converted to a string only when it is reported.
 
 use crate::field::Path;
 
 #[derive(Clone, Copy)]
 pub(crate) struct LazyPath<'a> {
-    /// `None`: the top of the object.
+    /// The parent path and last segment; `None` at the root.
     last: Option<(&'a LazyPath<'a>, Segment<'a>)>,
 }
 

@@ -1,8 +1,8 @@
-//! What is known about the fields of every built-in type: one table, from which protobuf decoding, strategic
-//! merge, strict decoding and OpenAPI derive.
+//! Field metadata for every built-in type. Protobuf decoding, strategic merge, strict decoding and OpenAPI all derive
+//! from this one table.
 //!
-//! The table is text in `data/fields.txt`, made by `cargo xtask schema`; its names are borrowed from the
-//! program's own image, so that the parsed form costs about 200 KB. `table.rs` tells its format.
+//! `cargo xtask schema` generates the table as `data/fields.txt`. Names are borrowed from the embedded text, so the
+//! parsed form takes about 200 KB. `table.rs` documents the format.
 
 pub(crate) mod base64;
 pub mod check;
@@ -21,7 +21,7 @@ use std::sync::OnceLock;
 /// The table as text.
 const TABLE: &str = include_str!("../../data/fields.txt");
 
-/// The facts about all types.
+/// The metadata of all built-in types.
 #[derive(Debug)]
 pub struct Schema {
     release: &'static str,
@@ -29,7 +29,7 @@ pub struct Schema {
     types: Vec<Type>,
 }
 
-/// A type of the table.
+/// The identifier of a type in the field table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TypeId(u16);
 
@@ -38,18 +38,18 @@ struct Type {
     name: &'static str,
     json_form: JsonForm,
     has_type_meta: bool,
-    /// As they travel in protobuf: an inlined struct is one field without a name.
+    /// The protobuf fields. An inlined struct is a single unnamed field.
     message_fields: Box<[Field]>,
-    /// As they stand in JSON, where that differs: what is inlined stands among the others.
+    /// The JSON fields with inlined structs flattened, if they differ from the protobuf fields.
     flat_fields: Option<Box<[Field]>>,
 }
 
-/// How values of a type stand in JSON.
+/// The JSON representation of a type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JsonForm {
     /// An object with the type's fields.
     Struct,
-    /// A list; in protobuf a message around it (`authentication/v1.ExtraValue`, `meta/v1.Verbs`).
+    /// A list, wrapped in a message in protobuf (`authentication/v1.ExtraValue`, `meta/v1.Verbs`).
     WrappedList(ElementType),
     /// `api/resource.Quantity`: a string or a number.
     Quantity,
@@ -71,18 +71,18 @@ pub enum JsonForm {
     SchemaOrStrings,
 }
 
-/// A value that a field holds, or that the field's list or map holds many of.
+/// The type of a field's value, or of the elements of its list or map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElementType {
-    /// Text.
+    /// A string.
     String,
-    /// True or false.
+    /// A boolean.
     Bool,
-    /// A whole number of 32 bits.
+    /// A 32-bit integer.
     Int32,
-    /// A whole number of 64 bits.
+    /// A 64-bit integer.
     Int64,
-    /// A number.
+    /// A floating-point number.
     Double,
     /// Bytes; base64 in JSON.
     Bytes,
@@ -90,19 +90,19 @@ pub enum ElementType {
     Type(TypeId),
 }
 
-/// How many values a field holds.
+/// The cardinality and element type of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldShape {
-    /// One.
+    /// A single value.
     One(ElementType),
     /// A list.
     List(ElementType),
-    /// A map from strings.
+    /// A map with string keys.
     Map(ElementType),
 }
 
 impl FieldShape {
-    /// What the field holds one or many of.
+    /// Returns the element type.
     pub fn item(self) -> ElementType {
         match self {
             Self::One(item) | Self::List(item) | Self::Map(item) => item,
@@ -110,21 +110,21 @@ impl FieldShape {
     }
 }
 
-/// How server-side apply treats a list or a map (`x-kubernetes-list-type`, `x-kubernetes-map-type`).
+/// The server-side apply topology of a list or map (`x-kubernetes-list-type`, `x-kubernetes-map-type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Topology {
     /// Replaced as a whole.
     Atomic,
-    /// A list whose items are told apart by their value.
+    /// A list whose items are identified by value.
     Set,
-    /// A list whose items are told apart by [`Field::list_map_keys`].
+    /// A list whose items are identified by [`Field::list_map_keys`].
     Map,
     /// Merged key by key.
     Granular,
 }
 
 impl Topology {
-    /// The word in OpenAPI.
+    /// Returns the name used in OpenAPI.
     pub fn name(self) -> &'static str {
         match self {
             Self::Atomic => "atomic",
@@ -135,14 +135,14 @@ impl Topology {
     }
 }
 
-/// What is known about one field.
+/// The metadata of one field.
 #[derive(Clone, Copy, Debug)]
 pub struct Field {
-    /// Its name in JSON; empty for an inlined struct.
+    /// The JSON name; empty for an inlined struct.
     pub name: &'static str,
-    /// What it holds.
+    /// The field's type.
     pub shape: FieldShape,
-    /// Its number in protobuf.
+    /// The protobuf field number.
     pub tag: u16,
     flags: u8,
     list_type: Option<Topology>,
@@ -175,32 +175,32 @@ impl Field {
         self.has_flag(Self::OMIT_ZERO)
     }
 
-    /// Presence counts: an absent value differs from a zero one.
+    /// Returns whether the field is a Go pointer, so that absent differs from zero.
     pub fn is_pointer(&self) -> bool {
         self.has_flag(Self::POINTER)
     }
 
-    /// The field's own fields stand in its parent's JSON.
+    /// Returns whether the struct's fields are inlined into its parent's JSON.
     pub fn is_inlined(&self) -> bool {
         self.has_flag(Self::INLINED)
     }
 
-    /// OpenAPI calls the field required.
+    /// Returns whether OpenAPI marks the field as required.
     pub fn is_required(&self) -> bool {
         self.has_flag(Self::REQUIRED)
     }
 
-    /// How server-side apply treats the list.
+    /// Returns the list's topology for server-side apply.
     pub fn list_type(&self) -> Option<Topology> {
         self.list_type
     }
 
-    /// How server-side apply treats the map or struct.
+    /// Returns the map's or struct's topology for server-side apply.
     pub fn map_type(&self) -> Option<Topology> {
         self.map_type
     }
 
-    /// The fields that tell a list's items apart in server-side apply.
+    /// Returns the fields that identify list items in server-side apply.
     pub fn list_map_keys(&self) -> impl Iterator<Item = &'static str> {
         self.list_map_keys.split(',').filter(|key| !key.is_empty())
     }
@@ -225,18 +225,18 @@ impl Field {
         self.patch_strategy.split(',').any(|s| s == "retainKeys")
     }
 
-    /// `patchMergeKey`: the field that tells a list's items apart in a strategic merge.
+    /// Returns `patchMergeKey`, the field that identifies list items in a strategic merge.
     pub fn patch_merge_key(&self) -> Option<&'static str> {
         Some(self.patch_merge_key).filter(|key| !key.is_empty())
     }
 }
 
-/// A kind that objects can name.
+/// A built-in kind.
 #[derive(Clone, Copy, Debug)]
 pub struct Kind {
-    /// `v1`, `apps/v1`.
+    /// The API version, such as `v1` or `apps/v1`.
     pub api_version: &'static str,
-    /// `Pod`.
+    /// The kind name, such as `Pod`.
     pub kind: &'static str,
     /// The type of its objects.
     pub type_id: TypeId,
@@ -251,8 +251,8 @@ impl Schema {
         })
     }
 
-    /// What the facts and the descriptions are read from: whoever makes something of them can tell by it whether that
-    /// would be the same again.
+    /// Returns the raw field table and descriptions, so that callers can detect whether output derived from them is
+    /// still current.
     pub fn raw_data() -> [&'static [u8]; 2] {
         [TABLE.as_bytes(), descriptions::COMPRESSED]
     }
@@ -262,8 +262,8 @@ impl Schema {
         self.release
     }
 
-    /// The type of objects that call themselves `api_version` and `kind`. The options of requests
-    /// (`DeleteOptions`, …) and `Status` are known under every group.
+    /// Returns the type for `api_version` and `kind`. Request options (`DeleteOptions`, …) and `Status` resolve in
+    /// every group.
     pub fn gvk(&self, api_version: &str, kind: &str) -> Option<TypeId> {
         let key = self.kinds.get_key_value(&(api_version, kind) as &(&str, &str));
         key.map(|(_, id)| *id).or_else(|| {
@@ -280,8 +280,8 @@ impl Schema {
         })
     }
 
-    /// The type whose protobuf messages objects of this kind travel in. Upstream has none for custom resources, and the
-    /// snapshot controller's kinds are such.
+    /// Returns the protobuf message type of a kind. Upstream has none for custom resources, which include the snapshot
+    /// controller's kinds.
     pub fn message_type(&self, api_version: &str, kind: &str) -> Option<TypeId> {
         let key = self.kinds.get(&(api_version, kind) as &(&str, &str)).copied();
         key.filter(|type_id| !self.type_name(*type_id).starts_with("s:"))
@@ -298,7 +298,7 @@ impl Schema {
             .map(|index| TypeId(u16::try_from(index).expect("the parser bounds the number of types")))
     }
 
-    /// The type that the table calls `name`, for instance `core.v1.PodSpec`.
+    /// Looks up a type by its table name, such as `core.v1.PodSpec`.
     pub fn type_named(&self, name: &str) -> Option<TypeId> {
         let index = self.types.binary_search_by(|t| t.name.cmp(name)).ok()?;
         Some(TypeId(u16::try_from(index).ok()?))
@@ -326,18 +326,17 @@ impl Schema {
         format!("{prefix}{rest}")
     }
 
-    /// How the type's values stand in JSON.
+    /// Returns the type's JSON representation.
     pub fn json_form(&self, type_id: TypeId) -> JsonForm {
         self.get(type_id).json_form
     }
 
-    /// Whether the type's objects say `apiVersion` and `kind`, which are not among its fields.
+    /// Returns whether the type's objects have `apiVersion` and `kind`, which are not listed among its fields.
     pub fn has_type_meta(&self, type_id: TypeId) -> bool {
         self.get(type_id).has_type_meta
     }
 
-    /// The fields that stand in the type's JSON objects, without `apiVersion` and `kind`
-    /// (see [`Schema::has_type_meta`]).
+    /// Returns the type's JSON fields, excluding `apiVersion` and `kind` (see [`Schema::has_type_meta`]).
     pub fn fields(&self, type_id: TypeId) -> &[Field] {
         let ty = self.get(type_id);
         ty.flat_fields.as_deref().unwrap_or(&ty.message_fields)
@@ -348,12 +347,12 @@ impl Schema {
         self.fields(type_id).iter().find(|f| f.name == name)
     }
 
-    /// The fields as they travel in protobuf: an inlined struct is one of them.
+    /// Returns the type's protobuf fields, where an inlined struct is a single field.
     pub fn message_fields(&self, type_id: TypeId) -> &[Field] {
         &self.get(type_id).message_fields
     }
 
-    /// What a `JSONSchemaPropsOr…` holds when it holds a schema.
+    /// Returns the type of the schema alternative of a `JSONSchemaPropsOr…`.
     fn inner_schema_type(&self, type_id: TypeId) -> ElementType {
         self.field(type_id, "Schema").map_or(ElementType::String, |f| f.shape.item())
     }

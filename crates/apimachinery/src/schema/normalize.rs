@@ -1,8 +1,9 @@
-//! The one form of an object, whichever way a client wrote it.
+//! Converts objects to a canonical form, regardless of how the client encoded them.
 //!
-//! A client that writes protobuf cannot tell an empty list from none, and its structs are always there; one that
-//! writes JSON may say `env: []`, `cpu: 1` or nothing. Upstream decodes both into Go's types and encodes again.
-//! So must this, or a set's template would seem changed, and its pods restarted, because another client wrote it.
+//! A protobuf client cannot distinguish an empty list from an absent one and always sends its structs; a JSON client
+//! may send `env: []`, `cpu: 1` or nothing. Upstream round-trips both through Go's types. This module does the
+//! equivalent; otherwise a write by a different client would make a StatefulSet's template appear changed and restart
+//! its pods.
 
 use serde_json::{Map, Value};
 
@@ -12,10 +13,10 @@ use crate::footprint::{self, Budget, TooLarge};
 use crate::quantity::Quantity;
 use crate::time;
 
-/// Gives a value the form that Go's types have in JSON. Fields go that the type does not have, that are `null`, or
-/// that are empty where only a pointer could tell empty from absent; structs that are no pointers come, and so do the
-/// zeros that Go always tells, which typed clients insist on; quantities and times take their canonical form. What has
-/// the wrong type stays: [`check`](super::check::check) tells it.
+/// Converts a value to the JSON that Go's types would produce. Removes unknown, `null` and empty non-pointer
+/// `omitempty` fields; adds non-pointer structs and the zero values that Go always serializes, which typed clients
+/// require; and canonicalizes quantities and times. Values of the wrong type are left for
+/// [`check`](super::check::check) to report.
 pub fn normalize(value: &mut Value, type_id: TypeId) {
     normalize_typed(Schema::builtin(), value, type_id);
 }
@@ -108,7 +109,7 @@ fn normalize_struct(schema: &Schema, fields: &mut Map<String, Value>, type_id: T
     }
 }
 
-/// What Go tells of a field that nobody has set.
+/// Returns the value that Go serializes for an unset field.
 fn zero_value(schema: &Schema, item: ElementType) -> Value {
     match item {
         ElementType::Type(inner) => match schema.json_form(inner) {
@@ -129,7 +130,7 @@ fn zero_value(schema: &Schema, item: ElementType) -> Value {
     }
 }
 
-/// The status that an object has before anybody has told one, as Go has it. `None` where its type has none then.
+/// Returns the type's zero-value status as Go serializes it, or `None` if a new object has no status.
 pub fn initial_status(type_id: TypeId) -> Option<Value> {
     let schema = Schema::builtin();
     let status = schema.field(type_id, "status").filter(|field| !field.is_pointer())?;
@@ -167,7 +168,7 @@ fn rewrite(value: &mut Value, canonicalize: impl Fn(&str) -> Option<String>) {
     }
 }
 
-/// Whether the field's value is what it would be if it were not there. Structs are there even when empty.
+/// Returns whether the value is equivalent to an absent field. An empty struct is not.
 fn is_empty(schema: &Schema, field: &Field, value: &Value) -> bool {
     if let FieldShape::One(ElementType::Type(inner)) = field.shape {
         return match schema.json_form(inner) {

@@ -1,4 +1,4 @@
-//! JSON into a [`Value`], telling which keys stand twice, and refusing what is nested too deep.
+//! Parses JSON into a [`Value`], reporting duplicate keys and rejecting excessive nesting.
 
 use std::fmt;
 
@@ -8,43 +8,44 @@ use serde_json::{Map, Value};
 use super::lazy_path::LazyPath;
 use crate::footprint::{self, Budget};
 
-/// How deep lists and objects may nest. The deepest built-in object has about 20 levels; a
+/// The maximum nesting depth of lists and objects. The deepest built-in object has about 20 levels; a
 /// CustomResourceDefinition's schema may have a hundred.
 pub const MAX_DEPTH: usize = 120;
 
-/// How many duplicates are told; a body full of them is no longer of interest.
+/// The maximum number of duplicate keys reported.
 const MAX_DUPLICATES: usize = 100;
 
-/// Why a text is no JSON that stead reads.
+/// A JSON parse error.
 #[derive(Debug, thiserror::Error)]
 #[error("couldn't read the body as JSON: {0}")]
 pub struct Error(#[from] serde_json::Error);
 
-/// What was read.
+/// A parsed value and its duplicate keys.
 #[derive(Debug, PartialEq)]
 pub struct Parsed {
-    /// The value; of keys that stand twice the last counts, as in Go.
+    /// The value. As in Go, the last of duplicate keys wins.
     pub value: Value,
-    /// The paths of keys that stand twice.
+    /// The paths of duplicate keys.
     pub duplicates: Vec<String>,
 }
 
 impl Parsed {
-    /// What upstream's strict decoding says about each key that stands twice: `duplicate field "spec.replicas"`.
+    /// Returns upstream's strict decoding message for each duplicate key: `duplicate field "spec.replicas"`.
     pub fn messages(&self) -> impl Iterator<Item = String> {
         self.duplicates.iter().map(|path| format!("duplicate field {path:?}"))
     }
 }
 
-/// Reads one JSON value and nothing behind it.
+/// Parses exactly one JSON value.
 ///
 /// # Errors
-/// When the text is not JSON, nests deeper than [`MAX_DEPTH`], or exceeds [`footprint::MAX_DECODED_BYTES`].
+///
+/// Fails if the text is not JSON, nests deeper than [`MAX_DEPTH`], or exceeds [`footprint::MAX_DECODED_BYTES`].
 pub fn parse(text: &[u8]) -> Result<Parsed, Error> {
     parse_at(text, 0, &mut Budget::default())
 }
 
-/// As [`parse`], for JSON that stands `depth` levels deep in something larger.
+/// Like [`parse`], for JSON embedded `depth` levels deep in a larger document.
 pub(crate) fn parse_at(text: &[u8], depth: usize, budget: &mut Budget) -> Result<Parsed, Error> {
     let mut duplicates = Vec::new();
     let mut reader = serde_json::Deserializer::from_slice(text);
@@ -56,7 +57,7 @@ pub(crate) fn parse_at(text: &[u8], depth: usize, budget: &mut Budget) -> Result
     Ok(Parsed { value, duplicates })
 }
 
-/// Reads one value at a place.
+/// Deserializes one value while tracking its path and depth.
 struct ValueSeed<'a> {
     location: &'a LazyPath<'a>,
     depth: usize,

@@ -1,4 +1,4 @@
-//! What somebody probably meant who wrote a field that a type does not have.
+//! "Did you mean" suggestions for unknown fields.
 
 use std::fmt;
 
@@ -6,15 +6,15 @@ use crate::spelling;
 
 use super::{ElementType, FieldShape, Schema, TypeId};
 
-/// How many structs below the wrong place are looked into for the field.
+/// The number of struct levels searched for a misplaced field.
 const MAX_DEPTH: usize = 3;
 
-/// What was probably meant.
+/// A suggested replacement for an unknown field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Suggestion {
     /// A field with nearly the same name.
     Similar(&'static str),
-    /// A field of just this name, further inside.
+    /// The path of a nested field with exactly this name.
     Nested(String),
 }
 
@@ -37,7 +37,7 @@ impl Suggestion {
     }
 }
 
-/// The path, `depth` structs down, of a field called `name`.
+/// Returns the path of a field called `name` that is nested `depth` structs deep.
 fn find_nested(schema: &Schema, type_id: TypeId, name: &str, depth: usize) -> Option<String> {
     schema.fields(type_id).iter().find_map(|field| {
         let FieldShape::One(ElementType::Type(inner)) = field.shape else { return None };

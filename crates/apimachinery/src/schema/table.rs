@@ -1,4 +1,4 @@
-//! Reads the table of field facts. Line by line:
+//! Parses the field table, which has one entry per line:
 //!
 //! ```text
 //! release 1.36
@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 
 use super::{ElementType, Field, FieldShape, JsonForm, Schema, Topology, Type, TypeId};
 
-/// A line of the table that cannot be read.
+/// An invalid line in the field table.
 #[derive(Debug, thiserror::Error)]
 #[error("field table, line {line}: {reason}: {text:?}")]
 pub(super) struct Error {
@@ -198,7 +198,7 @@ fn is_options(name: &str) -> bool {
     name.strip_prefix("meta.v1.").is_some_and(|kind| kind.ends_with("Options"))
 }
 
-/// The types whose JSON is written by code upstream, not by their fields.
+/// Returns a type's JSON representation, recognizing the types that have custom marshalers upstream.
 fn json_form(name: &str, fields: &[Field]) -> JsonForm {
     match name {
         "api.resource.Quantity" => JsonForm::Quantity,

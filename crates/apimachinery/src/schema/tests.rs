@@ -14,7 +14,7 @@ fn stateful_set(spec: impl Into<Value>) -> Value {
     json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "db"}, "spec": spec})
 }
 
-/// What strict decoding says about a StatefulSet with this spec, a line each.
+/// Returns the strict decoding errors for a StatefulSet with this spec, one per line.
 fn strict_errors(spec: Value) -> String {
     let checked = check(&stateful_set(spec), type_of("apps/v1", "StatefulSet"));
     let errors = checked.errors.iter().map(ToString::to_string);
@@ -128,7 +128,7 @@ fn secret_values_are_hidden_in_errors() {
     assert_eq!(messages, [r#"data[password]: Invalid value: "(hidden)": must be bytes in base64"#]);
 }
 
-/// Go reads bits behind the last byte, and lines of any length, and writes neither.
+/// Go accepts trailing bits and line breaks in base64 but emits neither.
 #[test]
 fn base64_is_canonicalized() {
     let secret = |data: &str| json!({"apiVersion": "v1", "kind": "Secret", "data": {"a": data}});
@@ -165,7 +165,7 @@ fn times_and_schemas_are_checked() {
     );
 }
 
-/// What stays of a StatefulSet's spec.
+/// Returns the normalized form of a StatefulSet spec.
 fn normalized(spec: Value) -> Value {
     let mut object = stateful_set(spec);
     normalize(&mut object, type_of("apps/v1", "StatefulSet"));
@@ -235,7 +235,7 @@ fn json_and_protobuf_normalize_identically() {
         let mut twice = once.clone();
         normalize(&mut twice, kind);
         assert_eq!(once, twice);
-        // As a client sends it that writes JSON: what is null or an empty struct is left out.
+        // Imitate a JSON client, which omits nulls and empty structs.
         let mut sparse = object;
         drop_empty(&mut sparse);
         normalize(&mut sparse, kind);

@@ -1,5 +1,5 @@
-//! The types that a schema gives values in CEL (upstream: `pkg/cel/common/schemas.go`). What has no type there cannot
-//! be asked for by expressions.
+//! Maps schemas to CEL types (upstream: `pkg/cel/common/schemas.go`). Values without a CEL type are inaccessible to
+//! expressions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::SchemaNode;
 use crate::cel::{ItemIdentity, ListType, ObjectType, Type, escape};
 
-/// `None`: expressions do not see such values. `is_resource`: they say what they are, as any object does.
+/// Returns a schema's CEL type, or `None` if it is not exposed. `is_resource` adds `apiVersion`, `kind` and `metadata`.
 pub(super) fn type_of(node: SchemaNode<'_>, is_resource: bool, name: &str) -> Option<Type> {
     if node.is_int_or_string() {
         return Some(Type::Dyn);

@@ -1,5 +1,5 @@
-//! Whether values are what a schema says, in upstream's words (`k8s.io/kube-openapi/pkg/validation`, and
-//! `apiextensions-apiserver/pkg/apiserver/validation`, which makes errors of fields of what that finds).
+//! Validates values against a schema, with upstream's messages (`k8s.io/kube-openapi/pkg/validation`, and
+//! `apiextensions-apiserver/pkg/apiserver/validation`, which converts its results to field errors).
 
 use serde_json::{Map, Number, Value};
 
@@ -26,11 +26,11 @@ pub(super) fn check_nulls(root: SchemaNode<'_>, object: &Value) -> Vec<FieldErro
     errors
 }
 
-/// What came of a comparison with a schema.
+/// The result of validating a value against a schema.
 #[derive(Default)]
 pub(super) struct ValidationResult {
     pub(super) errors: Vec<FieldError>,
-    /// How much was right: of several schemas of which none fits, the one is told that fits best.
+    /// The number of checks that passed. If no alternative matches, the closest one's errors are reported.
     pub(super) matched: usize,
     /// Whether further errors are discarded.
     pub(super) is_full: bool,
@@ -45,7 +45,7 @@ impl ValidationResult {
         self.matched += other.matched;
     }
 
-    /// Notes one comparison.
+    /// Records the result of one check.
     fn record(&mut self, error: Option<FieldError>) {
         self.merge(Self {
             matched: usize::from(error.is_none()),
@@ -122,7 +122,7 @@ impl Checker<'_> {
         result
     }
 
-    /// The field, as errors name it.
+    /// Returns the field path used in errors.
     pub(super) fn path(&self, location: &LazyPath<'_>) -> Path {
         match location.path() {
             path if path.as_str().is_empty() => self.base.clone(),
@@ -163,7 +163,7 @@ impl Checker<'_> {
         location: &LazyPath<'_>,
         result: &mut ValidationResult,
     ) {
-        // Of these only the first is told.
+        // Only the first of these violations is reported.
         let length = text.chars().count() as u64;
         let pattern = node.text("pattern");
         let error = if let Some(max) = limit(node, "maxLength").filter(|max| length > *max) {
@@ -291,7 +291,7 @@ impl Checker<'_> {
     }
 }
 
-/// An error that upstream tells of no field.
+/// Creates an error that upstream reports without a field path.
 pub(super) fn pathless_error(detail: String) -> FieldError {
     FieldError::invalid(&Path::new("<nil>"), "", detail)
 }
@@ -313,7 +313,7 @@ fn is_multiple(value: f64, factor: f64) -> bool {
     (quotient - quotient.round()).abs() < 1e-9 * quotient.abs().max(1.0)
 }
 
-/// Whether two values are the same to JSON, where 1 and 1.0 are one number.
+/// Compares JSON values, treating 1 and 1.0 as equal.
 fn json_equal(candidate: &Value, other: &Value) -> bool {
     match (candidate, other) {
         (Value::Number(candidate), Value::Number(other)) => {

@@ -7,7 +7,7 @@ use super::check::{Checker, ValidationResult, pathless_error};
 use crate::schema::lazy_path::LazyPath;
 
 impl Checker<'_> {
-    /// What the schemas within the schema say of the same value.
+    /// Validates a value against the schema's `anyOf`, `oneOf`, `allOf` and `not`.
     pub(super) fn check_combinators(
         &self,
         node: SchemaNode<'_>,
@@ -62,7 +62,7 @@ impl Checker<'_> {
     }
 }
 
-/// The first of those that come nearest.
+/// Returns the closer match, preferring the first on a tie.
 fn closest_match(best: ValidationResult, next: ValidationResult) -> ValidationResult {
     if next.matched > best.matched { next } else { best }
 }

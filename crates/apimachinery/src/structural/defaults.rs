@@ -1,10 +1,10 @@
-//! Fills in what a schema says of fields that nobody set (upstream: `schema/defaulting`).
+//! Applies schema defaults to unset fields (upstream: `schema/defaulting`).
 
 use serde_json::Value;
 
 use super::SchemaNode;
 
-/// Drops nulls that the schema does not allow; those stay that a default takes the place of.
+/// Removes nulls that the schema does not allow, except those that a default will replace.
 pub(super) fn drop_nulls(value: &mut Value, node: Option<SchemaNode<'_>>) {
     match value {
         Value::Object(fields) => fields.retain(|name, value| {
@@ -24,7 +24,7 @@ pub(super) fn drop_nulls(value: &mut Value, node: Option<SchemaNode<'_>>) {
     }
 }
 
-/// Sets what is absent, and what is null and may not be.
+/// Applies defaults to absent fields and to non-nullable fields that are null.
 pub(super) fn apply_defaults(value: &mut Value, node: Option<SchemaNode<'_>>) {
     let Some(node) = node else { return };
     match value {
@@ -53,7 +53,7 @@ pub(super) fn apply_defaults(value: &mut Value, node: Option<SchemaNode<'_>>) {
     }
 }
 
-/// An entry of a map or a list takes its default when it is null and may not be.
+/// Replaces a null map value or list item with its default, unless it is nullable.
 fn default_null(value: &mut Value, node: Option<SchemaNode<'_>>) {
     if let Some(node) = node.filter(|node| value.is_null() && !node.is_nullable()) {
         *value = node.default().cloned().unwrap_or_default();

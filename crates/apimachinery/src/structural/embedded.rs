@@ -1,5 +1,5 @@
-//! Objects within objects: where a schema says `x-kubernetes-embedded-resource`, a value says what it is, as any object
-//! does (upstream: `schema/objectmeta`).
+//! Validates the `apiVersion`, `kind` and `metadata` of values marked `x-kubernetes-embedded-resource` (upstream:
+//! `schema/objectmeta`).
 
 use serde_json::Value;
 

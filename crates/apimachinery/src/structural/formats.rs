@@ -1,5 +1,5 @@
-//! What a `format` says of a text (upstream: `apiextensions-apiserver/pkg/apiserver/validation/formats.go`, and
-//! `strfmt` of kube-openapi). Formats that are not known there say nothing.
+//! Validates string `format`s (upstream: `apiextensions-apiserver/pkg/apiserver/validation/formats.go`, and `strfmt` of
+//! kube-openapi). Unknown formats are ignored.
 
 mod email;
 mod time;
@@ -43,7 +43,7 @@ const KNOWN_FORMATS: [&str; 26] = [
     "uuid5",
 ];
 
-/// Whether a text is compared with the format at all.
+/// Returns whether the format is one that is validated.
 pub(super) fn is_known(format: &str) -> bool {
     !format.is_empty() && KNOWN_FORMATS.contains(&&*format.replace('-', ""))
 }

@@ -1,5 +1,5 @@
-//! Which words a schema may use, and together with which others (upstream:
-//! `ValidateCustomResourceDefinitionOpenAPISchema` in `apiextensions/validation/validation.go`).
+//! Validates the keywords of a schema and their combinations (upstream: `ValidateCustomResourceDefinitionOpenAPISchema`
+//! in `apiextensions/validation/validation.go`).
 
 use serde_json::Value;
 
@@ -10,17 +10,17 @@ use crate::field::{FieldError, Path};
 /// The values of `type`.
 const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
 
-/// Words of JSON Schema that definitions may not use.
+/// JSON Schema keywords that CRDs may not use.
 const UNSUPPORTED: [&str; 6] =
     ["id", "additionalItems", "patternProperties", "definitions", "dependencies", "$ref"];
 
-/// Where a schema stands.
+/// The position of a node within the schema.
 #[derive(Clone, Copy, Default)]
 struct SchemaContext<'a> {
     is_root: bool,
     /// Inside the metadata of an object.
     in_meta: bool,
-    /// Why there may be no default; empty where there may be.
+    /// The reason defaults are forbidden here; empty if they are allowed.
     no_defaults_reason: &'a str,
 }
 
@@ -65,7 +65,7 @@ fn walk(node: SchemaNode<'_>, path: &Path, context: SchemaContext<'_>, errors: &
     check_list_type(node, path, errors);
 }
 
-/// The whole schema's own path ends so.
+/// Returns whether `path` is the path of the root schema.
 fn path_is_root(path: &Path) -> bool {
     path.as_str().ends_with("openAPIV3Schema")
 }
@@ -121,7 +121,7 @@ fn check_keywords(
     }
 }
 
-/// What a word needs the type to be.
+/// Checks that the schema has the type that a keyword requires.
 fn require_type(
     node: SchemaNode<'_>,
     path: &Path,
@@ -190,7 +190,7 @@ fn check_list_type(node: SchemaNode<'_>, path: &Path, errors: &mut Vec<FieldErro
     }
 }
 
-/// The items of a list of type `map`, and the fields that tell them apart.
+/// Validates the item schema and key fields of a `map` list.
 fn check_map_items(items: SchemaNode<'_>, keys: &[&str], path: &Path, errors: &mut Vec<FieldError>) {
     let items_path = path.child("items");
     if !items.is_object() {

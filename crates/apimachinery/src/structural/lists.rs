@@ -1,4 +1,4 @@
-//! Lists that are sets or maps hold each item once (upstream: `schema/listtype`).
+//! Validates that the items of `set` and `map` lists are unique (upstream: `schema/listtype`).
 
 use std::collections::HashMap;
 
@@ -11,7 +11,7 @@ use crate::schema::lazy_path::LazyPath;
 
 pub(super) fn check(object: &Value, root: SchemaNode<'_>) -> Vec<FieldError> {
     let mut errors = Vec::new();
-    // What all objects have is checked as theirs.
+    // Object metadata is validated separately.
     for (name, value) in object.as_object().into_iter().flatten().filter(|(name, _)| *name != "metadata") {
         if let Some(Some(child)) = root.field(name) {
             walk(value, child, &LazyPath::root().field(name), &mut errors);
@@ -61,7 +61,7 @@ fn check_map(items: &[Value], node: SchemaNode<'_>, path: &dyn Fn() -> Path) -> 
     duplicate_errors(items.iter().map(keys), path)
 }
 
-/// The second appearance of each value that stands several times.
+/// Reports the second occurrence of each duplicated value.
 fn duplicate_errors(values: impl Iterator<Item = Value>, path: &dyn Fn() -> Path) -> Vec<FieldError> {
     let mut seen: HashMap<String, usize> = HashMap::new();
     let mut errors = Vec::new();

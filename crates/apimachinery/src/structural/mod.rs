@@ -1,8 +1,8 @@
-//! The schemas of custom resources (upstream: `apiextensions-apiserver/pkg/apiserver/schema`): which fields are
-//! dropped, what is filled in, which values are refused, and which schemas may be used at all.
+//! Structural schemas of custom resources (upstream: `apiextensions-apiserver/pkg/apiserver/schema`): pruning,
+//! defaulting, value validation, and validation of the schemas themselves.
 //!
-//! A [`Structural`] reads its OpenAPI schema as it stands in the definition. Only regular expressions and rules in CEL
-//! are compiled, when they are first needed.
+//! A [`Structural`] interprets the CRD's OpenAPI schema directly. Only regular expressions and CEL rules are compiled,
+//! on first use.
 
 mod cel_types;
 mod check;
@@ -34,12 +34,12 @@ pub(crate) use formats::fits as has_format;
 pub use rules::check_costs;
 pub use validation::check_schema;
 
-/// The type that objects with this schema have in CEL, called so.
+/// Returns the CEL type, named `name`, of objects with this schema.
 pub fn object_type(schema: &Value, name: &str) -> Type {
     cel_types::type_of(SchemaNode(schema), true, name).unwrap_or(Type::Dyn)
 }
 
-/// What every object says of itself; schemas need not speak of it.
+/// The fields that every object has; schemas need not declare them.
 const META_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 
 /// The schema of a kind in one version.
@@ -51,19 +51,19 @@ pub struct Structural {
 }
 
 impl Structural {
-    /// Takes the schema of a definition: `openAPIV3Schema`. Descriptions are left out: nobody asks for them here.
+    /// Wraps a CRD's `openAPIV3Schema`, dropping the descriptions, which are not needed here.
     pub fn new(schema: &Value) -> Self {
         let mut schema = schema.clone();
         drop_descriptions(&mut schema);
         Self { schema, ..Self::default() }
     }
 
-    /// Drops the fields that the schema does not know, and answers with their paths: `spec.replica`.
+    /// Removes unknown fields and returns their paths, such as `spec.replica`.
     pub fn prune(&self, object: &mut Value) -> Vec<String> {
         prune::prune(object, self.root())
     }
 
-    /// Fills in defaults, after nulls are gone that the schema does not allow.
+    /// Removes nulls that the schema does not allow, then applies defaults.
     pub fn set_defaults(&self, object: &mut Value) {
         defaults::drop_nulls(object, Some(self.root()));
         // Validation reports an object that exceeds the limit.
@@ -72,7 +72,7 @@ impl Structural {
         }
     }
 
-    /// What is wrong with an object, in upstream's words.
+    /// Validates an object against the schema, with upstream's messages.
     pub fn check(&self, object: &Value) -> Vec<FieldError> {
         self.check_values(object, None)
     }
@@ -151,8 +151,8 @@ impl Structural {
     }
 }
 
-/// Descriptions are most of a schema. What stands below `properties`, `default`, `enum` or `example` may be called so,
-/// too, and stays.
+/// Removes descriptions, which make up most of a schema. Keys of the same name under `properties`, `default` or `enum`
+/// are data and are kept.
 fn drop_descriptions(schema: &mut Value) {
     let Value::Object(fields) = schema else { return };
     fields.retain(|keyword, _| {
@@ -170,12 +170,12 @@ fn drop_descriptions(schema: &mut Value) {
     }
 }
 
-/// A schema within a schema.
+/// A node of a schema.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SchemaNode<'a>(&'a Value);
 
 impl<'a> SchemaNode<'a> {
-    /// Whether the word stands in it as `true`.
+    /// Returns whether the keyword is set to `true`.
     fn is_true(self, keyword: &str) -> bool {
         self.0.get(keyword) == Some(&Value::Bool(true))
     }
@@ -204,23 +204,23 @@ impl<'a> SchemaNode<'a> {
                 .is_some_and(|meta| is_string(meta, "name") && is_string(meta, "generateName"))
     }
 
-    /// A text, empty when there is none.
+    /// Returns a string keyword's value; empty if unset.
     fn text(self, keyword: &str) -> &'a str {
         self.0.get(keyword).and_then(Value::as_str).unwrap_or_default()
     }
 
-    /// A list, empty when there is none.
+    /// Returns a list keyword's value; empty if unset.
     fn list(self, keyword: &str) -> &'a [Value] {
         self.0.get(keyword).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// A bound such as `maxItems`; one below zero is zero.
+    /// Returns a bound such as `maxItems`, treating negative values as zero.
     fn limit(self, keyword: &str) -> Option<u64> {
         let value = self.0.get(keyword)?;
         value.as_u64().or_else(|| value.as_i64().map(|_| 0))
     }
 
-    /// `type`.
+    /// Returns the `type` keyword.
     fn type_name(self) -> &'a str {
         self.text("type")
     }
@@ -233,17 +233,17 @@ impl<'a> SchemaNode<'a> {
         self.is_true("x-kubernetes-int-or-string")
     }
 
-    /// Whether fields stay that it does not know.
+    /// Returns whether unknown fields are preserved.
     pub(crate) fn preserves_unknown_fields(self) -> bool {
         self.is_true("x-kubernetes-preserve-unknown-fields")
     }
 
-    /// Whether values are objects that say what they are.
+    /// Returns whether values are embedded resources with their own `apiVersion` and `kind`.
     pub(crate) fn is_embedded(self) -> bool {
         self.is_true("x-kubernetes-embedded-resource")
     }
 
-    /// Whether it says what is in an object.
+    /// Returns whether the schema has `properties` or `additionalProperties`.
     pub(crate) fn has_fields(self) -> bool {
         self.properties().is_some_and(|schemas| !schemas.is_empty()) || self.additional_properties().is_some()
     }
@@ -256,12 +256,12 @@ impl<'a> SchemaNode<'a> {
         self.0.get("properties").and_then(Value::as_object)
     }
 
-    /// The schema that names the field.
+    /// Returns the schema of a declared property.
     pub(crate) fn property(self, name: &str) -> Option<Self> {
         self.properties()?.get(name).map(SchemaNode)
     }
 
-    /// What the fields hold that nothing names; `Some(None)`: anything.
+    /// Returns the `additionalProperties` schema; `Some(None)` allows any value.
     fn additional_properties(self) -> Option<Option<Self>> {
         match self.0.get("additionalProperties")? {
             Value::Bool(allows) => allows.then_some(None),
@@ -269,7 +269,7 @@ impl<'a> SchemaNode<'a> {
         }
     }
 
-    /// The schema of a field, by its name or as one of many; `Some(None)`: it may be there and hold anything.
+    /// Returns a field's schema from `properties` or `additionalProperties`; `Some(None)` allows any value.
     pub(crate) fn field(self, name: &str) -> Option<Option<Self>> {
         self.property(name).map(Some).or_else(|| self.additional_properties())
     }
@@ -279,12 +279,12 @@ impl<'a> SchemaNode<'a> {
         self.0.get("items").map(SchemaNode)
     }
 
-    /// `atomic`, `set` or `map`; lists are atomic when it does not say.
+    /// Returns `atomic`, `set` or `map`. Lists are atomic if this is unset.
     pub(crate) fn list_type(self) -> &'a str {
         self.text("x-kubernetes-list-type")
     }
 
-    /// The fields that tell the items of a list of type `map` apart.
+    /// Returns the fields that identify the items of a `map` list.
     pub(crate) fn list_map_keys(self) -> impl Iterator<Item = &'a str> {
         self.list("x-kubernetes-list-map-keys").iter().filter_map(Value::as_str)
     }
@@ -304,7 +304,7 @@ impl<'a> SchemaNode<'a> {
         self.type_name() == "array"
     }
 
-    /// What the field `name` holds when nobody says it.
+    /// Returns the default value of the property `name`.
     pub(crate) fn property_default(self, name: &str) -> Option<&'a Value> {
         self.property(name)?.default()
     }

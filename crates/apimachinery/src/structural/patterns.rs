@@ -1,4 +1,4 @@
-//! Regular expressions as definitions write them, which is Go's way (RE2).
+//! Regular expressions in Go's syntax (RE2), as used in CRDs.
 
 mod translate;
 

@@ -1,4 +1,4 @@
-//! Drops what a schema does not know (upstream: `schema/pruning`).
+//! Removes fields that the schema does not declare (upstream: `schema/pruning`).
 
 use serde_json::Value;
 
@@ -6,7 +6,7 @@ use super::limits::MAX_REPORT_BYTES;
 use super::{META_FIELDS, SchemaNode};
 use crate::schema::lazy_path::LazyPath;
 
-/// Prunes a whole object, which says what it is without being asked; answers with the paths of what was dropped.
+/// Prunes a top-level object, always keeping `apiVersion`, `kind` and `metadata`. Returns the removed paths.
 pub(super) fn prune(object: &mut Value, root: SchemaNode<'_>) -> Vec<String> {
     let mut pruner = Pruner { dropped: Vec::new(), bytes: 0 };
     if let Value::Object(fields) = object {
@@ -23,7 +23,7 @@ struct Pruner {
 }
 
 impl Pruner {
-    /// `preserve_unknown`: this is the item of a list that keeps what is not known.
+    /// Prunes a value. `preserve_unknown` is set for the items of a list that preserves unknown fields.
     fn prune_value(
         &mut self,
         value: &mut Value,

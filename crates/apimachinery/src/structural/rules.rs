@@ -1,7 +1,7 @@
-//! `x-kubernetes-validations`: rules in CEL (upstream: `schema/cel/validation.go`).
+//! `x-kubernetes-validations`: CEL validation rules (upstream: `schema/cel/validation.go`).
 //!
-//! A rule that cannot be read is refused with its definition ([`check_rules`]). One that an older release has stored
-//! all the same is left out here: its kind worked without it.
+//! A CRD with a rule that does not compile is rejected ([`check_rules`]). If an older release stored such a rule, it is
+//! skipped here, since the kind worked without it.
 
 mod budget;
 mod definition;
@@ -24,12 +24,12 @@ pub use budget::check_costs;
 pub(super) use definition::check as check_rules;
 
 const VALIDATIONS_KEYWORD: &str = "x-kubernetes-validations";
-/// How errors call the type of what a rule is about.
+/// The type name of `self` in error messages.
 const SELF_TYPE_NAME: &str = "selfType";
-/// The longest message that an expression may make, in bytes (upstream: `MaxEvaluatedMessageExpressionSizeBytes`).
+/// The maximum size of a `messageExpression` result, in bytes (upstream: `MaxEvaluatedMessageExpressionSizeBytes`).
 const MAX_MESSAGE_BYTES: usize = 5 * 1024;
 
-/// The rules of a schema and of those within it; there are none where nobody has written any.
+/// The compiled rules of a schema node and its descendants. Subtrees without rules are omitted.
 #[derive(Debug)]
 pub(super) struct Rules {
     node_rules: Vec<Rule>,
@@ -49,7 +49,7 @@ struct Rule {
     message: String,
     message_program: Option<Program>,
     reason: ErrorType,
-    /// Where below the value the fault is; the root: it is the value's own.
+    /// The error's path relative to the value; the root path means the value itself.
     field_path: Path,
     uses_old: bool,
     is_old_optional: bool,
@@ -99,8 +99,8 @@ impl Rules {
         })
     }
 
-    /// What the rules say against a value. `old` is what stood in its place: rules that compare the two are asked only
-    /// where there is something, and others only complain of what has changed since.
+    /// Evaluates the rules on a value. Transition rules run only if there is an `old` value; other rules report only
+    /// changed values.
     pub(super) fn check(
         &self,
         node: SchemaNode<'_>,
@@ -114,13 +114,13 @@ impl Rules {
     }
 }
 
-/// The rules that stand in a schema, and in what it combines by `allOf`.
+/// Returns the rules declared in a schema and in its `allOf` entries.
 fn declared_rules(node: SchemaNode<'_>) -> impl Iterator<Item = &Json> {
     let combined = node.list("allOf").iter().flat_map(|inner| SchemaNode(inner).list(VALIDATIONS_KEYWORD));
     node.list(VALIDATIONS_KEYWORD).iter().chain(combined)
 }
 
-/// What is wrong with a rule: the word of the rule that it is about, and how.
+/// An error in a rule: the offending field and a description.
 #[derive(Debug)]
 struct RuleError {
     field: &'static str,
@@ -131,7 +131,7 @@ fn is_old_optional(rule: &Json) -> bool {
     rule["optionalOldSelf"] == true
 }
 
-/// What a rule sees.
+/// Returns the CEL environment of a rule.
 fn env(rule: &Json, self_type: &Type) -> Env {
     let old = if is_old_optional(rule) { Type::optional(self_type.clone()) } else { self_type.clone() };
     Env::new([("self", self_type.clone()), ("oldSelf", old)])
@@ -185,13 +185,13 @@ impl Rule {
         })
     }
 
-    /// How errors about its evaluation call it.
+    /// Returns the text that identifies the rule in evaluation errors.
     fn name(&self) -> &str {
         if self.message.is_empty() { &self.text } else { &self.message }
     }
 }
 
-/// No further rule is asked: the budget is spent.
+/// Signals that the budget is exhausted and no further rules are evaluated.
 struct BudgetExhausted;
 
 struct RuleValidator {
@@ -302,7 +302,7 @@ impl RuleValidator {
             message => message.to_owned(),
         });
         let error_path = match rule.field_path.as_str() {
-            // As upstream calls the whole object.
+            // Upstream's path for the top-level object.
             "" if path.as_str().is_empty() => Path::new("<nil>"),
             "" => path.clone(),
             relative if relative.starts_with('[') => Path::new(&format!("{path}{relative}")),

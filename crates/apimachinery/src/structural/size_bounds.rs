@@ -1,4 +1,4 @@
-//! How much values hold at the most, by what a schema says, or else by what fits into a request (upstream:
+//! Derives the maximum size of values from their schema or, failing that, from the request size limit (upstream:
 //! `pkg/cel/common/schemas.go`).
 
 use std::collections::BTreeMap;
@@ -10,17 +10,17 @@ use crate::cel::{SizeBounds, escape};
 
 /// The largest request, in bytes.
 pub(super) const MAX_REQUEST_BYTES: u64 = 3 << 20;
-/// A text without its quotation marks, a list or a map without its brackets.
+/// The maximum size of a string, list or map, excluding its quotes or brackets.
 const MAX_CONTENT_BYTES: u64 = MAX_REQUEST_BYTES - 2;
-/// The longest duration or moment, in quotation marks.
+/// The maximum size of a quoted duration or timestamp.
 const MAX_TIME_BYTES: u64 = 32;
-/// `"2026-01-31"`
+/// The size of a quoted date, such as `"2026-01-31"`.
 const DATE_BYTES: u64 = 12;
 
-/// A value's extent, and the fewest bytes that it takes in JSON.
+/// A value's size bounds and its minimum serialized size in JSON.
 pub(super) type SizeEstimate = (SizeBounds, u64);
 
-/// As `type_of`: `None` for what expressions do not see.
+/// Estimates the size of a schema's values. Like `type_of`, returns `None` for values not exposed to CEL.
 pub(super) fn estimate_size(node: SchemaNode<'_>, is_resource: bool) -> Option<SizeEstimate> {
     let scalar = |max: u64, min_bytes: u64| Some((SizeBounds { max, ..SizeBounds::default() }, min_bytes));
     if node.is_int_or_string() {
@@ -58,7 +58,7 @@ pub(super) fn estimate_size(node: SchemaNode<'_>, is_resource: bool) -> Option<S
     }
 }
 
-/// `maxLength` counts letters, which have up to four bytes.
+/// Converts `maxLength` from characters to bytes, at up to four bytes each.
 fn max_string_bytes(node: SchemaNode<'_>) -> Option<u64> {
     node.limit("maxLength").map(|chars| chars.saturating_mul(4))
 }

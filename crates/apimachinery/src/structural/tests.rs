@@ -40,7 +40,7 @@ fn any_value() -> impl Strategy<Value = Value> {
     })
 }
 
-/// The paths of all fields, items by their place.
+/// Collects the paths of all fields, addressing list items by index.
 fn paths(value: &Value, prefix: &str, out: &mut Vec<String>) {
     match value {
         Value::Object(fields) => {
@@ -71,7 +71,7 @@ proptest! {
         let dropped = schema.prune(&mut pruned);
         paths(&object, "", &mut before);
         paths(&pruned, "", &mut after);
-        // Each field stays, is told, or stood in one that is.
+        // Each field is either kept, or it or an ancestor is reported.
         let is_reported = |path: &String| dropped.iter().any(|removed| {
             path.strip_prefix(removed.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
         });

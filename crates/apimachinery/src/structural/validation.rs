@@ -1,5 +1,5 @@
-//! Which schemas are structural: each field has one place that says what it is, and what stands in `allOf`, `anyOf`,
-//! `oneOf` and `not` only restricts its values (upstream: `schema/validation.go`, `complete.go`,
+//! Validates that a schema is structural: each field's type is declared in exactly one place, and `allOf`, `anyOf`,
+//! `oneOf` and `not` only restrict values (upstream: `schema/validation.go`, `complete.go`,
 //! `defaulting/validation.go`).
 
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use super::rules::{self, Rules};
 use super::{META_FIELDS, SchemaNode, check, embedded, keywords, limits, prune};
 use crate::field::{FieldError, Path};
 
-/// What is wrong with the schema that stands at `path` in a definition.
+/// Validates the schema at `path` in a CRD.
 pub fn check_schema(schema: &Value, path: &Path) -> Vec<FieldError> {
     if let Some(error) = limits::check_paths(schema, path) {
         return vec![error];
@@ -30,7 +30,7 @@ pub fn check_schema(schema: &Value, path: &Path) -> Vec<FieldError> {
     errors.extend(structural_errors);
     errors.extend(keywords::check(schema, path));
     if errors.is_empty() {
-        // Of another schema nobody knows what its rules are about.
+        // Rules can only be type-checked against a valid schema.
         errors = rules::check_rules(SchemaNode(schema), path);
     }
     errors
@@ -110,7 +110,7 @@ fn check_type(node: SchemaNode<'_>, level: Level, path: &Path, errors: &mut Vec<
     }
 }
 
-/// What a schema says of `apiVersion`, `kind` and `metadata`, which are the same for all objects.
+/// Validates the declarations of `apiVersion`, `kind` and `metadata`, which are the same for all objects.
 fn check_metadata(node: SchemaNode<'_>, level: Level, path: &Path, errors: &mut Vec<FieldError>) {
     for (name, expected) in
         [(META_FIELDS[0], "string"), (META_FIELDS[1], "string"), (META_FIELDS[2], "object")]
@@ -137,8 +137,8 @@ fn check_metadata(node: SchemaNode<'_>, level: Level, path: &Path, errors: &mut 
     }
 }
 
-/// The schemas that only restrict values. `allows_int_or_string`: here `anyOf` may say that a value is an integer or a
-/// string.
+/// Validates the subschemas that only restrict values. With `allows_int_or_string`, `anyOf` may use the int-or-string
+/// pattern.
 fn check_value_validations(
     node: SchemaNode<'_>,
     path: &Path,
@@ -208,7 +208,7 @@ fn check_nested_validation(
     }
 }
 
-/// `node`: what restricts; `structure`: the schema of what it restricts.
+/// Checks that every field restricted by the combinators of `node` is declared in `structure`.
 fn check_completeness(
     node: SchemaNode<'_>,
     structure: Option<SchemaNode<'_>>,

@@ -1,4 +1,4 @@
-//! Documents of YAML as JSON values.
+//! Parses YAML documents into JSON values.
 
 use std::collections::HashMap;
 
@@ -15,16 +15,16 @@ const COPY_ALLOWANCE: usize = 4 << 20;
 /// The additional memory that they may copy per byte of text.
 const COPY_RATIO: usize = 256;
 
-/// How many duplicates are told; a text full of them is no longer of interest.
+/// The maximum number of duplicate keys reported.
 const MAX_DUPLICATES: usize = 100;
 
-/// Why a text is no YAML that stead reads.
+/// A YAML parse error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {message}")]
 pub struct Error {
-    /// Where, counted from 1.
+    /// The one-based line number.
     pub line: usize,
-    /// What is wrong.
+    /// A description of the problem.
     pub message: String,
 }
 
@@ -33,7 +33,7 @@ impl Error {
         Self { line, message: message.into() }
     }
 
-    /// What the scanner says, and where it comes from the two slips that everybody makes: what to do.
+    /// Converts a scanner error, adding a hint for two common mistakes: tabs and wrong indentation.
     fn from_scan_error(error: &ScanError, text: &str) -> Self {
         let (line, message) = (error.marker().line(), error.info());
         let is_tabbed = |line: &str| line.trim_start_matches(' ').starts_with('\t');
@@ -51,30 +51,30 @@ impl Error {
     }
 }
 
-/// What was read.
+/// The parsed documents and their duplicate keys.
 #[derive(Debug, PartialEq)]
 pub struct Parsed {
-    /// All documents of the text; empty ones are `null`. Of keys that stand twice the last counts, as in Go.
+    /// All documents; empty ones are `null`. As in Go, the last of duplicate keys wins.
     pub documents: Vec<Value>,
-    /// The keys that stand twice in a map, in order.
+    /// The duplicate map keys, in order.
     pub duplicates: Vec<Duplicate>,
 }
 
-/// A key that stands twice in a map. Its words are upstream's (`goyaml.v2/decode.go`).
+/// A duplicate map key, displayed with upstream's message (`goyaml.v2/decode.go`).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: key {key:?} already set in map")]
 pub struct Duplicate {
-    /// Where it stands the second time, counted from 1.
+    /// The one-based line number of the second occurrence.
     pub line: usize,
     /// The key.
     pub key: String,
 }
 
-/// All documents of a text; empty ones are `null`.
+/// Parses all documents; empty ones are `null`.
 ///
 /// # Errors
-/// When the text is no YAML, when a key stands twice in a map, when it nests deeper than [`MAX_DEPTH`], or
-/// when its aliases make far too much of it.
+///
+/// Fails on invalid YAML, duplicate keys, nesting deeper than [`MAX_DEPTH`], or excessive alias expansion.
 pub fn parse(text: &str) -> Result<Vec<Value>, Error> {
     let Parsed { documents, duplicates } = parse_with_budget(text, Budget(usize::MAX))?;
     match duplicates.into_iter().next() {
@@ -85,11 +85,12 @@ pub fn parse(text: &str) -> Result<Vec<Value>, Error> {
     }
 }
 
-/// As [`parse`], but tells the keys that stand twice beside what was read.
+/// Like [`parse`], but returns duplicate keys alongside the documents.
 ///
 /// # Errors
-/// As [`parse`], except for duplicates. This function reads request bodies, so [`footprint::MAX_DECODED_BYTES`] also
-/// applies.
+///
+/// Fails as [`parse`] does, except for duplicates. This function parses request bodies, so
+/// [`footprint::MAX_DECODED_BYTES`] also applies.
 pub fn parse_leniently(text: &str) -> Result<Parsed, Error> {
     parse_with_budget(text, Budget::default())
 }
@@ -193,7 +194,7 @@ impl Builder {
         if self.open.len() > MAX_DEPTH { Err(too_deep(line)) } else { Ok(()) }
     }
 
-    /// Counts what a copy of the value takes, here.
+    /// Charges for a copy of the value and checks its depth at the current position.
     fn charge_copy(&mut self, value: &Value, line: usize) -> Result<(), Error> {
         let (bytes, depth) = (footprint::estimate(value), footprint::depth(value));
         if self.copies.spend(bytes).is_err() {
@@ -203,7 +204,7 @@ impl Builder {
             ));
         }
         self.spend(bytes, line)?;
-        // Aliases nest what the text does not.
+        // Aliases can nest values more deeply than the source text does.
         if self.open.len() + depth > MAX_DEPTH { Err(too_deep(line)) } else { Ok(()) }
     }
 
@@ -221,7 +222,7 @@ impl Builder {
         }
     }
 
-    /// Puts a finished value where it belongs.
+    /// Adds a completed value to the enclosing collection, or as a new document.
     fn insert_value(&mut self, value: Value, anchor: usize, line: usize) -> Result<(), Error> {
         if anchor != 0 {
             self.charge_copy(&value, line)?;
@@ -264,7 +265,7 @@ fn too_deep(line: usize) -> Error {
     Error::at(line, format!("it nests deeper than {MAX_DEPTH} levels"))
 }
 
-/// Keys of JSON are text: `80: x` and `true: x` become that text.
+/// Converts a scalar key, as in `80: x` or `true: x`, to the string that JSON requires.
 fn key_text(key: &Value) -> Option<String> {
     match key {
         Value::String(text) => Some(text.clone()),

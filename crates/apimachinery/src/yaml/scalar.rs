@@ -1,4 +1,4 @@
-//! What a plain word means (`sigs.k8s.io/yaml/goyaml.v2/resolve.go`).
+//! Resolves the type of plain scalars (`sigs.k8s.io/yaml/goyaml.v2/resolve.go`).
 
 use serde_json::{Number, Value};
 
@@ -22,7 +22,7 @@ pub(super) fn resolve(text: &str) -> Value {
     number.map_or_else(|| Value::String(text.to_owned()), Value::Number)
 }
 
-/// Decimal, `0x`, `0o`, `0b`, and octal with a leading zero; digits may be set apart by `_`.
+/// Parses a decimal, `0x`, `0o`, `0b` or leading-zero octal integer. Digits may be separated by `_`.
 fn integer(text: &str) -> Option<Number> {
     let digits = text.replace('_', "");
     let (negative, magnitude) = match digits.strip_prefix('-') {
@@ -49,7 +49,7 @@ fn integer(text: &str) -> Option<Number> {
     if negative { Some(0_i64.checked_sub_unsigned(value)?.into()) } else { Some(value.into()) }
 }
 
-/// `1.5`, `.5`, `5.`, `1e3`; not infinities, which JSON has no word for.
+/// Parses `1.5`, `.5`, `5.` or `1e3`, but not infinities, which JSON cannot represent.
 fn float(text: &str) -> Option<Number> {
     let text = text.replace('_', "");
     let body = text.strip_prefix(['+', '-']).unwrap_or(&text);
@@ -88,7 +88,7 @@ pub(super) fn resolves_to_string(text: &str) -> bool {
         && !matches!(text, "<<" | "=")
 }
 
-/// `2024-01-02`, alone or with a time: a timestamp to others.
+/// Returns whether other YAML parsers would read the text as a timestamp: `2024-01-02`, with or without a time.
 pub(super) fn is_timestamp(text: &str) -> bool {
     let (date, time) = match text.split_once(['T', 't', ' ']) {
         Some((date, time)) => (date, Some(time)),

@@ -19,12 +19,12 @@ pub fn to_string(value: &Value) -> String {
     out
 }
 
-/// A collection that is not empty, one line for each entry.
+/// Writes a non-empty collection in block style, one entry per line.
 fn write_block(out: &mut String, value: &Value, indent: usize) {
     match value {
         Value::Object(fields) => {
             for (index, (key, value)) in fields.iter().enumerate() {
-                // The first line stands after the `- ` of a list, or at the start of a line already indented.
+                // The first entry follows a list's `- ` or starts an already indented line.
                 if index > 0 {
                     pad(out, indent);
                 }
@@ -57,7 +57,7 @@ fn write_block(out: &mut String, value: &Value, indent: usize) {
     }
 }
 
-/// What stands after a key's colon.
+/// Writes the value that follows a key's colon.
 fn write_map_value(out: &mut String, value: &Value, list_indent: usize, map_indent: usize) {
     if is_block(value) {
         let indent = if value.is_array() { list_indent } else { map_indent };
@@ -92,7 +92,7 @@ fn pad(out: &mut String, indent: usize) {
     out.extend(std::iter::repeat_n(' ', indent));
 }
 
-/// A text in the lightest style that is read back as the same text.
+/// Writes a string in the simplest style that round-trips.
 fn write_string(out: &mut String, string: &str, indent: usize, may_be_block: bool) {
     if string.contains('\n') && may_be_block && fits_literal(string) {
         write_literal(out, string, indent);
@@ -107,7 +107,7 @@ fn write_string(out: &mut String, string: &str, indent: usize, may_be_block: boo
     }
 }
 
-/// What go-yaml takes for printable, line breaks aside.
+/// Returns whether go-yaml considers the character printable, excluding line breaks.
 fn is_printable(c: char) -> bool {
     matches!(c, ' '..='~' | '\u{a0}'..='\u{d7ff}' | '\u{e000}'..='\u{fefe}' | '\u{ff00}'..='\u{fffd}')
         && !matches!(c, '\u{2028}' | '\u{2029}')
@@ -133,7 +133,7 @@ fn write_literal(out: &mut String, string: &str, indent: usize) {
     let indent = indent.max(2);
     out.push('|');
     if string.starts_with([' ', '\n']) {
-        // The block's indent cannot be told from its first line, so it is said, relative to the parent's.
+        // The indentation cannot be inferred from the first line, so state it relative to the parent.
         out.push('2');
     }
     let body = match string.strip_suffix('\n') {

@@ -1,4 +1,4 @@
-//! Who owns what after which writes, from KEP-555 and the documentation of server-side apply.
+//! Field ownership scenarios from KEP-555 and the server-side apply documentation.
 
 use serde_json::json;
 
@@ -85,7 +85,7 @@ fn clearing_owned_field_conflicts_but_omitting_does_not() {
     );
     scenario.apply("b", json!({"spec": {"replicas": 1}}));
     assert_eq!(scenario.object()["spec"]["template"], before["spec"]["template"]);
-    // Its owner may empty it, and then there is nothing left to fight for.
+    // The owner may clear the field, after which there is no conflict.
     scenario.apply("a", spec(0, json!([])));
     assert_eq!(scenario.object()["spec"].get("minReadySeconds"), None);
     scenario.apply("b", spec(0, json!([])));
@@ -106,7 +106,7 @@ fn applying_same_value_shares_ownership() {
     scenario.apply("a", config_map(json!({"k": "1"})));
     scenario.apply("b", config_map(json!({"k": "1"})));
     assert_eq!(scenario.owners(), ["Apply a .data.k", "Apply b .data.k"]);
-    // One of two owners gives it up: it stays.
+    // The field remains when one of its two owners releases it.
     scenario.apply("a", config_map(json!({"z": "1"})));
     assert_eq!(scenario.object()["data"], json!({"k": "1", "z": "1"}));
     scenario.apply("b", config_map(json!({"y": "1"})));
@@ -131,7 +131,7 @@ fn map_is_removed_with_its_last_entry() {
     assert_eq!(scenario.object()["metadata"].get("labels"), None);
 }
 
-/// A structure that is there and empty differs from none: a pod's template that had it and has it not is another one.
+/// An empty struct differs from an absent one: dropping it would change the pod template.
 #[test]
 fn applied_empty_struct_survives_pruning() {
     let template = |context: Value, affinity: Value| {
@@ -148,13 +148,13 @@ fn applied_empty_struct_survives_pruning() {
     scenario.apply("a", template(json!({}), json!({})));
     assert_eq!(*scenario.object(), emptied, "the same again is no change");
 
-    // Who says null wants none.
+    // Applying null removes the struct.
     scenario.apply("a", full());
     scenario.apply("a", template(Value::Null, Value::Null));
     let pod = &scenario.object()["spec"]["template"]["spec"];
     assert_eq!((pod["containers"][0].get("securityContext"), pod.get("affinity")), (None, None));
 
-    // What another applies as empty stays when the one with the fields leaves.
+    // A struct that another manager applies as empty remains when its fields are pruned.
     scenario.apply("a", full());
     scenario.apply("b", template(json!({}), json!({})));
     scenario.apply("a", with_containers(&json!([{"name": "c", "image": "i"}])));
@@ -250,7 +250,7 @@ fn update_owns_changed_fields_and_releases_removed_ones() {
     scenario.apply("a", config_map(json!({"k": "1", "l": "1", "m": "1"})));
     scenario.patch("b", json!({"data": {"k": "2", "l": null}}));
     assert_eq!(scenario.owners(), ["Apply a .data.m", "Update b .data.k"]);
-    // What it does not change stays whose it is.
+    // Unchanged fields keep their owner.
     scenario.patch("c", json!({"data": {"m": "1"}}));
     assert_eq!(scenario.owners(), ["Apply a .data.m", "Update b .data.k"]);
 }
@@ -362,10 +362,10 @@ fn kubectl_takes_over_client_side_applied_fields() {
             "{\"apiVersion\":\"v1\",\"data\":{\"k\":\"2\"},\"kind\":\"ConfigMap\",\"metadata\":{\"name\":\"x\"}}\n"
         )
     );
-    // What somebody changed since is theirs.
+    // A field changed since then belongs to the manager that changed it.
     scenario.patch("edit", json!({"data": {"k": "3"}}));
     scenario.try_apply("kubectl", config_map(json!({"k": "4"})), false).expect_err("a conflict");
-    // What is too long for an annotation is applied without one.
+    // A configuration too large for the annotation is applied without it.
     scenario.try_apply("kubectl", config_map(json!({"k": "4".repeat(300_000)})), true).expect("forced");
     assert_eq!(scenario.object()["metadata"].get("annotations"), None);
 }

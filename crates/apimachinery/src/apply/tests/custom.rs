@@ -1,4 +1,4 @@
-//! Who owns what of a custom resource, as its schema has it.
+//! Tests schema-driven field ownership in custom resources.
 
 use super::*;
 use crate::structural::Structural;

@@ -1,4 +1,4 @@
-//! Sets of fields: what FieldsV1 means, and the algebra.
+//! Tests FieldsV1 parsing and set operations.
 
 use serde_json::json;
 

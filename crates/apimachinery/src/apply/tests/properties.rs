@@ -1,4 +1,4 @@
-//! What holds whatever is written.
+//! Property tests for server-side apply.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde_json::{Map, json};
 
 use super::*;
 
-/// Any fields, as FieldsV1.
+/// Generates arbitrary FieldsV1 values.
 fn any_fields() -> impl Strategy<Value = Value> {
     let step = prop_oneof![
         "[a-c]".prop_map(|name| format!("f:{name}")),
@@ -37,7 +37,7 @@ fn any_data() -> impl Strategy<Value = BTreeMap<String, String>> {
     prop::collection::btree_map("[a-d]", "[0-2]", 0..4)
 }
 
-/// A template: containers, each with a few variables.
+/// Generates a pod template whose containers have a few environment variables.
 fn any_containers(names: &'static str) -> impl Strategy<Value = Value> {
     let env = prop::collection::btree_map("[A-C]", "[0-2]", 0..3);
     let context = prop::sample::select(vec![
@@ -60,7 +60,7 @@ fn any_containers(names: &'static str) -> impl Strategy<Value = Value> {
     })
 }
 
-/// The object without who owns what.
+/// Returns the object without `managedFields`.
 fn without_managed_fields(scenario: &Scenario) -> Value {
     let mut object = scenario.object().clone();
     object["metadata"].as_object_mut().expect("metadata").remove("managedFields");

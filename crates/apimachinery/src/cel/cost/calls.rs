@@ -1,4 +1,4 @@
-//! What calls of functions cost, besides their arguments.
+//! Cost estimates for function calls, excluding their arguments.
 
 use super::size_bounds::{SchemaLocation, SizeRange};
 use super::{EntrySize, Estimate, Estimator};
@@ -6,20 +6,20 @@ use crate::cel::opaque::{FORMAT, URL};
 use crate::cel::syntax::{Expr, Kind, Literal};
 use crate::cel::types::Type;
 
-/// A look at a letter.
+/// The cost of scanning one character.
 const CHAR_COST: f64 = 0.1;
-/// A letter of a regular expression, for each that it looks at.
+/// The cost factor per character of a regular expression, multiplied by the cost of scanning the input.
 const REGEX_CHAR_COST: f64 = 0.25;
-/// What asking the authorizer costs: two questions fit into one expression.
+/// The cost of an authorization check. Two checks fit within one expression's limit.
 const AUTHZ_CHECK_COST: u64 = 350_000;
-/// How long the regular expressions of named formats are at the most.
+/// The maximum length of a named format's regular expression.
 const MAX_FORMAT_REGEX_LEN: f64 = 128.0;
-/// The longest name of such a format.
+/// The maximum length of a named format's name.
 const MAX_FORMAT_NAME_LEN: u64 = 64;
-/// The bytes of an address.
+/// The size of an IP address in bytes.
 const IP_ADDRESS_BYTES: u64 = 16;
 
-/// So many, each for this much, rounded up.
+/// Returns `count` times `factor`, rounded up.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
@@ -30,7 +30,7 @@ fn scaled(count: u64, factor: f64) -> u64 {
     (count as f64 * factor).ceil() as u64
 }
 
-/// A function that is called with these arguments; the one that it is called on comes first.
+/// The arguments of a function call, with the receiver first.
 struct Call<'c, 's> {
     args: &'c [Estimate<'s>],
     types: &'c [Type],
@@ -38,7 +38,7 @@ struct Call<'c, 's> {
     is_member: bool,
 }
 
-/// What it costs, and how large its result is, where that can be said.
+/// The cost of a call and, if known, the size of its result.
 type CallEstimate = (u64, Option<SizeRange>);
 
 impl<'s> Estimator<'s> {
@@ -182,7 +182,7 @@ impl Call<'_, '_> {
         }
     }
 
-    /// `+` joins texts and lists, too.
+    /// Estimates `+`, which also concatenates strings and lists.
     fn addition(&self) -> CallEstimate {
         let size = self.size(0).plus(self.size(1));
         let (has_list, has_text) = (
@@ -199,7 +199,7 @@ impl Call<'_, '_> {
         }
     }
 
-    /// A look at each item, and at its letters if it has any.
+    /// Returns the cost of visiting each item, including scanning string and bytes items.
     fn traversal(&self, root: &super::SizeBounds) -> u64 {
         let Some(Type::List(list)) = self.types.first() else { return self.scan_cost(0) };
         let scan_cost = match list.item {
@@ -209,7 +209,7 @@ impl Call<'_, '_> {
         self.size(0).max.saturating_mul(scan_cost.saturating_add(1))
     }
 
-    /// How much an item of the list holds that the function is called on.
+    /// Returns the item size of the receiver list.
     fn item_size(&self, root: &super::SizeBounds) -> SizeRange {
         match self.args.first().map(|operand| operand.location) {
             Some(location @ SchemaLocation::Declared(_)) => {
@@ -224,12 +224,12 @@ impl Call<'_, '_> {
         scan_cost.saturating_mul(scaled(self.size(1).max, REGEX_CHAR_COST))
     }
 
-    /// How long a text is in which some letters were replaced.
+    /// Returns the size of the result of `replace`.
     fn replace_size(&self) -> SizeRange {
         let (operand, from, to) = (self.size(0), self.size(1), self.size(2));
         let times = |length: u64, one: u64| scaled(length, 1.0 / one as f64);
         let (max, rest) = match from.min {
-            // Something comes before and after each letter.
+            // An empty search string matches before and after every character.
             0 => (operand.max.saturating_add(1), operand.max),
             min if to.max <= min => (0, operand.max),
             min => (times(operand.max, min), 0),
@@ -242,7 +242,7 @@ impl Call<'_, '_> {
         SizeRange { min, max }.times(to).plus(SizeRange { min: kept, max: rest })
     }
 
-    /// Into how many parts a text is split at the most.
+    /// Returns the maximum number of parts that `split` produces.
     fn max_split_parts(&self) -> u64 {
         match self.exprs.get(2).map(|limit| &limit.kind) {
             Some(Kind::Literal(Literal::Int(limit))) => limit.cast_unsigned(),

@@ -1,6 +1,6 @@
-//! What an expression may cost at the most, before anybody evaluates it. Definitions are refused by these figures, so
-//! they are upstream's to the unit (`cel-go/checker/cost.go`, `pkg/cel/library/cost.go`), oddities included: what a
-//! schema does not bound counts as large as a request may be, and what no schema speaks of as larger still.
+//! Static estimation of an expression's worst-case cost. CRDs are rejected based on these estimates, so they match
+//! upstream exactly (`cel-go/checker/cost.go`, `pkg/cel/library/cost.go`), including its quirks: a value that the
+//! schema does not bound is assumed to fill a whole request, and a value without a schema to be larger still.
 
 mod calls;
 mod size_bounds;
@@ -20,8 +20,8 @@ const LIST_CREATE_COST: u64 = 10;
 const MAP_CREATE_COST: u64 = 30;
 const OBJECT_CREATE_COST: u64 = 40;
 
-/// The most that one evaluation may cost, with variables that hold what `root` says. `None`: the expression makes no
-/// sense, which [`super::Program::compile`] explains.
+/// Returns the worst-case cost of one evaluation, given the size bounds in `root`. Returns `None` if the expression
+/// does not compile; [`super::Program::compile`] reports the reason.
 pub fn estimate(text: &str, env: &Env, root: &SizeBounds) -> Option<u64> {
     let expr = parse::parse(text).ok()?;
     let mut checker = Checker::new(env).recording_types();
@@ -33,17 +33,17 @@ pub fn estimate(text: &str, env: &Env, root: &SizeBounds) -> Option<u64> {
     Some(estimator.cost(&expr).cost)
 }
 
-/// What is known of a part of an expression.
+/// The estimated cost and size of a subexpression.
 #[derive(Clone, Debug, Default)]
 struct Estimate<'s> {
     cost: u64,
     location: SchemaLocation<'s>,
-    /// How much it holds, where that can be said.
+    /// The size of the value, if known.
     size: Option<SizeRange>,
     entry_size: Option<EntrySize>,
 }
 
-/// How much the entries of a list or a map hold that an expression has made.
+/// The key and value sizes of a list or map constructed by the expression.
 #[derive(Clone, Copy, Debug)]
 struct EntrySize {
     key: SizeRange,
@@ -77,7 +77,7 @@ struct Local<'s> {
 
 struct Estimator<'s> {
     root: &'s SizeBounds,
-    /// By the address of the part.
+    /// The type of each subexpression, keyed by address.
     types: HashMap<usize, Type>,
     locals: Vec<Local<'s>>,
 }
@@ -178,7 +178,7 @@ impl<'s> Estimator<'s> {
         Estimate { cost, size, entry_size, location: SchemaLocation::Computed }
     }
 
-    /// `a.optMap(x, …)` reads as `a.hasValue() ? optional.of(…) : optional.none()`, with `x` for `a.value()`.
+    /// Estimates `a.optMap(x, …)` as `a.hasValue() ? optional.of(…) : optional.none()`, with `x` bound to `a.value()`.
     fn optional_macro(&mut self, comprehension: &Comprehension) -> Estimate<'s> {
         let range = self.cost(&comprehension.range);
         let inner = match self.type_of(&comprehension.range) {
@@ -200,8 +200,7 @@ impl<'s> Estimator<'s> {
         Estimate { cost, ..Estimate::default() }
     }
 
-    /// What the macro becomes: a loop that starts with something, looks in each turn whether it goes on, takes a step,
-    /// and has a result in the end.
+    /// Estimates the comprehension that a macro expands to: initializer, per-iteration condition and step, and result.
     fn comprehension(&mut self, comprehension: &Comprehension) -> Estimate<'s> {
         let range = self.cost(&comprehension.range);
         let is_list = range
@@ -259,7 +258,7 @@ fn length(literal: &Literal) -> u64 {
     }
 }
 
-/// Whether all values of the type are equally large.
+/// Returns whether all values of the type have the same size.
 fn is_scalar(ty: &Type) -> bool {
     match ty {
         Type::Bool | Type::Double | Type::Duration | Type::Int | Type::Timestamp | Type::Uint => true,

@@ -1,31 +1,31 @@
-//! How much values hold, as far as a schema says it.
+//! Size bounds of values, derived from a schema.
 
 use std::collections::BTreeMap;
 
-/// How much a value may hold at the most: the letters of a text, the items of a list, the entries of a map.
+/// The maximum size of a value: characters of a string, items of a list or entries of a map.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SizeBounds {
-    /// That many; objects and numbers hold none.
+    /// The maximum size; zero for objects and numbers.
     pub max: u64,
-    /// What each item of a list holds, or each value of a map.
+    /// The bounds of each list item or map value.
     pub items: Option<Box<Self>>,
-    /// Whether it has keys that nobody knows beforehand: a map.
+    /// Whether the value is a map with arbitrary keys.
     pub is_map: bool,
     /// The fields of an object, by the names that expressions use.
     pub fields: BTreeMap<String, Self>,
 }
 
-/// What nobody bounds and takes no room.
+/// The zero size assumed for map keys, which schemas do not bound.
 static ZERO_SIZE: SizeBounds = SizeBounds { max: 0, items: None, is_map: false, fields: BTreeMap::new() };
 
-/// Where in the schema a value is.
+/// The location of a value in the schema.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) enum SchemaLocation<'s> {
-    /// It was made by the expression.
+    /// The value is computed by the expression.
     #[default]
     Computed,
     Declared(&'s SizeBounds),
-    /// The schema does not speak of it.
+    /// The schema does not declare the value.
     Unknown,
 }
 
@@ -37,8 +37,8 @@ impl<'s> SchemaLocation<'s> {
         }
     }
 
-    /// What is in something that an expression has made counts as the whole that rules are about: upstream drops the
-    /// first step of every path, which is the variable's name elsewhere.
+    /// Descends to a child. Children of computed values resolve to the root, because upstream drops the first element
+    /// of every path, which is normally the variable name.
     fn descend(self, root: &'s SizeBounds, step: impl Fn(&'s SizeBounds) -> Option<&'s SizeBounds>) -> Self {
         match self {
             Self::Computed => Self::Declared(root),
@@ -55,13 +55,13 @@ impl<'s> SchemaLocation<'s> {
         self.descend(root, |bounds| bounds.items.as_deref())
     }
 
-    /// The keys of a map, or the places of a list.
+    /// Returns the location of a map's keys or a list's indices.
     pub(super) fn keys(self, root: &'s SizeBounds, is_list: bool) -> Self {
         self.descend(root, |bounds| (bounds.is_map && !is_list).then_some(&ZERO_SIZE))
     }
 }
 
-/// From so much to so much.
+/// An inclusive range of sizes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SizeRange {
     pub(super) min: u64,
@@ -75,7 +75,7 @@ impl SizeRange {
         Self { min: size, max: size }
     }
 
-    /// What is in one of the two.
+    /// Returns the smallest range that covers both.
     pub(super) fn union(self, other: Self) -> Self {
         Self { min: self.min.min(other.min), max: self.max.max(other.max) }
     }

@@ -1,4 +1,4 @@
-//! Questions to the authorizer (upstream: `pkg/cel/library/authz.go`), and names in JSON patches.
+//! Authorization checks (upstream: `pkg/cel/library/authz.go`) and JSON Patch key escaping.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use crate::cel::cost_meter::CostMeter;
 use crate::cel::opaque::{AuthzCheck, CheckStage, Opaque};
 use crate::cel::value::Value::{self, Bool, String};
 
-/// An expression can pay for two questions (upstream's price).
+/// Upstream's cost of an authorization check, which allows two per expression.
 const CHECK_COST: u64 = 350_000;
 
 pub(super) const FUNCTIONS: &[Declaration] = &[
@@ -41,7 +41,7 @@ pub(super) const FUNCTIONS: &[Declaration] = &[
     ("(resource).name(string): resource", |args, meter| {
         with_attribute(args, meter, |request, name| request.name = name)
     }),
-    // Roles know no selectors.
+    // RBAC ignores selectors.
     ("(resource).fieldSelector(string): resource", |args, meter| with_attribute(args, meter, |_, _| {})),
     ("(resource).labelSelector(string): resource", |args, meter| with_attribute(args, meter, |_, _| {})),
     ("(path).check(string): decision", check),
@@ -80,7 +80,7 @@ fn with_attribute<'a>(
     }
 }
 
-/// Charges for the strings that were copied into a question.
+/// Charges for the strings copied into an authorization check.
 fn charge_attributes<'a>(request: AuthzCheck<'a>, meter: &mut CostMeter) -> EvalResult<'a> {
     let AuthzCheck { service_account, path, group, resource, subresource, namespace, name, .. } = &request;
     let service_account = service_account.iter().flat_map(|(namespace, name)| [namespace, name]);

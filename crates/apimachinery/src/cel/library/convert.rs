@@ -168,7 +168,7 @@ fn string<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
     stringify(value).map(Value::text).ok_or_else(|| conversion_error(value.type_name(), "string"))
 }
 
-/// The value as `string(…)` gives it; `None`: it has no such form.
+/// Converts a value as `string(…)` does. Returns `None` if it has no string form.
 pub(in crate::cel) fn stringify(value: &Value<'_>) -> Option<std::string::String> {
     Some(match value {
         Bool(value) => value.to_string(),
@@ -188,7 +188,7 @@ pub(in crate::cel) fn stringify(value: &Value<'_>) -> Option<std::string::String
     })
 }
 
-/// As Go's `%g` writes numbers.
+/// Formats a number like Go's `%g`.
 fn format_double(value: f64) -> std::string::String {
     if value.is_infinite() {
         return if value > 0.0 { "+Inf" } else { "-Inf" }.to_owned();

@@ -1,4 +1,4 @@
-//! Lists, maps and sets; when values are equal, and which comes first.
+//! List, map and set functions, and equality and ordering of values.
 
 use std::cmp::Ordering;
 use std::collections::HashSet;
@@ -120,7 +120,7 @@ fn size<'a>(args: &[Value<'a>], _: &mut CostMeter) -> EvalResult<'a> {
     }
 }
 
-/// `list[2]`, `map['key']`
+/// Implements indexing: `list[2]`, `map['key']`.
 fn subscript<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
     match args {
         [Value::List(list), index] => {
@@ -196,7 +196,7 @@ pub(in crate::cel) fn sort_by_keys<'a>(
     Ok(Value::list(pairs.into_iter().map(|(_, item)| item).collect()))
 }
 
-/// The items of the list that a function is called on.
+/// Returns the items of the receiver list.
 fn receiver_items<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> Result<Vec<Value<'a>>, EvalError> {
     let Some(Value::List(list)) = args.first() else { return Err(EvalError::new("no such overload")) };
     list.to_vec(meter)
@@ -247,7 +247,7 @@ fn contains_all(superset: &List<'_>, subset: &List<'_>, meter: &mut CostMeter) -
     Ok(true)
 }
 
-/// `a + b`: sets hold each item once, and of two items of a map the later one stays, where the first one was.
+/// Implements `a + b`. In `set` and `map` lists, an item of `b` replaces the matching item of `a` in place.
 pub(super) fn concat<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
     let [Value::List(a), Value::List(b)] = args else { return no_overload() };
     let (mut items, b) = (a.to_vec(meter)?, b.to_vec(meter)?);
@@ -293,8 +293,7 @@ fn item_identity(
     Ok(identity.to_json().unwrap_or_default().to_string())
 }
 
-/// Whether two values are the same. Numbers of different types are when they say the same, and lists that are sets or
-/// maps in whatever order they stand.
+/// Returns whether two values are equal. Numbers compare by value across types; `set` and `map` lists ignore order.
 pub(in crate::cel) fn equal(a: &Value<'_>, b: &Value<'_>, meter: &mut CostMeter) -> Result<bool, EvalError> {
     meter.charge(1)?;
     Ok(match (a, b) {
@@ -356,7 +355,7 @@ fn lists_equal(a: &List<'_>, b: &List<'_>, meter: &mut CostMeter) -> Result<bool
     Ok(true)
 }
 
-/// Which of two values comes first; `None`: they have no order.
+/// Compares two values. Returns `None` if they are not comparable.
 pub(in crate::cel) fn compare(a: &Value<'_>, b: &Value<'_>) -> Option<Ordering> {
     match (a, b) {
         (Bool(a), Bool(b)) => Some(a.cmp(b)),

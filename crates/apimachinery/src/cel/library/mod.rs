@@ -1,7 +1,7 @@
-//! The functions and operators of CEL: each is a line in a table, with its signature and what it does.
+//! CEL's functions and operators, declared in tables of signatures and implementations.
 //!
-//! Names of types in signatures are those of `parse_type`; a capital letter is any type, the same wherever it stands.
-//! What comes before the dot in brackets is what a function is called on: `(string).size(): int`.
+//! Signatures use the type names of `parse_type`; a capital letter is a type parameter. The receiver is written in
+//! parentheses before the dot: `(string).size(): int`.
 
 mod authz;
 mod convert;
@@ -29,14 +29,14 @@ pub(super) use convert::stringify;
 pub(super) use lists::{compare, equal, sort_by_keys};
 pub(super) use optional::{none, some};
 
-/// What comes of a call.
+/// The result of a call.
 pub(super) type EvalResult<'a> = Result<Value<'a>, EvalError>;
-/// What a function does. Its arguments are of the types that its signature says.
+/// A function's implementation. Its arguments have the types declared in the signature.
 pub(super) type Implementation = for<'a> fn(&[Value<'a>], &mut CostMeter) -> EvalResult<'a>;
-/// A line of a table.
+/// A signature and its implementation.
 type Declaration = (&'static str, Implementation);
 
-/// All functions of one name.
+/// All overloads of a function.
 #[derive(Debug)]
 pub(super) struct Function {
     pub(super) overloads: Vec<Overload>,
@@ -75,13 +75,13 @@ static FUNCTIONS: LazyLock<HashMap<&'static str, Function>> = LazyLock::new(|| {
     functions
 });
 
-/// The functions of a name, such as `size`, `_+_` or `sets.contains`.
+/// Looks up a function by name, such as `size`, `_+_` or `sets.contains`.
 pub(super) fn find(name: &str) -> Option<&'static Function> {
     FUNCTIONS.get(name)
 }
 
 impl Function {
-    /// Calls the one that takes these arguments.
+    /// Calls the overload that matches the arguments.
     pub(super) fn call<'a>(
         &self,
         is_member: bool,
@@ -107,12 +107,12 @@ impl Function {
     }
 }
 
-/// The arguments are none that the function takes.
+/// Returns the error for arguments that match no overload.
 fn no_overload<'a>() -> EvalResult<'a> {
     Err(EvalError::new("no such overload"))
 }
 
-/// Reads a line of a table.
+/// Parses a signature into the function name and an overload.
 fn parse_signature(signature: &'static str, run: Implementation) -> (&'static str, Overload) {
     let (is_dynamic, signature) =
         signature.strip_prefix("dynamic ").map_or((false, signature), |rest| (true, rest));
@@ -126,7 +126,7 @@ fn parse_signature(signature: &'static str, run: Implementation) -> (&'static st
     (name, Overload { is_member: receiver.is_some(), args, result: parse_type(result), run, is_dynamic })
 }
 
-/// What stands between the commas that are in no bracket.
+/// Splits at commas outside angle brackets.
 fn split_type_list(text: &'static str) -> Vec<&'static str> {
     let (mut depth, mut start, mut types) = (0, 0, Vec::new());
     for (offset, ch) in text.char_indices() {

@@ -96,7 +96,7 @@ pub(super) const FUNCTIONS: &[Declaration] = &[
     }),
 ];
 
-/// Reads the text among the arguments.
+/// Parses the string argument at the given index.
 fn parse_arg<T>(
     args: &[Value<'_>],
     index: usize,
@@ -112,7 +112,7 @@ fn ip<'a>(address: IpAddr) -> Value<'a> {
     Value::Opaque(Opaque::Ip(address))
 }
 
-/// The address that a function is called on.
+/// Returns the receiver as an IP address.
 fn receiver_ip(args: &[Value<'_>]) -> Result<IpAddr, EvalError> {
     match args.first() {
         Some(Value::Opaque(Opaque::Ip(address))) => Ok(*address),
@@ -152,7 +152,7 @@ fn bit_length(address: IpAddr) -> u8 {
     if address.is_ipv4() { 32 } else { 128 }
 }
 
-/// The first bits of an address; those of version 4 stand at the top.
+/// Returns the leading `bits` bits of an address. IPv4 addresses occupy the high 32 bits.
 fn masked(address: IpAddr, bits: u8) -> u128 {
     let raw = match address {
         IpAddr::V4(address) => u128::from(u32::from(address)) << 96,

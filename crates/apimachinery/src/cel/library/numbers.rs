@@ -162,7 +162,7 @@ fn check_divisor(args: &[Value<'_>], operation: &str) -> Result<(), EvalError> {
     }
 }
 
-/// A moment, and a span of time that is added or taken away.
+/// Adds a duration to a timestamp, or subtracts it.
 fn shift_timestamp<'a>(args: &[Value<'a>], subtract: bool) -> EvalResult<'a> {
     let [Timestamp(timestamp), Duration(duration)] = args else { return no_overload() };
     timestamp.plus(if subtract { -*duration } else { *duration }).map(Timestamp)

@@ -47,12 +47,12 @@ pub(super) const FUNCTIONS: &[Declaration] = &[
     }),
 ];
 
-/// A value that is there.
+/// Returns an optional that contains `value`.
 pub(in crate::cel) fn some(value: Value<'_>) -> Value<'_> {
     Value::some(value)
 }
 
-/// No value.
+/// Returns an empty optional.
 pub(in crate::cel) fn none<'a>() -> Value<'a> {
     Optional(None)
 }

@@ -1,4 +1,4 @@
-//! Amounts of resources (upstream: `pkg/cel/library/quantity.go`).
+//! Resource quantity functions (upstream: `pkg/cel/library/quantity.go`).
 
 use super::{Declaration, EvalResult, no_overload};
 use crate::cel::cost_meter::{CostMeter, EvalError};

@@ -1,5 +1,5 @@
-//! Texts: the standard functions, `ext.Strings` of cel-go (version 2), and Kubernetes' regular expressions. Places are
-//! counted in letters, not in bytes.
+//! String functions: the standard ones, cel-go's `ext.Strings` (version 2) and Kubernetes' regex library. Indices count
+//! characters, not bytes.
 
 use super::{Declaration, EvalResult, no_overload, stringify};
 use crate::cel::cost_meter::{CostMeter, EvalError};
@@ -78,7 +78,7 @@ pub(super) const FUNCTIONS: &[Declaration] = &[
     ("(list<string>).join(string): string", join),
 ];
 
-/// The two texts that a function is about.
+/// Returns the first two arguments as strings.
 fn string_args<'s>(args: &'s [Value<'_>]) -> Result<(&'s str, &'s str), EvalError> {
     match args {
         [String(text), String(other), ..] => Ok((&**text, &**other)),
@@ -123,7 +123,7 @@ fn map_string<'a>(
     Ok(Value::text(change(text)))
 }
 
-/// The byte where a letter begins, or where the text ends.
+/// Converts a character index to a byte offset. The end of the string is a valid index.
 fn byte_offset(text: &str, char_index: i64) -> Result<usize, EvalError> {
     let offset = usize::try_from(char_index).ok().and_then(|char_index| {
         text.char_indices().map(|(index, _)| index).chain([text.len()]).nth(char_index)
@@ -141,7 +141,7 @@ fn index_of<'a>(args: &[Value<'a>], is_last: bool, meter: &mut CostMeter) -> Eva
             let from = byte_offset(text, *from)?;
             text[from..].find(needle).map(|index| index + from)
         }
-        // It begins there at the latest.
+        // The match must start at or before this index.
         (Some(Int(to)), true) => {
             let end = byte_offset(text, *to)?.saturating_add(needle.len()).min(text.len());
             let end = text.floor_char_boundary(end);

@@ -1,4 +1,4 @@
-//! Parts of moments and of spans of time. Without a time zone it is UTC.
+//! Accessors for timestamps and durations. The default time zone is UTC.
 
 use jiff::civil::DateTime;
 

@@ -83,7 +83,7 @@ fn named_format<'a>(name: &'static str) -> EvalResult<'a> {
 }
 
 fn validate_format(format: &str, text: &str) -> Result<(), std::string::String> {
-    // A name will follow what ends with a dash. Upstream masks the character before the dash too.
+    // A prefix may end with a dash, because a suffix will follow. Upstream also masks the character before the dash.
     let masked_prefix = || match text.strip_suffix('-') {
         Some(prefix) if !prefix.is_empty() => {
             format!("{}a", &prefix[..prefix.floor_char_boundary(prefix.len() - 1)])
@@ -145,7 +145,7 @@ fn parse_arg(args: &[Value<'_>], meter: &mut CostMeter) -> Result<Semver, EvalEr
     parsed.ok_or_else(|| EvalError::new(format!("invalid semantic version {:?}", &**text)))
 }
 
-/// Without a leading `v` and zeros, and with all three numbers.
+/// Strips a leading `v` and leading zeros, and pads the version to three components.
 fn normalized(text: &str) -> Option<std::string::String> {
     let text = text.strip_prefix('v').unwrap_or(text);
     let mut parts: Vec<std::string::String> = text
@@ -191,7 +191,7 @@ fn parse(text: &str) -> Option<Semver> {
 }
 
 impl Semver {
-    /// Which comes first (semver.org, rule 11).
+    /// Compares versions by precedence (semver.org, rule 11).
     pub(in crate::cel) fn cmp_precedence(&self, other: &Self) -> Ordering {
         let part =
             |a: &std::string::String, b: &std::string::String| match (a.parse::<u64>(), b.parse::<u64>()) {

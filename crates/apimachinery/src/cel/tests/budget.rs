@@ -1,4 +1,4 @@
-//! No text makes the parser or the evaluator panic, hang, or pass its budget.
+//! Tests that no input makes the parser or evaluator panic, hang or exceed its budget.
 
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed, TestRunner};
@@ -50,7 +50,7 @@ fn excessive_nesting_is_rejected() {
     assert!(long(" + 1", 5000).is_err() && long(" + 1", 50).is_ok());
     let wide = format!("true{}", " && true".repeat(5000));
     assert!(Program::compile(&wide, &env).is_ok(), "what stands side by side does not nest");
-    // Variables that ask for the one before them.
+    // A chain of variables, each referencing the previous one.
     let mut variables = vec![("v0".to_owned(), Program::compile("1", &env).expect("a number"))];
     let env = Env::new([("variables", Type::Dyn)]);
     for index in 1..1000 {
@@ -115,7 +115,7 @@ fn the_deepest_expressions_fit_the_stack() {
     assert_eq!(run(&format!("[1]{}", wrap.repeat(100))), Err("the value nests too deeply".to_owned()));
 }
 
-/// Words that make many expressions, most of them with a meaning.
+/// Generates random expressions, most of them valid.
 fn any_expression() -> impl Strategy<Value = String> {
     let atoms = [
         "self",

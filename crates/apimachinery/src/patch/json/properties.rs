@@ -1,5 +1,5 @@
-//! RFC 6902 once more, as plainly as it can be said: every operation builds a new document. What the one and the other
-//! make of any patch is compared.
+//! Compares the implementation with a naive reference model of RFC 6902, in which every operation builds a new
+//! document.
 
 use proptest::prelude::*;
 use serde_json::json;
@@ -7,7 +7,7 @@ use serde_json::json;
 use super::*;
 use crate::patch::strategic::tests::any_json;
 
-/// The document with what stands at the pointer replaced by what `change` makes of it; `None` when that fails.
+/// Returns a copy of the document with `change` applied at the pointer, or `None` on failure.
 fn update_at(
     document: &Value,
     tokens: &[String],
@@ -84,7 +84,7 @@ fn model(document: &Value, operation: &Op) -> Option<Value> {
         "add" => add(document, path, value),
         "remove" => remove(document, path),
         "replace" if path.is_empty() => Some(value.clone()),
-        // Upstream's library: a field need not be there.
+        // In upstream's library, the field need not exist.
         "replace" => match remove(document, path) {
             Some(rest) => add(&rest, path, value),
             None if get(document, &path[..path.len() - 1])?.is_object() => add(document, path, value),
@@ -95,7 +95,7 @@ fn model(document: &Value, operation: &Op) -> Option<Value> {
         "move" if path.len() > from.len() && path.starts_with(from) => None,
         "move" if path == from => get(document, from).map(|_| document.clone()),
         "move" => add(&remove(document, from)?, path, &get(document, from)?),
-        // Upstream's library: what is not there is null.
+        // In upstream's library, a missing value equals null.
         _ => (get(document, path).unwrap_or_default() == *value).then(|| document.clone()),
     }
 }

@@ -12,10 +12,11 @@ use super::{
 use crate::patch::patch_meta::{PatchMeta, PatchSchema};
 use crate::schema::TypeId;
 
-/// Changes an object of the type as `patch` says. On an error the object is half changed: work on a copy.
+/// Applies `patch` to an object of the given type. An error can leave the object partly modified, so pass a copy.
 ///
 /// # Errors
-/// When the patch has the wrong shape, an unknown directive, or a list's item without its key.
+///
+/// Fails if the patch is malformed, has an unknown directive, or has a list item without its merge key.
 pub fn apply(object: &mut Value, patch: &Value, type_id: TypeId) -> Result<(), Error> {
     let type_error = || Error::WrongType { field: "patch".to_owned(), expected: "an object" };
     let (Value::Object(object), Value::Object(patch)) = (object, patch) else { return Err(type_error()) };
@@ -87,7 +88,7 @@ fn retain_keys(original: &mut Map<String, Value>, patch: &Map<String, Value>) ->
     Ok(())
 }
 
-/// An order that the patch asks a list to have, and the list as it was before.
+/// A `$setElementOrder` directive and the list's contents before patching.
 struct ElementOrder<'a> {
     name: &'a str,
     desired: &'a [Value],
@@ -114,7 +115,7 @@ fn element_orders<'a>(
     Ok(orders)
 }
 
-/// Whether the items that a patch sets stand in the order that it asks for, with others between them or not (upstream:
+/// Returns whether the patch's items are a subsequence of its `$setElementOrder` list (upstream:
 /// `validatePatchWithSetOrderList`).
 fn matches_element_order(change: &[Value], desired: &[Value], merge_key: Option<&str>) -> bool {
     let mut desired = identities(desired, merge_key).into_iter();
@@ -191,9 +192,9 @@ fn merge_items(
             changes.push((id, item, fields));
         }
     }
-    // As upstream: what is deleted goes before anything is set.
+    // As upstream, deletions are applied first.
     items.retain(|item| identity(item, Some(merge_key)).is_none_or(|id| !deleted.contains(id)));
-    // Of several with the same key the first is meant.
+    // If several items share a key, the first is patched.
     let positions = items.iter().enumerate().rev();
     let positions =
         positions.filter_map(|(index, item)| Some((identity(item, Some(merge_key))?.clone(), index)));

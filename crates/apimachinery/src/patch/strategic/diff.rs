@@ -1,17 +1,17 @@
-//! Finding the strategic merge patch between two objects.
+//! Computes the strategic merge patch between two objects.
 
 use serde_json::{Map, Value};
 
 use super::{DELETE_FROM_LIST, DIRECTIVE, RETAIN_KEYS, SET_ORDER, identity};
 use crate::patch::patch_meta::{PatchMeta, PatchSchema};
 
-/// Which differences a patch shall tell.
+/// The kinds of difference to include in a patch.
 #[derive(Clone, Copy, PartialEq)]
 pub(in crate::patch) enum DiffMode {
     All,
-    /// What `modified` has more or otherwise; not what it lacks.
+    /// Additions and modifications only.
     WithoutDeletions,
-    /// What `modified` lacks; nothing else.
+    /// Deletions only.
     DeletionsOnly,
 }
 
@@ -80,8 +80,8 @@ fn is_opaque(meta: &PatchMeta) -> bool {
     matches!(meta.schema, PatchSchema::Opaque)
 }
 
-/// As [`diff`], and says which keys remain where the struct asks for it: it is a union, of which one member's
-/// coming means the others' going, whoever set them.
+/// Like [`diff`], but adds `$retainKeys` if the struct uses that strategy. Such a struct is a union: setting one member
+/// clears the others, regardless of which client set them.
 fn diff_object(
     before: &Map<String, Value>,
     after: &Map<String, Value>,

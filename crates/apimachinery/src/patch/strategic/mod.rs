@@ -1,12 +1,12 @@
-//! Strategic merge patch: as a merge patch, but lists whose items have a key are merged item by item, and
-//! directives say the rest (`k8s.io/apimachinery/pkg/util/strategicpatch`).
+//! Strategic merge patch: like a merge patch, but keyed lists are merged per item and directives control the rest
+//! (`k8s.io/apimachinery/pkg/util/strategicpatch`).
 //!
 //! | directive | meaning |
 //! |---|---|
-//! | `$patch: replace`, `delete`, `merge` | what becomes of this object, or of the list that it is an item of |
-//! | `$retainKeys: [a, b]` | all other keys of this object go |
-//! | `$deleteFromPrimitiveList/x: [1]` | these values leave the set `x` |
-//! | `$setElementOrder/x: [...]` | the order of the list `x` |
+//! | `$patch: replace`, `delete`, `merge` | the strategy for this object, or for its containing list |
+//! | `$retainKeys: [a, b]` | removes all other keys of this object |
+//! | `$deleteFromPrimitiveList/x: [1]` | removes these values from the set `x` |
+//! | `$setElementOrder/x: [...]` | sets the order of the list `x` |
 
 mod apply;
 mod diff;
@@ -27,7 +27,7 @@ const RETAIN_KEYS: &str = "$retainKeys";
 const DELETE_FROM_LIST: &str = "$deleteFromPrimitiveList/";
 const SET_ORDER: &str = "$setElementOrder/";
 
-/// Why a patch cannot be applied; the API answers with 400.
+/// An error in applying a strategic merge patch. The API responds with 400.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// Something in the patch has the wrong JSON type.
@@ -35,10 +35,10 @@ pub enum Error {
     WrongType {
         /// The field, or `patch` for the whole.
         field: String,
-        /// What belongs there.
+        /// The expected type.
         expected: &'static str,
     },
-    /// A list's item does not say which item it is.
+    /// A list item lacks its merge key.
     #[error(
         "strategic merge patch: an item of {field:?} does not contain the declared merge key {merge_key:?}"
     )]
@@ -48,13 +48,13 @@ pub enum Error {
         /// The key that each item needs.
         merge_key: &'static str,
     },
-    /// A `$patch` that is none.
+    /// A `$patch` directive has an unknown value.
     #[error("strategic merge patch: unknown $patch {directive}; it must be replace, delete or merge")]
     UnknownDirective {
-        /// What stands there, as JSON.
+        /// The directive's value as JSON.
         directive: String,
     },
-    /// A list whose items stand in another order than the patch asks for.
+    /// The order of a list in the patch contradicts its `$setElementOrder`.
     #[error(
         "strategic merge patch: the items of {field:?} are not in the order of \"$setElementOrder/{field}\""
     )]
@@ -62,7 +62,7 @@ pub enum Error {
         /// The list's name.
         field: String,
     },
-    /// A patch that sets what it does not retain.
+    /// The patch sets a field that is not in `$retainKeys`.
     #[error("strategic merge patch: {field:?} is set, but not in $retainKeys")]
     NotRetained {
         /// The field that is set.
@@ -70,11 +70,10 @@ pub enum Error {
     },
 }
 
-/// The patch that makes `modified` of `original`; an empty object when they are equal
+/// Returns the patch that turns `original` into `modified`, or an empty object if they are equal
 /// (`CreateTwoWayMergePatch`).
 ///
-/// What a strategic merge patch cannot say: fields that are `null`, and in sets of scalars values that stand
-/// twice.
+/// A strategic merge patch cannot express `null` fields or duplicates in sets of scalars.
 pub fn two_way(original: &Value, modified: &Value, type_id: TypeId) -> Value {
     match (original, modified) {
         (Value::Object(original), Value::Object(modified)) => {
@@ -84,7 +83,7 @@ pub fn two_way(original: &Value, modified: &Value, type_id: TypeId) -> Value {
     }
 }
 
-/// What tells a list's item from the others: the value of the merge key, or for scalars the item.
+/// Returns the value that identifies a list item: its merge key, or the item itself for scalars.
 fn identity<'a>(item: &'a Value, merge_key: Option<&str>) -> Option<&'a Value> {
     match merge_key {
         Some(key) => item.get(key),
@@ -96,8 +95,8 @@ fn is_directive(key: &str) -> bool {
     key == DIRECTIVE || key == RETAIN_KEYS || key.starts_with(DELETE_FROM_LIST) || key.starts_with(SET_ORDER)
 }
 
-/// What a patch's value is when there is nothing to merge it with: without directives and without nulls.
-/// `None` for what is to be deleted.
+/// Strips directives and nulls from a patch value that has nothing to merge into. Returns `None` if the value is marked
+/// for deletion.
 fn without_directives(patch: &Value, schema: PatchSchema) -> Option<Value> {
     match (patch, schema) {
         (_, PatchSchema::Opaque) => Some(patch.clone()),
@@ -125,7 +124,7 @@ fn without_directives(patch: &Value, schema: PatchSchema) -> Option<Value> {
     }
 }
 
-/// `{"$patch": "replace"}` in a list: the other items are all that the list shall hold.
+/// Returns whether the item is `{"$patch": "replace"}`, which makes the other items replace the whole list.
 fn is_replace_marker(item: &Value) -> bool {
     item.get(DIRECTIVE).is_some_and(|d| d == "replace")
 }

@@ -1,5 +1,5 @@
-//! The order of a merged list: the patch's items in the patch's order, the server's own in the server's, and
-//! the two interleaved as the server had them, as far as it knew both.
+//! Orders a merged list. Patch items keep the patch's order and server-only items the server's; the two are interleaved
+//! by their positions on the server, where known.
 
 use std::collections::HashMap;
 
@@ -7,14 +7,14 @@ use serde_json::Value;
 
 use super::identity;
 
-/// What tells the items apart, in their order.
+/// Returns the identifying value of each item, in order.
 pub(super) fn identities<'a>(items: &'a [Value], merge_key: Option<&str>) -> Vec<&'a Value> {
     items.iter().filter_map(|item| identity(item, merge_key)).collect()
 }
 
-/// Where each stands first.
+/// Maps each value to the index of its first occurrence.
 fn first_positions<'a>(order: &[&'a Value]) -> HashMap<&'a Value, usize> {
-    // Of those that stand twice the first is the last to be written down.
+    // Iterate in reverse so that the first duplicate is inserted last and wins.
     order.iter().enumerate().rev().map(|(index, id)| (*id, index)).collect()
 }
 

@@ -200,7 +200,7 @@ fn items_with_equal_keys_are_replaced_together() {
     check(original, patch, modified);
 }
 
-/// Any JSON but nulls in objects, which merge patches cannot say.
+/// Generates arbitrary JSON without null fields, which merge patches cannot express.
 pub(in crate::patch) fn any_json() -> impl Strategy<Value = Value> {
     let scalar = prop_oneof![
         any::<bool>().prop_map(Value::from),
@@ -216,7 +216,7 @@ pub(in crate::patch) fn any_json() -> impl Strategy<Value = Value> {
     })
 }
 
-/// A struct with any of these fields.
+/// Generates a struct with any subset of these fields.
 fn any_struct(fields: Vec<(&'static str, BoxedStrategy<Value>)>) -> BoxedStrategy<Value> {
     let fields: Vec<_> = fields
         .into_iter()
@@ -227,7 +227,7 @@ fn any_struct(fields: Vec<(&'static str, BoxedStrategy<Value>)>) -> BoxedStrateg
     fields.prop_map(|fields| Value::Object(fields.into_iter().flatten().collect())).boxed()
 }
 
-/// A list of structs, each with its own `key`.
+/// Generates a list of structs with unique values for `key`.
 fn any_keyed_list(key: &'static str, item: BoxedStrategy<Value>) -> BoxedStrategy<Value> {
     let named = prop::collection::btree_map("[a-d]", item, 0..4)
         .prop_map(|items| items.into_iter().collect::<Vec<_>>());

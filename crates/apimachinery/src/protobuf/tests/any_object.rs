@@ -1,4 +1,4 @@
-//! Objects of any kind, made from the table of facts and a seed.
+//! Generates random objects of any kind from the field table.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -7,10 +7,10 @@ use serde_json::{Map, Value, json};
 use crate::inject::Random;
 use crate::schema::{ElementType, Field, FieldShape, JsonForm, Schema, TypeId};
 
-/// Deeper than this only what must be there is.
+/// Beyond this depth, only mandatory fields are generated.
 const MAX_OPTIONAL_DEPTH: usize = 6;
 
-/// An object of this type. What cannot be left out without a difference is there.
+/// Generates an object of the given type, including every field whose absence would decode differently.
 pub(super) fn any_object(random: &Random, type_id: TypeId, depth: usize) -> Map<String, Value> {
     let schema = Schema::builtin();
     let mut object = Map::new();
@@ -23,7 +23,7 @@ pub(super) fn any_object(random: &Random, type_id: TypeId, depth: usize) -> Map<
     object
 }
 
-/// Absent, it reads as a zero in protobuf and as nothing in JSON.
+/// Returns whether omitting the field yields a zero value in protobuf but no value in JSON.
 fn must_be_present(schema: &Schema, field: &Field) -> bool {
     if field.is_pointer() {
         return false;
@@ -40,7 +40,7 @@ fn must_be_present(schema: &Schema, field: &Field) -> bool {
 }
 
 fn any_field(random: &Random, field: &Field, depth: usize) -> Value {
-    // An empty list or map is the same as none: protobuf cannot tell them apart.
+    // Avoid empty lists and maps, which protobuf cannot distinguish from absent ones.
     let count = 1 + random.below(2);
     match field.shape {
         FieldShape::One(item) => any_item(random, item, depth),

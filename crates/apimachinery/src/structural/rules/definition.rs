@@ -1,5 +1,4 @@
-//! What is wrong with the rules of a definition, before anybody relies on them (upstream:
-//! `ValidateCustomResourceDefinitionOpenAPISchema`).
+//! Validates a CRD's CEL rules before they are used (upstream: `ValidateCustomResourceDefinitionOpenAPISchema`).
 
 use serde_json::Value as Json;
 
@@ -13,14 +12,15 @@ use crate::field::{FieldError, Path};
 const REASONS: [&str; 4] =
     ["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
 
-/// Checks the rules of a whole schema that stands at `path`.
+/// Validates all rules in the schema at `path`.
 pub(in super::super) fn check(node: SchemaNode<'_>, path: &Path) -> Vec<FieldError> {
     let mut errors = Vec::new();
     walk(node, true, path, None, &mut errors);
     errors
 }
 
-/// `uncorrelatable`: the list whose items cannot be found again in an older version of it.
+/// Validates the rules of a subtree. `uncorrelatable` is the enclosing list whose items cannot be correlated with their
+/// old values.
 fn walk(
     node: SchemaNode<'_>,
     is_resource: bool,
@@ -31,7 +31,7 @@ fn walk(
     let self_type = declared_rules(node).next().and_then(|_| type_of(node, is_resource, SELF_TYPE_NAME));
     check_node_rules(node, self_type.as_ref(), path, uncorrelatable, errors);
     for (index, inner) in node.list("allOf").iter().enumerate() {
-        // Its rules are about the same value.
+        // Rules under `allOf` apply to the same value.
         let rule_path = path.child("allOf").index(index);
         for (rule_index, rule) in SchemaNode(inner).list(VALIDATIONS_KEYWORD).iter().enumerate() {
             compile(
@@ -73,7 +73,7 @@ fn check_node_rules(
     }
 }
 
-/// What a rule says besides its expressions.
+/// Validates a rule's fields without compiling its expressions.
 fn check_rule_fields(rule: &Json, path: &Path, errors: &mut Vec<FieldError>) {
     let string_field = |key: &str| rule[key].as_str().unwrap_or_default();
     let has_breaks = |text: &str| text.trim().contains(['\n', '\r']);

@@ -1,10 +1,10 @@
-//! `fieldPath`: where a rule's fault is, below the value that it is about: `.spec.ports`, `.labels['a b']`
-//! (upstream: `cel.ValidFieldPath`).
+//! A rule's `fieldPath`: the location of its error relative to the validated value, such as `.spec.ports` or
+//! `.labels['a b']` (upstream: `cel.ValidFieldPath`).
 
 use super::super::SchemaNode;
 use crate::field::Path;
 
-/// Reads a path that leads through a schema.
+/// Parses a path and resolves it against the schema.
 pub(super) fn parse(text: &str, node: SchemaNode<'_>) -> Result<Path, String> {
     let (mut rest, mut path, mut node) = (text, Path::root(), node);
     while !rest.is_empty() {
@@ -18,7 +18,7 @@ pub(super) fn parse(text: &str, node: SchemaNode<'_>) -> Result<Path, String> {
     Ok(path)
 }
 
-/// The name that comes next, and what follows it.
+/// Returns the next field name and the remaining input.
 fn next_segment(rest: &str) -> Result<(String, &str), String> {
     let unexpected_end = || "unexpected end of JSON path".to_owned();
     if let Some(inner) = rest.strip_prefix('.') {

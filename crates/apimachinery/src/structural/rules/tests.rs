@@ -3,7 +3,7 @@ use serde_json::{Value, json};
 use crate::field::{FieldError, Path};
 use crate::structural::{Structural, check_schema};
 
-/// A kind with a list of ports that are told apart by name, and these rules about its spec.
+/// Returns a schema with a list of ports keyed by name and the given rules on its spec.
 fn schema(rules: &Value) -> Value {
     json!({"type": "object", "properties": {"spec": {"type": "object", "x-kubernetes-validations": rules, "properties": {
         "x": {"type": "integer"}, "y": {"type": "integer"}, "name": {"type": "string"},

@@ -1,5 +1,5 @@
-//! Rules that could cost too much are refused with their definition, before any object is: the more a schema bounds its
-//! lists, maps and texts, the more they may do (upstream: `apiextensions/validation/cel_validation.go`).
+//! Rejects CRDs whose rules have an excessive estimated cost. Tighter bounds on lists, maps and strings allow more
+//! complex rules (upstream: `apiextensions/validation/cel_validation.go`).
 
 #[cfg(test)]
 mod tests;
@@ -14,14 +14,14 @@ use super::{SELF_TYPE_NAME, VALIDATIONS_KEYWORD, env};
 use crate::cel::{Type, estimate};
 use crate::field::{FieldError, Path};
 
-/// What one rule may cost for an object (upstream: `StaticEstimatedCostLimit`).
+/// The maximum estimated cost of one rule per object (upstream: `StaticEstimatedCostLimit`).
 const MAX_RULE_COST: u64 = 10_000_000;
-/// What all rules of a schema may (upstream: `StaticEstimatedCRDCostLimit`).
+/// The maximum estimated cost of all rules in a schema (upstream: `StaticEstimatedCRDCostLimit`).
 const MAX_SCHEMA_COST: u64 = 100_000_000;
-/// How many rules are named that make a schema too expensive.
+/// The number of rules reported when a schema exceeds its total limit.
 const MAX_REPORTED_RULES: usize = 4;
 
-/// What the rules of a schema could cost too much, which stands at `path` in a definition.
+/// Checks the estimated rule costs of the schema at `path` in a CRD.
 pub fn check_costs(schema: &Json, path: &Path) -> Vec<FieldError> {
     let mut totals = CostTotals::default();
     // `check_schema` reports an oversized schema.
@@ -71,7 +71,7 @@ fn over_budget_message(label: &str, cost: u64, limit: u64) -> String {
     let ratio = cost as f64 / limit as f64;
     let factor = match ratio {
         ratio if ratio > 100.0 => "more than 100x".to_owned(),
-        // Nobody is told that it is 1.0 times as much.
+        // Use more digits to avoid reporting a factor of 1.0.
         ratio if ratio < 1.5 => format!("{ratio:.6}x"),
         ratio => format!("{ratio:.1}x"),
     };
@@ -81,7 +81,8 @@ fn over_budget_message(label: &str, cost: u64, limit: u64) -> String {
     )
 }
 
-/// `cardinality`: how many such values an object may have; `None`: nothing above them says it.
+/// Adds up the rule costs of a subtree. `cardinality` is the maximum number of such values per object, or `None` if
+/// unbounded.
 fn walk(
     node: SchemaNode<'_>,
     is_resource: bool,
@@ -125,7 +126,7 @@ fn walk(
     }
 }
 
-/// How many values a value holds of each schema within its own; `None`: nothing bounds them.
+/// Returns the maximum number of values per child schema, or `None` if unbounded.
 fn max_children(node: SchemaNode<'_>) -> Option<u64> {
     match node.type_name() {
         "object" if node.additional_properties().is_some() => node.limit("maxProperties"),
@@ -137,11 +138,11 @@ fn max_children(node: SchemaNode<'_>) -> Option<u64> {
 struct Costs {
     rule: u64,
     message: Option<u64>,
-    /// How many such values fit into a request.
+    /// The number of such values that fit in a request.
     max_cardinality: u64,
 }
 
-/// `None` for a rule that makes no sense, which is refused for that.
+/// Estimates a rule's costs. Returns `None` if it does not compile, which is reported separately.
 fn costs(rule: &Json, self_type: &Type, (bounds, min_bytes): &SizeEstimate) -> Option<Costs> {
     let env = env(rule, self_type);
     let expression = |field: &str| rule[field].as_str().map(str::trim).filter(|text| !text.is_empty());

@@ -2,8 +2,8 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// Costs that upstream's own tests expect (`TestCostEstimation`): a schema, where `N` is a bound or missing, a rule,
-/// and what it costs without the bound and with it.
+/// Checks a rule's cost with and without the bound that replaces `N` in the schema. Expected values come from
+/// upstream's `TestCostEstimation`.
 fn check(schema: &Value, bound: u64, rule: &str, unbounded: u64, bounded: u64) {
     let cost = |schema: &Value| {
         let rule = json!({"rule": rule});
@@ -39,7 +39,7 @@ fn map(values: &Value) -> Value {
     json!({"type": "object", "maxProperties": "N", "additionalProperties": values})
 }
 
-/// With one field that must be there, and one that need not.
+/// Returns an object schema with one required and one optional field.
 fn object() -> Value {
     json!({"type": "object", "required": ["required"],
         "properties": {"required": {"type": "string"}, "optional": {"type": "string"}}})
@@ -141,7 +141,7 @@ fn expensive_rules_are_rejected_with_upstream_messages() {
             ),
         ]
     );
-    // The largest lists that upstream's 1.36 takes, found by trying.
+    // The largest lists that Kubernetes 1.36 accepts, determined experimentally.
     for (max_length, items) in [(16, 909_090), (63, 333_333), (253, 94_339), (1024, 24_154)] {
         assert_eq!(tags(Some(items), Some(max_length)), <[String; 0]>::default(), "{max_length}");
         assert!(!tags(Some(items + 1), Some(max_length)).is_empty(), "{max_length}");
