@@ -1,5 +1,5 @@
-//! The API alone, over a store in memory: `cargo run -p apiserver --example serve -- DIR ADDR:PORT`.
-//! Writes `DIR/kubeconfig`; logs and exec answer from nowhere.
+//! Runs only the API server, on an in-memory store: `cargo run -p apiserver --example serve -- DIR ADDR:PORT`. Writes
+//! `DIR/kubeconfig`; logs and exec return stub output.
 
 use std::path::PathBuf;
 use std::sync::Arc;

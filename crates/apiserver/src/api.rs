@@ -1,4 +1,4 @@
-//! The API as a service: one request in, one answer out, no sockets.
+//! The API server as a service that maps requests to responses, independent of sockets.
 
 use std::borrow::Cow;
 use std::panic::AssertUnwindSafe;
@@ -45,31 +45,32 @@ use crate::service::ApiService;
 use crate::user::UserInfo;
 use crate::{discovery, openapi};
 
-/// The largest body of a request (upstream: `MaxRequestBodyBytes`).
+/// The maximum size of a request body (upstream: `MaxRequestBodyBytes`).
 pub(crate) const MAX_BODY_BYTES: usize = 3 << 20;
-/// What comes with a larger one takes long to read and to check.
+/// Bodies of at least this size are slow to parse and validate, so they are handled as blocking work.
 const LARGE_BODY_BYTES: usize = 64 << 10;
 
-/// Watches at once, of all clients. Each is a place in the history, and what its connection holds.
+/// The maximum number of concurrent watches across all clients. Each costs a history cursor and its connection's
+/// buffers.
 const MAX_WATCHES: usize = 20_000;
 
-/// What an [`ApiServer`] works with.
+/// The configuration of an [`ApiServer`].
 pub struct Config {
-    /// Where objects live.
+    /// The object store.
     pub store: Arc<dyn Store>,
     /// The range of cluster IPs, for instance `10.43.0.0/16`.
     pub service_cidr: String,
-    /// Where logs and exec come from.
+    /// The provider of log and exec streams.
     pub streams: Arc<dyn NodeStreams>,
-    /// What signs service-account tokens.
+    /// The signing key for service account tokens.
     pub tokens: Arc<TokenKey>,
-    /// The time of day.
+    /// The wall clock.
     pub clock: Clock,
-    /// Chance: uids, generated names, how long a watch may last.
+    /// The source of randomness for UIDs, generated names and watch timeouts.
     pub random: Random,
 }
 
-/// The Kubernetes API over a store. Cheap to clone: all clones are one server.
+/// The Kubernetes API over a store. Clones are cheap and share state.
 ///
 /// ```no_run
 /// # use std::sync::Arc;
@@ -113,25 +114,24 @@ pub(crate) struct Request {
     pub(crate) query: Query,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
-    /// A body that is passed on and was not collected, whatever its size. The lock is for nobody: it makes the
-    /// request `Sync`, which a body alone is not.
+    /// The unbuffered body of a proxied request, of any size. The mutex only exists to make the request `Sync`.
     pub(crate) stream: Option<std::sync::Mutex<RequestBody>>,
-    /// As it was asked for.
+    /// The original request URI.
     pub(crate) uri: Uri,
-    /// The connection, when it can be taken over for a WebSocket.
+    /// The upgrade handle, if the connection can be upgraded to a WebSocket.
     pub(crate) upgrade: Option<OnUpgrade>,
-    /// The time of day.
+    /// The wall clock.
     pub(crate) clock: Clock,
-    /// Who asks.
+    /// The authenticated user.
     pub(crate) user: Arc<UserInfo>,
-    /// From where.
+    /// The origin of the request: a connection or this process.
     pub(crate) origin: Origin,
-    /// The second version of the kind that is asked for, when it is one.
+    /// The requested API version, if it is not the kind's primary version.
     pub(crate) version: Option<&'static Version>,
 }
 
 impl ApiServer {
-    /// An API over what the config names. Nothing is read or written yet; see [`ApiServer::bootstrap`].
+    /// Creates a server without accessing the store; see [`ApiServer::bootstrap`].
     pub fn new(config: Config) -> Self {
         let inner = Inner {
             config,
@@ -157,19 +157,19 @@ impl ApiServer {
         Self { inner: Arc::new(inner) }
     }
 
-    /// The API as `user` sees it, for use in this process.
+    /// Returns an in-process service authenticated as `user`.
     pub fn service(&self, user: UserInfo) -> ApiService {
         ApiService::new(self.clone(), user.into(), Origin::Process)
     }
 
-    /// A new connection, and the API as `client` sees it through that.
+    /// Creates the state of a new connection and the service that handles `client`'s requests on it.
     pub(crate) fn connection(&self, client: impl Into<Client>) -> (Arc<Connection>, ApiService) {
         let connection = Arc::new(Connection::new(self.inner.connections.fetch_add(1, Ordering::Relaxed)));
         let origin = Origin::Connection(Arc::clone(&connection));
         (connection, ApiService::new(self.clone(), client.into(), origin))
     }
 
-    /// Who else counts: what they say stands in `/metrics`, and behind metrics.k8s.io. The first to say so stays.
+    /// Registers an additional source for `/metrics` and metrics.k8s.io. Only the first call has an effect.
     pub fn set_metrics_source(&self, source: Arc<dyn MetricsSource>) {
         self.inner.metrics.set_source(source);
     }
@@ -191,12 +191,12 @@ impl ApiServer {
         &*self.inner.config.store
     }
 
-    /// Those of the node in this process.
+    /// Returns the streams of the node that runs in this process.
     pub(crate) fn streams(&self) -> &Arc<dyn NodeStreams> {
         &self.inner.config.streams
     }
 
-    /// The nodes that have connected.
+    /// Returns the tunnels of connected nodes.
     pub(crate) fn tunnels(&self) -> &Arc<Tunnels> {
         &self.inner.tunnels
     }
@@ -213,7 +213,7 @@ impl ApiServer {
         &self.inner.config.random
     }
 
-    /// A new UUID.
+    /// Generates a random UUID.
     pub(crate) fn new_id(&self) -> String {
         uuid::Builder::from_random_bytes(self.random().bytes()).into_uuid().to_string()
     }
@@ -222,12 +222,12 @@ impl ApiServer {
         &self.inner.watches
     }
 
-    /// What it has when it may be one of several.
+    /// Returns the state used when running as one of several servers.
     pub(crate) fn ha_state(&self) -> &HaState {
         &self.inner.ha_state
     }
 
-    /// Waits until it is the client's turn.
+    /// Waits for a permit from the fair queue. In-process requests need none.
     pub(crate) async fn acquire_permit(
         &self,
         user: &str,
@@ -236,19 +236,19 @@ impl ApiServer {
     ) -> Result<Option<RequestPermit>, Status> {
         let Origin::Connection(connection) = origin else { return Ok(None) };
         let permit = self.inner.queue.permit(user, connection.id).await?;
-        // Most of what handlers do is done without a pause. Here others get in between, unless they just did.
+        // Handlers rarely yield, so let other tasks run here unless this one has just yielded.
         if !has_yielded {
             tokio::task::yield_now().await;
         }
         Ok(Some(permit))
     }
 
-    /// What watches have looked at last.
+    /// Returns the cache of events that watches processed recently.
     pub(crate) fn watch_event_cache(&self) -> &Arc<AttributeCache> {
         &self.inner.watch_event_cache
     }
 
-    /// Objects that were read or written last.
+    /// Returns the cache of recently read or written objects.
     pub(crate) fn object_cache(&self) -> &ObjectCache {
         &self.inner.object_cache
     }
@@ -257,32 +257,32 @@ impl ApiServer {
         &self.inner.config.tokens
     }
 
-    /// The rules as of now.
+    /// Returns the current RBAC policy.
     pub(crate) async fn policy(&self) -> Result<Arc<Policy>, Status> {
         self.inner.policy.current(self.store()).await
     }
 
-    /// What which node needs, as of now.
+    /// Returns the current node authorizer graph.
     pub(crate) async fn graph(&self) -> Result<Arc<Graph>, Status> {
         self.inner.graph.current(self.store()).await
     }
 
-    /// Which nodes there are, as of now.
+    /// Returns the current set of nodes.
     pub(crate) async fn members(&self) -> Result<Arc<Members>, Status> {
         self.inner.members.current(self.store()).await
     }
 
-    /// The addresses and node ports that are taken, as of now.
+    /// Returns the currently allocated IP addresses and node ports.
     pub(crate) async fn allocations(&self) -> Result<Arc<Allocations>, Status> {
         self.inner.allocations.current(self.store()).await
     }
 
-    /// The kinds that are served, as of now.
+    /// Returns the kinds that are currently served.
     pub(crate) async fn catalogue(&self) -> Result<Arc<Catalogue>, Status> {
         self.inner.catalogue.current(self.store()).await
     }
 
-    /// What is known of servers that are asked from here.
+    /// Returns the state for outbound requests to other servers.
     pub(crate) fn outbound(&self) -> &Outbound {
         &self.inner.outbound
     }
@@ -291,7 +291,7 @@ impl ApiServer {
         &self.inner.admission
     }
 
-    /// Answers a request, also when its handler fails.
+    /// Handles a request. Returns an error response if the handler fails or panics.
     pub(crate) async fn handle_request(&self, route: Route, request: Request) -> ApiResponse {
         let (path, is_large) = (request.path.clone(), request.body.len() >= LARGE_BODY_BYTES);
         let limit = match timeout::from_request(&route, &request) {
@@ -344,7 +344,7 @@ impl ApiServer {
         }
     }
 
-    /// The kinds that are served, and the definitions of those that are not built in.
+    /// Returns the served kinds and the CRDs of the custom ones.
     pub(crate) async fn kinds(&self) -> Result<openapi::Kinds, Status> {
         let catalogue = self.catalogue().await?;
         let (group, plural) = DEFINITIONS;
@@ -358,7 +358,7 @@ impl ApiServer {
 
     async fn resource(&self, mut request: Request, target: Target) -> Result<ApiResponse, Status> {
         request.version = route::version_at(&request.path, target.kind);
-        // Who would not understand the answer changes nothing.
+        // Reject a write before applying it if the client accepts no available response format.
         if !matches!(request.method, Method::GET | Method::HEAD) {
             let is_create_only = reviews::review_type(target.kind).is_some()
                 || matches!(
@@ -393,7 +393,7 @@ impl ApiServer {
                 handlers::watch::watch(self, request, &target).await
             }
             Method::GET => handlers::list::list(self, &request, &target).await,
-            // Over all namespaces there is only reading.
+            // Requests across all namespaces are read-only.
             _ if !target.is_fully_scoped() => Err(Status::method_not_allowed()),
             Method::POST => handlers::create::create(self, &request, &target).await,
             Method::DELETE if discovery::verbs(target.kind).contains(&"deletecollection") => {

@@ -1,14 +1,14 @@
-//! Work that keeps a thread busy for long, beside the runtime's own threads.
+//! Runs CPU-intensive work without blocking the async runtime's workers.
 
 use std::future::Future;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
 
-/// How much of it is done at once: the processors are also for everybody else.
+/// The maximum number of concurrent jobs, kept low to leave CPU for other work.
 const MAX_CONCURRENCY: usize = 2;
 
-/// Does such work, so that others are served meanwhile: the API, DNS, the node.
+/// Runs CPU-intensive futures so that the API, DNS and the node stay responsive.
 pub(crate) struct BlockingExecutor {
     permits: Semaphore,
 }
@@ -18,13 +18,13 @@ impl BlockingExecutor {
         Self { permits: Semaphore::new(MAX_CONCURRENCY) }
     }
 
-    /// Waits for its turn and does it. It goes on to its end, also when nobody waits for that any more.
+    /// Waits for a permit and runs `work` to completion, even if the caller is cancelled meanwhile.
     pub(crate) async fn run<T>(&self, work: impl Future<Output = T>) -> T {
         let _permit = self.permits.acquire().await;
         let runtime = Handle::current();
         match runtime.runtime_flavor() {
             RuntimeFlavor::MultiThread => tokio::task::block_in_place(|| runtime.block_on(work)),
-            // There is one thread for everything: tests, and the simulator.
+            // Tests and the simulator use a single-threaded runtime.
             _ => work.await,
         }
     }
@@ -43,7 +43,7 @@ mod tests {
         let task_flag = Arc::clone(&flag);
         let work = async move {
             let other = tokio::spawn(async move { task_flag.store(true, Ordering::Release) });
-            // It lets nobody go first, and would wait for ever if nobody else could run.
+            // This loop never yields, so it would spin forever if the other task could not run.
             while !flag.load(Ordering::Acquire) {
                 std::hint::spin_loop();
             }

@@ -1,5 +1,5 @@
-//! Which container of a pod a log or an exec is about
-//! (upstream: pkg/registry/core/pod/strategy.go, `streamLocation` and `LogLocation`).
+//! Selects the container for a log or exec request (upstream: pkg/registry/core/pod/strategy.go, `streamLocation` and
+//! `LogLocation`).
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::node_streams::ContainerRef;
 
-/// The container `requested`, or the only one. 400 when there is a choice or no such container.
+/// Returns the container named `requested`, or the pod's only container. Fails with 400 if it is ambiguous or missing.
 pub(crate) fn choose(pod: &Value, requested: Option<&str>) -> Result<ContainerRef, Status> {
     let name = pod.name();
     let (containers, init) = (names(pod, "containers"), names(pod, "initContainers"));
@@ -39,7 +39,7 @@ pub(crate) fn choose(pod: &Value, requested: Option<&str>) -> Result<ContainerRe
     Ok(ContainerRef { container: container.to_owned(), ..pod_ref(pod) })
 }
 
-/// The pod itself: no container.
+/// Returns a reference to the pod with an empty container name.
 pub(crate) fn pod_ref(pod: &Value) -> ContainerRef {
     ContainerRef {
         node: pod["spec"]["nodeName"].as_str().unwrap_or_default().to_owned(),
@@ -50,7 +50,7 @@ pub(crate) fn pod_ref(pod: &Value) -> ContainerRef {
     }
 }
 
-/// The same, unless the pod has no node yet.
+/// Returns `container`, or 400 if its pod is not scheduled yet.
 pub(crate) fn require_scheduled(container: ContainerRef) -> Result<ContainerRef, Status> {
     if container.node.is_empty() {
         return Err(Status::bad_request(format!("pod {} does not have a host assigned", container.pod)));

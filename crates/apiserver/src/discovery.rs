@@ -1,4 +1,4 @@
-//! What the server offers: groups, versions, resources.
+//! API discovery: groups, versions and resources.
 
 mod aggregated;
 
@@ -21,11 +21,11 @@ use crate::endpoints::negotiate;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::route::{Route, path_segment};
 
-/// What can be done with objects of every kind.
+/// The standard verbs of a resource.
 const VERBS: &[&str] = &["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"];
 
-/// The groups as upstream ranks them: for a word that several groups know, clients take the first
-/// (upstream: `apiVersionPriorities` in pkg/controlplane/apiserver/apis.go).
+/// API groups in upstream's priority order. Clients resolve an ambiguous resource name to the first group (upstream:
+/// `apiVersionPriorities` in pkg/controlplane/apiserver/apis.go).
 const GROUP_PRIORITIES: &[&str] = &[
     "apiregistration.k8s.io",
     "apps",
@@ -49,33 +49,32 @@ const GROUP_PRIORITIES: &[&str] = &[
     "resource.k8s.io",
 ];
 
-/// What other servers have that requests are passed on to.
+/// The aggregated API servers and their discovery data.
 pub(crate) struct AggregatedApis<'a> {
     pub(crate) servers: Arc<AggregatedServers>,
     pub(crate) discovery_cache: &'a DiscoveryCache,
 }
 
 impl AggregatedApis<'_> {
-    /// Their versions of a group that this server does not have itself.
+    /// Returns the aggregated servers for versions of `group` that are not served locally.
     fn servers_for_group(&self, kinds: &Catalogue, group: &str) -> Vec<&Arc<AggregatedServer>> {
         let local = versions(kinds, group);
         let is_remote = |server: &&Arc<AggregatedServer>| !local.contains(&&*server.version);
         self.servers.for_group(group).into_iter().filter(is_remote).collect()
     }
 
-    /// Their groups that this server does not have at all.
+    /// Returns the aggregated groups that are not served locally.
     fn groups<'s>(&'s self, kinds: &Catalogue) -> Vec<&'s str> {
         let local = groups(kinds);
         self.servers.groups().into_iter().filter(|group| !local.contains(group)).collect()
     }
 }
 
-/// The APIServices of the groups that are built in, as upstream makes them
-/// (`pkg/controlplane/apiserver/aggregator.go`).
+/// Returns the APIServices of the built-in groups (upstream: `pkg/controlplane/apiserver/aggregator.go`).
 pub(crate) fn builtin_api_services() -> Vec<Value> {
     let kinds = Catalogue::default();
     let mut all = group_version_paths(&kinds);
-    // Who installs a server of metrics makes that one.
+    // Leave the metrics APIService to be created by a metrics server installation.
     all.retain(|(_, group, version)| {
         let mut group_kinds =
             registry::served().filter(|kind| kind.group == *group && kind.version == *version);
@@ -98,7 +97,7 @@ pub(crate) fn builtin_api_services() -> Vec<Value> {
     all.iter().map(service).collect()
 }
 
-/// Answers the routes of discovery.
+/// Handles a discovery request.
 pub(crate) fn handle(
     kinds: &Catalogue,
     aggregated_apis: &AggregatedApis<'_>,
@@ -135,7 +134,7 @@ pub(crate) fn handle(
     Ok(response)
 }
 
-/// The groups by rank, core left out.
+/// Returns the served groups in priority order, excluding core.
 fn groups(kinds: &Catalogue) -> Vec<&'static str> {
     let mut groups: Vec<&str> = kinds.served().map(|kind| kind.group).filter(|g| !g.is_empty()).collect();
     let rank = |group: &str| {
@@ -155,7 +154,7 @@ fn versions(kinds: &Catalogue, group: &str) -> Vec<&'static str> {
     versions
 }
 
-/// The kinds of a group's version, by plural as upstream lists them.
+/// Returns the kinds of a group version, sorted by plural like upstream.
 fn kinds_of(kinds: &Catalogue, group: &str, version: &str) -> Vec<&'static Kind> {
     let mut kinds: Vec<&Kind> =
         kinds.served().filter(|kind| kind.group == group && kind.version == version).collect();
@@ -163,15 +162,15 @@ fn kinds_of(kinds: &Catalogue, group: &str, version: &str) -> Vec<&'static Kind>
     kinds
 }
 
-/// The parts of a kind's objects, by the words in their paths.
+/// Returns the subresources of a kind, sorted by path segment.
 fn subresources(kind: &'static Kind) -> Vec<Subresource> {
     let mut parts = kind.subresources.to_vec();
     parts.sort_unstable_by_key(|subresource| path_segment(*subresource));
     parts
 }
 
-/// What can be done with objects of a kind. Questions are only asked; those that must be finalized one by one are not
-/// deleted together.
+/// Returns the verbs that a kind supports. Reviews are create-only, and kinds with a `finalize` subresource have no
+/// `deletecollection`.
 pub(crate) fn verbs(kind: &Kind) -> Vec<&'static str> {
     if reviews::review_type(kind).is_some() {
         return vec!["create"];
@@ -183,7 +182,7 @@ pub(crate) fn verbs(kind: &Kind) -> Vec<&'static str> {
     VERBS.iter().copied().filter(|verb| allows_delete_collection || *verb != "deletecollection").collect()
 }
 
-/// `api/v1`, `apis/apps/v1`, …: all versions of all groups.
+/// Returns the paths of all group versions, such as `api/v1` and `apis/apps/v1`.
 pub(crate) fn group_version_paths(kinds: &Catalogue) -> Vec<(String, &'static str, &'static str)> {
     let mut all: Vec<(String, &str, &str)> =
         versions(kinds, "").into_iter().map(|version| (format!("api/{version}"), "", version)).collect();
@@ -220,8 +219,8 @@ fn paths(kinds: &Catalogue, aggregated_apis: &AggregatedApis<'_>) -> Value {
     json!({"paths": paths})
 }
 
-/// The release that clients compare themselves with, and ours after the plus. What upstream may be compatible with
-/// is the release before (KEP-4330).
+/// Returns `/version`: the Kubernetes release, with stead's version as build metadata. The minimum compatibility
+/// version is the previous release (KEP-4330).
 fn version() -> Value {
     let release = Schema::builtin().release();
     let (major, minor) = release.split_once('.').unwrap_or((release, "0"));
@@ -258,7 +257,7 @@ fn group(kinds: &Catalogue, aggregated_apis: &AggregatedApis<'_>, name: &str) ->
     Some(json!({"name": name, "versions": versions, "preferredVersion": preferred}))
 }
 
-/// How clients see that objects are stored in another version than before (upstream: `StorageVersionHash`).
+/// Returns the hash by which clients detect a storage version change (upstream: `StorageVersionHash`).
 fn storage_version_hash(kind: &'static Kind) -> String {
     let version = VERSIONS.iter().find(|version| std::ptr::eq(&version.served, kind));
     let stored = version.map_or(kind, |version| version.stored);
@@ -268,7 +267,7 @@ fn storage_version_hash(kind: &'static Kind) -> String {
     BASE64.encode(&digest[..8])
 }
 
-/// What is offered in a group's version.
+/// Returns the `APIResourceList` of a group version.
 pub(crate) fn resources(kinds: &Catalogue, group: &str, version: &str) -> Option<Value> {
     let kinds = kinds_of(kinds, group, version);
     let group_version = kinds.first()?.api_version();
@@ -302,7 +301,7 @@ pub(crate) fn resources(kinds: &Catalogue, group: &str, version: &str) -> Option
     )
 }
 
-/// What a subresource speaks of, and what can be done with it.
+/// The group, version, kind and verbs of a subresource.
 pub(crate) struct SubresourceInfo {
     pub(crate) group: &'static str,
     pub(crate) version: &'static str,
@@ -310,7 +309,7 @@ pub(crate) struct SubresourceInfo {
     pub(crate) verbs: &'static [&'static str],
 }
 
-/// What a part of this kind's objects speaks of.
+/// Returns the discovery information for a subresource of a kind.
 pub(crate) fn subresource_info(parent: &'static Kind, subresource: Subresource) -> SubresourceInfo {
     let local = |kind, verbs| SubresourceInfo { group: parent.group, version: parent.version, kind, verbs };
     match subresource {
@@ -345,7 +344,7 @@ pub(crate) fn subresource_info(parent: &'static Kind, subresource: Subresource) 
     }
 }
 
-/// What a proxy's parameters are called.
+/// Returns the name of the proxy options kind for `kind`.
 fn proxy_options(kind: &str) -> &'static str {
     match kind {
         "Pod" => "PodProxyOptions",

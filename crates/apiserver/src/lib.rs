@@ -1,12 +1,12 @@
-//! The Kubernetes API over a store: HTTPS, authentication, one handler file per verb, generic over
+//! The Kubernetes API server on top of a store: HTTPS, authentication and one handler file per verb, generic over
 //! `registry::KINDS`.
 //!
-//! It is not a controller and acts on nothing: it refuses, completes, stores and tells. What is particular
-//! about a kind stands in its `registry::Strategy`. **Its one rule: every write of every object, stead's own
-//! too, goes through these handlers.**
+//! This crate is not a controller: it only validates, defaults, stores and serves objects. Kind-specific behaviour
+//! lives in each kind's `registry::Strategy`. **Its one rule: every write of every object, including stead's own, goes
+//! through these handlers.**
 //!
-//! [`ApiServer::service`] is the API without a socket, for a `kube::Client` in the same process;
-//! [`ApiServer::serve`] puts it on a TLS listener.
+//! [`ApiServer::service`] exposes the API without a socket, for a `kube::Client` in the same process;
+//! [`ApiServer::serve`] serves it on a TLS listener.
 
 mod admission;
 mod aggregation;
@@ -42,8 +42,8 @@ pub use service::ApiService;
 pub use tunnel::node_streams;
 pub use user::UserInfo;
 
-/// An object as the store keeps it, under `registry::key`: for who fills a store that nobody serves yet from a backup.
-/// It stays in its version: its webhook does not run yet, which would have to convert it.
+/// Encodes an object for storage under `registry::key`, for restoring a backup into a store that is not served yet. The
+/// object keeps its API version, because its conversion webhook is not running yet.
 pub fn encode_for_storage(kind: &registry::Kind, object: &serde_json::Value) -> bytes::Bytes {
     let api_version = object["apiVersion"].as_str().map_or_else(|| kind.api_version(), str::to_owned);
     objects::codec::encode_in_version(&api_version, kind, object)

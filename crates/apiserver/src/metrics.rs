@@ -1,5 +1,5 @@
-//! What the API counts of itself, and what others tell it to show: `/metrics` in OpenMetrics text, and the usage of
-//! nodes and pods behind metrics.k8s.io. Names are upstream's (`apiserver/pkg/endpoints/metrics`).
+//! Metrics of the API server and registered sources: `/metrics` in OpenMetrics text, and node and pod usage for
+//! metrics.k8s.io. Names match upstream (`apiserver/pkg/endpoints/metrics`).
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -18,13 +18,13 @@ use crate::endpoints::query::Query;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::route::{Route, Target, path_segment};
 
-/// The form of the answer.
+/// The content type of `/metrics`.
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// The upper bounds of durations, in seconds.
+/// The bucket bounds of the duration histogram, in seconds.
 const BUCKETS: [f64; 12] = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0];
 
-/// What was asked for.
+/// The metric labels of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct RequestLabels {
     verb: &'static str,
@@ -35,7 +35,7 @@ struct RequestLabels {
     scope: &'static str,
 }
 
-/// What was asked for, and what was answered.
+/// The request labels plus the response code.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ResponseLabels {
     #[prometheus(flatten)]
@@ -55,7 +55,7 @@ impl EncodeLabelValue for Code {
     }
 }
 
-/// What the API counts. The labels are words of the table of kinds, so there is a bounded number of them.
+/// The API server's metrics. Label values come from the built-in kinds, so cardinality is bounded.
 pub(crate) struct Metrics {
     registry: Registry,
     requests: Family<ResponseLabels, Counter>,
@@ -78,7 +78,7 @@ impl Metrics {
         Self { registry, requests, durations, source: OnceLock::new() }
     }
 
-    /// Who else counts; the first to say so stays.
+    /// Registers an additional metrics source. Only the first call has an effect.
     pub(crate) fn set_source(&self, source: Arc<dyn MetricsSource>) {
         let _ = self.source.set(source);
     }
@@ -96,7 +96,7 @@ impl Metrics {
         }
     }
 
-    /// All of it.
+    /// Returns the `/metrics` response, including the additional source.
     pub(crate) async fn render(&self) -> ApiResponse {
         let mut text = String::new();
         // Writing to a string does not fail.
@@ -108,17 +108,17 @@ impl Metrics {
     }
 }
 
-/// An answer of what is counted.
+/// Builds an OpenMetrics response from encoded metrics.
 pub(crate) fn open_metrics(mut text: String) -> ApiResponse {
     let _ = encode_eof(&mut text);
     respond::typed(StatusCode::OK, OPEN_METRICS, text)
 }
 
-/// What a request counts as.
+/// The classification of a request for metrics.
 pub(crate) struct RequestClass(RequestLabels);
 
 impl RequestClass {
-    /// A request that was refused before its path was read.
+    /// Classifies a request that was rejected before routing.
     pub(crate) fn unrouted(method: &Method) -> Self {
         Self(RequestLabels {
             verb: method_verb(method),
@@ -132,14 +132,14 @@ impl RequestClass {
 
     pub(crate) fn from_route(route: &Route, method: &Method, query: Option<&str>) -> Self {
         let Route::Resource(target) = route else { return Self::unrouted(method) };
-        // Upstream's `CleanScope`: what is made is one object, too.
+        // As in upstream's `CleanScope`, a create has resource scope.
         let is_single = !target.name.is_empty() || *method == Method::POST;
         let scope = match (target.kind.scope, is_single, target.namespace.is_empty()) {
             (_, true, _) => "resource",
             (Scope::Namespaced, false, false) => "namespace",
             _ => "cluster",
         };
-        // Definitions come and go, and figures stay: all custom resources are counted together.
+        // Metric series outlive CRDs, so all custom resources share one label value.
         let (group, version, resource) = match target.kind.strategy.custom() {
             None => (target.kind.group, target.kind.version, target.kind.plural),
             Some(_) => ("", "", "customresources"),
@@ -155,7 +155,7 @@ impl RequestClass {
     }
 }
 
-/// Upstream's words (`CanonicalVerb`, `cleanVerb`).
+/// Returns the verb label (upstream: `CanonicalVerb`, `cleanVerb`).
 fn verb(target: &Target, method: &Method, query: &str) -> &'static str {
     match (method_verb(method), target.name.is_empty()) {
         ("GET", true) if Query::parse(query).flag("watch") => "WATCH",

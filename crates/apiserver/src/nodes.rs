@@ -1,4 +1,4 @@
-//! Who is asked about pods and what they use: the node of this process, and those that have connected.
+//! Routes pod streams and metrics requests to the in-process node or to a connected one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use crate::api::ApiServer;
 use crate::metrics::{MetricsSource, UsageSample};
 use crate::node_streams::NodeStreams;
 
-/// What pods use, by namespace and name.
+/// Pod resource usage, by namespace and name.
 type UsageByPod = BTreeMap<(String, String), UsageSample>;
 
-/// What pods use, as their nodes say it. A node that is connected is asked about its own pods alone.
+/// Pod resource usage as reported by the nodes. A remote node's data is used only for its own pods.
 #[derive(Default)]
 pub(crate) struct PodsUsage {
     local: UsageByPod,
@@ -23,7 +23,7 @@ pub(crate) struct PodsUsage {
 }
 
 impl PodsUsage {
-    /// What the pod uses.
+    /// Returns the pod's resource usage.
     pub(crate) fn get(&self, pod: &Value) -> Option<&UsageSample> {
         let node = pod["spec"]["nodeName"].as_str().unwrap_or_default();
         self.connected
@@ -34,10 +34,11 @@ impl PodsUsage {
 }
 
 impl ApiServer {
-    /// The one that answers for the node's pods.
+    /// Returns the stream provider for a node's pods.
     ///
     /// # Errors
-    /// 503 when it runs elsewhere and is not connected.
+    ///
+    /// 503 if the node is remote and not connected.
     pub(crate) fn node(&self, name: &str) -> Result<Arc<dyn NodeStreams>, Status> {
         if let Some(tunnel) = self.tunnels().find(name) {
             return Ok(tunnel);
@@ -53,17 +54,17 @@ impl ApiServer {
         Err(Status::new(503, "ServiceUnavailable", message))
     }
 
-    /// The one that is nearest to the node's pods: the node if it is connected, else whoever is here.
+    /// Returns the node's stream provider if it is connected, otherwise the local one.
     pub(crate) fn node_or_local(&self, node: &str) -> Arc<dyn NodeStreams> {
         self.node(node).unwrap_or_else(|_| Arc::clone(self.streams()))
     }
 
-    /// Whether anybody measures.
+    /// Returns whether a local or remote metrics source exists.
     pub(crate) fn has_metrics_source(&self) -> bool {
         self.metrics().source().is_some() || !self.tunnels().all().is_empty()
     }
 
-    /// What nodes use, by name.
+    /// Collects the resource usage of all nodes, by name.
     pub(crate) async fn nodes_usage(&self) -> BTreeMap<String, UsageSample> {
         let tunnels = self.tunnels().all();
         let local_request = self.metrics().source().map(|local| local.nodes()).into_iter();
@@ -74,7 +75,7 @@ impl ApiServer {
             .collect()
     }
 
-    /// What pods use.
+    /// Collects the resource usage of all pods.
     pub(crate) async fn pods_usage(&self) -> PodsUsage {
         let tunnels = self.tunnels().all();
         let local = async {
@@ -88,7 +89,7 @@ impl ApiServer {
         PodsUsage { local, connected: connected.into_iter().collect() }
     }
 
-    /// The one that counts what happens on the node.
+    /// Returns the metrics source of a node.
     pub(crate) fn node_metrics_source(&self, node: &str) -> Option<Arc<dyn MetricsSource>> {
         match self.tunnels().find(node) {
             Some(tunnel) => Some(tunnel),

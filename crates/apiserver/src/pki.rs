@@ -1,4 +1,4 @@
-//! The instance's own certificates: a CA, the server's and the admin's, kept in `DIR/pki`.
+//! The instance's CA, serving and admin certificates, stored in `DIR/pki`.
 
 mod files;
 mod inspect;
@@ -30,7 +30,7 @@ use self::files::{CertKeyPair, Role};
 pub use self::inspect::has_same_key;
 use crate::authn::{DeferredCertVerifier, KeyError, TokenKey};
 
-/// Why certificates could not be read or made.
+/// An error from loading or generating certificates.
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
     /// A file of `DIR/pki` could not be read or written.
@@ -38,15 +38,15 @@ pub enum PkiError {
     File {
         /// The file.
         path: PathBuf,
-        /// The system's word.
+        /// The underlying OS error.
         source: io::Error,
     },
-    /// A file of `DIR/pki` does not hold what it should.
+    /// A file in `DIR/pki` has invalid content.
     #[error("{path} is damaged ({why}): copy it from a backup, or move it away and start stead again")]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The reason why the content is invalid.
         why: String,
     },
     /// The key of an existing CA is missing.
@@ -55,10 +55,10 @@ pub enum PkiError {
         /// The file.
         path: PathBuf,
     },
-    /// A certificate could not be made.
+    /// Generating a certificate failed.
     #[error("cannot make a certificate: {0}")]
     Generate(#[from] rcgen::Error),
-    /// The key of tokens could not be made.
+    /// Generating the service account signing key failed.
     #[error(transparent)]
     Tokens(#[from] KeyError),
     /// The certificates cannot be used for TLS.
@@ -75,7 +75,7 @@ pub struct Pki {
     tokens: Arc<TokenKey>,
 }
 
-/// The certificate that this server shows other servers, and the authority that they know it by; all PEM.
+/// The front-proxy client certificate, its key and its CA, all PEM-encoded.
 pub(crate) struct FrontProxy {
     pub(crate) ca_pem: String,
     pub(crate) certificate_pem: String,
@@ -86,29 +86,31 @@ pub(crate) struct FrontProxy {
 pub(crate) struct Certificates {
     ca_pem: String,
     admin: CertKeyPair,
-    /// What the TLS listener works with.
+    /// The TLS configuration of the listener.
     pub(crate) server: Arc<rustls::ServerConfig>,
-    /// What tells whether a client's certificate is one of ours.
+    /// Verifies client certificates against the cluster CA.
     pub(crate) client_verifier: Arc<dyn ClientCertVerifier>,
-    /// While the clock is in here, none has to be made anew.
+    /// The period in which no certificate needs renewal.
     fresh_period: Range<Timestamp>,
 }
 
 impl Pki {
-    /// Reads the certificates in `dir`, and makes those that are missing, near their end, from the future, or (the
-    /// server's) made for other names. `names` are the addresses and names by which clients reach the server, besides
-    /// localhost, this machine's name and the names of the Service `kubernetes`.
+    /// Loads the certificates in `dir` and issues any that are missing, close to expiry, not yet valid or (for the
+    /// serving certificate) for other names. `names` are the SANs in addition to localhost, the hostname and the names
+    /// of the `kubernetes` Service.
     ///
     /// # Errors
-    /// When files cannot be read or written, or hold something else.
+    ///
+    /// Fails if a file cannot be read or written, or is invalid.
     pub fn load_or_create(dir: &Path, names: &[String]) -> Result<Self, PkiError> {
         Self::with_clock(dir, names, Clock::new(Timestamp::now))
     }
 
-    /// The same, by another clock than the system's.
+    /// Like [`Pki::load_or_create`], but with a custom clock.
     ///
     /// # Errors
-    /// As [`Pki::load_or_create`].
+    ///
+    /// See [`Pki::load_or_create`].
     pub fn with_clock(dir: &Path, names: &[String], clock: Clock) -> Result<Self, PkiError> {
         fs::DirBuilder::new()
             .recursive(true)
@@ -122,11 +124,12 @@ impl Pki {
         Ok(Self { dir, names: Mutex::new(names), clock, certificates, tokens })
     }
 
-    /// Makes anew what is no longer good, or not yet: the clock may have been set, or years may have gone by. Whether
-    /// anything was. New connections have it; copies of the admin's kubeconfig stay good as long as they were.
+    /// Renews certificates that are close to expiry or not yet valid, for example after a clock step. Returns whether
+    /// any were renewed. New connections use them; existing copies of the admin kubeconfig keep their validity.
     ///
     /// # Errors
-    /// When files cannot be read or written, or hold something else: all stays as it was.
+    ///
+    /// Fails if a file cannot be read or written, or is invalid. The current certificates stay in use.
     pub fn renew_if_needed(&self) -> Result<bool, PkiError> {
         let now = self.clock.now();
         if self.certificates().fresh_period.contains(&now) {
@@ -135,10 +138,11 @@ impl Pki {
         self.issue(now).map(|()| true)
     }
 
-    /// Has clients reach the server by these names from now on, in place of those that were given before.
+    /// Replaces the additional SANs, and reissues the serving certificate if they changed.
     ///
     /// # Errors
-    /// As [`Pki::load_or_create`].
+    ///
+    /// See [`Pki::load_or_create`].
     pub fn set_server_names(&self, names: &[String]) -> Result<(), PkiError> {
         let names = server_names(names);
         {
@@ -158,26 +162,27 @@ impl Pki {
         Ok(())
     }
 
-    /// What signs service-account tokens.
+    /// Returns the signing key for service account tokens.
     pub fn tokens(&self) -> Arc<TokenKey> {
         Arc::clone(&self.tokens)
     }
 
-    /// The certificates as they are now.
+    /// Returns the current certificates.
     pub(crate) fn certificates(&self) -> Arc<Certificates> {
         Arc::clone(&self.certificates.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The certificate (PEM) that clients trust.
+    /// Returns the CA certificate in PEM.
     pub fn ca_pem(&self) -> String {
         self.certificates().ca_pem.clone()
     }
 
-    /// By what other servers know this one, when it says who asks them: an authority of its own, so that no client's
-    /// certificate is taken for it.
+    /// Returns the client certificate for proxying to aggregated API servers. It has a separate CA, so that no user
+    /// certificate can pass for it.
     ///
     /// # Errors
-    /// When files cannot be read or written, or hold something else.
+    ///
+    /// Fails if a file cannot be read or written, or is invalid.
     pub(crate) fn front_proxy(&self) -> Result<FrontProxy, PkiError> {
         let now = self.clock.now();
         let is_fresh = |pem: &str| inspect::fresh_period(pem).contains(&now);
@@ -191,7 +196,7 @@ impl Pki {
         Ok(FrontProxy { ca_pem: ca.certificate_pem, certificate_pem, key_pem })
     }
 
-    /// A kubeconfig for the admin, all certificates inside. `server` is the URL, `name` names cluster,
+    /// Returns an admin kubeconfig with embedded certificates. `server` is the URL; `name` is used for the cluster,
     /// user and context.
     pub fn kubeconfig(&self, server: &str, name: &str) -> String {
         let Certificates { ca_pem, admin, .. } = &*self.certificates();
@@ -255,7 +260,7 @@ fn server_names(extra: &[String]) -> BTreeSet<String> {
     names
 }
 
-/// How the server speaks, and what tells whether a client's certificate is one of ours.
+/// Builds the TLS server configuration and the client certificate verifier.
 fn server_config(
     ca_pem: &str,
     server: &CertKeyPair,
@@ -269,7 +274,7 @@ fn server_config(
         .allow_unauthenticated()
         .build()
         .map_err(|e| tls(&e))?;
-    // With the authority's own: a machine that joins knows that by its hash alone.
+    // Include the CA certificate, because a joining node knows only its hash.
     let chain = [&*server.certificate_pem, ca_pem].map(|pem| CertificateDer::from_pem_slice(pem.as_bytes()));
     let chain = chain.into_iter().collect::<Result<_, _>>().map_err(|e| tls(&e))?;
     let key = PrivateKeyDer::from_pem_slice(server.key_pem.as_bytes()).map_err(|e| tls(&e))?;

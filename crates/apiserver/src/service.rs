@@ -1,4 +1,4 @@
-//! One client's way in: a request is let in, has its turn, and is answered.
+//! The per-client request pipeline: authentication, authorization, queuing and handling.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -28,8 +28,7 @@ use crate::endpoints::route::{self, Route, Target};
 use crate::metrics::RequestClass;
 use crate::user::UserInfo;
 
-/// Others had their turn while nothing was done for a client for so long: less than it takes to hear an answer and ask
-/// again.
+/// If a connection was idle this long, other tasks have had a chance to run. It is shorter than a client's round trip.
 const MIN_IDLE_PERIOD: Duration = Duration::from_micros(50);
 
 type ResponseFuture = BoxFuture<'static, Result<ApiResponse, Infallible>>;
@@ -65,14 +64,13 @@ impl ApiService {
         Self { api, client, origin }
     }
 
-    /// Answers one request, whatever its body came as. Without a type parameter: so all handlers are compiled in this
-    /// crate, and not again in each program that asks them.
+    /// Handles one request. Not generic, so the handlers are compiled once in this crate instead of in every caller.
     fn handle(self, request: http::Request<RequestBody>) -> ResponseFuture {
         self.handle_generic(request)
     }
 
-    /// The compiler understands that this can be sent to another thread only as long as it does not know the body's
-    /// type (<https://github.com/rust-lang/rust/issues/102211>).
+    /// Generic because the compiler can prove that the future is `Send` only while the body type is abstract
+    /// (<https://github.com/rust-lang/rust/issues/102211>).
     fn handle_generic<B>(self, request: http::Request<B>) -> ResponseFuture
     where
         B: http_body::Body<Data = Bytes> + Send + 'static,
@@ -92,7 +90,7 @@ impl ApiService {
         let (start, method) = (Instant::now(), parts.method.clone());
         let class_slot = Arc::clone(&class);
         let response = async move {
-            // Who may not ask is refused before anybody looks at the body.
+            // Reject unauthorized requests before reading the body.
             let (user, route) = match authorize_and_route(&api, &client, &parts).await {
                 Ok(admitted) => admitted,
                 Err(status) => return (discard_and_reject(&status, &parts.headers, body).await, None),
@@ -100,9 +98,9 @@ impl ApiService {
             authn::strip_token_protocol(&mut parts.headers);
             let _ = class_slot.set(RequestClass::from_route(&route, &parts.method, parts.uri.query()));
             let acquired = match route {
-                // Whoever looks after stead must learn that it lives, most of all when there is much to do.
+                // Health checks bypass the queue, because they matter most under load.
                 Route::Health => Ok(None),
-                // How long it takes is up to somebody else (upstream: `longRunningRequestCheck`).
+                // The duration of a proxied request depends on the backend (upstream: `longRunningRequestCheck`).
                 _ if is_proxied(&route) => Ok(None),
                 _ => api.acquire_permit(&user.name, &origin, has_yielded).await,
             };
@@ -126,7 +124,7 @@ impl ApiService {
             let class = class.get_or_init(|| RequestClass::unrouted(&method));
             metrics_api.metrics().record(class, response.status(), start.elapsed());
             let mut response = respond::with_warnings(format.apply(response).await, expiry.as_slice());
-            // Nobody on the way is to keep a Secret (upstream: `WithCacheControl`).
+            // Intermediaries must not cache responses, which may contain Secrets (upstream: `WithCacheControl`).
             let caching = response.headers_mut().entry(CACHE_CONTROL);
             caching.or_insert(HeaderValue::from_static("no-cache, private"));
             if let (Origin::Connection(connection), Some(permit)) = (&response_origin, permit) {
@@ -134,7 +132,7 @@ impl ApiService {
             }
             response_origin.record_activity();
             if matches!(response_origin, Origin::Process) && !method.is_safe() {
-                // Who watches hears of it before whoever wrote it looks at what was heard, and plans anew.
+                // Let informers see the write before the controller that made it reconciles again.
                 tokio::task::yield_now().await;
             }
             Ok(if method == Method::HEAD { respond::without_body(response) } else { response })
@@ -142,7 +140,7 @@ impl ApiService {
     }
 }
 
-/// The request as handlers see it.
+/// Builds the request that is passed to handlers.
 fn build_request(
     api: &ApiServer,
     mut parts: http::request::Parts,
@@ -165,7 +163,7 @@ fn build_request(
     }
 }
 
-/// Who asks, and for what, if they may.
+/// Authenticates and authorizes a request, and returns its user and route.
 async fn authorize_and_route(
     api: &ApiServer,
     client: &Client,
@@ -183,23 +181,23 @@ async fn authorize_and_route(
             (allowed, _) => allowed?,
         }
     }
-    // Who is not known does not learn which paths exist.
+    // Route after authorization, so that unauthorized clients cannot discover which paths exist.
     let parsed = route::parse(path, &Catalogue::default());
-    // What is built in is never another server's.
+    // Built-in resources are never delegated to an aggregated server.
     if !matches!(parsed, Ok(Route::Resource(_) | Route::Health))
         && let Some(server) = api.server_for(path).await?
     {
         return Ok((user, Route::Server(server)));
     }
     let route = match parsed {
-        // Only who asks for what is not built in has the definitions looked at.
+        // Consult the CRDs only for paths that are not built in.
         Err(_) => route::parse(path, &*api.catalogue().await?)?,
         Ok(route) => route,
     };
     Ok((user, route))
 }
 
-/// Whether the request is somebody else's to read.
+/// Returns whether the request is proxied to another server.
 fn is_proxied(route: &Route) -> bool {
     matches!(route, Route::Resource(Target { subresource: Some(Subresource::Proxy), .. }) | Route::Server(_))
 }

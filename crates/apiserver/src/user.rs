@@ -1,4 +1,4 @@
-//! Who asks.
+//! The identity of a request's user.
 
 use std::collections::BTreeMap;
 
@@ -9,38 +9,38 @@ use x509_parser::asn1_rs::{Oid, oid};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 pub(crate) use registry::rbac::SYSTEM_MASTERS;
-/// Nodes that came in with a bootstrap token do on their machines what elsewhere kube-proxy and others do: a role of
-/// stead's own is bound to this group.
+/// The group of nodes that joined with a bootstrap token. It is bound to a stead-specific role, because these nodes
+/// also do the work of kube-proxy and other components.
 const JOINED_NODES: &str = "stead:joined-nodes";
-/// The user whom nobody vouches for.
+/// The name of the unauthenticated user.
 pub(crate) const ANONYMOUS: &str = "system:anonymous";
-/// The group of everybody whom somebody vouches for.
+/// The group of all authenticated users.
 pub(crate) const AUTHENTICATED: &str = "system:authenticated";
-/// The group of the others.
+/// The group of unauthenticated users.
 pub(crate) const UNAUTHENTICATED: &str = "system:unauthenticated";
 
-/// The part of a certificate's subject that is the user's uid.
+/// The OID of the subject attribute that holds the user's UID.
 const UID_OID: Oid<'_> = oid!(1.3.6.1.4.1.57683.2);
 
-/// What a user's `extra` calls the certificate or token by which the user is known (KEP-4193).
+/// The `extra` key that identifies the certificate or token used to authenticate (KEP-4193).
 const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 
-/// Who makes a request.
+/// The user making a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UserInfo {
     /// The user's name: the CN of the client certificate, or `system:serviceaccount:NAMESPACE:NAME`.
     pub name: String,
-    /// The uid, of those who have one.
+    /// The user's UID; empty if there is none.
     pub uid: String,
     /// The groups: the O entries of the client certificate, or those of the service account.
     pub groups: Vec<String>,
-    /// What else is known: by which certificate or token, and the pod that a token is bound to.
+    /// Additional attributes, such as the credential ID and the pod that a token is bound to.
     pub extra: BTreeMap<String, Vec<String>>,
 }
 
 impl UserInfo {
-    /// A part of stead itself, for instance `system:kube-scheduler`, in the groups that upstream's is in. What it may
-    /// do, the default roles say.
+    /// Returns the identity of a stead component such as `system:kube-scheduler`, with upstream's groups. The default
+    /// roles define its permissions.
     pub fn component(name: &str) -> Self {
         match rbac::split_service_account(name) {
             Some((namespace, account)) => Self::service_account(namespace, account),
@@ -49,7 +49,7 @@ impl UserInfo {
         }
     }
 
-    /// A node that has joined, or has its API on its own machine and asks as those do.
+    /// Returns the identity of a joined node, which a server's own node also uses.
     pub fn joined_node(node: &str) -> Self {
         Self::new(&format!("{}{node}", rbac::NODE_PREFIX), &[rbac::NODES, AUTHENTICATED, JOINED_NODES])
     }
@@ -59,23 +59,23 @@ impl UserInfo {
         self.groups.iter().any(|group| group == JOINED_NODES)
     }
 
-    /// Somebody in this process who may do everything.
+    /// Returns an in-process user in `system:masters`.
     pub fn internal(name: &str) -> Self {
         Self::new(name, &[SYSTEM_MASTERS])
     }
 
-    /// Somebody in these groups.
+    /// Creates a user with the given groups.
     pub fn new(name: &str, groups: &[&str]) -> Self {
         let groups = groups.iter().map(|group| (*group).to_owned()).collect();
         Self { name: name.to_owned(), groups, ..Self::default() }
     }
 
-    /// Somebody without a certificate and without a token.
+    /// Returns the anonymous user.
     pub fn anonymous() -> Self {
         Self::new(ANONYMOUS, &[UNAUTHENTICATED])
     }
 
-    /// The user that a service account is.
+    /// Returns the identity of a service account.
     pub fn service_account(namespace: &str, name: &str) -> Self {
         let groups = rbac::service_account_groups(namespace).into_iter().chain([AUTHENTICATED.to_owned()]);
         Self {
@@ -85,8 +85,8 @@ impl UserInfo {
         }
     }
 
-    /// The user that a client certificate (DER), already verified, names: the last CN is the name, O the groups
-    /// (upstream: `x509.CommonNameUserConversion`). `None` when it names nobody, or says more than one uid.
+    /// Returns the user of a verified DER client certificate: the last CN is the name and the O entries are the groups
+    /// (upstream: `x509.CommonNameUserConversion`). Returns `None` if it has no name or several UIDs.
     pub fn from_certificate(der: &[u8]) -> Option<Self> {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
         let subject = certificate.subject();
@@ -110,7 +110,7 @@ impl UserInfo {
         (!name.is_empty()).then(|| Self { name, uid, groups, extra: [extra].into() })
     }
 
-    /// The user whom the spec of a SubjectAccessReview asks about.
+    /// Returns the user in a SubjectAccessReview's spec.
     pub(crate) fn from_review(spec: &Value) -> Self {
         let text = |field: &str| spec[field].as_str().unwrap_or_default().to_owned();
         let texts = |list: &Value| -> Vec<String> {
@@ -126,7 +126,7 @@ impl UserInfo {
         }
     }
 
-    /// As `authentication.k8s.io/v1.UserInfo`.
+    /// Serializes the user as `authentication.k8s.io/v1.UserInfo`.
     pub(crate) fn to_json(&self) -> Value {
         let mut user = json!({"username": self.name});
         if !self.uid.is_empty() {
@@ -141,7 +141,7 @@ impl UserInfo {
         user
     }
 
-    /// The user as rules look at it.
+    /// Returns the user as an RBAC subject.
     pub(crate) fn subject(&self) -> Subject<'_> {
         Subject { name: &self.name, groups: &self.groups }
     }
@@ -162,7 +162,7 @@ mod tests {
 
     use super::*;
 
-    /// `openssl req -x509` made it for CN=first, O=a, O=b, 1.3.6.1.4.1.57683.2=u1, CN=last.
+    /// Generated by `openssl req -x509` with CN=first, O=a, O=b, 1.3.6.1.4.1.57683.2=u1, CN=last.
     const CERTIFICATE: &str = "\
         MIIBkjCCATcCFDJ1lbzSQzDpg/Pdr6qlXD6411tqMAoGCCqGSM49BAMCMEoxDjAMBgNVBAMMBWZpcnN0MQowCAYDVQQKDAFhMQow\
         CAYDVQQKDAFiMREwDwYJKwYBBAGDwlMCDAJ1MTENMAsGA1UEAwwEbGFzdDAgFw0yNjEyMjExODI5MjdaGA8yMTI2MTEyNzE4Mjky\

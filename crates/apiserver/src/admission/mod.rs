@@ -1,6 +1,6 @@
-//! What a write needs other objects for, besides the one that is written: addresses and classes that a kind gives
-//! (`Strategy::admit`, `Strategy::apply_references`), upstream's admission plugins (`registry::admission`), and room in
-//! quotas.
+//! Admission: the steps of a write that depend on other objects. These are kind-specific assignment of addresses and
+//! classes (`Strategy::admit`, `Strategy::apply_references`), upstream's admission plugins (`registry::admission`), and
+//! resource quotas.
 
 mod plugins;
 mod policies;
@@ -43,7 +43,7 @@ fn restore_metadata(mutated: &mut Value, original: &Value, is_create: bool) {
     }
 }
 
-/// What writes share that look at other objects.
+/// Admission state shared by all writes.
 #[derive(Default)]
 pub(crate) struct Admission {
     write_lock: Arc<Mutex<()>>,
@@ -51,16 +51,16 @@ pub(crate) struct Admission {
     policies: Cache<Policies>,
 }
 
-/// While this lives, what was decided about a write stays true.
+/// A guard that keeps a write's admission decisions valid until it is dropped.
 pub(crate) struct AdmissionGuard {
-    /// No other object is written whose kind looks at other objects.
+    /// Blocks other writes of kinds whose admission reads other objects.
     lock: Option<OwnedMutexGuard<()>>,
-    /// Nobody else gets the room that the write takes.
+    /// Reserves the quota that the write consumes.
     #[expect(dead_code, reason = "it is held, not read")]
     quota_reservation: Option<quota::ReservationGuard>,
 }
 
-/// A write of an object, or of a part of it, as decisions see it.
+/// Builds the admission attributes for a write to an object or subresource.
 pub(crate) fn admission_attributes<'a>(
     target: &'a Target,
     new: &'a Value,
@@ -78,8 +78,8 @@ pub(crate) fn admission_attributes<'a>(
 }
 
 impl ApiServer {
-    /// Lets the kind look at other objects. While the answer lives no other object of such a kind is
-    /// written, so that what was looked at stays true.
+    /// Runs kind-specific admission that reads other objects. The returned guard blocks other such writes, so the state
+    /// that was read stays valid.
     pub(crate) async fn admit(
         &self,
         kind: &Kind,
@@ -103,7 +103,7 @@ impl ApiServer {
         Ok(Some(AdmissionGuard { lock: Some(guard), quota_reservation: None }))
     }
 
-    /// Lets the kind complete a new object by those that it names.
+    /// Lets the kind's strategy fill in a new object from the objects it references.
     pub(crate) async fn default_from_references(
         &self,
         target: &Target,
@@ -132,7 +132,7 @@ impl ApiServer {
         target.kind.strategy.apply_references(object, &view, &random_suffix(self.random()))
     }
 
-    /// Nobody grants what they do not have.
+    /// Rejects RBAC writes that grant permissions the user does not have.
     pub(crate) async fn reject_escalation(
         &self,
         kind: &Kind,
@@ -148,7 +148,7 @@ impl ApiServer {
         }
     }
 
-    /// The namespace of this name, for those who judge by it; an empty object when there is none.
+    /// Returns the Namespace object for admission checks, or null if there is none.
     async fn namespace(&self, name: &str) -> Result<Arc<Value>, Status> {
         if name.is_empty() {
             return Ok(Arc::default());
@@ -156,8 +156,8 @@ impl ApiServer {
         Ok(self.find(&registry::key(&registry::NAMESPACE, "", name)).await?.unwrap_or_default())
     }
 
-    /// Refuses new objects in namespaces that are not there (404) or on their way out (403)
-    /// (upstream: the admission plugin NamespaceLifecycle).
+    /// Rejects new objects in a namespace that does not exist (404) or is terminating (403) (upstream: the
+    /// NamespaceLifecycle admission plugin).
     pub(crate) async fn check_namespace_active(&self, target: &Target) -> Result<(), Status> {
         let (kind, namespace) = (&registry::NAMESPACE, &target.namespace);
         let namespace_target =
@@ -183,7 +183,7 @@ struct AdmissionView<'a> {
 }
 
 impl<'a> AdmissionView<'a> {
-    /// A view that shows nothing yet.
+    /// Creates an empty view.
     fn empty(api: &'a ApiServer) -> Self {
         AdmissionView { api, lists: Vec::new(), allocations: Arc::default(), catalogue: Arc::default() }
     }

@@ -1,4 +1,4 @@
-//! Hands `registry::admission`'s plugins the objects that they want to see.
+//! Runs the plugins of `registry::admission`, loading the objects they need.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::api::ApiServer;
 use crate::endpoints::route::Target;
 
 impl ApiServer {
-    /// Lets the plugins complete a new object.
+    /// Runs the mutating plugins on a new object.
     pub(crate) async fn run_mutating_plugins(
         &self,
         target: &Target,
@@ -28,10 +28,11 @@ impl ApiServer {
         Ok(())
     }
 
-    /// Lets the plugins judge a write. The answer is of what whoever writes is warned.
+    /// Runs the validating plugins on a write and returns the warnings for the client.
     ///
     /// # Errors
-    /// 403.
+    ///
+    /// Returns 403 if a plugin rejects the write.
     pub(crate) async fn run_validating_plugins(&self, write: &Write<'_>) -> Result<Vec<String>, Status> {
         let (mut warnings, resource) = (Vec::new(), write.kind.resource());
         for plugin in PLUGINS {
@@ -47,7 +48,7 @@ impl ApiServer {
         Ok(warnings)
     }
 
-    /// What the plugin wants to see for this write; `None` when that is not its business.
+    /// Loads the objects that the plugin needs for this write. Returns `None` if the plugin does not apply.
     async fn plugin_view(
         &self,
         plugin: &dyn Plugin,

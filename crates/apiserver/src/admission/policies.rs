@@ -1,5 +1,5 @@
-//! Asks admission policies (`registry::policies`): hands them a request with the parameters that they name, and makes
-//! refusals of what they have against it.
+//! Evaluates admission policies (`registry::policies`) for a request: resolves their parameters and converts denials to
+//! API errors.
 
 use std::sync::Arc;
 
@@ -22,13 +22,13 @@ use crate::objects::ownership::Author;
 use crate::objects::rest::{self, UpdateScope};
 use crate::user::UserInfo;
 
-/// Who is the server itself: a policy that fails does not keep it from starting.
+/// The API server's own user. It is exempt so that a failing policy cannot block startup.
 const API_SERVER_USER: &str = "system:apiserver";
 
-/// A request, as far as there may be policies about it; `None`: nobody has bound any.
+/// Policy admission state of one request; `None` if no policy is bound.
 pub(crate) struct PolicyAdmission<'a>(Option<PolicyRequest<'a>>);
 
-/// What policies are told of a request.
+/// The request attributes passed to policies.
 struct PolicyRequest<'a> {
     policies: Arc<Policies>,
     target: &'a Target,
@@ -40,18 +40,18 @@ struct PolicyRequest<'a> {
     namespace: Arc<Value>,
 }
 
-/// A policy that is put to use for a request.
+/// A policy and binding that match a request.
 struct MatchedBinding {
     policy: Arc<Policy>,
     binding: Arc<Binding>,
-    /// It is asked with each of them; one without any is asked with null.
+    /// The policy is evaluated once per parameter object, or once with null if it takes none.
     params: Vec<Arc<Value>>,
-    /// Why it cannot be asked.
+    /// The configuration error that prevents evaluation, if any.
     config_error: Option<String>,
 }
 
 impl ApiServer {
-    /// A write of an object, for the policies that there are.
+    /// Prepares policy admission for a create or update.
     pub(crate) async fn policy_admission<'a>(
         &self,
         target: &'a Target,
@@ -71,7 +71,7 @@ impl ApiServer {
         self.policy_admission_with_options(target, user, operation, options).await
     }
 
-    /// Lets policies judge the end of an object. What they only warn of goes to the log.
+    /// Runs the validating policies on a deletion. Warnings are logged.
     pub(crate) async fn check_deletion_policies(
         &self,
         target: &Target,
@@ -96,7 +96,7 @@ impl ApiServer {
         Ok(())
     }
 
-    /// A request with these options, for the policies that there are.
+    /// Prepares policy admission for a request with the given options.
     pub(super) async fn policy_admission_with_options<'a>(
         &self,
         target: &'a Target,
@@ -116,8 +116,8 @@ impl ApiServer {
 }
 
 impl PolicyAdmission<'_> {
-    /// Lets policies change the part of an object that is written. In the second round those have a turn again that
-    /// want to look at what others have changed since.
+    /// Runs the mutating policies on the part of the object being written. The second round reinvokes policies that
+    /// request it if the object has changed since they ran.
     pub(crate) async fn mutate(
         &self,
         api: &ApiServer,
@@ -132,10 +132,11 @@ impl PolicyAdmission<'_> {
         }
     }
 
-    /// Lets policies judge what is about to be done.
+    /// Runs the validating policies.
     ///
     /// # Errors
-    /// The first refusal.
+    ///
+    /// Returns the first denial.
     pub(crate) async fn validate(
         &self,
         api: &ApiServer,
@@ -163,8 +164,8 @@ impl PolicyRequest<'_> {
         }
     }
 
-    /// `admission.k8s.io/v1.AdmissionRequest`, without the objects. What is posted to a part of an object, or says how
-    /// to connect to it, is of a kind of its own.
+    /// Builds the `admission.k8s.io/v1.AdmissionRequest`, without the objects. Subresource bodies and connect options
+    /// have their own kind.
     fn request(&self, new: &Value) -> Value {
         let Kind { group, version, kind, plural, .. } = self.target.kind;
         let string_field = |field: &str| new[field].as_str().unwrap_or_default();
@@ -201,7 +202,7 @@ impl PolicyRequest<'_> {
     ) -> Result<(), Status> {
         let old_object = old.unwrap_or(&Value::Null);
         let bindings = self.matched_bindings(api, AdmissionPhase::Mutate, new, old_object).await?;
-        // The changes of one round may be what brings a policy in: a binding goes by its place in memory.
+        // A mutation can change which policies match, so identify bindings by address, not by index.
         let binding_id = |matched: &MatchedBinding| Arc::as_ptr(&matched.binding).addr();
         if !bindings.iter().any(|matched| reinvocation.should_invoke(binding_id(matched))) {
             return Ok(());
@@ -308,7 +309,7 @@ impl PolicyRequest<'_> {
         rejection.map_or(Ok(()), Err)
     }
 
-    /// What follows from a denial, by the actions of the binding.
+    /// Applies the binding's validation actions to a denial.
     fn apply_validation_actions(
         &self,
         matched: &MatchedBinding,
@@ -334,8 +335,8 @@ impl PolicyRequest<'_> {
         }
     }
 
-    /// Upstream: `policy/validating/dispatcher.go`. Who is kept out because a policy does not work hears how to get
-    /// past it.
+    /// Builds the error for a denial (upstream: `policy/validating/dispatcher.go`). If the policy itself is broken, the
+    /// message explains how to bypass it.
     fn denial_status(&self, denial: &Denial, purpose: AdmissionPhase, matched: &MatchedBinding) -> Status {
         let policy_type = if purpose == AdmissionPhase::Mutate { "Mutating" } else { "Validating" };
         let (policy, binding) = (&matched.policy.name, &matched.binding.name);
@@ -384,7 +385,7 @@ impl PolicyRequest<'_> {
         Ok(bindings)
     }
 
-    /// The parameters of a policy, or why there are none to be had.
+    /// Resolves a policy's parameter objects. The inner error explains why they are unavailable.
     async fn params(
         &self,
         api: &ApiServer,

@@ -1,7 +1,7 @@
-//! Room in the quotas of a namespace (`apiserver/pkg/admission/plugin/resourcequota`).
+//! ResourceQuota admission (`apiserver/pkg/admission/plugin/resourcequota`).
 //!
-//! Upstream writes a quota's status before each object, and corrects it later. Here what is used is counted: from what
-//! the store has written ([`UsageCache`]), which costs nobody a look at all objects, and from what is being written now
+//! Upstream updates a quota's status before each write and corrects it later. Here usage is computed from committed
+//! writes ([`UsageCache`]), tracked incrementally to avoid scanning all objects, plus in-flight writes
 //! ([`Reservations`]).
 
 mod reservations;
@@ -24,7 +24,7 @@ use crate::api::ApiServer;
 
 const QUOTAS: &str = "resourcequotas";
 
-/// What counts against the quotas of the namespaces that have any.
+/// Tracks usage in the namespaces that have quotas.
 #[derive(Default)]
 pub(super) struct QuotaTracker {
     usage: tokio::sync::Mutex<UsageCache>,
@@ -32,10 +32,11 @@ pub(super) struct QuotaTracker {
 }
 
 impl ApiServer {
-    /// Keeps the room that a write takes, together with the turn that it has already.
+    /// Reserves quota for a write and adds the reservation to its admission guard.
     ///
     /// # Errors
-    /// 403 when a quota has none.
+    ///
+    /// Returns 403 if a quota would be exceeded.
     pub(crate) async fn reserve_quota(
         &self,
         guard: Option<AdmissionGuard>,
@@ -77,7 +78,8 @@ impl QuotaTracker {
             (write.operation == Operation::Update).then(|| QuotaItem::read(&resource, write.old.clone()));
         let old = old.transpose().map_err(decode_error)?;
         let mut usage = self.usage.lock().await;
-        // Before the store is asked: what ends in between is found by what it tells.
+        // Snapshot the reservations before reading the store, so that writes completing in between are seen in its
+        // events.
         let mut pending = PendingReservations::snapshot(&self.reservations);
         let accounts = usage
             .accounts(api.store(), write.namespace, &mut pending)

@@ -1,5 +1,5 @@
-//! What is posted to a part of an object and stored nowhere (a binding, an eviction), and who connects to one: policies
-//! and webhooks are asked about that as about any write.
+//! Runs admission policies and webhooks for subresource requests that store no object of their own: bindings, evictions
+//! and connections.
 
 use apimachinery::status::Status;
 use registry::admission::webhooks::{Operation, ReinvocationContext};
@@ -12,7 +12,7 @@ use crate::endpoints::route::Target;
 use crate::objects::rest::UpdateScope;
 
 impl ApiServer {
-    /// Asks about what is posted to a part of an object.
+    /// Runs admission on a body posted to a subresource.
     pub(crate) async fn admit_subresource_create(
         &self,
         request: &Request,
@@ -28,7 +28,7 @@ impl ApiServer {
         self.run_subresource_admission(&policies, webhooks, body, warnings).await
     }
 
-    /// Asks about somebody who connects to an object with these options.
+    /// Runs admission on a CONNECT request with the given options.
     pub(crate) async fn admit_connection(
         &self,
         request: &Request,
@@ -42,7 +42,7 @@ impl ApiServer {
         let mut connection = fields;
         connection["kind"] = kind.into();
         connection["apiVersion"] = "v1".into();
-        // Nobody hears warnings over a connection that has another protocol from now on.
+        // Warnings cannot be delivered over an upgraded connection.
         self.run_subresource_admission(&policies, webhooks, &mut connection, &mut Vec::new()).await
     }
 

@@ -1,8 +1,7 @@
-//! Asks admission webhooks (`registry::admission::webhooks`): those that change a request before it is checked, those
-//! that judge it at the end.
+//! Calls admission webhooks (`registry::admission::webhooks`): mutating ones before validation, validating ones at the
+//! end.
 //!
-//! What the server itself writes to be able to run is not shown to them: a webhook that is down would keep it from
-//! starting.
+//! The server's own writes bypass webhooks; otherwise an unavailable webhook would block startup.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +28,7 @@ use crate::objects::ownership::Author;
 use crate::objects::rest::{self, UpdateScope};
 use crate::user::UserInfo;
 
-/// Who is the server itself.
+/// The API server's own user.
 const API_SERVER_USER: &str = "system:apiserver";
 
 /// The step of a write at which webhooks are called.
@@ -43,7 +42,7 @@ pub(crate) enum Stage {
     Update,
 }
 
-/// A request that webhooks may be asked about.
+/// A request that may be sent to admission webhooks.
 pub(super) struct WebhookRequest<'a> {
     hooks: Arc<Webhooks>,
     target: &'a Target,
@@ -53,14 +52,14 @@ pub(super) struct WebhookRequest<'a> {
     options: Value,
     /// Metadata fields that webhooks do not see.
     hidden_fields: &'static [&'static str],
-    /// The kind, first as it was asked for, then in its other versions.
+    /// The kind in the requested version, followed by its other versions.
     versions: Vec<&'static Kind>,
     /// The namespace that the request is in.
     namespace: Arc<Value>,
 }
 
 impl ApiServer {
-    /// The request, as far as there are webhooks; `None`: nobody is asked.
+    /// Prepares a request for webhooks. Returns `None` if it is exempt or no webhooks are configured.
     pub(super) async fn webhook_request<'a>(
         &self,
         target: &'a Target,
@@ -101,7 +100,7 @@ impl ApiServer {
         }))
     }
 
-    /// A write, for the webhooks that there are.
+    /// Prepares webhook admission for a create or update.
     pub(crate) async fn webhook_admission<'a>(
         &self,
         target: &'a Target,
@@ -125,7 +124,7 @@ impl ApiServer {
         Ok(WebhookAdmission(request))
     }
 
-    /// Shows the webhooks an object that goes.
+    /// Calls the webhooks for a deletion.
     pub(crate) async fn admit_deletion(
         &self,
         target: &Target,
@@ -149,7 +148,7 @@ impl ApiServer {
     }
 }
 
-/// The namespace that a request is in; a namespace is in itself.
+/// Returns the request's namespace. For a Namespace object, this is its own name.
 fn request_namespace(target: &Target) -> &str {
     if webhooks::is_namespace(target.kind) { &target.name } else { &target.namespace }
 }
@@ -162,11 +161,11 @@ pub(super) fn options(kind: &str, dry_run: bool) -> Value {
     options
 }
 
-/// A write, as far as there may be webhooks about it; `None`: there are none.
+/// Webhook admission state of one write; `None` if no webhooks apply.
 pub(crate) struct WebhookAdmission<'a>(Option<WebhookRequest<'a>>);
 
 impl WebhookAdmission<'_> {
-    /// Lets webhooks change the part of an object that is written. Then begins the second round of the policies.
+    /// Runs the mutating webhooks on the part of the object being written, and starts the policies' reinvocation round.
     pub(crate) async fn mutate(
         &self,
         api: &ApiServer,
@@ -184,10 +183,11 @@ impl WebhookAdmission<'_> {
         old.map_or(Ok(()), |old| rest::before_update(request.target.kind, part, new, old))
     }
 
-    /// Lets webhooks judge what is about to be done. Whoever has a turn gives it back meanwhile, and gets another one.
+    /// Runs the validating webhooks. The admission guard, if any, is released during the calls and then reacquired.
     ///
     /// # Errors
-    /// The first refusal.
+    ///
+    /// Returns the first denial.
     pub(crate) async fn validate(
         &self,
         api: &ApiServer,
@@ -205,7 +205,7 @@ impl WebhookAdmission<'_> {
 }
 
 impl WebhookRequest<'_> {
-    /// Lets the webhooks change what is sent. Whether one did.
+    /// Runs the mutating webhooks and returns whether any changed the object.
     pub(super) async fn mutate(
         &self,
         api: &ApiServer,
@@ -242,7 +242,8 @@ impl WebhookRequest<'_> {
         Ok(has_changed)
     }
 
-    /// What webhooks add gets the defaults of the namespace, and the token of the pod's account, as all else.
+    /// Reruns built-in mutation so that content added by webhooks also gets the namespace's defaults and the
+    /// ServiceAccount token.
     async fn rerun_mutating_plugins(&self, api: &ApiServer, new: &mut Value) -> Result<(), Status> {
         if self.operation == Operation::Create && self.target.subresource.is_none() {
             api.run_mutating_plugins(self.target, new).await?;
@@ -251,8 +252,8 @@ impl WebhookRequest<'_> {
         Ok(())
     }
 
-    /// Lets the webhooks judge what is about to be done. Nobody else waits for them: the turn is given back, and the
-    /// answer is whether there was one.
+    /// Runs the validating webhooks, first releasing the admission guard so that other writes do not wait. Returns
+    /// whether a guard was released.
     pub(super) async fn validate(
         &self,
         api: &ApiServer,
@@ -288,7 +289,7 @@ impl WebhookRequest<'_> {
         rejection.map_or(Ok(had_guard), Err)
     }
 
-    /// In which form the webhook is to see the request, if it is.
+    /// Returns the version in which to send the request, or `None` if the webhook does not match.
     async fn match_webhook(
         &self,
         api: &ApiServer,
@@ -320,7 +321,7 @@ impl WebhookRequest<'_> {
     }
 
     fn matching_version(&self, webhook: &Webhook, new: &Value, old: &Value) -> Option<&'static Kind> {
-        // A namespace that is written has the labels that it gets.
+        // A write to a Namespace is matched against its new labels.
         let is_namespace_write =
             webhooks::is_namespace(self.target.kind) && self.target.subresource.is_none() && !new.is_null();
         let namespace = if is_namespace_write { new } else { &self.namespace };
@@ -386,7 +387,7 @@ impl WebhookRequest<'_> {
         Ok(true)
     }
 
-    /// An object as a webhook sees it.
+    /// Converts an object to the form sent to a webhook.
     async fn convert_for_webhook(
         &self,
         api: &ApiServer,
@@ -406,7 +407,7 @@ impl WebhookRequest<'_> {
         Ok(converted)
     }
 
-    /// What a webhook is told, of objects in the form that it wants.
+    /// Builds the AdmissionReview from objects already converted to the webhook's version.
     fn build_review(
         &self,
         webhook: &Webhook,
@@ -431,7 +432,7 @@ impl WebhookRequest<'_> {
         request.build_review(webhook, uid)
     }
 
-    /// Asks a webhook. `None`: it does not answer, and that is to be ignored.
+    /// Calls a webhook. Returns `None` if the call fails and its failure policy is `Ignore`.
     async fn call_webhook(
         &self,
         api: &ApiServer,
@@ -470,7 +471,7 @@ impl WebhookRequest<'_> {
     }
 }
 
-/// Whether it is an object of the target's kind, and not what is posted to a part of one.
+/// Returns whether the object is of the target's kind, rather than a subresource body.
 fn is_main_resource(target: &Target, object: &Value) -> bool {
     object["kind"] == target.kind.kind
 }

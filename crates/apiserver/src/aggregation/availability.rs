@@ -1,4 +1,4 @@
-//! Whether other servers answer, and what they offer: the condition `Available` of APIServices
+//! Checks aggregated servers, caches their discovery data and maintains the `Available` condition of APIServices
 //! (upstream: `kube-aggregator/pkg/controllers/status/remote`).
 
 use std::time::Duration;
@@ -28,20 +28,20 @@ use crate::openapi::AggregatedDocument;
 use crate::outbound::{Trust, client};
 use crate::user::UserInfo;
 
-/// How often a server that answers is looked at, and one that does not.
+/// The check intervals for available and for unavailable servers.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a server may take to say what it offers.
+/// The timeout for a discovery request.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
-/// The largest such answer.
+/// The maximum size of a discovery response.
 const MAX_RESPONSE_BYTES: usize = 8 << 20;
 
-/// What was found out: the reason and the message of the condition.
+/// The result of an availability check. The error holds the condition's reason and message.
 type Availability = Result<(), (&'static str, String)>;
 
 impl ApiServer {
-    /// Looks after the servers that requests are passed on to, for ever, and after what upstream's server keeps up to
-    /// date besides: APIServices of custom resources, conditions of FlowSchemas. It waits until something changes.
+    /// Monitors aggregated servers forever, waking on changes. Like upstream's API server, also maintains the
+    /// APIServices of custom resources and the conditions of FlowSchemas.
     pub async fn watch_servers(&self) {
         let prefixes = [GROUP, DEFINITIONS.0, flow_schemas::GROUP].map(|group| format!("/{group}/"));
         loop {
@@ -60,7 +60,7 @@ impl ApiServer {
                     Err(_) => false,
                 };
                 if !received_event {
-                    // The state is on its way elsewhere, or another server leads.
+                    // The store is being migrated, or another server is the leader.
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
             };
@@ -71,14 +71,15 @@ impl ApiServer {
         }
     }
 
-    /// When to look again, though nothing changes: `None` where there are no other servers.
+    /// Reconciles once and returns the delay until the next periodic check, or `None` if there are no aggregated
+    /// servers.
     async fn reconcile_aggregation(&self) -> Result<Option<Duration>, Status> {
         self.sync_crd_api_services().await?;
         self.mark_flow_schemas().await?;
         self.check_aggregated_servers().await
     }
 
-    /// Looks at all servers once. When to look again: `None` where there is none.
+    /// Checks every server once and returns the delay until the next check, or `None` if there are no servers.
     async fn check_aggregated_servers(&self) -> Result<Option<Duration>, Status> {
         let servers = self.aggregated_servers().await?;
         self.outbound().discovery_cache.retain_servers(&servers);
@@ -124,7 +125,7 @@ impl ApiServer {
             response.unwrap_or_else(|_| Err(format!("Get {url:?}: context deadline exceeded"))).map_err(
                 |cause| ("FailedDiscoveryCheck", format!("failing or missing response from {url}: {cause}")),
             )?;
-        // Not every server has one.
+        // Not every server publishes OpenAPI v3.
         let index = tokio::time::timeout(
             DISCOVERY_TIMEOUT,
             self.request_aggregated_server(server, &Method::GET, "/openapi/v3"),
@@ -136,7 +137,7 @@ impl ApiServer {
         Ok(())
     }
 
-    /// What the servers that answer say of themselves in the older words of OpenAPI.
+    /// Fetches the OpenAPI v2 documents of the available aggregated servers.
     pub(crate) async fn aggregated_openapi_documents(&self) -> Result<Vec<AggregatedDocument>, Status> {
         let servers = self.aggregated_servers().await?;
         let fetch = servers.all().filter(|server| server.unavailable_reason.is_none()).map(|server| async {
@@ -147,7 +148,7 @@ impl ApiServer {
         Ok(join_all(fetch).await.into_iter().flatten().collect())
     }
 
-    /// What a server answers in JSON to somebody who may do everything there.
+    /// Sends a request to an aggregated server as a privileged user and returns the JSON response.
     pub(super) async fn request_aggregated_server(
         &self,
         server: &AggregatedServer,

@@ -1,4 +1,4 @@
-//! A request for a group that another server has (upstream: `kube-aggregator/pkg/apiserver/handler_proxy.go`).
+//! Proxies requests to aggregated API servers (upstream: `kube-aggregator/pkg/apiserver/handler_proxy.go`).
 
 use apimachinery::status::Status;
 use registry::aggregation::AggregatedServer;
@@ -10,7 +10,7 @@ use crate::handlers::proxy::into_http_request;
 use crate::outbound::{Trust, client};
 use crate::proxy::{self, ProxyTarget};
 
-/// Passes the request on, and the answer back. 503 when the server does not answer.
+/// Forwards the request and returns the response, or 503 if the server is unavailable.
 pub(crate) async fn proxy_to_aggregated_server(
     api: &ApiServer,
     mut request: Request,

@@ -1,5 +1,6 @@
-//! How other servers learn who asks: from headers, which they believe whoever has a certificate of an authority that
-//! this server publishes (upstream: `--requestheader-client-ca-file`; `transport.NewAuthProxyRoundTripper`).
+//! Front-proxy authentication. Aggregated servers read the user from request headers, which they trust if the client
+//! certificate is signed by a CA that this server publishes (upstream: `--requestheader-client-ca-file`;
+//! `transport.NewAuthProxyRoundTripper`).
 
 use std::sync::{Arc, PoisonError};
 
@@ -12,7 +13,7 @@ use crate::outbound::Identity;
 use crate::pki::Pki;
 use crate::user::UserInfo;
 
-/// What no name of a header has.
+/// Characters that must be escaped in header names.
 const NON_TOKEN_CHARS: &AsciiSet = &CONTROLS
     .add(b' ')
     .add(b'"')
@@ -35,10 +36,11 @@ const NON_TOKEN_CHARS: &AsciiSet = &CONTROLS
     .add(b'}');
 
 impl ApiServer {
-    /// Makes this server known to others that it passes requests on to, and publishes by what they know it.
+    /// Loads the front-proxy client certificate and publishes its CA for aggregated servers.
     ///
     /// # Errors
-    /// When the store fails, or the certificates cannot be kept.
+    ///
+    /// Fails if the store fails or the certificates cannot be saved.
     pub async fn publish_front_proxy(&self, pki: &Pki) -> Result<(), Status> {
         let proxy = pki.front_proxy().map_err(Status::internal)?;
         let identity = Identity { certificate_pem: proxy.certificate_pem, key_pem: proxy.key_pem };
@@ -48,9 +50,9 @@ impl ApiServer {
     }
 }
 
-/// Says in the headers who asks, and nothing that the client has said about that.
+/// Sets the identity headers for `user`, removing any that the client supplied.
 pub(crate) fn set_auth_proxy_headers(headers: &mut HeaderMap, user: &UserInfo) {
-    // What is said to be about this connection alone would be dropped on the way: that is not the client's to say.
+    // Headers listed in `Connection` are dropped when proxying, so the client must not control it.
     headers.remove(header::CONNECTION);
     let client_supplied = headers.keys().filter(|name| name.as_str().starts_with("x-remote-"));
     for name in client_supplied.cloned().collect::<Vec<_>>() {

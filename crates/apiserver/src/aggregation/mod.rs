@@ -1,6 +1,6 @@
-//! Other API servers behind this one: requests for their groups are passed on ([`forward`]), and somebody looks after
-//! whether they answer ([`availability`]). Which there are, APIServices say (`registry::aggregation`); those of custom
-//! resources are made here ([`register`]).
+//! API aggregation: proxies requests to aggregated API servers ([`forward`]) and checks their availability
+//! ([`availability`]). APIServices define these servers (`registry::aggregation`); the APIServices for custom resources
+//! are created here ([`register`]).
 
 mod availability;
 mod forward;
@@ -23,21 +23,21 @@ pub(crate) use forward::proxy_to_aggregated_server;
 pub(crate) use front_proxy::set_auth_proxy_headers;
 pub(crate) use namespace_deletion::delete_namespace_content;
 
-/// What the servers have said of themselves when they were last looked at, by the names of their APIServices.
+/// The latest discovery data of each aggregated server, by APIService name.
 #[derive(Default)]
 pub(crate) struct DiscoveryCache(Mutex<HashMap<String, Arc<ServerDiscovery>>>);
 
-/// What a server offers in its version of the group.
+/// An aggregated server's discovery data for its group version.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct ServerDiscovery {
     /// `meta/v1.APIResourceList`.
     pub(crate) resources: Value,
-    /// Where its OpenAPI document is, if it has one.
+    /// The URL of the server's OpenAPI document, if it has one.
     pub(crate) openapi: Option<String>,
 }
 
 impl DiscoveryCache {
-    /// What a server offers; nothing, as long as it has not answered.
+    /// Returns a server's discovery data; empty until it has responded.
     pub(crate) fn get(&self, server: &AggregatedServer) -> Arc<ServerDiscovery> {
         let cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         cache.get(&server.name).cloned().unwrap_or_default()
@@ -48,7 +48,7 @@ impl DiscoveryCache {
         cache.insert(server.name.clone(), Arc::new(discovery));
     }
 
-    /// Forgets those that are no more.
+    /// Removes the entries of servers that no longer exist.
     fn retain_servers(&self, servers: &AggregatedServers) {
         let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         cache.retain(|name, _| servers.all().any(|server| server.name == *name));
@@ -56,12 +56,12 @@ impl DiscoveryCache {
 }
 
 impl ApiServer {
-    /// The other servers, as of now.
+    /// Returns the current aggregated servers.
     pub(crate) async fn aggregated_servers(&self) -> Result<Arc<AggregatedServers>, Status> {
         self.outbound().servers.current(self.store()).await
     }
 
-    /// The same with what they offer.
+    /// Returns the aggregated servers with their discovery data.
     pub(crate) async fn aggregated_apis(&self) -> Result<AggregatedApis<'_>, Status> {
         Ok(AggregatedApis {
             servers: self.aggregated_servers().await?,
@@ -69,7 +69,7 @@ impl ApiServer {
         })
     }
 
-    /// Who answers for a path, if that is another server.
+    /// Returns the aggregated server that handles `path`, if any.
     pub(crate) async fn server_for(&self, path: &str) -> Result<Option<Arc<AggregatedServer>>, Status> {
         let servers = self.aggregated_servers().await?;
         if servers.is_empty() {
@@ -84,7 +84,7 @@ impl ApiServer {
         Ok(servers.serving(group, version).cloned())
     }
 
-    /// By what other servers know this one.
+    /// Returns the client identity presented to aggregated servers.
     fn front_proxy(&self) -> Option<Arc<Identity>> {
         self.outbound().front_proxy.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

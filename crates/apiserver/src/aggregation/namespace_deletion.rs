@@ -1,4 +1,4 @@
-//! What other servers have in a namespace that goes (upstream: `pkg/controller/namespace/deletion`).
+//! Deletes a terminating namespace's objects on aggregated servers (upstream: `pkg/controller/namespace/deletion`).
 
 use apimachinery::status::Status;
 use apimachinery::time;
@@ -12,15 +12,16 @@ use crate::objects::ownership::Author;
 use crate::objects::rest::UpdateScope;
 use crate::objects::storage::Update;
 
-/// The conditions of a namespace that cannot go, and their reasons.
+/// The condition types and reasons for a namespace whose deletion is blocked.
 const DISCOVERY_FAILURE: (&str, &str) = ("NamespaceDeletionDiscoveryFailure", "DiscoveryFailed");
 const CONTENT_FAILURE: (&str, &str) = ("NamespaceDeletionContentFailure", "ContentDeletionFailed");
 
-/// Deletes what other servers have in the namespace. Who does not answer keeps it: nothing may outlive its namespace
-/// unseen.
+/// Deletes the namespace's objects on all aggregated servers. An unavailable server blocks deletion, so that no object
+/// silently outlives its namespace.
 ///
 /// # Errors
-/// 409 as long as something is left or nobody knows. The namespace's conditions say what.
+///
+/// Returns 409 while objects remain or a server is unavailable. The namespace's conditions give the details.
 pub(crate) async fn delete_namespace_content(api: &ApiServer, namespace: &Target) -> Result<(), Status> {
     let servers = api.aggregated_servers().await?;
     let (mut unavailable, mut remaining) = (Vec::new(), Vec::new());
@@ -56,7 +57,7 @@ pub(crate) async fn delete_namespace_content(api: &ApiServer, namespace: &Target
     Err(Status::conflict(&namespace.kind.resource(), &namespace.name, &message))
 }
 
-/// The plurals of what can be deleted together in a namespace.
+/// Returns the namespaced resources that support `list` and `deletecollection`.
 fn deletable_resources(list: &Value) -> impl Iterator<Item = &str> {
     let supports = |resource: &Value, verb: &str| {
         resource["verbs"].as_array().into_iter().flatten().any(|existing| existing == verb)
@@ -87,7 +88,7 @@ async fn delete_collection(
     }
 }
 
-/// Says in the namespace's conditions what keeps it.
+/// Sets a condition on the namespace that explains why its deletion is blocked.
 async fn set_condition(
     api: &ApiServer,
     namespace: &Target,

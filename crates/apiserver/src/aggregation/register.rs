@@ -1,5 +1,5 @@
-//! An APIService for each version of each group that CustomResourceDefinitions add, so that clients that go by
-//! APIServices find them (upstream: `pkg/controlplane/controller/crdregistration`).
+//! Registers an APIService for each group version that CRDs add, for clients that discover APIs through APIServices
+//! (upstream: `pkg/controlplane/controller/crdregistration`).
 
 use std::collections::BTreeMap;
 
@@ -14,15 +14,15 @@ use crate::endpoints::route::Target;
 use crate::objects::ownership::Author;
 use crate::objects::storage::error_status;
 
-/// The label of APIServices that the server makes and removes by itself, and its value for these.
+/// The label on APIServices that the server manages automatically, and its value for CRD groups.
 const AUTOMANAGED: &str = "kube-aggregator.kubernetes.io/automanaged";
 const AUTOMANAGED_FOR_CRD: &str = "true";
-/// How such groups and versions rank.
+/// The priorities of CRD groups and versions.
 const GROUP_PRIORITY: u64 = 1000;
 const VERSION_PRIORITY: u64 = 100;
 
 impl ApiServer {
-    /// Makes the APIServices that are missing, and removes those whose definitions are gone.
+    /// Creates missing APIServices and deletes those whose CRDs no longer exist.
     pub(super) async fn sync_crd_api_services(&self) -> Result<(), Status> {
         let Some(kind) = registry::by_resource(GROUP, "v1", PLURAL) else { return Ok(()) };
         let catalogue = self.catalogue().await?;

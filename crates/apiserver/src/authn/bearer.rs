@@ -1,4 +1,4 @@
-//! Whether a token is one of ours, still good, and for whom it is meant.
+//! Verifies the issuer, validity and audience of bearer tokens.
 
 use apimachinery::status::Status;
 use registry::tokens::{self, BoundObjectRef};
@@ -11,18 +11,19 @@ use crate::joining::token;
 use crate::objects::codec;
 use crate::user::UserInfo;
 
-/// A token that is good.
+/// A successfully verified token.
 pub(crate) struct VerifiedToken {
-    /// Whose it is.
+    /// The user that the token authenticates.
     pub(crate) user: UserInfo,
-    /// Those of the audiences asked for that it is meant for.
+    /// The requested audiences for which the token is valid.
     pub(crate) audiences: Vec<String>,
 }
 
-/// Whose token it is, if it is meant for one of these audiences; otherwise why it is refused.
+/// Verifies a token against `audiences`. The inner error is the reason for rejecting it.
 ///
 /// # Errors
-/// When the store fails.
+///
+/// Fails if the store cannot be read.
 pub(crate) async fn verify(
     api: &ApiServer,
     token: &str,

@@ -1,5 +1,5 @@
-//! Client certificates: one is asked for in the handshake, and looked at afterwards. Whoever shows one that is no good
-//! can still have a token (upstream: `tls.RequestClientCert`, and `request/x509` of `k8s.io/apiserver`).
+//! Client certificates are requested during the TLS handshake and verified afterwards, so a client with an invalid one
+//! can still use a token (upstream: `tls.RequestClientCert`, and `request/x509` of `k8s.io/apiserver`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,18 +22,18 @@ const WARNING_PERIOD: SignedDuration = SignedDuration::from_hours(30 * 24);
 /// Certificates with a shorter lifetime are meant to expire, and get no warning.
 const MIN_LIFETIME_FOR_WARNING: SignedDuration = SignedDuration::from_hours(24);
 
-/// What a client has shown of itself when its connection began.
+/// The identity that a client presented in the TLS handshake.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
-    /// Whom it names; nobody, without a certificate or with one that is no good. It may have expired.
+    /// The certificate's user, even if it has expired. Anonymous if the certificate is missing or invalid.
     pub(crate) user: Arc<UserInfo>,
-    /// When the certificate ends; long ago, when it is no good. `None` without one.
+    /// The certificate's expiry time: the distant past if it is invalid, `None` if there is no certificate.
     expires_at: Option<Timestamp>,
     is_long_lived: bool,
 }
 
 impl Client {
-    /// By the certificates that the client sent, its own first, at the time `now`.
+    /// Identifies the client from its certificate chain (leaf first) at time `now`.
     pub(crate) fn from_chain(
         chain: &[CertificateDer<'_>],
         verifier: &dyn ClientCertVerifier,
@@ -60,7 +60,7 @@ impl Client {
         }
     }
 
-    /// Whether there is a certificate, and it is no good, or not any more.
+    /// Returns whether the client presented an invalid or expired certificate.
     pub(crate) fn is_rejected(&self, now: Timestamp) -> bool {
         self.expires_at.is_some_and(|not_after| not_after < now)
     }
@@ -110,7 +110,7 @@ impl Client {
 }
 
 impl From<UserInfo> for Client {
-    /// Somebody who needs no certificate.
+    /// Creates a client that is identified without a certificate.
     fn from(user: UserInfo) -> Self {
         Self { user: Arc::new(user), expires_at: None, is_long_lived: false }
     }
@@ -125,7 +125,7 @@ fn validity(der: &[u8]) -> Option<(Timestamp, Timestamp)> {
     not_before.zip(not_after)
 }
 
-/// Lets every certificate through whose key the client has. Whose it is is asked later.
+/// Accepts any certificate whose private key the client holds. The chain is verified after the handshake.
 #[derive(Debug)]
 pub(crate) struct DeferredCertVerifier(pub(crate) Arc<dyn ClientCertVerifier>);
 
@@ -219,7 +219,7 @@ mod tests {
         assert_eq!(untrusted.rejection_status(day(2)).message, "Unauthorized");
     }
 
-    /// An authority, and a certificate of X.509's first version that it signed: good for a hundred years.
+    /// A CA certificate and an X.509 v1 certificate signed by it, valid for 100 years.
     const V1_CHAIN: [&str; 2] = [
         include_str!("../../tests/certificates/authority.pem"),
         include_str!("../../tests/certificates/version-1.pem"),

@@ -1,4 +1,4 @@
-//! Being taken for somebody else: the headers of `kubectl --as`, each checked by the rules (upstream:
+//! Parses and authorizes the impersonation headers sent by `kubectl --as` (upstream:
 //! `apiserver/pkg/endpoints/filters/impersonation`).
 
 use std::collections::BTreeMap;
@@ -16,13 +16,14 @@ const USER: &str = "impersonate-user";
 const UID: &str = "impersonate-uid";
 const GROUP: &str = "impersonate-group";
 const EXTRA: &str = "impersonate-extra-";
-/// The group of what is not a user, a group or an account.
+/// The API group for impersonating UIDs and extra fields.
 const AUTHENTICATION_GROUP: &str = "authentication.k8s.io";
 
-/// Whom the headers ask to be taken for; `None` when they ask nothing.
+/// Returns the user to impersonate, or `None` if there are no impersonation headers.
 ///
 /// # Errors
-/// 400 for groups and the like without a user.
+///
+/// 400 if groups, a UID or extra fields are given without a user.
 pub(super) fn parse_headers(headers: &HeaderMap) -> Result<Option<UserInfo>, Status> {
     let header_values = |name: &str| -> Vec<String> {
         let values = headers.get_all(name).iter();
@@ -49,10 +50,11 @@ pub(super) fn parse_headers(headers: &HeaderMap) -> Result<Option<UserInfo>, Sta
     Ok(Some(requested))
 }
 
-/// `requested`, complete, if `user` may be taken for all of it.
+/// Checks that `user` may impersonate every attribute of `requested`, and returns it with its implicit groups added.
 ///
 /// # Errors
-/// 403 for the first that they may not.
+///
+/// 403 for the first attribute that is denied.
 pub(super) async fn impersonate(
     api: &ApiServer,
     user: &UserInfo,

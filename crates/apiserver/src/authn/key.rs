@@ -10,39 +10,41 @@ use ring::signature::{
 };
 use serde_json::{Value, json};
 
-/// Why a key cannot be used; one sentence.
+/// An error from generating, loading or using the signing key.
 #[derive(Debug, thiserror::Error)]
 #[error("the key of service-account tokens cannot be used: {0}")]
 pub struct KeyError(String);
 
-/// Signs tokens and knows its own again.
+/// Signs and verifies service account tokens.
 pub struct TokenKey {
     pair: EcdsaKeyPair,
-    /// Names the key: upstream's hash of the public key.
+    /// The key ID: a hash of the public key, computed as upstream does.
     id: String,
     random: SystemRandom,
 }
 
 impl TokenKey {
-    /// A key that nobody keeps: its tokens are good for as long as this process lives.
+    /// Generates an ephemeral key, whose tokens are valid only while this process runs.
     ///
     /// # Errors
-    /// When the machine has no chance to give.
+    ///
+    /// Fails if the system random number generator fails.
     pub fn generate() -> Result<Self, KeyError> {
         Self::from_pem(&Self::new_pem()?)
     }
 
-    /// A new key as PKCS#8 in PEM.
+    /// Generates a PEM-encoded PKCS#8 key.
     pub(crate) fn new_pem() -> Result<String, KeyError> {
         KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
             .map(|key| key.serialize_pem())
             .map_err(|error| KeyError(error.to_string()))
     }
 
-    /// The key in a PEM text.
+    /// Parses a PEM-encoded key.
     ///
     /// # Errors
-    /// When it holds no P-256 key.
+    ///
+    /// Fails if `pem` contains no P-256 key.
     pub(crate) fn from_pem(pem: &str) -> Result<Self, KeyError> {
         let key = KeyPair::from_pem(pem).map_err(|error| KeyError(error.to_string()))?;
         let random = SystemRandom::new();
@@ -52,7 +54,7 @@ impl TokenKey {
         Ok(Self { pair, id, random })
     }
 
-    /// A token that says this (RFC 7515 section 7.1).
+    /// Returns a signed token containing `claims` (RFC 7515 section 7.1).
     pub(crate) fn sign(&self, claims: &Value) -> Result<String, KeyError> {
         let header = json!({"alg": "ES256", "kid": self.id});
         let signed = format!("{}.{}", encode_segment(&header), encode_segment(claims));
@@ -61,7 +63,7 @@ impl TokenKey {
         Ok(format!("{signed}.{}", BASE64.encode(signature)))
     }
 
-    /// What a token says that this key has signed; `None` for any other text.
+    /// Returns the claims of `token`, or `None` if this key did not sign it.
     pub(crate) fn verify(&self, token: &str) -> Option<Value> {
         let (signed, signature) = token.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;

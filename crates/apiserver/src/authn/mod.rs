@@ -1,5 +1,5 @@
-//! Who asks: a client certificate says it, else a bearer token, else nobody (upstream:
-//! `pkg/kubeapiserver/authenticator`); then, whom that user wants to be taken for.
+//! Authentication by client certificate, then bearer token, otherwise anonymous (upstream:
+//! `pkg/kubeapiserver/authenticator`). Impersonation is applied afterwards.
 
 mod bearer;
 mod certificate;
@@ -27,16 +27,17 @@ pub use certificate::CERTIFICATE_EXPIRED;
 pub(crate) use certificate::{Client, DeferredCertVerifier};
 pub use key::{KeyError, TokenKey};
 
-/// Who signs tokens, and the audience of those that are for this API (kubeadm's default).
+/// The token issuer, which is also the audience of tokens for this API (kubeadm's default).
 pub(crate) const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
 
-/// What a protocol of a WebSocket begins with that is no protocol, but a token.
+/// The prefix of a WebSocket subprotocol that carries a bearer token.
 const TOKEN_PROTOCOL_PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
 
-/// Who asks, as the connection and the headers have it.
+/// Returns the user identified by the client certificate and the request headers.
 ///
 /// # Errors
-/// 401 for a token that is no good, 403 for who may not be taken for the user that they name.
+///
+/// 401 for invalid credentials, 403 if impersonation is not allowed.
 pub(crate) async fn authenticate(
     api: &ApiServer,
     client: &Client,
@@ -63,8 +64,8 @@ pub(crate) async fn authenticate(
     }
 }
 
-/// The token in `Authorization: Bearer …`; other schemes are nobody's business here. A browser can only name it among
-/// the protocols of a WebSocket (upstream: `request/websocket/protocol.go`).
+/// Extracts the token from `Authorization: Bearer …`, ignoring other schemes, or from the WebSocket subprotocols, which
+/// are a browser's only option (upstream: `request/websocket/protocol.go`).
 fn token(headers: &HeaderMap) -> Result<Option<Cow<'_, str>>, Status> {
     let bearer = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.trim().split_once(' '));
     if let Some((scheme, token)) = bearer
@@ -80,11 +81,11 @@ fn token(headers: &HeaderMap) -> Result<Option<Cow<'_, str>>, Status> {
     };
     let token = BASE64_URL_SAFE_NO_PAD.decode(&token[TOKEN_PROTOCOL_PREFIX.len()..]).ok();
     let token = token.and_then(|bytes| String::from_utf8(bytes).ok());
-    // One of the protocols is told to the client, and it must not be that.
+    // The response echoes one subprotocol, so there must be one besides the token.
     token.filter(|_| !others.is_empty()).map(|token| Some(token.into())).ok_or_else(Status::unauthorized)
 }
 
-/// Takes the token from among the protocols: nobody behind the server is to see it.
+/// Removes the token from the WebSocket subprotocols so that backends never see it.
 pub(crate) fn strip_token_protocol(headers: &mut HeaderMap) {
     if !protocols(headers).any(|protocol| protocol.starts_with(TOKEN_PROTOCOL_PREFIX)) {
         return;
@@ -96,7 +97,7 @@ pub(crate) fn strip_token_protocol(headers: &mut HeaderMap) {
     }
 }
 
-/// The OpenID provider's metadata: where whoever is shown a token finds the keys.
+/// Returns the OpenID provider metadata, which points token verifiers to the keys.
 pub(crate) fn openid_configuration() -> ApiResponse {
     respond::json_value(
         StatusCode::OK,
@@ -110,7 +111,7 @@ pub(crate) fn openid_configuration() -> ApiResponse {
     )
 }
 
-/// The public keys.
+/// Returns the JWKS response with the public keys.
 pub(crate) fn key_set(key: &TokenKey) -> ApiResponse {
     let bytes = key.key_set().to_string();
     respond::typed(StatusCode::OK, "application/jwk-set+json", bytes)

@@ -1,6 +1,6 @@
-//! What decisions rest on, as the store has it: Roles and bindings, which node needs what, which addresses are taken,
-//! and which kinds there are. What has been written is looked at before each decision, so that a binding holds for
-//! the very next request; a request that comes while nothing was written costs one comparison.
+//! Watch-backed indexes of the store: RBAC, the node authorizer graph, address allocations and served kinds. Pending
+//! events are applied before each use, so a new binding affects the very next request. Without writes, a lookup costs
+//! one comparison.
 
 use std::sync::Arc;
 
@@ -18,12 +18,12 @@ use tokio::sync::Mutex;
 
 use crate::joining::members::Members;
 
-/// What is made of objects one by one.
+/// An index that is built incrementally from stored objects.
 pub(crate) trait Index: Default + Clone {
-    /// The prefixes of the keys whose objects it is made of.
+    /// Returns the key prefixes of the indexed objects.
     fn prefixes() -> Vec<String>;
 
-    /// Takes over an object as it is since a revision; `None`: it is gone.
+    /// Updates the index with an object and its revision. `None` means that it was deleted.
     fn apply(&mut self, plural: &str, namespace: &str, name: &str, object: Option<(&Value, Revision)>);
 }
 
@@ -109,19 +109,19 @@ impl Index for Policies {
     }
 }
 
-/// An index, and the watches that tell of changes.
+/// An index and the watches that keep it current.
 #[derive(Default)]
 pub(crate) struct Cache<I>(Mutex<Option<WatchedIndex<I>>>);
 
 struct WatchedIndex<I> {
     index: Arc<I>,
     watches: Vec<Watch>,
-    /// The store's revision when the watches were last looked at.
+    /// The store's revision when the watches were last drained.
     synced_revision: u64,
 }
 
 impl<I: Index> Cache<I> {
-    /// The index as of now. Who keeps it makes the next change cost a copy.
+    /// Returns the current index. While a caller holds it, the next change has to copy it.
     pub(crate) async fn current(&self, store: &dyn Store) -> Result<Arc<I>, Status> {
         let mut watched = self.0.lock().await;
         if let Some(watched) = &mut *watched
@@ -129,7 +129,7 @@ impl<I: Index> Cache<I> {
         {
             return Ok(Arc::clone(&watched.index));
         }
-        // The first time, or too much has been written since the last time.
+        // Relist on first use, or if a watch has fallen too far behind.
         let fresh = WatchedIndex::read(store).await.map_err(|error| Status::internal(error.to_string()))?;
         let index = Arc::clone(&fresh.index);
         *watched = Some(fresh);
@@ -151,7 +151,7 @@ impl<I: Index> WatchedIndex<I> {
         Ok(Self { index: Arc::new(index), watches, synced_revision })
     }
 
-    /// Takes in what was written; `false` when a watch cannot tell any more.
+    /// Applies pending events. Returns `false` if a watch has failed or ended.
     fn catch_up(&mut self, store: &dyn Store) -> bool {
         let newest = store.revision();
         if newest == self.synced_revision {
@@ -181,7 +181,7 @@ fn apply<I: Index>(index: &mut I, key: &str, value: Option<(&[u8], Revision)>) {
     let mut parts = key.splitn(5, '/').skip(2);
     let (Some(plural), Some(first)) = (parts.next(), parts.next()) else { return };
     let (namespace, name) = parts.next().map_or(("", first), |name| (first, name));
-    // What cannot be read allows nothing.
+    // An unparsable object becomes null, which grants nothing.
     let object: Option<(Value, Revision)> =
         value.map(|(bytes, revision)| (serde_json::from_slice(bytes).unwrap_or_default(), revision));
     index.apply(plural, namespace, name, object.as_ref().map(|(object, revision)| (object, *revision)));

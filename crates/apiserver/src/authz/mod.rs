@@ -1,5 +1,5 @@
-//! Whether who asks may: members of `system:masters` always, nodes as far as their pods need it (`registry::nodes`),
-//! and everybody as Roles and bindings say (`registry::rbac`), in upstream's words
+//! Authorization. `system:masters` is always allowed; otherwise the node authorizer (`registry::nodes`) and RBAC
+//! (`registry::rbac`) decide. Error messages match upstream
 //! (`apiserver/pkg/endpoints/handlers/responsewriters/errors.go`).
 
 mod index_cache;
@@ -23,10 +23,11 @@ pub(crate) use index_cache::Cache;
 pub(crate) use request_info::RequestInfo;
 pub(crate) use rules::AuthorizerSnapshot;
 
-/// Lets the user do what is asked, or says who may not do what, and where.
+/// Authorizes a request.
 ///
 /// # Errors
-/// 403.
+///
+/// 403, naming the user, verb, resource and scope.
 pub(crate) async fn authorize(
     api: &ApiServer,
     user: &UserInfo,
@@ -36,10 +37,11 @@ pub(crate) async fn authorize(
     if decision.allowed { Ok(()) } else { Err(forbidden(user, attributes, &decision.reason)) }
 }
 
-/// Lets who writes make what a put or a patch did not find: that takes the right to make it, too.
+/// Requires the `create` permission for a PUT or PATCH that creates a missing object.
 ///
 /// # Errors
-/// 403.
+///
+/// 403 if denied.
 pub(crate) async fn authorize_creation(
     api: &ApiServer,
     author: &Author,
@@ -51,11 +53,12 @@ pub(crate) async fn authorize_creation(
     }
 }
 
-/// Lets the user open a stream into a pod, which a WebSocket does by a GET: whoever may only read runs no commands
-/// (upstream: `ensureAuthorizedForVerb`).
+/// Requires the `create` permission to open a stream to a pod. WebSockets use GET, which would otherwise let read-only
+/// users run commands (upstream: `ensureAuthorizedForVerb`).
 ///
 /// # Errors
-/// 403.
+///
+/// 403 if denied.
 pub(crate) async fn authorize_stream(
     api: &ApiServer,
     user: &UserInfo,
@@ -64,10 +67,11 @@ pub(crate) async fn authorize_stream(
     authorize(api, user, &create_attributes(target)).await
 }
 
-/// Lets the user make what tells them something: that takes the right to read it.
+/// Requires the `get` permission on `target`, for writes that would disclose its contents.
 ///
 /// # Errors
-/// 403.
+///
+/// 403 if denied.
 pub(crate) async fn authorize_get(api: &ApiServer, user: &UserInfo, target: &Target) -> Result<(), Status> {
     authorize(api, user, &Attributes { verb: "get", ..create_attributes(target) }).await
 }
@@ -98,7 +102,7 @@ pub(crate) async fn authorize_snapshot_commands(
     Err(forbidden(user, &exec, &detail))
 }
 
-/// The right to make what the target names.
+/// Returns the authorization attributes for creating `target`.
 fn create_attributes(target: &Target) -> Attributes<'_> {
     Attributes {
         verb: "create",
@@ -111,10 +115,11 @@ fn create_attributes(target: &Target) -> Attributes<'_> {
     }
 }
 
-/// What the rules say.
+/// Returns the authorization decision for a request.
 ///
 /// # Errors
-/// When the store fails.
+///
+/// Fails if the store cannot be read.
 pub(crate) async fn decide(
     api: &ApiServer,
     user: &UserInfo,

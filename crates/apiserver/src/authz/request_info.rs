@@ -1,6 +1,6 @@
-//! What a request asks for, from its method, path and query alone (upstream:
-//! `apiserver/pkg/endpoints/request/requestinfo.go`): also of paths that nothing lives at, so that strangers do not
-//! learn which exist.
+//! Derives authorization attributes from a request's method, path and query (upstream:
+//! `apiserver/pkg/endpoints/request/requestinfo.go`). Unknown paths are included, so unauthorized clients cannot
+//! discover which paths exist.
 
 use apimachinery::fields::Selector;
 use http::Method;
@@ -9,10 +9,10 @@ use registry::rbac::Attributes;
 
 use crate::endpoints::query::Query;
 
-/// The parts of a namespace that are not resources within it.
+/// The subresources of a Namespace, as opposed to resources inside it.
 const NAMESPACE_SUBRESOURCES: [&str; 2] = ["finalize", "status"];
 
-/// A request as rules look at it.
+/// The authorization attributes of a request.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct RequestInfo {
     verb: String,
@@ -23,7 +23,7 @@ pub(crate) struct RequestInfo {
     name: String,
     path: Option<String>,
     fields: Vec<(String, String)>,
-    /// What this is about, of what a node uses and counts; else empty.
+    /// `stats` or `metrics` for node proxy requests to those paths; otherwise empty.
     node_subresource: &'static str,
 }
 
@@ -82,7 +82,7 @@ impl RequestInfo {
         info
     }
 
-    /// A narrower right that lets the request pass, too (upstream: `KubeletFineGrainedAuthz`).
+    /// Returns a narrower permission that also authorizes the request (upstream: `KubeletFineGrainedAuthz`).
     pub(crate) fn fine_grained_attributes(&self) -> Option<Attributes<'_>> {
         let is_reading = !self.node_subresource.is_empty() && self.verb == "get";
         is_reading.then(|| Attributes { subresource: self.node_subresource, ..self.attributes() })
@@ -102,13 +102,13 @@ impl RequestInfo {
     }
 }
 
-/// The one name that a field selector leaves: a list of it needs no more than reading it does.
+/// Returns the name that a field selector requires, so that the list is authorized for that object only.
 fn selected_name(fields: &[(String, String)]) -> Option<String> {
     let named = fields.iter().find(|(field, value)| field == "metadata.name" && !value.is_empty());
     named.map(|(_, name)| name.clone())
 }
 
-/// What a field selector demands; nothing, when it cannot be read: the handler says why.
+/// Returns the field values that the selector requires. An invalid selector yields none; the handler reports the error.
 fn selected_fields(query: &Query) -> Vec<(String, String)> {
     let selector = query.get("fieldSelector").and_then(|text| Selector::parse(text).ok()).unwrap_or_default();
     selector.exact_matches()

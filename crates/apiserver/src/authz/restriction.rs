@@ -1,4 +1,5 @@
-//! Nodes write what is theirs alone (`registry::nodes`): what must be read for that, and the question itself.
+//! `NodeRestriction` admission: loads the related objects and checks that a node writes only its own
+//! (`registry::nodes`).
 
 use std::sync::Arc;
 
@@ -15,10 +16,11 @@ use crate::endpoints::route::{self, Target};
 use crate::handlers::delete::check_preconditions;
 use crate::user::UserInfo;
 
-/// Lets the user write, unless it is a node and this is none of its business.
+/// Rejects a write by a node to an object that it may not modify. Other users always pass.
 ///
 /// # Errors
-/// 403; 404 when it is about a pod that is not there.
+///
+/// 403 if denied; 404 if the referenced pod does not exist.
 pub(crate) async fn admit(
     api: &ApiServer,
     user: &UserInfo,
@@ -111,8 +113,8 @@ async fn load_related(api: &ApiServer, write: &NodeWrite<'_>) -> Result<Box<Worl
     }
 }
 
-/// [`admit`] for a delete or an eviction. A node that means another object than the one that is there hears that: it
-/// may be late.
+/// Runs [`admit`] for a deletion or eviction. Preconditions are checked first, so a node with a stale view learns that
+/// the object was replaced.
 pub(crate) async fn admit_deletion(
     api: &ApiServer,
     user: &UserInfo,

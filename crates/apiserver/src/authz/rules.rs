@@ -1,4 +1,4 @@
-//! What a user may do, for those who ask in the midst of something else and cannot wait: expressions of policies.
+//! Synchronous authorization checks for the CEL expressions of admission policies.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use registry::rbac::{Attributes, Policy};
 use crate::api::ApiServer;
 use crate::user::UserInfo;
 
-/// The rules as of now, and who asks.
+/// A snapshot of the authorization rules, with the requesting user.
 pub(crate) struct AuthorizerSnapshot<'a> {
     user: &'a UserInfo,
     policy: Arc<Policy>,

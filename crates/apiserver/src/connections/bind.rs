@@ -1,45 +1,46 @@
-//! Takes the address to listen on, or says plainly why that cannot be.
+//! Binds the listen address, with actionable errors.
 
 use std::io;
 use std::net::SocketAddr;
 
 use tokio::net::TcpListener;
 
-/// Why the API cannot listen.
+/// An error from binding the listen address.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// Another program listens there.
+    /// The address is already in use.
     #[error("{address} is in use by another program; stop it, or choose another address with --listen")]
     InUse {
-        /// The address asked for.
+        /// The requested address.
         address: SocketAddr,
     },
-    /// The address is not this machine's.
+    /// The address does not belong to this host.
     #[error("{address} is not an address of this machine; choose one with --listen")]
     NotLocal {
-        /// The address asked for.
+        /// The requested address.
         address: SocketAddr,
     },
     /// The port is below 1024 and the user is not root.
     #[error("listening on {address} needs root; run as root, or choose a port above 1023 with --listen")]
     NotPermitted {
-        /// The address asked for.
+        /// The requested address.
         address: SocketAddr,
     },
-    /// Anything else.
+    /// Any other I/O error.
     #[error("cannot listen on {address}: {source}")]
     Other {
-        /// The address asked for.
+        /// The requested address.
         address: SocketAddr,
-        /// The system's word.
+        /// The underlying OS error.
         source: io::Error,
     },
 }
 
-/// Listens on the address; port 0 takes any free one.
+/// Listens on `address`. Port 0 selects a free port.
 ///
 /// # Errors
-/// When the address is taken, not this machine's, or not permitted.
+///
+/// Fails if the address is in use, not local or not permitted.
 pub async fn bind(address: SocketAddr) -> Result<TcpListener, BindError> {
     TcpListener::bind(address).await.map_err(|source| match source.kind() {
         io::ErrorKind::AddrInUse => BindError::InUse { address },

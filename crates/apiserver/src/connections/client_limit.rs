@@ -1,10 +1,10 @@
-//! Limits that clients share: connections, watches. A client gets no more of them than are left for others, so that the
-//! next one finds some however many others take what they can (the dynamic thresholds of Choudhury and Hahne, 1998).
+//! Shared limits on connections and watches. A client may hold no more permits than remain free, so greedy clients
+//! leave some for new ones (the dynamic thresholds of Choudhury and Hahne, 1998).
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Counts who has how many. Cheap to clone: all clones are one.
+/// Counts permits per client. Clones are cheap and share state.
 #[derive(Clone)]
 pub(crate) struct ClientLimit {
     total: usize,
@@ -17,19 +17,19 @@ struct Usage {
     by_client: HashMap<String, usize>,
 }
 
-/// One of them; it is free again when this is dropped.
+/// One unit of a [`ClientLimit`], released on drop.
 pub(crate) struct Permit {
     limit: ClientLimit,
     client: String,
 }
 
 impl ClientLimit {
-    /// So many in all.
+    /// Creates a limit with the given total number of permits.
     pub(crate) fn new(total: usize) -> Self {
         Self { total, usage: Arc::default() }
     }
 
-    /// One for the client; `None` when it has as many as are left, or all are taken.
+    /// Acquires a permit. Returns `None` if the client already holds at least as many as remain free.
     pub(crate) fn try_acquire(&self, client: &str) -> Option<Permit> {
         let mut usage = self.usage.lock().unwrap_or_else(PoisonError::into_inner);
         let client_count = usage.by_client.get(client).copied().unwrap_or_default();

@@ -1,10 +1,9 @@
-//! Who is served when more is asked than can be done at once: everybody in turn, so that a client that floods the API
-//! slows itself only (upstream: API Priority and Fairness, KEP-1040, in its smallest form).
+//! Fair queuing of requests, so that a client that floods the API only slows itself down (a minimal form of upstream's
+//! API Priority and Fairness, KEP-1040).
 //!
-//! Users take turns, and the connections of one user take turns. Nobody has more under way than there is room left, so
-//! that the next one is served at once, however many others do nothing but begin requests. A request that finds its
-//! queue full is refused with 429 and comes back later. What controllers ask inside the process does not come through
-//! here.
+//! Users are served round-robin, as are the connections of each user. No user may have more requests in flight than
+//! there are free slots, so stalled requests do not delay a new user. A request whose queue is full is rejected
+//! with 429. In-process requests from controllers bypass the queue.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
@@ -15,20 +14,21 @@ use tokio::sync::oneshot;
 
 use crate::endpoints::respond::with_retry_after;
 
-/// Requests under way at once, of all (upstream: `--max-requests-inflight` and `--max-mutating-requests-inflight`).
+/// The maximum number of in-flight requests (upstream: `--max-requests-inflight` and
+/// `--max-mutating-requests-inflight`).
 const MAX_RUNNING: usize = 600;
-/// Requests of one user under way at once, while nobody else has any.
+/// The maximum number of in-flight requests per user on an otherwise idle server.
 const MAX_RUNNING_PER_USER: usize = 200;
-/// Requests of one connection under way at once. They share commits; more would only make others wait.
+/// The maximum number of in-flight requests per connection. They share commits; more would only delay other clients.
 const MAX_RUNNING_PER_CONNECTION: usize = 32;
-/// Requests of one user that wait for their turn.
+/// The maximum number of queued requests per user.
 const MAX_WAITING_PER_USER: usize = 4000;
-/// Requests of one connection that wait for their turn.
+/// The maximum number of queued requests per connection.
 const MAX_WAITING_PER_CONNECTION: usize = 1000;
-/// When a client that was refused may come back.
+/// The `Retry-After` value for rejected requests.
 const RETRY_AFTER_SECONDS: u64 = 1;
 
-/// How much may be under way and may wait.
+/// The limits on in-flight and queued requests.
 #[derive(Clone, Copy, Debug)]
 struct Limits {
     running: usize,
@@ -39,13 +39,13 @@ struct Limits {
 }
 
 impl Limits {
-    /// How much one user may have under way when there is so much of all.
+    /// Returns one user's in-flight limit when `running` requests are in flight in total.
     fn share(&self, running: usize) -> usize {
         self.per_user.min(self.running.saturating_sub(running))
     }
 }
 
-/// The queues of all clients. Cheap to clone: all clones are one.
+/// The request queues of all clients. Clones are cheap and share state.
 #[derive(Clone)]
 pub(crate) struct FairQueue {
     limits: Limits,
@@ -71,10 +71,10 @@ struct Connection {
     waiting: VecDeque<oneshot::Sender<RequestPermit>>,
 }
 
-/// Members, and the order in which those who wait are served.
+/// A map of members with a round-robin order for those that have queued requests.
 struct RoundRobin<K, V> {
     members: HashMap<K, V>,
-    /// Whoever waits stands in it once.
+    /// The keys of waiting members, each listed once.
     order: VecDeque<K>,
 }
 
@@ -96,7 +96,7 @@ impl<K: Clone + Eq + Hash, V: Default> RoundRobin<K, V> {
     }
 }
 
-/// The right to be served; it is given on when it is dropped.
+/// A permit to run one request. Dropping it passes the slot to the next waiter.
 pub(crate) struct RequestPermit {
     queue: FairQueue,
     user: Arc<str>,
@@ -106,7 +106,7 @@ pub(crate) struct RequestPermit {
 impl Drop for RequestPermit {
     fn drop(&mut self) {
         let granted = self.queue.lock().release(&self.queue, &self.user, self.connection);
-        // Outside the lock: a client that has gone meanwhile gives its permit back at once.
+        // Send outside the lock: if the waiter was cancelled, its permit is dropped immediately.
         for (waiting, permit) in granted {
             let _ = waiting.send(permit);
         }
@@ -128,7 +128,7 @@ impl FairQueue {
         Self { limits, state: Arc::default() }
     }
 
-    /// Waits until it is this connection's turn. 429 when too many of its requests, or of its user's, wait already.
+    /// Waits for a permit. Fails with 429 if the connection's or the user's queue is full.
     pub(crate) async fn permit(&self, user: &str, connection: u64) -> Result<RequestPermit, Status> {
         let outcome = self.lock().acquire(self, &Arc::from(user), connection);
         match outcome {
@@ -149,7 +149,7 @@ impl FairQueue {
     }
 }
 
-/// What a request finds.
+/// The result of trying to acquire a permit.
 enum AcquireOutcome {
     Granted(RequestPermit),
     Queued(oneshot::Receiver<RequestPermit>),
@@ -183,7 +183,7 @@ impl State {
         AcquireOutcome::Queued(receiver)
     }
 
-    /// Takes a permit back, and says who gets what is free now.
+    /// Releases a permit and returns the waiters that can now run, with their permits.
     fn release(
         &mut self,
         queue: &FairQueue,
@@ -205,7 +205,7 @@ impl State {
         granted
     }
 
-    /// Serves whoever's turn it is, and lets the others have theirs first next time.
+    /// Grants a permit to the next eligible user and moves that user to the back of the queue.
     fn dispatch_next(
         &mut self,
         queue: &FairQueue,
@@ -232,7 +232,7 @@ impl State {
         None
     }
 
-    /// Keeps nothing of clients that are not here.
+    /// Removes the state of the connection and the user if they are idle.
     fn remove_if_idle(&mut self, user: &Arc<str>, connection: u64) {
         let Some(per_user) = self.users.members.get_mut(user) else { return };
         let connections = &mut per_user.connections.members;
@@ -254,7 +254,7 @@ impl User {
             while connection.running < limit && served.is_none() {
                 let Some(waiting) = connection.waiting.pop_front() else { break };
                 self.waiting -= 1;
-                // Who gave up does not get a permit.
+                // Skip cancelled waiters.
                 served = Some(waiting).filter(|waiting| !waiting.is_closed());
             }
             connection.running += usize::from(served.is_some());
@@ -272,7 +272,7 @@ impl User {
     }
 }
 
-/// 429, and when to come back.
+/// Returns a 429 status with a retry delay.
 pub(crate) fn too_many_requests(user: &str, resource: &str) -> Status {
     let message = format!("too many {resource} of {user:?}, please try again later: have fewer at once");
     with_retry_after(Status::new(429, "TooManyRequests", message), RETRY_AFTER_SECONDS)
@@ -294,7 +294,7 @@ mod tests {
         })
     }
 
-    /// A request that has asked, and may have to wait.
+    /// A permit request that may still be queued.
     struct PendingPermit(BoxFuture<'static, Result<RequestPermit, Status>>);
 
     fn request_permit(queue: &FairQueue, user: &'static str, connection: u64) -> PendingPermit {
@@ -342,7 +342,7 @@ mod tests {
         let mut flood: Vec<PendingPermit> = (0..20).map(|_| request_permit(&queue, "flood", 0)).collect();
         let mut others = [request_permit(&queue, "a", 1), request_permit(&queue, "b", 2)];
         drop(first);
-        // One of the flood stood in line before; then each of the others has its turn.
+        // The flooding user was queued first; then each other user is served once.
         let mut order = Vec::new();
         for _ in 0..4 {
             let flooding =
@@ -380,7 +380,7 @@ mod tests {
         let rejected = queue.permit("flood", 0).await.err().expect("no room");
         assert_eq!((rejected.code, rejected.reason), (429, "TooManyRequests"));
         assert_eq!(rejected.details["retryAfterSeconds"], 1);
-        // Another connection of the same user has room of its own, until the user's is full.
+        // Another connection of the same user has its own queue, up to the per-user limit.
         let _others: Vec<PendingPermit> = (0..3).map(|_| request_permit(&queue, "flood", 1)).collect();
         assert!(queue.permit("flood", 2).await.is_err());
     }

@@ -1,12 +1,12 @@
-//! Connections whose TLS handshake is not done yet. It takes milliseconds: when there are too many, the oldest is
-//! closed, so that a client that opens connections and sends nothing keeps nobody else out.
+//! Limits pending TLS handshakes. A handshake takes milliseconds, so the oldest is closed when there are too many. This
+//! stops idle connections from locking out other clients.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 
-/// Bounds how many there are at once. Cheap to clone: all clones are one.
+/// Limits the number of concurrent handshakes. Clones are cheap and share state.
 #[derive(Clone)]
 pub(crate) struct HandshakeLimit {
     max_pending: usize,
@@ -15,12 +15,12 @@ pub(crate) struct HandshakeLimit {
 
 #[derive(Default)]
 struct State {
-    /// The oldest first. Dropping the sender tells a connection to close.
+    /// Pending handshakes, oldest first. Dropping a sender closes its connection.
     waiting: VecDeque<(u64, oneshot::Sender<()>)>,
     next_id: u64,
 }
 
-/// One handshake, until it is dropped.
+/// A guard that counts a handshake as pending until it is dropped.
 pub(crate) struct Handshake {
     limit: HandshakeLimit,
     id: u64,
@@ -28,12 +28,12 @@ pub(crate) struct Handshake {
 }
 
 impl HandshakeLimit {
-    /// At most so many at once.
+    /// Creates a limit of `max_pending` concurrent handshakes.
     pub(crate) fn new(max_pending: usize) -> Self {
         Self { max_pending, state: Arc::default() }
     }
 
-    /// Begins one more; the oldest makes room where there are too many.
+    /// Registers a handshake, evicting the oldest if the limit is reached.
     pub(crate) fn begin(&self) -> Handshake {
         let (sender, eviction) = oneshot::channel();
         let mut state = self.lock();
@@ -52,7 +52,7 @@ impl HandshakeLimit {
 }
 
 impl Handshake {
-    /// Resolves when it has to make room for others.
+    /// Resolves when a newer handshake evicts this one.
     pub(crate) async fn evicted(&mut self) {
         let _ = (&mut self.eviction).await;
     }

@@ -1,4 +1,4 @@
-//! Where connections come from.
+//! Sources of incoming connections.
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,9 +9,9 @@ use tokio::sync::mpsc;
 /// Linux's default `net.core.somaxconn`.
 const MAX_BACKLOG: usize = 4096;
 
-/// Hands over one connection after the other.
+/// A source of accepted TCP connections.
 pub trait Incoming: Send {
-    /// The next one, and from where it comes. It may be dropped while it waits.
+    /// Returns the next connection and its peer address. Cancel-safe.
     fn accept(&mut self) -> impl Future<Output = io::Result<(TcpStream, SocketAddr)>> + Send;
 
     /// Stops listening and returns the connections that are established but not accepted yet. Dropping the listener
@@ -35,7 +35,7 @@ impl Incoming for TcpListener {
     }
 }
 
-/// Those that somebody else has accepted, for as long as there is one who does.
+/// Receives connections accepted by another task. Stays pending once the channel is closed.
 impl Incoming for mpsc::Receiver<(TcpStream, SocketAddr)> {
     async fn accept(&mut self) -> io::Result<(TcpStream, SocketAddr)> {
         match self.recv().await {

@@ -1,4 +1,4 @@
-//! Who is connected: from the socket to one request at a time, and who has to wait or is cut off.
+//! Connection handling: listening, serving requests, queuing and per-client limits.
 
 pub(crate) mod bind;
 pub(crate) mod client_limit;

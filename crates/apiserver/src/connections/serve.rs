@@ -1,4 +1,4 @@
-//! The API on a TLS listener: HTTP/1.1 and HTTP/2, client certificates, bounds, an orderly end.
+//! Serves the API over TLS with HTTP/1.1 and HTTP/2, client certificates, connection limits and graceful shutdown.
 
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -34,24 +34,24 @@ use crate::openapi::http_date;
 use crate::pki::{Certificates, Pki};
 use crate::service::ApiService;
 
-/// Connections at once. One client may have half of them, and further ones are closed.
+/// The maximum number of open connections. One client may use half; its further connections are closed.
 const MAX_CONNECTIONS: usize = 4096;
-/// Connections at once that are still at their handshake. Further ones take the place of the oldest.
+/// The maximum number of pending TLS handshakes. Beyond it, the oldest is evicted.
 const MAX_HANDSHAKES: usize = 1024;
-/// Requests at once on one HTTP/2 connection (upstream's default is 250).
+/// The maximum number of concurrent streams per HTTP/2 connection (upstream's default is 250).
 const MAX_STREAMS: u32 = 1000;
-/// The request line and all headers together.
+/// The maximum combined size of the request line and headers.
 const MAX_HEADER_BYTES: usize = 64 << 10;
-/// How long a client may take for the TLS handshake.
+/// The timeout for the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long an HTTP/1.1 connection may wait for the next request's headers: longer than Go's clients keep idle
-/// connections (90 s), so that it is the client who closes.
+/// The timeout for the next request's headers on an HTTP/1.1 connection. It exceeds the idle timeout of Go clients (90
+/// s), so that the client closes first.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(120);
-/// A silent HTTP/2 connection is asked for a sign of life this often.
+/// The ping interval for idle HTTP/2 connections.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
-/// How long the last responses may take to be sent at shutdown.
+/// The timeout for flushing the last responses at shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-/// A pause when the system has no more file descriptors to accept with.
+/// The delay after a failed `accept`, for example when file descriptors are exhausted.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
 impl ApiServer {
@@ -109,7 +109,7 @@ struct Connection {
 }
 
 impl Connection {
-    /// Serves it beside others. Nothing here depends on where it came from: it is compiled in this crate alone.
+    /// Spawns a task that serves the connection. Not generic over the listener, so it is compiled only in this crate.
     fn spawn(self, stream: TcpStream, handshake: Handshake, tasks: &TaskTracker) {
         let abort = self.api.ha_state().abort.clone();
         tasks.spawn(async move {
@@ -137,7 +137,7 @@ impl Connection {
         drop(handshake_guard);
         let chain = tls.get_ref().1.peer_certificates().unwrap_or_default();
         let client = Client::from_chain(chain, &*self.certificates.client_verifier, self.api.clock().now());
-        // Without a certificate it is whoever is where it comes from.
+        // Clients without a valid certificate are identified by IP address.
         let client_key = match client.user.is_anonymous() || client.is_rejected(self.api.clock().now()) {
             true => self.address.to_string(),
             false => client.user.name.clone(),
@@ -206,7 +206,7 @@ impl hyper::service::Service<Request<body::Incoming>> for DrainingService {
     }
 }
 
-/// Serves the connection to its end, or until something that it carries is stuck: dropping it cuts its client off.
+/// Serves the connection until it closes or one of its responses stalls, in which case the client is disconnected.
 async fn serve_until_stuck<E: Display>(
     serving: impl Future<Output = Result<(), E>>,
     origin: &origin::Connection,

@@ -1,4 +1,4 @@
-//! A connection whose other side must take what is written to it, or be cut off.
+//! A write timeout that disconnects clients that stop reading.
 
 use std::future::Future;
 use std::io;
@@ -12,13 +12,13 @@ use tokio::time::Sleep;
 
 use crate::endpoints::origin::Connection;
 
-/// Fails a write that finds no room for the given time while the connection carries a watch. A slow reader goes on; one
-/// that has stopped is gone. Who pages through a log may take as long as it likes.
+/// Fails a write that stays blocked for the timeout while the connection carries a watch. Slow readers are unaffected,
+/// and so are connections without a watch, such as a log viewed in a pager.
 pub(crate) struct WriteTimeoutStream<S> {
     inner: S,
     timeout: Duration,
     connection: Arc<Connection>,
-    /// Since when a write waits.
+    /// The timer for the currently blocked write.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -27,7 +27,7 @@ impl<S> WriteTimeoutStream<S> {
         Self { inner, timeout, connection, timer: None }
     }
 
-    /// What came of a write, if it has not waited for too long.
+    /// Returns the result of a write, or a timeout error if it has been blocked for too long.
     fn enforce_timeout<T>(
         &mut self,
         cx: &mut Context<'_>,

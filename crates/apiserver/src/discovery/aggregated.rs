@@ -12,7 +12,8 @@ use crate::endpoints::conditional;
 use crate::endpoints::respond::ApiResponse;
 use crate::endpoints::route::path_segment;
 
-/// The document in this version of its form: of the core group, or of the named ones and those that others have.
+/// Returns the aggregated discovery document in format `version`: for the core group if `aggregated_apis` is `None`,
+/// otherwise for the named and aggregated groups.
 pub(super) fn list(
     kinds: &Catalogue,
     aggregated_apis: Option<&AggregatedApis<'_>>,
@@ -66,8 +67,8 @@ fn aggregated_group(kinds: &Catalogue, aggregated_apis: Option<&AggregatedApis<'
     json!({"metadata": metadata, "versions": versions})
 }
 
-/// The resources of an `APIResourceList`, in the words of this document
-/// (upstream: `endpoints.ConvertGroupVersionIntoToDiscovery`).
+/// Converts an `APIResourceList` to aggregated discovery resources (upstream:
+/// `endpoints.ConvertGroupVersionIntoToDiscovery`).
 fn convert_resource_list(list: &Value) -> Vec<Value> {
     let all = || list["resources"].as_array().into_iter().flatten();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -102,7 +103,7 @@ fn convert_resource_list(list: &Value) -> Vec<Value> {
 }
 
 fn aggregated_resource(kind: &'static Kind) -> Value {
-    // What is of the version that it stands in does not name it again, as upstream has it.
+    // Like upstream, omit the group and version if they match the enclosing ones.
     let response_kind =
         |group: &str, version: &str, kind_name: &str| match (group, version) == (kind.group, kind.version) {
             true => json!({"group": "", "version": "", "kind": kind_name}),

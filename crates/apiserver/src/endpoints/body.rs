@@ -1,4 +1,4 @@
-//! The body of an answer: bytes at hand, or a stream of them.
+//! Response bodies, either buffered or streamed.
 
 use std::io;
 use std::pin::Pin;
@@ -12,20 +12,20 @@ use http_body::{Frame, SizeHint};
 use crate::connections::fairness::RequestPermit;
 use crate::endpoints::origin::{Connection, WriteProgress};
 
-/// The body of a request that is passed on as it comes.
+/// The streamed body of a proxied request.
 pub(crate) type RequestBody =
     http_body_util::combinators::UnsyncBoxBody<Bytes, Box<dyn std::error::Error + Send + Sync>>;
 
-/// The body of an answer of the API.
+/// The body of an API response.
 pub struct Body(Content);
 
-/// The longest answer that is given at once, and the pieces of longer ones.
+/// The largest response that is sent in one frame, and the chunk size for larger ones.
 const MAX_UNCHUNKED_BYTES: usize = 256 << 10;
 const CHUNK_BYTES: usize = 64 << 10;
 
 enum Content {
     Full(Option<Bytes>),
-    /// With the permit, which is free again when it is done.
+    /// A large body sent in chunks. Holds the request's permit until it is sent.
     Chunked {
         rest: Bytes,
         progress: WriteProgress,
@@ -35,19 +35,19 @@ enum Content {
 }
 
 impl Body {
-    /// A body of bytes at hand.
+    /// Creates a buffered body.
     pub fn full(bytes: impl Into<Bytes>) -> Self {
         let bytes = bytes.into();
         Self(Content::Full((!bytes.is_empty()).then_some(bytes)))
     }
 
-    /// A body that comes piece by piece; an error cuts the answer off.
+    /// Creates a streamed body. An error aborts the response.
     pub fn stream(stream: BoxStream<'static, io::Result<Bytes>>) -> Self {
         Self(Content::Stream(stream))
     }
 
-    /// Gives a long body piece by piece, as the client makes room: it keeps its permit, and what it is to read, only
-    /// for as long as it reads.
+    /// Sends a large body in chunks as the client reads it. The permit and the buffer are held only while the client
+    /// keeps reading.
     pub(crate) fn into_chunked(self, connection: &Arc<Connection>, permit: RequestPermit) -> Self {
         match self.0 {
             Content::Full(Some(bytes)) if bytes.len() > MAX_UNCHUNKED_BYTES => Self(Content::Chunked {
@@ -59,7 +59,7 @@ impl Body {
         }
     }
 
-    /// Takes the bytes out, when they are at hand.
+    /// Takes the bytes of a buffered body.
     pub(crate) fn take_buffered(&mut self) -> Option<Bytes> {
         match &mut self.0 {
             Content::Full(bytes) => bytes.take(),
@@ -67,7 +67,7 @@ impl Body {
         }
     }
 
-    /// No bytes.
+    /// Creates an empty body.
     pub fn empty() -> Self {
         Self(Content::Full(None))
     }

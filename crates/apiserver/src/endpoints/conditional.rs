@@ -1,5 +1,4 @@
-//! Answers that a client may keep: they carry an `ETag`, and who has one already is told so with a 304
-//! (RFC 9110 section 13).
+//! Conditional responses: sets `ETag`, and returns 304 if the client's copy is current (RFC 9110 section 13).
 
 use bytes::Bytes;
 use http::StatusCode;
@@ -10,17 +9,17 @@ use sha2::{Digest, Sha512};
 use crate::api::Request;
 use crate::endpoints::respond::{self, ApiResponse};
 
-/// The hash that upstream names such documents by: SHA-512 in capital hexadecimals.
+/// Returns the SHA-512 hash in uppercase hex, as upstream uses for these documents.
 pub(crate) fn hash(bytes: &[u8]) -> String {
     Sha512::digest(bytes).iter().map(|byte| format!("{byte:02X}")).collect()
 }
 
-/// An answer in JSON.
+/// Returns a conditional JSON response.
 pub(crate) fn json(request: &Request, value: &Value) -> ApiResponse {
     typed(request, "application/json", serde_json::to_vec(value).expect("a JSON value can be written"))
 }
 
-/// An answer of the given media type, or word that the client has it.
+/// Returns a response of the given media type, or 304 if the `ETag` matches.
 pub(crate) fn typed(request: &Request, media_type: &'static str, bytes: impl Into<Bytes>) -> ApiResponse {
     let bytes = bytes.into();
     let tag = entity_tag(&bytes);

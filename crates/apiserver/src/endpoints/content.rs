@@ -1,4 +1,4 @@
-//! Bodies into objects: JSON, YAML or protobuf, of the kind that the path says, with known fields only.
+//! Decodes JSON, YAML and protobuf request bodies into objects of the requested kind, without unknown fields.
 
 use std::fmt::Display;
 
@@ -19,20 +19,20 @@ use crate::api::Request;
 use crate::endpoints::options::FieldValidation;
 
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
-/// Kind, version and former version with the same fields, which old clients still send (upstream:
+/// The kind, its current version and a legacy version with the same fields that old clients still send (upstream:
 /// `EvictionREST.AcceptsGroupVersion`).
 const LEGACY_VERSIONS: [(&str, &str, &str); 1] = [("Eviction", "policy/v1", "policy/v1beta1")];
 const UNSUPPORTED_MEDIA_TYPE_MESSAGE: &str = "the body of the request was in an unknown format - accepted media types include: \
      application/json, application/yaml, application/vnd.kubernetes.protobuf";
 
-/// What a body says it is.
+/// Returns the `Content-Type` without parameters.
 pub(crate) fn media_type(headers: &HeaderMap) -> &str {
     let value = headers.get(CONTENT_TYPE).and_then(|v| v.to_str().ok()).unwrap_or_default();
     value.split(';').next().unwrap_or_default().trim()
 }
 
-/// The body as an object of `api_version` and `kind`, those two filled in when it does not say them, and
-/// with no unknown fields left. What was forgiven is told in `warnings`.
+/// Decodes the body as `api_version` and `kind`, defaulting both fields and pruning unknown ones. Non-fatal problems
+/// are added to `warnings`.
 pub(crate) fn decode(
     request: &Request,
     api_version: &str,
@@ -45,7 +45,7 @@ pub(crate) fn decode(
     Ok(object)
 }
 
-/// The body as an object of `api_version` and `kind`, and what stands in it twice.
+/// Parses the body as `api_version` and `kind`. Returns the object and its duplicate field messages.
 fn read(request: &Request, api_version: &str, kind: &str) -> Result<(Value, Vec<String>), Status> {
     let (mut object, duplicates) = parse(request, api_version, kind)?;
     if !object.is_object() {
@@ -93,7 +93,7 @@ fn parse_yaml(body: &[u8]) -> Result<(Value, Vec<String>), Status> {
     }
 }
 
-/// The configuration in the body of a request to apply: YAML, of which JSON is a part.
+/// Decodes a server-side apply configuration from YAML or JSON.
 pub(crate) fn decode_applied(
     request: &Request,
     validation: FieldValidation,
@@ -122,7 +122,7 @@ pub(crate) fn decode_applied(
     Ok(object)
 }
 
-/// The options object in the body of a delete; `null` when there is none. Clients send it under any group.
+/// Decodes `DeleteOptions` of any API group from the body. Returns `null` if the body is empty.
 pub(crate) fn decode_options(request: &Request) -> Result<Value, Status> {
     if request.body.is_empty() {
         return Ok(Value::Null);
@@ -160,8 +160,8 @@ fn expect_type(object: &mut Value, api_version: &str, kind: &str) -> Result<(), 
     Ok(())
 }
 
-/// [`check_schema`] of an object of this kind, which may be a custom one. Wrong types in it are the business of its
-/// rules, apart from those in its metadata.
+/// Like [`check_schema`], but also supports custom resources. For those, only metadata is type-checked here; CRD
+/// validation checks the rest.
 pub(crate) fn check_kind(
     kind: &Kind,
     object: &mut Value,
@@ -199,7 +199,7 @@ pub(crate) fn check_kind(
     Ok(())
 }
 
-/// Checks the types of all fields, and refuses or drops the fields that the schema does not know.
+/// Type-checks all fields, and rejects or prunes unknown ones.
 pub(crate) fn check_schema(
     object: &mut Value,
     validation: FieldValidation,
@@ -233,12 +233,12 @@ pub(crate) fn check_schema(
         kind,
         cause: SchemaErrorCause::TooLarge,
     })?;
-    // Also what is null goes: it means absent.
+    // This also removes nulls, which mean that a field is absent.
     check::prune_unknown(object, type_id);
     Ok(())
 }
 
-/// What has not the shape of the kind that it says it is.
+/// An error for an object that does not match its kind's schema.
 #[derive(Debug)]
 pub(crate) struct SchemaError {
     api_version: String,
@@ -250,15 +250,15 @@ pub(crate) struct SchemaError {
 enum SchemaErrorCause {
     /// Values of the wrong type.
     Types(Vec<FieldError>),
-    /// Fields that the kind does not have, and those that stand twice.
+    /// Unknown and duplicate fields.
     Strict(Vec<String>),
     /// The normalized object would exceed the memory limit.
     TooLarge,
 }
 
 impl SchemaError {
-    /// 422 for a patch that would make this of the object `name` (upstream: `jsonPatcher.applyPatchToCurrentObject`,
-    /// which tells the whole object where this says which field it is).
+    /// Returns the 422 for a patch that would make the object `name` invalid. Names the field, whereas upstream's
+    /// `jsonPatcher.applyPatchToCurrentObject` prints the whole object.
     pub(crate) fn into_patch_status(self, name: &str) -> Status {
         let errors = match self.cause {
             SchemaErrorCause::TooLarge => return too_large(TooLarge),
@@ -275,7 +275,7 @@ impl SchemaError {
     }
 }
 
-/// 400 for a body that is this.
+/// Converts a schema error in a request body to a 400.
 impl From<SchemaError> for Status {
     fn from(SchemaError { api_version, kind, cause }: SchemaError) -> Self {
         let version = api_version.rsplit('/').next().unwrap_or_default();
@@ -299,8 +299,7 @@ fn strict_error(strict_errors: &[String]) -> String {
     format!("strict decoding error: {}", strict_errors.join(", "))
 }
 
-/// [`decode`] for a body that is an object of the kind itself, in the version that is asked for; the object is of
-/// the stored one.
+/// Decodes the body in the requested version of `kind` and converts it to the storage version; see [`decode`].
 pub(crate) fn decode_kind(
     request: &Request,
     kind: &Kind,

@@ -1,5 +1,5 @@
-//! The `continue` of a list: where the next page begins, and which state it shows
-//! (upstream: apiserver/pkg/storage/continue.go).
+//! Continue tokens for paginated lists, which encode the next page's start key and revision (upstream:
+//! apiserver/pkg/storage/continue.go).
 
 use apimachinery::status::Status;
 use base64::Engine as _;
@@ -10,21 +10,21 @@ use store::Revision;
 
 /// The version of the tokens (upstream: `continueToken`).
 const VERSION: &str = "meta.k8s.io/v1";
-/// The revision of a token that goes on with the newest state, whatever the pages before it showed.
+/// The sentinel revision that continues a list at the latest state, regardless of earlier pages.
 const NEWEST: i64 = -1;
 /// How long a paginated list stays consistent, in seconds (upstream: `DefaultCompactInterval`).
 const LIFETIME_SECONDS: i64 = 300;
 
-/// Which state a page shows.
+/// The revision at which a page is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Continue {
-    /// That of the pages before it.
+    /// The revision of the previous pages.
     At(Revision),
-    /// The newest: those who were told that theirs is forgotten, and go on all the same.
+    /// The latest revision, for clients that continue inconsistently after their token expired.
     Newest,
 }
 
-/// Where a list goes on.
+/// A decoded continue token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Token {
     pub(crate) snapshot: Continue,
@@ -65,7 +65,7 @@ impl Token {
         BASE64.encode(serde_json::to_vec(&wire).expect("a token can be written"))
     }
 
-    /// Reads a token. 400 for what no page before gave.
+    /// Parses a token. Fails with 400 if it is malformed.
     pub(crate) fn decode(text: &str) -> Result<Self, Status> {
         let invalid = |detail: String| {
             let detail = format!(

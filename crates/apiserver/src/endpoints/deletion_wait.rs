@@ -1,10 +1,10 @@
-//! How `kubectl delete` waits for an object to go, and why the server helps it.
+//! Works around a race in the way `kubectl delete` waits for deletion.
 //!
-//! It gets the object, and where that is still the one that it deleted, it lists the name and watches for a deletion.
-//! From 1.25 to 1.35 it does not look whose name that is by then (kubernetes/kubernetes#135562): a pod of a set that is
-//! replaced between the two requests is waited for without end. On a cluster a pod takes too long to go for that to
-//! happen often; here it takes about as long as kubectl does. So the list shows the moment of the get, and the watch
-//! that follows tells of the deletion.
+//! kubectl gets the object and, if it is still the deleted one, lists by name and watches for a deletion. Versions 1.25
+//! to 1.35 do not check that the listed object is the same one (kubernetes/kubernetes#135562), so they wait forever for
+//! a StatefulSet pod that is replaced between the two requests. Upstream terminates pods too slowly to hit this often,
+//! but stead is about as fast as kubectl. The list is therefore served at the revision of the get, and the following
+//! watch reports the deletion.
 
 use store::Revision;
 
@@ -14,24 +14,24 @@ use crate::endpoints::origin::{Connection, Origin};
 use crate::endpoints::route::Target;
 use crate::objects::selection::Selection;
 
-/// Names the command that a request is of (KEP-859).
+/// The header that names the kubectl command that sent a request (KEP-859).
 const COMMAND_HEADER: &str = "kubectl-command";
 
-/// What a client has got last. kubectl waits for one object after the other.
+/// The last GET on a connection. One is enough, because kubectl waits for objects sequentially.
 pub(crate) struct LastGet {
     key: String,
     revision: Revision,
 }
 
-/// Notes a get that is about to be answered.
+/// Records the key and revision of a GET from `kubectl delete`.
 pub(crate) fn record_get(api: &ApiServer, request: &Request, target: &Target) {
     if let Some(connection) = kubectl_delete_connection(request) {
         *connection.last_get() = Some(LastGet { key: target.key(), revision: api.store().revision() });
     }
 }
 
-/// The moment that a list, or the beginning of a watch, is to show in place of the newest. Only once: who asks again
-/// has lost the thread.
+/// Returns the revision that a list or a watch's initial events should use instead of the latest. Applies only once, so
+/// a relist sees the latest state.
 pub(crate) fn take_read_point(
     request: &Request,
     target: &Target,
@@ -42,7 +42,7 @@ pub(crate) fn take_read_point(
     (last_get.key == key).then_some(ReadPoint::Exactly(last_get.revision))
 }
 
-/// The connection of a request of `kubectl delete`, under whatever name kubectl runs.
+/// Returns the connection if the request is from `kubectl delete`, whatever the binary is called.
 fn kubectl_delete_connection(request: &Request) -> Option<&Connection> {
     let Origin::Connection(connection) = &request.origin else { return None };
     request.headers.get(COMMAND_HEADER)?.as_bytes().ends_with(b" delete").then_some(connection)
@@ -65,7 +65,7 @@ mod tests {
     const MAPS: &str = "/api/v1/namespaces/default/configmaps";
     const NAME_SELECTOR: &str = "?fieldSelector=metadata.name%3Da";
 
-    /// All that a GET says, value by value.
+    /// Sends a GET and returns all JSON values in the response.
     async fn get(client: &mut ApiService, command: &str, rest: &str) -> Vec<Value> {
         let request = http::Request::get(format!("{MAPS}{rest}")).header(COMMAND_HEADER, command);
         let Ok(response) = client.call(request.body(Full::<Bytes>::default()).expect("a request")).await;
@@ -73,7 +73,7 @@ mod tests {
         serde_json::Deserializer::from_slice(&body).into_iter().map(|value| value.expect("JSON")).collect()
     }
 
-    /// A client that has got the `old` object, which was then replaced by a `new` one.
+    /// Returns a client that read the `old` object before it was replaced by the `new` one.
     async fn client_after_replacement(command: &str) -> ApiService {
         let api = api_with_store(Arc::new(store::Memory::new())).await;
         let other = || api.service(UserInfo::internal("controller"));

@@ -1,8 +1,8 @@
-//! Paths with `/watch/` in them, deprecated since 1.11: they mean a list with `watch=true`.
+//! Legacy `/watch/` paths, deprecated since 1.11 and equivalent to a list with `watch=true`.
 
 use http::{Method, Uri};
 
-/// The path of today for a request to such a path.
+/// Rewrites a legacy watch URI to its current form. Returns `None` for other requests.
 pub(crate) fn rewrite_uri(method: &Method, uri: &Uri) -> Option<Uri> {
     if *method != Method::GET {
         return None;

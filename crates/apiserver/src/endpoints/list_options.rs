@@ -1,6 +1,6 @@
-//! What a list, a watch or the delete of a collection asks besides selectors: `ListOptions` of meta/v1
-//! (upstream: apimachinery/pkg/apis/meta/internalversion/validation, apiserver/pkg/storage/cacher/delegator.go;
-//! the rules in prose: "Kubernetes API Concepts", "Resource versions").
+//! Parses the meta/v1 `ListOptions` of list, watch and deletecollection requests, except selectors (upstream:
+//! apimachinery/pkg/apis/meta/internalversion/validation, apiserver/pkg/storage/cacher/delegator.go; documented in
+//! "Kubernetes API Concepts", "Resource versions").
 
 use apimachinery::field::{FieldError, Path};
 use apimachinery::status::Status;
@@ -13,42 +13,42 @@ use crate::endpoints::query::Query;
 const EXACT: &str = "Exact";
 const NOT_OLDER_THAN: &str = "NotOlderThan";
 
-/// The state that a list shows.
+/// The revision at which a list is read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ReadPoint {
-    /// The newest; with a number, refused while that has not happened.
+    /// The latest revision. Fails if the store has not reached the optional minimum.
     Newest(Option<Revision>),
-    /// This one, and no other.
+    /// Exactly this revision.
     Exactly(Revision),
-    /// The one that the token names, after the key that it names.
+    /// The revision and start key of a continue token.
     Continued(Token),
 }
 
-/// What a list asks.
+/// The options of a list request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ListOptions {
     pub(crate) read_point: ReadPoint,
-    /// How many objects a page has; 0: all of them.
+    /// The page size; 0 means unlimited.
     pub(crate) limit: usize,
-    /// Whether custom resources are shown in the versions that they are stored in: for backups, and for whoever asks
-    /// for metadata alone. No webhook has to convert them. Only stead knows this option.
+    /// Whether custom resources are returned in their stored versions, without calling conversion webhooks. A stead
+    /// extension for backups and metadata-only requests.
     pub(crate) as_stored: bool,
 }
 
 impl ListOptions {
-    /// All of the newest state.
+    /// An unpaginated list at the latest revision.
     pub(crate) const EVERYTHING: Self =
         Self { read_point: ReadPoint::Newest(None), limit: 0, as_stored: false };
 
-    /// Reads the options of a list. 422 for combinations that say nothing, as upstream tells them.
+    /// Parses list options. Invalid combinations fail with upstream's 422 errors.
     pub(crate) fn from_query(query: &Query) -> Result<Self, Status> {
         let version = query.get("resourceVersion");
         let version_match = query.get("resourceVersionMatch");
         let token = query.get("continue");
         reject_if_errors(&list_errors(query, version, version_match, token))?;
-        // A list is answered at once; a time that is none is a mistake all the same.
+        // Lists ignore `timeoutSeconds`, but an invalid value is still an error.
         query.number::<i64>("timeoutSeconds")?;
-        // What is below zero is no limit.
+        // A negative limit means unlimited.
         let limit = query.number::<i64>("limit")?.unwrap_or_default();
         let limit = usize::try_from(limit).unwrap_or_default();
         let read_point = match (token, version) {
@@ -64,7 +64,7 @@ impl ListOptions {
                     .map_err(|error| Status::bad_request(format!("invalid resource version: {error}")))?;
                 match version_match {
                     Some(EXACT) => ReadPoint::Exactly(version),
-                    // A page of a list at a revision means that revision (upstream's legacy rule).
+                    // A limit with a resourceVersion implies an exact match (upstream's legacy rule).
                     None if limit > 0 => ReadPoint::Exactly(version),
                     _ => ReadPoint::Newest(Some(version)),
                 }
@@ -73,7 +73,7 @@ impl ListOptions {
         Ok(Self { read_point, limit, as_stored: query.flag("asStored") })
     }
 
-    /// Where the list goes on from, when it is not its first page.
+    /// Returns the continue token's revision, or `None` for the first page.
     pub(crate) fn continued(&self) -> Option<&Continue> {
         match &self.read_point {
             ReadPoint::Continued(token) => Some(&token.snapshot),
@@ -113,30 +113,31 @@ fn list_errors(
     errors
 }
 
-/// Where a watch begins.
+/// The starting point of a watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Start {
-    /// With the state as it is, told as `ADDED` events; with a number, refused while that has not happened.
+    /// Starts with the current state as `ADDED` events. Fails if the store has not reached the optional minimum
+    /// revision.
     Initial(Option<Revision>),
-    /// With what happens from now on.
+    /// Starts at the current revision without initial events.
     Now,
-    /// With what happened after this revision.
+    /// Starts with the events after this revision.
     After(Revision),
 }
 
-/// What a watch asks.
+/// The options of a watch request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct WatchOptions {
     pub(crate) start: Start,
-    /// Whether a bookmark tells that the initial state has been sent.
+    /// Whether a bookmark marks the end of the initial events.
     pub(crate) sends_initial_events_end: bool,
     pub(crate) bookmarks: bool,
-    /// How long the watch lives, when the client says so; 0 when it asks for less than nothing.
+    /// The requested watch timeout. Negative values become 0.
     pub(crate) timeout_seconds: Option<u64>,
 }
 
 impl WatchOptions {
-    /// Reads the options of a watch of this kind. 422 for combinations that say nothing, as upstream tells them.
+    /// Parses watch options for `kind`. Invalid combinations fail with upstream's 422 errors.
     pub(crate) fn from_query(kind: &Kind, query: &Query) -> Result<Self, Status> {
         let bookmarks = query.flag("allowWatchBookmarks");
         let initial = query.get("sendInitialEvents").map(|_| query.flag("sendInitialEvents"));
@@ -188,7 +189,7 @@ fn watch_errors(initial: Option<bool>, version_match: Option<&str>, token: Optio
     errors
 }
 
-/// A resourceVersion as clients send it. To them it is a text without a meaning; to us it is a number.
+/// Parses a resourceVersion, which is opaque to clients, into a store revision.
 pub(crate) fn revision(text: &str) -> Result<Revision, FieldError> {
     text.parse().map_err(|_| {
         let detail = "must be a whole number: take it from the metadata of a list or an object";

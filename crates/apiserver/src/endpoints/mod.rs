@@ -1,4 +1,4 @@
-//! Requests and answers as HTTP carries them: what a path, a query and a body mean, and in which form the answer goes.
+//! The HTTP layer: parses paths, queries and bodies, and negotiates and encodes responses.
 
 pub(crate) mod body;
 pub(crate) mod conditional;

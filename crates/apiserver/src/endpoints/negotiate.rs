@@ -1,5 +1,5 @@
-//! In which form a client wants its answer: `Accept:`
-//! (RFC 9110 section 12.5.1; upstream: apiserver/pkg/endpoints/handlers/negotiation).
+//! Content negotiation with the `Accept` header (RFC 9110 section 12.5.1; upstream:
+//! apiserver/pkg/endpoints/handlers/negotiation).
 
 use apimachinery::field::{FieldError, Path};
 use apimachinery::status::Status;
@@ -8,22 +8,22 @@ use http::header::ACCEPT;
 
 const META_GROUP: &str = "meta.k8s.io";
 
-/// How the bytes of an answer are written.
+/// The serialization format of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MediaType {
     /// JSON.
     Json,
-    /// YAML; no stream is.
+    /// YAML. Not available for streams.
     Yaml,
-    /// Upstream's protobuf (`apimachinery::protobuf`). Tables and custom resources have no messages.
+    /// Kubernetes protobuf (`apimachinery::protobuf`). Not available for tables or custom resources.
     Protobuf,
 }
 
 impl MediaType {
-    /// In the order in which we like them.
+    /// All media types, in the server's order of preference.
     const ALL: [Self; 3] = [Self::Json, Self::Yaml, Self::Protobuf];
 
-    /// The name in headers.
+    /// Returns the name used in HTTP headers.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Json => "application/json",
@@ -33,10 +33,10 @@ impl MediaType {
     }
 }
 
-/// How much of an object a table's row carries.
+/// The part of an object that is included in its table row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum IncludeObject {
-    /// Nothing but the cells.
+    /// Only the cells.
     None,
     /// A `PartialObjectMetadata`; the default.
     Metadata,
@@ -44,7 +44,7 @@ pub(crate) enum IncludeObject {
     Object,
 }
 
-/// The version of `meta.k8s.io` that a table or a partial object is told in.
+/// The `meta.k8s.io` version of a table or partial object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MetaVersion {
     /// `meta.k8s.io/v1`.
@@ -63,7 +63,7 @@ impl MetaVersion {
     }
 }
 
-/// The shape of an answer about objects.
+/// The representation of objects in a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Representation {
     /// The object itself.
@@ -74,12 +74,12 @@ pub(crate) enum Representation {
     Partial(MetaVersion),
 }
 
-/// What an answer shows.
+/// The kind of content that a response carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ResponseShape {
     /// One object.
     Single,
-    /// An answer that no object is made of: nobody has columns for it.
+    /// A result that is not stored and has no table representation, such as a review.
     Review,
     /// A list of objects.
     List,
@@ -87,9 +87,9 @@ pub(crate) enum ResponseShape {
     Watch,
 }
 
-/// The first form in the `Accept` header that we speak, best liked first; the object itself when there is no such
-/// header. 406 when there is no form in it that we speak, 400 for a table of no known kind. `supports_protobuf`:
-/// whether objects of the kind can be written in protobuf.
+/// Returns the client's most preferred supported representation, or the full object without an `Accept` header. Fails
+/// with 406 if none is supported, and with 400 for an invalid `includeObject`. `supports_protobuf` is whether the kind
+/// has a protobuf encoding.
 pub(crate) fn representation(
     headers: &HeaderMap,
     include: Option<&str>,
@@ -122,7 +122,7 @@ pub(crate) fn representation(
     }
 }
 
-/// How the client likes an answer to be written best. What is no object has neither YAML nor protobuf.
+/// Returns the client's preferred media type, falling back to JSON. Only API objects support YAML and protobuf.
 pub(crate) fn media_type(headers: &HeaderMap, shape: ResponseShape, supports_protobuf: bool) -> MediaType {
     best_match(headers, shape, supports_protobuf).map_or(MediaType::Json, |(media_type, _)| media_type)
 }
@@ -139,7 +139,7 @@ fn best_match(
     ranges.iter().find_map(|range| range.best_match(shape, supports_protobuf))
 }
 
-/// The version of aggregated discovery that the client asks for, if any.
+/// Returns the requested version of aggregated discovery, if any.
 pub(crate) fn aggregated_discovery(headers: &HeaderMap) -> Option<&str> {
     ranges(headers).into_iter().find_map(|range| {
         let is_aggregated = range.parameter("g") == Some("apidiscovery.k8s.io")
@@ -172,7 +172,7 @@ fn accepted(shape: ResponseShape) -> Vec<String> {
     }
 }
 
-/// A form as it stands in the header.
+/// A representation as requested in the `Accept` header.
 #[derive(Clone, Copy)]
 enum RequestedRepresentation {
     Object,
@@ -181,7 +181,7 @@ enum RequestedRepresentation {
     PartialList(MetaVersion),
 }
 
-/// One of the things that a client accepts.
+/// One media range of an `Accept` header.
 struct MediaRange<'a> {
     media_type: &'a str,
     parameters: &'a str,
@@ -199,12 +199,12 @@ impl<'a> MediaRange<'a> {
         matches!(self.media_type, "*/*" | "application/*") || self.media_type == media_type.name()
     }
 
-    /// How much the client likes it, from 0 to 1; 1 when it does not say.
+    /// Returns the `q` weight, from 0 to 1 (default 1).
     fn quality(&self) -> f32 {
         self.parameter("q").and_then(|q| q.parse().ok()).unwrap_or(1.0)
     }
 
-    /// The first media type that it covers, with what it asks for, where that can be written so.
+    /// Returns the first media type in this range that supports the requested representation, and that representation.
     fn best_match(
         &self,
         shape: ResponseShape,
@@ -248,7 +248,7 @@ impl<'a> MediaRange<'a> {
     }
 }
 
-/// What the client accepts, best liked first.
+/// Returns the accepted media ranges, most preferred first.
 fn ranges(headers: &HeaderMap) -> Vec<MediaRange<'_>> {
     let values = headers.get_all(ACCEPT).into_iter().filter_map(|v| v.to_str().ok());
     let ranges = values.flat_map(|value| value.split(',')).filter(|range| !range.trim().is_empty());
@@ -258,7 +258,7 @@ fn ranges(headers: &HeaderMap) -> Vec<MediaRange<'_>> {
             MediaRange { media_type: media_type.trim(), parameters }
         })
         .collect();
-    // Stable: among equals the first counts.
+    // The sort is stable, so ranges of equal weight keep their order.
     ranges.sort_by(|a, b| b.quality().total_cmp(&a.quality()));
     ranges
 }
@@ -347,7 +347,7 @@ mod tests {
             ("*/*", MediaType::Json),
             ("application/vnd.kubernetes.protobuf,application/json", MediaType::Protobuf),
             ("application/vnd.kubernetes.protobuf, */*", MediaType::Protobuf),
-            // No table is written in protobuf.
+            // Tables have no protobuf encoding.
             (TABLE, MediaType::Json),
             (&format!("{TABLE},application/yaml"), MediaType::Yaml),
         ] {

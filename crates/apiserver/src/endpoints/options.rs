@@ -1,5 +1,4 @@
-//! What a client asks of a write besides the object: `CreateOptions`, `UpdateOptions`, `PatchOptions`,
-//! `DeleteOptions` of meta/v1.
+//! Parses the meta/v1 `CreateOptions`, `UpdateOptions`, `PatchOptions` and `DeleteOptions`.
 
 use std::sync::Arc;
 
@@ -13,21 +12,21 @@ use crate::endpoints::content;
 use crate::endpoints::origin::Origin;
 use crate::user::UserInfo;
 
-/// What becomes of fields that the schema does not know or that stand twice.
+/// The handling of unknown and duplicate fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FieldValidation {
-    /// They are dropped in silence.
+    /// Drop the fields silently.
     Ignore,
-    /// They are dropped with a `Warning:` header.
+    /// Drop the fields and add a `Warning` header.
     Warn,
-    /// They are refused.
+    /// Reject the request.
     Strict,
 }
 
 /// The parameters of create, update and patch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WriteOptions {
-    /// Do everything but store.
+    /// Process the request without persisting the result.
     pub(crate) dry_run: bool,
     pub(crate) field_validation: FieldValidation,
 }
@@ -49,7 +48,7 @@ impl WriteOptions {
     }
 }
 
-/// 422 for the options of a request of this method.
+/// Returns a 422 for the options kind that corresponds to `method`.
 pub(crate) fn invalid_options(method: &Method, error: FieldError) -> Status {
     let kind = match *method {
         Method::PUT => "UpdateOptions",
@@ -69,14 +68,14 @@ fn dry_run<'a>(values: impl Iterator<Item = &'a str>) -> Result<bool, FieldError
     Ok(!values.is_empty())
 }
 
-/// What becomes of the objects that the deleted one owns.
+/// The deletion propagation policy for an object's dependents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Propagation {
-    /// They stay.
+    /// Dependents are kept.
     Orphan,
-    /// They go afterwards.
+    /// Dependents are deleted after the owner.
     Background,
-    /// They go first.
+    /// Dependents are deleted before the owner.
     Foreground,
 }
 
@@ -90,9 +89,10 @@ pub(crate) struct DeleteOptions {
     pub(crate) resource_version: Option<String>,
     pub(crate) propagation: Option<Propagation>,
     pub(crate) dry_run: bool,
-    /// Who asks for it, when webhooks are to hear of it: not where it follows from something else that they heard of.
+    /// The requesting user, if admission webhooks should be called. `None` if the deletion follows from a request that
+    /// they already admitted.
     pub(crate) user: Option<Arc<UserInfo>>,
-    /// A part of stead asks, which looks at the world again after a crash, and would ask again.
+    /// Whether the caller is an in-process component that would repeat the deletion after a crash.
     pub(crate) allow_deferred_sync: bool,
 }
 
@@ -100,7 +100,7 @@ impl DeleteOptions {
     pub(crate) fn from_request(request: &Request) -> Result<Self, Status> {
         let mut body = content::decode_options(request)?;
         let query = &request.query;
-        // What the body does not say, the query may.
+        // Query parameters fill in fields that the body omits.
         for (field, value) in [
             ("propagationPolicy", query.get("propagationPolicy").map(Value::from)),
             (
@@ -120,7 +120,7 @@ impl DeleteOptions {
         Ok(options)
     }
 
-    /// Reads the object form, as bodies and evictions carry it; `null` asks for nothing.
+    /// Parses the JSON form used in request bodies and evictions. `null` yields the defaults.
     pub(crate) fn from_json(options: &Value) -> Result<Self, Status> {
         let text = |value: &Value| value.as_str().filter(|s| !s.is_empty()).map(str::to_owned);
         let preconditions = &options["preconditions"];
@@ -143,7 +143,7 @@ fn invalid_delete_options(error: FieldError) -> Status {
     invalid_options(&Method::DELETE, error)
 }
 
-/// Upstream: `ValidateDeleteOptions`. Without a word the kind's own default holds.
+/// Parses the propagation policy (upstream: `ValidateDeleteOptions`). `None` selects the kind's default.
 fn propagation(policy: &Value, orphan: &Value) -> Result<Option<Propagation>, Status> {
     let path = Path::new("propagationPolicy");
     let reject = |error| Err(invalid_delete_options(error));

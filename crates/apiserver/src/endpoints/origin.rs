@@ -1,4 +1,4 @@
-//! Where a request comes from.
+//! Request origins and per-connection state.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -13,12 +13,13 @@ use crate::connections::client_limit::{ClientLimit, Permit};
 use crate::connections::fairness;
 use crate::endpoints::deletion_wait::LastGet;
 
-/// How long a client that watches may take nothing of what it is sent, before it is cut off.
+/// A watch client that reads nothing for this long is disconnected.
 pub(crate) const WATCH_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The same for a long answer: a person may be reading it (upstream ends such requests after a minute, too).
+/// The write timeout for a large response. It is longer because a person may be reading it (upstream also ends such
+/// requests after a minute).
 const RESPONSE_WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Where a request comes from.
+/// The origin of a request.
 #[derive(Clone)]
 pub(crate) enum Origin {
     /// This process: controllers, the node, the server itself.
@@ -28,7 +29,7 @@ pub(crate) enum Origin {
 }
 
 impl Origin {
-    /// Notes that something is begun or done for a client. How long nothing was before.
+    /// Records activity on the connection and returns the time since the previous activity.
     pub(crate) fn record_activity(&self) -> Duration {
         let Self::Connection(connection) = self else { return Duration::MAX };
         let now = Instant::now();
@@ -37,19 +38,18 @@ impl Origin {
     }
 }
 
-/// What is known of a connection.
+/// The state of a client connection.
 pub(crate) struct Connection {
-    /// Its number; no two have the same.
+    /// A unique connection ID.
     pub(crate) id: u64,
-    /// How many watches it carries.
+    /// The number of open watches.
     watches: AtomicUsize,
-    /// Those that have given a piece and have not been asked for the next, and until when they wait. As many as there
-    /// are watches and long answers, at the most.
+    /// The deadlines of streams whose last chunk is not consumed yet. At most one entry per watch or large response.
     write_deadlines: Mutex<BTreeMap<u64, Instant>>,
     chunk_sent: Notify,
-    /// The number of the next one.
+    /// The ID for the next tracked stream.
     next_stream_id: AtomicU64,
-    /// When something was begun or done last for its client.
+    /// The time at which work for this client last started or finished.
     last_active: Mutex<Option<Instant>>,
     last_get: Mutex<Option<LastGet>>,
 }
@@ -67,18 +67,18 @@ impl Connection {
         }
     }
 
-    /// What `kubectl delete` has got over it last.
+    /// Returns the last GET that `kubectl delete` sent on this connection.
     pub(crate) fn last_get(&self) -> MutexGuard<'_, Option<LastGet>> {
         self.last_get.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether it carries a watch: then its client must take what it is sent.
+    /// Returns whether the connection carries a watch, which subjects it to the write timeout.
     pub(crate) fn has_watches(&self) -> bool {
         self.watches.load(Ordering::Relaxed) > 0
     }
 
-    /// Resolves when somebody has given a piece and the client has made no room for the next for too long. HTTP/2 goes
-    /// on with other streams meanwhile, so that this is not to be seen from the connection itself.
+    /// Resolves when a stream misses its write deadline. With HTTP/2 other streams keep flowing, so the socket does not
+    /// reveal the stall.
     pub(crate) async fn stalled(&self) {
         loop {
             let earliest = self.write_deadlines().values().min().copied();
@@ -95,7 +95,7 @@ impl Connection {
     }
 }
 
-/// What is given to a client piece by piece, as it makes room. Whoever makes none for long is cut off.
+/// Tracks a client's progress in reading a chunked response, so that a stalled client can be disconnected.
 pub(crate) struct WriteProgress {
     connection: Arc<Connection>,
     id: u64,
@@ -108,20 +108,20 @@ impl WriteProgress {
         Self { connection: Arc::clone(connection), id, timeout }
     }
 
-    /// Those of a long answer, the first of which is at hand.
+    /// Starts tracking a large response whose first chunk is ready.
     pub(crate) fn for_response(connection: &Arc<Connection>) -> Self {
         let progress = Self::new(connection, RESPONSE_WRITE_TIMEOUT);
         progress.chunk_sent();
         progress
     }
 
-    /// One was given: there is a next one.
+    /// Starts the deadline for the client to consume a chunk.
     pub(crate) fn chunk_sent(&self) {
         self.connection.write_deadlines().insert(self.id, Instant::now() + self.timeout);
         self.connection.chunk_sent.notify_one();
     }
 
-    /// There is room for the next.
+    /// Clears the deadline, because the client is ready for the next chunk.
     pub(crate) fn chunk_requested(&self) {
         self.connection.write_deadlines().remove(&self.id);
     }
@@ -133,11 +133,11 @@ impl Drop for WriteProgress {
     }
 }
 
-/// The right to watch, for as long as it lives. What runs in this process may watch as much as it likes.
+/// A permit held for the lifetime of a watch. In-process watches are unlimited.
 pub(crate) struct WatchPermit(Option<(WriteProgress, Permit)>);
 
 impl WatchPermit {
-    /// 429 for a user who watches as much as one may, or when there is no room for another watch.
+    /// Acquires a permit. Fails with 429 if the per-user or total watch limit is reached.
     pub(crate) fn acquire(limit: &ClientLimit, origin: &Origin, user: &str) -> Result<Self, Status> {
         let Origin::Connection(connection) = origin else { return Ok(Self(None)) };
         let permit = limit.try_acquire(user).ok_or_else(|| fairness::too_many_requests(user, "watches"))?;
@@ -145,12 +145,12 @@ impl WatchPermit {
         Ok(Self(Some((WriteProgress::new(connection, WATCH_WRITE_TIMEOUT), permit))))
     }
 
-    /// The watch has given a piece.
+    /// Starts the deadline for the client to consume a chunk of events.
     pub(crate) fn chunk_sent(&self) {
         self.0.iter().for_each(|(progress, _)| progress.chunk_sent());
     }
 
-    /// There is room for the next.
+    /// Clears the deadline, because the client is ready for more events.
     pub(crate) fn chunk_requested(&self) {
         self.0.iter().for_each(|(progress, _)| progress.chunk_requested());
     }

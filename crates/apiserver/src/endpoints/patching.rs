@@ -1,4 +1,4 @@
-//! A patch as a request carries it.
+//! Parses and applies the patch in a request body.
 
 use apimachinery::footprint;
 use apimachinery::patch::{json, merge, strategic};
@@ -17,26 +17,26 @@ const MERGE: &str = "application/merge-patch+json";
 const STRATEGIC: &str = "application/strategic-merge-patch+json";
 const APPLY: &str = "application/apply-patch+yaml";
 
-/// The types of patches that are understood.
+/// The supported patch media types.
 const MEDIA_TYPES: &[&str] = &[JSON, MERGE, STRATEGIC, APPLY];
-/// The same for custom resources: nobody has said how their lists merge strategically.
+/// The patch media types for custom resources, which have no strategic merge metadata.
 const CUSTOM_RESOURCE_MEDIA_TYPES: &[&str] = &[JSON, MERGE, APPLY];
 
-/// The types of patches that objects of this kind take. kubectl asks OpenAPI for them before it applies something.
+/// Returns the patch media types of a kind. kubectl reads them from OpenAPI before applying.
 pub(crate) fn media_types(kind: &Kind) -> &'static [&'static str] {
     if kind.strategy.custom().is_some() { CUSTOM_RESOURCE_MEDIA_TYPES } else { MEDIA_TYPES }
 }
 
-/// Whether the body is a configuration to apply, and no patch of its own.
+/// Returns whether the request is a server-side apply.
 pub(crate) fn is_apply(request: &Request) -> bool {
     content::media_type(&request.headers) == APPLY
 }
 
-/// A patch, read but not applied.
+/// A parsed patch.
 pub(crate) struct Patch {
     patch_type: PatchType,
     patch: Value,
-    /// What to say of keys that stand twice in it.
+    /// Messages about duplicate keys in the patch.
     pub(crate) duplicates: Vec<String>,
 }
 
@@ -48,7 +48,7 @@ enum PatchType {
 }
 
 impl Patch {
-    /// Reads the body. 415 for other types of patches, 400 for what is no JSON, 422 for who forces one.
+    /// Parses the body. Fails with 415 for an unsupported patch type, 400 for invalid JSON and 422 if `force` is set.
     pub(crate) fn from_request(request: &Request) -> Result<Self, Status> {
         ownership::reject_force(request)?;
         let patch_type = match content::media_type(&request.headers) {
@@ -65,7 +65,7 @@ impl Patch {
         Ok(Self { patch_type, patch: parsed.value, duplicates })
     }
 
-    /// The object with the patch applied. 400 for a patch that is none, 422 for one that does not fit.
+    /// Returns the patched object. Fails with 400 for a malformed patch and 422 for one that does not apply.
     pub(crate) fn apply(&self, object: &Value) -> Result<Value, Status> {
         let patched = self.patched(object)?;
         footprint::check_growth(object, &patched).map_err(content::too_large)?;
@@ -95,7 +95,7 @@ impl Patch {
                 let mut patched = object.clone();
                 strategic::apply(&mut patched, &self.patch, type_id)
                     .map_err(|error| Status::bad_request(error.to_string()))?;
-                // A patch that is the whole object (`$patch: replace`) need not say what it is.
+                // A patch that replaces the whole object (`$patch: replace`) may omit `apiVersion` and `kind`.
                 for field in ["apiVersion", "kind"] {
                     if patched[field].is_null() {
                         patched[field] = object[field].clone();
@@ -107,7 +107,7 @@ impl Patch {
     }
 }
 
-/// 415 for a patch of another type than these.
+/// Returns a 415 that lists the accepted patch types.
 fn unsupported(accepted: &[&str]) -> Status {
     let accepted = accepted.join(", ");
     Status::unsupported_media_type(format!(

@@ -1,4 +1,4 @@
-//! The parameters after a path's question mark.
+//! URL query parameters.
 
 use apimachinery::status::Status;
 use percent_encoding::percent_decode_str;
@@ -16,7 +16,7 @@ impl Query {
         Self(pairs.collect())
     }
 
-    /// The first value of `key`; empty values count as absent, as upstream's conversion has it.
+    /// Returns the first non-empty value of `key`. Like upstream, treats empty values as absent.
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
         self.0.iter().find(|(k, v)| k == key && !v.is_empty()).map(|(_, v)| v.as_str())
     }
@@ -26,13 +26,13 @@ impl Query {
         self.0.iter().filter(move |(k, _)| k == key).map(|(_, v)| v.as_str())
     }
 
-    /// A flag: absent is false, and so are `false` and `0`. Anything else is true, also nothing: `?watch`
+    /// Parses a boolean parameter. Absent, `false` and `0` are false; anything else is true, including a bare `?watch`
     /// (upstream: `Convert_Slice_string_To_bool`).
     pub(crate) fn flag(&self, key: &str) -> bool {
         self.all(key).next().is_some_and(|v| v != "0" && !v.eq_ignore_ascii_case("false"))
     }
 
-    /// A whole number, or a refusal that names the parameter.
+    /// Parses an integer parameter. The error names the parameter.
     pub(crate) fn number<T: std::str::FromStr>(&self, key: &str) -> Result<Option<T>, Status> {
         let Some(text) = self.get(key) else { return Ok(None) };
         let number = text.parse().map_err(|_| {

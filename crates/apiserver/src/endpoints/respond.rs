@@ -1,4 +1,4 @@
-//! Answers: objects, refusals, headers.
+//! Helpers that build responses, error responses and headers.
 
 use std::io;
 
@@ -14,31 +14,31 @@ use crate::endpoints::body::Body;
 
 /// A `Warning:` header is at most this long (upstream: apiserver/pkg/endpoints/filters/warning.go).
 const MAX_WARNING_BYTES: usize = 256;
-/// At most so many warnings travel with one answer.
+/// The maximum number of warnings per response.
 const MAX_WARNINGS: usize = 16;
 
 pub(crate) type ApiResponse = Response<Body>;
 
-/// An answer in JSON.
+/// Builds a response from serialized JSON.
 pub(crate) fn json_bytes(code: StatusCode, bytes: impl Into<Bytes>) -> ApiResponse {
     typed(code, "application/json", bytes)
 }
 
-/// An answer in JSON.
+/// Builds a response from a JSON value.
 pub(crate) fn json_value(code: StatusCode, value: &Value) -> ApiResponse {
     let mut bytes = serde_json::to_vec(value).expect("a JSON value can be written");
-    // As upstream's encoder: for who looks at it in a terminal.
+    // Like upstream's encoder, end with a newline for terminal output.
     bytes.push(b'\n');
     json_bytes(code, bytes)
 }
 
-/// What the API says of its health; with `verbose`, what was looked at (upstream: apiserver/pkg/server/healthz).
+/// Builds a health check response. `verbose` lists the checks (upstream: apiserver/pkg/server/healthz).
 pub(crate) fn health(check: &str, verbose: bool) -> ApiResponse {
     let body = if verbose { format!("[+]ping ok\n{check} check passed\n") } else { "ok".to_owned() };
     typed(StatusCode::OK, "text/plain; charset=utf-8", body)
 }
 
-/// The answer to a HEAD: HTTP/1 leaves the body away by itself, HTTP/2 does not.
+/// Strips the body for a HEAD request. HTTP/1 does this automatically, but HTTP/2 does not.
 pub(crate) fn without_body(mut response: ApiResponse) -> ApiResponse {
     if let Some(length) = response.body().size_hint().exact().filter(|length| *length > 0) {
         response.headers_mut().insert(CONTENT_LENGTH, length.into());
@@ -47,7 +47,7 @@ pub(crate) fn without_body(mut response: ApiResponse) -> ApiResponse {
     response
 }
 
-/// An answer of the given media type.
+/// Builds a response with the given media type.
 pub(crate) fn typed(code: StatusCode, media_type: &'static str, bytes: impl Into<Bytes>) -> ApiResponse {
     let mut response = Response::new(Body::full(bytes));
     *response.status_mut() = code;
@@ -55,14 +55,14 @@ pub(crate) fn typed(code: StatusCode, media_type: &'static str, bytes: impl Into
     response
 }
 
-/// An answer of the given media type that comes piece by piece.
+/// Builds a streaming response with the given media type.
 pub(crate) fn stream(media_type: &'static str, chunks: BoxStream<'static, io::Result<Bytes>>) -> ApiResponse {
     let mut response = typed(StatusCode::OK, media_type, Bytes::new());
     *response.body_mut() = Body::stream(chunks);
     response
 }
 
-/// A refusal. One that names when to ask again says so in `Retry-After:` too (RFC 9110 section 10.2.3).
+/// Builds an error response, with a `Retry-After` header if the status has a retry delay (RFC 9110 section 10.2.3).
 pub(crate) fn error_response(status: &Status) -> ApiResponse {
     let code = StatusCode::from_u16(status.code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let mut response = json_value(code, &status.to_json());
@@ -72,7 +72,7 @@ pub(crate) fn error_response(status: &Status) -> ApiResponse {
     response
 }
 
-/// The same refusal, with when to ask again: clients then do so by themselves.
+/// Adds a retry delay to a status, which makes clients retry automatically.
 pub(crate) fn with_retry_after(mut status: Status, seconds: u64) -> Status {
     status.details["retryAfterSeconds"] = seconds.into();
     status

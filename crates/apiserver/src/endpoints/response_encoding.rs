@@ -1,5 +1,5 @@
-//! The last touch to an answer: laid out for people, as YAML or protobuf, compressed, as the client wishes
-//! (upstream: apiserver/pkg/endpoints/handlers/responsewriters, negotiation).
+//! Encodes responses as the client requested: pretty-printed JSON, YAML or protobuf, optionally compressed (upstream:
+//! apiserver/pkg/endpoints/handlers/responsewriters, negotiation).
 
 use std::io::Write as _;
 
@@ -17,14 +17,14 @@ use crate::endpoints::negotiate::{self, MediaType, ResponseShape};
 use crate::endpoints::query::Query;
 use crate::endpoints::respond::ApiResponse;
 
-/// Shorter answers are not worth compressing (upstream: `defaultGzipThresholdBytes`), and written at once.
+/// Smaller responses are not compressed (upstream: `defaultGzipThresholdBytes`) and are encoded inline.
 const GZIP_THRESHOLD_BYTES: usize = 128 << 10;
-/// How hard it is tried (upstream: `defaultGzipContentEncodingLevel`).
+/// The gzip compression level (upstream: `defaultGzipContentEncodingLevel`).
 const GZIP_LEVEL: u32 = 1;
-/// Programs of people, who like to read what they get (upstream: `isPrettyPrint`).
+/// User agents that get pretty-printed output by default (upstream: `isPrettyPrint`).
 const PRETTY_USER_AGENTS: [&str; 3] = ["curl", "Wget", "Mozilla/5.0"];
 
-/// What the client wishes of an answer besides what it says.
+/// The negotiated format and encoding of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ResponseFormat {
     pretty: bool,
@@ -36,7 +36,7 @@ impl ResponseFormat {
     pub(crate) fn negotiate(uri: &Uri, headers: &HeaderMap) -> Self {
         let is_api_path = uri.path().starts_with("/api");
         Self {
-            // Upstream lays the version out for everybody.
+            // Upstream always pretty-prints `/version`.
             pretty: uri.path() == "/version" || (is_api_path && wants_pretty(uri, headers)),
             media_type: if is_api_path {
                 negotiate::media_type(headers, ResponseShape::Single, true)
@@ -47,7 +47,7 @@ impl ResponseFormat {
         }
     }
 
-    /// The answer as the client wishes it. Streams stay as they are.
+    /// Re-encodes a response in this format. Streamed bodies are unchanged.
     pub(crate) async fn apply(self, mut response: ApiResponse) -> ApiResponse {
         if !self.pretty && self.media_type == MediaType::Json && !self.gzip {
             return response;
@@ -55,14 +55,14 @@ impl ResponseFormat {
         let content_type =
             response.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
         let is_json = content_type == b"application/json";
-        // What is no JSON is only compressed.
+        // Non-JSON bodies are only compressed.
         let is_compressed = self.gzip && content_type.ends_with(b"+protobuf");
         if !is_json && !is_compressed {
             return response;
         }
         let Some(body) = response.body_mut().take_buffered() else { return response };
         let encoded = if body.len() > GZIP_THRESHOLD_BYTES {
-            // Some milliseconds for each megabyte: not on a thread that others wait for.
+            // Encoding takes milliseconds per megabyte, so keep it off the async workers.
             let plain = body.clone();
             let encoded = tokio::task::spawn_blocking(move || self.encode(plain, is_json)).await;
             encoded.unwrap_or(EncodedBody { bytes: body, media_type: None, is_compressed: false })
@@ -96,7 +96,7 @@ impl ResponseFormat {
         EncodedBody { bytes, media_type, is_compressed }
     }
 
-    /// JSON in another form; `None` where it stays as it is.
+    /// Converts JSON to the negotiated format. Returns `None` to send it unchanged.
     fn transcode(self, json: &[u8]) -> Option<(Bytes, MediaType)> {
         match self.media_type {
             MediaType::Yaml => {
@@ -105,7 +105,7 @@ impl ResponseFormat {
             }
             MediaType::Protobuf => {
                 let transcoded = apimachinery::protobuf::encode(json);
-                // Every client that reads protobuf reads JSON, too, and goes by what the answer says that it is.
+                // Falling back is safe: protobuf clients also decode JSON, based on the `Content-Type`.
                 let transcoded =
                     transcoded.inspect_err(|error| tracing::warn!(%error, "an answer stays JSON"));
                 Some((transcoded.ok()??.into(), MediaType::Protobuf))
@@ -115,10 +115,10 @@ impl ResponseFormat {
     }
 }
 
-/// An answer's bytes as the client wishes them.
+/// A response body in the negotiated format.
 struct EncodedBody {
     bytes: Bytes,
-    /// What they are, where they are no longer what they were.
+    /// The new media type, if the body was transcoded.
     media_type: Option<MediaType>,
     is_compressed: bool,
 }
@@ -145,7 +145,7 @@ fn gzip(plain: &[u8]) -> Option<Bytes> {
     encoder.finish().ok().map(Bytes::from)
 }
 
-/// JSON with a line for each entry, as Go's `json.Indent` lays it out.
+/// Indents JSON like Go's `json.Indent`.
 fn indented(json: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(json.len() * 2);
     let (mut depth, mut in_string, mut escaped) = (0_usize, false, false);

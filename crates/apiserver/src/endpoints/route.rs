@@ -1,4 +1,4 @@
-//! What a path means.
+//! Maps URL paths to routes.
 
 use std::sync::Arc;
 
@@ -7,15 +7,15 @@ use percent_encoding::percent_decode_str;
 use registry::aggregation::AggregatedServer;
 use registry::{Catalogue, Kind, Scope, Subresource, VERSIONS, Version};
 
-/// The place that a request is about.
+/// The endpoint that a request addresses.
 pub(crate) enum Route {
     /// `/healthz`, `/livez`, `/readyz`, and the one check below each of them, `/ping`.
     Health,
-    /// `/metrics`: what the parts of stead count.
+    /// `/metrics`: the metrics of all stead components.
     Metrics,
-    /// `/tunnel`: where nodes connect.
+    /// `/tunnel`: the endpoint for node tunnels.
     Tunnel,
-    /// `/servers`: where other servers ask to come in; `/servers/TASK`: what is asked of all of them.
+    /// `/servers`: join requests from other servers. `/servers/TASK`: operations on the whole control plane.
     Servers(Option<String>),
     /// `/version`.
     Version,
@@ -27,7 +27,7 @@ pub(crate) enum Route {
     Groups,
     /// `/apis/<group>`.
     Group(String),
-    /// `/api/v1` or `/apis/<group>/<version>`: what lives there.
+    /// `/api/v1` or `/apis/<group>/<version>`: the resource list.
     Resources(String, String),
     /// `/openapi/v2`.
     OpenApiV2,
@@ -35,17 +35,17 @@ pub(crate) enum Route {
     OpenApiIndex,
     /// `/openapi/v3/<api/v1 or apis/group/version>`.
     OpenApi(String),
-    /// `/.well-known/openid-configuration`: who signs service-account tokens.
+    /// `/.well-known/openid-configuration`: the service account token issuer's metadata.
     OpenIdConfiguration,
-    /// `/openid/v1/jwks`: with which keys.
+    /// `/openid/v1/jwks`: the issuer's public keys.
     KeySet,
     /// Objects of a kind.
     Resource(Target),
-    /// What another server has.
+    /// A path served by an aggregated API server.
     Server(Arc<AggregatedServer>),
 }
 
-/// A collection of objects, one object, or a part of one.
+/// A collection, an object or a subresource.
 #[derive(Clone)]
 pub(crate) struct Target {
     pub(crate) kind: &'static Kind,
@@ -62,12 +62,12 @@ impl Target {
         registry::key(self.kind, &self.namespace, &self.name)
     }
 
-    /// Whether the object of a name has one key: a collection over all namespaces has many places for it.
+    /// Returns whether a name identifies a single key here, which is false across all namespaces.
     pub(crate) fn is_fully_scoped(&self) -> bool {
         !self.namespace.is_empty() || self.kind.scope == Scope::Cluster
     }
 
-    /// Where the collection stands in the store.
+    /// Returns the collection's key prefix in the store.
     pub(crate) fn prefix(&self) -> String {
         if self.namespace.is_empty() {
             registry::storage_prefix(self.kind)
@@ -77,7 +77,7 @@ impl Target {
     }
 }
 
-/// Reads a path. 404 for paths that nothing lives at, as far as these kinds go.
+/// Parses a path. Fails with 404 if it matches no endpoint and none of `kinds`.
 pub(crate) fn parse(path: &str, kinds: &Catalogue) -> Result<Route, Status> {
     let parts: Vec<String> = path
         .split('/')
@@ -111,7 +111,7 @@ pub(crate) fn parse(path: &str, kinds: &Catalogue) -> Result<Route, Status> {
 
 fn resource(kinds: &Catalogue, group: &str, version: &str, rest: &[&str]) -> Result<Target, Status> {
     let (namespace, plural, rest) = match rest {
-        // /namespaces/x/<plural>/…, but /namespaces/x/status is a part of the namespace itself.
+        // Matches `/namespaces/x/<plural>/…`, but not the Namespace subresource `/namespaces/x/status`.
         ["namespaces", namespace, plural, rest @ ..]
             if stored_kind(kinds, group, version, plural).is_some() =>
         {
@@ -127,7 +127,7 @@ fn resource(kinds: &Catalogue, group: &str, version: &str, rest: &[&str]) -> Res
     let (name, subresource) = match rest {
         [] => ("", None),
         [name] => (*name, None),
-        // Whatever follows is a path of somebody else.
+        // The remaining segments are the backend's path.
         [name, "proxy", ..] => (*name, Some(subresource(kind, "proxy")?)),
         [name, part] => (*name, Some(subresource(kind, part)?)),
         _ => return Err(Status::no_such_path()),
@@ -138,7 +138,7 @@ fn resource(kinds: &Catalogue, group: &str, version: &str, rest: &[&str]) -> Res
     Ok(Target { kind, namespace: namespace.to_owned(), name: name.to_owned(), subresource })
 }
 
-/// The kind whose objects are meant, whatever the version they are asked for in.
+/// Returns the storage kind of a resource in any served version.
 fn stored_kind(kinds: &Catalogue, group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
     kinds.by_resource(group, version, plural).or_else(|| {
         let is_requested =
@@ -147,7 +147,7 @@ fn stored_kind(kinds: &Catalogue, group: &str, version: &str, plural: &str) -> O
     })
 }
 
-/// The second version that a path asks for objects of `kind` in, if it is one.
+/// Returns the version that `path` requests, if it is a secondary version of `kind`.
 pub(crate) fn version_at(path: &str, kind: &Kind) -> Option<&'static Version> {
     VERSIONS.iter().copied().find(|version| {
         std::ptr::eq(version.stored, kind) && {
@@ -162,7 +162,7 @@ fn subresource(kind: &Kind, segment: &str) -> Result<Subresource, Status> {
     kind.subresources.iter().copied().find(|s| path_segment(*s) == segment).ok_or_else(Status::no_such_path)
 }
 
-/// The word that stands for a subresource in paths.
+/// Returns the URL path segment of a subresource.
 pub(crate) fn path_segment(subresource: Subresource) -> &'static str {
     match subresource {
         Subresource::Status => "status",

@@ -1,4 +1,4 @@
-//! Objects as clients asked to see them: whole, as rows of a table, or their metadata alone.
+//! Renders objects in the requested representation: in full, as table rows or as metadata only.
 
 use apimachinery::inject::Clock;
 use apimachinery::status::Status;
@@ -11,14 +11,14 @@ use store::Revision;
 use crate::endpoints::negotiate::{IncludeObject, MetaVersion, Representation};
 use crate::objects::codec::{self, Stored};
 
-/// Turns objects of one kind into answers of one form.
+/// Renders objects of one kind in one representation.
 pub(crate) struct Renderer {
     kind: &'static Kind,
     representation: Representation,
     prefix: String,
-    /// Ages in tables are told as of now.
+    /// The clock for computing ages in tables.
     clock: Clock,
-    /// The second version that objects are shown in.
+    /// The secondary version to convert objects to, if any.
     version: Option<&'static Version>,
 }
 
@@ -28,7 +28,7 @@ pub(crate) struct ListMeta {
     pub(crate) revision: Revision,
     /// The token for the next page.
     pub(crate) continue_token: Option<String>,
-    /// How many more there are, when that is known.
+    /// The number of remaining items, if known.
     pub(crate) remaining: Option<u64>,
 }
 
@@ -50,22 +50,22 @@ impl Renderer {
         Self { kind, representation, prefix: codec::prefix(kind), clock, version: None }
     }
 
-    /// Shows objects in this version of the kind.
+    /// Sets the version to render objects in.
     pub(crate) fn in_version(self, version: Option<&'static Version>) -> Self {
         Self { version, ..self }
     }
 
-    /// The kind, in the version that objects are shown in.
+    /// Returns the kind in the rendered version.
     pub(crate) fn served_kind(&self) -> &'static Kind {
         self.version.map_or(self.kind, |version| &version.served)
     }
 
-    /// The form of the answers.
+    /// Returns the negotiated representation.
     pub(crate) fn representation(&self) -> Representation {
         self.representation
     }
 
-    /// One object as a whole answer.
+    /// Renders one object as a response body.
     pub(crate) fn render_object(&self, stored: &Stored) -> Result<Bytes, Status> {
         let mut out = Vec::new();
         self.write(&mut out, stored, true)?;
@@ -73,8 +73,7 @@ impl Renderer {
         Ok(Bytes::from(out))
     }
 
-    /// Appends one object as it stands in a watch event or an answer of its own. In a table the columns
-    /// are told when `with_columns`.
+    /// Appends one object, for a watch event or a response. Tables include column definitions if `with_columns` is set.
     pub(crate) fn write(&self, out: &mut Vec<u8>, stored: &Stored, with_columns: bool) -> Result<(), Status> {
         match self.representation {
             Representation::Object => self.write_full_object(out, stored)?,
@@ -88,7 +87,7 @@ impl Renderer {
         Ok(())
     }
 
-    /// A list as a whole answer.
+    /// Renders a list as a response body.
     pub(crate) fn list(&self, items: &[Stored], meta: &ListMeta) -> Result<Bytes, Status> {
         let mut out = Vec::new();
         match self.representation {
@@ -126,7 +125,7 @@ impl Renderer {
         Ok(())
     }
 
-    /// The object in the version that it is shown in.
+    /// Decodes the object and converts it to the rendered version.
     fn decode(&self, stored: &Stored) -> Result<Value, Status> {
         let mut object = codec::decode(stored)?;
         if let Some(version) = self.version {
@@ -135,7 +134,7 @@ impl Renderer {
         Ok(object)
     }
 
-    /// `head` with `items` as its last field, without holding the items twice.
+    /// Writes `head` with `items` as its last field, without buffering the items twice.
     fn write_items(
         &self,
         out: &mut Vec<u8>,

@@ -1,4 +1,4 @@
-//! What the writer of an object is told besides the answer, as `Warning:` headers.
+//! The `Warning` headers returned for creates and updates.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -6,18 +6,18 @@ use std::sync::LazyLock;
 use registry::{KINDS, Kind};
 use serde_json::Value;
 
-/// Groups and names of the kinds that nobody here acts on.
+/// The groups and kinds that are stored but have no controller.
 static STORAGE_ONLY_KINDS: LazyLock<BTreeSet<(&str, &str)>> = LazyLock::new(|| {
     let storage_only = KINDS.iter().filter(|kind| !planner::is_acted_on(&kind.api_version(), kind.kind));
     storage_only.map(|kind| (kind.group, kind.kind)).collect()
 });
 
-/// Of a new object.
+/// Returns the warnings for creating an object.
 pub(crate) fn on_create(kind: &Kind, new: &Value) -> Vec<String> {
     [kind.strategy.create_warnings(new), kind.strategy.warnings(new), storage_only_warning(kind)].concat()
 }
 
-/// Of an object that is changed.
+/// Returns the warnings for updating an object.
 pub(crate) fn on_update(kind: &Kind, new: &Value, old: &Value) -> Vec<String> {
     [kind.strategy.warnings(new), kind.strategy.update_warnings(new, old), storage_only_warning(kind)]
         .concat()

@@ -1,4 +1,4 @@
-//! PATCH with `application/apply-patch+yaml`: server-side apply. What does not exist is made.
+//! Server-side apply: PATCH with `application/apply-patch+yaml`. Creates the object if it does not exist.
 
 use std::sync::Arc;
 
@@ -21,10 +21,10 @@ use crate::objects::ownership::{self, Author};
 use crate::objects::rest::{self, UpdateScope};
 use crate::objects::storage::Update;
 
-/// How often who lost a race to make or to change the object looks again.
+/// The maximum number of attempts when racing with a concurrent create or update.
 const MAX_ATTEMPTS: usize = 3;
 
-/// A request to apply, read.
+/// A parsed server-side apply request.
 struct ApplyRequest<'a> {
     object: Value,
     manager: &'a str,
@@ -43,7 +43,7 @@ pub(crate) async fn apply(
     let served = request.version.map_or(target.kind, |version| &version.served);
     let mut config = ApplyRequest::read(request, &served.api_version(), served.kind, &mut warnings)?;
     if let Some(version) = request.version {
-        // A copy: what a whole object would have besides is not applied.
+        // Check a copy, so that fields added for a complete object are not applied.
         let mut copy = config.object.clone();
         content::check_schema(&mut copy, config.options.field_validation, Vec::new(), &mut warnings)?;
         version.to_stored(&mut config.object);
@@ -53,7 +53,7 @@ pub(crate) async fn apply(
     super::object_response(api, request, target, code, &stored, &warnings).await
 }
 
-/// Applies a Scale: the object with the replicas that it says, which are all that the manager owns by this path.
+/// Applies a Scale to its parent object. The manager owns only the replicas field through this subresource.
 pub(crate) async fn apply_scale(
     api: &ApiServer,
     request: &Request,
@@ -61,7 +61,7 @@ pub(crate) async fn apply_scale(
     warnings: &mut Vec<String>,
 ) -> Result<Stored, Status> {
     let mut config = ApplyRequest::read(request, "autoscaling/v1", "Scale", warnings)?;
-    // Before its form is that of Go's types, in which zero is as good as absent.
+    // Read this before normalization, which drops zero values as Go's types do.
     let replicas = config.object["spec"]["replicas"].as_i64();
     content::check_schema(&mut config.object, config.options.field_validation, Vec::new(), warnings)?;
     let mut scaled = json!({"apiVersion": target.kind.api_version(), "kind": target.kind.kind, "spec": {}});
@@ -70,7 +70,7 @@ pub(crate) async fn apply_scale(
         target.kind.strategy.set_replicas(&mut scaled, replicas);
     }
     config.object = scaled;
-    // What is not there is not made: a Scale is no whole object.
+    // A Scale is not a complete object, so a missing parent is not created.
     let update = config.update(target, UpdateScope::Main, warnings);
     Ok(api
         .update(update, |old, attempt_warnings| config.merge_into(api, target, Some(old), attempt_warnings))
@@ -79,7 +79,7 @@ pub(crate) async fn apply_scale(
 }
 
 impl<'a> ApplyRequest<'a> {
-    /// Reads a configuration of this kind of object.
+    /// Parses an apply configuration of the given kind.
     fn read(
         request: &'a Request,
         api_version: &str,
@@ -110,7 +110,7 @@ impl<'a> ApplyRequest<'a> {
         Ok(Self { object, manager, force, options, author })
     }
 
-    /// Changes the object, or makes it.
+    /// Updates the object, or creates it if it is missing.
     async fn write(
         &self,
         api: &ApiServer,
@@ -139,7 +139,7 @@ impl<'a> ApplyRequest<'a> {
             authz::authorize_creation(api, &self.author, target).await?;
             let object = self.merge_into(api, target, None, warnings)?;
             match api.create_object(target, object, self.options.dry_run, &self.author, warnings).await {
-                // Somebody else made it in between.
+                // Another client created the object concurrently.
                 Err(status) if status.reason == "AlreadyExists" && attempt < MAX_ATTEMPTS => {}
                 created => return Ok((StatusCode::CREATED, created?)),
             }
@@ -185,7 +185,8 @@ impl<'a> ApplyRequest<'a> {
     }
 }
 
-/// Upstream: `managedfields.NewConflictError`; what is no configuration is told as its typed conversion tells it.
+/// Converts an apply error to a status. Conflicts follow upstream's `managedfields.NewConflictError`, and malformed
+/// input follows its typed conversion errors.
 fn error_status(target: &Target, error: ApplyError) -> Status {
     match error {
         ApplyError::Conflicts(conflicts) => {

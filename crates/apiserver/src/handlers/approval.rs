@@ -1,4 +1,4 @@
-//! `/approval` of a certificate request: whether it is granted.
+//! The `/approval` subresource of a CertificateSigningRequest.
 
 use apimachinery::status::Status;
 use http::Method;
@@ -23,8 +23,8 @@ pub(crate) async fn approval(
     status::handle_part(api, request, target, UpdateScope::Approval).await
 }
 
-/// Who grants requests, or signs them, needs the right to do so for the signer that they name, or for all of its domain
-/// (upstream: the admission plugins CertificateApproval and CertificateSigning).
+/// Requires permission to approve or sign for the CSR's signer or its whole domain (upstream: the admission plugins
+/// CertificateApproval and CertificateSigning).
 pub(super) async fn authorize(
     api: &ApiServer,
     request: &Request,

@@ -1,4 +1,4 @@
-//! POST of `/binding`, or of a Binding by itself: the scheduler's word on where a pod runs.
+//! Assigns a pod to a node: POST to `/binding`, or of a standalone Binding.
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::patch::merge;
@@ -18,7 +18,7 @@ use crate::objects::ownership::Author;
 use crate::objects::rest::{self, UpdateScope};
 use crate::objects::storage::Update;
 
-/// What is bound stands in the path, or in the Binding alone.
+/// Binds the pod named in the path or, for a standalone Binding, in its metadata.
 pub(crate) async fn binding(
     api: &ApiServer,
     request: &Request,
@@ -62,7 +62,7 @@ pub(crate) async fn binding(
     };
     let conflict = |reason: String| Status::conflict(&format!("{resource}/binding"), &target.name, &reason);
     let change = |old: &Value, _: &mut Vec<String>| {
-        // It may be about an earlier object of that name.
+        // The Binding may refer to an earlier pod with the same name.
         let versions = [binding.resource_version(), old.resource_version()];
         rest::check_precondition("UID", binding.uid(), old.uid())
             .and_then(|()| rest::check_precondition("ResourceVersion", versions[0], versions[1]))

@@ -1,4 +1,4 @@
-//! GET of ComponentStatuses: how the parts of the control plane are, under the names that upstream has for them
+//! Serves ComponentStatuses: the health of control plane components under their upstream names
 //! (`pkg/registry/core/componentstatus`).
 
 use apimachinery::status::Status;
@@ -13,7 +13,7 @@ use crate::endpoints::table::ListMeta;
 use crate::objects::codec::{self, Stored};
 use crate::objects::selection::Selection;
 
-/// Any key: what counts is whether the store answers.
+/// An arbitrary key, read to check that the store responds.
 const PROBE_KEY: &str = "/core/namespaces/default";
 
 pub(super) async fn component_status(
@@ -22,7 +22,7 @@ pub(super) async fn component_status(
     target: &Target,
 ) -> Result<ApiResponse, Status> {
     let store = api.store().get(PROBE_KEY).await.map(drop).map_err(|error| error.to_string());
-    // They run in this process, or not at all.
+    // The controllers and the scheduler only ever run in this process.
     let controllers = api.metrics().source().map(drop).ok_or_else(|| "it does not run here".to_owned());
     let components =
         [("controller-manager", controllers.clone()), ("etcd-0", store), ("scheduler", controllers)];

@@ -1,5 +1,5 @@
-//! DELETE of one object: at once, after a grace period, or when its last finalizer goes
-//! (upstream: apiserver/pkg/registry/rest/delete.go, registry/generic/registry/store.go).
+//! Deletes one object: immediately, after a grace period, or when its last finalizer is removed (upstream:
+//! apiserver/pkg/registry/rest/delete.go, registry/generic/registry/store.go).
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
@@ -20,11 +20,11 @@ use crate::objects::custom;
 use crate::objects::rest::{self, UpdateScope};
 use crate::objects::storage::{self, Outcome};
 
-/// The garbage collector frees the dependents and then takes this finalizer off.
+/// The garbage collector orphans the dependents and then removes this finalizer.
 const ORPHAN: &str = "orphan";
-/// The garbage collector deletes the dependents and then takes this finalizer off.
+/// The garbage collector deletes the dependents and then removes this finalizer.
 const FOREGROUND: &str = "foregroundDeletion";
-/// How often a delete that lost a race is tried again before the client hears of it.
+/// The maximum number of attempts before a write conflict is returned to the client.
 const MAX_ATTEMPTS: usize = 16;
 
 pub(crate) async fn delete(
@@ -46,7 +46,7 @@ pub(crate) async fn delete(
             let mut deleted = codec::decode(&stored)?;
             if target.kind.semantics.returns_deleted_object {
                 if target.kind.strategy.grace_period(&deleted, None).is_some() && !deleted.is_terminating() {
-                    // So that nobody takes it for one that stays: upstream marks it before it goes.
+                    // Like upstream, return the object marked as terminating so that it does not look live.
                     rest::mark_terminating(target.kind, &mut deleted, api.clock().now(), 0);
                 }
                 let stored = Stored { bytes: codec::encode(target.kind, &deleted), ..stored };
@@ -60,17 +60,17 @@ pub(crate) async fn delete(
     }
 }
 
-/// What a delete does to the object as it is now.
+/// The effect of a delete request on the current object.
 enum DeleteAction {
-    /// Its deletion is under way already and nothing changes.
+    /// The object is already terminating and stays unchanged.
     NoChange,
-    /// It is marked and waits.
+    /// The object is marked as terminating.
     Mark(Value),
-    /// It goes now.
+    /// The object is removed immediately.
     Remove,
 }
 
-/// Deletes the object, or begins to.
+/// Deletes the object or marks it as terminating.
 pub(crate) async fn delete_object(
     api: &ApiServer,
     target: &Target,
@@ -80,7 +80,7 @@ pub(crate) async fn delete_object(
     delete_with_hook(api, target, options, |_, _| {}, warnings).await
 }
 
-/// [`delete_object`]; an object that does not go at once is told by `on_mark`, with the mark of its deletion, why.
+/// Like [`delete_object`], but calls `on_mark` to record the reason on an object that is marked as terminating.
 pub(crate) async fn delete_with_hook(
     api: &ApiServer,
     target: &Target,
@@ -90,7 +90,7 @@ pub(crate) async fn delete_with_hook(
 ) -> Result<Outcome, Status> {
     let outcome = delete_in_version(api, target, options, on_mark, warnings).await;
     match outcome {
-        // Whoever removes an operator with all that it has made removes the webhook, too.
+        // Uninstalling an operator also removes its conversion webhook, so fall back to the stored version.
         Err(status) if custom::is_conversion_error(&status) => match api.in_stored_version(target).await? {
             Some(stored) => delete_in_version(api, &stored, options, on_mark, warnings).await,
             None => Err(status),
@@ -113,7 +113,7 @@ async fn delete_in_version(
         let current = api.read(target).await?;
         let object = api.object_cache().take(&current)?;
         check_preconditions(target, &object, options)?;
-        // Who asks for what is under way already changes nothing, or ends a wait.
+        // A repeated delete needs admission only if it ends the grace period.
         if !object.is_terminating() || options.grace_period_seconds == Some(0) {
             api.admit_deletion(target, options, &object, warnings).await?;
         }
@@ -159,8 +159,8 @@ async fn mark(
     }))
 }
 
-/// When a deletion must be on disk. Who would ask for it again need not wait, where the machine tells what becomes of
-/// the object: on disk is always what was there at one moment, and from there the same follows.
+/// Returns the durability of a deletion. The sync can be deferred if the caller would repeat the request and the node
+/// reports the object's state: the disk always holds a consistent earlier state, which leads to the same deletion.
 fn durability(target: &Target, options: &DeleteOptions) -> Durability {
     match options.allow_deferred_sync && target.kind.deferred_status_sync {
         true => Durability::Deferred,
@@ -168,7 +168,7 @@ fn durability(target: &Target, options: &DeleteOptions) -> Durability {
     }
 }
 
-/// 409 when the object is not the one that the client means.
+/// Fails with 409 if the UID or resourceVersion precondition does not match.
 pub(crate) fn check_preconditions(
     target: &Target,
     object: &Value,
@@ -199,7 +199,7 @@ fn plan(target: &Target, mut object: Value, options: &DeleteOptions, now: Timest
     let is_blocked = !rest::finalizers(&object).is_empty()
         || kind.strategy.finalize_strategy().has_spec_finalizers(&object);
     if object.is_terminating() {
-        // An unbounded wait never began, or what is left of it may only be shortened.
+        // A grace period that has started can only be shortened.
         let shortened = match options.grace_period_seconds {
             Some(_) => rest::shorten_grace(&mut object, grace),
             None => false,
@@ -218,8 +218,8 @@ fn plan(target: &Target, mut object: Value, options: &DeleteOptions, now: Timest
     DeleteAction::Mark(object)
 }
 
-/// Sets the finalizers that tell the garbage collector what the client wants, or the kind where the client does not say
-/// (upstream: `deletionFinalizersForGarbageCollection`). Whether that changed anything.
+/// Sets the garbage collection finalizers for the requested propagation policy or the kind's default (upstream:
+/// `deletionFinalizersForGarbageCollection`). Returns whether they changed.
 fn apply_propagation(
     object: &mut Value,
     default: GarbageCollectionPolicy,
@@ -258,7 +258,7 @@ mod tests {
     use crate::connections::serve::tests::{api_with_store, send_request};
     use crate::user::UserInfo;
 
-    /// A store that knows which writes of pods had to wait for the disk.
+    /// A store that records the durability of pod writes.
     struct RecordingStore(Memory, Mutex<Vec<Durability>>);
 
     impl Store for RecordingStore {
@@ -306,7 +306,7 @@ mod tests {
             let pod = json!({"metadata": {"name": name}, "spec": {"nodeName": "n",
                 "containers": [{"name": "c", "image": "busybox"}]}});
             let (pods, none) = ("/api/v1/namespaces/default/pods", String::new);
-            // It has a grace period: it is marked, and its node takes it away.
+            // The pod has a grace period, so it is first marked and then removed by its node.
             let (pod_path, gone) = (format!("{pods}/{name}"), format!("{pods}/{name}?gracePeriodSeconds=0"));
             assert_eq!(send_request(controller(), "POST", pods, pod.to_string()).await.status(), 201);
             assert_eq!(send_request(service, "DELETE", &pod_path, none()).await.status(), 200);

@@ -1,4 +1,4 @@
-//! DELETE of a collection: every object that the selectors choose, each as a delete of its own.
+//! Deletes a collection by deleting each selected object individually.
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
@@ -27,8 +27,8 @@ pub(crate) async fn delete_collection(
     let list_options = ListOptions::from_query(&request.query)?;
     let selection = Selection::from_request(request, target)?;
     let (items, meta) = list::select(api, &list_options, target, &selection).await?;
-    // What was selected is deleted, not what has taken its name since. What the client asks for itself is another
-    // matter.
+    // Pin each UID so that a replacement with the same name is not deleted, unless the client set its own
+    // preconditions.
     let has_no_preconditions = options.uid.is_none() && options.resource_version.is_none();
     let mut warnings = Vec::new();
     for item in &items {

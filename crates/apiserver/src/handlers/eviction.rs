@@ -1,4 +1,4 @@
-//! POST of `/eviction`: a delete that a budget can refuse. What it may say stands in `registry::eviction`.
+//! POST to `/eviction`: a delete that a PodDisruptionBudget can reject. The rules are in `registry::eviction`.
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
@@ -20,9 +20,9 @@ use crate::objects::ownership::Author;
 use crate::objects::rest::UpdateScope;
 use crate::objects::storage::Update;
 
-/// How often an eviction that lost a race is tried again before the client hears of it (`EvictionsRetry`).
+/// The maximum number of attempts before a conflict is returned to the client (upstream: `EvictionsRetry`).
 const MAX_ATTEMPTS: usize = 20;
-/// When to ask again after that, in seconds.
+/// The `Retry-After` value when the attempts are exhausted, in seconds.
 const RETRY_AFTER_SECONDS: u64 = 10;
 
 pub(crate) async fn eviction(
@@ -51,7 +51,7 @@ async fn evict(api: &ApiServer, target: &Target, options: &DeleteOptions) -> Res
     let has_version_precondition = options.resource_version.is_some();
     for _ in 0..MAX_ATTEMPTS {
         let object = codec::decode(&api.read(target).await?)?;
-        // What will be refused must not cost a budget anything.
+        // Check preconditions first, so that a rejected eviction does not consume the budget.
         delete::check_preconditions(target, &object, options)?;
         let pin_version = || DeleteOptions {
             resource_version: Some(object.resource_version().to_owned()),
@@ -62,7 +62,7 @@ async fn evict(api: &ApiServer, target: &Target, options: &DeleteOptions) -> Res
             Verdict::IgnoreBudget { require_unchanged: true } => (Some(pin_version()), None),
             Verdict::Unhealthy(budget) => (Some(pin_version()), Some(budget)),
             Verdict::DecrementBudget(budget) => match decrement_budget(api, target, options, &budget).await {
-                // Somebody took the budget away: look again which one is asked.
+                // The budget was deleted concurrently: look up the matching budget again.
                 Err(status) if status.reason == "NotFound" => continue,
                 decremented => {
                     decremented?;
@@ -93,7 +93,7 @@ async fn check_budgets(api: &ApiServer, target: &Target, object: &Value) -> Resu
     eviction::evaluate(object, api.list_objects(&prefix).await?.iter().map(AsRef::as_ref))
 }
 
-/// Takes the eviction out of the budget; under its version, so that nothing is spent twice.
+/// Decrements the budget's allowed disruptions, guarded by its resourceVersion so that none is used twice.
 async fn decrement_budget(
     api: &ApiServer,
     target: &Target,

@@ -13,7 +13,7 @@ use crate::node_streams::{ContainerRef, ExecOptions, StreamOptions};
 use crate::objects::codec;
 use crate::streaming::{self, Protocols, Upgrade};
 
-/// v1 has no version in its name, here and below.
+/// The supported subprotocols. In both lists, the names without a version are v1.
 const WEBSOCKET_PROTOCOLS: &[&str] = &[
     "v5.channel.k8s.io",
     "v4.channel.k8s.io",
@@ -38,7 +38,7 @@ pub(crate) async fn exec(api: &ApiServer, request: Request, target: &Target) -> 
     )?;
     let shutdown = api.shutdown_token().clone();
     let api = api.clone();
-    // After the handshake: a client that is refused before it takes us for a server without WebSockets.
+    // Start the session after the handshake: clients treat an earlier error as missing WebSocket support.
     let session = async move { api.node(&container.node)?.exec(&container, options).await };
     Ok(streaming::command(upgrade, streams, session, shutdown))
 }
@@ -63,7 +63,7 @@ pub(crate) async fn attach(
     Ok(streaming::command(upgrade, streams, session, shutdown))
 }
 
-/// The options as webhooks see them.
+/// Returns the options object that is sent to admission webhooks.
 fn admission_options(streams: StreamOptions, container: &ContainerRef) -> Value {
     let StreamOptions { stdin, stdout, stderr, tty } = streams;
     let mut options = json!({"container": container.container});
@@ -75,7 +75,7 @@ fn admission_options(streams: StreamOptions, container: &ContainerRef) -> Value 
     options
 }
 
-/// The container that is meant, on a pod that has a node.
+/// Resolves the requested container. Fails if the pod is not scheduled.
 async fn running_container(
     api: &ApiServer,
     request: &Request,
@@ -107,6 +107,6 @@ fn stream_options(query: &Query) -> Result<StreamOptions, Status> {
     if !(options.stdin || options.stdout || options.stderr) {
         return Err(Status::bad_request("you must specify at least 1 of stdin, stdout, stderr"));
     }
-    // A terminal has one output.
+    // A TTY merges stderr into stdout.
     Ok(StreamOptions { stderr: options.stderr && !options.tty, ..options })
 }

@@ -1,4 +1,4 @@
-//! PUT of `/finalize`: who keeps a terminating object lets it go.
+//! PUT to `/finalize`: removes finalizers from a terminating object.
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
@@ -32,12 +32,12 @@ pub(crate) async fn finalize(
     let author = &Author::from_request(request)?;
     let change = |old: &Value, _: &mut Vec<String>| {
         let mut new = old.clone();
-        // Whoever frees a namespace that is stuck takes off its own finalizers in the same request.
+        // A client that unblocks a stuck namespace removes its metadata finalizers in the same request.
         new["metadata"] = submitted["metadata"].clone();
         target.kind.strategy.finalize_strategy().finalize(&mut new, &submitted);
         Ok(new)
     };
-    // Who is refused has emptied nothing.
+    // Dry-run first, so that a rejected request deletes no content.
     let trial =
         Update { target, scope: UpdateScope::Unrestricted, dry_run: true, author, warnings: &mut Vec::new() };
     let mut stored = api.update(trial, change).await?.into_stored();
@@ -55,8 +55,8 @@ pub(crate) async fn finalize(
     super::object_response(api, request, target, StatusCode::OK, &stored, &warnings).await
 }
 
-/// Who lets a namespace go has emptied it of what they know of. What they do not look at, and what came in at the
-/// last moment, goes now: nothing may outlive its namespace unseen.
+/// Deletes the objects left in a finalized namespace: kinds that the finalizing client does not track, and objects
+/// created at the last moment. No object may silently outlive its namespace.
 async fn delete_remaining_content(api: &ApiServer, target: &Target, finalized: &Value) -> Result<(), Status> {
     if !finalized.is_terminating() || target.kind.strategy.finalize_strategy().has_spec_finalizers(finalized)
     {

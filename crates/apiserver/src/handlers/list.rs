@@ -1,5 +1,5 @@
-//! GET of a collection: all of it, or page by page, as of one revision
-//! (rules of `resourceVersion`: upstream's "Kubernetes API Concepts").
+//! Lists a collection at one revision, optionally paginated. `resourceVersion` semantics follow upstream's "Kubernetes
+//! API Concepts".
 
 use apimachinery::status::Status;
 use http::StatusCode;
@@ -17,14 +17,14 @@ use crate::objects::codec::Stored;
 use crate::objects::selection::Selection;
 use crate::objects::storage;
 
-/// How many objects are looked at in one step when a selector leaves some out of a page.
+/// The minimum number of objects read per batch when a selector filters a page.
 const SCAN_BATCH_SIZE: usize = 500;
 /// Upstream: `inconsistentContinue` in apiserver/pkg/storage/etcd3/errors.go.
 const EXPIRED_CONTINUE_MESSAGE: &str = "The provided continue parameter is too old to display a consistent list result. You can \
      start a new list without the continue parameter, or use the continue token in this response to retrieve the \
      remainder of the results. Continuing with the provided token results in an inconsistent list - objects that were \
      created, modified, or deleted between the time the first chunk was returned and now may show up in the list.";
-/// Upstream: `expired` there.
+/// Upstream: `expired` in apiserver/pkg/storage/etcd3/errors.go.
 const EXPIRED_LIST_MESSAGE: &str = "The resourceVersion for the provided list is too old.";
 
 pub(crate) async fn list(api: &ApiServer, request: &Request, target: &Target) -> Result<ApiResponse, Status> {
@@ -39,7 +39,7 @@ pub(crate) async fn list(api: &ApiServer, request: &Request, target: &Target) ->
     Ok(respond::json_bytes(StatusCode::OK, renderer.list(&items, &meta)?))
 }
 
-/// The objects that a list answers with.
+/// Returns the matching objects and the list metadata.
 pub(crate) async fn select(
     api: &ApiServer,
     options: &ListOptions,
@@ -110,7 +110,7 @@ async fn select_one(
     let key = registry::key(target.kind, &target.namespace, name);
     let found = match requested {
         None => api.store().get(&key).await,
-        // Of the keys that begin with it, it is the first.
+        // A key sorts first among all keys that have it as a prefix.
         Some(_) => api
             .store()
             .list(&key, None, 1, requested)
@@ -126,7 +126,7 @@ async fn select_one(
     Ok((items, ListMeta { revision, ..ListMeta::default() }))
 }
 
-/// The revision that the store is asked for; `None`: the newest.
+/// Returns the revision to read at, or `None` for the latest.
 fn revision(api: &ApiServer, options: &ListOptions) -> Result<Option<Revision>, Status> {
     match &options.read_point {
         ReadPoint::Newest(Some(requested)) => {
@@ -141,7 +141,8 @@ fn revision(api: &ApiServer, options: &ListOptions) -> Result<Option<Revision>, 
     }
 }
 
-/// A state that is forgotten is 410. Who was in the middle of it is told how to go on without it.
+/// Converts a store error to a status. A compacted revision yields 410, with a new continue token if the list was
+/// paginated.
 fn error_status(target: &Target, options: &ListOptions, error: Error) -> Status {
     match (error, &options.read_point) {
         (Error::Compacted { .. }, ReadPoint::Continued(token)) => expired(token),

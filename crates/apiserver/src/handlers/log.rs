@@ -20,7 +20,7 @@ use crate::objects::codec;
 
 const TEXT: &str = "text/plain";
 
-/// How the log is sent over a WebSocket, by the protocol that the client wants (`wsstream.NewDefaultReaderProtocols`).
+/// The WebSocket subprotocols for logs, and their encodings (upstream: `wsstream.NewDefaultReaderProtocols`).
 const PROTOCOLS: [(&str, MessageEncoding); 2] =
     [("binary.k8s.io", MessageEncoding::Bytes), ("base64.binary.k8s.io", MessageEncoding::Base64)];
 
@@ -36,14 +36,14 @@ pub(crate) async fn log(
         Some(handshake) => Some((negotiate_protocol(&handshake.offered)?, handshake)),
         None => None,
     };
-    // As upstream: a pod that no node has yet has an empty log.
+    // Like upstream, return an empty log for an unscheduled pod.
     let log = match container.node.is_empty() {
         true => stream::empty().boxed(),
         false => api.node(&container.node)?.logs(&container, options).await?.boxed(),
     };
     let log = log.take_until(api.shutdown_token().clone().cancelled_owned()).boxed();
     if let Some(((protocol, encoding), handshake)) = socket {
-        // The first message says that there is a connection.
+        // An empty first message signals that the connection is established.
         let first_message = stream::once(async { Ok(Bytes::new()) });
         return Ok(handshake.serve(protocol, encoding, first_message.chain(log).boxed()));
     }
@@ -52,7 +52,7 @@ pub(crate) async fn log(
     Ok(response)
 }
 
-/// The dearest protocol that we speak, too; none, where the client names none.
+/// Selects the client's most preferred supported subprotocol, or none if it offered none.
 fn negotiate_protocol(offered: &[String]) -> Result<(Option<&'static str>, MessageEncoding), Status> {
     let supported = |offered: &String| PROTOCOLS.into_iter().find(|(protocol, _)| protocol == offered);
     match offered.iter().find_map(supported) {
@@ -107,7 +107,7 @@ fn log_options(query: &Query, pod: &str, now: Timestamp) -> Result<LogOptions, S
     })
 }
 
-/// Which stream is asked for. One alone has no tail: how many of the last lines are its own is not known.
+/// Parses the `stream` option. A single stream cannot be tailed, because its share of the last lines is unknown.
 fn parse_stream(errors: &mut Vec<FieldError>, requested: Option<&str>, has_tail: bool) -> LogSource {
     let path = Path::new("stream");
     let source = match requested {

@@ -1,5 +1,5 @@
-//! One file per verb. A handler reads what the request asks, calls the storage step that does it, and
-//! renders the answer; it knows nothing about any one kind.
+//! Request handlers, one file per verb. Each parses the request, calls the storage layer and renders the response,
+//! without kind-specific logic.
 
 pub(crate) mod apply;
 pub(crate) mod approval;
@@ -39,13 +39,13 @@ use crate::endpoints::route::Target;
 use crate::endpoints::table::Renderer;
 use crate::objects::codec::Stored;
 
-/// How the client wants objects of the target's kind.
+/// Returns a renderer for the representation and version that the client requested.
 fn renderer(request: &Request, target: &Target, shape: ResponseShape) -> Result<Renderer, Status> {
     let negotiated = representation(request, target, shape)?;
     Ok(Renderer::new(target.kind, negotiated, request.clock.clone()).in_version(request.version))
 }
 
-/// The shape of the answer, if the client understands any.
+/// Negotiates the response representation. Fails if the client accepts none.
 pub(crate) fn representation(
     request: &Request,
     target: &Target,
@@ -60,7 +60,7 @@ fn supports_protobuf(kind: &Kind) -> bool {
     Schema::builtin().message_type(&kind.api_version(), kind.kind).is_some()
 }
 
-/// The answer that shows one object.
+/// Builds the response for a single object.
 async fn object_response(
     api: &ApiServer,
     request: &Request,
@@ -69,7 +69,7 @@ async fn object_response(
     stored: &Stored,
     warnings: &[String],
 ) -> Result<ApiResponse, Status> {
-    // What was just written may be stored in another version than the client's.
+    // The storage version may differ from the version that the client requested.
     let stored = api.as_served(target.kind, stored.clone()).await?;
     let response =
         respond::json_bytes(code, renderer(request, target, ResponseShape::Single)?.render_object(&stored)?);

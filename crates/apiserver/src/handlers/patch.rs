@@ -68,7 +68,7 @@ pub(crate) async fn patch_part(
     super::object_response(api, request, target, StatusCode::OK, &stored, &warnings).await
 }
 
-/// The stored object as a client of this version sees it.
+/// Converts a stored object to the requested version.
 fn in_version<'v>(version: Option<&Version>, stored: &'v Value) -> Cow<'v, Value> {
     match version {
         None => Cow::Borrowed(stored),

@@ -1,4 +1,4 @@
-//! `/portforward` of a pod: as SPDY, as SPDY inside a WebSocket, or as channels of one.
+//! A pod's `/portforward`, over SPDY, SPDY tunneled through a WebSocket, or WebSocket channels.
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
@@ -23,7 +23,7 @@ const PROTOCOLS: Protocols = Protocols {
     ],
     spdy: &["portforward.k8s.io"],
 };
-/// Channels have a number of one byte, and each port takes two.
+/// Channel numbers are one byte, and each port uses two channels.
 const MAX_PORTS: usize = 127;
 
 pub(crate) async fn port_forward(

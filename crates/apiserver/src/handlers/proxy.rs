@@ -1,4 +1,4 @@
-//! `/proxy` of pods, services and nodes: requests to what they serve.
+//! The `/proxy` subresource of pods, services and nodes.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, PoisonError};
@@ -16,9 +16,9 @@ use crate::metrics;
 use crate::objects::codec;
 use crate::proxy::{self, ProxyTarget, SchemeNamePort};
 
-/// What a node and its pods use.
+/// The kubelet path for node and pod resource usage.
 const SUMMARY: &str = "/stats/summary";
-/// What it counts, for Prometheus.
+/// The kubelet path for Prometheus metrics.
 const METRICS: &str = "/metrics";
 
 pub(crate) async fn proxy(api: &ApiServer, request: Request, target: &Target) -> Result<ApiResponse, Status> {
@@ -52,7 +52,7 @@ pub(crate) async fn proxy(api: &ApiServer, request: Request, target: &Target) ->
     proxy::forward(connection, into_http_request(request), &backend, shutdown).await
 }
 
-/// What upstream's kubelet would answer, as far as it is known here.
+/// Serves the supported subset of the kubelet API for a node.
 async fn serve_kubelet_path(
     api: &ApiServer,
     request: &Request,
@@ -60,7 +60,7 @@ async fn serve_kubelet_path(
     path: &str,
 ) -> Result<ApiResponse, Status> {
     if matches!(path, SUMMARY | METRICS) && request.method == Method::GET {
-        // It says why when it cannot be asked.
+        // Fails with the reason if the node is unreachable.
         api.node(node)?;
         if let Some(source) = api.node_metrics_source(node) {
             if path == METRICS {
@@ -83,7 +83,7 @@ fn node_of(pod: &Value) -> String {
     pod["spec"]["nodeName"].as_str().unwrap_or_default().to_owned()
 }
 
-/// The address of a pod that stands behind a service, and its node.
+/// Picks a pod that backs a service and returns its address and node.
 async fn pick_service_endpoint(
     api: &ApiServer,
     namespace: &str,
@@ -108,7 +108,7 @@ async fn endpoint_slices(api: &ApiServer, namespace: &str) -> Result<Vec<Arc<Val
     api.list_objects(&registry::namespace_prefix(&registry::ENDPOINT_SLICE, namespace)).await
 }
 
-/// The request as it came in, its body still to come.
+/// Rebuilds the original HTTP request with its body still unread.
 pub(crate) fn into_http_request(request: Request) -> http::Request<RequestBody> {
     let mut forwarded = http::Request::new(
         request
@@ -125,7 +125,7 @@ pub(crate) fn into_http_request(request: Request) -> http::Request<RequestBody> 
     forwarded
 }
 
-/// The path up to `/proxy`, and what follows.
+/// Splits the path into the prefix that ends in `/proxy` and the remainder.
 fn split<'a>(path: &'a str, target: &Target) -> Option<(&'a str, &'a str)> {
     let segment_count = if target.namespace.is_empty() { 5 } else { 7 };
     let end = path.match_indices('/').nth(segment_count).map_or(path.len(), |(index, _)| index);

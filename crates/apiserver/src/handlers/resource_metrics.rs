@@ -1,5 +1,5 @@
-//! metrics.k8s.io: what nodes and pods use, as objects that are measured when somebody asks
-//! (`kubernetes-sigs/metrics-server`, `pkg/api`). Labels and selectors are those of the nodes and pods.
+//! Serves metrics.k8s.io: node and pod usage, collected on request (`kubernetes-sigs/metrics-server`, `pkg/api`).
+//! Labels and selectors apply to the underlying nodes and pods.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,7 @@ pub(crate) async fn handle(
         .iter()
         .filter_map(|object| snapshot.get(object).map(|sample| metrics_object(target, object, sample)))
         .map(|mut item| {
-            // As upstream's lists: their kind is said once.
+            // Like upstream, omit `kind` and `apiVersion` from list items.
             item.as_object_mut().map(|item| (item.remove("kind"), item.remove("apiVersion")));
             item
         })
@@ -63,7 +63,7 @@ pub(crate) async fn handle(
     Ok(respond::json_value(StatusCode::OK, &body))
 }
 
-/// The figures of all objects of a kind.
+/// The resource usage of all pods or all nodes.
 enum UsageSnapshot {
     Pods(PodsUsage),
     Nodes(BTreeMap<String, UsageSample>),

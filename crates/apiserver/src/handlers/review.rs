@@ -1,4 +1,4 @@
-//! POST of what is answered and not stored: reviews of tokens and of access.
+//! Token and access reviews, which are evaluated on POST and never stored.
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;

@@ -1,4 +1,4 @@
-//! `/scale`: how many, as `autoscaling/v1.Scale`.
+//! The `/scale` subresource (`autoscaling/v1.Scale`).
 
 use apimachinery::field::{FieldError, Path};
 use apimachinery::meta::ObjectExt;
@@ -84,7 +84,7 @@ async fn patch(
     Ok(api.update(update, change).await?.into_stored())
 }
 
-/// What `/scale` shows of an object.
+/// Returns the Scale of an object.
 pub(crate) fn scale_from_object(target: &Target, object: &Value) -> Result<Value, Status> {
     let scale = target.kind.strategy.scale(object).ok_or_else(Status::no_such_path)?;
     let mut status = json!({"replicas": scale.status_replicas});
@@ -99,9 +99,9 @@ pub(crate) fn scale_from_object(target: &Target, object: &Value) -> Result<Value
         "spec": {"replicas": scale.spec_replicas}, "status": status}))
 }
 
-/// The object with the replicas that the scale asks for.
+/// Returns the object with the replica count from `scale`.
 pub(crate) fn write_back(target: &Target, old: &Value, scale: &Value) -> Result<Value, Status> {
-    // Absent means none, as in Go.
+    // An absent count means zero, as in Go.
     let replicas = scale["spec"]["replicas"].as_i64().unwrap_or_default();
     if replicas < 0 {
         let path = Path::new("spec").child("replicas");
@@ -109,7 +109,7 @@ pub(crate) fn write_back(target: &Target, old: &Value, scale: &Value) -> Result<
         return Err(Status::invalid("Scale.autoscaling", &target.name, &[error]));
     }
     let mut new = old.clone();
-    // What the scale says of itself must hold of the object; what it leaves out need not.
+    // The Scale's resourceVersion and UID, if set, act as preconditions on the object.
     for field in ["resourceVersion", "uid"] {
         new["metadata"][field] = scale["metadata"][field].clone();
     }

@@ -1,5 +1,5 @@
-//! What a GET answers piece by piece, over a WebSocket: browsers have nothing else to read it with (upstream:
-//! `WatchServer.HandleWS`, and `wsstream.Reader` of `k8s.io/apiserver`).
+//! Streams a GET response over a WebSocket, for browsers (upstream: `WatchServer.HandleWS`, and `wsstream.Reader` of
+//! `k8s.io/apiserver`).
 
 use std::io;
 use std::time::Duration;
@@ -25,21 +25,21 @@ use crate::endpoints::body::Body;
 use crate::endpoints::respond::ApiResponse;
 use crate::streaming::protocols;
 
-/// The largest message of a client, who has nothing to say here.
+/// The maximum size of an incoming message. Clients are not expected to send any.
 const MAX_MESSAGE_BYTES: usize = 4 << 10;
-/// How much is written at once.
+/// The size of the write buffer.
 const WRITE_BUFFER_BYTES: usize = 64 << 10;
-/// How long a client may take for one message.
+/// The timeout for sending one message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What becomes of a piece.
+/// The encoding of a chunk as WebSocket messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MessageEncoding {
-    /// A message of text for each line.
+    /// One text message per line.
     Lines,
-    /// One of bytes.
+    /// One binary message.
     Bytes,
-    /// One of text, in base64.
+    /// One base64-encoded text message.
     Base64,
 }
 
@@ -54,16 +54,16 @@ impl MessageEncoding {
     }
 }
 
-/// A request that asks for a WebSocket.
+/// A WebSocket upgrade request.
 pub(super) struct Handshake {
     accept: HeaderValue,
-    /// The protocols that the client could speak, the dearest first.
+    /// The subprotocols that the client offered, most preferred first.
     pub(super) offered: Vec<String>,
     upgrade: OnUpgrade,
 }
 
 impl Handshake {
-    /// `None` when the client wants plain HTTP. 400 for half a handshake.
+    /// Parses the handshake. Returns `None` for plain HTTP, and 400 if the handshake is incomplete.
     pub(super) fn from_request(request: &mut Request) -> Result<Option<Self>, Status> {
         if !has_header_token(&request.headers, &UPGRADE, "websocket")
             || !has_header_token(&request.headers, &CONNECTION, "upgrade")
@@ -81,8 +81,8 @@ impl Handshake {
         Ok(Some(Self { accept, offered, upgrade }))
     }
 
-    /// Answers the handshake; once the connection is ours, sends the pieces until they or the client end. A browser
-    /// gives up where it is not told which of its protocols is spoken.
+    /// Accepts the handshake, then sends chunks until the stream ends or the client disconnects. Browsers abort unless
+    /// the response names one of their subprotocols.
     pub(super) fn serve(
         self,
         protocol: Option<&str>,
@@ -134,7 +134,7 @@ async fn send_stream(
         }
         let _ = tokio::time::timeout(SEND_TIMEOUT, sink.close()).await;
     };
-    // What the client says is not listened to; that it goes is.
+    // Discard incoming messages; read only to detect a disconnect.
     let reading = async { while let Some(Ok(_)) = stream.next().await {} };
     tokio::select! {
         () = writing => {}

@@ -1,4 +1,4 @@
-//! `/status` and its like: read the whole object, write only the part that they name.
+//! `/status` and similar subresources, which read the whole object but write only part of it.
 
 use apimachinery::status::Status;
 use http::Method;
@@ -15,7 +15,7 @@ pub(crate) async fn status(
     request: &Request,
     target: &Target,
 ) -> Result<ApiResponse, Status> {
-    // What somebody else grants is signed in the status.
+    // Writing a CSR's status issues the certificate, so it requires the `sign` permission.
     if request.method != Method::GET && target.kind.has_subresource(Subresource::Approval) {
         approval::authorize(api, request, target, "sign").await?;
     }

@@ -1,4 +1,4 @@
-//! `POST /tunnel`: a node connects, to be asked for logs, commands and figures ([`tunnel`]).
+//! `POST /tunnel`: a node opens the connection that carries log, exec and metrics requests to it ([`tunnel`]).
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub(crate) fn tunnel(api: &ApiServer, mut request: Request) -> Result<ApiRespons
             Status::new(403, "Forbidden", message)
         })?;
     let node = node.to_owned();
-    // A newer node may speak others, too (RFC 9110 section 7.8).
+    // A newer node may offer additional protocols (RFC 9110 section 7.8).
     let offered = request.headers.get(UPGRADE).and_then(|offered| offered.to_str().ok()).unwrap_or_default();
     let is_supported = offered.split(',').any(|protocol| protocol.trim() == ::tunnel::PROTOCOL);
     let connection = request.upgrade.take().filter(|_| is_supported).ok_or_else(|| {

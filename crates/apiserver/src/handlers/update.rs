@@ -49,7 +49,7 @@ pub(crate) async fn put(
     }
 }
 
-/// Makes what a put did not find.
+/// Creates the object when a PUT finds it missing.
 async fn create_on_update(
     api: &ApiServer,
     request: &Request,

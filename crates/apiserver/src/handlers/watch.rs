@@ -1,5 +1,5 @@
-//! GET with `watch=true`: changes as lines of JSON or frames of protobuf, from a revision on
-//! (upstream: apiserver/pkg/endpoints/handlers/watch.go; WatchList: KEP-3157; bookmarks: KEP-956).
+//! GET with `watch=true`: streams changes after a revision as JSON lines or protobuf frames (upstream:
+//! apiserver/pkg/endpoints/handlers/watch.go; WatchList: KEP-3157; bookmarks: KEP-956).
 
 mod encoder;
 mod frames;
@@ -30,11 +30,11 @@ use crate::objects::codec::Stored;
 use crate::objects::selection::Selection;
 use crate::objects::storage;
 
-/// How long a watch lives at the least when the client does not say (upstream: `--min-request-timeout`).
+/// The minimum watch duration if the client sets no timeout (upstream: `--min-request-timeout`).
 const DEFAULT_TIMEOUT_SECONDS: u64 = 1800;
-/// How much longer it lives at the most: so that not all come back at once.
+/// The maximum jitter added to the default timeout, so that clients do not all reconnect at once.
 const DEFAULT_TIMEOUT_JITTER_SECONDS: u64 = 1800;
-/// The longest that a watch may live, whatever the client says: the clock ends somewhere.
+/// The upper bound on a requested timeout, which keeps the deadline from overflowing.
 const MAX_TIMEOUT_SECONDS: u64 = 365 * 24 * 3600;
 
 pub(crate) async fn watch(
@@ -43,7 +43,7 @@ pub(crate) async fn watch(
     target: &Target,
 ) -> Result<ApiResponse, Status> {
     if api.shutdown_token().is_cancelled() {
-        // Else clients would come back at once to a watch that ends at once.
+        // Otherwise the watch would end immediately and clients would reconnect in a tight loop.
         return Err(Status::new(503, "ServiceUnavailable", "stead is stopping; try again when it is back"));
     }
     let renderer = super::renderer(&request, target, ResponseShape::Watch)?;
@@ -96,7 +96,7 @@ pub(crate) async fn watch(
     )
 }
 
-/// What the watch tells first, and the revision after which it goes on.
+/// Returns the initial objects and the revision after which events start.
 async fn initial_state(
     api: &ApiServer,
     start: &Start,
@@ -124,7 +124,7 @@ fn lifetime(api: &ApiServer, options: &WatchOptions) -> Duration {
     Duration::from_secs(seconds.min(MAX_TIMEOUT_SECONDS))
 }
 
-/// A watch for one name looks at the keys that begin with it.
+/// Returns the key prefix to watch. For a single name, this is the object's key.
 fn watched_prefix(target: &Target, selection: &Selection) -> String {
     match selection.name() {
         Some(name) if target.is_fully_scoped() => registry::key(target.kind, &target.namespace, name),

@@ -1,4 +1,4 @@
-//! Grants and signs requests for certificates: upstream's csrapproving, csrsigning and csrcleaner.
+//! Approves, signs and cleans up CSRs, like upstream's csrapproving, csrsigning and csrcleaner controllers.
 
 use std::time::Duration;
 
@@ -27,16 +27,16 @@ use crate::user::UserInfo;
 
 const GROUP: &str = "certificates.k8s.io";
 const PLURAL: &str = "certificatesigningrequests";
-/// The pause after a failure.
+/// The delay before retrying after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest wait for an expiry: the wall clock may step.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(30);
-/// How long requests are kept that are answered, and others (upstream: `certificates/cleaner`).
+/// The retention of finished and of pending CSRs (upstream: `certificates/cleaner`).
 const FINISHED_CSR_TTL: SignedDuration = SignedDuration::from_hours(1);
 const PENDING_CSR_TTL: SignedDuration = SignedDuration::from_hours(24);
 
 impl ApiServer {
-    /// Looks after requests for certificates, for ever. Where there is none, it waits for the first.
+    /// Runs the CSR controller forever, idling while there are no CSRs.
     pub async fn sign_certificates(&self, pki: &Pki) {
         let Some(kind) = registry::by_resource(GROUP, "v1", PLURAL) else { return };
         let prefix = registry::storage_prefix(kind);
@@ -55,7 +55,7 @@ impl ApiServer {
                 {
                     return;
                 }
-                // The store has gone elsewhere, or ended.
+                // The store was migrated or closed.
                 tokio::time::sleep(RETRY_INTERVAL).await;
             };
             match delay {
@@ -65,7 +65,7 @@ impl ApiServer {
         }
     }
 
-    /// Answers all that can be answered. When the next one is to be removed; `None` where there is none.
+    /// Processes all CSRs. Returns the time until the next one expires, or `None` if none remain.
     async fn reconcile_csrs(
         &self,
         kind: &'static Kind,
@@ -83,7 +83,7 @@ impl ApiServer {
                 Some(_) => self.process_csr(&target, &request, pki).await,
             };
             match result {
-                // Somebody was quicker, and what became of it is looked at again.
+                // The CSR changed concurrently; the next pass handles its new state.
                 Err(status) if matches!(status.reason, "NotFound" | "Conflict") => {}
                 result => result?,
             }
@@ -109,7 +109,7 @@ impl ApiServer {
             Err(message) if is_approved => {
                 return self.add_csr_condition(target, "Failed", "SignerValidationFailure", &message).await;
             }
-            // A person may still look at it.
+            // Leave the CSR pending for manual review.
             Err(_) => return Ok(()),
         };
         let node = parsed.node().filter(|_| signer == Signer::Node);
@@ -149,7 +149,7 @@ impl ApiServer {
         .await
     }
 
-    /// Whether who asks for a node's certificate may have it without a person's word.
+    /// Returns whether the requester may get a node certificate without manual approval.
     async fn can_auto_approve(&self, request: &Value, parsed: &ParsedCsr) -> Result<bool, Status> {
         let spec = &request["spec"];
         let mut user = spec.clone();
@@ -166,8 +166,8 @@ impl ApiServer {
         Ok(authz::decide(self, &user, &attributes).await?.allowed)
     }
 
-    /// The uid of the node that a certificate is for. One that comes in gets its object now: `None` when there is one
-    /// of that name already.
+    /// Returns the UID of the certificate's Node, creating the Node on a join. Returns `None` if the name is already
+    /// taken.
     async fn ensure_node_uid(
         &self,
         name: &str,
@@ -241,14 +241,14 @@ fn has_condition(request: &Value, condition: &str) -> bool {
     conditions.any(|existing| existing["type"] == condition)
 }
 
-/// Whether nothing more is to come.
+/// Returns whether the CSR is issued, denied or failed.
 fn is_finished(request: &Value) -> bool {
     request["status"]["certificate"].is_string()
         || has_condition(request, "Denied")
         || has_condition(request, "Failed")
 }
 
-/// How long a request is kept from `now` on; `None` when it is to go.
+/// Returns the CSR's remaining retention at `now`, or `None` if it has expired.
 fn remaining_ttl(request: &Value, now: Timestamp) -> Option<Duration> {
     let created: Timestamp = request.meta_str("creationTimestamp").parse().unwrap_or(now);
     let ttl = if is_finished(request) { FINISHED_CSR_TTL } else { PENDING_CSR_TTL };

@@ -1,4 +1,4 @@
-//! The nodes that there are, by their uids.
+//! An index of existing nodes and their UIDs.
 
 use std::collections::HashMap;
 
@@ -22,20 +22,21 @@ impl Members {
         };
     }
 
-    /// Whether a node that came in as this user is still the one of its name. A certificate that says no uid was not
-    /// made for a node that came in here, and is its maker's business.
+    /// Returns whether the user's UID matches the current Node of that name. Certificates without a UID were not issued
+    /// by joining and are always accepted.
     fn is_member(&self, user: &UserInfo) -> bool {
         let Some(name) = user.name.strip_prefix(NODE_PREFIX) else { return true };
         user.uid.is_empty() || self.0.get(name) == Some(&user.uid)
     }
 }
 
-/// Refuses a node that was removed.
+/// Rejects the certificate of a deleted node.
 ///
 /// # Errors
-/// 401.
+///
+/// 401 if the Node no longer exists or was recreated.
 pub(crate) async fn check(api: &ApiServer, user: &UserInfo) -> Result<(), Status> {
-    // Most users are none, and nobody looks at the nodes for them.
+    // Most users are not nodes, so skip the index for them.
     if user.uid.is_empty() || !user.name.starts_with(NODE_PREFIX) || api.members().await?.is_member(user) {
         return Ok(());
     }

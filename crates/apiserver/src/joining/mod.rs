@@ -1,11 +1,11 @@
-//! How machines come in, and until when they count.
+//! Node joining and membership.
 //!
-//! Whoever has a bootstrap token ([`token`]) may ask for a node's certificate, and is given it ([`csr_controller`])
-//! together with a Node object of that name. The certificate holds the object's uid, and counts as long as the object
-//! lives ([`members`]): whoever deletes a node has locked out its machine. Other requests for certificates are signed
-//! once somebody has approved them, as upstream's controllers do.
+//! A client with a bootstrap token ([`token`]) may request a node certificate, which is issued together with a Node of
+//! that name ([`csr_controller`]). The certificate contains the Node's UID and is valid only while that object exists
+//! ([`members`]), so deleting a Node revokes its access. Other CSRs are signed once they are approved, as upstream's
+//! controllers do.
 //!
-//! [`servers`] lets in machines that are to have the API, too.
+//! [`servers`] admits additional control plane nodes.
 
 mod csr_controller;
 pub(crate) mod members;

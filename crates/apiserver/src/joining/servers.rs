@@ -1,8 +1,8 @@
-//! Several servers of one state: which there are, and how another one comes in.
+//! Control plane membership: listing servers and joining new ones.
 //!
-//! A server is a Node with an annotation that says where its API is ([`SERVER`]): whoever deletes the Node has removed
-//! the server. Who asks to come in shows a bootstrap token whose group may `POST /servers`; what it is given, the
-//! program says that holds the keys ([`Admission`]).
+//! A server is a Node annotated with its API address ([`SERVER`]), so deleting the Node removes the server. A joining
+//! server presents a bootstrap token whose group may `POST /servers`. The binary that holds the keys builds the
+//! response ([`Admission`]).
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -26,14 +26,14 @@ use crate::objects::ownership::Author;
 use crate::objects::rest::UpdateScope;
 use crate::objects::storage::Update;
 
-/// One of the servers of a state.
+/// A control plane server.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Server {
-    /// Its node's name.
+    /// The name of the server's Node.
     pub name: String,
-    /// Where its API is.
+    /// The server's API address.
     pub address: SocketAddr,
-    /// Whether its machine was heard of lately.
+    /// Whether the server's Node is ready.
     pub is_ready: bool,
 }
 
@@ -47,18 +47,20 @@ impl Server {
     }
 }
 
-/// Decides whether another server may come in, and what it is given then.
+/// Handles join requests from other servers.
 pub trait Admission: Send + Sync {
-    /// The answer for a server that says of itself what `body` has.
+    /// Returns the join response for the server described by `body`.
     ///
     /// # Errors
-    /// With the sentence that the person reads who wants it in.
+    ///
+    /// Fails with a message for the user who is joining the server.
     fn admit<'a>(&'a self, api: &'a ApiServer, body: Value) -> BoxFuture<'a, Result<Value, Status>>;
 
-    /// The answer to what is asked of all servers together, at `/servers/TASK`. Only those may ask who may do anything.
+    /// Runs a control-plane-wide task posted to `/servers/TASK`. Only cluster administrators may request one.
     ///
     /// # Errors
-    /// With the sentence that the person reads who asks.
+    ///
+    /// Fails with a message for the requesting user.
     fn run_task<'a>(&'a self, task: &'a str, body: Value) -> BoxFuture<'a, Result<Value, Status>> {
         Box::pin(async move {
             let _ = (task, body);
@@ -67,7 +69,7 @@ pub trait Admission: Send + Sync {
     }
 }
 
-/// What a server that may be one of several has besides.
+/// The additional state of a server in a multi-server control plane.
 #[derive(Default)]
 pub(crate) struct HaState {
     admission: OnceLock<Arc<dyn Admission>>,
@@ -77,7 +79,7 @@ pub(crate) struct HaState {
     pub(crate) connections: OpenConnections,
 }
 
-/// `POST /servers`: another server wants to come in; `POST /servers/TASK`: something is asked of all.
+/// Handles `POST /servers` (a join request) and `POST /servers/TASK` (a control-plane-wide task).
 pub(crate) async fn admit(
     api: &ApiServer,
     request: Request,
@@ -110,21 +112,22 @@ impl ApiServer {
     /// every request on it has a response. A stopping server calls it for each connection that it forwards.
     pub const DRAIN_TASK: &str = "drain";
 
-    /// Who lets other servers in. The first to say so stays.
+    /// Sets the handler for server join requests. Only the first call has an effect.
     pub fn set_server_admission(&self, admission: Arc<dyn Admission>) {
         let _ = self.ha_state().admission.set(admission);
     }
 
-    /// Answers nobody any more: all connections end, in the middle of a word if need be.
+    /// Stops serving and closes all connections immediately, even mid-response.
     pub fn abort_connections(&self) {
         self.ha_state().abort.cancel();
         self.end_streams();
     }
 
-    /// Makes a node one of the servers; its object is made if it is missing. Answers with the object's uid.
+    /// Registers a node as a server, creating its Node if needed. Returns the Node's UID.
     ///
     /// # Errors
-    /// When the store fails.
+    ///
+    /// Fails on a store error.
     pub async fn enrol_server(&self, server: &Server) -> Result<String, Status> {
         let Server { name, address, .. } = server;
         let node = json!({"apiVersion": "v1", "kind": "Node", "spec": {}, "metadata": {"name": name,
@@ -143,11 +146,12 @@ impl ApiServer {
         Ok(codec::decode(&self.read(&node_target(name)).await?)?.uid().to_owned())
     }
 
-    /// Says which server leads, where the state is (`planner::nodes::LEADER`), and who has a vote there
-    /// (`planner::nodes::VOTER`), if that is known.
+    /// Records the leader and the store's location (`planner::nodes::LEADER`) on the Nodes, and the voting members
+    /// (`planner::nodes::VOTER`) if they are known.
     ///
     /// # Errors
-    /// When the store fails.
+    ///
+    /// Fails on a store error.
     pub async fn publish_leader(
         &self,
         leader: &str,
@@ -155,7 +159,7 @@ impl ApiServer {
         voters: Option<&BTreeSet<String>>,
     ) -> Result<(), Status> {
         let mut servers = self.peers().await?;
-        // There is one at any time, for whoever looks meanwhile.
+        // Update the new leader first, so that readers always find one.
         servers.sort_by_key(|server| server.name != leader);
         for Server { name, .. } in servers {
             let is_leader = name == leader;
@@ -172,18 +176,20 @@ impl ApiServer {
         Ok(())
     }
 
-    /// Says where the API of a node is now.
+    /// Records a server's current API address on its Node.
     ///
     /// # Errors
-    /// When the store fails.
+    ///
+    /// Fails on a store error.
     pub async fn publish_address(&self, name: &str, address: SocketAddr) -> Result<(), Status> {
         self.annotate_node(name, SERVER, Some(&address.to_string())).await
     }
 
-    /// The last server is no machine among others any more: nobody can remove it.
+    /// Makes the last remaining server standalone, so that it can no longer be removed.
     ///
     /// # Errors
-    /// When the store fails.
+    ///
+    /// Fails on a store error.
     pub async fn retire_server(&self, name: &str) -> Result<(), Status> {
         let change = |meta: &mut Value| {
             [LEADER, JOINED, VOTER]
@@ -194,12 +200,12 @@ impl ApiServer {
         self.change_node(name, change).await
     }
 
-    /// Gives a node an annotation, or takes it away.
+    /// Sets or removes an annotation on a Node.
     async fn annotate_node(&self, name: &str, key: &str, value: Option<&str>) -> Result<(), Status> {
         self.change_node(name, |meta| set_metadata_entry(meta, "annotations", key, value)).await
     }
 
-    /// Changes the metadata of a node. One that is gone needs no change.
+    /// Updates a Node's metadata. A missing Node is ignored.
     async fn change_node(&self, name: &str, change: impl Fn(&mut Value) + Send + Sync) -> Result<(), Status> {
         let change = |old: &Value, _: &mut Vec<String>| {
             let mut new = old.clone();
@@ -214,10 +220,11 @@ impl ApiServer {
         }
     }
 
-    /// The servers that there are, by name.
+    /// Returns all servers, sorted by name.
     ///
     /// # Errors
-    /// When the store fails.
+    ///
+    /// Fails on a store error.
     pub async fn peers(&self) -> Result<Vec<Server>, Status> {
         let nodes = self.list_objects(&registry::storage_prefix(&registry::NODE)).await?;
         let mut servers: Vec<Server> = nodes.iter().filter_map(|node| Server::from_node(node)).collect();
@@ -225,20 +232,20 @@ impl ApiServer {
         Ok(servers)
     }
 
-    /// Waits until something has changed about a node since `revision`.
+    /// Waits for a change to any Node after `revision`.
     pub async fn node_changed(&self, revision: store::Revision) {
         if let Ok(mut changes) = self.store().watch(&registry::storage_prefix(&registry::NODE), revision) {
             changes.next().await;
         }
     }
 
-    /// The newest revision of the state.
+    /// Returns the store's latest revision.
     pub fn revision(&self) -> store::Revision {
         self.store().revision()
     }
 }
 
-/// Puts a value into a map of the metadata, or takes it away.
+/// Sets or removes a label or annotation.
 fn set_metadata_entry(meta: &mut Value, map: &str, key: &str, value: Option<&str>) {
     match (meta[map].as_object_mut(), value) {
         (Some(entries), Some(value)) => drop(entries.insert(key.to_owned(), value.into())),

@@ -1,5 +1,5 @@
-//! What a request for a certificate asks for, and whether upstream's signers give that
-//! (`pkg/apis/certificates/helpers.go`, `pkg/controller/certificates/signer`).
+//! Parses CSRs and validates them against the rules of upstream's signers (`pkg/apis/certificates/helpers.go`,
+//! `pkg/controller/certificates/signer`).
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -11,14 +11,14 @@ use x509_parser::prelude::{FromDer, X509CertificationRequest};
 
 use crate::user::SYSTEM_MASTERS;
 
-/// A signer of upstream's whose certificates the API's authority makes.
+/// A built-in signer whose certificates the cluster CA issues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Signer {
-    /// Of clients.
+    /// Issues client certificates.
     Client,
-    /// Of nodes, as clients.
+    /// Issues kubelet client certificates.
     Node,
-    /// Of nodes, as servers.
+    /// Issues kubelet serving certificates.
     Serving,
 }
 
@@ -33,21 +33,22 @@ impl Signer {
     }
 }
 
-/// What is asked for.
+/// A parsed certificate signing request.
 pub(crate) struct ParsedCsr {
-    /// With the key, whose owner has signed it.
+    /// The requested parameters and the public key whose owner signed the request.
     pub(crate) params: CertificateSigningRequestParams,
-    /// How long the certificate is to be good for, in seconds.
+    /// The requested validity, in seconds.
     pub(crate) expiration_seconds: Option<u64>,
     common_name: String,
     organizations: Vec<String>,
 }
 
 impl ParsedCsr {
-    /// Reads a CertificateSigningRequest.
+    /// Parses a CertificateSigningRequest.
     ///
     /// # Errors
-    /// When there is no good request in it; one sentence.
+    ///
+    /// Returns a message if the request or its usages are invalid.
     pub(super) fn parse(request: &Value) -> Result<Self, String> {
         let spec = &request["spec"];
         let bytes = BASE64_STANDARD.decode(spec["request"].as_str().unwrap_or_default());
@@ -67,7 +68,7 @@ impl ParsedCsr {
         };
         let common_name = names(subject.iter_common_name().collect()).pop().unwrap_or_default();
         let organizations = names(subject.iter_organization().collect());
-        // What it is for, the object says, and not the request in it.
+        // Key usages come from `spec.usages`, not from the embedded request.
         (params.params.key_usages, params.params.extended_key_usages) = usages(&spec["usages"])?;
         Ok(Self {
             params,
@@ -77,20 +78,21 @@ impl ParsedCsr {
         })
     }
 
-    /// The node that the certificate would be of.
+    /// Returns the node name in the subject, if any.
     pub(super) fn node(&self) -> Option<&str> {
         self.common_name.strip_prefix(NODE_PREFIX).filter(|name| !name.is_empty())
     }
 
-    /// Whether who asks has the name already that the certificate would give.
+    /// Returns whether the subject's common name is `user`.
     pub(super) fn has_subject(&self, user: &str) -> bool {
         self.common_name == user
     }
 
-    /// Whether the signer gives this.
+    /// Validates the request against the signer's rules.
     ///
     /// # Errors
-    /// In upstream's words.
+    ///
+    /// Returns upstream's message for the violated rule.
     pub(super) fn check(&self, signer: Signer) -> Result<(), String> {
         let params = &self.params.params;
         let required_usage = match signer {
@@ -132,7 +134,7 @@ impl ParsedCsr {
 
 type Usages = (Vec<KeyUsagePurpose>, Vec<ExtendedKeyUsagePurpose>);
 
-/// What the certificate is to be used for.
+/// Parses `spec.usages` into key usages and extended key usages.
 fn usages(requested: &Value) -> Result<Usages, String> {
     let (mut key, mut extended) = (Vec::new(), Vec::new());
     for usage in requested.as_array().into_iter().flatten().filter_map(Value::as_str) {

@@ -1,5 +1,5 @@
-//! Bootstrap tokens: what a machine has to show that has nothing else yet (upstream:
-//! `plugin/pkg/auth/authenticator/token/bootstrap`). Each lies in a Secret of `kube-system`.
+//! Bootstrap tokens, the first credential of a joining node (upstream:
+//! `plugin/pkg/auth/authenticator/token/bootstrap`). Each is stored in a Secret in `kube-system`.
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
@@ -16,14 +16,14 @@ use crate::user::{AUTHENTICATED, UserInfo};
 
 /// The type of the Secrets.
 const SECRET_TYPE: &str = "bootstrap.kubernetes.io/token";
-/// What the names of the Secrets begin with.
+/// The name prefix of bootstrap token Secrets.
 const SECRET_NAME_PREFIX: &str = "bootstrap-token-";
-/// All who come with such a token are in this group, and may be in others whose names begin so.
+/// The group of all bootstrap token users, and the required prefix of their extra groups.
 const GROUP: &str = "system:bootstrappers";
-/// How long the two parts of a token are.
+/// The lengths of the token ID and the token secret.
 const LENGTHS: [usize; 2] = [6, 16];
 
-/// The two parts of a bootstrap token, if the text has that form.
+/// Splits a bootstrap token into ID and secret. Returns `None` for other formats.
 fn split_token(token: &str) -> Option<[&str; 2]> {
     let (id, secret) = token.split_once('.')?;
     let is_part = |part: &str, length| {
@@ -32,10 +32,11 @@ fn split_token(token: &str) -> Option<[&str; 2]> {
     (is_part(id, LENGTHS[0]) && is_part(secret, LENGTHS[1])).then_some([id, secret])
 }
 
-/// Whose bootstrap token it is. `None` when the text has another form, and an inner `None` for one that is no good.
+/// Authenticates a bootstrap token. Returns `None` for other token formats and `Some(None)` for an invalid token.
 ///
 /// # Errors
-/// When the store fails.
+///
+/// Fails on a store error.
 pub(crate) async fn identify(api: &ApiServer, token: &str) -> Result<Option<Option<UserInfo>>, Status> {
     let Some([id, secret]) = split_token(token) else { return Ok(None) };
     let (kind, namespace, name) =
@@ -53,12 +54,12 @@ fn validate_token(stored_secret: &Value, [id, secret]: [&str; 2], now: Timestamp
         let bytes = BASE64_STANDARD.decode(stored_secret["data"][field].as_str()?).ok()?;
         String::from_utf8(bytes).ok()
     };
-    // Of digests, how long comparing takes tells nothing.
+    // Compare digests, so that timing reveals nothing about the secret.
     let is_match = text("token-secret").is_some_and(|stored_secret| {
         digest(&SHA256, stored_secret.as_bytes()).as_ref() == digest(&SHA256, secret.as_bytes()).as_ref()
     });
     let is_expired = match text("expiration") {
-        // A time that cannot be read is over.
+        // An unparsable expiration counts as expired.
         Some(end) if !end.is_empty() => end.parse::<Timestamp>().map_or(true, |end| end <= now),
         _ => false,
     };

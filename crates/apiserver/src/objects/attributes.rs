@@ -1,5 +1,5 @@
-//! What selectors look at in an object, read once however many watch
-//! (upstream: the attributes that a watch cache keeps with each event).
+//! The labels and fields that selectors match on, parsed once and shared by all watches (upstream: the attributes that
+//! the watch cache keeps with each event).
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -14,22 +14,22 @@ use serde_json::Value;
 
 use crate::objects::shallow::ShallowObject;
 
-/// How many objects [`AttributeCache`] knows the attributes of.
+/// The maximum number of objects in [`AttributeCache`].
 const MAX_ENTRIES: usize = 512;
-/// The largest of them, in bytes: they stay in memory for as long.
+/// The maximum size of a cached object in bytes, because caching keeps its buffer alive.
 const MAX_OBJECT_BYTES: usize = 32 << 10;
 
-/// An object, as far as selectors ask.
+/// The selectable attributes of an object.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Attributes {
     name: String,
     namespace: String,
     pub(crate) labels: BTreeMap<String, String>,
-    /// The kind's own fields; `None` when nobody has asked for them.
+    /// The kind-specific fields, or `None` if they were not parsed.
     fields: Option<Vec<(&'static str, String)>>,
 }
 
-/// As much of an object as most selectors look at.
+/// The part of an object that most selectors need.
 #[derive(Deserialize)]
 struct MetadataOnly<'a> {
     #[serde(borrow)]
@@ -47,13 +47,13 @@ struct ShallowMeta<'a> {
 }
 
 impl Attributes {
-    /// Reads them; the kind's own fields, for which more of the object is read, only when `with_fields`.
+    /// Parses the attributes. Kind-specific fields cost more to parse and are included only if `with_fields` is set.
     pub(crate) fn read(kind: &Kind, bytes: &[u8], with_fields: bool) -> Result<Self, Status> {
         let invalid_json = |e: serde_json::Error| {
             Status::internal(format!("the store holds an object that is no JSON: {e}"))
         };
         if with_fields && kind.strategy.custom().is_some() {
-            // Its fields may lie anywhere.
+            // A custom resource's selectable fields can be at any depth.
             return Ok(Self::from_object(kind, &serde_json::from_slice(bytes).map_err(invalid_json)?));
         }
         if with_fields {
@@ -65,7 +65,7 @@ impl Attributes {
         Ok(Self { name, namespace, labels: metadata.labels, fields: None })
     }
 
-    /// All that selectors can ask of an object.
+    /// Extracts all selectable attributes from an object.
     fn from_object(kind: &Kind, object: &Value) -> Self {
         let labels = object.meta_map("labels").into_iter().flatten();
         Self {
@@ -89,29 +89,29 @@ impl Attributes {
     }
 }
 
-/// The attributes of the objects that were written, or that watches have asked about, last.
+/// A cache of the attributes of recently written or watched objects.
 #[derive(Default)]
 pub(crate) struct AttributeCache(Mutex<CacheEntries>);
 
 #[derive(Default)]
 struct CacheEntries {
-    /// By the place in memory where the object's bytes begin. While they are held here, no others are there.
+    /// Keyed by buffer address, which stays unique because the entry keeps the buffer alive.
     by_address: HashMap<usize, (Bytes, Arc<Attributes>)>,
-    /// The oldest first.
+    /// The keys in insertion order.
     order: VecDeque<usize>,
 }
 
 impl AttributeCache {
-    /// Notes the attributes of an object that is about to be written as `bytes`: nobody has to read them out of these.
+    /// Caches the attributes of an object about to be written as `bytes`, so that watches need not parse it.
     pub(crate) fn insert(&self, kind: &Kind, object: &Value, bytes: &Bytes) {
-        // In each version a custom kind may offer other fields.
+        // The selectable fields of a custom resource can differ between versions.
         let is_stored = kind.strategy.custom().is_none_or(|custom| custom.is_stored());
         if bytes.len() <= MAX_OBJECT_BYTES && is_stored {
             self.lock().insert(bytes, Arc::new(Attributes::from_object(kind, object)));
         }
     }
 
-    /// The attributes of what a watch told of.
+    /// Returns the attributes of an object from a watch event, parsing it on a cache miss.
     pub(crate) fn attributes(
         &self,
         kind: &Kind,

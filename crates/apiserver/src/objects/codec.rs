@@ -1,5 +1,5 @@
-//! Objects as bytes in the store: JSON that begins with the kind and `metadata`, without
-//! `metadata.resourceVersion`, so that a read puts the revision in without parsing.
+//! The storage encoding: JSON that starts with the kind and `metadata` and omits `metadata.resourceVersion`, so that
+//! reads can splice in the revision without parsing.
 
 use std::io::Write as _;
 
@@ -10,7 +10,7 @@ use registry::Kind;
 use serde_json::Value;
 use store::{Revision, Versioned};
 
-/// An object as the store holds it, and its revision.
+/// An encoded object and its revision.
 #[derive(Clone, Debug)]
 pub(crate) struct Stored {
     pub(crate) bytes: Bytes,
@@ -23,7 +23,7 @@ impl From<Versioned> for Stored {
     }
 }
 
-/// What every stored object of the kind begins with.
+/// Returns the JSON prefix shared by all stored objects of a kind.
 pub(crate) fn prefix(kind: &Kind) -> String {
     prefix_for_version(&kind.api_version(), kind)
 }
@@ -32,16 +32,16 @@ pub(crate) fn prefix_for_version(api_version: &str, kind: &Kind) -> String {
     format!(r#"{{"apiVersion":"{api_version}","kind":"{}","metadata":{{"#, kind.kind)
 }
 
-/// The object as the store keeps it.
+/// Encodes an object for storage.
 pub(crate) fn encode(kind: &Kind, object: &Value) -> Bytes {
-    // A custom kind may be stored in another version than the one that is asked for.
+    // A custom resource's storage version may differ from the requested version.
     match kind.strategy.custom().and_then(|custom| Some((custom.to_storage(object)?, custom))) {
         None => encode_in_version(&kind.api_version(), kind, object),
         Some((stored, custom)) => encode_in_version(custom.stored_api_version(), kind, &stored),
     }
 }
 
-/// The object with this `apiVersion`.
+/// Encodes an object with the given `apiVersion`.
 pub(crate) fn encode_in_version(api_version: &str, kind: &Kind, object: &Value) -> Bytes {
     let mut out = prefix_for_version(api_version, kind).into_bytes();
     let mut first = true;
@@ -82,16 +82,16 @@ pub(crate) fn write_object(out: &mut Vec<u8>, prefix: &str, bytes: &[u8], revisi
             write!(out, r#""resourceVersion":"{revision}"{comma}"#).expect("writing to memory");
             out.extend_from_slice(rest);
         }
-        // Only bytes that another program wrote look otherwise; they are shown as they are.
+        // Only data written by another program lacks the prefix; return it unchanged.
         None => out.extend_from_slice(bytes),
     }
 }
 
-/// The object with its `resourceVersion`, to work on.
+/// Decodes a stored object and sets its `resourceVersion`.
 pub(crate) fn decode(stored: &Stored) -> Result<Value, Status> {
     let mut object: Value = serde_json::from_slice(&stored.bytes)
         .map_err(|error| Status::internal(format!("the store holds an object that is no JSON: {error}")))?;
-    // A dry run has none.
+    // A dry run has no revision.
     if stored.revision > 0 {
         object.meta_mut().insert("resourceVersion".to_owned(), stored.revision.to_string().into());
     }

@@ -1,4 +1,4 @@
-//! Custom resources in and out of the store. All else is done for them as for any kind.
+//! Version conversion and cleanup for stored custom resources, which are otherwise handled like any other kind.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -15,18 +15,18 @@ use crate::endpoints::route::Target;
 use crate::objects::codec::{self, Stored};
 use crate::objects::{readable, rest, storage};
 
-/// How many converted objects are held, and the largest of them, in bytes.
+/// The maximum number of cached conversions, and the maximum size of each in bytes.
 const MAX_CACHE_ENTRIES: usize = 512;
 const MAX_CACHED_BYTES: usize = 32 << 10;
-/// How long a webhook may take to convert objects (upstream: the time-out of its client).
+/// The timeout for conversion webhooks (upstream: the timeout of its webhook client).
 const TIMEOUT_SECONDS: u64 = 30;
 
-/// What webhooks have converted last: everybody who watches a kind is told of the same objects.
+/// A cache of recent webhook conversions, because all watchers of a kind receive the same objects.
 #[derive(Default)]
 pub(crate) struct ConversionCache(Mutex<VecDeque<CacheEntry>>);
 
 struct CacheEntry {
-    /// The kind in the version that was asked for, and what its definition said.
+    /// Identifies the target version of the kind and the fingerprint of its CRD.
     to: (usize, u64),
     from: Stored,
     bytes: Bytes,
@@ -53,15 +53,15 @@ impl ConversionCache {
     }
 }
 
-/// What refusals begin with when a webhook does not convert an object (upstream's words).
+/// The prefix of conversion webhook errors, as upstream words them.
 const CONVERSION_ERROR_PREFIX: &str = "conversion webhook for ";
 
-/// Whether a request was refused because a webhook does not convert an object.
+/// Returns whether the error comes from a failed conversion webhook.
 pub(crate) fn is_conversion_error(status: &Status) -> bool {
     status.message.starts_with(CONVERSION_ERROR_PREFIX)
 }
 
-/// Refuses new objects of a kind whose definition is being deleted (upstream: `crdHandler.ServeHTTP`).
+/// Rejects creates while the kind's CRD is terminating (upstream: `crdHandler.ServeHTTP`).
 pub(crate) fn check_crd_not_terminating(kind: &Kind) -> Result<(), Status> {
     if !kind.strategy.custom().is_some_and(|custom| custom.is_terminating) {
         return Ok(());
@@ -71,8 +71,8 @@ pub(crate) fn check_crd_not_terminating(kind: &Kind) -> Result<(), Status> {
 }
 
 impl ApiServer {
-    /// A stored object in the version and the form that its kind has now. Only those of custom kinds have others: their
-    /// definitions may have changed since.
+    /// Converts a stored object to the served version and current schema. Only custom resources need this, because
+    /// their CRD may have changed.
     pub(crate) async fn as_served(&self, kind: &Kind, stored: Stored) -> Result<Stored, Status> {
         if kind.strategy.custom().is_none() {
             return Ok(stored);
@@ -82,7 +82,7 @@ impl ApiServer {
         Ok(batch.remove(0))
     }
 
-    /// The same for many, with one question to whoever converts them.
+    /// Converts several stored objects to the served version with at most one webhook call.
     pub(crate) async fn all_as_served(&self, kind: &Kind, items: &mut [Stored]) -> Result<(), Status> {
         let Some(custom) = kind.strategy.custom() else { return Ok(()) };
         let prefix = codec::prefix(kind);
@@ -113,7 +113,7 @@ impl ApiServer {
         Ok(())
     }
 
-    /// An object as it is to be written. What selectors look at is noted: no watch has to read it.
+    /// Encodes an object for storage and caches its selectable attributes, so that watches need not parse it.
     pub(crate) async fn encode(&self, kind: &Kind, object: &Value) -> Result<Bytes, Status> {
         if let Some(custom) = kind.strategy.custom()
             && custom.conversion.is_some()
@@ -131,8 +131,8 @@ impl ApiServer {
         Ok(bytes)
     }
 
-    /// Whether a custom resource lies in the store in a version that its kind was stored in before. Any write brings it
-    /// to the present one, also a write that changes nothing: so is storage migrated.
+    /// Returns whether a custom resource is stored in a previous storage version. Any write, even a no-op, migrates it
+    /// to the current one.
     pub(crate) async fn is_in_old_version(&self, target: &Target) -> Result<bool, Status> {
         let Some(custom) = target.kind.strategy.custom() else { return Ok(false) };
         let (found, _) =
@@ -141,8 +141,7 @@ impl ApiServer {
         Ok(found.is_some_and(|found| !found.value.starts_with(prefix.as_bytes())))
     }
 
-    /// A custom resource in the version that it lies in the store in, if that is another one than is asked for, and
-    /// served.
+    /// Returns the target in the object's stored version, if that version is served and differs from the requested one.
     pub(crate) async fn in_stored_version(&self, target: &Target) -> Result<Option<Target>, Status> {
         let (found, _) =
             self.store().get(&target.key()).await.map_err(|error| storage::error_status(target, error))?;
@@ -156,7 +155,7 @@ impl ApiServer {
         Ok(kind.map(|kind| Target { kind, ..target.clone() }))
     }
 
-    /// An object of one form of a kind in another.
+    /// Converts an object between two versions of a kind.
     pub(crate) async fn convert(
         &self,
         from: &'static Kind,
@@ -180,7 +179,7 @@ impl ApiServer {
         Ok(object)
     }
 
-    /// Lets the webhook of a kind convert objects that have another version.
+    /// Calls the conversion webhook for the objects that are not in version `desired`.
     async fn convert_with_webhook(
         &self,
         custom: &CustomVersion,
@@ -210,9 +209,8 @@ impl ApiServer {
         Ok(objects)
     }
 
-    /// Removes what is left of the objects of a definition that goes. Most often nothing is: its controller has
-    /// deleted them. Whoever takes its finalizer off by hand does not wait for that, and no later definition of the
-    /// same names is to find them.
+    /// Deletes any custom resources left when their CRD is removed. The controller normally deletes them first, but
+    /// removing the finalizer manually skips that, and a later CRD with the same names must not inherit them.
     pub(crate) async fn purge_custom_resources(&self, kind: &Kind, definition: &Value) -> Result<(), Status> {
         if !kind.semantics.defines_kinds || !rest::should_delete(kind, definition) {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Forgets objects that are news and not state, once they are old (events).
+//! Deletes ephemeral objects (Events) when their TTL expires.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use serde_json::Value;
 
 use crate::api::ApiServer;
 
-/// How often old objects are looked for.
+/// The interval between sweeps for expired objects.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(50);
 
 impl ApiServer {
-    /// Forgets expired objects now and then, for ever.
+    /// Deletes expired objects periodically. Never returns.
     pub async fn expire(&self) {
         loop {
             tokio::time::sleep(SWEEP_INTERVAL).await;
@@ -20,7 +20,7 @@ impl ApiServer {
         }
     }
 
-    /// Forgets what has expired by `now`.
+    /// Deletes the objects that have expired by `now`.
     async fn expire_once(&self, now: Timestamp) {
         for kind in KINDS.iter().filter(|kind| kind.ephemeral) {
             let page = match self.store().list(&registry::storage_prefix(kind), None, 0, None).await {
@@ -36,7 +36,7 @@ impl ApiServer {
                     let write = store::Write {
                         key: item.key,
                         value: None,
-                        // Seen again meanwhile: then it stays.
+                        // Keep the object if it was updated since the list.
                         expect: store::Expect::Revision(item.revision),
                         durability: store::Durability::Deferred,
                     };

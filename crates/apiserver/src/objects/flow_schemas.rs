@@ -1,4 +1,4 @@
-//! Says in FlowSchemas whether what they name is there (`registry::flow_schemas`).
+//! Reports in each FlowSchema's status whether its priority level exists (`registry::flow_schemas`).
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
@@ -25,7 +25,7 @@ impl ApiServer {
         let levels: Vec<&str> = levels.iter().map(|level| level.name()).collect();
         let now = self.clock().now();
         let stale = all.iter().filter(|schema| with_dangling_condition(schema, &levels, now).is_some());
-        // Together, so that they share a trip to the disk.
+        // Write concurrently, so that the updates share one disk sync.
         let writes = stale.map(|schema| async {
             let name = schema.name().to_owned();
             let part = Some(Subresource::Status);

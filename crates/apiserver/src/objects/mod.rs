@@ -1,4 +1,4 @@
-//! Objects between a request and the store, whatever their kind.
+//! Kind-independent object handling between the request handlers and the store.
 
 pub(crate) mod attributes;
 pub(crate) mod codec;

@@ -1,5 +1,5 @@
-//! Objects as values, held for as long as somebody may soon ask for them again: what is written is often changed a
-//! moment later, and what one new pod names is named by the next one, too.
+//! A small LRU cache of decoded objects. A written object is often updated again shortly after, and consecutive new
+//! pods tend to reference the same objects.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,23 +11,23 @@ use serde_json::Value;
 
 use crate::objects::codec::{self, Stored};
 
-/// How many objects are held.
+/// The maximum number of cached objects.
 const MAX_ENTRIES: usize = 64;
-/// The largest of them, in bytes of JSON. As a value an object takes a few times as much.
+/// The maximum JSON size of a cached object. Its decoded form is several times larger.
 const MAX_OBJECT_BYTES: usize = 8 << 10;
 
-/// The objects that were read or written last.
+/// A cache of recently read or written objects.
 #[derive(Default)]
 pub(crate) struct ObjectCache(Mutex<VecDeque<CacheEntry>>);
 
 struct CacheEntry {
-    /// The stored bytes: while they are held here, no others begin at the same place in memory.
+    /// The stored bytes. Keeping them alive makes their address a unique key.
     bytes: Bytes,
     object: Arc<Value>,
 }
 
 impl ObjectCache {
-    /// The object with its `resourceVersion`.
+    /// Returns the decoded object with its `resourceVersion`, and caches it.
     pub(crate) fn read(&self, stored: &Stored) -> Result<Arc<Value>, Status> {
         let object = match self.remove(&stored.bytes) {
             Some(object) => object,
@@ -37,13 +37,13 @@ impl ObjectCache {
         Ok(object)
     }
 
-    /// The same, for who makes another one of it: this one will not be asked for again.
+    /// Returns an owned decoded object and evicts it, for callers that are about to replace it.
     pub(crate) fn take(&self, stored: &Stored) -> Result<Value, Status> {
         self.remove(&stored.bytes)
             .map_or_else(|| codec::decode(stored), |cached| Ok(Arc::unwrap_or_clone(cached)))
     }
 
-    /// Keeps an object that was written.
+    /// Caches an object that was just written.
     pub(crate) fn insert_written(&self, stored: &Stored, mut object: Value) {
         object.meta_mut().insert("resourceVersion".to_owned(), stored.revision.to_string().into());
         self.insert(&stored.bytes, Arc::new(object));
@@ -57,13 +57,13 @@ impl ObjectCache {
         let oldest = if cached.len() < MAX_ENTRIES { None } else { cached.pop_front() };
         cached.push_back(CacheEntry { bytes: bytes.clone(), object });
         drop(cached);
-        // Taking an object apart takes a while.
+        // Freeing an object is slow, so do it outside the lock.
         drop(oldest);
     }
 
     fn remove(&self, bytes: &Bytes) -> Option<Arc<Value>> {
         let mut cached = self.lock();
-        // Most are asked for soon.
+        // Search from the newest entry, where most hits are.
         let index = cached.iter().rposition(|cached| cached.bytes.as_ptr() == bytes.as_ptr())?;
         cached.remove(index).map(|cached| cached.object)
     }

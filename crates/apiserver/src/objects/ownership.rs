@@ -1,4 +1,4 @@
-//! `metadata.managedFields` through the API: who a request writes as, and what becomes of the list.
+//! Determines the field manager of a request and maintains `metadata.managedFields`.
 
 use std::sync::Arc;
 
@@ -22,29 +22,28 @@ use crate::user::UserInfo;
 const MAX_MANAGER_BYTES: usize = 128;
 const MANAGED_FIELDS: &str = "managedFields";
 
-/// Who a write is.
+/// The author of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Author {
-    /// The server itself: nobody comes to own anything.
+    /// The server itself. Field ownership does not change.
     Server,
-    /// A client: what it changes becomes its own.
+    /// A client, which takes ownership of the fields that it changes.
     Client {
-        /// What it calls itself.
+        /// The field manager name.
         manager: String,
-        /// Who it is.
+        /// The authenticated user.
         user: Arc<UserInfo>,
     },
-    /// A client that applied a configuration: the object says already who owns what.
+    /// A server-side apply, whose result already contains the updated managed fields.
     Applied {
-        /// Who it is.
+        /// The authenticated user.
         user: Arc<UserInfo>,
     },
 }
 
 impl Author {
-    /// The client that sends the request: what it calls itself in `fieldManager`, else the program in its
-    /// `User-Agent` (upstream: `managerOrUserAgent`), else, for who calls from inside the process, the program that
-    /// does its job upstream.
+    /// Returns the author of a request. The manager is `fieldManager`, else the `User-Agent` product (upstream:
+    /// `managerOrUserAgent`), else the upstream component name of an in-process caller.
     pub(crate) fn from_request(request: &Request) -> Result<Self, Status> {
         if let Some(manager) = request.query.get("fieldManager") {
             check_manager(&request.method, manager)?;
@@ -65,7 +64,7 @@ impl Author {
         Ok(Self::Client { manager, user: Arc::clone(&request.user) })
     }
 
-    /// The user whose rights count; `None` for the server itself.
+    /// Returns the user to authorize, or `None` for the server itself.
     pub(crate) fn user(&self) -> Option<&UserInfo> {
         match self {
             Self::Server => None,
@@ -74,7 +73,7 @@ impl Author {
     }
 }
 
-/// The program that such a user is upstream, by the name of the user.
+/// Returns the name of the upstream component that runs as `user`.
 fn upstream_component(user: &str) -> &str {
     match user.trim_start_matches("system:").split_once(':') {
         Some(("serviceaccount", _)) => "kube-controller-manager",
@@ -83,7 +82,7 @@ fn upstream_component(user: &str) -> &str {
     }
 }
 
-/// The name that a request to apply must give.
+/// Returns the `fieldManager` that an apply request must specify.
 pub(crate) fn apply_manager(request: &Request) -> Result<&str, Status> {
     let Some(manager) = request.query.get("fieldManager") else {
         let path = Path::new("fieldManager");
@@ -109,7 +108,7 @@ fn check_manager(method: &Method, manager: &str) -> Result<(), Status> {
     Ok(())
 }
 
-/// A `force` that says nothing is a slip (upstream: `ValidatePatchOptions`).
+/// Rejects `force` on a patch that is not an apply (upstream: `ValidatePatchOptions`).
 pub(crate) fn reject_force(request: &Request) -> Result<(), Status> {
     match request.query.get("force") {
         None => Ok(()),
@@ -121,7 +120,7 @@ pub(crate) fn reject_force(request: &Request) -> Result<(), Status> {
     }
 }
 
-/// Who writes to the target, and when.
+/// Returns the manager, schema and time of a write to `target`.
 pub(crate) fn writer<'a>(
     target: &Target,
     custom: Option<&'a CustomVersion>,
@@ -137,13 +136,13 @@ pub(crate) fn writer<'a>(
     Some(WriteContext { manager, subresource, api_version, types, now })
 }
 
-/// Takes from an object what it says of its owners, before the server completes it.
+/// Removes and returns the submitted `managedFields` before the server processes the object.
 pub(crate) fn take_managed_fields(object: &mut Value) -> Value {
     object.meta_mut().remove(MANAGED_FIELDS).unwrap_or_default()
 }
 
-/// Says in a completed object who owns what. `submitted` is what [`take_managed_fields`] took; `old` is `None` for a
-/// new object.
+/// Sets `managedFields` on a processed object. `submitted` is the result of [`take_managed_fields`]; `old` is `None` on
+/// create.
 pub(crate) fn update_managed_fields(
     target: &Target,
     author: &Author,
@@ -167,7 +166,8 @@ pub(crate) fn update_managed_fields(
     set_managed_fields(new, list);
 }
 
-/// A change that only says that it was made is none (upstream: `IgnoreManagedFieldsTimestampsTransformer`).
+/// Keeps the old `managedFields` if only their timestamps changed, so that the update is a no-op (upstream:
+/// `IgnoreManagedFieldsTimestampsTransformer`).
 pub(crate) fn ignore_timestamp_only_changes(new: &mut Value, old: &Value) {
     let (before, after) = (&old["metadata"][MANAGED_FIELDS], &new["metadata"][MANAGED_FIELDS]);
     if before != after
@@ -178,8 +178,8 @@ pub(crate) fn ignore_timestamp_only_changes(new: &mut Value, old: &Value) {
     }
 }
 
-/// Whether two versions of an object differ in nothing but who owns what. Most often the status tells, which comes
-/// last.
+/// Returns whether two objects differ only in `managedFields`. Compares in reverse order, because the status comes last
+/// and changes most often.
 fn equal_except_managed_fields(new: &Value, old: &Value) -> bool {
     fields_except("metadata", new).eq(fields_except("metadata", old))
         && fields_except(MANAGED_FIELDS, &new["metadata"]).eq(fields_except(MANAGED_FIELDS, &old["metadata"]))

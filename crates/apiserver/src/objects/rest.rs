@@ -1,5 +1,5 @@
-//! What happens to an object's metadata when it is made and changed, whatever its kind
-//! (upstream: apiserver/pkg/registry/rest/{create,update,delete}.go).
+//! Kind-independent metadata handling before create, update and delete (upstream:
+//! apiserver/pkg/registry/rest/{create,update,delete}.go).
 
 use std::collections::HashSet;
 
@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use registry::{Kind, Subresource};
 use serde_json::{Map, Value, json};
 
-/// Which part of an object an update may write.
+/// The part of an object that an update may write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum UpdateScope {
     /// Everything but the status.
@@ -26,18 +26,18 @@ pub(crate) enum UpdateScope {
     Resize,
     /// `status.conditions`, and the metadata (upstream: `csrApprovalStrategy`).
     Approval,
-    /// What the strategy's own function wrote: a binding, a finalize.
+    /// Any field that the strategy itself wrote, for a binding or a finalize.
     Unrestricted,
 }
 
 impl UpdateScope {
-    /// Whether it is of the object's spec, to which defaults, rules and the generation belong.
+    /// Returns whether the update writes the spec, so that defaulting, validation and the generation apply.
     pub(crate) fn affects_spec(self) -> bool {
         matches!(self, Self::Main | Self::EphemeralContainers | Self::Resize)
     }
 }
 
-/// Completes a new object before the strategy sees it.
+/// Initializes the status and system metadata of a new object before the strategy runs.
 pub(crate) fn before_create(kind: &Kind, object: &mut Value, namespace: &str, now: Timestamp, uid: String) {
     if kind.has_subresource(Subresource::Status) && !kind.semantics.keeps_status_on_create {
         let type_id = Schema::builtin().gvk(&kind.api_version(), kind.kind);
@@ -62,7 +62,7 @@ pub(crate) fn before_create(kind: &Kind, object: &mut Value, namespace: &str, no
     }
 }
 
-/// Completes a changed object: what clients cannot write is carried over from `old`.
+/// Restores from `old` the fields that this update may not change.
 pub(crate) fn before_update(
     kind: &Kind,
     scope: UpdateScope,
@@ -101,8 +101,8 @@ pub(crate) fn before_update(
     Ok(())
 }
 
-/// Whether a write is about the object that is there: what it says of that, unless it says nothing, must be so
-/// (upstream: `Preconditions.Check`).
+/// Checks a precondition against the stored object's value. An empty precondition always passes (upstream:
+/// `Preconditions.Check`).
 pub(crate) fn check_precondition(field: &str, expected: &str, actual: &str) -> Result<(), String> {
     if expected.is_empty() || expected == actual {
         return Ok(());
@@ -110,11 +110,11 @@ pub(crate) fn check_precondition(field: &str, expected: &str, actual: &str) -> R
     Err(format!("Precondition failed: {field} in precondition: {expected}, {field} in object meta: {actual}"))
 }
 
-/// Takes out of a configuration that is applied what [`before_update`] would undo: nobody comes to own that (upstream:
-/// `GetResetFields`).
+/// Removes the fields that [`before_update`] would reset from an apply configuration, so that no manager owns them
+/// (upstream: `GetResetFields`).
 pub(crate) fn drop_reset_fields(kind: &Kind, scope: UpdateScope, config: &mut Value) {
     match scope {
-        // What the strategy keeps of it (`reset_fields`) stays: the object may not be there yet.
+        // Leave the strategy's `reset_fields` in place, because the object may not exist yet.
         UpdateScope::Main if kind.has_subresource(Subresource::Status) => remove(config, "status"),
         UpdateScope::Main | UpdateScope::Unrestricted => {}
         UpdateScope::Status => {
@@ -135,7 +135,7 @@ pub(crate) fn drop_reset_fields(kind: &Kind, scope: UpdateScope, config: &mut Va
     }
 }
 
-/// Which object a configuration speaks of, and nothing of what it says.
+/// Returns a copy of the configuration with only the fields that identify the object.
 fn identity_only(config: &Value) -> Value {
     let fields = ["name", "namespace", "uid", "resourceVersion"];
     let meta = fields
@@ -145,7 +145,7 @@ fn identity_only(config: &Value) -> Value {
     json!({"apiVersion": config["apiVersion"], "kind": config["kind"], "metadata": meta, "spec": {}})
 }
 
-/// Takes out owners that stand twice, and says so (upstream: `dedupOwnerReferencesAndAddWarning`).
+/// Removes duplicate owner references and returns a warning (upstream: `dedupOwnerReferencesAndAddWarning`).
 pub(crate) fn dedup_owner_references(object: &mut Value) -> Option<String> {
     let owners = object.get_mut("metadata")?.get_mut("ownerReferences")?.as_array_mut()?;
     let (mut seen, mut duplicates) = (HashSet::new(), Vec::new());
@@ -165,7 +165,8 @@ pub(crate) fn dedup_owner_references(object: &mut Value) -> Option<String> {
     })
 }
 
-/// Raises the generation when anything but metadata and status changed, or annotations that the kind counts among them.
+/// Increments the generation if anything outside metadata and status changed, or if annotations changed on a kind that
+/// propagates them.
 pub(crate) fn bump_generation(kind: &Kind, new: &mut Value, old: &Value) {
     let annotations_changed = kind.semantics.propagates_annotations
         && new["metadata"]["annotations"] != old["metadata"]["annotations"];
@@ -180,7 +181,7 @@ fn generation(object: &Value) -> i64 {
 }
 
 fn same_desired_state(kind: &Kind, new: &Value, old: &Value) -> bool {
-    // A custom resource may have a status that is written with all the rest.
+    // Without a status subresource, a custom resource's status is an ordinary field.
     let has_status = kind.has_subresource(Subresource::Status) || kind.strategy.custom().is_none();
     let is_desired_state = |field: &str| field != "metadata" && !(has_status && field == "status");
     let fields = |object: &'_ Value| {
@@ -203,7 +204,7 @@ fn keep_only_status(new: &mut Value, old: &Value) {
     }
 }
 
-/// Of the metadata, only which version is meant.
+/// Discards all changes except to `spec.ephemeralContainers`, including metadata changes.
 fn keep_only_ephemeral_containers(new: &mut Value, old: &Value) {
     const LIST: &str = "ephemeralContainers";
     let list = new.get_mut("spec").and_then(|spec| spec.get_mut(LIST)).map(Value::take);
@@ -215,7 +216,7 @@ fn keep_only_ephemeral_containers(new: &mut Value, old: &Value) {
     }
 }
 
-/// Of the metadata, only which version is meant.
+/// Discards all changes except the resize, including metadata changes.
 fn keep_only_resize(kind: &Kind, new: &mut Value, old: &Value) {
     let submitted = std::mem::replace(new, old.clone());
     kind.strategy.pod_subresources().resize(new, &submitted);
@@ -229,8 +230,7 @@ fn keep_only_conditions(new: &mut Value, old: &Value) {
     new["status"]["conditions"] = conditions.unwrap_or_else(|| json!([]));
 }
 
-/// Says of conditions when they were written and when they became so, where the client does not
-/// (upstream: `populateConditionTimestamps`).
+/// Defaults `lastUpdateTime` and `lastTransitionTime` of conditions (upstream: `populateConditionTimestamps`).
 pub(crate) fn populate_condition_timestamps(new: &mut Value, old: &Value, now: Timestamp) {
     let now = Value::from(time::format_seconds(now));
     let before = old["status"]["conditions"].as_array().map(Vec::as_slice).unwrap_or_default();
@@ -254,7 +254,7 @@ pub(crate) fn mark_terminating(kind: &Kind, object: &mut Value, now: Timestamp, 
     let deadline =
         now.checked_add(jiff::SignedDuration::from_secs(bounded_grace_seconds(grace))).unwrap_or(now);
     set_deletion(object, deadline, grace);
-    // As upstream: being deleted is a change of what is wanted.
+    // Like upstream, treat deletion as a change of the desired state.
     if kind.has_generation {
         let generation = generation(object) + 1;
         object.meta_mut().insert("generation".to_owned(), generation.into());
@@ -262,8 +262,8 @@ pub(crate) fn mark_terminating(kind: &Kind, object: &mut Value, now: Timestamp, 
     kind.strategy.finalize_strategy().mark_terminating(object);
 }
 
-/// Brings the end of an object that is being deleted forward to `grace` seconds after the deletion was asked
-/// for. Whether that changed anything.
+/// Shortens a terminating object's grace period to `grace` seconds from the original delete request. Returns whether it
+/// changed.
 pub(crate) fn shorten_grace(object: &mut Value, grace: i64) -> bool {
     let Some(before) = grace_period(object) else { return false };
     if grace >= before {
@@ -290,7 +290,7 @@ pub(crate) fn grace_period(object: &Value) -> Option<i64> {
     object["metadata"]["deletionGracePeriodSeconds"].as_i64()
 }
 
-/// Whether nothing keeps a terminating object any more (upstream: `ShouldDeleteDuringUpdate`).
+/// Returns whether nothing blocks the removal of a terminating object (upstream: `ShouldDeleteDuringUpdate`).
 pub(crate) fn should_delete(kind: &Kind, object: &Value) -> bool {
     object.is_terminating()
         && grace_period(object).unwrap_or_default() == 0
@@ -312,8 +312,8 @@ pub(crate) fn set_finalizers(object: &mut Value, finalizers: &[String]) {
     }
 }
 
-/// What is wrong with a changed object and was not wrong before: an object that an older release let in stays
-/// writable, above all for who takes its finalizers off (as KEP-4008 has it for custom resources).
+/// Drops validation errors that `old` already had, so that objects accepted by an older release stay writable,
+/// especially for removing finalizers (like KEP-4008 for custom resources).
 pub(crate) fn ratchet_errors(kind: &Kind, mut errors: Vec<FieldError>, old: &Value) -> Vec<FieldError> {
     // A truncated list could hide a new error behind known ones.
     if (1..registry::MAX_ERRORS).contains(&errors.len()) {

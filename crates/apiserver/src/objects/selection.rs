@@ -1,4 +1,4 @@
-//! Which objects a list or a watch is about: label and field selectors.
+//! Label and field selectors for lists and watches.
 
 use std::sync::Arc;
 
@@ -12,17 +12,17 @@ use crate::api::Request;
 use crate::endpoints::route::Target;
 use crate::objects::attributes::{AttributeCache, Attributes};
 
-/// What an object must satisfy to be shown.
+/// The selectors that an object must match.
 pub(crate) struct Selection {
     kind: &'static Kind,
     labels: Option<labels::Selector>,
     fields: Option<fields::Selector>,
-    /// Whether a field besides the name and the namespace is asked for: then more of the object is read.
+    /// Whether a field other than name or namespace is selected, which requires parsing more of the object.
     needs_kind_fields: bool,
     attribute_cache: Option<Arc<AttributeCache>>,
 }
 
-/// Upstream's kinds with fields of their own say it in other words than those without
+/// Returns upstream's error for an unsupported field, which differs for kinds with only metadata fields
 /// (`DefaultMetaV1FieldSelectorConversion`).
 fn unknown_field(field: &str, only_metadata: bool) -> Status {
     Status::bad_request(if only_metadata {
@@ -33,8 +33,7 @@ fn unknown_field(field: &str, only_metadata: bool) -> Status {
 }
 
 impl Selection {
-    /// Reads `labelSelector` and `fieldSelector`. 400 for selectors that cannot be understood and for fields
-    /// that the kind does not offer.
+    /// Parses `labelSelector` and `fieldSelector`. Fails with 400 for invalid selectors and unsupported fields.
     pub(crate) fn from_request(request: &Request, target: &Target) -> Result<Self, Status> {
         let (kind, query) = (target.kind, &request.query);
         let labels = query.get("labelSelector").map(labels::Selector::parse).transpose().map_err(
@@ -67,22 +66,22 @@ impl Selection {
         Ok(Self { kind, labels, fields, needs_kind_fields, attribute_cache: None })
     }
 
-    /// Whether every object is shown.
+    /// Returns whether every object matches.
     pub(crate) fn is_everything(&self) -> bool {
         self.labels.is_none() && self.fields.is_none()
     }
 
-    /// The one name that can be shown, when the selector says so.
+    /// Returns the name that the field selector requires, if any.
     pub(crate) fn name(&self) -> Option<&str> {
         self.fields.as_ref()?.required_value("metadata.name")
     }
 
-    /// For a watch: what others have just looked at is not read again.
+    /// Attaches the shared attribute cache, so that watches do not each parse the same object.
     pub(crate) fn with_cache(self, attribute_cache: &Arc<AttributeCache>) -> Self {
         Self { attribute_cache: Some(Arc::clone(attribute_cache)), ..self }
     }
 
-    /// Whether the stored object is shown.
+    /// Returns whether the stored object matches.
     pub(crate) fn matches(&self, bytes: &[u8]) -> Result<bool, Status> {
         if self.is_everything() {
             return Ok(true);
@@ -90,7 +89,7 @@ impl Selection {
         Ok(self.matches_attributes(&Attributes::read(self.kind, bytes, self.needs_kind_fields)?))
     }
 
-    /// The same for one that a watch has told of.
+    /// Returns whether an object from a watch event matches, using the attribute cache.
     pub(crate) fn matches_cached(&self, bytes: &Bytes) -> Result<bool, Status> {
         match &self.attribute_cache {
             Some(attribute_cache) if !self.is_everything() => {
@@ -107,7 +106,7 @@ impl Selection {
     }
 }
 
-/// The selector with the fields as the stored kind calls them.
+/// Translates the selector's field names to those of the storage version.
 fn stored_fields(
     mut selector: fields::Selector,
     version: Option<&Version>,

@@ -1,4 +1,4 @@
-//! Reads the top of an object, and passes over the rest.
+//! Parses the top levels of an object and skips the rest.
 
 use std::fmt;
 
@@ -7,10 +7,10 @@ use serde::de::{
 };
 use serde_json::{Map, Value};
 
-/// Labels lie in a map of the metadata; the fields that selectors can name lie no deeper.
+/// The map depth needed to reach `metadata.labels`. No selectable field is deeper.
 const MAX_DEPTH: u8 = 3;
 
-/// An object without its lists, and without what lies deeper than [`MAX_DEPTH`].
+/// An object without its lists and without maps nested deeper than [`MAX_DEPTH`].
 pub(crate) struct ShallowObject(pub(crate) Value);
 
 impl<'de> Deserialize<'de> for ShallowObject {
@@ -19,7 +19,7 @@ impl<'de> Deserialize<'de> for ShallowObject {
     }
 }
 
-/// Reads a value in which maps count so many deep.
+/// Deserializes a value down to a limited map depth.
 struct ShallowVisitor {
     remaining_depth: u8,
 }

@@ -1,5 +1,4 @@
-//! Objects in and out of the store: create, update, remove, each as one atomic step with the rules of the
-//! kind applied.
+//! Atomic create, update and remove operations on the store, with admission and the kind's strategy applied.
 
 use std::sync::Arc;
 
@@ -29,21 +28,20 @@ use crate::objects::custom;
 use crate::objects::ownership::{self, Author};
 use crate::objects::rest::{self, UpdateScope};
 
-/// How often an update that lost a race is tried again before the client hears of it.
+/// The maximum number of attempts before a write conflict is returned to the client.
 const MAX_UPDATE_ATTEMPTS: usize = 16;
-/// How often a generated name is drawn again when it is taken (upstream: `maxNameGenerationCreateAttempts`).
+/// The maximum number of attempts to generate a unique name (upstream: `maxNameGenerationCreateAttempts`).
 const MAX_NAME_ATTEMPTS: usize = 8;
-/// Letters of generated names: no vowels and nothing that looks like another
-/// (upstream: `k8s.io/apimachinery/pkg/util/rand`).
+/// The characters of generated names, without vowels or look-alikes (upstream: `k8s.io/apimachinery/pkg/util/rand`).
 const NAME_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
-/// How many of them a generated name ends with.
+/// The length of a generated name's random suffix.
 const NAME_SUFFIX_LEN: usize = 5;
 
-/// What a write ended in.
+/// The result of a write.
 pub(crate) enum Outcome {
-    /// The object as it is now.
+    /// The object still exists, in this state.
     Kept(Stored),
-    /// The object as it was when it went.
+    /// The object was deleted; this is its final state.
     Removed(Stored),
 }
 
@@ -55,7 +53,7 @@ impl Outcome {
     }
 }
 
-/// An update under way.
+/// The parameters of an update.
 pub(crate) struct Update<'a> {
     pub(crate) target: &'a Target,
     pub(crate) scope: UpdateScope,
@@ -65,14 +63,14 @@ pub(crate) struct Update<'a> {
 }
 
 impl ApiServer {
-    /// The object, or 404.
+    /// Reads an object in its served version. Fails with 404 if it does not exist.
     pub(crate) async fn read(&self, target: &Target) -> Result<Stored, Status> {
         let (found, _) = self.store().get(&target.key()).await.map_err(|e| error_status(target, e))?;
         let found = found.ok_or_else(|| Status::not_found(&target.kind.resource(), &target.name))?;
         self.as_served(target.kind, found.into()).await
     }
 
-    /// Makes an object: completes it, applies the kind's rules, stores it.
+    /// Creates an object: applies defaults, admission and validation, then stores it.
     pub(crate) async fn create_object(
         &self,
         target: &Target,
@@ -193,7 +191,7 @@ impl ApiServer {
         }
         let (key, durability) = (target.key(), durability(kind, UpdateScope::Main));
         let write = self.write_with_guard(guard, &key, Some(bytes.clone()), Expect::Absent, durability);
-        // While the disk is at work.
+        // Compute the warnings while the write is in flight.
         let (written, create_warnings) = future::join(write, async { warn() }).await;
         let revision = written.map_err(|e| error_status(&target, e))?;
         warnings.extend(create_warnings);
@@ -202,9 +200,8 @@ impl ApiServer {
         Ok(stored)
     }
 
-    /// Changes an object: `change` makes the new one from the current one (with its `resourceVersion`) and is
-    /// called again when another write came between. A `resourceVersion` in the new object that is not the
-    /// current one is a conflict.
+    /// Updates an object. `change` derives the new object from the current one (with its `resourceVersion`) and is
+    /// called again after a concurrent write. A stale `resourceVersion` in the result is a conflict.
     pub(crate) async fn update(
         &self,
         update: Update<'_>,
@@ -215,7 +212,8 @@ impl ApiServer {
             let current = self.read(target).await?;
             let mut old = self.object_cache().take(&current)?;
             if update.scope.affects_spec() {
-                // An older release may have stored it: what has got a default since is not a change.
+                // Default the old object too, so that defaults added since an older release stored it do not count as
+                // changes.
                 target.kind.strategy.set_defaults(&mut old);
             }
             let mut warnings = Vec::new();
@@ -243,7 +241,7 @@ impl ApiServer {
         Err(Status::stale(&target.kind.resource(), &target.name))
     }
 
-    /// Applies the kind's rules to a change.
+    /// Runs defaulting, admission and validation for an update.
     async fn admit_update(
         &self,
         update: &Update<'_>,
@@ -356,13 +354,13 @@ impl ApiServer {
         }))
     }
 
-    /// Removes the object if it is still the one that was read.
+    /// Removes the object if it is still at revision `expect`.
     pub(crate) async fn remove(&self, target: &Target, expect: Revision) -> Result<Revision, Error> {
         self.write(&target.key(), None, Expect::Revision(expect), durability(target.kind, UpdateScope::Main))
             .await
     }
 
-    /// Keeps what was written as a value: it may be changed soon. Events and leases are not.
+    /// Caches a written object, since it may be updated again soon. Events and Leases are skipped.
     pub(crate) fn cache_written(&self, kind: &Kind, stored: &Stored, object: Value) {
         let is_stored = kind.strategy.custom().is_none_or(|custom| custom.is_stored());
         if !kind.ephemeral && is_stored {
@@ -370,7 +368,7 @@ impl ApiServer {
         }
     }
 
-    /// Stores bytes. Every write of the API ends here.
+    /// Writes to the store. All API writes go through this function.
     pub(crate) async fn write(
         &self,
         key: &str,
@@ -381,8 +379,7 @@ impl ApiServer {
         self.store().write(Write { key: Arc::from(key), value, expect, durability }).await
     }
 
-    /// Stores bytes. The turn of who looked at other objects ends when that is done, also when the client has gone and
-    /// nobody waits for it any more.
+    /// Writes to the store and holds the admission guard until the write completes, even if the client disconnects.
     async fn write_with_guard(
         &self,
         guard: Option<AdmissionGuard>,
@@ -413,13 +410,13 @@ impl ApiServer {
     }
 }
 
-/// When a write of this part of an object must be on disk.
+/// Returns the durability that a write to this part of an object requires.
 pub(crate) fn durability(kind: &Kind, scope: UpdateScope) -> Durability {
     let is_deferred = kind.ephemeral || (scope == UpdateScope::Status && kind.deferred_status_sync);
     if is_deferred { Durability::Deferred } else { Durability::Sync }
 }
 
-/// A write replaces the version that it names. "0" asks for any, as upstream has it.
+/// Checks the update's resourceVersion against the stored one. Like upstream, treats "0" as unconditional.
 fn check_version(target: &Target, new: &Value, old: &Value) -> Result<(), Status> {
     let kind = target.kind;
     if matches!(new.resource_version(), "" | "0") {
@@ -446,7 +443,7 @@ pub(crate) fn check_namespace(target: &Target, object: &Value) -> Result<(), Sta
     ))
 }
 
-/// A store's error as a refusal.
+/// Converts a store error to an API status.
 pub(crate) fn error_status(target: &Target, error: Error) -> Status {
     let resource = target.kind.resource();
     match error {
@@ -457,13 +454,13 @@ pub(crate) fn error_status(target: &Target, error: Error) -> Status {
         }
         Error::Future { requested, newest } => too_large_version(requested, newest),
         Error::TooLarge { .. } => Status::new(413, "RequestEntityTooLarge", error.to_string()),
-        // Whoever leads then answers.
+        // The retry is handled by the new leader.
         Error::NotLeading => with_retry_after(Status::new(503, "ServiceUnavailable", error.to_string()), 1),
         Error::Backend(message) => Status::internal(message),
     }
 }
 
-/// 504 while a revision has not happened.
+/// Fails with 504 if the store has not reached the revision yet.
 pub(crate) fn check_revision_reached(api: &ApiServer, requested: Revision) -> Result<(), Status> {
     let newest = api.store().revision();
     if requested > newest { Err(too_large_version(requested, newest)) } else { Ok(()) }
@@ -478,7 +475,7 @@ fn too_large_version(requested: Revision, newest: Revision) -> Status {
     with_retry_after(status, 1)
 }
 
-/// Names an object that has no name yet by its `generateName` in a refusal (upstream: `admission.NewForbidden`).
+/// Uses `generateName` in the error message for an object that has no name yet (upstream: `admission.NewForbidden`).
 fn name_by_prefix(mut status: Status, prefix: &str) -> Status {
     status.message = status.message.replacen("\"\" is forbidden", &format!("{prefix:?} is forbidden"), 1);
     status

@@ -1,4 +1,4 @@
-//! The objects that the server itself makes and keeps current: namespaces, default roles, the Service `kubernetes`.
+//! The objects that the server creates and maintains: system namespaces, default roles and the `kubernetes` Service.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -19,18 +19,20 @@ use crate::objects::storage::{Update, error_status};
 use crate::user::UserInfo;
 
 impl ApiServer {
-    /// Makes the objects that every cluster has (namespaces, the Service of the API, the default roles), unless they
-    /// exist, and brings the roles up to date. A new store gets the default classes, too.
+    /// Creates any missing system objects (namespaces, the `kubernetes` Service, default roles) and updates the roles.
+    /// A new store also gets the default classes.
     ///
     /// # Errors
-    /// When the store fails.
+    ///
+    /// Fails on a store error.
     pub async fn bootstrap(&self) -> Result<(), Status> {
         self.repair_unreadable().await;
         let (namespaces, others): (Vec<_>, Vec<_>) = registry::bootstrap_objects(self.service_cidr())
             .into_iter()
             .chain(discovery::builtin_api_services())
             .partition(|object| object["kind"] == "Namespace");
-        // The first namespace is there for ever. The classes come before it: a start that is cut short is begun anew.
+        // The first namespace is never deleted, so it marks an initialized store. Create the classes before it, so that
+        // an interrupted start is retried.
         if let Some(first) = namespaces.first()
             && self.read_optional(&target_for_object(first)?).await?.is_none()
         {
@@ -42,14 +44,15 @@ impl ApiServer {
         for object in namespaces {
             self.ensure_bootstrap_object(object).await?;
         }
-        // Together, so that they share a trip to the disk.
+        // Write concurrently, so that the objects share one disk sync.
         try_join_all(others.into_iter().map(|object| self.ensure_bootstrap_object(object))).await.map(drop)
     }
 
-    /// Makes the namespaces that every cluster has where they are missing: not all of them are kept from being deleted.
+    /// Recreates missing system namespaces, since not all of them are protected from deletion.
     ///
     /// # Errors
-    /// When the store fails.
+    ///
+    /// Fails on a store error.
     pub async fn ensure_system_namespaces(&self) -> Result<(), Status> {
         for object in registry::bootstrap::namespaces() {
             self.ensure_bootstrap_object(object).await?;
@@ -57,7 +60,8 @@ impl ApiServer {
         Ok(())
     }
 
-    /// Makes one of the first objects, or adds what it lacks. A status that comes with it is told where there is none.
+    /// Creates a bootstrap object or adds its missing parts. Its status is written only if the stored one has no
+    /// conditions.
     async fn ensure_bootstrap_object(&self, object: Value) -> Result<(), Status> {
         let expected = object.clone();
         let change = |old: &Value| {
@@ -90,12 +94,12 @@ impl ApiServer {
         .map(drop)
     }
 
-    /// Publishes the certificates (PEM) of the authority behind the server and its clients, in `kube-system`: for pods,
-    /// into whose namespaces the namespace controller copies it, and for servers that know the same clients. After
-    /// [`ApiServer::bootstrap`].
+    /// Publishes the cluster CA bundle (PEM) in `kube-system`. The namespace controller copies it for pods, and other
+    /// servers use it to authenticate the same clients. Call after [`ApiServer::bootstrap`].
     ///
     /// # Errors
-    /// When the store fails.
+    ///
+    /// Fails on a store error.
     pub async fn publish_ca(&self, pem: &str) -> Result<(), Status> {
         for object in [registry::bootstrap::root_ca(pem), registry::bootstrap::client_ca(pem)] {
             self.publish_config_map(object).await?;
@@ -103,7 +107,7 @@ impl ApiServer {
         Ok(())
     }
 
-    /// Keeps a ConfigMap saying what this one says; what else it says is somebody else's.
+    /// Creates a ConfigMap or merges its data into the existing one, preserving other keys.
     pub(crate) async fn publish_config_map(&self, object: Value) -> Result<(), Status> {
         let data = object["data"].clone();
         let change = |old: &Value| {
@@ -116,10 +120,11 @@ impl ApiServer {
         self.upsert_system_object(object, change).await
     }
 
-    /// Says in the Service `kubernetes` at which port this server listens. After [`ApiServer::bootstrap`].
+    /// Sets this server's listen port on the `kubernetes` Service. Call after [`ApiServer::bootstrap`].
     ///
     /// # Errors
-    /// When the store fails.
+    ///
+    /// Fails on a store error.
     pub async fn publish_port(&self, port: u16) -> Result<(), Status> {
         let change = |old: &Value| {
             let mut new = old.clone();
@@ -129,18 +134,21 @@ impl ApiServer {
         self.upsert_system_object(registry::bootstrap::api_service(self.service_cidr(), port), change).await
     }
 
-    /// Leads the Service `kubernetes` to where pods reach this server, or all of them. After [`ApiServer::bootstrap`].
+    /// Sets the endpoints of the `kubernetes` Service to the addresses at which pods reach the servers. Call after
+    /// [`ApiServer::bootstrap`].
     ///
     /// # Errors
-    /// When the store fails.
+    ///
+    /// Fails on a store error.
     pub async fn publish_endpoints(&self, addresses: &[Ipv4Addr], port: u16) -> Result<(), Status> {
         self.reconcile_endpoints(registry::bootstrap::api_endpoints(addresses, port)).await
     }
 
-    /// Gives DNS, which pods reach at this address, the Service that others know it by. After [`ApiServer::bootstrap`].
+    /// Creates the well-known DNS Service with `address` as its endpoint. Call after [`ApiServer::bootstrap`].
     ///
     /// # Errors
-    /// When the store fails.
+    ///
+    /// Fails on a store error.
     pub async fn publish_dns(&self, address: Ipv4Addr) -> Result<(), Status> {
         self.upsert_system_object(registry::bootstrap::dns_service(), Value::clone).await?;
         self.reconcile_endpoints(registry::bootstrap::dns_endpoints(address)).await
@@ -159,8 +167,7 @@ impl ApiServer {
         Ok(())
     }
 
-    /// Makes an object that the server itself needs, or changes the one that is there. Where nothing is to be changed
-    /// it is only read.
+    /// Creates a system object or applies `change` to the existing one. Writes nothing if it is up to date.
     pub(crate) async fn upsert_system_object(
         &self,
         object: Value,
@@ -183,7 +190,7 @@ impl ApiServer {
         self.create_object(&target, object, false, author, warnings).await.map(drop)
     }
 
-    /// An object that the server itself needs, when it is there.
+    /// Reads an object, or returns `None` if it does not exist.
     async fn read_optional(&self, target: &Target) -> Result<Option<Stored>, Status> {
         match self.read(target).await {
             Err(status) if status.reason == "NotFound" => Ok(None),
@@ -192,13 +199,13 @@ impl ApiServer {
     }
 }
 
-/// As upstream's server, so that who applies the same fields hears whose they are.
+/// Returns an author with upstream's `kube-apiserver` field manager, so that apply conflicts name the owner.
 pub(super) fn system_author() -> Author {
     let user = Arc::new(UserInfo::internal("system:apiserver"));
     Author::Client { manager: "kube-apiserver".to_owned(), user }
 }
 
-/// Where an object that the registry has written down belongs.
+/// Returns the target that addresses an object of a built-in kind.
 pub(super) fn target_for_object(object: &Value) -> Result<Target, Status> {
     let string_field = |field: &str| object[field].as_str().unwrap_or_default();
     let kind = registry::by_gvk(string_field("apiVersion"), string_field("kind"))

@@ -1,4 +1,4 @@
-//! The schemas of custom resources, as their definitions say them (upstream:
+//! Builds OpenAPI schemas for custom resources from their CRDs (upstream:
 //! `apiextensions-apiserver/pkg/controller/openapi`).
 
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::gvk;
 
-/// A type whose fields `apiVersion`, `kind` and `metadata` are described in the words that hold for all objects.
+/// A type whose descriptions of `apiVersion`, `kind` and `metadata` apply to all objects.
 const GENERIC_DESCRIPTION_TYPE: &str = "core.v1.ConfigMap";
 
 /// The name of a custom kind's schema: `com.example.stable.v1.CronTab`.
@@ -35,7 +35,7 @@ pub(super) fn schemas(
     let mut versions = versions.and_then(Value::as_array).into_iter().flatten();
     let version = versions.find(|version| version["name"] == kind.version);
     let mut schema = version.map(|version| version["schema"]["openAPIV3Schema"].clone()).unwrap_or_default();
-    // Clients of the older words take fields for all there are, and would refuse what is preserved.
+    // OpenAPI v2 clients treat the listed properties as exhaustive and would reject preserved unknown fields.
     let is_open = for_v2 && schema["x-kubernetes-preserve-unknown-fields"] == true;
     if is_open || !schema.is_object() {
         schema = json!({});
@@ -66,7 +66,7 @@ pub(super) fn schemas(
     vec![(name(&api_version, kind.kind), schema), (name(&api_version, &kind.list_kind()), list)]
 }
 
-/// What every object and every list says of itself.
+/// Adds the `apiVersion`, `kind` and `metadata` properties.
 fn add_meta(properties: &mut Value, meta: &str, descriptions: &Descriptions) {
     for field in ["apiVersion", "kind"] {
         properties[field] =
@@ -78,7 +78,7 @@ fn add_meta(properties: &mut Value, meta: &str, descriptions: &Descriptions) {
     });
 }
 
-/// Takes out what clients of the older words cannot read (upstream: `ToStructuralOpenAPIV2`).
+/// Removes the constructs that OpenAPI v2 clients do not support (upstream: `ToStructuralOpenAPIV2`).
 fn simplify(schema: &mut Value) {
     let Value::Object(fields) = schema else { return };
     for keyword in ["allOf", "oneOf", "anyOf", "not", "default"] {

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-/// A message that grows.
+/// A protobuf message builder.
 #[derive(Default)]
 struct Message(Vec<u8>);
 
@@ -23,7 +23,7 @@ impl Message {
         self.0.extend_from_slice(bytes);
     }
 
-    /// The text, when there is one.
+    /// Appends a string field, unless it is empty.
     fn text(&mut self, field: u32, value: &Value) {
         if let Some(text) = value.as_str().filter(|text| !text.is_empty()) {
             self.bytes(field, text.as_bytes());
@@ -41,7 +41,7 @@ impl Message {
         }
     }
 
-    /// The message that `encode` makes of the value, when there is one.
+    /// Appends the value as a nested message encoded by `encode`, unless it is null.
     fn message(&mut self, field: u32, value: &Value, encode: fn(&Value) -> Message) {
         if !value.is_null() {
             self.bytes(field, &encode(value).0);
@@ -59,7 +59,7 @@ impl Message {
         }
     }
 
-    /// What is not OpenAPI's own: `x-kubernetes-…`, as YAML, of which JSON is a part.
+    /// Appends vendor extensions such as `x-kubernetes-…`. They are YAML, so JSON text is valid.
     fn extensions(&mut self, field: u32, object: &Value) {
         for (name, value) in
             object.as_object().into_iter().flatten().filter(|(name, _)| name.starts_with("x-"))
@@ -69,7 +69,7 @@ impl Message {
     }
 }
 
-/// `NamedSchema`, `NamedPathItem`, …: a pair.
+/// Encodes a name and value pair, such as `NamedSchema` or `NamedPathItem`.
 fn named(name: &str, value: &Message) -> Message {
     let mut pair = Message::default();
     pair.bytes(1, name.as_bytes());
@@ -77,14 +77,14 @@ fn named(name: &str, value: &Message) -> Message {
     pair
 }
 
-/// `Any`, by its YAML.
+/// Encodes an `Any` message using its YAML field.
 fn any(value: &Value) -> Message {
     let mut any = Message::default();
     any.bytes(2, value.to_string().as_bytes());
     any
 }
 
-/// A message around another one.
+/// Wraps a message as the only field of another.
 fn wrap(field: u32, inner: &Message) -> Message {
     let mut outer = Message::default();
     outer.bytes(field, &inner.0);
@@ -105,7 +105,7 @@ pub(super) fn add_definition(definitions: &mut Vec<u8>, name: &str, value: &Valu
     *definitions = message.0;
 }
 
-/// `Document`.
+/// Encodes the `Document` message.
 pub(super) fn document(info: &Value, paths: &[u8], definitions: &[u8]) -> Vec<u8> {
     let mut document = Message::default();
     document.bytes(1, b"2.0");
@@ -147,7 +147,7 @@ fn operation(operation: &Value) -> Message {
     message
 }
 
-/// `ResponseValue`.
+/// Encodes a `ResponseValue` message.
 fn response(response: &Value) -> Message {
     let mut message = Message::default();
     message.text(1, &response["description"]);
@@ -155,7 +155,7 @@ fn response(response: &Value) -> Message {
     wrap(1, &message)
 }
 
-/// `ParametersItem`: which message it is depends on where the parameter stands.
+/// Encodes a `ParametersItem`. Its inner message depends on the parameter's location.
 fn parameter(parameter: &Value) -> Message {
     let mut message = Message::default();
     let inner = match parameter["in"].as_str() {
@@ -168,7 +168,7 @@ fn parameter(parameter: &Value) -> Message {
             wrap(1, &message)
         }
         location => {
-            // A parameter of the query may be empty: that shifts the numbers after it.
+            // Query parameters have an extra field for allowing empty values, which shifts the later field numbers.
             let (kind, type_field, unique_field) =
                 if location == Some("path") { (4, 5, 18) } else { (3, 6, 20) };
             message.boolean(1, &parameter["required"]);

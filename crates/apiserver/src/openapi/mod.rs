@@ -1,6 +1,6 @@
-//! `/openapi/v3`, a document per group and version, and `/openapi/v2`, one document of them all. Both are made when
-//! somebody asks, from the schema facts, the descriptions and the table of kinds, and then cached
-//! (OpenAPI 3.0; KEP-2896; upstream: `k8s.io/kube-openapi`).
+//! Serves `/openapi/v3` (one document per group version) and `/openapi/v2` (one combined document). Both are generated
+//! on demand from the schema, the descriptions and the served kinds, then cached (OpenAPI 3.0; KEP-2896; upstream:
+//! `k8s.io/kube-openapi`).
 
 mod cache;
 mod custom;
@@ -30,13 +30,13 @@ use types::Schemas;
 
 pub(crate) use cache::DocumentCache;
 
-/// How long a client may keep a document whose hash stands in its address: another document has another address.
+/// The client cache lifetime of a document requested by hash. A changed document gets a new URL.
 const CLIENT_CACHE_TTL: SignedDuration = SignedDuration::from_hours(365 * 24);
-/// The media type of `/openapi/v2` in protobuf, as Go reads it in an answer (clients ask for it with an `@` that is
-/// no part of any media type).
+/// The protobuf media type of `/openapi/v2` in the form that Go can parse. Clients request it with an `@`, which is
+/// invalid in a media type.
 const PROTOBUF_V2: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
 
-/// What documents are made by, beside the facts: where it changes, documents may.
+/// The generator's source code. It is part of the hash because changing it can change the documents.
 const GENERATOR_SOURCES: [&str; 5] = [
     include_str!("mod.rs"),
     include_str!("custom.rs"),
@@ -45,18 +45,17 @@ const GENERATOR_SOURCES: [&str; 5] = [
     include_str!("../discovery.rs"),
 ];
 
-/// The kinds that documents speak of.
+/// The kinds that the documents describe.
 pub(crate) struct Kinds {
     pub(crate) catalogue: Arc<Catalogue>,
-    /// The definitions of those that are not built in, as they stand in the store: with all their descriptions.
+    /// The stored CRDs, including their descriptions.
     pub(crate) definitions: Vec<Arc<Value>>,
 }
 
-/// What another API server says of its version of a group, in the older words: the beginning of its paths, and its
-/// whole document.
+/// The path prefix and the OpenAPI v2 document of an aggregated API server.
 pub(crate) type AggregatedDocument = (String, Value);
 
-/// `/openapi/v3`: where the documents are, with a hash of each so that clients can keep them.
+/// Serves the `/openapi/v3` index. Each URL contains a hash so that clients can cache the document.
 pub(crate) fn index(request: &Request, kinds: &Catalogue, aggregated: &AggregatedApis<'_>) -> ApiResponse {
     let mut paths = Map::new();
     for (path, group, version) in discovery::group_version_paths(kinds) {
@@ -72,8 +71,8 @@ pub(crate) fn index(request: &Request, kinds: &Catalogue, aggregated: &Aggregate
     conditional::json(request, &json!({"paths": paths}))
 }
 
-/// Where a document is. The hash is of all that the document is made from: to make each document for the index's sake
-/// would take seconds in a program that is not optimised, and memory that an idle one does without.
+/// Returns a document's URL. The hash covers its inputs, because rendering every document for the index would take
+/// seconds in a debug build and raise idle memory use.
 fn document_url(kinds: &Catalogue, path: &str, group: &str, version: &str) -> String {
     static COMMON: OnceLock<String> = OnceLock::new();
     let common = COMMON.get_or_init(|| {
@@ -90,7 +89,7 @@ fn document_url(kinds: &Catalogue, path: &str, group: &str, version: &str) -> St
     )
 }
 
-/// The document of `api/v1` or `apis/<group>/<version>`. Who asks by an old hash is sent to the new address.
+/// Serves the document for `api/v1` or `apis/<group>/<version>`. A request with a stale hash is redirected.
 pub(crate) async fn document(
     api: &ApiServer,
     cache: &DocumentCache,
@@ -125,7 +124,7 @@ pub(crate) async fn document(
     Ok(response)
 }
 
-/// A moment as HTTP writes it (RFC 9110 section 5.6.7).
+/// Formats `now` plus an offset as an HTTP date (RFC 9110 section 5.6.7).
 pub(crate) fn http_date(now: Timestamp, offset: SignedDuration) -> Result<HeaderValue, Status> {
     let then = now.saturating_add(offset).map_err(|e| Status::internal(e.to_string()))?;
     let text = then.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
@@ -154,9 +153,9 @@ pub(crate) async fn document_v2(
     Ok(response)
 }
 
-/// The document of a group's version. `for_v2`: of custom kinds it says no more than the older words can say.
+/// Builds the document for a group version. `for_v2` limits custom resource schemas to what OpenAPI v2 can express.
 fn build(kinds: &Kinds, group: &str, version: &str, descriptions: &Descriptions, for_v2: bool) -> Value {
-    // Of what objects use there are no public definitions.
+    // The resource metrics kinds have no public definitions.
     let Kinds { catalogue, definitions } = kinds;
     let kinds =
         catalogue.served().filter(|k| !matches!(registry::metrics_source(k), Some(MetricsSource::Usage(_))));
@@ -189,7 +188,7 @@ fn build(kinds: &Kinds, group: &str, version: &str, descriptions: &Descriptions,
     })
 }
 
-/// The paths of a kind and what can be done there.
+/// Adds the paths and operations of a kind.
 fn add_paths(paths: &mut Map<String, Value>, kind: &'static Kind) {
     let root = if kind.group.is_empty() {
         format!("/api/{}", kind.version)
@@ -216,7 +215,7 @@ fn add_paths(paths: &mut Map<String, Value>, kind: &'static Kind) {
     }
 }
 
-/// The parts that are objects; the others are streams.
+/// Returns the subresources that exchange objects, excluding streams.
 fn object_subresources(kind: &'static Kind) -> impl Iterator<Item = Subresource> {
     use Subresource::{Attach, Exec, Log, PortForward, Proxy};
     kind.subresources.iter().copied().filter(move |subresource| {

@@ -1,4 +1,4 @@
-//! What can be done at each path: operations and their parameters.
+//! The OpenAPI operations and parameters of each path.
 
 use apimachinery::schema::Schema;
 use registry::{Kind, Scope, Subresource};
@@ -10,7 +10,7 @@ use crate::discovery;
 use crate::endpoints::patching;
 use crate::endpoints::route::path_segment;
 
-/// A parameter of a query: its name, its type, what it does.
+/// A query parameter: name, type and description.
 type Parameter = (&'static str, &'static str, &'static str);
 
 const PRETTY: Parameter = ("pretty", "string", "If 'true', then the output is pretty printed.");
@@ -84,7 +84,7 @@ pub(super) fn all_namespaces(kind: &'static Kind) -> Value {
     json!({"get": Operation { namespaced: false, ..list }.json()})
 }
 
-/// What can be done with a kind's objects together.
+/// Returns the operations on a kind's collection.
 pub(super) fn collection(kind: &'static Kind) -> Value {
     let verbs = discovery::verbs(kind);
     let mut operations = json!({});
@@ -104,7 +104,7 @@ pub(super) fn collection(kind: &'static Kind) -> Value {
     operations
 }
 
-/// What can be done with one object.
+/// Returns the operations on a single object.
 pub(super) fn item(kind: &'static Kind) -> Value {
     let mut operations = json!({"get": Operation::for_action(kind, "get", &[PRETTY]).json()});
     if discovery::verbs(kind).contains(&"update") {
@@ -116,7 +116,7 @@ pub(super) fn item(kind: &'static Kind) -> Value {
     operations
 }
 
-/// What can be done with a part of an object.
+/// Returns the operations on a subresource.
 pub(super) fn subresource(kind: &'static Kind, subresource: Subresource) -> Value {
     let mut all = json!({"parameters": path_parameters(kind, true)});
     for verb in discovery::subresource_info(kind, subresource).verbs {
@@ -151,7 +151,7 @@ struct Operation {
     /// `x-kubernetes-action`.
     action: &'static str,
     parameters: &'static [Parameter],
-    /// What stands in the id before the group and version, before the kind, and at the end.
+    /// The parts of the operation ID: the verb, the infix before the kind, and the suffix.
     id: (&'static str, &'static str, &'static str),
     namespaced: bool,
     subresource: Option<Subresource>,
@@ -169,7 +169,7 @@ impl Operation {
         Self { kind, action, parameters, id: (verb, "", ""), namespaced, subresource: None }
     }
 
-    /// The group, version and kind of what is sent and answered.
+    /// Returns the group, version and kind of the request and response bodies.
     fn body_gvk(&self) -> (&'static str, &'static str, &'static str) {
         match self.subresource.map(|subresource| discovery::subresource_info(self.kind, subresource)) {
             Some(info) => (info.group, info.version, info.kind),
@@ -223,7 +223,7 @@ impl Operation {
         operation
     }
 
-    /// What a success is answered with.
+    /// Returns the success status codes.
     fn codes(&self) -> &'static [(&'static str, &'static str)] {
         const OK: (&str, &str) = ("200", "OK");
         const CREATED: (&str, &str) = ("201", "Created");
@@ -253,7 +253,7 @@ impl Operation {
         }
     }
 
-    /// `listAppsV1NamespacedStatefulSet`: what generated clients call the operation.
+    /// Returns the name that generated clients use, such as `listAppsV1NamespacedStatefulSet`.
     fn operation_id(&self) -> String {
         let (verb, before, after) = self.id;
         let namespaced = if self.namespaced { "Namespaced" } else { "" };
@@ -268,7 +268,7 @@ impl Operation {
     }
 }
 
-/// `apps_v1`, `rbacAuthorization_v1`.
+/// Returns the operation tag, such as `apps_v1` or `rbacAuthorization_v1`.
 fn tag(kind: &Kind) -> String {
     format!("{}_{}", group_camel_case(kind.group), kind.version)
 }

@@ -1,4 +1,4 @@
-//! The schemas of a document: each type that its kinds are made of.
+//! Builds the schemas of all types that a document's kinds reference.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ impl<'a> Schemas<'a> {
         self.definitions
     }
 
-    /// Adds a kind and all that it is made of.
+    /// Adds a kind and all types that it references.
     pub(super) fn add(&mut self, api_version: &str, kind: &str) {
         let Some(id) = self.schema.gvk(api_version, kind) else { return };
         self.add_type(id);
@@ -46,7 +46,7 @@ impl<'a> Schemas<'a> {
         }
     }
 
-    /// Adds a type that is no kind, and all that it is made of.
+    /// Adds a non-kind type by name, and all types that it references.
     pub(super) fn add_named(&mut self, name: &str) {
         self.schema.type_named(name).into_iter().for_each(|id| self.add_type(id));
     }
@@ -134,14 +134,14 @@ impl<'a> Schemas<'a> {
         property
     }
 
-    /// The schema of an item of a list or a map, with what an item is when nothing is said.
+    /// Returns the schema of a list or map item, with its zero value as the default.
     fn defaulted(&self, item: ElementType, pending: &mut Vec<TypeId>) -> Value {
         let mut schema = self.item(item, pending);
         self.set_zero_default(&mut schema, item);
         schema
     }
 
-    /// Says what Go makes of a value that is not there, for types that have no words of their own for it.
+    /// Sets the default to Go's zero value, except for types with a custom encoding.
     fn set_zero_default(&self, schema: &mut Value, item: ElementType) {
         schema["default"] = match item {
             ElementType::String => json!(""),
@@ -162,14 +162,14 @@ impl<'a> Schemas<'a> {
             ElementType::Bytes => json!({"type": "string", "format": "byte"}),
             ElementType::Type(id) => {
                 pending.push(id);
-                // Beside a reference nothing else may stand (OpenAPI 3.0): hence the list of one.
+                // OpenAPI 3.0 allows no siblings next to `$ref`, so wrap it in `allOf`.
                 json!({"allOf": [reference(self.schema, id)]})
             }
         }
     }
 }
 
-/// Puts a description in, when there is one.
+/// Sets the description, unless it is empty.
 fn set_description(schema: &mut Value, description: String) {
     if !description.is_empty() {
         schema["description"] = description.into();

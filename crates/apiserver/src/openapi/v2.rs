@@ -1,5 +1,5 @@
-//! `/openapi/v2`: the documents of [`super::build`] put together and said in the older words (Swagger 2.0). It is
-//! written piece by piece, so that no more than one group's version is held as values.
+//! Builds `/openapi/v2` by merging the documents of [`super::build`] and converting them to Swagger 2.0. It is written
+//! incrementally, so only one group version is held as JSON values at a time.
 
 use std::collections::BTreeSet;
 
@@ -47,7 +47,8 @@ fn info() -> Value {
     json!({"title": "Kubernetes", "version": format!("v{}.0", Schema::builtin().release())})
 }
 
-/// Every path and every definition, each definition once: what several servers have under one name is Kubernetes' own.
+/// Visits every path and definition. Definitions are deduplicated by name, since those shared between servers are
+/// Kubernetes' own types.
 fn visit_entries(
     (kinds, aggregated): (&Kinds, &[AggregatedDocument]),
     mut path: impl FnMut(&str, &Value),
@@ -97,7 +98,7 @@ fn path_item(mut item: Value) -> Value {
     item
 }
 
-/// What was inside the schema of a parameter stands beside its name.
+/// Moves the fields of each parameter's schema into the parameter itself.
 fn flatten(parameters: &mut Value) {
     for parameter in parameters.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
         if let Some(Value::Object(schema)) = parameter.remove("schema") {
@@ -106,7 +107,7 @@ fn flatten(parameters: &mut Value) {
     }
 }
 
-/// Bodies are parameters, and media types stand for the whole operation.
+/// Converts an operation to v2: the body becomes a parameter, and media types move to the operation.
 fn operation(operation: &mut Value) {
     flatten(&mut operation["parameters"]);
     let Some(operation) = operation.as_object_mut() else { return };
@@ -139,7 +140,7 @@ fn operation(operation: &mut Value) {
     operation.insert("schemes".to_owned(), json!(["https"]));
 }
 
-/// A schema in the older words: references stand alone, and there is no `oneOf`.
+/// Converts a schema to v2: unwraps references from `allOf` and removes `oneOf`.
 fn schema(mut schema: Value) -> Value {
     let Some(fields) = schema.as_object_mut() else { return schema };
     if let Some(Value::Array(all)) = fields.remove("allOf") {

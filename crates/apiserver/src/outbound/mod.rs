@@ -1,5 +1,5 @@
-//! Servers that the API itself asks: webhooks, and those that serve other groups. Over HTTPS, at a URL or behind a
-//! Service, whose certificate must have the Service's name (`db.default.svc`).
+//! Outbound HTTPS calls to webhooks and aggregated API servers, addressed by URL or by Service. A Service's certificate
+//! must be valid for its DNS name (`db.default.svc`).
 
 mod post;
 mod trust;
@@ -26,19 +26,19 @@ use crate::proxy;
 use post::ConnectionPool;
 pub(crate) use trust::{Identity, Trust, client};
 
-/// What is known of servers that the API asks.
+/// The caches, credentials and connections for outbound calls.
 #[derive(Default)]
 pub(crate) struct Outbound {
     pub(crate) webhooks: Cache<Webhooks>,
     pub(crate) servers: Cache<AggregatedServers>,
-    /// By what other servers know this one.
+    /// The front-proxy client certificate presented to aggregated API servers.
     pub(crate) front_proxy: Mutex<Option<Arc<Identity>>>,
     pub(crate) discovery_cache: DiscoveryCache,
     pub(crate) conversion_cache: ConversionCache,
     pool: ConnectionPool,
 }
 
-/// Where a server is, by the words of its URL.
+/// The host and port of a server's URL.
 struct HostPort {
     host: String,
     port: u16,
@@ -55,7 +55,7 @@ impl HostPort {
 }
 
 impl ApiServer {
-    /// Connects, and speaks TLS. The error is the sentence that the client is told, as Go's client has it.
+    /// Opens a TLS connection. Errors are returned to the API client and are worded like Go's.
     pub(crate) async fn connect_tls(
         &self,
         config: &ClientConfig,
@@ -77,7 +77,7 @@ impl ApiServer {
         Ok(Box::pin(connected.map_err(|error| trust::go_error_message(&error))?))
     }
 
-    /// The address of one of those who are ready behind a Service, and its node.
+    /// Returns the address and node of a random ready endpoint of a Service.
     pub(crate) async fn resolve_service(
         &self,
         namespace: &str,
@@ -118,7 +118,7 @@ async fn dial(host_port: &HostPort) -> Result<TcpStream, String> {
     Ok(stream)
 }
 
-/// What Go says of an error.
+/// Formats an I/O error as Go would.
 fn go_error_message(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "connect: connection refused".to_owned(),

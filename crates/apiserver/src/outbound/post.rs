@@ -1,4 +1,4 @@
-//! A question in JSON, and its answer. Connections are kept for the next one.
+//! JSON POST requests over pooled connections.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -16,17 +16,17 @@ use serde_json::Value;
 use super::trust::{self, Trust};
 use crate::api::ApiServer;
 
-/// How many connections to one server wait for the next question, and to how many servers.
+/// The maximum number of idle connections per server, and of servers in the pool.
 const MAX_IDLE_PER_SERVER: usize = 4;
 const MAX_POOLED_SERVERS: usize = 64;
-/// The largest answer that is read. One to a conversion holds a page of objects.
+/// The maximum response size. A conversion response can hold a whole page of objects.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
-/// How much of an answer that is no JSON is told.
+/// The maximum number of bytes of an unstructured response that an error quotes.
 const MAX_ERROR_BODY_BYTES: usize = 2048;
 
 type Sender = SendRequest<Full<Bytes>>;
 
-/// Connections that nobody uses just now.
+/// A pool of idle connections.
 #[derive(Default)]
 pub(crate) struct ConnectionPool(Mutex<HashMap<ClientConfig, Vec<Sender>>>);
 
@@ -54,8 +54,8 @@ impl ConnectionPool {
 }
 
 impl ApiServer {
-    /// Posts JSON, and waits so long for the answer. The error is the sentence that whoever asked is told, as Go's
-    /// client has it.
+    /// Posts JSON and returns the parsed response within `timeout`. Errors are returned to the API client and are
+    /// worded like Go's.
     pub(crate) async fn post_json(
         &self,
         config: &ClientConfig,
@@ -93,7 +93,7 @@ impl ApiServer {
                 .body(Full::new(body.clone()))
                 .map_err(|error| error.to_string())
         };
-        // One that has waited may have been closed meanwhile, before anybody read the question.
+        // The server may have closed an idle connection before reading the request; fall back to a new one.
         if let Some(mut sender) = self.outbound().pool.take(config)
             && sender.ready().await.is_ok()
             && let Ok(response) = sender.try_send_request(request()?).await
@@ -123,7 +123,8 @@ impl ApiServer {
     }
 }
 
-/// What an answer says (upstream: `Request.transformResponse` of client-go, `NewGenericServerResponse`).
+/// Parses a response into JSON or an error message (upstream: `Request.transformResponse` of client-go,
+/// `NewGenericServerResponse`).
 fn parse_response(status: StatusCode, response: &[u8]) -> Result<Value, String> {
     let parsed: Result<Value, _> = serde_json::from_slice(response);
     if status.is_success() {

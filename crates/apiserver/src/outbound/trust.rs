@@ -1,4 +1,4 @@
-//! Whose certificates a server that the API asks may have.
+//! Server certificate verification for outbound calls.
 
 use std::io;
 use std::path::PathBuf;
@@ -14,14 +14,14 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// What the machine trusts, read once: only who has no `caBundle` needs it.
+/// The system trust store, loaded on first use by a configuration without a `caBundle`.
 static SYSTEM_ROOTS: LazyLock<Vec<CertificateDer<'static>>> = LazyLock::new(|| {
     let from_env = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
     let mut files = from_env.into_iter().chain(SYSTEM_BUNDLE_PATHS.map(PathBuf::from));
     let pem = files.find_map(|file| std::fs::read(file).ok()).unwrap_or_default();
     CertificateDer::pem_slice_iter(&pem).filter_map(Result::ok).collect()
 });
-/// Where distributions keep them, as Go looks for them (`crypto/x509/root_linux.go`).
+/// The CA bundle paths of Linux distributions, in Go's search order (`crypto/x509/root_linux.go`).
 const SYSTEM_BUNDLE_PATHS: [&str; 6] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -31,26 +31,27 @@ const SYSTEM_BUNDLE_PATHS: [&str; 6] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// Who may answer.
+/// The server certificates to trust.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trust<'a> {
-    /// Whoever has a certificate of these authorities (PEM), or one of these certificates. Empty: of those that the
-    /// machine trusts.
+    /// Trust the certificates in this PEM bundle and those that they signed. If it is empty, use the system trust
+    /// store.
     Bundle(&'a [u8]),
-    /// Anybody.
+    /// Accept any certificate.
     InsecureSkipVerify,
 }
 
-/// A certificate and its key, for servers that want to know who asks.
+/// A client certificate and its key, for mutual TLS.
 pub(crate) struct Identity {
     pub(crate) certificate_pem: String,
     pub(crate) key_pem: String,
 }
 
-/// How to speak TLS to a server.
+/// Builds a TLS client configuration.
 ///
 /// # Errors
-/// When the bundle holds no certificate, or the identity is none.
+///
+/// Fails if the bundle contains no certificate or the client identity is invalid.
 pub(crate) fn client(trust: Trust<'_>, identity: Option<&Identity>) -> Result<Arc<ClientConfig>, String> {
     let provider = Arc::new(tls::provider());
     let mut trusted = Vec::new();
@@ -86,8 +87,8 @@ pub(crate) fn client(trust: Trust<'_>, identity: Option<&Identity>) -> Result<Ar
     config.with_client_auth_cert(chain.collect(), key).map(Arc::new).map_err(|error| error.to_string())
 }
 
-/// Upstream's rules: a certificate that stands in the bundle itself is as good as one that an authority there signed.
-/// Many webhooks make one for themselves, which is its own authority.
+/// Like upstream, accepts a certificate that is itself in the bundle as well as one signed by a CA in it. Many webhooks
+/// use self-signed certificates.
 #[derive(Debug)]
 struct Verifier {
     trusted: Vec<CertificateDer<'static>>,
@@ -154,12 +155,12 @@ fn check_validity_period(certificate: &CertificateDer<'_>, now: UnixTime) -> Res
     }
 }
 
-/// What Go says of a handshake that failed.
+/// Formats a TLS handshake error as Go would.
 pub(super) fn go_error_message(error: &io::Error) -> String {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     let Some(Error::InvalidCertificate(reason)) = inner else { return error.to_string() };
     let reason = match reason {
-        // The second: an authority of the same name signed it.
+        // `BadSignature` means that a different CA with the same name signed the certificate.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             "certificate signed by unknown authority".to_owned()
         }
@@ -184,7 +185,7 @@ pub(super) fn go_error_message(error: &io::Error) -> String {
     format!("tls: failed to verify certificate: x509: {reason}")
 }
 
-/// `DnsName("db.svc")` is `db.svc`.
+/// Extracts `db.svc` from `DnsName("db.svc")`.
 fn unquote_name(name: &str) -> &str {
     name.split('"').nth(1).unwrap_or(name)
 }

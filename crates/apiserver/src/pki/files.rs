@@ -22,7 +22,7 @@ pub(super) struct CertKeyPair {
 /// The role of a key pair, which decides whether its key may be generated.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
-    /// Signed by a CA in the same folder, so it can be reissued at any time.
+    /// Signed by a CA in the same directory, so it can be reissued at any time.
     Leaf,
     /// A CA, which is created only if neither of its files exists.
     Ca,
@@ -56,7 +56,7 @@ impl CertKeyPair {
             if matches && is_valid(&certificate_pem) {
                 return Ok(Self { certificate_pem, key_pem });
             }
-            // The halves of a leaf differ after a crash between the two writes below.
+            // A leaf's key and certificate can mismatch after a crash between the two writes below.
             if !matches && role != Role::Leaf {
                 return Err(damaged(&key, format!("it is not the key of {name}.crt")));
             }
@@ -68,7 +68,7 @@ impl CertKeyPair {
     }
 }
 
-/// The key of service-account tokens in `dir`, made when it is missing.
+/// Loads the service account signing key from `dir`, generating it if it is missing.
 pub(super) fn token_key(dir: &Path) -> Result<TokenKey, PkiError> {
     let path = dir.join("sa.key");
     let pem = match read(&path)? {
@@ -90,7 +90,7 @@ fn read(path: &Path) -> Result<Option<String>, PkiError> {
     }
 }
 
-/// Writes a file that only its owner may read, whole or not at all.
+/// Writes a file atomically with mode 0600.
 fn write(path: &Path, text: &str) -> Result<(), PkiError> {
     let written = atomic_file::write(path, text.as_bytes(), 0o600);
     written.map_err(|source| PkiError::File { path: path.to_owned(), source })

@@ -1,4 +1,4 @@
-//! What certificates say.
+//! Reads the validity, names and keys of certificates.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -9,12 +9,12 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate};
 
-/// A certificate with less time left than this is made anew.
+/// A certificate is renewed when less than this much validity remains.
 const RENEWAL_MARGIN: SignedDuration = SignedDuration::from_hours(365 * 24);
-/// The same for a CA, so that the copy in a kubeconfig outlives the client certificate beside it.
+/// The renewal margin for a CA, large enough that the copy in a kubeconfig outlives its client certificate.
 const CA_RENEWAL_MARGIN: SignedDuration = SignedDuration::from_hours(super::issue::LEAF_DAYS * 24);
 
-/// From when on a certificate is good, and when it is to be made anew; never, when it cannot be read.
+/// Returns the period from a certificate's start of validity to its renewal time. Empty if it cannot be parsed.
 pub(super) fn fresh_period(pem: &str) -> Range<Timestamp> {
     let read = || {
         let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
@@ -27,7 +27,7 @@ pub(super) fn fresh_period(pem: &str) -> Range<Timestamp> {
     read().unwrap_or(Timestamp::MAX..Timestamp::MIN)
 }
 
-/// The names and addresses that a certificate is for.
+/// Returns the DNS and IP SANs of a certificate.
 pub(super) fn subject_alt_names(pem: &str) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     let Ok(der) = CertificateDer::from_pem_slice(pem.as_bytes()) else { return names };
@@ -53,7 +53,7 @@ pub(super) fn subject_alt_names(pem: &str) -> BTreeSet<String> {
     names
 }
 
-/// Whether a certificate carries the CA's key identifier: a CA that was made anew needs new certificates.
+/// Returns whether a certificate carries the CA's key identifier. A recreated CA needs new certificates.
 pub(super) fn is_signed_by(pem: &str, ca_pem: &str) -> bool {
     let (Ok(der), Ok(ca_der)) =
         (CertificateDer::from_pem_slice(pem.as_bytes()), CertificateDer::from_pem_slice(ca_pem.as_bytes()))

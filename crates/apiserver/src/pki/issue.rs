@@ -1,4 +1,4 @@
-//! How certificates are made.
+//! Certificate generation.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -11,15 +11,15 @@ use super::PkiError;
 use super::files::CertKeyPair;
 use crate::user::SYSTEM_MASTERS;
 
-/// How long the CA is good for.
+/// The validity of a CA certificate, in days.
 const CA_DAYS: i64 = 3650;
-/// How long the other certificates are good for.
+/// The validity of leaf certificates, in days.
 pub(super) const LEAF_DAYS: i64 = 1095;
-/// The first of December 2026, which was before this program. A clock that says an earlier day has no battery, and what
-/// is made by it must outlive its being set.
+/// 2026-12-01, which predates this program. An earlier time means an unset clock (no RTC battery), and certificates
+/// issued then must stay valid once the clock is set.
 pub(super) const MIN_ISSUE_TIME: i64 = 1_796_083_200;
 
-/// An authority. With the key of the one before, what that one has signed stays good, and so does every copy of it.
+/// Creates a CA certificate. Reusing the previous key keeps existing certificates and copies of the CA valid.
 pub(super) fn create_ca(now: Timestamp, name: &str, key: Option<KeyPair>) -> Result<CertKeyPair, PkiError> {
     let mut params = params(now, CA_DAYS, name, None)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -30,7 +30,7 @@ pub(super) fn create_ca(now: Timestamp, name: &str, key: Option<KeyPair>) -> Res
     Ok(CertKeyPair { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
 }
 
-/// What clients know the server by.
+/// Issues the serving certificate.
 pub(super) fn create_server(
     now: Timestamp,
     issuer: &Issuer<'_, KeyPair>,
@@ -50,12 +50,12 @@ pub(super) fn create_server(
     sign(params, issuer)
 }
 
-/// What the server knows the admin by.
+/// Issues the admin's client certificate.
 pub(super) fn create_admin(now: Timestamp, issuer: &Issuer<'_, KeyPair>) -> Result<CertKeyPair, PkiError> {
     create_client(now, issuer, "stead-admin", Some(SYSTEM_MASTERS))
 }
 
-/// What a server knows a client by.
+/// Issues a client certificate.
 pub(super) fn create_client(
     now: Timestamp,
     issuer: &Issuer<'_, KeyPair>,
@@ -93,9 +93,9 @@ pub(super) fn params(
     let now = now.max(Timestamp::from_second(MIN_ISSUE_TIME).unwrap_or(now));
     let end = now.checked_add(SignedDuration::from_hours(24 * days)).unwrap_or(now);
     let date = end.to_zoned(TimeZone::UTC).date();
-    // The clock may be wrong now, and be put right or lose its time later.
+    // Start at the epoch, because the clock may be wrong now or be reset later.
     params.not_before = rcgen::date_time_ymd(1970, 1, 1);
-    // Both are positive within a month and a year.
+    // The month and day are always positive.
     params.not_after =
         rcgen::date_time_ymd(date.year().into(), date.month().unsigned_abs(), date.day().unsigned_abs());
     Ok(params)

@@ -1,4 +1,4 @@
-//! Certificates for keys that others have made.
+//! Signs certificates for externally generated keys.
 
 use std::time::Duration;
 
@@ -11,22 +11,22 @@ use super::{Pki, PkiError, issue};
 use crate::joining::ParsedCsr;
 use crate::user::UserInfo;
 
-/// How long such a certificate is good for at most, and at least (upstream: `--cluster-signing-duration`, and
-/// `signer.duration`).
+/// The bounds on a signed certificate's lifetime (upstream: `--cluster-signing-duration`, and `signer.duration`).
 const MAX_LIFETIME: Duration = Duration::from_hours(365 * 24);
 const MIN_LIFETIME: Duration = Duration::from_mins(10);
 /// The allowance for clock skew (upstream: `PermissiveSigningPolicy`).
 const BACKDATE: Duration = Duration::from_mins(5);
 /// Below this lifetime, backdating does not move the expiry.
 const SHORT_LIVED: Duration = Duration::from_hours(8);
-/// The part of a subject that is the user's uid.
+/// The OID of the subject attribute that holds the user's UID.
 const UID_OID: [u64; 8] = [1, 3, 6, 1, 4, 1, 57683, 2];
 
 impl Pki {
-    /// The certificate (PEM) that is asked for, from the API's authority; its user has this `uid`.
+    /// Signs a CSR with the cluster CA, adding `uid` to the subject. Returns the certificate in PEM.
     ///
     /// # Errors
-    /// When the authority's files cannot be read, or the certificate cannot be made.
+    ///
+    /// Fails if the CA cannot be read or signing fails.
     pub(crate) fn sign(&self, csr: ParsedCsr, uid: Option<&str>) -> Result<String, PkiError> {
         let now = self.clock.now();
         let issuer = self.issuer()?;
@@ -43,7 +43,7 @@ impl Pki {
         let issued = epoch + Duration::from_secs(now.as_second().max(earliest).unsigned_abs());
         params.not_before = if is_membership { epoch } else { issued - BACKDATE };
         params.not_after = issued + if lifetime < SHORT_LIVED { lifetime } else { lifetime - BACKDATE };
-        // Whatever the request says.
+        // Never issue a CA certificate, even if the CSR requests one.
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
         if let Some(uid) = uid {

@@ -120,7 +120,7 @@ fn der(pem: &str) -> CertificateDer<'static> {
     CertificateDer::from_pem_slice(pem.as_bytes()).expect("PEM")
 }
 
-/// A clock that is set by hand.
+/// A manually set clock.
 #[derive(Default)]
 struct ManualClock(Arc<AtomicI64>);
 
@@ -137,7 +137,7 @@ impl ManualClock {
     }
 }
 
-/// Whether a client that has these certificates of the authority and of its own gets in at this time.
+/// Returns whether mutual TLS succeeds at `now` for a client with these CA and client certificates.
 fn can_authenticate(pki: &Pki, ca_pem: &str, admin_pem: &str, now: Timestamp) -> bool {
     let server = fs::read_to_string(pki.dir.join("server.crt")).expect("a certificate");
     let mut roots = RootCertStore::empty();
@@ -180,12 +180,12 @@ fn expired_certificates_are_renewed_with_same_ca_key() {
             "{later}"
         );
     }
-    // The clock was wrong: who has a copy of the first kubeconfig is let in again.
+    // After the clock is corrected, the original kubeconfig works again.
     let now = manual_clock.set("2027-02-04T00:00:00Z");
     assert!(can_authenticate(&pki, &ca, &admin, now));
 }
 
-/// As an older stead made them on a machine whose clock was ahead.
+/// Older versions created such certificates when the host's clock was ahead.
 #[test]
 fn not_yet_valid_certificates_are_reissued_at_startup() {
     let (dir, manual_clock) = (tempfile::tempdir().expect("a folder"), ManualClock::default());

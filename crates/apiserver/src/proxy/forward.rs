@@ -1,4 +1,4 @@
-//! One request, sent on to where it is meant for, and the answer back.
+//! Forwards one request to a backend and relays the response.
 
 use apimachinery::status::Status;
 use futures::StreamExt;
@@ -16,8 +16,8 @@ use crate::endpoints::body::{Body, RequestBody};
 use crate::endpoints::respond::ApiResponse;
 use crate::node_streams::PodConnection;
 
-/// Headers that are about one connection only (RFC 9110, section 7.6.1), and the client's proof of who it is, which
-/// is not the pod's to have. Nor is whom it acts as.
+/// The hop-by-hop headers (RFC 9110, section 7.6.1) and the client's credentials, which the pod must not see.
+/// Impersonation headers are stripped too.
 const STRIPPED_HEADERS: [HeaderName; 8] = [
     header::CONNECTION,
     HeaderName::from_static("keep-alive"),
@@ -29,19 +29,19 @@ const STRIPPED_HEADERS: [HeaderName; 8] = [
     header::AUTHORIZATION,
 ];
 
-/// Where a request came in, and where it goes.
+/// The backend of a proxied request and the proxy's path prefix.
 #[derive(Clone)]
 pub(crate) struct ProxyTarget {
-    /// The address and port, as a `Host:` header says it.
+    /// The address and port, formatted for the `Host` header.
     pub(crate) host: String,
-    /// Everything of the path up to `/proxy`: what stands before the pod's own paths.
+    /// The request path up to and including `/proxy`.
     pub(crate) prefix: String,
-    /// The pod's own path; empty when there was not even a slash.
+    /// The path on the backend; empty if there was no trailing slash.
     pub(crate) path: String,
 }
 
-/// Sends a request over the connection, and hands its answer back. A client that asks to change the protocol gets the
-/// connection itself, when the pod grants that.
+/// Sends a request over the connection and returns the response. If the backend accepts a protocol upgrade, the two
+/// connections are spliced.
 pub(crate) async fn forward(
     connection: PodConnection,
     request: http::Request<RequestBody>,
@@ -75,7 +75,7 @@ pub(crate) async fn forward(
         hyper::client::conn::http1::handshake(TokioIo::new(connection)).await.map_err(|e| unreachable(&e))?;
     let driver_shutdown = shutdown.clone();
     tokio::spawn(async move {
-        // A WebSocket outlives the request; a stead that ends does not wait for it.
+        // A WebSocket outlives its request, and must not delay shutdown.
         tokio::select! {
             () = driver_shutdown.cancelled() => {}
             _ = driver.with_upgrades() => {}
@@ -89,7 +89,7 @@ pub(crate) async fn forward(
     Ok(rewrite_response(response, backend))
 }
 
-/// The sentence of upstream's proxy for what does not answer.
+/// Returns upstream's error for an unreachable backend.
 pub(crate) fn unreachable(error: &dyn std::fmt::Display) -> Status {
     Status::new(503, "ServiceUnavailable", format!("error trying to reach service: {error}"))
 }
@@ -131,7 +131,7 @@ fn rewrite_response(response: Response<Incoming>, backend: &ProxyTarget) -> ApiR
     Response::from_parts(parts, Body::stream(rewriter.rewrite_all(stream)))
 }
 
-/// The pod speaks another protocol now: both sides get each other's bytes.
+/// Copies bytes between the client and the backend after a protocol upgrade.
 fn splice_upgraded(
     mut response: Response<Incoming>,
     client: Option<OnUpgrade>,

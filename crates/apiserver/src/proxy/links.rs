@@ -1,4 +1,4 @@
-//! Links in pages that come through the proxy: those to the pod's own paths lead through the proxy again (upstream:
+//! Rewrites links in proxied HTML so that those to the backend's own paths go through the proxy (upstream:
 //! `apimachinery/pkg/util/proxy/transport.go`).
 
 use std::io::{self, Write};
@@ -12,7 +12,7 @@ use http::{HeaderMap, header};
 
 use super::ProxyTarget;
 
-/// The attributes that hold addresses, by element.
+/// The attributes that contain URLs, by element.
 const URL_ATTRIBUTES: [(&str, &[&str]); 27] = [
     ("a", &["href"]),
     ("applet", &["codebase"]),
@@ -42,14 +42,14 @@ const URL_ATTRIBUTES: [(&str, &[&str]); 27] = [
     ("video", &["poster", "src"]),
     ("xml", &["src"]),
 ];
-/// Elements whose content is text, whatever it looks like.
+/// Elements whose content is raw text, not markup.
 const RAW_TEXT_ELEMENTS: [&str; 5] = ["script", "style", "textarea", "title", "xmp"];
-/// A tag that is longer passes as it is: somebody waits for it.
+/// Longer tags pass through unchanged, so that buffering does not stall the client.
 const MAX_TAG_BYTES: usize = 64 << 10;
 /// The most compressed input that is processed at once. gzip expands up to a thousandfold.
 const MAX_COMPRESSED_CHUNK: usize = 4 << 10;
 
-/// The address as the client has to say it, if it leads to the same place by a path from the top.
+/// Returns the URL with the proxy prefix, if it is an absolute path or URL on the same backend.
 pub(super) fn rewrite_url(url: &str, backend: &ProxyTarget) -> Option<String> {
     let with_host = ["http://", "https://", "//"].iter().find_map(|begin| url.strip_prefix(begin));
     let path = match with_host {
@@ -62,21 +62,21 @@ pub(super) fn rewrite_url(url: &str, backend: &ProxyTarget) -> Option<String> {
     (!path.starts_with(&backend.prefix)).then(|| format!("{}{path}", backend.prefix))
 }
 
-/// What unpacks a page, and what packs it again.
+/// The gzip decoder and encoder for a compressed page.
 type GzipCodec = (GzDecoder<Vec<u8>>, GzEncoder<Vec<u8>>);
 
-/// A page on its way.
+/// A streaming link rewriter for one HTML response.
 pub(super) struct HtmlRewriter {
     backend: ProxyTarget,
     gzip: Option<GzipCodec>,
-    /// The beginning of a tag whose end has not come yet.
+    /// The buffered start of an incomplete tag.
     partial_tag: Vec<u8>,
-    /// The element whose text this is.
+    /// The raw text element that is currently open.
     raw_text_element: Option<&'static str>,
 }
 
 impl HtmlRewriter {
-    /// The page that an answer with these headers has, unless it is something else, or packed as nobody here can read.
+    /// Returns a rewriter if the response is HTML in a supported content encoding.
     pub(super) fn for_response(headers: &HeaderMap, backend: &ProxyTarget) -> Option<Self> {
         let header_value = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let kind = header_value(header::CONTENT_TYPE).split(';').next().unwrap_or_default().trim();
@@ -93,7 +93,7 @@ impl HtmlRewriter {
         Self { backend, gzip: is_gzip.then(gzip), partial_tag: Vec::new(), raw_text_element: None }
     }
 
-    /// The page's bytes, as the client gets them.
+    /// Returns the body stream with its links rewritten.
     pub(super) fn rewrite_all(
         self,
         chunks: BoxStream<'static, io::Result<Bytes>>,
@@ -119,7 +119,7 @@ impl HtmlRewriter {
         rewritten.filter(|data| future::ready(!data.as_ref().is_ok_and(Bytes::is_empty))).boxed()
     }
 
-    /// What comes of the next piece, or of the end.
+    /// Returns the output for the next chunk. `None` marks the end of the input.
     fn process_chunk(&mut self, data: Option<&[u8]>) -> io::Result<Vec<u8>> {
         let mut gzip = self.gzip.take();
         let plain = match (&mut gzip, data) {
@@ -172,8 +172,8 @@ impl HtmlRewriter {
         out
     }
 
-    /// How long the markup is that begins here: a tag, a comment, or the one character of what is text. Nothing when it
-    /// is not all there yet.
+    /// Returns the length of the tag or comment at the start of the input, 1 for a literal `<`, or `None` if it is
+    /// incomplete.
     fn markup_len(&self, input: &[u8]) -> Option<usize> {
         if let Some(element) = self.raw_text_element {
             let end = format!("</{element}");
@@ -226,7 +226,7 @@ impl HtmlRewriter {
     }
 }
 
-/// The attributes of a tag, and where their values stand.
+/// Returns a tag's attribute names and the byte ranges of their values.
 fn attributes(tag: &str, start: usize) -> Vec<(&str, std::ops::Range<usize>)> {
     let (bytes, mut pos, mut found) = (tag.as_bytes(), start, Vec::new());
     let skip = |pos: usize, predicate: &dyn Fn(u8) -> bool| {
@@ -259,7 +259,7 @@ mod tests {
 
     use super::*;
 
-    /// What pages are made of, and what is broken about many.
+    /// Well-formed and malformed HTML fragments.
     const FRAGMENTS: [&str; 21] = [
         "<a href=\"/x\">",
         "<img src=/y alt='",
@@ -290,7 +290,7 @@ mod tests {
         ProxyTarget { host: "10.42.0.7:80".into(), prefix: PREFIX.into(), path: "/".into() }
     }
 
-    /// What comes of a page, however it is cut into pieces, packed or not.
+    /// Rewrites a page, asserting that chunking and compression do not affect the result.
     fn rewrite_page(page: &str) -> String {
         let encoder = |text: &str| {
             let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());

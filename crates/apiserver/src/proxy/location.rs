@@ -1,4 +1,4 @@
-//! Which address `[scheme:]name[:port]` means.
+//! Resolves `[scheme:]name[:port]` to an address.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -7,19 +7,19 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
 use serde_json::Value;
 
-/// `[scheme:]name[:port]`, taken apart (upstream: `utilnet.SplitSchemeNamePort`).
+/// A parsed `[scheme:]name[:port]` (upstream: `utilnet.SplitSchemeNamePort`).
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct SchemeNamePort<'a> {
-    /// Whether `https` was said.
+    /// Whether the scheme is `https`.
     pub(crate) https: bool,
     /// The object's name.
     pub(crate) name: &'a str,
-    /// A number or a name; empty when none was said.
+    /// A port number or name; empty if unspecified.
     pub(crate) port: &'a str,
 }
 
 impl<'a> SchemeNamePort<'a> {
-    /// Takes the name of a `kind` (`pod`) apart.
+    /// Parses `id`. `kind`, such as `pod`, is used in the error message.
     pub(crate) fn parse(kind: &str, id: &'a str) -> Result<Self, Status> {
         let parts: Vec<&str> = id.split(':').collect();
         let (scheme, name, port) = match parts[..] {
@@ -35,7 +35,7 @@ impl<'a> SchemeNamePort<'a> {
     }
 }
 
-/// The address of a pod: at the port that was said, or the first that it declares, or HTTP's.
+/// Returns a pod's address with the requested port, else its first container port, else the scheme's default.
 pub(crate) fn pod_address(pod: &Value, name: &SchemeNamePort<'_>) -> Result<SocketAddr, Status> {
     let containers = pod["spec"]["containers"].as_array().into_iter().flatten();
     let declared = containers.filter_map(|c| c["ports"][0]["containerPort"].as_u64()).next();
@@ -49,7 +49,7 @@ pub(crate) fn pod_address(pod: &Value, name: &SchemeNamePort<'_>) -> Result<Sock
     Ok(SocketAddr::new(proxyable(ip)?, port))
 }
 
-/// Only addresses that pods have are proxied to: not this machine's own loopback, and no metadata service
+/// Parses an IP address and rejects those that no pod can have, such as loopback and metadata service addresses
 /// (upstream: `proxyutil.IsProxyableIP`).
 fn proxyable(ip: &str) -> Result<IpAddr, Status> {
     let is_local = |ip: &IpAddr| match ip {
@@ -71,15 +71,15 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
-    /// Whether it is right (upstream: `isValidAddress`). Who may write endpoints is not to reach other machines through
-    /// the API server.
+    /// Returns whether the address belongs to `pod` (upstream: `isValidAddress`). This stops users who can write
+    /// endpoints from reaching other hosts through the API server.
     pub(crate) fn belongs_to(&self, pod: &Value) -> bool {
         let ip = self.address.ip().to_string();
         pod["status"]["podIPs"].as_array().into_iter().flatten().any(|entry| entry["ip"] == *ip)
     }
 }
 
-/// A service's ready endpoints that are pods, from the `choice`-th on, counted around.
+/// Returns a service's ready pod endpoints, rotated to start at index `choice`.
 pub(crate) fn service_pod_endpoints(
     service: &Value,
     slices: &[Arc<Value>],
@@ -97,8 +97,8 @@ pub(crate) fn service_pod_endpoints(
     Ok(ready)
 }
 
-/// The addresses of all who are ready behind a service, whoever they are: where its own address leads, too. With the
-/// node of each, if they say it.
+/// Returns the addresses of all ready endpoints that the cluster IP also routes to, pods or not, with their node names
+/// if set.
 pub(crate) fn ready_addresses(
     service: &Value,
     slices: &[Arc<Value>],
@@ -109,7 +109,7 @@ pub(crate) fn ready_addresses(
     Ok(ready.map(|(address, endpoint)| (address, node(endpoint))).collect())
 }
 
-/// The ready endpoints of a service, and where they listen.
+/// Returns the ready endpoints of a service with their addresses.
 fn endpoints<'s>(
     service: &Value,
     slices: &'s [Arc<Value>],
@@ -141,7 +141,7 @@ fn endpoints<'s>(
     Ok(ready)
 }
 
-/// Nobody stands behind a service.
+/// Returns the error for a service without ready endpoints.
 pub(crate) fn no_endpoints(service: &str) -> Status {
     unavailable(format!("no endpoints available for service {service:?}"))
 }

@@ -1,4 +1,4 @@
-//! The API as a way to what pods and services serve over HTTP (upstream: `apimachinery/pkg/util/proxy`,
+//! An HTTP proxy to pods and services (upstream: `apimachinery/pkg/util/proxy`,
 //! `pkg/registry/core/{pod,service}/strategy.go` `ResourceLocation`).
 
 mod forward;

@@ -1,4 +1,4 @@
-//! A connection's two tasks: one reads frames and gives them to their streams, one writes what the streams send.
+//! The two tasks of a SPDY connection: one dispatches incoming frames to streams, and one writes outgoing frames.
 
 use std::collections::HashMap;
 use std::io;
@@ -17,27 +17,27 @@ use super::headers::Headers;
 use super::stream::{Stream, Window};
 use crate::streaming::stall::while_connected;
 
-/// Frames that wait to be written; whoever sends more waits.
+/// The capacity of the outgoing frame queue. Senders wait when it is full.
 const MAX_QUEUED_FRAMES: usize = 64;
-/// New streams that wait to be looked at.
+/// The maximum number of new streams waiting to be accepted.
 const MAX_PENDING_STREAMS: usize = 16;
-/// Streams at once: two for each connection that is forwarded.
+/// The maximum number of concurrent streams. Each forwarded connection uses two.
 const MAX_STREAMS: usize = 1024;
-/// How much is read at once, and so the most that one piece of data has.
+/// The read size, which also bounds the size of a data chunk.
 const READ_CHUNK_BYTES: usize = 16 << 10;
-/// Pieces that wait in a stream to be taken. When there are more, nothing is read from the connection: its peers have
-/// no windows, so this is how they are made to wait.
+/// The maximum number of unread chunks per stream. Reading pauses at this limit, which applies backpressure to peers
+/// without flow control.
 const MAX_BUFFERED_CHUNKS: usize = 64;
-/// How much is written before the connection is flushed.
+/// The number of bytes batched before a flush.
 const WRITE_BATCH: usize = 64 << 10;
-/// What may be sent on a new stream by the draft, until the other side says something else.
+/// The draft's default send window for a new stream.
 const INITIAL_WINDOW: i64 = 64 << 10;
 
-/// How long a client may take to leave after a goodbye. What is on its way to it would be lost if the connection were
-/// closed before, and a slow one may need long to read that.
+/// The time allowed for a client to disconnect after GOAWAY. Closing earlier would lose data that a slow client is
+/// still reading.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// A connection. Dropped, it ends at once.
+/// A SPDY connection. Dropping it closes it immediately.
 pub(crate) struct Connection {
     incoming: mpsc::Receiver<Stream>,
     shared: Arc<Shared>,
@@ -45,12 +45,12 @@ pub(crate) struct Connection {
     write_task: JoinHandle<()>,
 }
 
-/// What the streams and tasks of a connection share.
+/// The state shared by a connection's streams and tasks.
 pub(super) struct Shared {
     queue: mpsc::Sender<Frame>,
     streams: Mutex<HashMap<u32, Entry>>,
     last_stream: AtomicU32,
-    /// Whether the other side has windows: it has said something about them.
+    /// Whether the peer has sent a window setting or update.
     peer_flow_control: AtomicBool,
     initial_window: AtomicI64,
     closed: CancellationToken,
@@ -58,16 +58,16 @@ pub(super) struct Shared {
 
 /// An open stream.
 struct Entry {
-    /// `None` once the client has said that it sends no more.
+    /// `None` once the client has half-closed the stream.
     inbox: Option<mpsc::Sender<Bytes>>,
     window: Arc<Window>,
     aborted: CancellationToken,
-    /// We send no more.
+    /// Whether the server has half-closed the stream.
     finished: bool,
 }
 
 impl Connection {
-    /// Speaks SPDY over `io`, as a server.
+    /// Starts serving SPDY over `io`.
     pub(crate) fn serve<IO>(io: IO) -> Self
     where
         IO: AsyncRead + AsyncWrite + Send + 'static,
@@ -93,17 +93,17 @@ impl Connection {
         self.incoming.recv().await
     }
 
-    /// From now on new streams are refused.
+    /// Rejects all further streams.
     pub(crate) fn refuse_streams(&mut self) {
         self.incoming.close();
     }
 
-    /// Resolves when the client has left.
+    /// Resolves when the client disconnects.
     pub(crate) async fn closed(&self) {
         self.shared.closed.cancelled().await;
     }
 
-    /// Says goodbye, and gives the client time to read it.
+    /// Sends GOAWAY and waits for the client to disconnect.
     pub(crate) async fn close(mut self) {
         let last_stream = self.shared.last_stream.load(Ordering::Acquire);
         let shutdown = async {
@@ -140,18 +140,18 @@ impl Shared {
         }
     }
 
-    /// Queues a frame if there is room.
+    /// Queues a frame unless the queue is full.
     pub(super) fn try_send(&self, frame: Frame) {
         let _ = self.queue.try_send(frame);
     }
 
-    /// Queues a ping if there is room. Returns false if the connection has ended.
+    /// Queues a ping unless the queue is full. Returns false if the connection has ended.
     fn ping(&self) -> bool {
         self.try_send(Frame::Ping(2));
         !self.closed.is_cancelled()
     }
 
-    /// We send no more on a stream.
+    /// Half-closes the server's side of a stream.
     pub(super) fn finish(&self, id: u32) {
         let mut streams = self.streams();
         let Some(entry) = streams.get_mut(&id) else { return };
@@ -161,14 +161,14 @@ impl Shared {
         }
     }
 
-    /// A stream is over, both ways.
+    /// Aborts a stream in both directions.
     pub(super) fn abort_stream(&self, id: u32) {
         if let Some(entry) = self.streams().remove(&id) {
             entry.aborted.cancel();
         }
     }
 
-    /// The connection is over.
+    /// Marks the connection as closed and aborts all streams.
     fn end(&self) {
         self.closed.cancel();
         for (_, entry) in self.streams().drain() {
@@ -176,7 +176,7 @@ impl Shared {
         }
     }
 
-    /// The client sends no more on a stream.
+    /// Records that the client has half-closed a stream.
     fn end_of_input(&self, id: u32) {
         let mut streams = self.streams();
         let Some(entry) = streams.get_mut(&id) else { return };
@@ -202,9 +202,9 @@ impl Shared {
         }
     }
 
-    /// Takes in a new stream, or says why not.
+    /// Registers a new stream, or returns the status code to reset it with.
     fn open_stream(self: &Arc<Self>, id: u32, headers: Headers) -> Result<Stream, u32> {
-        // Clients have the odd numbers, and count upwards.
+        // Client stream IDs must be odd and increasing.
         if id.is_multiple_of(2) || id <= self.last_stream.load(Ordering::Acquire) {
             return Err(reset::PROTOCOL_ERROR);
         }
@@ -245,7 +245,7 @@ async fn read(mut reader: impl AsyncRead + Unpin, shared: Arc<Shared>, new_strea
     shared.end();
 }
 
-/// Does what a frame says.
+/// Handles an incoming frame.
 async fn handle_frame(frame: Frame, shared: &Arc<Shared>, new_streams: &mpsc::Sender<Stream>) {
     match frame {
         Frame::SynStream { stream: id, headers, fin } => {
@@ -270,7 +270,7 @@ async fn handle_frame(frame: Frame, shared: &Arc<Shared>, new_streams: &mpsc::Se
             if let Some(inbox) = inbox
                 && !data.is_empty()
             {
-                // What nobody reads any more is dropped.
+                // Data for a stream whose reader was dropped is discarded.
                 let _ = while_connected(inbox.send(data), || shared.ping()).await;
             }
             if fin {
@@ -281,9 +281,9 @@ async fn handle_frame(frame: Frame, shared: &Arc<Shared>, new_streams: &mpsc::Se
         Frame::Reset { stream, .. } => shared.abort_stream(stream),
         Frame::Settings { initial_window: Some(size) } => shared.set_initial_window(size),
         Frame::WindowUpdate { stream, delta } => shared.open_window(stream, delta),
-        // Even numbers are answers to pings of ours.
+        // Even IDs are replies to the server's own pings.
         Frame::Ping(id) if id % 2 == 1 => drop(shared.send(Frame::Ping(id)).await),
-        // We open no streams: there is nothing to reply to, and nothing to stop.
+        // The server opens no streams, so these frames need no action.
         Frame::Ping(_)
         | Frame::SynReply { .. }
         | Frame::Headers { .. }

@@ -1,6 +1,6 @@
-//! What both sides take for sent before the first block of headers (draft 3.1, section 2.6.10.1).
+//! The preset zlib dictionary for header compression (draft 3.1, section 2.6.10.1).
 
-/// The words that stand at the beginning, each after its length in four bytes.
+/// The leading entries, each encoded with a four-byte length prefix.
 const WORDS: &str = "options head post put delete trace accept accept-charset accept-encoding accept-language \
     accept-ranges age allow authorization cache-control connection content-base content-encoding content-language \
     content-length content-location content-md5 content-range content-type date etag expect expires from host \
@@ -8,13 +8,13 @@ const WORDS: &str = "options head post put delete trace accept accept-charset ac
     pragma proxy-authenticate proxy-authorization range referer retry-after server te trailer transfer-encoding \
     upgrade user-agent vary via warning www-authenticate method get status";
 
-/// What follows, with lengths and blanks of its own.
+/// The next entries, already length-prefixed because one contains a space.
 const STATUS_AND_VERSION: &[u8] = b"\0\0\0\x06200 OK\0\0\0\x07version\0\0\0\x08HTTP/1.1";
 
-/// More words.
+/// Further length-prefixed entries.
 const MORE_WORDS: &str = "url public set-cookie keep-alive origin";
 
-/// The rest has no lengths.
+/// The remainder of the dictionary, without length prefixes.
 const REST: &str = "100101201202205206300302303304305306307402405406407408409410411412413414415416417502504505\
     203 Non-Authoritative Information204 No Content301 Moved Permanently400 Bad Request401 Unauthorized\
     403 Forbidden404 Not Found500 Internal Server Error501 Not Implemented503 Service Unavailable\
@@ -44,7 +44,7 @@ mod tests {
 
     #[test]
     fn dictionary_matches_zlib_dictid() {
-        // The id that stands in the header of every peer's zlib stream (RFC 1950, DICTID).
+        // Compute the Adler-32 ID that peers put in their zlib header (RFC 1950, DICTID).
         let (mut low, mut high) = (1_u32, 0_u32);
         for byte in dictionary() {
             low = (low + u32::from(byte)) % 65521;

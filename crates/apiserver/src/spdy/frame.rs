@@ -1,18 +1,18 @@
-//! Frames, to bytes and back (draft 3.1, section 2.2 and 2.6). No IO: bytes are fed in as they come.
+//! Encodes and incrementally decodes frames, without I/O (draft 3.1, sections 2.2 and 2.6).
 
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::headers::{HeaderCompressor, HeaderDecompressor, Headers};
 
-/// The version in control frames; 3.1 says 3 as well.
+/// The version field of control frames, which is still 3 in SPDY/3.1.
 const VERSION: u16 = 3;
-/// Both kinds of frames begin with so many bytes.
+/// The header size of control and data frames.
 const HEADER_BYTES: usize = 8;
-/// The longest control frame: those of clients have some 100 bytes.
+/// The maximum size of a control frame. Real clients send about 100 bytes.
 const MAX_CONTROL_BYTES: usize = 64 << 10;
 /// The longest data frame that can be written.
 const MAX_DATA_BYTES: usize = (1 << 24) - 1;
-/// Numbers of streams have 31 bits.
+/// Stream IDs have 31 bits.
 const STREAM_MASK: u32 = 0x7fff_ffff;
 const FIN: u8 = 1;
 
@@ -28,43 +28,43 @@ mod kind {
     pub(super) const WINDOW_UPDATE: u16 = 9;
 }
 
-/// The setting that says how much may be sent on a new stream before its window is opened.
+/// The ID of the initial window size setting.
 const SETTING_INITIAL_WINDOW: u32 = 7;
 
-/// Why a stream is reset.
+/// `RST_STREAM` status codes.
 pub(crate) mod reset {
-    /// The stream's number or headers make no sense.
+    /// The stream ID or headers are invalid.
     pub(crate) const PROTOCOL_ERROR: u32 = 1;
-    /// The stream was not begun, and nothing was done for it.
+    /// The stream was rejected before any processing.
     pub(crate) const REFUSED_STREAM: u32 = 3;
-    /// Nobody wants the stream any more.
+    /// The stream is no longer needed.
     pub(crate) const CANCEL: u32 = 5;
 }
 
-/// One frame. Data frames come in pieces, as their bytes do.
+/// A SPDY frame. Data frames are decoded in chunks as their bytes arrive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Frame {
     /// A new stream.
     SynStream { stream: u32, headers: Headers, fin: bool },
     /// The stream is accepted.
     SynReply { stream: u32, headers: Headers, fin: bool },
-    /// The stream ends at once, both ways.
+    /// Aborts the stream in both directions.
     Reset { stream: u32, status: u32 },
-    /// How the other side wants things; of all settings only this one matters here.
+    /// The peer's settings. Only the initial window size is used.
     Settings { initial_window: Option<u32> },
-    /// To be sent back.
+    /// A ping, which the receiver echoes.
     Ping(u32),
     /// No stream after this one is served.
     GoAway { last_stream: u32, status: u32 },
     /// More headers of a stream.
     Headers { stream: u32, headers: Headers, fin: bool },
-    /// So much more may be sent.
+    /// Grows a stream's send window by `delta` bytes.
     WindowUpdate { stream: u32, delta: u32 },
     /// Bytes of a stream.
     Data { stream: u32, data: Bytes, fin: bool },
 }
 
-/// What the other side sent is no SPDY/3.1; the connection cannot go on.
+/// A protocol violation that is fatal for the connection.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Error {
     #[error("frames of SPDY version {0}, not 3")]
@@ -137,11 +137,11 @@ fn flags_and_length(flags: u8, length: usize) -> [u8; 4] {
 pub(super) struct Decoder {
     decompressor: HeaderDecompressor,
     buffer: BytesMut,
-    /// The data frame that is under way.
+    /// The data frame that is being decoded.
     data: Option<PartialData>,
 }
 
-/// What is still to come of a data frame.
+/// The undecoded remainder of a data frame.
 struct PartialData {
     stream: u32,
     remaining: usize,
@@ -153,12 +153,12 @@ impl Decoder {
         Self { decompressor: HeaderDecompressor::new(), buffer: BytesMut::new(), data: None }
     }
 
-    /// Where bytes are to be put that have come.
+    /// Returns the buffer to append received bytes to.
     pub(super) fn buffer(&mut self) -> &mut BytesMut {
         &mut self.buffer
     }
 
-    /// The next frame, or piece of one; `None` until more bytes have come.
+    /// Returns the next frame or data chunk, or `None` if more input is needed.
     pub(super) fn next(&mut self) -> Result<Option<Frame>, Error> {
         loop {
             if let Some(rest) = &mut self.data {
@@ -201,7 +201,7 @@ impl Decoder {
         }
     }
 
-    /// Reads a control frame; `None` for one that says nothing to us.
+    /// Parses a control frame. Returns `None` for unknown types.
     fn control(&mut self, kind: u16, fin: bool, body: &[u8]) -> Result<Option<Frame>, Error> {
         let number = |offset: usize| {
             let bytes = body.get(offset..).and_then(|rest| rest.first_chunk());

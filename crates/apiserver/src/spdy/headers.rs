@@ -1,5 +1,5 @@
-//! Blocks of names and values: one zlib stream in each direction, over all blocks of a connection
-//! (draft 3.1, section 2.6.10).
+//! Header block compression: one zlib stream per direction spans all blocks of a connection (draft 3.1, section
+//! 2.6.10).
 
 use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress};
 
@@ -9,18 +9,18 @@ use super::frame::Error;
 /// Names and values of one block; names are in lower case.
 pub(crate) type Headers = Vec<(String, String)>;
 
-/// The largest block, unpacked: those of kubectl have some 100 bytes.
+/// The maximum decompressed size of a header block. kubectl sends about 100 bytes.
 const MAX_BLOCK_BYTES: usize = 64 << 10;
-/// Room for what is packed or unpacked next.
+/// The increment by which output buffers grow.
 const BUFFER_STEP: usize = 4 << 10;
 
-/// Packs blocks, in the order that they are sent.
+/// Compresses header blocks in the order in which they are sent.
 pub(super) struct HeaderCompressor(Compress);
 
 impl HeaderCompressor {
     pub(super) fn new() -> Self {
         let mut zlib = Compress::new(Compression::fast(), true);
-        // It fails only once something has been packed.
+        // This can fail only after data has been compressed.
         let _ = zlib.set_dictionary(&dictionary());
         Self(zlib)
     }
@@ -42,7 +42,7 @@ impl HeaderCompressor {
             self.0
                 .compress_vec(rest, &mut compressed, FlushCompress::Sync)
                 .map_err(|_| Error::Malformed("a block of headers cannot be packed"))?;
-            // Everything is out only when there was room left.
+            // The output is complete only if the buffer was not filled.
             if compressed.len() < compressed.capacity() {
                 return Ok(compressed);
             }
@@ -51,7 +51,7 @@ impl HeaderCompressor {
     }
 }
 
-/// Unpacks blocks, in the order that they come.
+/// Decompresses header blocks in the order in which they arrive.
 pub(super) struct HeaderDecompressor(Decompress);
 
 impl HeaderDecompressor {

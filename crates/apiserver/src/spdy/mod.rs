@@ -1,12 +1,12 @@
-//! SPDY/3.1 for the streams of kubectl: many of them inside one connection
-//! (SPDY protocol draft 3.1; the peer is moby/spdystream, which client-go and kubelets speak).
+//! SPDY/3.1, which multiplexes kubectl's streams over one connection (SPDY protocol draft 3.1; the peer is
+//! moby/spdystream, used by client-go and the kubelet).
 //!
-//! A server's side only: the client opens streams, and we answer. [`frame`] is the codec and does no IO;
-//! [`connection`] runs it over a connection; [`stream`] is what its users hold.
+//! Only the server side is implemented: the client opens all streams. [`frame`] is the codec and does no I/O,
+//! [`connection`] drives it, and [`stream`] provides the stream handles.
 //!
-//! About flow control: SPDY/3.1 has windows, but spdystream neither respects them nor opens them. So we open ours
-//! as data is taken, and respect the peer's once it has shown that it has any; before that, and in the other
-//! direction always, it is TCP that makes the faster side wait.
+//! SPDY/3.1 has flow control windows, but spdystream neither respects nor updates them. The server sends window updates
+//! as data is consumed, and respects the peer's windows once the peer has used flow control. Until then, and always for
+//! incoming data, TCP provides the backpressure.
 
 mod connection;
 mod dictionary;

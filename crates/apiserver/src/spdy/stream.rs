@@ -1,4 +1,4 @@
-//! One stream, as its user has it: what the other side sends, and what goes to it.
+//! The read and write handles of a SPDY stream.
 
 use std::io;
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use super::connection::Shared;
 use super::frame::{Frame, reset};
 use super::headers::Headers;
 
-/// Our window is opened when so much has been taken: half of what a stream begins with.
+/// A window update is sent after this many bytes are consumed: half of the initial window.
 const WINDOW_UPDATE_THRESHOLD: u32 = 32 << 10;
-/// How much data goes in one frame.
+/// The maximum payload of an outgoing data frame.
 const MAX_FRAME_BYTES: usize = 32 << 10;
 
-/// How much the other side still takes of a stream.
+/// The send window of a stream.
 pub(super) struct Window {
     available: AtomicI64,
     opened: Notify,
@@ -33,7 +33,7 @@ impl Window {
         self.opened.notify_waiters();
     }
 
-    /// Waits until something may be sent, and says how much.
+    /// Waits until the window is open and returns the number of bytes that may be sent.
     async fn wait(&self, shared: &Shared) -> usize {
         loop {
             let opened = self.opened.notified();
@@ -57,7 +57,7 @@ pub(crate) struct Stream {
     writer: Writer,
 }
 
-/// What the client sends.
+/// The receiving half of a stream.
 pub(crate) struct Reader {
     id: u32,
     inbox: mpsc::Receiver<Bytes>,
@@ -65,7 +65,7 @@ pub(crate) struct Reader {
     consumed: u32,
 }
 
-/// What the client gets. Dropped before its end was said, it resets the stream.
+/// The sending half of a stream. Dropping it before it is finished resets the stream.
 pub(crate) struct Writer {
     id: u32,
     shared: Arc<Shared>,
@@ -86,23 +86,23 @@ impl Stream {
         Self { id, headers, reader, writer }
     }
 
-    /// Its number.
+    /// Returns the stream ID.
     pub(crate) fn id(&self) -> u32 {
         self.id
     }
 
-    /// A header of it (names in lower case), or nothing.
+    /// Returns the header with this lowercase name, or an empty string.
     pub(crate) fn header(&self, name: &str) -> &str {
         self.headers.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value)
     }
 
-    /// Tells the client that its stream is welcome, and begins to use it.
+    /// Accepts the stream with a `SYN_REPLY` and returns its halves.
     pub(crate) async fn accept(self) -> io::Result<(Reader, Writer)> {
         self.shared().send(Frame::SynReply { stream: self.id, headers: Headers::new(), fin: false }).await?;
         Ok((self.reader, self.writer))
     }
 
-    /// Turns it down.
+    /// Rejects the stream with a reset.
     pub(crate) async fn reject(mut self, status: u32) {
         self.writer.finished = true;
         let (id, shared) = (self.id, Arc::clone(self.shared()));
@@ -116,13 +116,13 @@ impl Stream {
 }
 
 impl Reader {
-    /// The next bytes; `None` at the end, however it came.
+    /// Returns the next chunk, or `None` once the stream is closed or reset.
     pub(crate) async fn read(&mut self) -> Option<Bytes> {
         let bytes = self.inbox.recv().await?;
         self.consumed = self.consumed.saturating_add(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
         if self.consumed >= WINDOW_UPDATE_THRESHOLD {
             let delta = std::mem::take(&mut self.consumed);
-            // On a connection that is gone there is nothing to open.
+            // A closed connection needs no window update.
             let _ = self.shared.send(Frame::WindowUpdate { stream: self.id, delta }).await;
         }
         Some(bytes)
@@ -130,10 +130,11 @@ impl Reader {
 }
 
 impl Writer {
-    /// Sends bytes; waits while the other side does not take them.
+    /// Sends bytes, waiting under backpressure.
     ///
     /// # Errors
-    /// When the stream or the connection is gone.
+    ///
+    /// Fails if the stream was reset or the connection closed.
     pub(crate) async fn write(&mut self, mut data: Bytes) -> io::Result<()> {
         while !data.is_empty() {
             let aborted = self.aborted.clone();
@@ -157,7 +158,7 @@ impl Writer {
         self.aborted.clone().cancelled_owned()
     }
 
-    /// Says that there is no more.
+    /// Half-closes the stream by sending FIN.
     pub(crate) async fn finish(mut self) {
         self.finished = true;
         self.shared.finish(self.id);
@@ -169,7 +170,7 @@ impl Drop for Writer {
     fn drop(&mut self) {
         if !self.finished {
             self.shared.abort_stream(self.id);
-            // With a full queue the client hears of it at the connection's end.
+            // If the queue is full, the client only notices when the connection closes.
             self.shared.try_send(Frame::Reset { stream: self.id, status: reset::CANCEL });
         }
     }

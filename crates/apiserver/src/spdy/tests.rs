@@ -1,4 +1,4 @@
-//! The codec against itself and against nonsense; the connection against a client made of frames.
+//! Round-trip and fuzz tests of the codec, and connection tests with a frame-level client.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ fn encoded(frames: &[Frame]) -> Vec<u8> {
     wire
 }
 
-/// Pieces of one data frame make one again.
+/// Merges consecutive chunks of a data frame.
 fn merge_data_frames(frames: Vec<Frame>) -> Vec<Frame> {
     let mut all: Vec<Frame> = Vec::new();
     let mut open = false;
@@ -106,7 +106,7 @@ proptest! {
         wire.splice(at..at, noise);
         let mut decoder = Decoder::new();
         decoder.buffer().extend_from_slice(&wire);
-        // Every frame takes bytes away, so this ends.
+        // Every frame consumes input, so this loop terminates.
         while let Ok(Some(_)) = decoder.next() {}
     }
 }
@@ -121,7 +121,7 @@ fn oversized_control_frame_is_rejected_from_its_header() {
     assert!(decoder.next().is_err(), "SPDY/2");
 }
 
-/// The frames of a client over a pipe.
+/// A frame-level client over an in-memory pipe.
 struct Client {
     io: DuplexStream,
     encoder: Encoder,
@@ -163,7 +163,7 @@ impl Client {
         }
     }
 
-    /// All bytes up to the end of the stream.
+    /// Reads a stream to its end and returns the byte count.
     async fn read_all(&mut self, stream_id: u32) -> usize {
         let mut count = 0;
         loop {
@@ -198,7 +198,7 @@ async fn stream_is_bidirectional_with_half_close() {
     let closing = tokio::spawn(connection.close());
     assert_eq!(client.next().await, Some(Frame::GoAway { last_stream: 1, status: 0 }));
     assert_eq!(client.next().await, None);
-    // What is on its way would be lost if the connection were closed before the client has read it.
+    // Closing before the client has finished reading would lose data in flight.
     tokio::time::advance(Duration::from_mins(1)).await;
     tokio::task::yield_now().await;
     assert!(!closing.is_finished(), "who is slow is waited for");
@@ -249,7 +249,7 @@ async fn peer_window_is_respected() {
     });
     assert!(matches!(client.next().await, Some(Frame::SynReply { .. })));
     assert!(matches!(client.next().await, Some(Frame::Data { data, .. }) if data == "0123456789"));
-    // What comes back after a ping was not sent before it.
+    // The ping reply arrives first, which proves that no more data was sent before it.
     client.send(Frame::Ping(1)).await;
     assert_eq!(client.next().await, Some(Frame::Ping(1)));
     client.send(Frame::WindowUpdate { stream: 1, delta: 4 }).await;

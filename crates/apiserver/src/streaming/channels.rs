@@ -1,6 +1,6 @@
-//! Forwarded ports as channels of a WebSocket, as kube-rs and the clients in JavaScript and Python have them: two for
-//! each port that the query names, one for bytes and one for what goes wrong. The first message of each says the port
-//! (upstream: kubelet's `portforward/websocket.go`).
+//! Port forwarding over WebSocket channels, as used by kube-rs and the JavaScript and Python clients. Each port in the
+//! query gets a data channel and an error channel, whose first message is the port number (upstream: kubelet's
+//! `portforward/websocket.go`).
 
 use std::sync::Arc;
 
@@ -18,10 +18,10 @@ use super::upgrade::Io;
 use super::websocket::{CLOSE, MAX_QUEUED_MESSAGES, close_message, next_message, ping, socket, write_queued};
 use crate::spdy::CLOSE_TIMEOUT;
 
-/// Messages of the client that wait for the pod to take them.
+/// The maximum number of client messages buffered per port.
 const MAX_PENDING_MESSAGES: usize = 16;
 
-/// Connects each port and carries its bytes until the pod has closed all of them, or the client leaves.
+/// Connects to each port and forwards data until the pod closes them all or the client disconnects.
 pub(super) async fn serve(io: Io, protocol: &str, ports: Vec<u16>, target: Arc<Target>) {
     let encoding = ChannelEncoding::for_protocol(protocol);
     let (sink, mut stream) = socket(io).await.split();
@@ -42,13 +42,13 @@ pub(super) async fn serve(io: Io, protocol: &str, ports: Vec<u16>, target: Arc<T
     let reading = async {
         while let Some(data) = next_message(&mut stream).await {
             match encoding.decode(&data) {
-                // Only those who speak v5 can say that they have no more.
+                // Only v5 clients can half-close a channel.
                 Some((CLOSE, closed)) if closed.len() == 1 => {
                     drop(input_of(&mut inputs, closed[0]).and_then(Option::take));
                 }
                 Some((channel, bytes)) => {
                     if let Some(Some(input)) = input_of(&mut inputs, channel) {
-                        // A port that takes no more is no reason to end the others.
+                        // A port that no longer accepts data must not close the others.
                         let sent = while_connected(input.send(bytes), || ping(&pings)).await;
                         if sent.is_none() {
                             return;
@@ -69,7 +69,7 @@ pub(super) async fn serve(io: Io, protocol: &str, ports: Vec<u16>, target: Arc<T
     }
 }
 
-/// Where the bytes of a channel go. The odd ones are for errors, and clients have none to tell.
+/// Returns the sender for a data channel. Odd channels carry errors, which clients never send.
 fn input_of(
     inputs: &mut [Option<mpsc::Sender<Bytes>>],
     channel: u8,
@@ -99,7 +99,7 @@ async fn forward(mut data: Channel, port: u16, inbox: mpsc::Receiver<Bytes>, tar
     tokio::pin!(sending);
     tokio::select! {
         () = receiving => {}
-        // The client's end is not the pod's: it may still answer.
+        // The pod may still respond after the client has half-closed.
         () = async { (&mut sending).await; std::future::pending().await } => {}
     }
 }

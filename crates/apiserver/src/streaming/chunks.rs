@@ -1,4 +1,4 @@
-//! Bytes on their way to a client, in pieces.
+//! Sends chunks of output to a client over SPDY streams or WebSocket channels.
 
 use std::io;
 
@@ -18,22 +18,22 @@ impl ChunkSink for Writer {
     }
 }
 
-/// How a message of a WebSocket says its channel and its bytes (upstream: `apiserver/pkg/util/wsstream`).
+/// The encoding of the channel number and payload in a WebSocket message (upstream: `apiserver/pkg/util/wsstream`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ChannelEncoding {
-    /// The number as a byte, and the bytes.
+    /// One byte for the channel number, then the payload.
     Binary,
-    /// As text, which is all that some browsers' programs read: the number as a digit, and the bytes in base64.
+    /// A digit for the channel number, then the payload in base64. For browser clients that only read text.
     Base64,
 }
 
 impl ChannelEncoding {
-    /// That of a protocol, by its name.
+    /// Returns the encoding of a subprotocol.
     pub(super) fn for_protocol(protocol: &str) -> Self {
         if protocol.contains("base64.") { Self::Base64 } else { Self::Binary }
     }
 
-    /// A message on a channel.
+    /// Encodes a message for a channel.
     pub(super) fn encode(self, channel: u8, data: &[u8]) -> Message {
         match self {
             Self::Binary => Message::binary([&[channel], data].concat()),
@@ -45,7 +45,7 @@ impl ChannelEncoding {
         }
     }
 
-    /// The channel of a message, and its bytes. `None` when there is nothing in it, or no base64.
+    /// Decodes a message into channel and payload. Returns `None` if it is empty or invalid base64.
     pub(super) fn decode(self, message: &Bytes) -> Option<(u8, Bytes)> {
         let (channel, data) = message.split_first()?;
         match self {
@@ -57,11 +57,11 @@ impl ChannelEncoding {
 
 /// One of the channels inside a WebSocket.
 pub(super) struct Channel {
-    /// Its number.
+    /// The channel number.
     pub(super) number: u8,
-    /// How its messages are written.
+    /// The message encoding.
     pub(super) encoding: ChannelEncoding,
-    /// What is written to the WebSocket.
+    /// The queue of outgoing WebSocket messages.
     pub(super) queue: mpsc::Sender<Message>,
 }
 

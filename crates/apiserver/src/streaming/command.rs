@@ -1,4 +1,4 @@
-//! A command or a container's own process, and a client.
+//! Connects a client to an exec or attach session.
 
 use std::future::Future;
 
@@ -11,7 +11,7 @@ use super::{spdy_command, websocket};
 use crate::endpoints::respond::ApiResponse;
 use crate::node_streams::{ExecSession, StreamOptions};
 
-/// Grants the upgrade; once the connection is ours, begins the session and carries it.
+/// Accepts the upgrade, then starts the session and streams its I/O.
 pub(crate) fn command(
     upgrade: Upgrade,
     streams: StreamOptions,

@@ -1,5 +1,4 @@
-//! What runs over a connection that a client has taken out of HTTP: commands and forwarded ports, as WebSocket
-//! messages or as SPDY streams.
+//! Exec, attach and port forwarding over upgraded connections, as WebSocket messages or SPDY streams.
 
 mod channels;
 mod chunks;

@@ -1,4 +1,4 @@
-//! How a command ended, as its clients are told.
+//! Reports a command's exit status to the client.
 
 use apimachinery::status::Status;
 use serde_json::{Value, json};
@@ -6,8 +6,7 @@ use serde_json::{Value, json};
 use crate::node_streams::{ExecSession, TerminalSize};
 use futures::FutureExt;
 
-/// What the error channel says in the end: always a `Status`
-/// (upstream: kubelet's `remotecommand.ServeExec`).
+/// Returns the final `Status` for the error channel (upstream: kubelet's `remotecommand.ServeExec`).
 pub(super) fn status(outcome: &Result<i32, Status>) -> Value {
     match outcome {
         Ok(0) => json!({"metadata": {}, "status": "Success"}),
@@ -18,7 +17,7 @@ pub(super) fn status(outcome: &Result<i32, Status>) -> Value {
     }
 }
 
-/// The same for clients from before `v4.channel.k8s.io`: a sentence, and nothing for a success.
+/// Returns the plain-text error for protocols before `v4.channel.k8s.io`. Empty on success.
 pub(super) fn legacy_message(outcome: &Result<i32, Status>) -> String {
     match outcome {
         Ok(0) => String::new(),
@@ -26,13 +25,13 @@ pub(super) fn legacy_message(outcome: &Result<i32, Status>) -> String {
     }
 }
 
-/// A session that ends at once with the refusal.
+/// Returns a session that fails immediately with `status`.
 pub(super) fn failed_session(status: Status) -> ExecSession {
     let exit = std::future::ready(Err(status)).boxed();
     ExecSession { stdin: None, stdout: None, stderr: None, resize: None, exit }
 }
 
-/// Reads a terminal's size as clients write it.
+/// Parses a terminal resize message.
 pub(super) fn terminal_size(json: &[u8]) -> Option<TerminalSize> {
     let size: Value = serde_json::from_slice(json).ok()?;
     let dimension = |name: &str| u16::try_from(size[name].as_u64()?).ok();

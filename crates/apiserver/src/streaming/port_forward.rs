@@ -1,5 +1,5 @@
-//! Forwarded ports: for each connection the client opens a pair of SPDY streams, one for its bytes and one for what
-//! goes wrong (upstream: kubelet's `portforward/httpstream.go`, `portforward.k8s.io`).
+//! Port forwarding over SPDY. For each connection, the client opens a data stream and an error stream (upstream:
+//! kubelet's `portforward/httpstream.go`, `portforward.k8s.io`).
 
 use std::collections::HashMap;
 use std::io;
@@ -19,28 +19,28 @@ use crate::endpoints::respond::ApiResponse;
 use crate::node_streams::PodConnection;
 use crate::spdy::{Connection, Reader, Stream, Writer, reset};
 
-/// How long a client may take to open the second stream of a pair (upstream: `DefaultStreamCreationTimeout`).
+/// The timeout for opening the second stream of a pair (upstream: `DefaultStreamCreationTimeout`).
 const CREATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pod, and how to connect to its ports.
 pub(crate) struct Target {
-    /// Its name.
+    /// The pod's name.
     pub(crate) pod: String,
-    /// Its uid.
+    /// The pod's UID.
     pub(crate) uid: String,
     /// Connects to a port.
     pub(crate) connect: Box<dyn Fn(u16) -> BoxFuture<'static, io::Result<PodConnection>> + Send + Sync>,
 }
 
 impl Target {
-    /// What the client is told of a connection that fails.
+    /// Returns the message sent to the client when forwarding fails.
     pub(super) fn error_message(&self, port: u16, error: &io::Error) -> String {
         let Self { pod, uid, .. } = self;
         format!("error forwarding port {port} to pod {pod}, uid {uid}: {error}")
     }
 }
 
-/// Grants the upgrade and forwards until the client leaves. `ports` are for those that speak in channels.
+/// Accepts the upgrade and forwards until the client disconnects. `ports` is used only by WebSocket channel protocols.
 pub(crate) fn port_forward(
     upgrade: Upgrade,
     ports: Vec<u16>,
@@ -61,7 +61,7 @@ pub(crate) fn port_forward(
     })
 }
 
-/// What a client has opened of a pair.
+/// The data and error streams of one forwarded connection, as far as they are open.
 #[derive(Default)]
 struct StreamPair {
     data: Option<(Reader, Writer)>,
@@ -86,17 +86,17 @@ async fn serve(mut connection: Connection, target: Arc<Target>) {
                         forwards.spawn(forward(port, pair, Arc::clone(&target)));
                     }
                 }
-                // The forwards go with it.
+                // Returning aborts all forwarding tasks.
                 None => return,
             },
-            // Dropping what there is of a pair resets it.
+            // Dropping an incomplete pair resets its stream.
             () = timeout => pairs.retain(|_, (since, _)| since.elapsed() < CREATION_TIMEOUT),
             _ = forwards.join_next(), if !forwards.is_empty() => {}
         }
     }
 }
 
-/// Takes a stream in; the pair and its port when it is now complete.
+/// Accepts a stream. Returns the port and the pair once both streams are open.
 async fn accept_stream(
     pairs: &mut HashMap<String, (Instant, StreamPair)>,
     stream: Stream,
@@ -129,7 +129,7 @@ async fn accept_stream(
     pairs.remove(&id).map(|(_, pair)| (port, pair))
 }
 
-/// One forwarded connection, from its beginning to its end.
+/// Forwards one connection until it closes.
 async fn forward(port: u16, pair: StreamPair, target: Arc<Target>) {
     let (Some((from, mut to)), Some((_, mut error))) = (pair.data, pair.error) else { return };
     let pod = match (target.connect)(port).await {
@@ -151,14 +151,14 @@ async fn forward(port: u16, pair: StreamPair, target: Arc<Target>) {
         if let Err(failure) = copied {
             let _ = error.write(target.error_message(port, &failure).into()).await;
         }
-        // Some clients wait for the end of the errors before they close their own side.
+        // Some clients wait for the error stream to close before closing their side.
         error.finish().await;
         to.finish().await;
     };
     tokio::join!(sending, receiving);
 }
 
-/// What a client sends in pieces, given to the pod up to its end.
+/// Copies the client's data to the pod, then shuts down the write side.
 async fn copy_to_pod(mut from: Reader, mut pod: impl AsyncWrite + Unpin) {
     while let Some(bytes) = from.read().await {
         if write_and_flush(&mut pod, &bytes).await.is_err() {

@@ -1,5 +1,5 @@
-//! Remote commands over SPDY: the client opens a stream for each of error, stdin, stdout, stderr and resize, and says
-//! in its header which it is (upstream: kubelet's `remotecommand/httpstream.go`).
+//! Remote commands over SPDY. The client opens one stream each for error, stdin, stdout, stderr and resize, identified
+//! by a header (upstream: kubelet's `remotecommand/httpstream.go`).
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -15,13 +15,13 @@ use super::upgrade::Io;
 use crate::node_streams::{ExecSession, Input, Output, StreamOptions, TerminalSize};
 use crate::spdy::{Connection, Reader, Writer, reset};
 
-/// Before it there was no stream for sizes.
+/// The protocols that have a resize stream.
 const RESIZE_PROTOCOLS: [&str; 2] = ["v4.channel.k8s.io", "v3.channel.k8s.io"];
-/// Before it the error stream had a sentence.
+/// The protocol that sends a `Status` on the error stream. Older ones send plain text.
 const STATUS_PROTOCOL: &str = "v4.channel.k8s.io";
-/// How long a client may take to open its streams (upstream: `DefaultStreamCreationTimeout`).
+/// The timeout for the client to open its streams (upstream: `DefaultStreamCreationTimeout`).
 const CREATION_TIMEOUT: Duration = Duration::from_secs(30);
-/// The longest size of a terminal.
+/// The maximum length of a resize message.
 const MAX_RESIZE_BYTES: usize = 1 << 10;
 
 /// The client's streams, by their type.
@@ -72,7 +72,7 @@ pub(super) async fn serve(
             let _ = error.write(message.into()).await;
             error.finish().await;
         }
-        // Clients read their input's stream too, to hear of its end.
+        // Clients also read the stdin stream to detect when it closes.
         if let Some(end) = input_end {
             end.finish().await;
         }
@@ -96,7 +96,7 @@ fn expected_streams(protocol: &str, options: StreamOptions) -> Vec<&'static str>
     all.into_iter().filter(|(_, expected)| *expected).map(|(name, _)| name).collect()
 }
 
-/// Waits for all of them; `None` when the client leaves before.
+/// Accepts all expected streams. Returns `None` if the client disconnects first.
 async fn accept_streams(connection: &mut Connection, expected: &[&'static str]) -> Option<Streams> {
     let mut streams = Streams::new();
     while streams.len() < expected.len() {
@@ -118,13 +118,13 @@ async fn read_input(from: Option<Reader>, mut stdin: Option<Input>) {
         if let Some(sink) = stdin.as_mut()
             && write_and_flush(sink, &bytes).await.is_err()
         {
-            // The command reads no more; the client may still send.
+            // The command closed its stdin; keep discarding the client's input.
             stdin = None;
         }
     }
 }
 
-/// Sizes come as JSON, one on a line.
+/// Reads terminal sizes as newline-delimited JSON.
 async fn read_sizes(from: Option<Reader>, resize: Option<mpsc::Sender<TerminalSize>>) {
     let (Some(mut from), Some(resize)) = (from, resize) else { return };
     let mut text = BytesMut::new();
@@ -145,7 +145,7 @@ async fn read_sizes(from: Option<Reader>, resize: Option<mpsc::Sender<TerminalSi
 async fn copy_to(output: Option<Output>, to: Option<Writer>, ended: &CancellationToken) {
     let Some(mut to) = to else { return };
     if let Some(output) = output {
-        // What breaks off has ended.
+        // Treat a copy error as the end of the output.
         let _ = copy(output, &mut to, ended).await;
     }
     to.finish().await;

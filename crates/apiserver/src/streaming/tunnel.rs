@@ -1,5 +1,5 @@
-//! A WebSocket as a plain connection: kubectl's port-forward puts its SPDY into one (KEP-4006,
-//! `SPDY/3.1+portforward.k8s.io`). Where messages begin and end means nothing.
+//! Uses a WebSocket as a byte stream, ignoring message boundaries. kubectl's port-forward tunnels SPDY this way
+//! (KEP-4006, `SPDY/3.1+portforward.k8s.io`).
 
 use futures::{SinkExt, StreamExt};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
@@ -8,10 +8,11 @@ use tokio_tungstenite::tungstenite::Message;
 use super::upgrade::Io;
 use super::websocket::{close_message, next_message, socket};
 
-/// How much travels in one message, and waits in each direction.
+/// The maximum message size, and the buffer size in each direction.
 const CHUNK_BYTES: usize = 32 << 10;
 
-/// Carries the bytes of `inner` until both directions have ended. Its other end is what to talk to.
+/// Relays bytes between the WebSocket and `inner` until both directions close. The caller uses the other end of
+/// `inner`.
 pub(super) async fn relay(io: Io, inner: DuplexStream) {
     let (mut sink, mut stream) = socket(io).await.split();
     let (mut from, mut to) = tokio::io::split(inner);
@@ -35,7 +36,7 @@ pub(super) async fn relay(io: Io, inner: DuplexStream) {
     let _ = tokio::try_join!(incoming, outgoing);
 }
 
-/// The two ends of a tunnel: one to [`relay`], one to talk to.
+/// Returns a duplex pipe: one end for [`relay`] and one for the caller.
 pub(super) fn pipe() -> (DuplexStream, DuplexStream) {
     tokio::io::duplex(CHUNK_BYTES)
 }

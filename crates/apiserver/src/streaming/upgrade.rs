@@ -1,5 +1,5 @@
-//! From a request to a connection in a protocol that both sides speak
-//! (upstream: `apimachinery/pkg/util/httpstream`, `apiserver/pkg/util/wsstream`).
+//! Negotiates a streaming protocol and upgrades the connection (upstream: `apimachinery/pkg/util/httpstream`,
+//! `apiserver/pkg/util/wsstream`).
 
 use std::future::Future;
 
@@ -17,43 +17,44 @@ use crate::endpoints::body::Body;
 use crate::endpoints::respond::ApiResponse;
 
 const SPDY: &str = "SPDY/3.1";
-/// What SPDY clients offer, and what they are told.
+/// The header that negotiates the subprotocol over SPDY.
 const STREAM_PROTOCOL: HeaderName = HeaderName::from_static("x-stream-protocol-version");
 
-/// The protocols that a client could speak over a WebSocket, the dearest first.
+/// Returns the offered WebSocket subprotocols, most preferred first.
 pub(crate) fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
     let values = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).map(str::trim).filter(|protocol| !protocol.is_empty())
 }
 
-/// What can be spoken about one thing.
+/// The subprotocols that an operation supports.
 pub(crate) struct Protocols {
-    /// The thing: `exec`.
+    /// The operation's name for error messages, such as `exec`.
     pub(crate) operation: &'static str,
-    /// Inside WebSockets. A client that names none has plain channels.
+    /// The WebSocket subprotocols. A client that offers none gets plain channels.
     pub(crate) websocket: &'static [&'static str],
-    /// Inside SPDY. The last one is taken for what clients speak that name none.
+    /// The SPDY subprotocols. The last is the default for clients that offer none.
     pub(crate) spdy: &'static [&'static str],
 }
 
-/// A request to change the protocol, that can be granted.
+/// A validated upgrade request.
 pub(crate) struct Upgrade {
     transport: Transport,
     protocol: &'static str,
     connection: OnUpgrade,
 }
 
-/// What carries the streams.
+/// The transport of the streams.
 enum Transport {
     WebSocket { accept: String },
     Spdy { is_negotiated: bool },
 }
 
-/// The connection, once it is no longer HTTP.
+/// An upgraded connection.
 pub(crate) type Io = TokioIo<Upgraded>;
 
 impl Upgrade {
-    /// What the request asks for. 400 when that is nothing that we speak, 403 when SPDY clients speak nothing of ours.
+    /// Negotiates the upgrade. Fails with 400 if it is unsupported, or with 403 if a SPDY client offers no supported
+    /// subprotocol.
     pub(crate) fn from_request(mut request: Request, protocols: &Protocols) -> Result<Self, Status> {
         let header = |name: HeaderName| joined_header(&request.headers, &name);
         let requested = header(UPGRADE);
@@ -89,17 +90,17 @@ impl Upgrade {
         Ok(Self { transport, protocol, connection })
     }
 
-    /// Whether SPDY was asked for, and not a WebSocket.
+    /// Returns whether the transport is SPDY.
     pub(crate) fn is_spdy(&self) -> bool {
         matches!(self.transport, Transport::Spdy { .. })
     }
 
-    /// What is spoken.
+    /// Returns the negotiated subprotocol.
     pub(crate) fn protocol(&self) -> &'static str {
         self.protocol
     }
 
-    /// Grants it. Once the connection is ours, `run` has it, until that ends or the server does.
+    /// Accepts the upgrade and passes the connection to `run`, which is cancelled on shutdown.
     pub(crate) fn accept<F>(
         self,
         shutdown: CancellationToken,
@@ -116,7 +117,7 @@ impl Upgrade {
         match self.transport {
             Transport::WebSocket { accept } => {
                 headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
-                // Who has named none gives up when one is named to them.
+                // A client that offered no subprotocol aborts if the response names one.
                 headers.extend((!protocol.is_empty()).then_some((SEC_WEBSOCKET_PROTOCOL, protocol)));
                 headers.extend(HeaderValue::from_str(&accept).map(|accept| (SEC_WEBSOCKET_ACCEPT, accept)));
             }
@@ -151,7 +152,7 @@ impl Protocols {
     }
 }
 
-/// The first word that is offered and known.
+/// Returns the first offered protocol that is supported.
 fn first_supported(offered: &str, supported: &[&'static str]) -> Option<&'static str> {
     offered
         .split(',')

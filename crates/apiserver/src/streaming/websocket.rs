@@ -30,16 +30,16 @@ const RESIZE: u8 = 4;
 pub(super) const CLOSE: u8 = 255;
 const V5: &str = "v5.channel.k8s.io";
 
-/// How long a client has to answer a ping: one that does not at all hears the command all the same.
+/// The time to wait for the first pong. Output is sent afterwards even without one.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
-/// The largest message of a client.
+/// The maximum size of an incoming message.
 const MAX_MESSAGE_BYTES: usize = 1 << 20;
-/// How much is read at once.
+/// The size of the read buffer.
 const READ_BUFFER: usize = 16 << 10;
-/// Messages that wait for the client to read before whoever sends has to wait.
+/// The capacity of the outgoing message queue. Senders wait when it is full.
 pub(super) const MAX_QUEUED_MESSAGES: usize = 16;
 
-/// A WebSocket, our side.
+/// The server side of a WebSocket.
 pub(super) type Socket = WebSocketStream<Io>;
 
 /// The connection as a WebSocket.
@@ -52,7 +52,7 @@ pub(super) async fn socket(io: Io) -> Socket {
     WebSocketStream::from_raw_socket(io, Role::Server, Some(config)).await
 }
 
-/// The channel whose first, empty message tells the client that the command runs, as upstream has it.
+/// Returns the channel on which, like upstream, an empty message signals that the command has started.
 fn first_channel(streams: StreamOptions) -> u8 {
     match (streams.stdout, streams.stderr) {
         (true, _) => STDOUT,
@@ -61,11 +61,11 @@ fn first_channel(streams: StreamOptions) -> u8 {
     }
 }
 
-/// Carries bytes between the client and the command until one of them is done.
+/// Copies bytes between the client and the command until either finishes.
 ///
-/// In v5 nothing is said before the client has answered a ping, or has had a second for it. kubectl before 1.34 begins
-/// to read while it still makes its streams, and drops what comes for one that is not there: it has a round trip longer
-/// for that (<https://github.com/kubernetes/kubernetes/pull/131203>).
+/// With v5, output waits until the client replies to a ping or one second passes. kubectl before 1.34 starts reading
+/// while still creating its streams and drops data for missing ones; this gives it an extra round trip
+/// (<https://github.com/kubernetes/kubernetes/pull/131203>).
 pub(super) async fn serve(
     io: Io,
     protocol: &str,
@@ -119,7 +119,7 @@ pub(super) async fn serve(
     let reading = read_client(stream.inspect(on_message), encoding, stdin, resize, pings);
     tokio::pin!(writing, reading);
     tokio::select! {
-        // The client went: the command's input is closed by now; its output has no reader.
+        // The client disconnected: the command's stdin is already closed and its output has no reader.
         () = &mut reading => {}
         _ = async { tokio::join!(ending, &mut writing) } => {
             let _ = tokio::time::timeout(CLOSE_TIMEOUT, reading).await;
@@ -128,18 +128,18 @@ pub(super) async fn serve(
     abort_output.abort();
 }
 
-/// A close. Without a code clients take the end for an accident.
+/// Returns a normal close frame. Clients treat a close without a code as abnormal.
 pub(super) fn close_message() -> Message {
     Message::Close(Some(CloseFrame { code: CloseCode::Normal, reason: "".into() }))
 }
 
-/// Queues a ping if there is room. Returns false if the connection can no longer be written to.
+/// Queues a ping unless the queue is full. Returns false if the connection can no longer be written to.
 pub(super) fn ping(queue: &mpsc::Sender<Message>) -> bool {
     let _ = queue.try_send(Message::Ping(Bytes::new()));
     !queue.is_closed()
 }
 
-/// Sends what is queued, up to a close.
+/// Sends queued messages up to and including a close frame.
 pub(super) async fn write_queued(mut sink: SplitSink<Socket, Message>, mut queued: mpsc::Receiver<Message>) {
     while let Some(message) = queued.recv().await {
         let is_last = message.is_close();
@@ -149,7 +149,7 @@ pub(super) async fn write_queued(mut sink: SplitSink<Socket, Message>, mut queue
     }
 }
 
-/// The next message with bytes in it; `None` when the client has left.
+/// Returns the next data message, or `None` once the client disconnects.
 pub(super) async fn next_message(
     stream: &mut (impl Stream<Item = Result<Message, Error>> + Unpin),
 ) -> Option<Bytes> {
@@ -167,7 +167,7 @@ pub(super) async fn next_message(
     }
 }
 
-/// Hands on what the client sends, until it closes the connection.
+/// Forwards the client's stdin and resize messages until it disconnects.
 async fn read_client(
     mut stream: impl Stream<Item = Result<Message, Error>> + Unpin,
     encoding: ChannelEncoding,
@@ -183,7 +183,7 @@ async fn read_client(
                     while_connected(write_and_flush(sink, &input), || ping(&queue)).await,
                     Some(Ok(()))
                 ) {
-                    // The command reads no more; its output still counts.
+                    // The command closed its stdin, but its output is still delivered.
                     stdin = None;
                 }
             }
@@ -200,7 +200,7 @@ async fn read_client(
 
 async fn copy_output(output: Option<Output>, mut channel: Channel, ended: &CancellationToken) {
     if let Some(output) = output {
-        // What breaks off has ended.
+        // Treat a copy error as the end of the output.
         let _ = copy(output, &mut channel, ended).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Who may ask for what, and how a refusal says it.
+//! Tests of authorization and its error messages.
 
 use serde_json::{Value, json};
 
@@ -24,7 +24,7 @@ fn reads(resource: &str) -> Value {
     json!([{"verbs": ["get", "list"], "apiGroups": [""], "resources": [resource]}])
 }
 
-/// An API where `ada` may do what the rules say in `default`.
+/// Starts an API server that grants `ada` these rules in `default`.
 async fn with_role(rules: Value) -> Harness {
     let api = Harness::start().await;
     api.post(ROLES, &role("r", rules)).await.expect(201);
@@ -152,7 +152,7 @@ async fn privilege_escalation_is_prevented() {
     ]);
     let api = with_role(rules).await;
     let send = async |path: &str, body: Value| api.send_as("ada", &["g"], "POST", path, &body).await;
-    // `*` holds the verbs escalate and bind, too: take it back to what writes.
+    // `*` includes the verbs escalate and bind, so narrow the role to write verbs.
     let writes = json!([
         {"verbs": ["create", "update", "get"], "apiGroups": [GROUP], "resources": ["roles", "rolebindings"]},
         {"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]},
@@ -176,7 +176,8 @@ async fn privilege_escalation_is_prevented() {
     let message = send(BINDINGS, binding("none", "Role", "gone", "ada")).await.expect_error(404);
     assert_eq!(message, "roles.rbac.authorization.k8s.io \"gone\" not found");
     send(BINDINGS, binding("less", "Role", "less", "bob")).await.expect(201);
-    // A label can hand its rules to a role that gathers them. Only what lets it go is free for all who may update.
+    // A label can aggregate the role's rules into another role. Only garbage collection fields need no escalation
+    // check.
     let change = async |field: &str, value: Value| {
         let mut changed = role("before", reads("secrets"));
         changed["metadata"][field] = value;
@@ -276,8 +277,7 @@ async fn default_roles_are_reconciled_and_keep_additions() {
     assert_eq!(api.get(&path).await.expect(200)["rules"], json!([]));
 }
 
-/// A part of stead is a user in this process: the roles bind it, refusals name it, and its fields are those of the
-/// program that upstream has for it.
+/// An in-process component is subject to RBAC, is named in denials, and uses upstream's field manager name.
 #[tokio::test]
 async fn internal_components_are_subject_to_rbac() {
     let api = Harness::start().await;
@@ -377,7 +377,7 @@ async fn access_reviews_follow_rbac() {
     );
     let rules = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews";
     let all = api.send_as("ada", &[], "POST", rules, &json!({"spec": {"namespace": "default"}})).await;
-    // Who is in no group has no other rules, and may not even ask.
+    // A user without groups has no other rules, and may not even create a review.
     assert!(all.expect_error(403).contains("selfsubjectrulesreviews"));
     let groups = &["system:authenticated"];
     let all = api

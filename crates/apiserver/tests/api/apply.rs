@@ -1,4 +1,4 @@
-//! Server-side apply, and who owns which field after which write.
+//! Tests of server-side apply and field ownership.
 
 use http::header::{CONTENT_TYPE, USER_AGENT};
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ use crate::samples::sample;
 const CONFIG_MAP_PATH: &str = "/api/v1/namespaces/default/configmaps/a";
 
 impl Harness {
-    /// Applies YAML; `query` says who, and more.
+    /// Applies YAML. `query` holds the field manager and other options.
     async fn apply(&self, path: &str, query: &str, yaml: impl Into<String>) -> Reply {
         let headers = [(CONTENT_TYPE.as_str(), "application/apply-patch+yaml")];
         self.call("PATCH", &format!("{path}?{query}"), &headers, yaml.into()).await
@@ -28,8 +28,8 @@ fn config_map_with(entries: &Value) -> String {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": entries}).to_string()
 }
 
-/// `OPERATION MANAGER` or `OPERATION MANAGER/SUBRESOURCE` of each entry, and its fields.
-/// Who owns what, by name: their own order goes by the second in which each wrote.
+/// Returns `OPERATION MANAGER[/SUBRESOURCE]` and the fields of each managedFields entry. Sorted by name, because the
+/// stored order depends on timestamps.
 fn managed_fields(object: &Value) -> Vec<(String, Value)> {
     let entries = object["metadata"]["managedFields"].as_array().into_iter().flatten();
     let managers = entries.map(|entry| {
@@ -292,7 +292,7 @@ async fn status_is_applied_through_subresource() {
     assert_eq!(reported["status"]["message"], "said");
     assert_eq!(reported["spec"]["containers"][0]["image"], "a");
     assert_eq!(manager_names(&reported), ["Apply me", "Apply me/status"]);
-    // From then on it is kept whose the status is, though stead's own reports are not.
+    // From now on status ownership is tracked, although stead's own status reports are not.
     let patch = json!({"status": {"message": "other"}});
     let patched = api.send_with_user_agent("node", "PATCH", &status, &patch).await.expect(200);
     assert_eq!(manager_names(&patched), ["Apply me", "Update node/status"]);

@@ -1,4 +1,4 @@
-//! The scheduler's word on where a pod runs.
+//! Tests of binding pods to nodes.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Certificate requests: who grants them, and what a grant changes.
+//! Tests of CSR approval, authorization and signing.
 
 use apiserver::pki::Pki;
 use futures::StreamExt;
@@ -113,7 +113,7 @@ async fn approving_and_signing_require_signer_permission() {
     }
 }
 
-/// A request for a certificate of this user, in PEM and base64.
+/// Returns a base64-encoded PEM CSR for the user.
 fn encoded_csr(name: &str, group: &str) -> String {
     let mut params = CertificateParams::new(Vec::new()).expect("no names");
     params.distinguished_name = DistinguishedName::new();

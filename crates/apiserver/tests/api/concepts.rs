@@ -1,5 +1,5 @@
-//! Upstream's page "Kubernetes API Concepts", rule by rule: which versions a list or a watch may ask for, how a
-//! list goes on after its state is forgotten, and in which form answers come.
+//! Tests the rules of upstream's "Kubernetes API Concepts": resource versions for lists and watches, pagination after
+//! compaction, and response formats.
 
 use std::io::Read as _;
 
@@ -39,7 +39,7 @@ async fn list_follows_resource_version_semantics() {
         let list = api.get(&format!("{CONFIG_MAPS}?{query}")).await.expect(200);
         assert_eq!(names(&list).len(), expect, "{query}");
     }
-    // One name follows the same rules.
+    // A list of a single name follows the same rules.
     let name_selector = "fieldSelector=metadata.name%3Dc0";
     let exact_url =
         format!("{CONFIG_MAPS}?{name_selector}&resourceVersion={old_version}&resourceVersionMatch=Exact");
@@ -188,7 +188,7 @@ async fn filtered_watch_gets_final_bookmark() {
     let api = Harness::start().await;
     let query = "watch=true&allowWatchBookmarks=true&labelSelector=a%3Db&timeoutSeconds=10";
     let mut watch = api.watch(&format!("{CONFIG_MAPS}?{query}")).await;
-    // Its bookmark can only be of the last second before it.
+    // The bookmark must reflect the latest revision when it is sent.
     api.post(CONFIG_MAPS, &config_map("other")).await.expect(201);
     let now = version(&api).await;
     let begin = tokio::time::Instant::now();
@@ -295,7 +295,7 @@ async fn responses_can_be_pretty_json_or_yaml() {
     assert!(yaml.starts_with("apiVersion: v1\n"), "{yaml}");
     let put = api.call("PUT", &object_path, &[("content-type", "application/yaml")], yaml).await.expect(200);
     assert_eq!(put["data"], created["data"]);
-    // Refusals too.
+    // Errors use the requested format too.
     let (headers, yaml) = read(&api, &format!("{CONFIG_MAPS}/b"), &[("accept", "application/yaml")]).await;
     assert_eq!(headers["content-type"], "application/yaml");
     assert!(String::from_utf8(yaml).expect("text").contains("reason: NotFound"));

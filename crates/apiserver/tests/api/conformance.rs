@@ -1,5 +1,5 @@
-//! What upstream's conformance suite asks of custom resources, in the requests that its specs make
-//! (`test/e2e/apimachinery`): those that no other test here makes.
+//! Replays the custom resource requests of upstream's conformance suite (`test/e2e/apimachinery`) that no other test
+//! covers.
 
 use serde_json::{Value, json};
 
@@ -147,7 +147,7 @@ async fn unknown_fields_are_rejected_with_their_path() {
     apply("spec:\n  foo: foo1\n  unknown: uk1").await.expect(201);
 }
 
-/// "works for CRD with validation schema": what clients of the older words are told is what the definition says.
+/// "works for CRD with validation schema": the OpenAPI v2 document matches the CRD.
 #[tokio::test]
 async fn openapi_v2_matches_crd_schema() {
     let api = Harness::start().await;

@@ -1,4 +1,4 @@
-//! What holds for every kind of the table.
+//! Tests that apply to every built-in kind.
 
 use apimachinery::schema::Schema;
 use registry::{KINDS, Kind, Scope, Subresource};
@@ -30,7 +30,7 @@ async fn every_kind_is_created_read_changed_watched_and_deleted() {
     }
 }
 
-/// Upstream's own table says what there is: whatever can be listed, in a version that stays.
+/// The expected kinds come from upstream's schema: every listable kind in a stable version.
 #[test]
 fn every_kind_of_the_release_is_served() {
     const UNSERVED: [&str; 0] = [];
@@ -123,7 +123,7 @@ async fn check_lifecycle(api: &Harness, kind: &'static Kind) {
     }
 }
 
-/// Takes off what protects the object while it is in use.
+/// Removes the object's in-use protection finalizers.
 async fn clear_finalizers(api: &Harness, object_path: &str, events: &mut Vec<&str>) {
     let object = api.get(object_path).await.expect(200);
     if object["metadata"]["finalizers"].is_array() {
@@ -132,7 +132,7 @@ async fn clear_finalizers(api: &Harness, object_path: &str, events: &mut Vec<&st
     }
 }
 
-/// Lets an object go that waits for its controller.
+/// Finalizes a terminating object in place of its controller.
 async fn finalize(api: &Harness, kind: &Kind, object_path: &str, events: &mut Vec<&str>) {
     if kind.semantics.defines_kinds {
         events.push("MODIFIED");
@@ -169,7 +169,7 @@ async fn every_kind_is_in_discovery_and_openapi() {
     }
 }
 
-/// What discovery says of the parts of a kind's objects, streams aside, OpenAPI says as well.
+/// Asserts that OpenAPI describes every non-streaming subresource listed in discovery.
 fn assert_subresources_in_openapi(kind: &Kind, listed: &[Value], document: &Value) {
     let object_path = match kind.scope {
         Scope::Cluster => format!("{}/{{name}}", collection(kind)),

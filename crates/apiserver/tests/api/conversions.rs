@@ -1,4 +1,4 @@
-//! Custom resources whose versions differ by more than their names: a webhook converts them.
+//! Tests of conversion webhooks for custom resources.
 
 use serde_json::{Value, json};
 
@@ -109,12 +109,12 @@ async fn conversion_failure_is_reported_and_stored_version_still_works() {
     let error = api.post(V2_LINKS, &link("v2", "b", &json!({"host": "there"}))).await.expect_error(500);
     assert_eq!(error, "conversion webhook for db.example.com/v2, Kind=Link failed: no such field");
     api.get(&format!("{V1_LINKS}/a")).await.expect(200);
-    // Nobody needs the webhook to get rid of what it looked after.
+    // Deleting an object does not require a working webhook.
     api.delete(&format!("{V2_LINKS}/a")).await.expect(200);
     api.get(&format!("{V1_LINKS}/a")).await.expect(404);
 }
 
-/// The objects as they lie in the store.
+/// Returns the `apiVersion` and spec of each object as stored.
 async fn stored(api: &Harness) -> Vec<(Value, Value)> {
     let list = api.get(&format!("{V2_LINKS}?asStored=true")).await.expect(200);
     let items = list["items"].as_array().expect("items").iter();
@@ -138,7 +138,7 @@ async fn storage_moves_to_a_new_version_as_objects_are_written() {
     assert_eq!(stored(&api).await, [(json!("db.example.com/v1"), old)]);
     assert_eq!(server.received().len(), 0, "what is shown as it is stored needs no webhook");
 
-    // As `kubectl get -o yaml | kubectl replace -f -` does it, and operators that migrate by themselves.
+    // Migrate with a no-op update, as `kubectl get -o yaml | kubectl replace -f -` and some operators do.
     let same = api.get(&format!("{V2_LINKS}/a")).await.expect(200);
     let written = api.put(&format!("{V2_LINKS}/a"), &same).await.expect(200);
     assert_ne!(written["metadata"]["resourceVersion"], same["metadata"]["resourceVersion"]);

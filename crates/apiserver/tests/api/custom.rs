@@ -1,4 +1,4 @@
-//! Custom resources: kinds that come while the server runs.
+//! Tests of CRDs and custom resources.
 
 mod validation;
 
@@ -100,7 +100,7 @@ async fn kind_is_served_as_soon_as_crd_is_created() {
     assert!(v2_document["definitions"]["com.example.db.v1.Backup"]["properties"]["spec"].is_object());
 }
 
-/// kubectl takes the fields of the older document for all there are, and explains kinds in upstream's words.
+/// kubectl treats the properties in OpenAPI v2 as exhaustive, and `explain` should show upstream's descriptions.
 #[tokio::test]
 async fn preserve_unknown_fields_is_reflected_in_openapi() {
     let api = Harness::start().await;
@@ -267,7 +267,7 @@ async fn crd_with_conflicting_names_is_not_served() {
     assert_eq!(accepted["message"], "\"BackupList\" is already in use");
     assert_eq!(condition(&created, "Established")["reason"], "NotAccepted");
     api.get("/apis/db.example.com/v1/copies").await.expect(404);
-    // As its controller does when the names are free.
+    // Free the names and update the second CRD, as the controller would.
     let first = format!("{DEFINITIONS}/backups.db.example.com");
     api.delete(&first).await.expect(200);
     api.patch("merge", &first, &json!({"metadata": {"finalizers": null}})).await.expect(200);

@@ -1,4 +1,4 @@
-//! How objects go: at once, gracefully, held by finalizers.
+//! Tests of immediate, graceful and finalizer-blocked deletion.
 
 use serde_json::json;
 
@@ -161,7 +161,7 @@ async fn orphan_dependents_maps_to_and_excludes_propagation_policy() {
     let api = Harness::start().await;
     let object_path = format!("{CONFIG_MAPS}/a");
     api.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
-    // The second delete says nothing: what the first one asked for holds.
+    // The second delete sets no policy, so the first one's stays in effect.
     for body in [json!({"orphanDependents": true}), json!({})] {
         let marked = api.send("DELETE", &object_path, &body).await.expect(200);
         assert_eq!(marked["metadata"]["finalizers"], json!(["orphan"]));

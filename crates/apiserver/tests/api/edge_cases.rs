@@ -1,4 +1,4 @@
-//! What single kinds do besides being stored: who asks for a certificate, what events say, what can be selected.
+//! Tests of kind-specific behavior, such as CSR requesters, Event validation and field selectors.
 
 use std::io::Read as _;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ async fn csr_requester_is_authenticated_user() {
     assert_eq!(created["spec"]["username"], "ada");
     assert_eq!(created["spec"]["groups"], json!(groups));
     assert_eq!((&created["spec"]["uid"], &created["spec"]["extra"]), (&Value::Null, &Value::Null));
-    // As upstream: the spec stays what it is, whatever is sent.
+    // Like upstream, updates to the spec are ignored.
     let change =
         json!({"metadata": {"labels": {"a": "b"}}, "spec": {"username": "eve", "signerName": "other.com/s"}});
     let path = format!("{REQUESTS}/r");
@@ -164,7 +164,7 @@ async fn events_v1_are_strictly_validated() {
     assert_eq!(changed["note"], "Other");
     let series = json!({"series": {"count": 2, "lastObservedTime": "2026-01-01T00:01:00.000000Z"}});
     api.patch("merge", &path, &series).await.expect(200);
-    // In the old group they may say less.
+    // core/v1 Events require fewer fields.
     let old = json!({"metadata": {"name": "old"}, "involvedObject": {"kind": "Pod", "namespace": "default"}, "count": 1});
     api.post(EVENTS, &old).await.expect(201);
 }
@@ -237,7 +237,7 @@ async fn kubernetes_service_follows_changed_service_cidr() {
     let moved = Harness::with_store(Arc::clone(&api.store), "10.96.0.0/12", Random::seeded(2)).await;
     let service = moved.get("/api/v1/namespaces/default/services/kubernetes").await.expect(200);
     assert_eq!(service["spec"]["clusterIP"], "10.96.0.1");
-    // Machines that join ask this object.
+    // Joining nodes read the service CIDR from this object.
     let range = moved.get("/apis/networking.k8s.io/v1/servicecidrs/kubernetes").await.expect(200);
     assert_eq!(range["spec"]["cidrs"], json!(["10.96.0.0/12"]));
 }

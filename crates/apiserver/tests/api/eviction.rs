@@ -1,4 +1,4 @@
-//! Evictions: who is asked, what it costs, and how it is refused.
+//! Tests of evictions and PodDisruptionBudgets.
 
 use apimachinery::patch::merge;
 use apiserver::Body;
@@ -28,7 +28,7 @@ async fn set_ready(api: &Harness, ready: &str) {
     api.patch("merge", &format!("{PODS}/p/status"), &status).await.expect(200);
 }
 
-/// A budget over the pod, as the controller left it, changed by a merge patch.
+/// Creates a PDB that selects the pod, with a controller-like status modified by a merge patch.
 async fn with_budget(api: &Harness, name: &str, patch: &Value) {
     let budget = json!({"metadata": {"name": name}, "spec": {"maxUnavailable": 1, "selector": {"matchLabels": {"app": "db"}}}});
     api.post(BUDGETS, &budget).await.expect(201);
@@ -46,7 +46,7 @@ async fn evict(api: &Harness, options: Value) -> Reply {
     api.post(&format!("{PODS}/p/eviction"), &eviction(&options)).await
 }
 
-/// An eviction's answer with its headers.
+/// Evicts the pod and returns the response with its headers.
 async fn raw_eviction(api: &Harness) -> Response<Body> {
     let json = [(CONTENT_TYPE.as_str(), "application/json")];
     api.raw("POST", &format!("{PODS}/p/eviction"), &json, eviction(&json!({})).to_string()).await

@@ -1,4 +1,4 @@
-//! An API over a store in memory, and the shortest way to ask it something.
+//! An API server over an in-memory store, with request helpers.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ pub(crate) struct Harness {
     pub(crate) store: Arc<store::Memory>,
 }
 
-/// What came back.
+/// A parsed response.
 #[derive(Debug)]
 pub(crate) struct Reply {
     pub(crate) code: u16,
@@ -77,12 +77,12 @@ impl Harness {
         Self::with_random(Random::seeded(1)).await
     }
 
-    /// An API to which chance gives these numbers.
+    /// Starts an API server with the given source of randomness.
     pub(crate) async fn with_random(random: Random) -> Self {
         Self::with_store(Arc::new(store::Memory::new()), "10.43.0.0/16", random).await
     }
 
-    /// An API over what another one has stored.
+    /// Starts an API server over an existing store.
     pub(crate) async fn with_store(store: Arc<store::Memory>, service_cidr: &str, random: Random) -> Self {
         let api = server(Arc::clone(&store) as _, service_cidr, random).await;
         Self { api, store }
@@ -104,7 +104,7 @@ impl Harness {
         response
     }
 
-    /// A request of another user.
+    /// Sends a request as the given user.
     pub(crate) async fn call_as(
         &self,
         user: &str,
@@ -123,7 +123,7 @@ impl Harness {
         Reply::read(response).await
     }
 
-    /// The same with an object.
+    /// Sends a JSON object as the given user.
     pub(crate) async fn send_as(
         &self,
         user: &str,
@@ -136,7 +136,7 @@ impl Harness {
         self.call_as(user, groups, method, path, &headers, body.to_string()).await
     }
 
-    /// A request of one of stead's own parts.
+    /// Sends a JSON object as a stead component.
     pub(crate) async fn send_as_component(
         &self,
         user: &str,
@@ -150,7 +150,7 @@ impl Harness {
         Reply::read(response).await
     }
 
-    /// What a GET says to another user.
+    /// Sends a GET as the given user and returns the status code and message.
     pub(crate) async fn get_as_user(&self, path: &str, name: &str, groups: &[&str]) -> (u16, String) {
         let user = UserInfo::new(name, groups);
         let request = Request::get(path).body(Full::<Bytes>::default()).expect("a request");
@@ -201,7 +201,7 @@ impl Harness {
         self.call("PATCH", path, &[(CONTENT_TYPE.as_str(), &media_type)], patch.to_string()).await
     }
 
-    /// A watch that has answered.
+    /// Starts a watch and waits for its response headers.
     pub(crate) async fn watch(&self, path: &str) -> WatchLines {
         self.watch_as(path, "application/json").await
     }
@@ -245,7 +245,7 @@ impl WatchLines {
 /// A node that does not run in the process of the API.
 pub(crate) const REMOTE_NODE: &str = "far";
 
-/// A node that says what it was asked.
+/// A fake node that echoes the parameters of its requests.
 pub(crate) struct FakeNode;
 
 impl NodeStreams for FakeNode {
@@ -264,7 +264,7 @@ impl NodeStreams for FakeNode {
         })
     }
 
-    /// `cat` gives the input back, `exit N` ends with N, anything else is unknown.
+    /// `cat` echoes its input, `exit N` exits with N, and any other command fails.
     fn exec<'a>(
         &'a self,
         _: &'a ContainerRef,
@@ -297,7 +297,7 @@ impl NodeStreams for FakeNode {
         })
     }
 
-    /// Says who it is and what is wanted of it.
+    /// Prints the container name and the stream options.
     fn attach<'a>(
         &'a self,
         container: &'a ContainerRef,
@@ -315,7 +315,7 @@ impl NodeStreams for FakeNode {
         })
     }
 
-    /// Port 7 gives back what it gets; nobody listens at the others.
+    /// Port 7 echoes its input; all other ports refuse the connection.
     fn port_forward<'a>(
         &'a self,
         _: &'a ContainerRef,
@@ -335,8 +335,8 @@ impl NodeStreams for FakeNode {
         })
     }
 
-    /// Every address serves HTTP, but for port 9. Behind a high port is the server on loopback that the test has
-    /// started there.
+    /// Serves HTTP on every address, except that port 9 refuses the connection. High ports connect to a server that the
+    /// test started on loopback.
     fn dial(
         &self,
         address: std::net::SocketAddr,
@@ -362,7 +362,7 @@ impl NodeStreams for FakeNode {
     }
 }
 
-/// A pod's HTTP server: says what it was asked, and sends `/away` elsewhere. `/page` has a link.
+/// A pod's HTTP server that echoes the request. `/away` redirects, and `/page` contains a link.
 async fn serve_http(mut connection: tokio::io::DuplexStream) {
     let mut request = Vec::new();
     while !request.ends_with(b"\r\n\r\n")
@@ -379,7 +379,7 @@ async fn serve_http(mut connection: tokio::io::DuplexStream) {
     let _ = connection.write_all(response.as_bytes()).await;
 }
 
-/// A pod that speaks WebSocket: says what it hears, after the path it was asked for.
+/// A pod's WebSocket server that echoes each message, prefixed with the request path.
 async fn serve_websocket_echo(connection: tokio::io::DuplexStream) {
     let mut path = String::new();
     #[expect(clippy::result_large_err, reason = "the library's type of an answer")]

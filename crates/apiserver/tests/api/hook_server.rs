@@ -1,4 +1,4 @@
-//! A server over HTTPS on loopback, with a certificate that it made itself: what webhooks are.
+//! A mock webhook server: HTTPS on loopback with a self-signed certificate.
 
 use std::sync::{Arc, Mutex};
 
@@ -19,13 +19,13 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-/// What the server was asked: paths and bodies.
+/// The paths and bodies of received requests.
 type RequestLog = Arc<Mutex<Vec<(String, Value)>>>;
 
-/// A server that answers as long as it lives.
+/// A server that runs until it is dropped.
 pub(crate) struct HookServer {
     pub(crate) port: u16,
-    /// Its certificate, as configurations hold it.
+    /// The server's certificate, encoded as a `caBundle`.
     pub(crate) ca_bundle: String,
     received: RequestLog,
     serving: tokio::task::JoinHandle<()>,
@@ -38,12 +38,12 @@ impl Drop for HookServer {
 }
 
 impl HookServer {
-    /// A server that answers a path and a body with JSON; null is an error 500.
+    /// Starts a server whose handler maps a path and body to a JSON response. Null yields a 500.
     pub(crate) async fn start(handler: impl Fn(&str, &Value) -> Value + Send + Sync + 'static) -> Self {
         Self::with_client_ca(None, handler).await
     }
 
-    /// One that speaks with nobody but whom this authority (PEM) has given a certificate.
+    /// Starts a server that requires client certificates signed by the given CA (PEM).
     pub(crate) async fn with_client_ca(
         ca: Option<&str>,
         handler: impl Fn(&str, &Value) -> Value + Send + Sync + 'static,
@@ -80,7 +80,7 @@ impl HookServer {
                 let (acceptor, handler, received) =
                     (acceptor.clone(), Arc::clone(&handler), Arc::clone(&request_log));
                 connections.spawn(async move {
-                    // Who does not trust the certificate goes away.
+                    // Clients that do not trust the certificate abort the handshake.
                     let Ok(stream) = acceptor.accept(stream).await else { return };
                     let serve = service_fn(|request| respond(request, &*handler, &received));
                     let _ = hyper::server::conn::http1::Builder::new()
@@ -92,12 +92,12 @@ impl HookServer {
         Self { port, ca_bundle, received, serving }
     }
 
-    /// How a configuration names a path of the server.
+    /// Returns a webhook `clientConfig` for a path on this server.
     pub(crate) fn client_config(&self, path: &str) -> Value {
         json!({"url": format!("https://127.0.0.1:{}{path}", self.port), "caBundle": self.ca_bundle})
     }
 
-    /// What it was asked since the last time.
+    /// Returns the requests received since the last call.
     pub(crate) fn received(&self) -> Vec<(String, Value)> {
         std::mem::take(&mut *self.received.lock().expect("no panic"))
     }
@@ -115,7 +115,7 @@ async fn respond(
     };
     let headers: Vec<Value> = request.headers().iter().map(header).collect();
     let body = request.into_body().collect().await?.to_bytes();
-    // Who sends nothing is known by the headers.
+    // For a request without a JSON body, record its method and headers.
     let body: Value =
         serde_json::from_slice(&body).unwrap_or_else(|_| json!({"method": method, "headers": headers}));
     received.lock().expect("no panic").push((path.clone(), body.clone()));

@@ -1,4 +1,4 @@
-//! A `kube::Client` over the service, with no socket between: what controllers and the node use.
+//! Tests an in-process `kube::Client`, as used by the controllers and the node.
 
 use apiserver::UserInfo;
 use futures::StreamExt;

@@ -1,4 +1,4 @@
-//! What a namespace asks of its pods: ranges of limits, and the Pod Security Standards.
+//! Tests of LimitRanges and Pod Security admission.
 
 use serde_json::{Value, json};
 
@@ -32,7 +32,7 @@ async fn limit_range_defaults_determine_resources_and_qos_class() {
     let oversized = pod("b", &json!({"resources": {"limits": {"cpu": "2"}}}));
     let error = api.post(PODS, &oversized).await.expect_error(403);
     assert_eq!(error, "pods \"b\" is forbidden: maximum cpu usage per Container is 1, but limit is 2");
-    // Nobody comes to own what was filled in.
+    // Defaulted fields have no field manager.
     let owned = created["metadata"]["managedFields"].to_string();
     assert!(!owned.contains("f:cpu"), "{owned}");
 }
@@ -67,7 +67,7 @@ async fn namespace_enforces_pod_security_level() {
     let created = api.post("/apis/apps/v1/namespaces/default/statefulsets", &set).await;
     assert!(created.warnings[0].contains("would violate PodSecurity"), "{:?}", created.warnings);
     created.expect(201);
-    // Who is there already may be labelled, and gets no container that runs something else.
+    // An existing violating pod can be labeled, but cannot get an ephemeral container.
     api.patch("merge", &format!("{PODS}/old"), &json!({"metadata": {"labels": {"a": "b"}}}))
         .await
         .expect(200);

@@ -66,7 +66,7 @@ async fn list_can_read_earlier_revision() {
     assert_eq!(reply["details"]["causes"][0]["reason"], "ResourceVersionTooLarge");
 }
 
-/// Writes until the store no longer remembers what was before.
+/// Writes until all earlier revisions are compacted.
 pub(crate) async fn compact_history(api: &Harness) {
     use store::{Durability, Expect, Store, Write};
     let mut expect = Expect::Absent;

@@ -1,4 +1,4 @@
-//! The API's behaviour, asked through its service in process, and over TLS on loopback.
+//! Tests of the API server, in-process and over TLS on loopback.
 
 mod access;
 mod apply;

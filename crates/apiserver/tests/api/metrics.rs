@@ -1,4 +1,4 @@
-//! `/metrics` and metrics.k8s.io: what is counted and measured, by whom it may be read.
+//! Tests of `/metrics` and metrics.k8s.io, including authorization.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{Harness, Reply, TABLE, pod};
 
-/// Measures a pod whose container `main` keeps a quarter of a processor busy, and no other.
+/// Reports a single pod whose container `main` uses a quarter of a CPU.
 pub(crate) struct FakeMetricsSource {
     pub(crate) node: &'static str,
     pub(crate) pod: &'static str,

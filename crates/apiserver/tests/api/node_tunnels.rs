@@ -1,4 +1,4 @@
-//! Pods of nodes that run elsewhere: their nodes connect, and are asked over that.
+//! Tests of requests to remote nodes through their tunnels.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::harness::{FakeNode, PODS, REMOTE_NODE, pod};
 use crate::metrics::FakeMetricsSource;
 use crate::tls::Server;
 
-/// A server, and a pod `p` on a node that runs elsewhere.
+/// Starts a server with a pod `p` on a remote node.
 async fn with_remote_pod() -> Server {
     let server = Server::start().await;
     let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": REMOTE_NODE}});
@@ -27,7 +27,7 @@ async fn with_remote_pod() -> Server {
     server
 }
 
-/// The node connects. It stays so until the task is aborted.
+/// Connects the node, which stays connected until the returned task is aborted.
 async fn connect(server: &Server) -> JoinHandle<()> {
     let client = server.as_node(REMOTE_NODE).await;
     let metrics_source: Arc<dyn MetricsSource> = Arc::new(FakeMetricsSource { node: REMOTE_NODE, pod: "p" });

@@ -1,4 +1,4 @@
-//! Nodes that come over the network, with a certificate of their own: what they read and write is theirs.
+//! Tests that remote nodes with their own certificates can read and write only their own objects.
 
 mod snapshot_commands;
 mod workers;
@@ -62,7 +62,7 @@ async fn node_reads_only_secrets_of_its_pods() {
         error_message(&other_secrets.get("mine").await.expect_err("another's")),
         forbidden("n2", "mine")
     );
-    // It is bound by what is so now.
+    // Access ends as soon as the pod is deleted.
     let pods: Api<Pod> = Api::default_namespaced(own_node.clone());
     pods.delete("p", &DeleteParams::default().grace_period(0)).await.expect("its own");
     assert_eq!(error_message(&secrets.get("mine").await.expect_err("not any more")), forbidden("n1", "mine"));

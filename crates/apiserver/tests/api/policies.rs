@@ -1,4 +1,4 @@
-//! Admission policies: what they refuse, warn of and change, for whom, and how one gets past them.
+//! Tests of validating and mutating admission policies.
 
 use serde_json::{Value, json};
 
@@ -19,7 +19,7 @@ fn deployment(name: &str, replicas: i64) -> Value {
             "spec": {"containers": [{"name": "a", "image": "a"}]}}}})
 }
 
-/// Makes a policy called `few`, and a binding.
+/// Creates a policy named `few` and its binding.
 async fn create_bound_policy(api: &Harness, policy_type: &str, policy: &Value, binding: &Value) -> Value {
     let mut spec = json!({"matchConstraints": rules(&json!(["CREATE", "UPDATE"]))});
     merge(&mut spec, policy);
@@ -63,7 +63,7 @@ async fn policy_applies_to_next_request() {
     api.post(DEPLOYMENTS, &deployment("two", 2)).await.expect(201);
     let object_path = format!("{DEPLOYMENTS}/two");
     api.patch("merge", &object_path, &json!({"spec": {"replicas": 1}})).await.expect_error(422);
-    // Its status is another part, and other kinds are none of its business.
+    // The policy matches neither the status subresource nor other kinds.
     api.patch("merge", &format!("{object_path}/status"), &json!({"status": {"replicas": 1}}))
         .await
         .expect(200);
@@ -190,7 +190,7 @@ async fn policies_apply_to_subresources_and_connect() {
     evict("?dryRun=All").await.expect(201);
     let error = api.get(&format!("{PODS}/p/exec?command=sh&stdout=true")).await.expect_error(403);
     assert!(error.ends_with("denied request: no shells"), "{error}");
-    // Whoever passes is asked for an upgrade of the connection.
+    // An admitted request then fails only because it is not an upgrade.
     api.get(&format!("{PODS}/p/exec?command=ls&stdout=true")).await.expect(400);
 }
 

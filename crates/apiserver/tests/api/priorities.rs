@@ -1,4 +1,4 @@
-//! How important pods are.
+//! Tests of pod priority admission.
 
 use serde_json::{Value, json};
 
@@ -16,7 +16,7 @@ fn pod(name: &str, spec: &Value) -> Value {
     pod
 }
 
-/// The class, the priority and the policy of a new pod.
+/// Creates a pod and returns its PriorityClass name, priority and preemption policy.
 async fn created_priority(api: &Harness, name: &str, spec: Value) -> [Value; 3] {
     let reply = api.post(PODS, &pod(name, &spec)).await;
     assert!(reply.warnings.is_empty(), "{:?}", reply.warnings);

@@ -1,4 +1,4 @@
-//! What typed clients send and get: every object is the same in protobuf as in JSON.
+//! Tests that every object is the same in protobuf as in JSON.
 
 use apimachinery::protobuf::{decode, encode};
 use apimachinery::schema::Schema;
@@ -13,10 +13,10 @@ use crate::harness::{Harness, Reply};
 use crate::samples::{name, sample};
 use crate::storage_only::without_zero_values;
 
-/// The media type of such a body.
+/// The Kubernetes protobuf media type.
 pub(crate) const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
-/// The body of a request with this object.
+/// Encodes an object as a protobuf request body.
 pub(crate) fn body(object: &Value) -> Vec<u8> {
     encode(object.to_string().as_bytes()).expect("a valid object").expect("a kind with messages")
 }
@@ -29,14 +29,15 @@ pub(crate) fn protobuf_kinds() -> impl Iterator<Item = &'static Kind> {
         .filter(|kind| Schema::builtin().message_type(&kind.api_version(), kind.kind).is_some())
 }
 
-/// A GET by a client that accepts `accept`: what the answer says that it is, and its bytes.
+/// Sends a GET with this `Accept` header and returns the content type and body.
 async fn get(api: &Harness, path: &str, accept: &str) -> (String, Bytes) {
     let response = api.raw("GET", path, &[(ACCEPT.as_str(), accept)], "").await;
     let media_type = response.headers()[CONTENT_TYPE].to_str().expect("text").to_owned();
     (media_type, response.into_body().collect().await.expect("a whole body").to_bytes())
 }
 
-/// Protobuf says the kind of an answer, and of nothing in it: not of a list's items, nor of claims in a set.
+/// Removes `kind` and `apiVersion` from list items and volumeClaimTemplates, because protobuf carries them only at the
+/// top level.
 fn without_inner_kinds(mut response: Value) -> Value {
     let strip = |objects: Option<&mut Value>| {
         for object in objects.and_then(Value::as_array_mut).into_iter().flatten() {
@@ -51,7 +52,7 @@ fn without_inner_kinds(mut response: Value) -> Value {
     response
 }
 
-/// The answer in protobuf, read.
+/// Gets and decodes a protobuf response.
 async fn read(api: &Harness, path: &str, accept: &str) -> Value {
     let (media_type, bytes) = get(api, path, accept).await;
     assert_eq!(media_type, PROTOBUF, "{path}");
@@ -102,7 +103,7 @@ async fn errors_and_metadata_support_protobuf_but_tables_do_not() {
         ("/api/v1/namespaces/kube-system", "PartialObjectMetadata"),
         ("/api/v1/namespaces", "PartialObjectMetadataList"),
     ] {
-        // There are no facts to read these by: their bytes are those of the JSON, written by the same writer.
+        // There is no schema to decode these with, so compare them with the JSON response encoded as protobuf.
         let (media_type, bytes) = get(&api, path, &partial(meta_kind)).await;
         let json = get(&api, path, &format!("application/json;as={meta_kind};g=meta.k8s.io;v=v1")).await.1;
         assert_eq!(media_type, PROTOBUF);
@@ -117,11 +118,11 @@ async fn errors_and_metadata_support_protobuf_but_tables_do_not() {
         get(&api, "/api/v1/namespaces", &format!("{table},application/json;as=Table;g=meta.k8s.io;v=v1"))
             .await;
     assert_eq!(media_type, "application/json");
-    // The release is told in JSON alone, by upstream too.
+    // Like upstream, `/version` is only available as JSON.
     assert_eq!(get(&api, "/version", &accept).await.0, "application/json");
 }
 
-/// Four bytes of length before each event; in it the object as a whole body.
+/// Each event has a four-byte length prefix and contains the object as a complete protobuf body.
 #[tokio::test]
 async fn protobuf_watch_is_length_delimited() {
     let api = Harness::start().await;
@@ -146,7 +147,7 @@ async fn protobuf_watch_is_length_delimited() {
             let more = body.frame().await.expect("more").expect("an unbroken body");
             buffer.extend_from_slice(&more.into_data().expect("data"));
         };
-        // The word in field 1, the object in field 1 of field 2.
+        // Field 1 is the event type, and field 1 of field 2 is the object.
         let type_end = 2 + event_type.len();
         assert_eq!(
             &frame[..type_end],
@@ -159,7 +160,7 @@ async fn protobuf_watch_is_length_delimited() {
     }
 }
 
-/// As upstream: whoever reads nothing but protobuf hears that there is none, and whoever reads JSON, too, gets that.
+/// Like upstream, a protobuf-only client gets 406, and one that also accepts JSON gets JSON.
 #[tokio::test]
 async fn custom_resources_do_not_support_protobuf() {
     let api = Harness::start().await;

@@ -1,4 +1,4 @@
-//! Room in quotas: refused at the door, whoever writes at the same moment.
+//! Tests of ResourceQuota admission, including concurrent writes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ async fn excess_is_rejected_and_deletion_frees_quota() {
     );
     api.delete(&format!("{PODS}/b")).await.expect(200);
     api.patch("strategic-merge", &resize, &larger).await.expect(200);
-    // The namespace has one ConfigMap of its own once a controller has made it; here there is none.
+    // A controller normally creates one ConfigMap per namespace, but none runs here.
     let maps = "/api/v1/namespaces/default/configmaps";
     for name in ["one", "two"] {
         api.post(maps, &json!({"metadata": {"name": name}})).await.expect(201);
@@ -66,7 +66,7 @@ async fn excess_is_rejected_and_deletion_frees_quota() {
     let error = api.post(maps, &json!({"metadata": {"name": "three"}})).await.expect_error(403);
     assert!(error.contains("requested: count/configmaps=1, used: count/configmaps=2"), "{error}");
     api.patch("merge", &format!("{maps}/one"), &json!({"data": {"a": "b"}})).await.expect(200);
-    // Another bound holds for the next write.
+    // A changed limit applies to the very next write.
     let wider = json!({"spec": {"hard": {"count/configmaps": "3"}}});
     api.patch("merge", &format!("{QUOTAS}/small"), &wider).await.expect(200);
     api.post(maps, &json!({"metadata": {"name": "three"}})).await.expect(201);
@@ -112,7 +112,7 @@ async fn usage_is_recomputed_after_compaction() {
     let api = Harness::start().await;
     api.post(QUOTAS, &quota(&json!({"pods": "2"}))).await.expect(201);
     api.post(PODS, &pod("a", "1")).await.expect(201);
-    // More than the store remembers: nobody can hear of what happened meanwhile.
+    // Overflow the store's history, so that watches cannot catch up.
     let mut expect = store::Expect::Absent;
     for _ in 0..=store::HISTORY_EVENTS {
         let write = Write {
@@ -127,7 +127,7 @@ async fn usage_is_recomputed_after_compaction() {
     api.post(PODS, &pod("c", "1")).await.expect_error(403);
 }
 
-/// A store whose writes take a while, each another one.
+/// A store that delays each write by a random amount.
 struct SlowStore(Arc<Memory>, Random);
 
 impl Store for SlowStore {
@@ -205,7 +205,7 @@ async fn run_step(api: &Harness, step: &Step) {
     assert!([200, 201, 403, 404, 409].contains(&reply.code), "{step:?}: {}", reply.body);
 }
 
-/// How many pods there were at each moment since, and what they asked for.
+/// Returns the pod count and total CPU requests after each event since `since`.
 fn history(store: &Memory, since: Revision) -> Vec<(usize, i64)> {
     let mut watch = store.watch("/core/pods/default/", since).expect("a watch");
     let (mut pods, mut samples) = (BTreeMap::new(), Vec::new());
@@ -229,7 +229,7 @@ proptest! {
         cases: 48, rng_seed: RngSeed::Fixed(24), failure_persistence: None, ..ProptestConfig::default()
     })]
 
-    /// However many write at once: there is never too much, and in the end as much room as a count of all objects says.
+    /// Concurrent writes never exceed the quota, and the final remaining quota matches a full recount.
     #[test]
     fn there_is_never_one_too_many(seed in any::<u64>(), rounds in prop::collection::vec(prop::collection::vec(step(), 1..12), 1..6)) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");

@@ -1,4 +1,4 @@
-//! What is too large is refused, over TLS as clients come: never does the server just wait.
+//! Tests over TLS that oversized requests are rejected and never hang.
 
 use std::time::Duration;
 
@@ -15,21 +15,21 @@ use tokio_rustls::client::TlsStream;
 use crate::harness::CONFIG_MAPS;
 use crate::tls::Server;
 
-/// How long an answer may take on a machine that has much to do. Nothing waits for it to pass.
+/// A generous timeout for a busy host. Passing tests never wait for it.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
-/// More than the server takes of a request before its body.
+/// A size above the server's limit for the request line and headers.
 const OVERSIZED_HEADER_BYTES: usize = 80 << 10;
 
 async fn connect(server: &Server, protocol: &str) -> TlsStream<TcpStream> {
     server.connect(protocol, rustls::ALL_VERSIONS).await
 }
 
-/// What the server says to a request over HTTP/1.1, up to the end of the connection.
+/// Sends an HTTP/1.1 request and returns everything received until the connection closes.
 async fn raw_response(server: &Server, head: &str, rest: &[u8]) -> String {
     let mut stream = connect(server, "http/1.1").await;
     let exchange = async {
         stream.write_all(head.as_bytes()).await.expect("sent");
-        // It may have heard enough before the end.
+        // The server may close the connection before the request is fully sent.
         let _ = stream.write_all(rest).await;
         let _ = stream.flush().await;
         let mut received = Vec::new();
@@ -49,13 +49,13 @@ async fn oversized_headers_return_431_and_close_connection() {
     for head in [
         format!("GET {CONFIG_MAPS} HTTP/1.1\r\nhost: stead\r\nx-long: {long}\r\n\r\n"),
         format!("GET {CONFIG_MAPS}?x={long} HTTP/1.1\r\nhost: stead\r\n\r\n"),
-        // Without an end.
+        // An unterminated request line.
         format!("GET /{long}"),
     ] {
         let received = raw_response(&server, &head, &[]).await;
         assert!(received.starts_with("HTTP/1.1 431 Request Header Fields Too Large"), "{received}");
     }
-    // Megabytes of it: the client has the answer, or hears that nobody listens.
+    // With megabytes of headers, the client gets either the 431 or a closed connection.
     let received = raw_response(&server, "GET / HTTP/1.1\r\nx-long: ", &vec![b'x'; 20 << 20]).await;
     assert!(received.is_empty() || received.starts_with("HTTP/1.1 431"), "{received}");
     let fits = "x".repeat(48 << 10);
@@ -93,7 +93,7 @@ async fn oversized_http2_headers_do_not_affect_other_connections() {
     server.stop().await;
 }
 
-/// Clients send their next request on the same connection as soon as they have the answer.
+/// Clients reuse the connection as soon as they have the response.
 #[tokio::test]
 async fn rejected_request_body_is_drained() {
     let server = Server::start().await;

@@ -9,7 +9,7 @@ fn registry_sample(kind: &Kind) -> Value {
     apimachinery::yaml::parse(&text).expect("YAML").remove(0)
 }
 
-/// What the kind's sample is called: `sample`, unless that is no name for such an object.
+/// Returns the name of the kind's sample: `sample`, unless that is invalid for the kind.
 pub(crate) fn name(kind: &Kind) -> String {
     let default_name = "sample";
     if kind.strategy.validate_name(default_name).is_ok() {
@@ -24,7 +24,7 @@ pub(crate) fn sample(kind: &Kind) -> Value {
     let claim = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
     let content = match kind.kind {
         "Namespace" | "Node" | "ServiceAccount" => json!({}),
-        // Without the volume of a token, which has another name each time.
+        // Omit the token volume, whose name is random.
         "Pod" => json!({"spec": {"automountServiceAccountToken": false, "containers": [container]}}),
         "Service" => json!({"spec": {"selector": {"app": "a"}, "ports": [{"port": 80}]}}),
         "Endpoints" => json!({"subsets": [{"addresses": [{"ip": "10.0.0.1"}], "ports": [{"port": 80}]}]}),
@@ -52,7 +52,7 @@ pub(crate) fn sample(kind: &Kind) -> Value {
             json!({"spec": {"maxUnavailable": 1, "selector": {"matchLabels": {"app": "db"}}}})
         }
         "StorageClass" => json!({"provisioner": "example.com/disk"}),
-        // Stored and served, and that is all: the registry's own sample will do.
+        // For the remaining kinds, the registry's own sample is sufficient.
         _ => registry_sample(kind),
     };
     let mut object = content;

@@ -37,7 +37,7 @@ async fn groups_and_versions_are_ranked_as_upstream_ranks_them() {
         "flowcontrol.apiserver.k8s.io",
         "resource.k8s.io",
     ];
-    // Groups of reviews, which are no objects, may stand among them.
+    // Ignore the review groups that may appear between them.
     let known: Vec<&str> =
         texts(&groups["groups"], "name").into_iter().filter(|group| expected.contains(group)).collect();
     assert_eq!(known, expected);
@@ -56,7 +56,7 @@ async fn storage_version_hashes_match_upstream() {
         let names = texts(&list["resources"], "name");
         assert!(names.is_sorted_by_key(|name| name.replace('/', "\u{1}")), "{names:?}");
     };
-    // As Kubernetes tells them: api/discovery in its repository.
+    // The expected hashes come from api/discovery in the Kubernetes repository.
     check("/api/v1", "pods", "xPOwRZ+Yhw8=").await;
     check("/api/v1", "events", "r2yiGXH7wu8=").await;
     check("/apis/events.k8s.io/v1", "events", "r2yiGXH7wu8=").await;
@@ -107,7 +107,7 @@ async fn aggregated_and_legacy_discovery_agree() {
     assert!(legacy.len() > 80, "{}", legacy.len());
 }
 
-/// Asks twice: the second time with the tag of the first answer.
+/// Requests a document, then checks that its `ETag` yields 304 and another tag does not.
 async fn assert_revalidates(api: &Harness, path: &str, accept: &str) {
     let first = api.raw("GET", path, &[("accept", accept)], "").await;
     let tag = first.headers()[ETAG].to_str().expect("text").to_owned();
@@ -134,7 +134,7 @@ async fn matching_etag_returns_304() {
     assert_revalidates(&api, "/openapi/v2", V2_PROTOBUF).await;
 }
 
-/// Answers of other types than plain JSON are not touched on their way to a client that takes gzip.
+/// Responses other than plain JSON must keep their body when the client accepts gzip.
 #[tokio::test]
 async fn aggregated_discovery_works_with_gzip() {
     let api = Harness::start().await;
@@ -189,7 +189,7 @@ async fn openapi_has_descriptions_and_merge_keys() {
     assert_eq!(names, ["pretty", "dryRun", "fieldManager", "fieldValidation", "force"]);
 }
 
-/// Every reference of every document leads somewhere, and no operation's name is used twice.
+/// Every `$ref` in every document resolves, and operation IDs are unique.
 #[tokio::test]
 async fn references_resolve_and_operation_ids_are_unique() {
     let api = Harness::start().await;
@@ -252,7 +252,7 @@ async fn openapi_v2_is_served_as_json_and_protobuf() {
     assert!(bytes.windows(name.len()).any(|window| window == name));
 }
 
-/// Defaults that Go's zero values are not, and the values of enumerations, are told in descriptions alone.
+/// Non-zero defaults and enum values appear only in descriptions.
 #[tokio::test]
 async fn openapi_omits_declared_defaults_and_enums() {
     let api = Harness::start().await;

@@ -1,4 +1,4 @@
-//! Other API servers, which requests are passed on to.
+//! Tests of API aggregation.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ const API_SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 const FLUNDERS: &str = "/apis/wardle.example.com/v1/namespaces/default/flunders";
 
-/// A server with one kind, which has no objects.
+/// A mock aggregated API with one kind and no objects.
 fn wardle(path: &str, _: &Value) -> Value {
     match path {
         "/apis/wardle.example.com/v1" => json!({"kind": "APIResourceList", "apiVersion": "v1",
@@ -37,7 +37,7 @@ fn service(server: &HookServer) -> Value {
         "service": {"namespace": "default", "name": "hook"}}})
 }
 
-/// Waits until the condition of the server has this reason.
+/// Waits until the APIService's condition has this reason.
 async fn wait_for_reason(api: &Harness, reason: &str) -> Value {
     let mut watch = api.watch(&format!("{API_SERVICES}?watch=true&resourceVersion=0")).await;
     let found = async {
@@ -53,7 +53,7 @@ async fn wait_for_reason(api: &Harness, reason: &str) -> Value {
     tokio::time::timeout(Duration::from_secs(30), found).await.expect("in time")
 }
 
-/// A Service that leads to the server.
+/// Creates a Service and an EndpointSlice for the server.
 async fn expose(api: &Harness, server: &HookServer) {
     let service =
         json!({"metadata": {"name": "hook"}, "spec": {"ports": [{"port": 443, "targetPort": server.port}]}});
@@ -70,7 +70,7 @@ async fn aggregated_requests_are_proxied_with_user_headers() {
     let pki = Pki::load_or_create(dir.path(), &[]).expect("certificates");
     api.api.publish_ca("the clients' authority").await.expect("published");
     api.api.publish_front_proxy(&pki).await.expect("published");
-    // Whoever keeps the first ones up to date leaves the others as they are.
+    // Republishing the client CA must keep the front-proxy keys.
     api.api.publish_ca("the clients' authority").await.expect("published");
     let path = "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
     let auth_config = api.get(path).await.expect(200)["data"].take();
@@ -96,7 +96,7 @@ async fn aggregated_requests_are_proxied_with_user_headers() {
     let headers = [("x-remote-user", "somebody else"), ("authorization", "Bearer secret")];
     let list = api.call("GET", &format!("{FLUNDERS}?limit=5"), &headers, "").await.expect(200);
     assert_eq!(list["kind"], "FlunderList");
-    // Somebody may be looking after the server at the same time.
+    // Availability checks may reach the server concurrently.
     let received = server.received();
     let (_, request) =
         received.iter().find(|(path, _)| *path == format!("{FLUNDERS}?limit=5")).expect("it was asked");
@@ -266,7 +266,8 @@ async fn builtin_groups_have_local_api_services() {
     let row = rows.iter().find(|row| row["cells"][0] == "v1.apps").expect("a row");
     assert_eq!((&row["cells"][1], &row["cells"][2]), (&json!("Local"), &json!("True")));
     assert!(rows.iter().any(|row| row["cells"][0] == "v1."), "the core group is there, too");
-    // Whoever installs a server of metrics makes that one, and Helm takes nothing over.
+    // That APIService is left for a metrics server installation to create, because Helm does not adopt existing
+    // objects.
     assert!(!rows.iter().any(|row| row["cells"][0] == "v1beta1.metrics.k8s.io"));
     let mut metrics = json!({"metadata": {"name": "v1beta1.metrics.k8s.io"}, "spec": {"group": "metrics.k8s.io",
         "version": "v1beta1", "groupPriorityMinimum": 100, "versionPriority": 100, "insecureSkipTLSVerify": true,

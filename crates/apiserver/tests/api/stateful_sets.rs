@@ -1,5 +1,5 @@
-//! StatefulSets at the API: status and scale, generations, annotations, collections, and what an older release
-//! left behind.
+//! API tests for StatefulSets: status, scale, generations, annotations, collections and objects stored by older
+//! releases.
 
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -119,7 +119,7 @@ async fn delete_collection_honors_label_selector() {
     assert_eq!(remaining["items"][0]["metadata"]["name"], "other");
 }
 
-/// Changes what is stored behind the API's back, as an older release would have written it.
+/// Modifies the object directly in the store, to simulate an older release.
 async fn edit_in_store(api: &Harness, change: impl FnOnce(&mut Value)) {
     let key = "/apps/statefulsets/default/sample";
     let (stored, _) = api.store.get(key).await.expect("a store that answers");

@@ -12,7 +12,7 @@ use crate::harness::{Harness, Reply};
 use crate::protobuf::{self, PROTOBUF};
 use crate::samples::{name, sample};
 
-/// The kinds that nothing acts on.
+/// Returns the kinds that have no controller.
 fn storage_only_kinds() -> impl Iterator<Item = &'static Kind> {
     KINDS.iter().copied().filter(|kind| !planner::is_acted_on(&kind.api_version(), kind.kind))
 }
@@ -75,7 +75,7 @@ async fn kinds_with_controllers_do_not_warn() {
     );
 }
 
-/// Who reads the page knows of which kinds the API warns, and why nothing acts on them.
+/// docs/COMPATIBILITY.md must list every storage-only kind, with a reason.
 #[test]
 fn compatibility_doc_lists_storage_only_kinds() {
     let page = include_str!("../../../../docs/COMPATIBILITY.md");
@@ -100,8 +100,7 @@ async fn protobuf_and_json_bodies_create_equal_objects() {
     }
 }
 
-/// Without what differs from one object to the next, and without what says nothing: protobuf brings structs that are
-/// there and say nothing, as Go does.
+/// Removes per-object values and zero values. Like Go, protobuf decoding produces empty structs.
 fn comparable(mut object: Value) -> Value {
     for field in ["uid", "creationTimestamp", "managedFields"] {
         object["metadata"].as_object_mut().expect("metadata").remove(field);
@@ -119,7 +118,7 @@ fn comparable(mut object: Value) -> Value {
     without_zero_values(object)
 }
 
-/// Without zeros and what is empty: of most fields Go says as much by leaving them out.
+/// Removes zero and empty values, which Go treats as absent for most fields.
 pub(crate) fn without_zero_values(value: Value) -> Value {
     let zero_values = [json!(null), json!({}), json!([]), json!(""), json!(0), json!(false)];
     let is_zero = |value: &Value| zero_values.contains(value);
@@ -162,7 +161,7 @@ fn has_conditions(kind: &Kind) -> bool {
     schema.field(status, "conditions").is_some()
 }
 
-/// Some of these objects upstream's server makes itself, and clients refer to them. Of the others there are none.
+/// The objects that upstream's server creates and clients reference must exist. The other kinds start empty.
 #[tokio::test]
 async fn only_well_known_storage_only_objects_are_bootstrapped() {
     let api = Harness::start().await;

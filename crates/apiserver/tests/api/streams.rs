@@ -81,7 +81,7 @@ async fn exit_code_is_reported_as_status() {
     server.stop().await;
 }
 
-/// As web consoles do: they have no v5, and often text alone.
+/// Web consoles do not support v5, and often only text messages.
 #[tokio::test]
 async fn all_kubelet_websocket_protocols_are_supported() {
     let server = Server::start().await;
@@ -160,7 +160,7 @@ async fn attach_connects_to_container() {
     server.stop().await;
 }
 
-/// A pod with an address, as its node tells it.
+/// Creates a running pod with an IP address.
 async fn running_pod(api: &Harness, name: &str) {
     bound_pod(api, name).await;
     let path = format!("{PODS}/{name}/status");
@@ -298,7 +298,7 @@ async fn ephemeral_containers_are_append_only() {
     assert!(error.contains("existing ephemeral containers \"look\" may not be removed"), "{error}");
     let error = api.patch("strategic-merge", &path, &add("c")).await.expect_error(422);
     assert!(error.contains("spec.ephemeralContainers[0].name: Duplicate value: \"c\""), "{error}");
-    // Nothing else is written here.
+    // The subresource ignores changes to other fields.
     let patch = json!({"metadata": {"labels": {"a": "b"}}, "spec": {"nodeName": "n1"}});
     let stored = api.patch("merge", &path, &patch).await.expect(200);
     assert!(stored["metadata"]["labels"].is_null() && stored["spec"]["nodeName"].is_null(), "{stored}");

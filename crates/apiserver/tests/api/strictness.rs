@@ -1,4 +1,4 @@
-//! Bodies: what is understood, forgiven and refused.
+//! Tests of request body decoding and field validation.
 
 mod memory;
 mod readable;
@@ -172,7 +172,7 @@ async fn invalid_bodies_get_clear_errors() {
     api.get("/api/v1/namespaces/default/teapots").await.expect_error(404);
 }
 
-/// The pointers of everything inside a value.
+/// Collects the JSON pointers of all values nested in `value`.
 fn pointers(value: &serde_json::Value, prefix: &str, found: &mut Vec<String>) {
     let children: Vec<(String, &serde_json::Value)> = match value {
         serde_json::Value::Object(map) => map.iter().map(|(k, v)| (k.replace('/', "~1"), v)).collect(),

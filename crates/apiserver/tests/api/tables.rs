@@ -1,4 +1,4 @@
-//! Answers in other forms than the object itself.
+//! Tests of Table and PartialObjectMetadata responses.
 
 use serde_json::{Value, json};
 

@@ -65,7 +65,7 @@ impl Server {
         }
     }
 
-    /// A client with a certificate of a node's.
+    /// Returns a client with a node certificate.
     pub(crate) async fn as_node(&self, name: &str) -> Client {
         let (certificate, key) = self.certificate(&format!("system:node:{name}"), "system:nodes");
         self.with_certificate(&certificate, &key).await
@@ -84,7 +84,7 @@ impl Server {
     /// A token of the account `robot`.
     async fn token(&self) -> String {
         const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
-        // It may be there.
+        // The service account may already exist.
         self.harness.post(ACCOUNTS, &json!({"metadata": {"name": "robot"}})).await;
         let created = self.harness.post(&format!("{ACCOUNTS}/robot/token"), &json!({})).await.expect(201);
         created["status"]["token"].as_str().expect("a token").to_owned()
@@ -97,7 +97,7 @@ impl Server {
         self.harness.post(path, &binding).await.expect(201);
     }
 
-    /// A connection of a master's that speaks `protocol` over one of these versions of TLS.
+    /// Opens a TLS connection as a `system:masters` user, with the given ALPN protocol and TLS versions.
     pub(crate) async fn connect(
         &self,
         protocol: &str,
@@ -106,7 +106,7 @@ impl Server {
         self.connect_as(Some(self.certificate("ada", "system:masters")), protocol, versions).await
     }
 
-    /// The same with this certificate and key, or none.
+    /// Opens a TLS connection with an optional client certificate and key.
     async fn connect_as(
         &self,
         certificate: Option<(String, String)>,
@@ -134,7 +134,7 @@ impl Server {
         TlsConnector::from(Arc::new(config)).connect(name, stream).await.expect("a handshake")
     }
 
-    /// A certificate of the server's CA, and its key.
+    /// Issues a client certificate from the server's CA and returns it with its key.
     pub(crate) fn certificate(&self, name: &str, group: &str) -> (String, String) {
         let read =
             |file: &str| std::fs::read_to_string(self.dir.path().join(file)).expect("a file of the CA's");
@@ -207,14 +207,14 @@ async fn certificate_from_other_ca_is_rejected() {
         status
     };
     assert_eq!(list(None).await.code, 401);
-    // Whoever has a token besides is its account.
+    // A client that also sends a token is authenticated as its service account.
     let rejection = list(Some(server.token().await)).await;
     assert!(rejection.message.contains("system:serviceaccount:default:robot"), "{}", rejection.message);
     server.stop().await;
     other.stop().await;
 }
 
-/// What browsers can do: no header of their own, and an answer that names one of their protocols.
+/// Browsers cannot set WebSocket headers, and need the response to name one of their subprotocols.
 #[tokio::test]
 async fn websocket_subprotocol_token_authenticates() {
     const PROTOCOL: &str = "base64.binary.k8s.io";
@@ -291,7 +291,7 @@ async fn tls_1_2_and_1_3_are_supported() {
     ] {
         let mut stream = server.connect("http/1.1", &[version]).await;
         assert_eq!(stream.get_ref().1.protocol_version(), Some(name));
-        // The certificate counts in both: only a master sees the nodes.
+        // Listing nodes needs admin permissions, which shows that the client certificate works in both versions.
         let request = b"GET /api/v1/nodes HTTP/1.1\r\nhost: stead\r\nconnection: close\r\n\r\n";
         stream.write_all(request).await.expect("sent");
         let mut received = String::new();
@@ -304,7 +304,7 @@ async fn tls_1_2_and_1_3_are_supported() {
     server.stop().await;
 }
 
-/// The first words of a client that knows TLS up to this version, and all that the server needs to go on.
+/// Builds a minimal `ClientHello` whose highest TLS version is `version`.
 fn client_hello(version: [u8; 2]) -> Vec<u8> {
     // ECDHE_ECDSA with AES_128_GCM and AES_128_CBC; no compression.
     let cipher_suites = [0, 4, 0xc0, 0x2b, 0xc0, 0x09, 1, 0];
@@ -337,7 +337,7 @@ async fn obsolete_tls_versions_get_protocol_version_alert() {
         let [kind, _, _, _, _, level, reason] = first_record(version).await;
         assert_eq!([kind, level, reason], [ALERT, FATAL, PROTOCOL_VERSION], "{name}");
     }
-    // The same words with a better version lead on.
+    // The same message with TLS 1.2 continues the handshake.
     assert_eq!(first_record([3, 3]).await[0], HANDSHAKE);
     server.stop().await;
 }

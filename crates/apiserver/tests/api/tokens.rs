@@ -1,4 +1,4 @@
-//! Tokens of service accounts: asked for, believed, and believed no more.
+//! Tests of issuing, authenticating and invalidating service account tokens.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -23,7 +23,7 @@ async fn token(api: &Harness, spec: Value) -> String {
     created["status"]["token"].as_str().expect("a token").to_owned()
 }
 
-/// What a stranger with this token is answered.
+/// Sends a GET with only this bearer token and returns the status code and message.
 async fn get_with_token(api: &Harness, token: &str, path: &str) -> (u16, String) {
     let bearer = format!("Bearer {token}");
     let headers = [("authorization", bearer.as_str())];
@@ -65,7 +65,7 @@ async fn token_has_permissions_of_its_service_account() {
         .expect(201);
     assert_eq!(get_with_token(&api, &token, CONFIG_MAPS).await.0, 200);
     assert_eq!(get_with_token(&api, &token, "/api/v1/configmaps").await.0, 403);
-    // Every account may read by which keys tokens are known.
+    // Every service account may read the issuer discovery endpoints.
     assert_eq!(get_with_token(&api, &token, "/openid/v1/jwks").await.0, 200);
     assert_eq!(get_with_token(&api, &token, "/.well-known/openid-configuration").await.0, 200);
 }
@@ -183,7 +183,7 @@ async fn deleting_bound_object_invalidates_token() {
     assert_eq!(get_with_token(&api, &pod_token, CONFIG_MAPS).await.0, 401);
     let status = review_token(&api, json!({"token": pod_token})).await;
     assert_eq!(status["error"], "service account token has been invalidated");
-    // One of the same name is another.
+    // A recreated pod has a different UID.
     robot_pod(&api).await;
     assert_eq!(get_with_token(&api, &pod_token, CONFIG_MAPS).await.0, 401);
     assert_eq!(get_with_token(&api, &account_token, CONFIG_MAPS).await.0, 403);

@@ -1,4 +1,4 @@
-//! Kinds that are served in two versions: one object, asked for in either.
+//! Tests of kinds that are served in two API versions.
 
 use serde_json::{Value, json};
 
@@ -94,14 +94,14 @@ async fn hpa_converts_between_v1_and_v2() {
     let applied = applied.expect(200);
     let spec = (&applied["spec"]["maxReplicas"], &applied["spec"]["targetCPUUtilizationPercentage"]);
     assert_eq!(spec, (&json!(9), &json!(70)));
-    // What is stored has one version, and that is what its fields are owned in.
+    // Managed fields are always recorded in the storage version.
     let owners = applied["metadata"]["managedFields"].as_array().expect("owners");
     assert!(owners.iter().all(|owner| owner["apiVersion"] == "autoscaling/v2"), "{owners:?}");
     let table = api.get_as(&format!("{V1}/web"), TABLE).await.expect(200);
     assert_eq!(table["rows"][0]["cells"][2], "cpu: <unknown>/70%");
 }
 
-/// What v1 has no words for is kept in annotations, in the words of v2.
+/// Fields that v1 lacks are kept in annotations, in their v2 format.
 #[tokio::test]
 async fn v2_only_metrics_round_trip_through_v1_annotations() {
     let api = Harness::start().await;

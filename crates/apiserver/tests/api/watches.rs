@@ -1,4 +1,4 @@
-//! Watches: where they begin, what they tell, how they end.
+//! Tests of watch start points, events and termination.
 
 use serde_json::json;
 

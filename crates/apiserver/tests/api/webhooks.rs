@@ -1,4 +1,4 @@
-//! Admission webhooks, asked over HTTPS.
+//! Tests of admission webhooks over HTTPS.
 
 mod names;
 mod timeout;
@@ -44,7 +44,7 @@ fn patch(review: &Value, patch: &Value) -> Value {
     review_response(review, &json!({"allowed": true, "patchType": "JSONPatch", "patch": patch}))
 }
 
-/// What a server was asked about, as `OPERATION resource/part name`.
+/// Returns the reviews that a server received, as `OPERATION resource/subresource name`.
 fn reviewed_requests(server: &HookServer) -> Vec<String> {
     let received = server.received();
     let summarize = |(_, review): &(String, Value)| {
@@ -117,7 +117,7 @@ async fn validating_webhook_receives_review_and_can_deny() {
     assert_eq!((&deletion["object"], &deletion["oldObject"]["data"]["a"]), (&Value::Null, &json!("1")));
     assert_eq!(deletion["options"]["kind"], "DeleteOptions");
 
-    // The configuration itself is nobody's to refuse.
+    // Webhook configurations are exempt from webhooks.
     api.delete(&format!("{VALIDATING}/check")).await.expect(200);
     api.post(CONFIG_MAPS, &bad).await.expect(201);
     assert_eq!(reviewed_requests(&server), [""; 0]);
@@ -219,7 +219,7 @@ async fn webhook_failure_follows_failure_policy() {
         rejection(&service).await,
         "failed to call webhook: Post \"https://gone.default.svc:443/?timeout=1s\": service \"gone\" not found"
     );
-    // Nobody accepts the connection, so that the time runs out.
+    // The listener never accepts, so the call times out.
     let unresponsive = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let url = format!("https://{}/slow", unresponsive.local_addr().expect("bound"));
     assert_eq!(
@@ -342,7 +342,7 @@ async fn match_conditions_filter_requests() {
     seen["data"]["a"] = "see".into();
     api.post(CONFIG_MAPS, &seen).await.expect(201);
     api.post(CONFIG_MAPS, &config_map("unseen")).await.expect(201);
-    // A delete has no object: what cannot be said of it is decided by the first condition.
+    // A delete has no object, but the first operand is false, so the expression does not fail.
     api.delete(&format!("{CONFIG_MAPS}/seen")).await.expect(200);
     assert_eq!(reviewed_requests(&server), ["CREATE configmaps seen"]);
 }
@@ -354,7 +354,7 @@ async fn a_webhook_that_is_down_does_not_keep_the_server_from_starting() {
     api.post(MUTATING, &configuration("all", &client, &["*/*"], &json!({}))).await.expect(201);
     let role = "/apis/rbac.authorization.k8s.io/v1/clusterroles/view";
     api.delete(role).await.expect_error(500);
-    // The next one has nothing to make, but for what somebody took away meanwhile.
+    // Delete a bootstrap role from the store, so that the next server has to recreate it.
     let kind = registry::by_name("clusterrole").expect("a kind");
     let (found, _) = store::Store::get(&*api.store, &registry::key(kind, "", "view")).await.expect("a store");
     let expect = store::Expect::Revision(found.expect("a role").revision);
@@ -371,7 +371,7 @@ async fn admission_lock_is_not_held_during_webhook_call() {
     let api = Harness::start().await;
     let inner = api.api.clone();
     let server = HookServer::start(move |_, review| {
-        // A Service is made while another one is asked about: nobody holds the turn meanwhile.
+        // Create a Service while another is under review. This requires that the admission lock is not held.
         let name = review["request"]["name"].as_str().unwrap_or_default().to_owned();
         if name == "outer" {
             let inner = inner.clone();

@@ -1,4 +1,4 @@
-//! Create, put, patch, scale, bind: what is completed, kept and refused.
+//! Tests of defaulting, preserved fields and validation in create, update, patch and scale.
 
 use apimachinery::inject::Random;
 use apiserver::UserInfo;
@@ -74,7 +74,7 @@ async fn only_spec_changes_bump_generation() {
     );
     let scaled = api.patch("merge", &object_path, &json!({"spec": {"replicas": 5}})).await.expect(200);
     assert_eq!(scaled["metadata"]["generation"], 2);
-    // A Deployment hands its annotations on.
+    // A Deployment propagates its annotations, so they count toward its generation.
     let deployment = sample(registry::by_name("deploy").expect("a kind"));
     let deployments = "/apis/apps/v1/namespaces/default/deployments";
     api.post(deployments, &deployment).await.expect(201);
@@ -125,7 +125,7 @@ async fn names_can_be_generated() {
     let namespace = api.post("/api/v1/namespaces", &namespace).await.expect(201);
     let (name, label) = (&namespace["metadata"]["name"], "kubernetes.io/metadata.name");
     assert_eq!(namespace["metadata"]["labels"][label], *name);
-    // It cannot be lost.
+    // The name label cannot be removed.
     let status = format!("/api/v1/namespaces/{}/status", name.as_str().expect("a name"));
     let bare = json!({"metadata": {"labels": null}});
     let kept = api.patch("merge", &status, &bare).await.expect(200);
@@ -302,7 +302,7 @@ async fn create_on_update_matches_upstream_kinds() {
         if expect == 201 {
             assert!(created["metadata"]["uid"].is_string(), "{resource}");
             api.put(&object_path, &created).await.expect(200);
-            // What is gone does not come back under the name of what it was.
+            // A PUT with the UID of a deleted object must not recreate it.
             api.delete(&object_path).await.expect(200);
             object["metadata"]["uid"] = created["metadata"]["uid"].clone();
             api.put(&object_path, &object).await.expect_error(409);
@@ -410,7 +410,7 @@ async fn cancelled_create_does_not_allocate_node_port_twice() {
         let mut api = api.service(UserInfo::internal("test"));
         async move { api.call(request).await.map_or(0, |response| response.status().as_u16()) }.boxed()
     };
-    // It goes as soon as it has to wait: for the disk.
+    // Cancel the first request while it waits for the disk.
     let mut first = create("first");
     assert_eq!((&mut first).now_or_never(), None);
     drop(first);
@@ -432,7 +432,7 @@ async fn new_objects_have_zero_value_status() {
     let node = api.post("/api/v1/nodes", &json!({"metadata": {"name": "a"}})).await.expect(201);
     assert_eq!(node["status"]["nodeInfo"]["kubeletVersion"], "", "{}", node["status"]);
     assert_eq!(node["status"]["daemonEndpoints"]["kubeletEndpoint"]["Port"], 0);
-    // In each version what that version always tells.
+    // Each version includes the status fields that it always serializes.
     let scaled = json!({"metadata": {"name": "a"},
         "spec": {"maxReplicas": 3, "scaleTargetRef": {"kind": "Deployment", "name": "a"}}});
     let autoscalers =

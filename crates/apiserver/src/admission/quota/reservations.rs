@@ -1,32 +1,32 @@
-//! Writes under way that take room: they may come or not, and until that is known nobody else gets it.
+//! Quota reservations for in-flight writes. The quota stays reserved until the write succeeds or fails.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use planner::resource_quota::{QuotaAmounts, sum};
 use store::{Event, Revision, Store, Versioned};
 
-/// All of them.
+/// All active reservations.
 #[derive(Default)]
 pub(super) struct Reservations(Mutex<Vec<Arc<Reservation>>>);
 
-/// One write.
+/// The quota reserved for one write.
 pub(super) struct Reservation {
     pub(super) key: String,
     pub(super) namespace: String,
     pub(super) write_id: WriteId,
-    /// What it takes, by quota.
+    /// The reserved amounts, by quota name.
     pub(super) amounts: Vec<(String, QuotaAmounts)>,
 }
 
-/// How a write is known when the store tells of it.
+/// Identifies a write in the store's events.
 pub(super) enum WriteId {
-    /// The object that it makes.
+    /// The UID of the object being created.
     Uid(String),
-    /// What it replaces. Another write in its place makes it fail.
+    /// The revision being replaced. If another write replaces it first, this one fails.
     Replaces(Revision),
 }
 
-/// Room that is kept for one write until that is over.
+/// Holds a write's quota reservation until dropped.
 pub(in super::super) struct ReservationGuard {
     reservations: Arc<Reservations>,
     reservation: Arc<Reservation>,
@@ -39,7 +39,7 @@ impl Drop for ReservationGuard {
 }
 
 impl Reservations {
-    /// Keeps room while the answer lives.
+    /// Reserves quota until the returned guard is dropped.
     pub(super) fn reserve(self: &Arc<Self>, reservation: Reservation) -> ReservationGuard {
         let reservation = Arc::new(reservation);
         self.lock().push(Arc::clone(&reservation));
@@ -66,7 +66,8 @@ impl Reservation {
     }
 }
 
-/// Those that were under way at one moment, without those of which the store has told since: these are counted already.
+/// A snapshot of the active reservations, minus those whose writes have since appeared in the store and already count
+/// as usage.
 pub(super) struct PendingReservations<'p> {
     reservations: &'p Reservations,
     remaining: Vec<Arc<Reservation>>,
@@ -77,14 +78,14 @@ impl<'p> PendingReservations<'p> {
         Self { reservations, remaining: reservations.lock().clone() }
     }
 
-    /// The store tells of a write.
+    /// Releases the reservations settled by a store event.
     pub(super) fn apply_event(&mut self, event: &Event) {
         self.settle(event.key(), |reservation| {
             reservation.is_settled(event.previous.as_ref(), event.current.as_ref())
         });
     }
 
-    /// Looks at what is there, where the store has told too much to hear all of it.
+    /// Settles reservations by reading their keys from the store, after watch events were missed.
     pub(super) async fn resync(&mut self, store: &dyn Store) -> Result<(), store::Error> {
         let keys: Vec<String> = self.remaining.iter().map(|reservation| reservation.key.clone()).collect();
         for key in keys {
@@ -108,7 +109,7 @@ impl<'p> PendingReservations<'p> {
         });
     }
 
-    /// What they take of one quota.
+    /// Returns the total reserved against one quota.
     pub(super) fn reserved_for(&self, namespace: &str, quota: &str) -> QuotaAmounts {
         let in_namespace = self.remaining.iter().filter(|reservation| reservation.namespace == namespace);
         sum(in_namespace

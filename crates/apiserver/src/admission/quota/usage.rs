@@ -1,4 +1,4 @@
-//! What the store has written, as quotas count it: read once for a namespace, then kept up with each write.
+//! Quota usage of stored objects, loaded once per namespace and then updated on each write.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,21 +10,21 @@ use store::{Error, Event, Revision, Store, Versioned, Watch};
 use super::QUOTAS;
 use super::reservations::PendingReservations;
 
-/// How often a namespace is read anew when too much is written meanwhile.
+/// The maximum number of attempts to load a namespace's usage under heavy write load.
 const MAX_ATTEMPTS: usize = 8;
 
-/// What counts against the quotas of the namespaces for which somebody has asked.
+/// Cached quota usage for the namespaces requested so far.
 #[derive(Default)]
 pub(super) struct UsageCache {
-    /// Tells of everything that is written.
+    /// A watch on all writes to the store.
     watch: Option<Watch>,
-    /// How far that was heard.
+    /// The revision up to which events have been applied.
     synced_revision: Revision,
     accounts: BTreeMap<String, Vec<QuotaTracker>>,
 }
 
 impl UsageCache {
-    /// The quotas of a namespace as of now, without what is still `pending`.
+    /// Returns the current usage of a namespace's quotas, excluding writes that are still `pending`.
     pub(super) async fn accounts(
         &mut self,
         store: &dyn Store,
@@ -33,7 +33,7 @@ impl UsageCache {
     ) -> Result<&[QuotaTracker], Error> {
         for _ in 0..MAX_ATTEMPTS {
             if !self.catch_up(store, pending) {
-                // The first time, or too much has been written since the last time.
+                // This is the first call, or the watch has fallen too far behind.
                 self.accounts.clear();
                 self.synced_revision = store.revision();
                 self.watch = Some(store.watch("/", self.synced_revision)?);
@@ -52,7 +52,7 @@ impl UsageCache {
         cached.ok_or_else(|| Error::Backend("too much is written to count what quotas bound".to_owned()))
     }
 
-    /// Hears what was written; `false` when the watch cannot tell any more.
+    /// Applies the available watch events. Returns `false` if the watch must be restarted.
     fn catch_up(&mut self, store: &dyn Store, pending: &mut PendingReservations<'_>) -> bool {
         let newest = store.revision();
         while let Some(watch) = &mut self.watch {
@@ -82,7 +82,7 @@ impl UsageCache {
                 _ => false,
             };
             if !is_spec_unchanged {
-                // It is counted anew when somebody asks.
+                // Usage is recomputed on the next request.
                 self.accounts.remove(namespace);
             }
         } else if (old.is_none() || new.is_none() || QuotaItem::can_grow(&resource))
@@ -108,7 +108,7 @@ fn decode_item(resource: &str, value: &Versioned) -> Option<QuotaItem> {
     decoded.inspect_err(|error| tracing::warn!(key = &*value.key, "no quota counts it: {error}")).ok()
 }
 
-/// Counts what the quotas of a namespace are about. Of all else nothing is read.
+/// Computes the usage of a namespace's quotas, reading only the resources they track.
 async fn load_accounts(
     store: &dyn Store,
     namespace: &str,

@@ -1,4 +1,4 @@
-//! What one client does to the others.
+//! Tests of isolation between clients.
 
 use std::sync::Mutex;
 
@@ -60,7 +60,7 @@ async fn create_config_map(api: &ApiServer, name: &str, size: usize) {
     assert_eq!(created.status(), 201);
 }
 
-/// Time stands still until nothing is left to do: what is reached before it moves was waited for by nobody.
+/// The paused clock advances only when all tasks are idle, so anything that completes before then was not blocked.
 #[tokio::test(start_paused = true)]
 async fn stalled_watcher_is_disconnected_without_blocking_others() {
     let api = api().await;
@@ -81,7 +81,7 @@ async fn stalled_watcher_is_disconnected_without_blocking_others() {
     let start = tokio::time::Instant::now();
     for n in 0..100 {
         create_config_map(&api, &format!("m{n}"), 10_000).await;
-        // Whoever waits for the disk lets others in.
+        // Simulate the yield of a disk write.
         tokio::task::yield_now().await;
     }
     let mut lines = 0;
@@ -97,7 +97,7 @@ async fn stalled_watcher_is_disconnected_without_blocking_others() {
     assert!(start.elapsed() < 2 * WATCH_WRITE_TIMEOUT);
 }
 
-/// An HTTP/2 client of the server, whose requests share one connection.
+/// Connects an HTTP/2 client whose requests share one connection.
 async fn connect(
     api: &ApiServer,
     user: &str,
@@ -161,7 +161,7 @@ async fn stalled_http2_stream_closes_connection_without_blocking_others() {
     }
     let mut unread = unread.into_body();
     while let Some(Ok(_)) = unread.frame().await {}
-    // Whoever reads goes on.
+    // The client that keeps reading is unaffected.
     create_config_map(&api, "later", 1).await;
     read_lines(&mut response_body, 1).await;
 }
@@ -246,7 +246,7 @@ async fn queue_overflow_returns_429() {
         assert_eq!(response.status(), 429);
         assert_eq!(response.headers()["retry-after"], "1");
     }
-    // What controllers ask inside the process never waits behind it.
+    // In-process requests from controllers bypass the queue.
     let sent = (0..1200)
         .map(|_| send_request(api.service(UserInfo::internal("kcm")), "GET", CONFIG_MAPS, String::new()));
     assert!(futures::future::join_all(sent).await.iter().all(|response| response.status() == 200));
@@ -291,7 +291,7 @@ async fn a_browser_watches_over_a_websocket() {
         assert_eq!((&event["type"], &event["object"]["metadata"]["name"]), (&json!("ADDED"), &json!(name)));
     }
     assert!(connection.has_watches());
-    // The watch ends with its client.
+    // The watch ends when its client disconnects.
     socket.close(None).await.expect("closed");
     while connection.has_watches() {
         tokio::task::yield_now().await;

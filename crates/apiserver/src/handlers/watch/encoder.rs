@@ -1,4 +1,4 @@
-//! What a change means to one client, as a line of JSON.
+//! Encodes store events as JSON watch events for one client.
 
 use apimachinery::status::Status;
 use bytes::Bytes;
@@ -27,8 +27,8 @@ pub(super) struct EventEncoder {
 }
 
 impl EventEncoder {
-    /// Appends what the event means to a client with this selection: an object that leaves the selection is
-    /// gone, one that enters it is new.
+    /// Appends the event as seen through the selectors: an object that stops matching is `DELETED`, and one that starts
+    /// matching is `ADDED`.
     pub(super) async fn event(
         &mut self,
         api: &ApiServer,
@@ -79,7 +79,7 @@ impl EventEncoder {
             }
             Representation::Partial(version) => json!({"kind": "PartialObjectMetadata",
                 "apiVersion": version.api_version(), "metadata": metadata}),
-            // An object without content, shown as any other: what it is annotated with is in its row.
+            // Render an empty object as a normal table row, which carries the annotations.
             Representation::Table(..) => {
                 let bytes = codec::encode(self.target.kind, &json!({"metadata": metadata}));
                 let written = self.object(out, "BOOKMARK", &Stored { bytes, revision });

@@ -1,4 +1,4 @@
-//! The lines of a watch as frames of protobuf, for typed clients (upstream: `LengthDelimitedFramer` in
+//! Converts a watch's JSON lines to protobuf frames for typed clients (upstream: `LengthDelimitedFramer` in
 //! `apimachinery/pkg/runtime/serializer/protobuf`).
 
 use std::io;
@@ -10,14 +10,14 @@ use futures::stream::BoxStream;
 
 pub(super) const MEDIA_TYPE: &str = "application/vnd.kubernetes.protobuf;stream=watch";
 
-/// The same events, each piece of which holds whole lines.
+/// Re-encodes a stream of events as protobuf. Each input chunk must contain complete lines.
 pub(super) fn from_json_lines(
     lines: BoxStream<'static, io::Result<Bytes>>,
 ) -> BoxStream<'static, io::Result<Bytes>> {
     lines.map(|chunk| chunk.and_then(|chunk| encode_frames(&chunk))).boxed()
 }
 
-/// An event that cannot be written ends the watch: its client lists again.
+/// Encodes one chunk. An error ends the watch, and the client relists.
 fn encode_frames(chunk: &[u8]) -> io::Result<Bytes> {
     let mut out = Vec::with_capacity(chunk.len());
     for line in chunk.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {

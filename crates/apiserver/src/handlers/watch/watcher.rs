@@ -1,5 +1,5 @@
-//! A watch under way. It holds its place in the store's history and no queue: what its client does not take waits
-//! there, and when history has moved on past it, the watch ends. So nobody waits for a slow client.
+//! A running watch. It keeps a cursor into the store's history instead of a queue, and ends if the history is compacted
+//! past the cursor. A slow client therefore never blocks writers or other watchers.
 
 use std::collections::VecDeque;
 use std::io;
@@ -18,22 +18,22 @@ use crate::endpoints::origin::WatchPermit;
 use crate::objects::codec::Stored;
 use crate::objects::storage;
 
-/// How often a client that allows bookmarks gets one.
+/// The interval between bookmarks, for clients that allow them.
 const BOOKMARK_PERIOD: Duration = Duration::from_secs(60);
-/// How long before its end a watch tells once more how far it came (upstream: `nextBookmarkTime`).
+/// The final bookmark is sent this long before the watch times out (upstream: `nextBookmarkTime`).
 const FINAL_BOOKMARK_MARGIN: Duration = Duration::from_secs(2);
-/// Events that are ready together travel in one piece of about this many bytes.
+/// Pending events are batched into chunks of about this many bytes.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// A watch under way.
+/// The state of a running watch.
 pub(super) struct Watcher {
     pub(super) encoder: EventEncoder,
-    /// What is left to tell of the state at the beginning.
+    /// The initial objects that have not been sent yet.
     pub(super) initial: VecDeque<Stored>,
     pub(super) end_of_initial: bool,
     /// `None` once the watch has ended.
     pub(super) changes: Option<Watch>,
-    /// Everything up to here has been told.
+    /// All events up to this revision have been sent.
     pub(super) revision: Revision,
     pub(super) bookmarks: Bookmarks,
     pub(super) deadline: Pin<Box<Sleep>>,
@@ -41,7 +41,7 @@ pub(super) struct Watcher {
     pub(super) permit: WatchPermit,
 }
 
-/// When the next bookmark is due.
+/// The timer for bookmark events.
 pub(super) struct Bookmarks {
     due: Option<Pin<Box<Sleep>>>,
     end: Instant,
@@ -56,7 +56,7 @@ impl Bookmarks {
         bookmarks
     }
 
-    /// Each minute, and once more shortly before the end.
+    /// Schedules the next bookmark: every minute, and once shortly before the deadline.
     fn schedule(&mut self) {
         let now = Instant::now();
         let last = self.end.checked_sub(FINAL_BOOKMARK_MARGIN).filter(|last| *last > now);
@@ -83,7 +83,7 @@ impl Watcher {
         .boxed()
     }
 
-    /// The next piece, or the end.
+    /// Returns the next chunk, or `None` when the watch ends.
     async fn next(&mut self) -> Option<Bytes> {
         if !self.initial.is_empty() || self.end_of_initial {
             return Some(self.next_initial());
@@ -125,7 +125,7 @@ impl Watcher {
         Bytes::from(out)
     }
 
-    /// Takes as much as a piece holds. When nothing is left, all is told that had been written before.
+    /// Appends pending events until the chunk is full. If none remain, advances to the store revision read beforehand.
     async fn drain_ready_events(&mut self, out: &mut Vec<u8>) {
         let store_revision = self.api.store().revision();
         while out.len() < CHUNK_BYTES {
