@@ -1,5 +1,5 @@
-//! What a file has besides what is in it, as the repository keeps it: type, owner, mode, times, extended attributes
-//! (ACLs and capabilities are among them), and whether it has other names.
+//! File metadata as stored in the repository: type, owner, mode, times, extended attributes (including ACLs and
+//! capabilities) and hard links.
 
 use std::ffi::{CStr, CString, OsStr};
 use std::fs::{self, Permissions};
@@ -17,11 +17,11 @@ use rustix::io::Errno;
 
 use crate::format::tree::{Attribute, Kind, Node};
 
-/// The longest value, and the longest list of names, that the kernel has (`XATTR_SIZE_MAX`, `XATTR_LIST_MAX`).
+/// The kernel's size limit for an xattr value and for the name list (`XATTR_SIZE_MAX`, `XATTR_LIST_MAX`).
 const MAX_XATTR_BYTES: usize = 64 << 10;
-/// Labels are the machine's to give, by where a file is.
+/// Not backed up, because the host assigns these labels by path.
 const SELINUX_XATTR: &CStr = c"security.selinux";
-/// Mode bits as the format has them (Go's `io/fs`): what is not a permission stands elsewhere than in `st_mode`.
+/// Maps the setuid, setgid and sticky bits of `st_mode` to their positions in the format (Go's `io/fs`).
 const SPECIAL_MODE_BITS: [(u32, u32); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
 const DIR: u32 = 1 << 31;
 const SYMLINK: u32 = 1 << 27;
@@ -30,9 +30,8 @@ const FIFO: u32 = 1 << 25;
 const SOCKET: u32 = 1 << 24;
 const CHAR_DEVICE: u32 = 1 << 21;
 
-/// The file at `path` as a node of this name; its content is left out. What differs between two copies of the same
-/// file (inode, time of the last change) is left out as well, so that folders in which nothing has changed are
-/// stored once.
+/// Reads the metadata of `path` into a node called `name`. Values that differ between copies of a file (inode, ctime)
+/// are omitted, so that unchanged directories are deduplicated.
 pub(crate) fn read(path: &Path, name: &OsStr) -> io::Result<Node> {
     let metadata = fs::symlink_metadata(path)?;
     let kind = metadata.file_type();
@@ -66,7 +65,7 @@ pub(crate) fn read(path: &Path, name: &OsStr) -> io::Result<Node> {
     Ok(node)
 }
 
-/// Makes a file that has no content: a link, a device, a pipe or a socket.
+/// Creates a symlink, device, FIFO or socket.
 pub(crate) fn create_special(path: &Path, node: &Node) -> io::Result<()> {
     let kind = match node.kind {
         Kind::Symlink => return std::os::unix::fs::symlink(OsStr::from_bytes(node.target()), path),
@@ -79,9 +78,9 @@ pub(crate) fn create_special(path: &Path, node: &Node) -> io::Result<()> {
     Ok(mknodat(CWD, path, kind, Mode::RUSR | Mode::WUSR, node.device.unwrap_or_default())?)
 }
 
-/// Gives the file at `path` what the node has.
+/// Applies the node's metadata to the file at `path`.
 pub(crate) fn write(path: &Path, node: &Node) -> io::Result<()> {
-    // In this order: a new owner costs a file its capabilities and set-uid bits, and an ACL speaks of the mode.
+    // Order matters: chown clears capabilities and setuid bits, and setting an ACL affects the mode.
     lchown(path, node.uid, node.gid)?;
     if let Some(mode) = node.mode.filter(|_| node.kind != Kind::Symlink) {
         fs::set_permissions(path, Permissions::from_mode(from_stored(mode)))?;
@@ -120,7 +119,7 @@ fn read_xattrs(path: &Path) -> io::Result<Vec<Attribute>> {
     let mut names = vec![0; MAX_XATTR_BYTES];
     match llistxattr(path, &mut names[..]) {
         Ok(length) => names.truncate(length),
-        // A file system without any.
+        // The file system does not support extended attributes.
         Err(Errno::OPNOTSUPP) => return Ok(Vec::new()),
         Err(errno) => return Err(errno.into()),
     }

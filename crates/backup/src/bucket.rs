@@ -1,4 +1,4 @@
-//! Buckets of S3, and how they are spoken with: over slow lines too, and as all servers of that protocol understand it.
+//! The S3 client, configured for slow links and for compatibility with all S3 implementations.
 
 mod proxied;
 
@@ -15,21 +15,21 @@ use object_store::client::{
 };
 use object_store::{ClientOptions, HeaderValue, ObjectStore, RetryConfig};
 
-/// A request that fails is tried so often, with growing pauses: some seconds in all.
+/// The maximum number of retries. With backoff, they take a few seconds in total.
 const MAX_RETRIES: usize = 6;
-/// Also after one that has taken long.
+/// The retry window, long enough that slow requests are retried too.
 const RETRY_TIMEOUT: Duration = Duration::from_hours(24);
-/// So long an answer, or the next part of it, may take.
+/// The timeout for a response or its next chunk.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
-/// What is sent may take so much longer for each KiB: several packs share a line.
+/// The additional upload time allowed per KiB, since several packs share the bandwidth.
 const PER_KIB_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The bucket of this name.
+/// Opens the named bucket.
 pub(crate) fn open(builder: AmazonS3Builder, name: &str) -> object_store::Result<impl ObjectStore> {
     let retry =
         RetryConfig { max_retries: MAX_RETRIES, retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() };
     let builder = builder.with_bucket_name(name).with_retry(retry).with_http_connector(Connector);
-    // Google's servers know no other way, and nothing here removes many files.
+    // Google Cloud Storage has no bulk delete, and this crate never deletes many files.
     builder.with_disable_bulk_delete(true).build()
 }
 
@@ -38,7 +38,7 @@ struct Connector;
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        // A limit for a whole request would be one for the line.
+        // A total request timeout would impose a minimum bandwidth.
         let no_timeout = options.clone().with_timeout_disabled();
         let uploads = proxied::client(no_timeout.clone())?;
         let downloads = proxied::client(no_timeout.with_read_timeout(READ_TIMEOUT))?;
@@ -48,7 +48,7 @@ impl HttpConnector for Connector {
 
 #[derive(Debug)]
 struct Client {
-    /// While this sends, nothing is to be read: it has no limit for that.
+    /// The client for uploads. It has no read timeout, because nothing arrives while it is sending.
     uploads: HttpClient,
     downloads: HttpClient,
 }
@@ -63,7 +63,7 @@ impl HttpService for Client {
         while let Some(frame) = body.frame().await {
             frame?.data_ref().into_iter().for_each(|bytes| checksum.update(bytes));
         }
-        // Buckets with Object Lock want a checksum. This is the one that all servers know: Backblaze's refuse others.
+        // Buckets with Object Lock require a checksum. All servers support MD5, and Backblaze rejects the others.
         let checksum = HeaderValue::try_from(BASE64.encode(checksum.finalize()));
         let checksum = checksum.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
         request.headers_mut().insert("content-md5", checksum);
@@ -73,7 +73,7 @@ impl HttpService for Client {
     }
 }
 
-/// How long a request may take that sends so many bytes.
+/// Returns the timeout for uploading `length` bytes.
 fn upload_timeout(length: usize) -> Duration {
     READ_TIMEOUT + PER_KIB_TIMEOUT * u32::try_from(length >> 10).unwrap_or(u32::MAX)
 }

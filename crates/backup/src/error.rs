@@ -1,4 +1,4 @@
-//! What can go wrong, in sentences for whoever reads them on a screen.
+//! User-facing backup and restore errors.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,32 +6,32 @@ use std::sync::{Mutex, PoisonError};
 
 use crate::storage::StorageError;
 
-/// Why something was not stored, or not brought back.
+/// An error from a backup or a restore.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The place is none.
+    /// The repository location is invalid.
     #[error(
         "{text:?} is no place for backups ({reason}): write a folder, s3://BUCKET/FOLDER or s3:HOST/BUCKET/FOLDER"
     )]
     InvalidLocation {
-        /// What was given.
+        /// The location as specified.
         text: String,
-        /// What is wrong with it.
+        /// The reason why it is invalid.
         reason: String,
     },
-    /// Nobody says who asks for a bucket.
+    /// No S3 credentials are configured.
     #[error("who may use {location} is not said: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")]
     NoCredentials {
         /// The repository.
         location: String,
     },
-    /// Nothing was ever stored there.
+    /// The location contains no backups.
     #[error("there are no backups in {location}")]
     Missing {
         /// The repository.
         location: String,
     },
-    /// The password is another one's.
+    /// The password is wrong.
     #[error("the password is not that of the backups in {location}")]
     Password {
         /// The repository.
@@ -42,10 +42,10 @@ pub enum Error {
     Unknown {
         /// The repository.
         location: String,
-        /// What was asked for.
+        /// The requested backup name.
         name: String,
     },
-    /// Somebody removes data, and must be alone.
+    /// Another process holds an exclusive lock to delete data.
     #[error(
         "the backups in {location} are locked by {holder}, which removes old data: try again when it has ended, or \
          run `restic unlock` if it was killed"
@@ -53,40 +53,40 @@ pub enum Error {
     Locked {
         /// The repository.
         location: String,
-        /// Who it is.
+        /// The lock's holder.
         holder: String,
     },
-    /// The repository cannot be read or written, or what is in it is not what was stored.
+    /// The repository cannot be read or written, or is corrupt.
     #[error("the backups in {location} cannot be used: {reason}")]
     Repository {
         /// The repository.
         location: String,
-        /// What was found.
+        /// The underlying error.
         reason: String,
     },
-    /// Something of a backup is not what was stored.
+    /// Part of a backup is corrupt.
     #[error("backup {backup} in {location} is damaged: {path} cannot be brought back ({reason})")]
     Damaged {
         /// The repository.
         location: String,
         /// The backup.
         backup: String,
-        /// What is damaged.
+        /// The affected path.
         path: PathBuf,
-        /// What was found.
+        /// The underlying error.
         reason: String,
     },
     /// A file cannot be read or written.
     #[error("cannot {operation} {}: {reason}", path.display())]
     File {
-        /// `read`, `write`, …
+        /// The failed operation, such as `read` or `write`.
         operation: &'static str,
         /// The file.
         path: PathBuf,
-        /// The system's word.
+        /// The underlying OS error.
         reason: io::Error,
     },
-    /// What was to be stored could not be had.
+    /// The data to back up could not be obtained.
     #[error("{0}")]
     Source(String),
 }
@@ -101,7 +101,7 @@ impl Error {
     }
 }
 
-/// The first thing that went wrong, in whichever thread.
+/// The first error reported by any worker thread.
 #[derive(Debug, Default)]
 pub(crate) struct FirstError(Mutex<Option<Error>>);
 

@@ -1,4 +1,4 @@
-//! Where in the repository each piece of data is.
+//! The in-memory index that maps each blob to its location in a pack.
 
 use std::collections::{HashMap, HashSet};
 
@@ -10,17 +10,17 @@ use crate::format::index::{IndexFile, Pack};
 use crate::format::pack::{self, Blob, Kind};
 use crate::storage::{self, EncryptedFiles, StorageError};
 
-/// Where a piece is.
+/// The location of a blob.
 #[derive(Clone, Copy, Debug)]
 struct BlobLocation {
-    /// Its place in `packs`.
+    /// An index into `packs`.
     pack: u32,
     offset: u32,
     length: u32,
     uncompressed_length: Option<u32>,
 }
 
-/// All pieces that there are.
+/// The index of all blobs in a repository.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
     packs: Vec<Id>,
@@ -28,7 +28,7 @@ pub(crate) struct Index {
 }
 
 impl Index {
-    /// As the repository says.
+    /// Loads the repository's index files.
     pub(crate) fn read(files: &EncryptedFiles) -> Result<Self, StorageError> {
         let index_files = files.read_all::<IndexFile>(storage::Kind::Index)?;
         Self::from_packs(index_files.iter().flat_map(|(_, file)| &file.packs))
@@ -49,10 +49,10 @@ impl Index {
         Ok(index)
     }
 
-    /// The same, once it has been compared with the packs that are there. What the repository has lost since is stored
-    /// again, and not taken for stored; what a backup that was killed has left is used.
+    /// Loads the index and reconciles it with the existing packs. Blobs in lost packs are dropped so that they are
+    /// stored again, and packs left by an interrupted backup are reused.
     pub(crate) fn repair(files: &EncryptedFiles) -> Result<Self, StorageError> {
-        // In this order: the packs of an index are there before it is.
+        // Read the index before listing packs, because packs are written before their index.
         let index_files = files.read_all::<IndexFile>(storage::Kind::Index)?;
         let mut unindexed: HashMap<Id, u64> = files.storage.list(storage::Kind::Pack)?.into_iter().collect();
         let lengths = unindexed.clone();
@@ -65,7 +65,7 @@ impl Index {
             let indexed_count = file.packs.len();
             file.packs.retain(exists);
             if file.packs.len() < indexed_count {
-                // In this order: what is still there is never without an index.
+                // Write before removing, so that the surviving packs are always indexed.
                 files.write(storage::Kind::Index, &file)?;
                 files.storage.remove(storage::Kind::Index, &id)?;
             }
@@ -81,12 +81,12 @@ impl Index {
         Self::from_packs(packs.iter().chain(&recovered.packs))
     }
 
-    /// What is there.
+    /// Returns the types and IDs of all indexed blobs.
     pub(crate) fn into_blob_ids(self) -> HashSet<(Kind, Id)> {
         self.locations.into_keys().collect()
     }
 
-    /// The bytes of a piece.
+    /// Reads, decrypts and verifies a blob.
     pub(crate) fn read_blob(
         &self,
         files: &EncryptedFiles,
@@ -111,7 +111,7 @@ impl Index {
     }
 }
 
-/// What is in a pack that no index names; `None` when it is damaged or gone, and of no use.
+/// Reads the blob list of an unindexed pack. Returns `None` if the pack is corrupt or missing.
 fn read_unindexed_pack(files: &EncryptedFiles, id: Id, length: u64) -> Result<Option<Pack>, StorageError> {
     let read_tail = |bytes: u64| match length.checked_sub(bytes) {
         Some(offset) => files.storage.read_range(storage::Kind::Pack, &id, offset, bytes).map(Some),

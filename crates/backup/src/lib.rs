@@ -1,11 +1,12 @@
-//! Trees of files in an encrypted repository, in a folder or an S3 bucket.
+//! Backs up file trees to an encrypted repository in a directory or an S3 bucket.
 //!
-//! A [`Repository`] holds [`Backup`]s, each a tree that is there in full; what several have in common is stored once.
-//! Its format is restic's, so that the data can be read without stead: `format` has that without any IO, `storage` the
-//! files over `object_store`, `packer` the threads that compress and encrypt. `source` reads files and `restore` writes
-//! them back, with everything that they have. It knows nothing of Kubernetes. Everything blocks: call it where that is
-//! allowed, and not from a task.
-//! **Its one rule: a file that cannot be read, or is not what was stored, is an error and never left out.**
+//! A [`Repository`] holds [`Backup`]s, each a complete tree, with shared data deduplicated. It uses restic's format, so
+//! the data can be read without stead. `format` implements that without I/O, `storage` accesses files through
+//! `object_store`, and `packer` runs the compression and encryption threads. `source` reads files and `restore` writes
+//! them back with all their metadata. The crate is independent of Kubernetes. All calls block, so do not make them from
+//! an async task.
+//!
+//! **Invariant: an unreadable or corrupt file is an error and is never skipped.**
 //!
 //! ```
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -19,7 +19,7 @@ pub(crate) enum Server<'a> {
 }
 
 impl<'a> Location<'a> {
-    /// Parses `text`, or returns why it is not supported. Text that looks remote is never taken for a folder.
+    /// Parses `text`, or returns why it is not supported. Text that looks remote is never treated as a directory.
     pub(crate) fn parse(text: &'a str) -> Result<Self, &'static str> {
         if let Some(path) = text.strip_prefix("s3://") {
             return Self::bucket(Server::FromEnvironment, path);

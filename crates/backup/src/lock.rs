@@ -1,6 +1,6 @@
-//! Tells others that somebody stores here: restic's `prune` would remove what no snapshot names yet.
+//! Repository locks, which stop restic's `prune` from deleting data that no snapshot references yet.
 //!
-//! A lock is a file that is replaced every few minutes, so that one whose owner was killed is known by its age.
+//! A lock file is replaced every few minutes, so the lock of a killed process can be recognized by its age.
 
 use std::fmt;
 use std::fs;
@@ -16,15 +16,15 @@ use serde::{Deserialize, Serialize};
 use crate::format::id::Id;
 use crate::storage::{EncryptedFiles, Kind, StorageError};
 
-/// So often a lock is replaced, and so old is one that nobody holds any more; both as restic has them.
+/// The refresh interval of a lock and the age at which it is stale. Both match restic.
 const REFRESH_INTERVAL: Duration = Duration::from_mins(5);
 const STALE_TIMEOUT: SignedDuration = SignedDuration::from_mins(30);
 
-/// Who holds a lock.
+/// The contents of a lock file, identifying its holder.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Holder {
     time: Timestamp,
-    /// Whether nobody else may use the repository.
+    /// Whether the lock excludes all other users of the repository.
     #[serde(default)]
     exclusive: bool,
     #[serde(default)]
@@ -63,17 +63,17 @@ fn hostname() -> String {
     fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
 }
 
-/// Held until it is dropped.
+/// A shared repository lock, released on drop.
 #[derive(Debug)]
 pub(crate) struct Lock {
     files: EncryptedFiles,
-    /// The file as it is called now.
+    /// The ID of the current lock file.
     id: Arc<Mutex<Id>>,
     refresher: Option<(Sender<()>, JoinHandle<()>)>,
 }
 
 impl Lock {
-    /// Takes one; answers with who does not let anybody in, when there is somebody.
+    /// Acquires a shared lock, or returns the holder of a conflicting exclusive lock.
     pub(crate) fn acquire(files: &EncryptedFiles) -> Result<Result<Self, Holder>, StorageError> {
         if let Some(holder) = exclusive(files)? {
             return Ok(Err(holder));
@@ -83,16 +83,16 @@ impl Lock {
         let (refreshed, thread_files) = (Arc::clone(&id), files.clone());
         let refresher = std::thread::spawn(move || {
             while stop_rx.recv_timeout(REFRESH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                // Whether it worked is found at the end: then the lock is there, or not.
+                // Errors are ignored here: the backup checks at the end whether the lock still exists.
                 let _ = refresh(&thread_files, &refreshed);
             }
         });
         let lock = Self { files: files.clone(), id, refresher: Some((stop_tx, refresher)) };
-        // Whoever has looked at the same moment sees this one now, or is seen.
+        // Check again, so that at least one of two concurrent lockers sees the other.
         Ok(exclusive(files)?.map_or(Ok(lock), Err))
     }
 
-    /// Whether it has kept others away until now.
+    /// Returns whether the lock has been held without interruption.
     pub(crate) fn is_held(&self) -> Result<bool, StorageError> {
         let id = self.id.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(self.files.storage.list(Kind::Lock)?.iter().any(|(other, _)| *other == *id))
@@ -105,27 +105,27 @@ impl Drop for Lock {
             drop(stop_tx);
             let _ = refresher.join();
         }
-        // One that stays is known by its age.
+        // A lock that cannot be removed eventually becomes stale.
         let _ =
             self.files.storage.remove(Kind::Lock, &self.id.lock().unwrap_or_else(PoisonError::into_inner));
     }
 }
 
-/// Replaces a lock by a younger one.
+/// Replaces the lock file with a new one.
 fn refresh(files: &EncryptedFiles, id: &Mutex<Id>) -> Result<(), StorageError> {
     let mut id = id.lock().unwrap_or_else(PoisonError::into_inner);
     if !files.storage.list(Kind::Lock)?.iter().any(|(other, _)| *other == *id) {
-        // Whoever removed it has been let in: a new one would hide that.
+        // Another process removed the lock and gained access; recreating it would hide that.
         return Ok(());
     }
     let old = std::mem::replace(&mut *id, files.write(Kind::Lock, &Holder::current_process())?);
     files.storage.remove(Kind::Lock, &old)
 }
 
-/// Who does not let others in. Locks of those who are gone are removed.
+/// Returns the holder of an exclusive lock, if any, and removes stale locks.
 fn exclusive(files: &EncryptedFiles) -> Result<Option<Holder>, StorageError> {
     for (id, length) in files.storage.list(Kind::Lock)? {
-        // Some stores keep an empty file of a write that was cut off.
+        // Some stores leave an empty file after an interrupted write.
         if length == 0 {
             continue;
         }

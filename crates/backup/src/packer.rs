@@ -1,4 +1,4 @@
-//! Puts pieces of data into packs and packs into the repository, in threads of its own.
+//! Groups blobs into packs and uploads them on worker threads.
 
 use std::collections::HashSet;
 use std::mem;
@@ -18,21 +18,21 @@ use crate::format::index::{IndexFile, Pack};
 use crate::format::pack::{self, Blob, Kind};
 use crate::storage::{self, EncryptedFiles, StorageError};
 
-/// A pack is full when it has so many bytes, or so many pieces.
+/// The size and the blob count at which a pack is full.
 const TARGET_PACK_BYTES: u32 = 16 << 20;
 const MAX_BLOBS_PER_PACK: usize = 10_000;
-/// What is stored gets an index when it is so many pieces, or so old: a backup that is killed is then not in vain.
+/// An index is written after this many blobs or this much time, so that an interrupted backup's data can be reused.
 const MAX_UNINDEXED_BLOBS: usize = 50_000;
 const INDEX_FLUSH_INTERVAL: Duration = Duration::from_mins(5);
-/// So many pieces wait: there are always some to compress while the next ones are read.
+/// The queue capacity, which keeps the workers busy while the next blobs are read.
 const MAX_QUEUED_BLOBS: usize = 8;
-/// So many threads wait for the disk or the network while others compute.
+/// The number of extra threads, to cover those that are blocked on disk or network I/O.
 const IO_THREADS: usize = 4;
 
-/// The name of a piece, once it is known.
+/// The ID of a blob, set once a worker has hashed it.
 pub(crate) type PendingId = Arc<OnceLock<Id>>;
 
-/// What was new.
+/// Statistics about the data added to the repository.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct AddedStats {
     pub(crate) data_blobs: u64,
@@ -41,7 +41,7 @@ pub(crate) struct AddedStats {
     pub(crate) packed_bytes: u64,
 }
 
-/// Where pieces are given.
+/// The queue for submitting blobs to the workers.
 pub(crate) struct BlobQueue<'p> {
     submit: SyncSender<QueuedBlob>,
     first_error: &'p FirstError,
@@ -54,18 +54,18 @@ struct QueuedBlob {
 }
 
 impl BlobQueue<'_> {
-    /// Stores a piece unless it is known; it has its name soon.
+    /// Queues a blob to be stored unless it is a duplicate, and returns its pending ID.
     pub(crate) fn submit(&self, kind: Kind, bytes: Vec<u8>) -> Result<PendingId, Error> {
-        // What failed before is why the backup fails.
+        // Fail the backup with the first worker error.
         self.first_error.take()?;
         let pending_id = PendingId::default();
-        // The threads take pieces until there are no more.
+        // The workers keep receiving until the channel closes, so this cannot fail.
         let _ = self.submit.send(QueuedBlob { kind, bytes, pending_id: Arc::clone(&pending_id) });
         Ok(pending_id)
     }
 }
 
-/// Stores the pieces that `produce` gives; answers when all of them are in the repository.
+/// Stores the blobs that `produce` submits, and returns once all are in the repository.
 pub(crate) fn pack<T>(
     files: &EncryptedFiles,
     known: HashSet<(Kind, Id)>,
@@ -87,7 +87,7 @@ pub(crate) fn pack<T>(
         for _ in 0..threads {
             scope.spawn(|| packer.run_worker(&receiver, &first_error));
         }
-        // The threads end when nothing more can come.
+        // Dropping the sender stops the workers.
         produce(&BlobQueue { submit: sender, first_error: &first_error })
     })?;
     first_error.take()?;
@@ -95,14 +95,14 @@ pub(crate) fn pack<T>(
     Ok((produced, *locked(&packer.added)))
 }
 
-/// Puts pieces into packs.
+/// The state shared by the packing workers.
 struct Packer<'f> {
     files: &'f EncryptedFiles,
-    /// What is stored, or will be.
+    /// The blobs that are stored or being stored.
     known: Mutex<HashSet<(Kind, Id)>>,
-    /// Packs that are being filled: files and folders have their own, so that folders are read quickly.
+    /// The open data pack and tree pack. Keeping trees separate makes them faster to read.
     open: [Mutex<OpenPack>; 2],
-    /// Packs that no index names yet, and since when.
+    /// The packs that are not indexed yet, and the time of the last index write.
     unindexed: Mutex<(Vec<Pack>, Instant)>,
     added: Mutex<AddedStats>,
 }
@@ -126,7 +126,7 @@ impl Packer<'_> {
             let next = locked(receiver).recv();
             let Ok(QueuedBlob { kind, bytes, pending_id }) = next else { return };
             let id = Id::digest(&bytes);
-            // A folder may wait for it, whatever happens.
+            // Set the ID even after an error, because the parent tree may be waiting for it.
             let _ = pending_id.set(id);
             if first_error.is_set() || !locked(&self.known).insert((kind, id)) {
                 continue;
@@ -175,7 +175,7 @@ impl Packer<'_> {
         full.map_or(Ok(()), |full| self.write(full))
     }
 
-    /// Stores a pack, and now and then an index.
+    /// Writes a pack, and an index file if one is due.
     fn write(&self, mut pack: OpenPack) -> Result<(), StorageError> {
         pack.bytes.push(pack::encode_trailer(&pack.blobs, &self.files.key).into());
         let mut hasher = Sha256::new();
@@ -196,7 +196,7 @@ impl Packer<'_> {
         self.files.write(storage::Kind::Index, &IndexFile { packs }).map(drop)
     }
 
-    /// Stores what is left.
+    /// Flushes the open packs and the remaining index entries.
     fn finish(&self) -> Result<(), StorageError> {
         for open in &self.open {
             let open = mem::take(&mut *locked(open));
@@ -212,7 +212,7 @@ impl Packer<'_> {
     }
 }
 
-/// Pieces and packs are short of 4 GiB.
+/// Converts a length to `u32`. Blobs and packs must be smaller than 4 GiB.
 fn length(length: usize) -> Result<u32, FormatError> {
     u32::try_from(length).map_err(|_| too_long())
 }

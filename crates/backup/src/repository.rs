@@ -1,4 +1,4 @@
-//! The repository, and what is in it.
+//! Opens repositories, and stores and lists their backups.
 
 use std::fmt;
 
@@ -19,23 +19,23 @@ use crate::restore::Contents;
 use crate::source::{Part, Reader};
 use crate::storage::{EncryptedFiles, Kind, NO_ID, Storage, StorageError};
 
-/// Earlier versions gave a backup this tag until it was whole. Now there is none until then.
+/// Earlier versions gave incomplete backups this tag. Now a snapshot is written only on completion.
 const UNFINISHED_TAG: &str = "unfinished";
-/// What has the tag for longer than this is of a run that was killed.
+/// An unfinished snapshot older than this belongs to an interrupted run.
 const UNFINISHED_TTL: SignedDuration = SignedDuration::from_hours(24);
-/// How much of an id is shown: enough to tell it from others.
+/// The number of hex digits in a displayed backup ID.
 const SHORT_ID_LEN: usize = 8;
 
 /// One backup.
 #[derive(Clone, Debug)]
 pub struct Backup {
-    /// Its name.
+    /// The short snapshot ID.
     pub id: String,
-    /// When it was begun.
+    /// The time at which the backup started.
     pub started_at: Timestamp,
-    /// Whose it is.
+    /// The host that created the backup.
     pub host: String,
-    /// What is in it, in words.
+    /// A human-readable description of the contents.
     pub description: String,
     /// The bytes in all its files.
     pub size: u64,
@@ -43,12 +43,12 @@ pub struct Backup {
     pub added_bytes: u64,
     /// Its restic tags.
     pub tags: Vec<String>,
-    /// Its whole name.
+    /// The full snapshot ID.
     snapshot: Id,
     tree: Id,
 }
 
-/// A repository that is open.
+/// An open repository.
 pub struct Repository {
     files: EncryptedFiles,
     chunker: Chunker,
@@ -63,20 +63,20 @@ impl fmt::Debug for Repository {
 }
 
 impl Repository {
-    /// Whether anything was ever stored there.
+    /// Returns whether a repository exists at the location.
     ///
     /// # Errors
     ///
-    /// When the place cannot be looked at.
+    /// Fails if the location cannot be read.
     pub fn exists(location: &RepositoryLocation) -> Result<bool, Error> {
         Storage(location.clone()).has_config().map_err(Error::repository(&location.display_name))
     }
 
-    /// Opens what is there.
+    /// Opens an existing repository.
     ///
     /// # Errors
     ///
-    /// When nothing is there, the password is wrong, or the place cannot be read.
+    /// Fails if there is none, the password is wrong or the location cannot be read.
     pub fn open(location: &RepositoryLocation, password: &str) -> Result<Self, Error> {
         if !Self::exists(location)? {
             return Err(Error::Missing { location: location.display_name.clone() });
@@ -88,11 +88,11 @@ impl Repository {
         Self::with_key(storage, key).map_err(failed)
     }
 
-    /// Begins a repository where there is none. Without the password nobody ever reads what is stored in it.
+    /// Creates a repository. Its data cannot be recovered without the password.
     ///
     /// # Errors
     ///
-    /// When there is one, or the place cannot be written.
+    /// Fails if one already exists or the location cannot be written.
     pub fn create(location: &RepositoryLocation, password: &str) -> Result<Self, Error> {
         let storage = Storage(location.clone());
         let failed = Error::repository(&location.display_name);
@@ -107,7 +107,7 @@ impl Repository {
         let initialize = || -> Result<Self, StorageError> {
             let (file, key) = KeyFile::create(password)?;
             let file = serde_json::to_vec(&file).map_err(|error| FormatError(error.to_string()))?;
-            // The config last: who finds it finds a key.
+            // Write the config last, so that its presence implies a key file.
             storage.write(Kind::Key, &Id::digest(&file), file.into())?;
             let files = EncryptedFiles { storage: storage.clone(), key: key.clone(), compresses: false };
             files.write(Kind::Config, &Config::new())?;
@@ -116,7 +116,7 @@ impl Repository {
         initialize().map_err(failed)
     }
 
-    /// With the key, all else can be read.
+    /// Opens the repository with its master key and reads the config.
     fn with_key(storage: Storage, key: Key) -> Result<Self, StorageError> {
         let mut files = EncryptedFiles { storage, key, compresses: false };
         let config: Config = files.read(Kind::Config, &NO_ID)?;
@@ -132,7 +132,7 @@ impl Repository {
         Self { marker: Some(marker), ..self }
     }
 
-    /// Where it is, as it was given.
+    /// Returns the location as the user specified it.
     pub fn location(&self) -> &str {
         &self.files.storage.0.display_name
     }
@@ -141,12 +141,11 @@ impl Repository {
         Error::repository(self.location())
     }
 
-    /// Stores a backup with all these parts, or none. Everything is read; what the repository has already is not
-    /// stored again.
+    /// Atomically stores a backup of `parts`. All data is read, but only new blobs are uploaded.
     ///
     /// # Errors
     ///
-    /// When a part cannot be had or read, or the repository cannot be written.
+    /// Fails if a part cannot be obtained or read, or the repository cannot be written.
     pub fn store<P>(&self, host: &str, description: &str, parts: P) -> Result<Backup, Error>
     where
         P: IntoIterator<Item = Result<Part, Error>>,
@@ -217,8 +216,8 @@ impl Repository {
         Ok(backup_from_snapshot((id, snapshot)))
     }
 
-    /// Removes what an earlier version began on this host, and never finished. What others are storing is left alone,
-    /// whatever their host's name and clock.
+    /// Removes unfinished snapshots that an earlier version left on this host. Backups in progress are kept, regardless
+    /// of their hostname and clock.
     fn remove_abandoned(&self, host: &str) -> Result<(), Error> {
         for (id, snapshot) in self.snapshots()? {
             if is_unfinished(&snapshot) && is_abandoned(&snapshot, host) {
@@ -228,7 +227,7 @@ impl Repository {
         Ok(())
     }
 
-    /// All that is stored, whole or not.
+    /// Returns all snapshots, including unfinished ones.
     fn snapshots(&self) -> Result<Vec<(Id, Snapshot)>, Error> {
         self.files.read_all(Kind::Snapshot).map_err(self.map_error())
     }
@@ -268,11 +267,11 @@ impl Repository {
         Ok(!matches!(contents.find(name.as_ref()), Ok(None)))
     }
 
-    /// The backup whose name begins so, or the last one when nothing is asked for.
+    /// Returns the backup with the given ID prefix, or the latest one for `None`.
     ///
     /// # Errors
     ///
-    /// When there is none, or more than one, or the repository cannot be read.
+    /// Fails if no backup or more than one matches, or the repository cannot be read.
     pub fn find(&self, id_prefix: Option<&str>) -> Result<Backup, Error> {
         let mut backups = self.list()?;
         if let Some(id_prefix) = id_prefix {
@@ -284,11 +283,11 @@ impl Repository {
         backups.pop().ok_or_else(|| self.unknown_backup(id_prefix.unwrap_or("latest")))
     }
 
-    /// What is in a backup.
+    /// Opens a backup for reading.
     ///
     /// # Errors
     ///
-    /// When the repository cannot be read.
+    /// Fails if the repository cannot be read.
     pub fn contents(&self, backup: &Backup) -> Result<Contents, Error> {
         Ok(Contents {
             index: Index::read(&self.files).map_err(self.map_error())?,
@@ -304,7 +303,7 @@ impl Repository {
     }
 }
 
-/// The key that the password opens; `None` when it opens none.
+/// Returns the master key, or `None` if the password opens no key file.
 fn unlock_key(storage: &Storage, password: &str) -> Result<Option<Key>, StorageError> {
     let mut damaged = None;
     for (id, _) in storage.list(Kind::Key)? {
@@ -326,7 +325,7 @@ fn is_unfinished(snapshot: &Snapshot) -> bool {
     snapshot.description.is_some() && snapshot.tags.iter().any(|tag| tag == UNFINISHED_TAG)
 }
 
-/// Whether it was stored by this host long ago.
+/// Returns whether `host` wrote the snapshot longer ago than [`UNFINISHED_TTL`].
 fn is_abandoned(snapshot: &Snapshot, host: &str) -> bool {
     let stored_at = snapshot.summary.as_ref().map_or(snapshot.time, |summary| summary.backup_end);
     snapshot.hostname == host && Timestamp::now().duration_since(stored_at) > UNFINISHED_TTL
@@ -353,7 +352,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// A repository, as long as this lives.
+    /// A temporary repository, deleted on drop.
     pub(crate) struct Fixture {
         repository: Repository,
         _dir: tempfile::TempDir,
@@ -375,7 +374,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// The hours of the clock at which somebody of the same name has begun what is not finished, from now.
+    /// Returns the start times of unfinished snapshots, in hours from now.
     fn unfinished_start_hours(repository: &Repository) -> Vec<i64> {
         let backups = repository.snapshots().unwrap().into_iter().filter(|(_, entry)| is_unfinished(entry));
         backups.map(|(_, entry)| entry.time.duration_since(Timestamp::now()).as_hours()).collect()

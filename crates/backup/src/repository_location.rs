@@ -1,4 +1,4 @@
-//! Where a repository is.
+//! Opens the object store at a repository's location.
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
@@ -14,27 +14,26 @@ use crate::bucket;
 use crate::error::Error;
 use crate::location::{Location, Server, amazon_region};
 
-/// A folder, or a part of an S3 bucket.
+/// A local directory or a prefix in an S3 bucket.
 #[derive(Clone, Debug)]
 pub struct RepositoryLocation {
     pub(crate) store: Arc<dyn ObjectStore>,
-    /// What every name begins with.
+    /// The prefix of all object names.
     pub(crate) prefix: Path,
-    /// Where requests are carried out.
+    /// The runtime that executes store requests.
     pub(crate) runtime: Handle,
-    /// As it was given.
+    /// The location as the user specified it.
     pub(crate) display_name: String,
 }
 
 impl RepositoryLocation {
-    /// Understands `/mnt/backups` and `s3://bucket/folder`. Who may use the bucket, its region and, for servers other
-    /// than Amazon's, its endpoint are in the environment: `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, `AWS_REGION`,
-    /// `AWS_ENDPOINT_URL`. restic's `s3:host/bucket/folder` names the endpoint itself. `runtime` has threads
-    /// of its own.
+    /// Parses a location such as `/mnt/backups` or `s3://bucket/prefix`. Credentials, region and any non-Amazon
+    /// endpoint come from `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, `AWS_REGION` and `AWS_ENDPOINT_URL`. restic's
+    /// `s3:host/bucket/prefix` form includes the endpoint. `runtime` must have its own worker threads.
     ///
     /// # Errors
     ///
-    /// When the text names no place, or there is no such folder.
+    /// Fails if the location is invalid or the directory does not exist.
     pub fn parse(text: &str, runtime: &Handle) -> Result<Self, Error> {
         let invalid = |reason: String| Error::InvalidLocation { text: text.to_owned(), reason };
         let location = Location::parse(text).map_err(|reason| invalid(reason.to_owned()))?;
@@ -46,7 +45,7 @@ impl RepositoryLocation {
                         (builder_for_host(scheme, host), host.ends_with(".amazonaws.com"))
                     }
                 };
-                // Amazon's machines have a role. Elsewhere there is nobody to ask for one.
+                // On AWS, an instance role can provide credentials. Other servers need explicit ones.
                 if !is_amazon && !is_set("AWS_ACCESS_KEY_ID") {
                     return Err(Error::NoCredentials { location: text.to_owned() });
                 }
@@ -59,18 +58,18 @@ impl RepositoryLocation {
                 }
                 let store =
                     LocalFileSystem::new_with_prefix(path).map_err(|error| invalid(error.to_string()))?;
-                // What is told to be stored survives a power cut.
+                // Acknowledged writes must survive a power failure.
                 (Arc::new(store.with_fsync(true)), Path::default())
             }
         };
         Ok(Self { store, prefix: key_prefix, runtime: runtime.clone(), display_name: text.to_owned() })
     }
 
-    /// The same, for who begins a repository: a folder is made when it is missing.
+    /// Parses the location for a new repository, creating the directory if it is missing.
     ///
     /// # Errors
     ///
-    /// When the text names no place, or the folder cannot be made.
+    /// Fails if the location is invalid or the directory cannot be created.
     pub fn prepare(text: &str, runtime: &Handle) -> Result<Self, Error> {
         if let Ok(Location::Directory(path)) = Location::parse(text) {
             let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
@@ -98,10 +97,10 @@ fn builder_for_host(scheme: &str, host: &str) -> AmazonS3Builder {
     builder.with_config(AmazonS3ConfigKey::S3Endpoint, endpoint).with_virtual_hosted_style_request(false)
 }
 
-/// What is said of buckets in the environment.
+/// Returns an S3 builder configured from the environment.
 fn builder_from_env() -> AmazonS3Builder {
     let is_http = |key: &str| std::env::var(key).is_ok_and(|url| url.starts_with("http://"));
-    // Whoever writes http:// means it; what is sent is encrypted already.
+    // Allow plain HTTP if the endpoint explicitly uses it. The data is already encrypted.
     let allow_http = ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT"].into_iter().any(is_http);
     AmazonS3Builder::from_env().with_allow_http(allow_http)
 }

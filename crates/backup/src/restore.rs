@@ -1,4 +1,4 @@
-//! What is in a backup, read or written back to the disk.
+//! Reads the contents of a backup and restores them to disk.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -20,14 +20,14 @@ use crate::format::tree::{self, Kind, Node};
 use crate::index::Index;
 use crate::storage::{EncryptedFiles, StorageError};
 
-/// Files that are written at a time: more wait for the repository than for the disk.
+/// The number of files restored concurrently. The threads wait mostly for the repository, not the disk.
 const RESTORE_THREADS: usize = 8;
-/// So many may wait for that.
+/// The capacity of the queue of files to restore.
 const MAX_QUEUED_FILES: usize = 256;
-/// What is all zeros is left out of a file by pieces of this size.
+/// The block size for skipping zeros when writing sparse files.
 const SPARSE_BLOCK_BYTES: usize = 64 << 10;
 
-/// What is in a backup.
+/// A reader for the contents of one backup.
 pub struct Contents {
     pub(crate) files: EncryptedFiles,
     pub(crate) index: Index,
@@ -37,22 +37,22 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// The names in a folder; none when there is no such folder.
+    /// Returns the entry names of a directory, or an empty list if it does not exist.
     ///
     /// # Errors
     ///
-    /// When the repository is damaged.
+    /// Fails if the repository is corrupt.
     pub fn list_dir(&self, dir: &Path) -> Result<Vec<String>, Error> {
         let Some(tree) = self.find(dir)?.and_then(|node| node.subtree) else { return Ok(Vec::new()) };
         let nodes = self.read_tree(&tree).map_err(self.damaged(dir))?;
         Ok(nodes.iter().map(|node| node.name().to_string_lossy().into_owned()).collect())
     }
 
-    /// The bytes of a file.
+    /// Reads a file into memory.
     ///
     /// # Errors
     ///
-    /// When it is not there, or damaged.
+    /// Fails if the file is missing or corrupt.
     pub fn read(&self, file: &Path) -> Result<Vec<u8>, Error> {
         let mut bytes = Vec::new();
         for id in self.node(file)?.content.unwrap_or_default() {
@@ -61,12 +61,11 @@ impl Contents {
         Ok(bytes)
     }
 
-    /// Writes a file, or a folder with all that is in it, to `to`. A folder may be there and is empty then; a file may
-    /// be there when it has nothing but zeros.
+    /// Restores a file or directory tree to `to`. An existing target must be an empty directory or an all-zero file.
     ///
     /// # Errors
     ///
-    /// When something is not there, damaged, or cannot be written: then what was written stays, and is worth nothing.
+    /// Fails if data is missing or corrupt, or cannot be written. The partial output remains and is unusable.
     pub fn restore(&self, from: &Path, to: &Path) -> Result<(), Error> {
         let node = self.node(from)?;
         if !node.is_dir() {
@@ -82,7 +81,7 @@ impl Contents {
         let (sender, receiver) = sync_channel::<(PathBuf, Node)>(MAX_QUEUED_FILES);
         let receiver = Mutex::new(receiver);
         std::thread::scope(|scope| -> Result<(), Error> {
-            // The others end when nothing more can come.
+            // Move the sender into this scope, so that dropping it stops the workers.
             let sender = sender;
             for _ in 0..RESTORE_THREADS {
                 scope.spawn(|| self.write_files(&receiver, from, to, &first_error));
@@ -103,7 +102,7 @@ impl Contents {
                     } else if let Some(first) = hard_link_source(&mut inodes, &node, &target) {
                         hard_links.push((first, target));
                     } else {
-                        // The threads take files until there are no more.
+                        // The workers keep receiving until the channel closes, so this cannot fail.
                         let _ = sender.send((path, node));
                     }
                 }
@@ -114,7 +113,7 @@ impl Contents {
         for (first, other) in hard_links {
             fs::hard_link(&first, &other).map_err(Error::file("link", &other))?;
         }
-        // What is in a folder changes its times.
+        // Set directory metadata last, because creating entries changes the timestamps.
         for (path, node) in dirs.iter().rev() {
             attributes::write(path, node).map_err(Error::file("write the attributes of", path))?;
         }
@@ -163,12 +162,12 @@ impl Contents {
         attributes::write(to, node).map_err(Error::file("write the attributes of", to))
     }
 
-    /// What is in a folder.
+    /// Reads the entries of a tree blob.
     fn read_tree(&self, tree: &Id) -> Result<Vec<Node>, StorageError> {
         Ok(tree::read(&self.index.read_blob(&self.files, pack::Kind::Tree, tree)?)?)
     }
 
-    /// A piece of a file.
+    /// Reads a data blob.
     fn read_chunk(&self, id: &Id) -> Result<Bytes, StorageError> {
         self.index.read_blob(&self.files, pack::Kind::Data, id)
     }
@@ -202,7 +201,7 @@ impl Contents {
     }
 }
 
-/// The name under which a file with several names was met first; `None` when this is it.
+/// Returns the path at which a hard-linked inode was first seen, or `None` if this is its first occurrence.
 fn hard_link_source(inodes: &mut HashMap<(u64, u64), PathBuf>, node: &Node, path: &Path) -> Option<PathBuf> {
     if node.links < 2 || node.inode == 0 {
         return None;
@@ -211,7 +210,7 @@ fn hard_link_source(inodes: &mut HashMap<(u64, u64), PathBuf>, node: &Node, path
     (first != path).then(|| first.clone())
 }
 
-/// Writes what is not zero: a new file has a hole there, and an image its zeros.
+/// Writes only the non-zero blocks, leaving holes in a new file and the existing zeros in a disk image.
 fn write_sparse(file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
     let chunks = (offset..).step_by(SPARSE_BLOCK_BYTES).zip(bytes.chunks(SPARSE_BLOCK_BYTES));
     let mut chunks = chunks.filter(|(_, chunk)| chunk.iter().any(|byte| *byte != 0));

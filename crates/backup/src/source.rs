@@ -1,4 +1,4 @@
-//! What goes into a backup, read as it is stored.
+//! Reads the input of a backup while it is being stored.
 
 use std::any::Any;
 use std::ffi::{OsStr, OsString};
@@ -16,29 +16,29 @@ use crate::format::pack;
 use crate::format::tree::{self, Kind, Node};
 use crate::packer::{BlobQueue, PendingId};
 
-/// A part of a backup. Parts come in the order of their paths.
+/// A file or directory tree to back up. Parts must be supplied in path order.
 pub struct Part {
-    /// Where it is in the backup, from `/`. Folders above it need no part of their own.
+    /// The absolute path within the backup. Parent directories are implied.
     pub path: PathBuf,
-    /// What it is.
+    /// The source of the data.
     pub content: Content,
-    /// Dropped when all of it has been read, before the next part is asked for.
+    /// A guard that is dropped after this part is read and before the next is requested.
     pub hold: Option<ReadGuard>,
 }
 
-/// Something that must be there while a part is read.
+/// A resource that must stay alive while a part is read.
 pub(crate) type ReadGuard = Arc<dyn Any + Send + Sync>;
 
-/// What a part is.
+/// The data source of a part.
 #[derive(Clone, Debug)]
 pub enum Content {
     /// A file with these bytes.
     Bytes(Vec<u8>),
-    /// The file, or the folder with all that is in it, at this path of the machine.
+    /// The file or directory tree at this host path.
     Disk(PathBuf),
 }
 
-/// What was read.
+/// Counts of the files, directories and bytes read.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Totals {
     pub(crate) files: u64,
@@ -46,11 +46,11 @@ pub(crate) struct Totals {
     pub(crate) bytes: u64,
 }
 
-/// Goes over all files, by name, and gives them away in pieces.
+/// Walks files in name order and submits their chunks.
 pub(crate) struct Reader<'p> {
     blobs: &'p BlobQueue<'p>,
     chunker: &'p Chunker,
-    /// Each is in the one before it.
+    /// The stack of open directories, outermost first.
     dirs: Vec<OpenDir>,
     totals: Totals,
 }
@@ -58,16 +58,16 @@ pub(crate) struct Reader<'p> {
 struct OpenDir {
     name: OsString,
     node: Node,
-    /// Where it is on the machine.
+    /// The directory's path on the host.
     source: PathBuf,
-    /// What is left of it.
+    /// The entries that have not been read yet.
     remaining: std::vec::IntoIter<OsString>,
-    /// What was read, with the pieces of each file, or the one of a folder.
+    /// The finished entries, each with its data blobs or its tree blob.
     nodes: Vec<(Node, Vec<PendingId>)>,
 }
 
 impl OpenDir {
-    /// One that only the paths of parts speak of.
+    /// Creates a parent directory that is only implied by the paths of parts.
     fn implicit(name: &OsStr) -> Self {
         let mut node = Node::new(name, Kind::Dir);
         node.mode = Some(0o755);
@@ -118,14 +118,14 @@ impl<'p> Reader<'p> {
         }
     }
 
-    /// The folder that all parts are in.
+    /// Stores the root tree and returns its ID and the totals.
     pub(crate) fn finish(mut self) -> Result<(Id, Totals), Error> {
         self.close_dirs(1)?;
         let root = self.dirs.pop().map(|root| root.nodes).unwrap_or_default();
         Ok((*self.store_tree(root)?.wait(), self.totals))
     }
 
-    /// Ends all folders but so many.
+    /// Finishes open directories until `depth` remain.
     fn close_dirs(&mut self, depth: usize) -> Result<(), Error> {
         while self.dirs.len() > depth
             && let Some(OpenDir { node, nodes, .. }) = self.dirs.pop()
@@ -152,7 +152,7 @@ impl<'p> Reader<'p> {
     }
 
     fn push_node(&mut self, node: Node, blobs: Vec<PendingId>) {
-        // The last folder is the one that holds all parts, and is never closed before the end.
+        // The root directory stays open until the end, so the stack is never empty.
         if let Some(dir) = self.dirs.last_mut() {
             dir.nodes.push((node, blobs));
         }
@@ -182,7 +182,7 @@ impl<'p> Reader<'p> {
         }
     }
 
-    /// Reads a file that is so long, or was a moment ago.
+    /// Chunks and stores a file. `size` is only a hint, since the file may have changed.
     fn store_file(
         &mut self,
         mut node: Node,
@@ -194,7 +194,7 @@ impl<'p> Reader<'p> {
         node.size = 0;
         loop {
             let to_read = MAX_CHUNK_BYTES - buffer.len();
-            // One byte more tells that it is the end.
+            // Reserve one extra byte to detect EOF.
             let expected = size.saturating_sub(node.size).saturating_add(1);
             buffer.reserve(usize::try_from(expected).unwrap_or(to_read).min(to_read));
             let read = file.by_ref().take(to_read as u64).read_to_end(&mut buffer);

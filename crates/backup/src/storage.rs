@@ -1,4 +1,4 @@
-//! The files of a repository, as objects of a store: named as restic names them.
+//! Stores a repository's files in an object store, using restic's layout.
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
@@ -12,10 +12,10 @@ use crate::format::key::Key;
 use crate::format::{self, FormatError};
 use crate::repository_location::RepositoryLocation;
 
-/// So many small files are read at a time.
+/// The number of small files read concurrently.
 const MAX_CONCURRENT_READS: usize = 16;
 
-/// What a file of a repository is.
+/// The type of a repository file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Config,
@@ -26,7 +26,7 @@ pub(crate) enum Kind {
     Pack,
 }
 
-/// Why a file of a repository cannot be used.
+/// An error from accessing a repository file.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StorageError {
     #[error("{0} is missing")]
@@ -48,7 +48,7 @@ impl StorageError {
     }
 }
 
-/// A place in which there is a repository, or will be.
+/// Raw access to the files of an existing or new repository.
 #[derive(Clone, Debug)]
 pub(crate) struct Storage(pub(crate) RepositoryLocation);
 
@@ -93,7 +93,7 @@ impl Storage {
         let dir = self.dir(kind);
         let objects = self.block_on(self.0.store.list(Some(&dir)).try_collect::<Vec<_>>());
         let objects = objects.map_err(StorageError::store("list", &dir))?;
-        // What has another name was never finished, or is somebody else's.
+        // Files whose names are not IDs are incomplete or belong to another program.
         let parse_id = |name: &str| name.parse::<Id>().ok();
         Ok(objects
             .iter()
@@ -127,27 +127,27 @@ impl Storage {
     pub(crate) fn remove(&self, kind: Kind, id: &Id) -> Result<(), StorageError> {
         let path = self.path(kind, id);
         match self.block_on(self.0.store.delete(&path)).map_err(StorageError::store("remove", &path)) {
-            // Somebody else has removed it: some stores do not tell that either.
+            // Already removed by another process. Some stores report success in that case too.
             Ok(()) | Err(StorageError::Missing(_)) => Ok(()),
             Err(error) => Err(error),
         }
     }
 }
 
-/// Of the config, which has none.
+/// A placeholder ID for the config file, which has none.
 pub(crate) const NO_ID: Id = Id([0; 32]);
 
-/// The files of a repository whose key is known.
+/// Reads and writes repository files with the master key.
 #[derive(Clone, Debug)]
 pub(crate) struct EncryptedFiles {
     pub(crate) storage: Storage,
     pub(crate) key: Key,
-    /// Whether new ones are compressed.
+    /// Whether new files are compressed.
     pub(crate) compresses: bool,
 }
 
 impl EncryptedFiles {
-    /// The value in an encrypted file.
+    /// Reads, decrypts and parses a file.
     pub(crate) fn read<T: DeserializeOwned>(&self, kind: Kind, id: &Id) -> Result<T, StorageError> {
         self.decode(kind, id, &self.storage.read(kind, id)?)
     }
@@ -157,7 +157,7 @@ impl EncryptedFiles {
         value.map_err(|cause| StorageError::Damaged { path: self.storage.path(kind, id), cause })
     }
 
-    /// All files of a kind, with what is in them. Others may remove some meanwhile.
+    /// Reads and parses all files of a type, skipping those that are removed concurrently.
     pub(crate) fn read_all<T: DeserializeOwned>(&self, kind: Kind) -> Result<Vec<(Id, T)>, StorageError> {
         let ids = self.storage.list(kind)?.into_iter().map(|(id, _)| id);
         let store = &self.storage.0.store;
@@ -185,7 +185,7 @@ impl EncryptedFiles {
 
     /// Writes a value into a new file.
     pub(crate) fn write<T: Serialize>(&self, kind: Kind, value: &T) -> Result<Id, StorageError> {
-        // The config must be read by whoever does not know yet what its version allows.
+        // The config is never compressed, because readers do not know the repository version yet.
         let plain = format::encode_file(value, self.compresses && kind != Kind::Config)?;
         let bytes = self.key.encrypt(&plain);
         let id = Id::digest(&bytes);

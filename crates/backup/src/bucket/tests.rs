@@ -15,7 +15,7 @@ struct Request {
 }
 
 impl Request {
-    /// The next one; `None` when the client has gone.
+    /// Reads the next request, or returns `None` if the client disconnected.
     fn read(stream: &mut BufReader<TcpStream>) -> Option<Self> {
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
@@ -36,12 +36,12 @@ impl Request {
     }
 }
 
-/// A bucket with Object Lock, of a server that does not know DeleteObjects.
+/// A mock bucket with Object Lock and without DeleteObjects.
 #[derive(Default)]
 struct Bucket(Mutex<BTreeMap<String, Vec<u8>>>);
 
 impl Bucket {
-    /// The status, headers, and what follows them.
+    /// Returns the response's status, headers and body.
     fn respond(&self, request: &Request) -> (u16, String, Vec<u8>) {
         let mut objects = self.0.lock().unwrap();
         let mut request_line = request.head.split(' ');
@@ -83,7 +83,7 @@ impl Bucket {
         }
     }
 
-    /// Answers all requests of a connection.
+    /// Serves all requests on a connection.
     fn serve(&self, stream: TcpStream) {
         let mut stream = BufReader::new(stream);
         while let Some(request) = Request::read(&mut stream) {
@@ -108,7 +108,7 @@ fn entry(key: &str, length: usize) -> String {
 
 #[test]
 fn works_with_required_checksum_and_no_bulk_delete() {
-    // As stead does when it starts.
+    // Install the crypto provider, as stead does at startup.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();

@@ -1,4 +1,4 @@
-//! The file `config`: what all who write to a repository must agree on.
+//! The `config` file, with the parameters shared by all writers of a repository.
 
 use blocks::chunker::{self, Chunker};
 use serde::{Deserialize, Serialize};
@@ -10,24 +10,24 @@ use super::id::Id;
 pub(crate) struct Config {
     version: u32,
     id: Id,
-    /// In hexadecimal digits.
+    /// The chunker polynomial in hexadecimal.
     chunker_polynomial: String,
 }
 
 impl Config {
     pub(crate) fn new() -> Self {
-        // Each repository has its own: whoever does not know it cannot tell from the lengths of pieces what was stored.
+        // A random polynomial per repository prevents identifying stored files by their chunk lengths.
         let polynomial = format!("{:x}", chunker::polynomial(&mut rand::random));
         Self { version: 2, id: Id(rand::random()), chunker_polynomial: polynomial }
     }
 
-    /// What cuts files so that pieces which are there already are found.
+    /// Returns the repository's content-defined chunker, which deduplication depends on.
     pub(crate) fn chunker(&self) -> Result<Chunker, FormatError> {
         let polynomial = u64::from_str_radix(&self.chunker_polynomial, 16).ok().and_then(Chunker::new);
         polynomial.ok_or_else(|| FormatError("its config has no usable chunker_polynomial".to_owned()))
     }
 
-    /// Whether what is stored is compressed.
+    /// Returns whether the repository version supports compression.
     pub(crate) fn compresses(&self) -> Result<bool, FormatError> {
         match self.version {
             1 => Ok(false),

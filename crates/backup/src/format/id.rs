@@ -1,4 +1,4 @@
-//! Names of files and of pieces of data: the SHA-256 of what is in them.
+//! The IDs of repository files and blobs: the SHA-256 of their content.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 pub(crate) struct Id(pub(crate) [u8; 32]);
 
 impl Id {
-    /// The name of what has these bytes.
+    /// Computes the ID of `bytes`.
     pub(crate) fn digest(bytes: &[u8]) -> Self {
         Self(Sha256::digest(bytes).into())
     }

@@ -1,4 +1,4 @@
-//! Index files: which pieces are in which packs.
+//! Index files, which map blobs to packs.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,7 @@ pub(crate) struct Pack {
 }
 
 impl Pack {
-    /// How long its file must be.
+    /// Returns the expected size of the pack file.
     pub(crate) fn length(&self) -> u64 {
         pack::length(&self.blobs)
     }

@@ -1,4 +1,4 @@
-//! What encrypts a repository, and how a password gives it.
+//! Repository encryption and password-based key derivation.
 
 use std::fmt;
 
@@ -12,9 +12,9 @@ use super::{FormatError, base64_bytes};
 
 const NONCE_BYTES: usize = 16;
 const TAG_BYTES: usize = 16;
-/// So much longer is what is encrypted.
+/// The number of bytes that encryption adds.
 pub(crate) const OVERHEAD: usize = NONCE_BYTES + TAG_BYTES;
-/// Whoever asks for more memory than this to look at a password has a damaged key file.
+/// The memory limit for key derivation. A key file that needs more is treated as corrupt.
 const MAX_KDF_MEMORY: u64 = 1 << 30;
 
 /// AES-256 in counter mode with Poly1305-AES.
@@ -28,7 +28,7 @@ impl fmt::Debug for Key {
 }
 
 impl Key {
-    /// The key for the cipher, then the two of the MAC.
+    /// Creates a key from the encryption key followed by the two MAC keys.
     fn new(bytes: &[u8; 64]) -> Self {
         Self(Aes256CtrPoly1305Aes::new(GenericArray::from_slice(bytes)))
     }
@@ -44,7 +44,7 @@ impl Key {
         ciphertext.extend(nonce);
         ciphertext.extend(plain);
         let tag = self.0.encrypt_in_place_detached(&nonce.into(), b"", &mut ciphertext[NONCE_BYTES..]);
-        // It refuses only what is longer than any file (64 GiB).
+        // Encryption fails only for input over 64 GiB, which no repository file reaches.
         ciphertext.extend(tag.expect("a piece of a file is not too long to be encrypted"));
         ciphertext
     }
@@ -59,7 +59,7 @@ impl Key {
     }
 }
 
-/// A repository's key as it is in a key file.
+/// The master key as serialized in a key file.
 #[derive(Serialize, Deserialize)]
 struct MasterKey {
     mac: Mac,
@@ -75,7 +75,7 @@ struct Mac {
     r: Vec<u8>,
 }
 
-/// A key file: the repository's key, encrypted with what a password gives. Each password has one.
+/// The master key, encrypted with a key derived from a password. There is one key file per password.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct KeyFile {
     #[serde(default)]
@@ -92,7 +92,7 @@ pub(crate) struct KeyFile {
 }
 
 impl KeyFile {
-    /// A new key, and the file that gives it to whoever has the password.
+    /// Generates a master key and the key file that protects it with `password`.
     pub(crate) fn create(password: &str) -> Result<(Self, Key), FormatError> {
         let mut bytes = [0_u8; 64];
         rand::fill(&mut bytes);
@@ -113,7 +113,7 @@ impl KeyFile {
         Ok((file, Key::new(&bytes)))
     }
 
-    /// The repository's key; `None` when the password is another one's.
+    /// Decrypts the master key. Returns `None` if the password is wrong.
     pub(crate) fn open(&self, password: &str) -> Result<Option<Key>, FormatError> {
         let Ok(master) = self.derive_key(password)?.decrypt(&self.data) else { return Ok(None) };
         let master: MasterKey =
@@ -124,7 +124,7 @@ impl KeyFile {
         Ok(Some(Key::new(&bytes)))
     }
 
-    /// What the password gives.
+    /// Derives a key from the password with scrypt.
     fn derive_key(&self, password: &str) -> Result<Key, FormatError> {
         let unsupported = || FormatError("it asks for what no program does to look at a password".to_owned());
         let memory = self.n.checked_mul(128 * u64::from(self.r));

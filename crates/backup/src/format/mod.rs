@@ -1,6 +1,6 @@
-//! Restic's repository format, without any IO: <https://restic.readthedocs.io/en/stable/100_references.html>.
+//! Restic's repository format, without any I/O: <https://restic.readthedocs.io/en/stable/100_references.html>.
 //!
-//! Version 2 is written; version 1, which knows no compression, is read and written where a repository has it.
+//! New repositories use version 2. Existing version 1 repositories, which have no compression, can be read and written.
 
 pub(crate) mod config;
 pub(crate) mod id;
@@ -15,12 +15,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// What a file of a repository is, or why it cannot be used.
+/// An error for a corrupt or unsupported repository file.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct FormatError(pub(crate) String);
 
-/// The first byte of a file that is compressed. Others begin as JSON does.
+/// The first byte of a compressed file. Uncompressed files start with JSON.
 const COMPRESSED: u8 = 2;
 
 /// Bytes as base64, `null` for none.
@@ -42,7 +42,7 @@ fn nullable<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> 
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
-/// A value as it is in a file, before it is encrypted.
+/// Serializes and optionally compresses a value before encryption.
 pub(crate) fn encode_file<T: Serialize>(value: &T, compress: bool) -> Result<Vec<u8>, FormatError> {
     let json = serde_json::to_vec(value).map_err(|error| FormatError(error.to_string()))?;
     if !compress {
@@ -54,7 +54,7 @@ pub(crate) fn encode_file<T: Serialize>(value: &T, compress: bool) -> Result<Vec
     Ok(encoded)
 }
 
-/// The value in a file that was decrypted.
+/// Decompresses and parses a decrypted file.
 pub(crate) fn decode_file<T: de::DeserializeOwned>(bytes: &[u8]) -> Result<T, FormatError> {
     let json = match bytes {
         [COMPRESSED, rest @ ..] => zstd::decode_all(rest)

@@ -1,10 +1,10 @@
-//! Names of files, which are any bytes, as text: what is not UTF-8 is escaped as in a string of Go.
+//! Encodes file names, which are arbitrary bytes, as text using Go's string escapes.
 
 use std::ffi::{OsStr, OsString};
 use std::fmt::Write;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
-/// Characters that are written with a letter.
+/// The characters that have a single-character escape.
 const ESCAPES: [(char, char); 9] = [
     ('\\', '\\'),
     ('"', '"'),
@@ -17,7 +17,7 @@ const ESCAPES: [(char, char); 9] = [
     ('\x0b', 'v'),
 ];
 
-/// The name as text.
+/// Escapes a file name.
 pub(crate) fn quote(name: &OsStr) -> String {
     let mut text = String::with_capacity(name.len());
     for chunk in name.as_bytes().utf8_chunks() {
@@ -35,7 +35,7 @@ pub(crate) fn quote(name: &OsStr) -> String {
     text
 }
 
-/// The name that this text stands for; `None` when it is none, or not one that a file in a folder can have.
+/// Unescapes a file name. Returns `None` if an escape is invalid or the result is not a valid directory entry name.
 pub(crate) fn unquote(text: &str) -> Option<OsString> {
     let mut name = Vec::with_capacity(text.len());
     let mut rest = text;
@@ -93,7 +93,7 @@ mod tests {
             assert_eq!(quote(&name(bytes)), text);
             assert_eq!(unquote(text), Some(name(bytes)));
         }
-        // Go escapes more than this, and reads more than it writes.
+        // Go escapes more characters, and accepts more escapes than it produces.
         assert_eq!(unquote(r"\x41\u00df\U0001f4af\'\101"), Some(name("Aß💯'A".as_bytes())));
         for text in [
             "", ".", "..", "a/b", "\\", "\\x4", "\\xzz", "\\q", "\\ud800", "\\x00", "\\x2f", "\\x4ß",

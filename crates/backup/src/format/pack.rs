@@ -1,4 +1,4 @@
-//! Packs: many pieces in one file, and at its end a list of them.
+//! Pack files: concatenated blobs followed by a trailer that lists them.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,34 +6,34 @@ use super::FormatError;
 use super::id::Id;
 use super::key::{Key, OVERHEAD};
 
-/// What a piece is of.
+/// The type of a blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Kind {
-    /// A file.
+    /// A chunk of file content.
     Data,
-    /// A folder.
+    /// A directory listing.
     Tree,
 }
 
-/// Where a piece is in its pack.
+/// The location of a blob in its pack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Blob {
     pub(crate) id: Id,
     #[serde(rename = "type")]
     pub(crate) kind: Kind,
     pub(crate) offset: u32,
-    /// Encrypted.
+    /// The encrypted length.
     pub(crate) length: u32,
-    /// When it is compressed.
+    /// The original length, if the blob is compressed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) uncompressed_length: Option<u32>,
 }
 
-/// The length of the list stands behind it.
+/// The size of the length field that ends the trailer.
 const LENGTH_FIELD_BYTES: usize = 4;
 
-/// A pack's end.
+/// Encodes a pack's trailer: the encrypted blob list and its length.
 pub(crate) fn encode_trailer(blobs: &[Blob], key: &Key) -> Vec<u8> {
     let mut list = Vec::new();
     for blob in blobs {
@@ -47,25 +47,25 @@ pub(crate) fn encode_trailer(blobs: &[Blob], key: &Key) -> Vec<u8> {
         list.extend(blob.id.0);
     }
     let mut trailer = key.encrypt(&list);
-    // A pack has a few thousand pieces at the most.
+    // A pack holds at most a few thousand blobs, so the length fits.
     let length = u32::try_from(trailer.len()).unwrap_or(u32::MAX);
     trailer.extend(length.to_le_bytes());
     trailer
 }
 
-/// How long a pack with these pieces is.
+/// Returns the size of a pack containing `blobs`.
 pub(crate) fn length(blobs: &[Blob]) -> u64 {
     let entry = |blob: &Blob| if blob.uncompressed_length.is_some() { 41 } else { 37 };
     let sizes = blobs.iter().map(|blob| u64::from(blob.length) + entry(blob));
     sizes.sum::<u64>() + (OVERHEAD + LENGTH_FIELD_BYTES) as u64
 }
 
-/// How long a pack's end is that has these last bytes.
+/// Returns the trailer's size, given the last four bytes of the pack.
 pub(crate) fn trailer_length(last: [u8; 4]) -> u64 {
     u64::from(u32::from_le_bytes(last)) + LENGTH_FIELD_BYTES as u64
 }
 
-/// The pieces of a pack that is so long and ends so.
+/// Parses the blob list from the trailer of a pack of `length` bytes.
 pub(crate) fn parse_trailer(trailer: &[u8], length: u64, key: &Key) -> Result<Vec<Blob>, FormatError> {
     let damaged = || FormatError("a pack's list of what is in it cannot be understood".to_owned());
     let list = key.decrypt(trailer.split_last_chunk::<LENGTH_FIELD_BYTES>().ok_or_else(damaged)?.0)?;
@@ -136,7 +136,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
-        /// Whatever was encrypted as one.
+        /// Uses arbitrary bytes that are correctly encrypted as a blob list.
         #[test]
         fn a_damaged_list_is_an_error(list in prop::collection::vec(0_u8..5, 1..200), length: u64) {
             let key = Key::zeroed();

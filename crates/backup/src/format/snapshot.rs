@@ -1,4 +1,4 @@
-//! Snapshots: a file for each backup, which says what it is and where it begins.
+//! Snapshot files, which hold each backup's metadata and root tree.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -18,17 +18,17 @@ pub(crate) struct Snapshot {
     pub(crate) hostname: String,
     #[serde(default)]
     pub(crate) username: String,
-    /// Restic leaves them out, or writes `null`, when there are none.
+    /// The tags. If there are none, restic omits the field or writes `null`.
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "nullable")]
     pub(crate) tags: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) summary: Option<Summary>,
-    /// In words. Restic knows none, and leaves it alone.
+    /// A human-readable description. restic has no such field and ignores it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) description: Option<String>,
 }
 
-/// What a backup came to, as restic counts it.
+/// The statistics of a backup, in restic's format.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Summary {
@@ -42,7 +42,7 @@ pub(crate) struct Summary {
     pub(crate) dirs_unmodified: u64,
     pub(crate) data_blobs: u64,
     pub(crate) tree_blobs: u64,
-    /// The bytes that were new, and what they take in the repository.
+    /// The number of new bytes, before and after packing.
     pub(crate) data_added: u64,
     pub(crate) data_added_packed: u64,
     pub(crate) total_files_processed: u64,

@@ -1,4 +1,4 @@
-//! A folder: its files with all that they have, and where what is in them is found.
+//! Tree blobs: a directory's entries with their metadata and content IDs.
 
 use std::ffi::{OsStr, OsString};
 
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::id::Id;
 use super::{FormatError, base64_bytes, name, nullable};
 
-/// What a file is.
+/// The file type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Kind {
@@ -21,23 +21,22 @@ pub(crate) enum Kind {
     Socket,
 }
 
-/// A file. The order of the fields is that of all that was ever stored: a folder in which nothing has changed is found
-/// by its checksum.
+/// A directory entry. Do not reorder the fields: unchanged directories are deduplicated by the hash of their JSON.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Node {
-    /// As [`name::quote`] writes it.
+    /// The name, escaped by [`name::quote`].
     name: String,
     #[serde(rename = "type")]
     pub(crate) kind: Kind,
-    /// Where a link leads, as far as that is text.
+    /// The symlink target, converted lossily to UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     linktarget: Option<String>,
-    /// Where a link leads when that is no text.
+    /// The raw symlink target, if it is not valid UTF-8.
     #[serde(default, skip_serializing_if = "Vec::is_empty", with = "base64_bytes")]
     linktarget_raw: Vec<u8>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) device: Option<u64>,
-    /// As Go has it: see `attributes`.
+    /// The mode in Go's representation; see `attributes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) mode: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none", with = "time")]
@@ -58,10 +57,10 @@ pub(crate) struct Node {
     pub(crate) links: u64,
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "nullable")]
     pub(crate) extended_attributes: Vec<Attribute>,
-    /// The pieces of a file.
+    /// The data blobs of a file.
     #[serde(default)]
     pub(crate) content: Option<Vec<Id>>,
-    /// What is in a folder.
+    /// The tree blob of a directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) subtree: Option<Id>,
 }
@@ -74,12 +73,12 @@ pub(crate) struct Attribute {
     pub(crate) value: Vec<u8>,
 }
 
-/// serde hands over a reference.
+/// Takes a reference because serde passes one.
 fn is_zero(value: &u64) -> bool {
     *value == 0
 }
 
-/// Times in UTC, with an offset, as they have been stored from the beginning.
+/// Serializes times in UTC with a numeric offset, as all earlier versions did.
 mod time {
     use jiff::Timestamp;
     use jiff::tz::Offset;
@@ -125,7 +124,7 @@ impl Node {
         }
     }
 
-    /// A file's name. Of one that [`read`] has let through it is always there.
+    /// Returns the unescaped name, which is never empty for a node returned by [`read`].
     pub(crate) fn name(&self) -> OsString {
         name::unquote(&self.name).unwrap_or_default()
     }
@@ -134,7 +133,7 @@ impl Node {
         self.kind == Kind::Dir
     }
 
-    /// Where a link leads.
+    /// Returns the symlink target.
     pub(crate) fn target(&self) -> &[u8] {
         match &*self.linktarget_raw {
             [] => self.linktarget.as_deref().unwrap_or_default().as_bytes(),
@@ -157,16 +156,16 @@ struct Tree {
     nodes: Vec<Node>,
 }
 
-/// A folder as bytes.
+/// Serializes directory entries as a tree blob.
 pub(crate) fn write(mut nodes: Vec<Node>) -> Result<Vec<u8>, FormatError> {
     nodes.sort_by_cached_key(Node::name);
     let mut json = serde_json::to_vec(&Tree { nodes }).map_err(|error| FormatError(error.to_string()))?;
-    // Restic's own end with one.
+    // restic ends its trees with a newline.
     json.push(b'\n');
     Ok(json)
 }
 
-/// What is in a folder.
+/// Parses a tree blob and validates its file names.
 pub(crate) fn read(bytes: &[u8]) -> Result<Vec<Node>, FormatError> {
     let tree: Tree = serde_json::from_slice(bytes)
         .map_err(|error| FormatError(format!("a folder cannot be understood: {error}")))?;
@@ -182,7 +181,7 @@ mod tests {
 
     use super::*;
 
-    /// A file as restic 0.18 writes it, and a link whose target is no text.
+    /// A tree as written by restic 0.18, with a file and a symlink whose target is not UTF-8.
     const TREE: &str = r#"{"nodes":[{"name":"l\\n","type":"symlink","mode":134218239,"mtime":"2023-07-25T20:01:44.007465374+02:00","atime":"2023-07-25T20:01:44+02:00","ctime":"2023-07-25T20:01:44+02:00","uid":0,"gid":0,"user":"root","links":1,"linktarget":"�","linktarget_raw":"/w==","content":null},{"name":"f","type":"file","mode":420,"mtime":"0001-01-01T00:00:00Z","atime":"0001-01-01T00:00:00Z","ctime":"0001-01-01T00:00:00Z","uid":1,"gid":2,"extended_attributes":[{"name":"user.a","value":null}],"generic_attributes":{"x":1},"content":["50f77b3b4291e8411a027b9f9b9e64658181cc676ce6ba9958b95f268cb1109d"]}]}"#;
 
     #[test]

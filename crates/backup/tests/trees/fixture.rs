@@ -1,4 +1,4 @@
-//! What was stored must open: a small repository as `rustic_core` wrote it, which stead used at first.
+//! A compatibility test with a small repository written by `rustic_core`, which early versions of stead used.
 
 use std::ffi::OsStr;
 use std::fs::{self, Permissions};
@@ -12,10 +12,11 @@ use backup::{Repository, RepositoryLocation};
 
 use super::{TestEnv, describe_tree, part, random_bytes};
 
-/// A link that leads to what is no text.
+/// The name of a symlink whose target is not valid UTF-8.
 pub(super) const NON_UTF8_LINK: &str = "odd link";
 
-/// The tree that the fixture holds. `seed` makes a file which the repository's polynomial cuts into several pieces.
+/// Creates the tree that the fixture contains. `seed` generates a file that the repository's polynomial splits into
+/// several chunks.
 pub(super) fn create_tree(tree: &Path, seed: u64) {
     let name = |bytes| tree.join("names").join(OsStr::from_bytes(bytes));
     fs::create_dir_all(tree.join("names")).unwrap();
@@ -46,7 +47,7 @@ pub(super) fn create_tree(tree: &Path, seed: u64) {
     }
 }
 
-/// Of which the fixture's polynomial cuts `rows` into pieces.
+/// A random seed for which the fixture's polynomial splits `rows` into several chunks.
 const SEED: u64 = 486;
 
 #[test]
@@ -72,8 +73,8 @@ fn rustic_repository_can_be_restored_and_extended() {
         contents.restore("/data".as_ref(), &restored).unwrap();
         assert_eq!(describe_tree(&restored), describe_tree(&tree));
     }
-    // `rustic_core` looked at one byte less where a piece can end first. That matters once in ten thousand pieces, and
-    // in all of a file that repeats itself.
+    // `rustic_core` hashed one byte fewer at the earliest possible chunk boundary. That affects one chunk in 10,000,
+    // but every chunk of a repetitive file.
     fs::remove_file(tree.join("rows")).unwrap();
     let next = repository.store("node-1", "third", [part("/data", &tree)]).unwrap();
     assert!(next.added_bytes < 2048, "the folders above, which have other files now: {next:?}");

@@ -1,4 +1,4 @@
-//! What is stored comes back as it was, or not at all.
+//! Tests that a backup is either restored exactly or fails.
 
 mod fixture;
 mod restic;
@@ -34,7 +34,7 @@ impl TestEnv {
             .unwrap()
     }
 
-    /// A folder to store, with these files in it.
+    /// Creates a source directory with these files.
     fn tree(&self, files: &[(&str, &[u8])]) -> PathBuf {
         let tree = self.path("tree");
         for (name, bytes) in files {
@@ -59,7 +59,7 @@ fn random_bytes(length: usize, seed: u64) -> Vec<u8> {
     std::iter::repeat_with(next).take(length).collect()
 }
 
-/// All that can be told of a tree, by path.
+/// Returns the metadata and content of every entry in a tree, by path.
 fn describe_tree(tree: &Path) -> BTreeMap<PathBuf, String> {
     let mut entries = BTreeMap::new();
     let mut pending = vec![tree.to_owned()];
@@ -153,7 +153,7 @@ fn unchanged_data_is_deduplicated() {
     large[12 << 20] ^= 1;
     fs::write(tree.join("large"), &large).unwrap();
     let second = store();
-    // Each repository cuts in places of its own, into pieces of at most 8 MiB.
+    // Chunk boundaries differ per repository, and chunks are at most 8 MiB.
     assert!(
         second.added_bytes < 17 << 20 && second.size == 25 << 20,
         "a piece or two and their folder: {second:?}"
@@ -191,7 +191,7 @@ fn failed_backup_does_not_affect_concurrent_one() {
     let world = TestEnv::new();
     let tree = world.tree(&[("a", b"1")]);
     let repository = Repository::create(&world.location(), "secret").unwrap();
-    // Of another machine with the same name.
+    // Simulates another host with the same name.
     let other = Repository::open(&world.location(), "secret").unwrap();
     let (half, missing) = (part("/half", &tree), part("/x", &world.path("gone")));
     let complete = std::iter::once_with(move || {
@@ -203,7 +203,7 @@ fn failed_backup_does_not_affect_concurrent_one() {
     assert_eq!(repository.list().unwrap().len(), 1);
 }
 
-/// The largest pack, where the data is.
+/// Returns the largest pack, which holds the file data.
 fn largest_pack(world: &TestEnv) -> PathBuf {
     let dirs = fs::read_dir(world.path("repository/data")).unwrap();
     let files = dirs.flat_map(|dir| fs::read_dir(dir.unwrap().path()).unwrap());
@@ -261,7 +261,7 @@ fn open_requires_valid_location_and_password() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 8, ..ProptestConfig::default() })]
 
-    /// Containers name their files as they like.
+    /// Containers can use arbitrary bytes in file names.
     #[test]
     fn any_name_that_a_file_can_have_comes_back(
         names in prop::collection::btree_set(prop::collection::vec(1u8..=255, 1..40), 1..20),

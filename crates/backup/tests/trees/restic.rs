@@ -24,7 +24,7 @@ fn works(world: &TestEnv, args: &[&str]) {
 fn tree(world: &TestEnv) -> PathBuf {
     let tree = world.path("tree");
     fixture::create_tree(&tree, 1);
-    // Restic 0.14 does not know links that lead to what is no text.
+    // restic 0.14 does not support symlink targets that are not UTF-8.
     fs::remove_file(tree.join("names").join(fixture::NON_UTF8_LINK)).unwrap();
     fs::write(tree.join("large"), random_bytes(12 << 20, 2)).unwrap();
     tree
