@@ -10,9 +10,9 @@ use serde_json::json;
 
 use crate::report::{Goal, Report, Unit};
 
-/// How many objects a run makes.
+/// The number of objects created per run.
 const OBJECT_COUNT: usize = 300;
-/// How often they are listed.
+/// The number of list requests per run.
 const LIST_COUNT: usize = 50;
 
 /// The goals for create, get and patch, in milliseconds.
@@ -21,7 +21,7 @@ pub(crate) type Goals = [f64; 3];
 /// The goals with the embedded store.
 pub(crate) const EMBEDDED: Goals = [0.5, 0.15, 0.5];
 
-/// Creates, gets, patches, lists and deletes config maps, one request after the other. The rows begin with `label`.
+/// Sequentially creates, gets, patches, lists and deletes ConfigMaps. Row names start with `label`.
 pub(crate) async fn measure(
     client: &Client,
     runs: u32,
@@ -77,7 +77,7 @@ fn name(i: usize) -> String {
     format!("bench-{i}")
 }
 
-/// One run's median and 99th percentile.
+/// Records one run's median and 99th percentile, and clears `times`.
 pub(crate) fn record_percentiles(report: &mut Report, verb: &str, goal: Option<f64>, times: &mut Vec<f64>) {
     times.sort_by(f64::total_cmp);
     for (percentile, goal) in [(50, goal.map_or(Goal::NONE, Goal::target)), (99, Goal::NONE)] {

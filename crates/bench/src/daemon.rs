@@ -1,4 +1,4 @@
-//! A stead of our own: started, asked for a client, and taken down whatever happens.
+//! Manages a stead instance for benchmarking: startup, clients and guaranteed teardown.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -12,10 +12,10 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-/// How long a stead may take to say that it is ready.
+/// The timeout for stead to report that it is ready.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A copy of the binary that is measured, an image, and a place for data.
+/// The paths of the binary under test (a private copy), the image and the work directory.
 pub(crate) struct BenchPaths {
     stead: PathBuf,
     busybox: PathBuf,
@@ -23,7 +23,7 @@ pub(crate) struct BenchPaths {
 }
 
 impl BenchPaths {
-    /// Checks that everything is there.
+    /// Checks that the inputs exist, creates the work directory and copies the binary.
     pub(crate) fn new(stead: &Path, images: &Path, work: &Path) -> Result<Self> {
         let stead = stead
             .canonicalize()
@@ -34,15 +34,15 @@ impl BenchPaths {
         })?;
         std::fs::create_dir_all(work).with_context(|| format!("cannot make {}", work.display()))?;
         let work = work.canonicalize()?;
-        // A copy that nobody else runs: shared pages are divided among those who share them, and other steads
-        // would take their part off our count.
+        // Use a private copy: PSS divides shared pages among processes, so other stead instances would lower the
+        // measurement.
         let private_copy = work.join(format!("stead-{}", std::process::id()));
         std::fs::copy(&stead, &private_copy)
             .with_context(|| format!("cannot write {}", private_copy.display()))?;
         Ok(Self { stead: private_copy, busybox, work })
     }
 
-    /// Where data directories are.
+    /// Returns the parent of the data directories.
     pub(crate) fn work(&self) -> &Path {
         &self.work
     }
@@ -50,29 +50,29 @@ impl BenchPaths {
 
 impl Drop for BenchPaths {
     fn drop(&mut self) {
-        // Nothing depends on it being gone.
+        // Cleanup is best effort.
         let _ = std::fs::remove_file(&self.stead);
     }
 }
 
-/// One stead with a data directory of its own. Dropping it takes it down with everything it made.
+/// A stead instance with its own data directory. Dropping it removes everything that it created.
 pub(crate) struct Daemon {
     stead: PathBuf,
     dir: PathBuf,
     log: PathBuf,
     process: Option<tokio::process::Child>,
-    /// Where it runs, when that is not the machine itself.
+    /// The simulated host to run on, or `None` for the local one.
     host: Option<Arc<Host>>,
     ended: bool,
 }
 
 impl Daemon {
-    /// Makes a new data directory that has the images and nothing else.
+    /// Creates a data directory that contains only the images.
     pub(crate) fn prepare(paths: &BenchPaths, name: &str) -> Result<Self> {
         Self::prepare_on(paths, name, None)
     }
 
-    /// The same for a host among others.
+    /// Creates the data directory for an instance on a simulated host.
     pub(crate) fn prepare_on(paths: &BenchPaths, name: &str, host: Option<Arc<Host>>) -> Result<Self> {
         let dir = paths.work.join(format!("{name}-{}", std::process::id()));
         let log = paths.work.join(format!("{name}.log"));
@@ -85,30 +85,30 @@ impl Daemon {
             paths.busybox.display(),
             String::from_utf8_lossy(&imported.stderr)
         );
-        // The first stead must not pay for writing back what the import has left to the kernel.
+        // Flush the import's dirty pages, so that their writeback is not measured.
         nix::unistd::sync();
         Ok(daemon)
     }
 
-    /// Starts it with a node and waits until it says that it is ready; answers how long that took.
+    /// Starts stead with a node and returns the time until it is ready.
     pub(crate) async fn start(&mut self, env: &[(&str, &str)]) -> Result<Duration> {
         self.start_with(&["--node-name", "bench"], env).await
     }
 
-    /// The same with flags of its own.
+    /// Starts stead with custom flags and returns the time until it is ready.
     pub(crate) async fn start_with(&mut self, flags: &[&str], env: &[(&str, &str)]) -> Result<Duration> {
         let (pods, services) = cidrs();
-        // The kernel picks a free port; stead tells it in its first line and in its kubeconfig.
+        // The kernel picks a free port, which stead reports in its first output line and its kubeconfig.
         let args = ["up", "--listen", "127.0.0.1:0", "--pod-cidr", &pods, "--service-cidr", &services];
         self.launch(&[&args, flags].concat(), env).await
     }
 
-    /// Runs a stead with these words until it says that it is ready; answers how long that took.
+    /// Runs stead with the given arguments and returns the time until it is ready.
     pub(crate) async fn launch(&mut self, args: &[&str], env: &[(&str, &str)]) -> Result<Duration> {
         let log = File::create(&self.log).with_context(|| format!("cannot write {}", self.log.display()))?;
         let mut command = tokio::process::Command::from(self.command(args));
         command.envs(env.iter().copied());
-        // A terminal's Ctrl-C is for us: we take it down in order.
+        // Use a separate process group, so that Ctrl-C reaches only the benchmark, which then stops stead cleanly.
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).process_group(0);
         let start = Instant::now();
         let mut child = command.spawn().with_context(|| format!("cannot start {}", self.stead.display()))?;
@@ -124,39 +124,39 @@ impl Daemon {
         }
     }
 
-    /// Ends stead alone, without a word; its pods run on, and [`Daemon::start`] starts it again.
+    /// Kills only the stead process. Its pods keep running, and [`Daemon::start`] restarts it.
     pub(crate) async fn kill(&mut self) -> Result<()> {
         let mut process = self.process.take().context("stead does not run")?;
         Ok(process.kill().await?)
     }
 
-    /// A client with one connection of its own, with the administrator's certificate.
+    /// Returns an admin client with its own connection.
     pub(crate) async fn client(&self) -> Result<Client> {
         Ok(Client::try_from(self.config().await?)?)
     }
 
-    /// What a client of this stead needs to know.
+    /// Returns the client configuration for this instance.
     pub(crate) async fn config(&self) -> Result<Config> {
         let kubeconfig = Kubeconfig::read_from(self.dir.join("kubeconfig"))?;
         Ok(Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?)
     }
 
-    /// The process of stead itself.
+    /// Returns the PID of the stead process.
     pub(crate) fn pid(&self) -> Result<u32> {
         self.process.as_ref().and_then(tokio::process::Child::id).context("stead does not run")
     }
 
-    /// The data directory: it stands in the command line of each shim.
+    /// Returns the data directory, which appears in each shim's command line.
     pub(crate) fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// What stead has logged so far.
+    /// Returns stead's log output so far.
     pub(crate) fn log_text(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// Takes it down, with its pods, state and volumes.
+    /// Stops the instance and deletes its pods, state and volumes.
     pub(crate) fn shut_down(mut self) -> Result<()> {
         self.tear_down()
     }
@@ -170,7 +170,7 @@ impl Daemon {
         Ok(())
     }
 
-    /// What a command of its stead says.
+    /// Runs a stead command against this instance and returns its stdout.
     pub(crate) fn run_cli(&self, args: &[&str]) -> Result<String> {
         let output = self.command(args).output().with_context(|| format!("cannot run {args:?}"))?;
         ensure!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
@@ -195,7 +195,8 @@ impl Drop for Daemon {
     }
 }
 
-/// Ranges that other steads on the machine hardly use: by our process, in the upper half of 10.0.0.0/8.
+/// Returns pod and service CIDRs in the upper half of 10.0.0.0/8, derived from the PID to avoid other instances on the
+/// host.
 fn cidrs() -> (String, String) {
     let block = 128 + std::process::id() % 60 * 2;
     (format!("10.{block}.0.0/16"), format!("10.{}.0.0/16", block + 1))

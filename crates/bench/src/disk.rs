@@ -1,6 +1,6 @@
-//! How fast a volume of each backing is, beside the disk that it lies on (`fio`).
+//! Compares each volume backing with the underlying disk, using `fio`.
 //!
-//! fio runs on the machine, in the folder that the container has mounted: a bind mount is the same file system.
+//! fio runs on the host in the directory that the container mounts, since a bind mount is the same file system.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -17,7 +17,7 @@ use crate::request::send_request;
 use crate::stateful_sets::StatefulSetRun;
 use crate::workloads::Workload;
 
-/// What is written or read: a name, the flags of it, what is told of it, and in which unit.
+/// The workloads: name, fio flags, path of the result in fio's output, and unit.
 const WORKLOADS: [(&str, &[&str], [&str; 2], Unit); 3] = [
     (
         "written one after the other",
@@ -39,7 +39,7 @@ const WORKLOADS: [(&str, &[&str], [&str; 2], Unit); 3] = [
     ),
 ];
 
-/// The folder of the data directory, then volumes of each backing.
+/// Measures the data directory's disk, then a volume of each backing.
 pub(crate) async fn measure(paths: &BenchPaths, report: &mut Report) -> Result<()> {
     let mut daemon = Daemon::prepare(paths, "disk")?;
     daemon.start(&[]).await?;
@@ -67,7 +67,7 @@ pub(crate) async fn measure(paths: &BenchPaths, report: &mut Report) -> Result<(
     daemon.shut_down()
 }
 
-/// Where the data of a volume lies (docs/volumes.md).
+/// Returns the host directory with a volume's data (docs/volumes.md).
 pub(crate) fn volume_dir(data_dir: &Path, volume: &str) -> PathBuf {
     let volume = data_dir.join("volumes").join(volume);
     let mounted = volume.join("mount/data");

@@ -1,9 +1,8 @@
-//! Nodes that answer at once: they do a kubelet's job on the API and run nothing, so that what is measured is
-//! the control plane.
+//! Fake nodes that act as kubelets on the API but run nothing, so that only the control plane is measured.
 //!
-//! A node registers itself, renews its lease, and watches the pods that are bound to it. A new one is Running and
-//! Ready at once, one that is being deleted is gone at once. All nodes live in one thread of their own, so that
-//! their work does not delay the clock of who measures.
+//! Each node registers, renews its lease and watches its pods. New pods become Running and Ready immediately, and
+//! terminating pods are deleted immediately. All nodes share one dedicated thread, so that they do not delay the
+//! measuring task.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -23,14 +22,14 @@ use crate::daemon::Daemon;
 use crate::partial_pod::{PartialPod, watch_pods};
 use crate::request::send_request;
 
-/// Answers under way at once, of all nodes together.
+/// The maximum number of in-flight requests across all nodes.
 const MAX_CONCURRENT_REQUESTS: usize = 32;
-/// How often a node renews its lease (upstream's kubelet: a quarter of 40 s).
+/// The lease renewal interval (upstream's kubelet: a quarter of 40 s).
 const LEASE_RENEW_INTERVAL: Duration = Duration::from_secs(10);
-/// The label by which sets ask for these nodes.
+/// The label that StatefulSets use to select these nodes.
 pub(crate) const LABEL: (&str, &str) = ("bench.stead.dev/node", "fake");
 
-/// Nodes that are there for as long as this lives.
+/// Fake nodes that run until this is dropped.
 pub(crate) struct FakeNodes {
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -71,17 +70,17 @@ impl Drop for FakeNodes {
     fn drop(&mut self) {
         drop(self.stop.take());
         if let Some(thread) = self.thread.take() {
-            // It has said why, if it panicked.
+            // A panic has already printed its message.
             let _ = thread.join();
         }
     }
 }
 
-/// What all nodes share.
+/// The state shared by all fake nodes.
 struct Nodes {
     client: Client,
     permits: Arc<Semaphore>,
-    /// How many addresses have been given out.
+    /// The number of pod IPs allocated so far.
     addresses: AtomicU32,
 }
 
@@ -97,7 +96,7 @@ async fn serve(config: Config, count: usize, ready: oneshot::Sender<()>) -> Resu
         let query = format!("fieldSelector=spec.nodeName%3D{name}");
         watches.push(watch_pods(&nodes.client, &query).await?);
     }
-    // Who measures may have given up meanwhile.
+    // The caller may have been cancelled.
     let _ = ready.send(());
     let mut pods = futures::stream::select_all(watches);
     let mut tick = tokio::time::interval(LEASE_RENEW_INTERVAL);
@@ -118,7 +117,7 @@ async fn serve(config: Config, count: usize, ready: oneshot::Sender<()>) -> Resu
     }
 }
 
-/// Where the leases of nodes are.
+/// The API path of node leases.
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 
 impl Nodes {
@@ -140,7 +139,7 @@ impl Nodes {
         self.send("POST", LEASES, &lease).await
     }
 
-    /// Does what a pod's node does about it, unless there is nothing to do. Waits while too much is under way.
+    /// Spawns a sync for the pod if it needs one, waiting while too many are in flight.
     async fn on_pod_event(self: Arc<Self>, pod: PartialPod) -> Result<()> {
         if pod.metadata.deletion_timestamp.is_none() && pod.is_running() {
             return Ok(());
@@ -182,7 +181,7 @@ impl Nodes {
         self.send("PATCH", &format!("{path}/status"), &status).await
     }
 
-    /// Asks the API for something. What is gone, or has been replaced, needs no answer any more.
+    /// Sends a request, ignoring errors for objects that were deleted or replaced.
     async fn send(&self, verb: &str, path: &str, body: &Value) -> Result<()> {
         match send_request(&self.client, verb, path, body).await {
             Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(()),

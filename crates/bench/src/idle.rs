@@ -1,4 +1,4 @@
-//! What stead and its shims take while nothing is asked of them.
+//! Measures the idle resource usage of stead and its shims.
 
 use std::fs;
 use std::path::Path;
@@ -11,11 +11,11 @@ use crate::daemon::Daemon;
 use crate::report::{Goal, Report, Unit};
 use crate::usage::{Usage, pss_megabytes, smaps_rollup};
 
-/// How long CPU time is counted.
+/// The period over which CPU time is sampled.
 const SAMPLE_PERIOD: Duration = Duration::from_secs(20);
 
-/// Memory and CPU of stead and its shims together, after a pause in which they settle. `has_goals` says whether the
-/// goals apply.
+/// Measures the combined memory and CPU of stead and its shims after they settle. `has_goals` is whether the goals
+/// apply.
 pub(crate) async fn measure(
     daemon: &Daemon,
     [pods, phase]: [&str; 2],
@@ -24,7 +24,7 @@ pub(crate) async fn measure(
 ) -> Result<()> {
     eprintln!("idle with {pods}, {phase}");
     let goal = |goal| if has_goals { Goal::target(goal) } else { Goal::NONE };
-    // Time is what is measured here: there is no event to wait for.
+    // Sleep, since no event signals that stead has settled.
     tokio::time::sleep(SETTLE_DELAY).await;
     let stead = daemon.pid()?;
     let shims = shims(daemon.dir())?;
@@ -62,7 +62,7 @@ pub(crate) async fn measure(
     Ok(())
 }
 
-/// The shims of the stead whose data is in `dir`: it stands in their command line.
+/// Returns the PIDs of the shims whose command line contains the data directory `dir`.
 pub(crate) fn shims(dir: &Path) -> Result<Vec<u32>> {
     let mut pids = Vec::new();
     for entry in fs::read_dir("/proc")? {
@@ -81,14 +81,14 @@ pub(crate) fn shims(dir: &Path) -> Result<Vec<u32>> {
     Ok(pids)
 }
 
-/// The processes that these have started and that still run.
+/// Returns the running child processes of `parents`.
 pub(crate) fn children(parents: &[u32]) -> Result<Vec<u32>> {
     let mut pids = Vec::new();
     for entry in fs::read_dir("/proc")? {
-        // It may end while we look.
+        // The process may exit during the scan.
         let Ok(stat) = fs::read_to_string(entry?.path().join("stat")) else { continue };
         let Some((pid, rest)) = stat.split_once(' ') else { continue };
-        // PID (NAME) STATE PARENT: a name may hold blanks and brackets.
+        // The format is `PID (NAME) STATE PARENT`, and the name may contain spaces and parentheses.
         let mut rest = rest.rsplit(") ").next().unwrap_or_default().split(' ');
         let (state, parent) = (rest.next(), rest.next().and_then(|parent| parent.parse().ok()));
         if state != Some("Z") && parent.is_some_and(|parent| parents.contains(&parent)) {

@@ -1,4 +1,4 @@
-//! Many Jobs at once, of one real pod each: how fast containers come, do their work and are counted.
+//! Measures the throughput of many concurrent Jobs with one real pod each.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -15,14 +15,14 @@ use crate::daemon::{BenchPaths, Daemon};
 use crate::report::{Goal, Report, Unit};
 use crate::usage::{self, Usage};
 
-/// How many requests are under way at the same time.
+/// The number of concurrent create requests.
 const CREATE_CONCURRENCY: usize = 16;
-/// How long anything here may take.
+/// The timeout for all Jobs to complete.
 const TIMEOUT: Duration = Duration::from_secs(600);
-/// A run takes long where the jobs are many.
+/// Caps the number of runs, which are slow with many Jobs.
 const MAX_RUNS: u32 = 3;
 
-/// Makes so many Jobs, and waits until all are complete.
+/// Creates `count` Jobs and measures the time until all are complete.
 pub(crate) async fn measure(paths: &BenchPaths, count: usize, runs: u32, report: &mut Report) -> Result<()> {
     let mut daemon = Daemon::prepare(paths, "jobs")?;
     daemon.start(&[]).await?;
@@ -68,7 +68,7 @@ fn job(number: usize) -> Result<Job> {
     Ok(serde_json::from_value(job)?)
 }
 
-/// From the first request to the moment at which a watch has told of the last job that it is complete.
+/// Creates the Jobs and waits until a watch reports all of them complete.
 async fn run_to_completion(client: &Client, namespace: &str, count: usize) -> Result<()> {
     let jobs: Api<Job> = Api::namespaced(client.clone(), namespace);
     let resource_version = jobs.list_metadata(&ListParams::default()).await?.metadata.resource_version;
@@ -81,7 +81,7 @@ async fn run_to_completion(client: &Client, namespace: &str, count: usize) -> Re
         let mut done = BTreeSet::new();
         let parameters = WatchParams::default().timeout(290);
         let mut resource_version = resource_version.unwrap_or_default();
-        // A watch ends by itself in the end; the next goes on where it was.
+        // Watches time out, so resume from the last resourceVersion.
         while done.len() < count {
             let mut events = jobs.watch(&parameters, &resource_version).await?.boxed();
             while let Some(event) = events.try_next().await? {
@@ -116,7 +116,7 @@ fn has_condition(job: &Job, condition: &str) -> bool {
         .any(|condition_entry| condition_entry.type_ == condition && condition_entry.status == "True")
 }
 
-/// Deletes all jobs with their pods, and waits until these are gone: what is measured next is undisturbed.
+/// Deletes all Jobs and waits until their pods are gone, so that they do not affect the next measurement.
 async fn remove(client: &Client, namespace: &str) -> Result<()> {
     let jobs: Api<Job> = Api::namespaced(client.clone(), namespace);
     let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);

@@ -1,5 +1,4 @@
-//! Ten thousand pods: what they take of memory, how long it takes to list them, and how fast news of one kind
-//! reach a thousand who watch it.
+//! Measures memory use and list latency with 10,000 pods, and event fan-out to 1,000 watchers.
 
 use std::time::Instant;
 
@@ -18,32 +17,32 @@ use crate::request::send_request;
 use crate::usage::{Usage, pss_megabytes};
 use crate::{SETTLE_DELAY, api};
 
-/// How many nodes the pods are on.
+/// The number of fake nodes.
 const NODES: usize = 10;
 /// Pods in the first namespace, which is listed by itself.
 const SMALL_LIST_PODS: usize = 1_000;
-/// Pods in both.
+/// The number of pods in both namespaces.
 const TOTAL_PODS: usize = 10_000;
-/// Pods that are made at the same time.
+/// The number of concurrent pod creates.
 const CREATE_CONCURRENCY: usize = 16;
-/// How often each list is asked for.
+/// The number of requests per list benchmark.
 const LISTS: usize = 40;
-/// Who watches, each over a connection of its own.
+/// The number of watchers, each with its own connection.
 const WATCHERS: usize = 1_000;
 /// Connections that are opened at the same time.
 const CONNECT_CONCURRENCY: usize = 50;
-/// Changes that all watchers hear of.
+/// The number of updates delivered to every watcher.
 const CHANGES: usize = 500;
-/// Changes under way at once.
+/// The number of concurrent updates.
 const PATCH_CONCURRENCY: usize = 4;
 
-/// Makes the pods, each bound to a node that answers at once, and looks at them; then the watchers.
+/// Creates the pods on fake nodes, then measures memory, lists and watches.
 pub(crate) async fn measure(paths: &BenchPaths, report: &mut Report) -> Result<()> {
     let mut daemon = Daemon::prepare(paths, "crowd")?;
     daemon.start_with(&["--no-node"], &[]).await?;
     let nodes = FakeNodes::register(&daemon, NODES).await?;
     let client = daemon.client().await?;
-    // Time is what is measured here, and there is no event to wait for: what was begun ends.
+    // Sleep to let startup work finish, since no event signals its end.
     tokio::time::sleep(SETTLE_DELAY).await;
     let before = pss_megabytes(daemon.pid()?)?;
     eprintln!("{TOTAL_PODS} pods");
@@ -72,12 +71,12 @@ async fn create_pods(client: &Client) -> Result<()> {
         )
     });
     futures::stream::iter(creates).buffer_unordered(CREATE_CONCURRENCY).try_collect::<Vec<()>>().await?;
-    // The last answer of a node: every pod runs.
+    // Wait until the nodes have reported every pod as running.
     let running = "/api/v1/pods?fieldSelector=status.phase%3DRunning&watch=true";
     read_events(&mut get_streaming(client, running).await?, TOTAL_PODS).await
 }
 
-/// A pod of a usual size.
+/// Returns a pod of typical size.
 fn pod(i: usize) -> Value {
     json!({
         "metadata": {"name": format!("p-{i}"), "labels": {
@@ -98,7 +97,7 @@ fn pod(i: usize) -> Value {
     })
 }
 
-/// Lists, to the last byte: what a client then makes of them is its own affair.
+/// Measures list latency to the last byte, excluding client-side parsing.
 async fn measure_lists(client: &Client, report: &mut Report) -> Result<()> {
     for (label, path) in [("1,000", "/api/v1/namespaces/few/pods"), ("10,000", "/api/v1/pods")] {
         let mut times = Vec::with_capacity(LISTS);
@@ -118,7 +117,7 @@ async fn measure_lists(client: &Client, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-/// Many hear of every change.
+/// Measures event fan-out to many watchers.
 async fn measure_watchers(daemon: &Daemon, report: &mut Report) -> Result<()> {
     let client = daemon.client().await?;
     let maps = "/api/v1/namespaces/default/configmaps";
@@ -128,7 +127,7 @@ async fn measure_watchers(daemon: &Daemon, report: &mut Report) -> Result<()> {
     let watch = format!("{maps}?watch=true&fieldSelector=metadata.name%3Dnews");
     let opening = (0..WATCHERS).map(|_| async {
         let mut body = get_streaming(&client, &watch).await?;
-        // The object as it is comes first: from then on nothing is missed.
+        // Wait for the initial event, after which no update can be missed.
         read_events(&mut body, 1).await?;
         anyhow::Ok(body)
     });
@@ -159,7 +158,7 @@ async fn measure_watchers(daemon: &Daemon, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-/// Reads until so many lines have come.
+/// Reads `count` watch events.
 async fn read_events(body: &mut Body, count: usize) -> Result<()> {
     let mut remaining = count;
     while remaining > 0 {
@@ -169,12 +168,12 @@ async fn read_events(body: &mut Body, count: usize) -> Result<()> {
     Ok(())
 }
 
-/// Events are lines.
+/// Counts newlines, one per event.
 fn count_lines(bytes: &[u8]) -> usize {
     bytes.iter().filter(|byte| **byte == b'\n').count()
 }
 
-/// A body that has begun to come.
+/// Sends a GET and returns the unread response body.
 async fn get_streaming(client: &Client, path: &str) -> Result<Body> {
     let response = client.send(http::Request::get(path).body(Body::empty())?).await?;
     anyhow::ensure!(response.status().is_success(), "GET {path}: {}", response.status());

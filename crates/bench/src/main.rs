@@ -1,12 +1,10 @@
-//! bench: measures stead from outside, as a client sees it.
+//! Black-box benchmarks of stead from a client's point of view.
 //!
-//! It starts steads of its own, drives them over HTTPS with kube-rs, and prints medians beside the goals.
-//! There is one client, and the
-//! clock runs from the request to the moment a watch tells the client that it is done. It is not a test: it
-//! judges nothing and fails only when stead does.
+//! The tool starts its own stead instances, drives them over HTTPS with kube-rs, and prints medians next to their
+//! goals. It uses one client and times from the request to the watch event that reports completion. It is not a test:
+//! it fails only if stead does.
 //!
-//! Its one rule: **nothing is measured that a user could not see**, and what a number includes stands in its
-//! name.
+//! **Only user-visible behavior is measured**, and each result's name states what it includes.
 
 mod api;
 mod daemon;
@@ -43,63 +41,63 @@ use report::{Goal, Report, Unit};
 use stateful_sets::StatefulSetRun;
 use workloads::Workload;
 
-/// How long stead is left alone before its rest is measured: what was begun has ended by then.
+/// The delay before measuring idle usage, which lets pending work finish.
 const SETTLE_DELAY: Duration = Duration::from_secs(3);
 
-/// Measures a stead binary; needs root, as stead does.
+/// Benchmark a stead binary. Requires root.
 #[derive(Parser)]
 #[command(name = "bench")]
 struct Args {
     /// The binary to measure
     #[arg(long, value_name = "PATH", default_value = "target/stead")]
     stead: PathBuf,
-    /// The folder with busybox.tar
+    /// Directory containing busybox.tar
     #[arg(long, value_name = "DIR", default_value = "target/images")]
     images: PathBuf,
-    /// Where steads keep their data while they are measured; removed afterwards
+    /// Directory for temporary instance data; removed afterwards
     #[arg(long, value_name = "DIR", default_value = "target/bench")]
     work: PathBuf,
-    /// How often each thing is measured
+    /// Number of runs per measurement
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
-    /// Only what the goals are about: not the manifest whose pods let 5 s of grace pass, nor what one node is like, nor
-    /// a thousand Jobs, nor ten thousand pods, nor several machines
+    /// Run only the benchmarks that have goals: skip web.yaml (5 s grace period) and the node, jobs, crowd and machines
+    /// parts
     #[arg(long)]
     quick: bool,
-    /// How many Jobs run at once
+    /// Number of Jobs to run concurrently
     #[arg(long, value_name = "N", default_value_t = 1000)]
     jobs: usize,
-    /// Only these parts; all, when none is named
+    /// Run only these parts (default: all)
     #[arg(long, value_name = "PART", value_delimiter = ',')]
     only: Vec<Part>,
     /// Print JSON instead of a table
     #[arg(long)]
     json: bool,
-    /// Show instead where the time of one pod goes
+    /// Print a latency breakdown for one pod instead
     #[arg(long)]
     trace: bool,
 }
 
-/// What can be measured by itself.
+/// A group of benchmarks that can run on its own.
 #[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
 enum Part {
-    /// From nothing running to three Ready pods, and what these take while idle
+    /// Cold start to three Ready pods, and idle resource usage
     Start,
-    /// One client's requests, one after the other
+    /// Sequential API requests from one client
     Api,
-    /// Sets of real containers
+    /// StatefulSets with real containers
     Sets,
-    /// A thousand Services, and a thousand more
+    /// Two batches of a thousand Services
     Services,
-    /// Many real containers, the disk and the network that they have, and stead killed under them
+    /// Many real containers, their disk and network performance, and recovery after killing stead
     Node,
     /// A thousand Jobs of one real pod each
     Jobs,
-    /// Sets of many replicas on nodes that answer at once
+    /// Large StatefulSets on fake nodes that respond immediately
     Scale,
     /// Ten thousand pods, and a thousand watchers
     Crowd,
-    /// The state in etcd, a hundred nodes, and pods that talk from machine to machine
+    /// An etcd store, a hundred nodes, and cross-node pod traffic
     Machines,
 }
 
@@ -113,7 +111,7 @@ impl Args {
 }
 
 fn main() -> ExitCode {
-    // Fails only when a provider is installed already: then there is one.
+    // Fails only if a provider is already installed, which is fine.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let args = Args::parse();
     let outcome = tokio::runtime::Builder::new_current_thread()
@@ -122,7 +120,7 @@ fn main() -> ExitCode {
         .context("cannot start the async runtime")
         .and_then(|runtime| {
             runtime.block_on(async {
-                // Dropping what runs takes its stead down, on a failure and on Ctrl-C alike.
+                // Dropping the future stops its stead instance, both on failure and on Ctrl-C.
                 tokio::select! {
                     result = run(&args) => result,
                     _ = tokio::signal::ctrl_c() => bail!("interrupted"),
@@ -178,7 +176,7 @@ async fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// What one stead is asked for in the course of its life.
+/// Runs the benchmarks that share one long-lived instance.
 async fn warm_benchmarks(paths: &daemon::BenchPaths, args: &Args, report: &mut Report) -> Result<()> {
     let mut daemon = Daemon::prepare(paths, "warm")?;
     daemon.start(&[]).await?;
@@ -199,7 +197,7 @@ async fn warm_benchmarks(paths: &daemon::BenchPaths, args: &Args, report: &mut R
     daemon.shut_down()
 }
 
-/// From nothing to three Ready pods; the last of these steads, which has done nothing else, is then left idle.
+/// Measures cold starts to three Ready pods, then the idle usage of the last, still fresh instance.
 async fn cold_starts(paths: &daemon::BenchPaths, runs: u32, report: &mut Report) -> Result<()> {
     let ready = report.row("stead up → it says ready, new data directory", Unit::Seconds, Goal::NONE);
     let replicas_ready =
@@ -222,7 +220,7 @@ async fn cold_starts(paths: &daemon::BenchPaths, runs: u32, report: &mut Report)
     Ok(())
 }
 
-/// The minimal shape: no volumes, no probes, no grace.
+/// Measures minimal three-replica StatefulSets (no probes, no grace period), without and with volumes.
 async fn three_replicas(daemon: &Daemon, runs: u32, report: &mut Report) -> Result<()> {
     let rows = [
         report.row("3 replicas, OrderedReady: created → all Ready", Unit::Seconds, Goal::target(0.10)),
@@ -239,7 +237,7 @@ async fn three_replicas(daemon: &Daemon, runs: u32, report: &mut Report) -> Resu
     measure_sets(daemon, runs, &Workload::minimal(3, false).with_volumes(), rows, "volumes", report).await
 }
 
-/// examples/web/web.yaml: volumes, a readiness probe, and 5 s of grace that its server lets pass.
+/// Measures examples/web/web.yaml, which has volumes, a readiness probe and a 5 s grace period that its server uses up.
 async fn web_example(daemon: &Daemon, runs: u32, report: &mut Report) -> Result<()> {
     let goal = Goal::target(0.3);
     let rows = [
@@ -284,7 +282,7 @@ async fn twenty_replicas(daemon: &Daemon, runs: u32, report: &mut Report) -> Res
     Ok(())
 }
 
-/// What a stead that has worked hard keeps, with the pods of web.yaml: each is probed every second.
+/// Measures idle usage after the other benchmarks, with web.yaml's pods probed every second.
 async fn idle_after_load(daemon: &Daemon, report: &mut Report) -> Result<()> {
     let set = StatefulSetRun::create(&daemon.client().await?, "idle", &Workload::web()?).await?;
     idle::measure(

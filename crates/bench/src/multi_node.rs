@@ -1,7 +1,6 @@
-//! What several machines cost: the state in etcd, a hundred nodes, pods that talk from host to host, and a server that
-//! is lost.
+//! Multi-node benchmarks: an etcd store, 100 nodes, cross-host pod traffic and leader failover.
 //!
-//! Hosts are network namespaces on a bridge of this machine, so that a link between them has no delay of its own.
+//! Hosts are network namespaces on a local bridge, so the network between them adds no latency.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -17,18 +16,18 @@ use crate::{api, idle, network};
 
 /// The goals with the state in etcd.
 const ETCD_GOALS: api::Goals = [1.35, 0.64, 1.44];
-/// Nodes that answer at once.
+/// The number of fake nodes.
 const NODES: usize = 100;
-/// Their pods.
+/// The number of pods on the fake nodes.
 const PODS: i32 = 5000;
-/// The ways between two hosts that every kernel here has.
+/// The overlay modes that every kernel used here supports.
 const OVERLAY_MODES: [&str; 2] = ["routes", "vxlan"];
-/// The encrypted one, and the module that it needs.
+/// The encrypted overlay mode and the kernel module that it needs.
 const WIREGUARD: (&str, &str) = ("wireguard", "/sys/module/wireguard");
 
-/// How long three servers may take until each has a vote, and the others until one of them leads.
+/// The timeout for three servers to become voters, and for electing a new leader.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(60);
-/// A run takes long, as three servers have to come together.
+/// Caps the number of failover runs, since each must form a three-server cluster.
 const MAX_FAILOVER_RUNS: u32 = 3;
 
 pub(crate) async fn measure(paths: &BenchPaths, runs: u32, report: &mut Report) -> Result<()> {
@@ -41,7 +40,7 @@ pub(crate) async fn measure(paths: &BenchPaths, runs: u32, report: &mut Report) 
     Ok(())
 }
 
-/// One client's requests, and pods on many nodes, while etcd has the state.
+/// Measures API latency and pod startup on many nodes with an etcd store.
 async fn measure_etcd(paths: &BenchPaths, runs: u32, report: &mut Report) -> Result<()> {
     let mut daemon = Daemon::prepare(paths, "etcd")?;
     daemon.start_with(&["--no-node", "--store", "etcd"], &[]).await?;
@@ -54,12 +53,12 @@ async fn measure_etcd(paths: &BenchPaths, runs: u32, report: &mut Report) -> Res
     let label = format!("{PODS} replicas, Parallel, {NODES} nodes that answer at once, state in etcd");
     let row = report.row(format!("{label}: created → all Ready"), Unit::Seconds, Goal::NONE);
     report.add(row, set.ready_after.as_secs_f64());
-    // The pods go with their stead.
+    // The pods are deleted with the instance.
     drop(nodes);
     daemon.shut_down()
 }
 
-/// Between two hosts, and between pods of theirs over each kind of link.
+/// Measures the network between two hosts, and between their pods in each overlay mode.
 async fn measure_overlays(paths: &BenchPaths, report: &mut Report) -> Result<()> {
     let hosts = hosts::Hosts::new(2, paths.work())?;
     network::measure_pair(
@@ -105,7 +104,7 @@ async fn measure_overlays(paths: &BenchPaths, report: &mut Report) -> Result<()>
             Ok(network::net_namespace(*idle::shims(daemon.dir())?.first().context("no pod runs there")?))
         };
         network::measure_pair(&format!("pods of two hosts, {kind}"), pod(server)?, pod(agent)?, report)?;
-        // The one that has joined goes first: it tells the other.
+        // Stop the joined node first, because it notifies the server.
         let [server, agent] = servers;
         agent?.shut_down()?;
         server?.shut_down()?;
@@ -113,7 +112,8 @@ async fn measure_overlays(paths: &BenchPaths, report: &mut Report) -> Result<()>
     Ok(())
 }
 
-/// Three servers, of which the one that leads is killed with its etcd: until a write through another one succeeds.
+/// Kills the leader of three servers with its etcd, and measures the time until a write through another server
+/// succeeds.
 async fn measure_failover(paths: &BenchPaths, report: &mut Report) -> Result<()> {
     let hosts = hosts::Hosts::new(3, paths.work())?;
     let prepare = |number| {
@@ -143,7 +143,7 @@ async fn measure_failover(paths: &BenchPaths, report: &mut Report) -> Result<()>
     let row =
         report.row("three servers, the leader is killed → a write through another one", Unit::Seconds, goal);
     report.add(row, start.elapsed().as_secs_f64());
-    // One of several stays while it reaches another.
+    // Disconnect each server first: it cannot be purged while it can reach another one.
     for (number, mut server) in [leader, second, third].into_iter().enumerate() {
         hosts[number].set_link_up(false)?;
         if number > 0 {

@@ -1,4 +1,4 @@
-//! How fast two pods talk to each other, beside the machine's own loopback.
+//! Measures pod-to-pod network performance, compared with the host's loopback.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -14,17 +14,17 @@ use crate::daemon::Daemon;
 use crate::idle;
 use crate::report::{Goal, Report, Unit};
 
-/// How much one sends to the other.
+/// The number of bytes in the throughput test.
 const TRANSFER_BYTES: usize = 2 << 30;
-/// How much of it at a time.
+/// The size of each write.
 const CHUNK_BYTES: usize = 128 << 10;
-/// How often a byte goes there and back.
+/// The number of one-byte round trips in the latency test.
 const ROUND_TRIPS: usize = 5_000;
 
-/// Where one end of a connection is: in a network namespace, or on the machine itself.
+/// The network namespace of an endpoint, or `None` for the host's.
 pub(crate) type NetNamespace = Option<PathBuf>;
 
-/// Between two pods of `daemon`, and over loopback, by the same program.
+/// Runs the same test between two pods of `daemon` and over loopback.
 pub(crate) fn measure(daemon: &Daemon, report: &mut Report) -> Result<()> {
     let shims = idle::shims(daemon.dir())?;
     let [first, second] = shims.get(..2).context("there are no two pods")? else { bail!("two are two") };
@@ -32,12 +32,12 @@ pub(crate) fn measure(daemon: &Daemon, report: &mut Report) -> Result<()> {
     measure_pair("loopback", None, None, report)
 }
 
-/// The network of a process.
+/// Returns the network namespace of a process.
 pub(crate) fn net_namespace(process: u32) -> NetNamespace {
     Some(PathBuf::from(format!("/proc/{process}/ns/net")))
 }
 
-/// One stream between two places, and a byte that goes there and back.
+/// Records single-stream throughput and round-trip latency between two namespaces.
 pub(crate) fn measure_pair(
     label: &str,
     from: NetNamespace,
@@ -53,7 +53,7 @@ pub(crate) fn measure_pair(
     Ok(())
 }
 
-/// Gigabits a second of one stream, and the median of a round trip in seconds.
+/// Returns single-stream throughput in Gbit/s and the median round trip in seconds.
 fn run_transfer(from: NetNamespace, to: NetNamespace) -> Result<(f64, f64)> {
     let (address_tx, address_rx) = std::sync::mpsc::channel();
     let server = thread::spawn(move || -> Result<()> {
@@ -109,14 +109,14 @@ fn join_result<T>(thread: thread::Result<Result<T>>) -> Result<T> {
     thread.map_err(|_| anyhow!("one end panicked"))?
 }
 
-/// Goes into a network namespace, for the rest of this thread's life.
+/// Moves the current thread into a network namespace permanently.
 fn enter(namespace: Option<&std::path::Path>) -> Result<()> {
     let Some(path) = namespace else { return Ok(()) };
     let file = File::open(path).with_context(|| format!("cannot open {}", path.display()))?;
     setns(file, CloneFlags::CLONE_NEWNET).with_context(|| format!("cannot enter {}", path.display()))
 }
 
-/// The address that others reach this thread's namespace at.
+/// Returns a non-loopback address of this thread's network namespace.
 fn own_address() -> Result<Ipv4Addr> {
     let addresses = nix::ifaddrs::getifaddrs()?;
     let mut ips = addresses.filter_map(|interface| Some(interface.address?.as_sockaddr_in()?.ip()));

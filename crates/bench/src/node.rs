@@ -1,5 +1,4 @@
-//! What one node does with many containers: how fast they come, where the time of one goes, and how soon it sees to
-//! them again after stead was killed.
+//! Single-node benchmarks: pod start throughput, startup latency by step, and recovery after stead is killed.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -19,14 +18,14 @@ use crate::steps::StartupSteps;
 use crate::workloads::Workload;
 use crate::{SETTLE_DELAY, idle, network};
 
-/// How many pods come at the same time.
+/// The numbers of pods started concurrently.
 const SIZES: [i32; 4] = [1, 20, 100, 200];
-/// How many run when stead is killed.
+/// The number of running pods when stead is killed.
 const RECOVERY_PODS: i32 = 100;
-/// A run takes long where the pods are many.
+/// Caps the number of runs, which are slow with many pods.
 const MAX_RUNS: u32 = 3;
 
-/// Brings up sets of real containers, and kills stead under the last of them.
+/// Starts StatefulSets with real containers, then kills stead while the last one is running.
 pub(crate) async fn measure(paths: &BenchPaths, runs: u32, report: &mut Report) -> Result<()> {
     let mut daemon = Daemon::prepare(paths, "node")?;
     daemon.start(&[]).await?;
@@ -51,7 +50,7 @@ pub(crate) async fn measure(paths: &BenchPaths, runs: u32, report: &mut Report) 
     daemon.shut_down()
 }
 
-/// Three pods one after the other, and when each was how far.
+/// Starts three pods in order and records the duration of each startup step.
 async fn measure_startup_steps(daemon: &Daemon, run: u32, report: &mut Report) -> Result<()> {
     const LABEL: &str = "one of 3 replicas with a volume";
     let (client, shape) = (daemon.client().await?, Workload::minimal(3, false).with_volumes());
@@ -63,11 +62,11 @@ async fn measure_startup_steps(daemon: &Daemon, run: u32, report: &mut Report) -
     set.remove().await
 }
 
-/// Kills stead under a hundred pods, and one process in each of them before stead comes back: it watches over a pod
-/// again when it has seen to that.
+/// Kills stead and then one process in each of 100 pods, and measures the time until the restarted stead has restarted
+/// them all.
 async fn measure_recovery(daemon: &mut Daemon, report: &mut Report) -> Result<()> {
     eprintln!("stead killed under {RECOVERY_PODS} pods");
-    // It goes with its stead, whose address is another one by then.
+    // This StatefulSet is deleted with the instance, whose address changes on restart.
     StatefulSetRun::create(&daemon.client().await?, "survivors", &Workload::minimal(RECOVERY_PODS, true))
         .await?;
     network::measure(daemon, report)?;
@@ -79,7 +78,7 @@ async fn measure_recovery(daemon: &mut Daemon, report: &mut Report) -> Result<()
     for victim in victims {
         kill(Pid::from_raw(victim.cast_signed()), Signal::SIGKILL)?;
     }
-    // What the kernel has to take apart is not stead's time.
+    // Exclude the kernel's cleanup from the measurement.
     tokio::time::sleep(SETTLE_DELAY).await;
     let start = Instant::now();
     daemon.start(&[]).await?;

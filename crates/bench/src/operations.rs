@@ -1,4 +1,4 @@
-//! What the node's runtime took its time for, as `/metrics` tells it.
+//! Container runtime operation latencies, read from `/metrics`.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +9,12 @@ use crate::report::{Goal, Report, Unit};
 
 const METRIC_PREFIX: &str = "kubelet_runtime_operations_duration_seconds_";
 
-/// How long all operations of a type took together, in seconds, and how many they were.
+/// The total duration in seconds and the count of each operation type.
 #[derive(Default)]
 pub(crate) struct Operations(BTreeMap<String, (f64, f64)>);
 
 impl Operations {
-    /// All since this stead was started.
+    /// Reads the totals since stead started.
     pub(crate) async fn read(client: &Client) -> Result<Self> {
         let text = client.request_text(http::Request::get("/metrics").body(Vec::new())?).await?;
         Ok(Self::parse(&text))
@@ -36,7 +36,7 @@ impl Operations {
         operations
     }
 
-    /// The mean of each type since then. `label` names them.
+    /// Records the mean duration of each operation type since `before`, in rows prefixed with `label`.
     pub(crate) fn report_since(&self, before: &Self, label: &str, report: &mut Report) {
         for (operation, (sum, count)) in &self.0 {
             let (sum_before, count_before) = before.0.get(operation).copied().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! As much of a pod as the bench looks at: reading the rest would cost more than what is measured.
+//! The pod fields that the benchmarks need. Parsing whole pods would cost more than the measured work.
 
 use anyhow::Result;
 use futures::stream::BoxStream;
@@ -7,7 +7,7 @@ use kube::Client;
 use kube::core::WatchEvent;
 use serde::Deserialize;
 
-/// A pod, as far as it is read.
+/// A partially deserialized pod.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct PartialPod {
     pub(crate) metadata: Meta,
@@ -73,20 +73,20 @@ impl Status {
         self.conditions.iter().any(|condition| condition.kind == "Ready" && condition.status == "True")
     }
 
-    /// Whether a container of it was started again.
+    /// Returns whether any container has restarted.
     pub(crate) fn has_restarted(&self) -> bool {
         self.container_statuses.iter().any(|container| container.restart_count > 0)
     }
 }
 
 impl PartialPod {
-    /// Whether it runs. A fake node's pods are Ready then, too.
+    /// Returns whether the pod is running. On a fake node, this implies Ready.
     pub(crate) fn is_running(&self) -> bool {
         self.status.phase.as_deref() == Some("Running")
     }
 }
 
-/// Watches pods: those that there are come first, as `ADDED`. `query` selects them.
+/// Watches the pods selected by `query`, starting with `ADDED` events for existing ones.
 pub(crate) async fn watch_pods(
     client: &Client,
     query: &str,

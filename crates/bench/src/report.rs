@@ -1,9 +1,9 @@
-//! What was measured, beside what is compared with it.
+//! Benchmark results and their goals.
 
 use anyhow::Result;
 use serde_json::json;
 
-/// What a number counts.
+/// The unit of a measurement.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Unit {
     Seconds,
@@ -55,7 +55,7 @@ struct Row {
 }
 
 impl Row {
-    /// The lowest, the middle and the highest value; the middle of an even count is the mean of its two.
+    /// Returns the minimum, median and maximum. For an even count, the median is the mean of the two middle values.
     fn summary(&self) -> Option<[f64; 3]> {
         let mut sorted = self.values.clone();
         sorted.sort_by(f64::total_cmp);
@@ -70,14 +70,14 @@ impl Row {
     }
 }
 
-/// All that was measured, in order.
+/// All measurements, in order.
 #[derive(Default)]
 pub(crate) struct Report {
     rows: Vec<Row>,
 }
 
 impl Report {
-    /// The row of that name; a new one at the end when there is none.
+    /// Returns the row with this name, appending it if it does not exist.
     pub(crate) fn row(&mut self, label: impl Into<String>, unit: Unit, goal: Goal) -> RowId {
         let label = label.into();
         let found = self.rows.iter().position(|row| row.label == label);
@@ -87,12 +87,12 @@ impl Report {
         }))
     }
 
-    /// One more value of a row.
+    /// Adds a sample to a row.
     pub(crate) fn add(&mut self, row: RowId, value: f64) {
         self.rows[row.0].values.push(value);
     }
 
-    /// For people.
+    /// Formats the report as a human-readable table.
     pub(crate) fn table(&self) -> String {
         let width = self.rows.iter().map(|row| row.label.chars().count()).max().unwrap_or(0);
         let mut text = format!(
@@ -121,7 +121,7 @@ impl Report {
         text
     }
 
-    /// For programs: a list of rows with all values.
+    /// Formats the report as a JSON list of rows with all samples.
     pub(crate) fn json(&self) -> Result<String> {
         let rows = self.rows.iter().filter_map(|row| {
             let [min, median, max] = row.summary()?;
@@ -141,7 +141,7 @@ impl Report {
     }
 }
 
-/// Three significant digits, or whole numbers above.
+/// Formats a value with three significant digits, or as an integer from 100 upward.
 fn format_significant(value: f64) -> String {
     match value.abs() {
         v if v >= 100.0 => format!("{value:.0}"),

@@ -1,11 +1,11 @@
-//! One request whose answer is of no interest but for whether it is a refusal.
+//! API requests whose response body is ignored.
 
 use anyhow::Result;
 use kube::Client;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
-/// Asks the API for something. A PATCH is a JSON merge patch.
+/// Sends a request and returns only whether it succeeded. PATCH uses a JSON merge patch.
 pub(crate) async fn send_request(
     client: &Client,
     verb: &str,

@@ -1,4 +1,4 @@
-//! The control plane alone: sets of many replicas, on nodes that answer at once.
+//! Control plane benchmarks: large StatefulSets on fake nodes.
 
 use anyhow::Result;
 
@@ -10,16 +10,16 @@ use crate::steps::StartupSteps;
 use crate::usage::Usage;
 use crate::workloads::Workload;
 
-/// How many nodes register themselves.
+/// The number of fake nodes.
 const NODES: usize = 5;
-/// Replicas of the set whose pods come all at once.
+/// The replica count of the `Parallel` StatefulSet.
 const PARALLEL_REPLICAS: i32 = 1000;
-/// Replicas of the set whose pods come one after the other.
+/// The replica count of the `OrderedReady` StatefulSet.
 const ORDERED_REPLICAS: i32 = 200;
-/// A run takes some seconds and says more than its time: a few are enough.
+/// Each run takes several seconds and yields several measurements, so a few are enough.
 const MAX_RUNS: u32 = 3;
 
-/// Brings up and rolls sets, and says what that took of stead itself.
+/// Creates and updates StatefulSets, recording the duration and stead's CPU time.
 pub(crate) async fn measure(paths: &BenchPaths, runs: u32, report: &mut Report) -> Result<()> {
     let mut daemon = Daemon::prepare(paths, "scale")?;
     daemon.start_with(&["--no-node"], &[]).await?;

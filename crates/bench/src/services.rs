@@ -1,4 +1,4 @@
-//! What Services cost: each must cost the same, however many there are.
+//! Measures the CPU cost per Service, which should not grow with their number.
 
 use anyhow::{Result, ensure};
 use k8s_openapi::api::core::v1::Service;
@@ -14,10 +14,10 @@ use crate::stateful_sets::StatefulSetRun;
 use crate::usage::Usage;
 use crate::workloads::Workload;
 
-/// How many are made at once.
+/// The number of Services per batch.
 const SERVICES: usize = 1000;
 
-/// Makes a thousand Services in front of one pod, and a thousand more, one request after the other.
+/// Sequentially creates two batches of 1,000 Services that select one pod.
 pub(crate) async fn measure(daemon: &Daemon, runs: u32, report: &mut Report) -> Result<()> {
     let goal = Goal::target(0.5);
     let rows = [
@@ -32,7 +32,7 @@ pub(crate) async fn measure(daemon: &Daemon, runs: u32, report: &mut Report) -> 
         for (batch, row) in rows.into_iter().enumerate() {
             let before = Usage::sample(&[daemon.pid()?])?;
             create(&client, &namespace, batch).await?;
-            // What the kernel is told comes after the answers, and nobody outside hears of it.
+            // The kernel's rules are updated after the responses, and no event signals completion.
             tokio::time::sleep(SETTLE_DELAY).await;
             report.add(row, (Usage::sample(&[daemon.pid()?])?.cpu - before.cpu).as_secs_f64());
             let slices: Api<EndpointSlice> = Api::namespaced(client.clone(), &namespace);
@@ -49,7 +49,7 @@ pub(crate) async fn measure(daemon: &Daemon, runs: u32, report: &mut Report) -> 
     Ok(())
 }
 
-/// Makes the services of a batch.
+/// Creates one batch of Services.
 async fn create(client: &Client, namespace: &str, batch: usize) -> Result<()> {
     let services: Api<Service> = Api::namespaced(client.clone(), namespace);
     for number in 0..SERVICES {

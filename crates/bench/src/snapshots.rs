@@ -1,4 +1,4 @@
-//! How long a snapshot of a large volume takes, and for how long the pod that writes to it stands still.
+//! Measures the duration of a large volume snapshot and how long it pauses the writing pod.
 
 use std::fs::File;
 use std::io::Write;
@@ -19,17 +19,17 @@ use crate::request::send_request;
 use crate::stateful_sets::StatefulSetRun;
 use crate::workloads::Workload;
 
-/// What lies in the volume.
+/// The amount of data in the volume.
 const DATA_BYTES: u64 = 10 << 30;
-/// It and its copy, and room to breathe.
+/// The free space needed for the data, its copy and some headroom.
 const MIN_FREE_BYTES: u64 = 2 * DATA_BYTES + (2 << 30);
-/// The pod's process says all the time what time it is (seconds since the start of the machine, to 10 ms).
+/// A script that continuously logs the host's uptime in seconds, with 10 ms resolution.
 const TIMESTAMP_SCRIPT: &str =
     "while read -r now rest </proc/uptime; do echo $now; usleep 1000; done >/data/clock";
-/// How long a watch lasts; a disk that needs longer is not worth waiting for.
+/// The watch timeout in seconds. A slower disk is not worth waiting for.
 const WATCH_TIMEOUT_SECONDS: u32 = 290;
 
-/// Fills a volume, takes a snapshot of it, and reads in the pod's clock when the pod stood still.
+/// Fills a volume, snapshots it and finds the pause in the pod's timestamp log.
 pub(crate) async fn measure(paths: &BenchPaths, report: &mut Report) -> Result<()> {
     let mut daemon = Daemon::prepare(paths, "snapshot")?;
     let free = nix::sys::statvfs::statvfs(daemon.dir().parent().unwrap_or(Path::new("/")))?;
@@ -65,7 +65,7 @@ pub(crate) async fn measure(paths: &BenchPaths, report: &mut Report) -> Result<(
     daemon.shut_down()
 }
 
-/// No block is like another, and none is a hole.
+/// Writes a non-sparse file in which every 1 MiB block is distinct.
 fn fill(path: &Path) -> Result<()> {
     let mut file = File::create(path)?;
     let mut block = vec![0x5a_u8; 1 << 20];
@@ -99,7 +99,7 @@ async fn take_snapshot(client: &kube::Client) -> Result<Duration> {
     anyhow::bail!("no snapshot within {WATCH_TIMEOUT_SECONDS} s")
 }
 
-/// The longest time between two lines of a clock.
+/// Returns the longest gap between consecutive timestamps.
 fn longest_pause(clock: &str) -> Result<Duration> {
     let times: Vec<f64> = clock.lines().filter_map(|line| line.parse().ok()).collect();
     ensure!(times.len() > 1, "the pod's clock says nothing");

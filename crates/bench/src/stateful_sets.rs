@@ -1,4 +1,4 @@
-//! One set in a namespace of its own: brought up, rolled, robbed of a pod, removed.
+//! Benchmark operations on one StatefulSet in its own namespace: create, rolling update, pod replacement and delete.
 
 use std::time::{Duration, Instant};
 
@@ -13,14 +13,14 @@ use serde_json::json;
 
 use crate::workloads::Workload;
 
-/// How long anything here may take.
+/// The timeout for each wait.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// How long the kernel is left to take namespaces and cgroups of ended pods apart: that is no part of what is
-/// measured next, and no event tells its end.
+/// The time allowed for the kernel to tear down the namespaces and cgroups of deleted pods, so that this does not
+/// affect the next measurement. No event signals completion.
 const CLEANUP_DELAY: Duration = Duration::from_millis(500);
 
-/// A set that came up.
+/// A StatefulSet whose replicas have become ready.
 pub(crate) struct StatefulSetRun {
     namespace: String,
     namespaces: Api<Namespace>,
@@ -29,12 +29,12 @@ pub(crate) struct StatefulSetRun {
     name: String,
     replicas: i32,
     grace: u32,
-    /// From the request that created the set to the status that counts all replicas ready.
+    /// The time from the create request until the status reported all replicas ready.
     pub(crate) ready_after: Duration,
 }
 
 impl StatefulSetRun {
-    /// Creates the set (in a new namespace, unless it is `default`) and waits until all of it is Ready.
+    /// Creates the StatefulSet (in a new namespace, unless it is `default`) and waits until all replicas are Ready.
     pub(crate) async fn create(client: &Client, namespace: &str, workload: &Workload) -> Result<Self> {
         let namespaces: Api<Namespace> = Api::all(client.clone());
         if namespace != "default" {
@@ -65,7 +65,7 @@ impl StatefulSetRun {
         Ok(run)
     }
 
-    /// From the change of the template to the status that counts all replicas new and ready.
+    /// Changes the pod template and returns the time until all replicas are updated and ready.
     pub(crate) async fn rolling_update(&self) -> Result<Duration> {
         let start = Instant::now();
         self.patch(&json!({"spec": {"template": {"metadata": {"annotations": {"roll": "1"}}}}})).await?;
@@ -81,7 +81,7 @@ impl StatefulSetRun {
         Ok(start.elapsed())
     }
 
-    /// From the deletion of the second pod to a Ready pod of the same name and another uid.
+    /// Deletes the second pod and returns the time until its replacement is Ready.
     pub(crate) async fn replace_pod(&self) -> Result<Duration> {
         let victim = format!("{}-1", self.name);
         let uid = self.pods.get(&victim).await?.uid();
@@ -103,11 +103,11 @@ impl StatefulSetRun {
         Ok(elapsed)
     }
 
-    /// Deletes the set and its pods without grace, and its namespace; waits until no pod is left, so that what
-    /// is measured next is undisturbed.
+    /// Deletes the StatefulSet, its pods (with a minimal grace period) and its namespace. Waits until the pods are
+    /// gone, so that they do not affect the next measurement.
     pub(crate) async fn remove(self) -> Result<()> {
         self.sets.delete(&self.name, &DeleteParams::default()).await?;
-        // Never 0 where the pods have some grace: that would only take them off the API.
+        // Avoid 0 for pods that have a grace period: a force delete only removes them from the API.
         let delete_params =
             DeleteParams { grace_period_seconds: Some(self.grace.min(1)), ..DeleteParams::default() };
         let list = self.pods.list(&ListParams::default()).await?;

@@ -1,4 +1,4 @@
-//! When pods were how far, as a watch told it.
+//! Pod startup timings as observed through a watch.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -12,16 +12,16 @@ use tokio::task::JoinHandle;
 use crate::partial_pod::{PartialPod, watch_pods};
 use crate::report::{Goal, Report, Unit};
 
-/// A pod's way: it is made, it is bound to a node, it runs and is Ready.
+/// The times at which a pod was created, bound to a node and Ready.
 type PodTimeline = [Option<Instant>; 3];
 
-/// Notes when a watch tells of the steps of each pod of a set.
+/// Records the time at which each pod of a StatefulSet reaches each startup step.
 pub(crate) struct StartupSteps {
     watching: JoinHandle<Result<Vec<PodTimeline>>>,
 }
 
 impl StartupSteps {
-    /// Begins to watch for the pods of a set of [`crate::workloads`], of which there are none yet.
+    /// Starts watching the pods of a workload from [`crate::workloads`]. Call before any of them exist.
     pub(crate) async fn watch(client: &Client, replicas: i32) -> Result<Self> {
         let mut events = watch_pods(client, "labelSelector=app%3Db").await?;
         let expected = usize::try_from(replicas)?;
@@ -49,8 +49,8 @@ impl StartupSteps {
         Ok(Self { watching: tokio::spawn(watching) })
     }
 
-    /// The median of each step, once all pods have taken all of them. `label` names them; `ready_goal` is the goal from
-    /// bound to Ready.
+    /// Waits until all pods are Ready and records the median of each step. `label` prefixes the rows; `ready_goal` is
+    /// the goal from bound to Ready.
     pub(crate) async fn finish(self, label: &str, ready_goal: Goal, report: &mut Report) -> Result<()> {
         let pods = self.watching.await??;
         let steps: [(&str, Goal, Vec<f64>); 3] = [

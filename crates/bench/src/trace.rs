@@ -1,4 +1,4 @@
-//! Where the time of one pod goes: what the API's watches tell, and what stead logs meanwhile.
+//! Prints a timeline of a pod's startup from watch events and stead's log.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::daemon::{BenchPaths, Daemon};
 use crate::stateful_sets::StatefulSetRun;
 use crate::workloads::Workload;
 
-/// What stead logs while it is traced.
+/// The log filter used while tracing.
 const LOG_FILTER: &str =
     "info,node=debug,runtime=debug,controllers=debug,client=debug,network=debug,apiserver=debug,store=debug";
 
@@ -28,15 +28,15 @@ const WATCHED: [(&str, &str, &str); 5] = [
     ("discovery.k8s.io", "v1", "EndpointSlice"),
 ];
 
-/// A moment and what was seen at it.
+/// A timestamped timeline entry.
 type Line = (Timestamp, String);
 
-/// Brings a pod up, and prints what happened when, in milliseconds from the request that made its set.
+/// Starts pods and prints their timelines, in milliseconds since the StatefulSet was created.
 pub(crate) async fn run(paths: &BenchPaths) -> Result<()> {
     let mut daemon = Daemon::prepare(paths, "trace")?;
     daemon.start(&[("STEAD_LOG", LOG_FILTER), ("NO_COLOR", "1")]).await?;
     let client = daemon.client().await?;
-    // The first pod pays for what is made once: it is not the one that is shown.
+    // Warm up with a pod that absorbs one-time setup costs and is not shown.
     StatefulSetRun::create(&client, "first", &Workload::minimal(1, false)).await?.remove().await?;
     for (name, workload) in [
         ("bare", Workload::minimal(1, false)),
@@ -69,7 +69,7 @@ fn print(title: &str, start: Timestamp, mut lines: Vec<Line>, log: &str) {
     }
 }
 
-/// Does `work`, and answers what the watches told meanwhile.
+/// Runs `work` and returns its result with the watch events received meanwhile.
 async fn with_watch_events<T>(
     client: &Client,
     work: impl Future<Output = Result<T>>,
@@ -93,7 +93,7 @@ async fn with_watch_events<T>(
     Ok((result, lines))
 }
 
-/// Every change of a kind, in words, from now on.
+/// Returns a stream that describes every future change to objects of a kind.
 async fn changes(
     api: Api<DynamicObject>,
     kind: &'static str,
@@ -111,7 +111,7 @@ async fn changes(
         .boxed())
 }
 
-/// What an event says that none has said before.
+/// Describes an event, omitting field values that were already reported.
 fn describe_event(event: &WatchEvent<DynamicObject>, seen: &mut BTreeSet<String>) -> Option<String> {
     let (verb, object) = match event {
         WatchEvent::Added(object) => ("made", object),
@@ -125,7 +125,7 @@ fn describe_event(event: &WatchEvent<DynamicObject>, seen: &mut BTreeSet<String>
     Some(format!("{name} {verb} {}", fields.join(" ")))
 }
 
-/// The facts about an object that matter for its way to Ready.
+/// Returns the object's fields that show its progress toward Ready.
 fn startup_fields(object: &Value) -> Vec<String> {
     let mut fields = Vec::new();
     let mut record = |name: &str, value: &Value| {
@@ -157,7 +157,7 @@ fn startup_fields(object: &Value) -> Vec<String> {
     fields
 }
 
-/// The lines of the log between two moments; each begins with its time.
+/// Returns the log lines whose leading timestamp is between `start` and `end`.
 fn log_lines_between(text: &str, start: Timestamp, end: Timestamp) -> Vec<Line> {
     let timed = |line: &str| {
         let (time, message) = line.trim_start().split_once(' ')?;

@@ -1,4 +1,4 @@
-//! What the kernel says about processes: CPU time, sleeps, memory.
+//! Process resource usage from the kernel: CPU time, context switches and memory.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,15 +8,15 @@ use anyhow::{Context, Result};
 use nix::time::{ClockId, clock_getcpuclockid, clock_gettime};
 use nix::unistd::Pid;
 
-/// What processes have used so far.
+/// The cumulative resource usage of a set of processes.
 pub(crate) struct Usage {
     pub(crate) cpu: Duration,
-    /// How often each thread has gone to sleep. By thread: the count of one that ends is lost.
+    /// Voluntary context switches, tracked per thread because an exited thread's count is lost.
     sleeps: BTreeMap<String, u64>,
 }
 
 impl Usage {
-    /// What these have used.
+    /// Reads the current usage of `pids`.
     pub(crate) fn sample(pids: &[u32]) -> Result<Self> {
         let mut usage = Self { cpu: Duration::ZERO, sleeps: BTreeMap::new() };
         for pid in pids {
@@ -35,15 +35,14 @@ impl Usage {
         Ok(usage)
     }
 
-    /// How often they have gone to sleep since.
+    /// Returns the number of voluntary context switches since `before`.
     pub(crate) fn sleeps_since(&self, before: &Self) -> u64 {
         let previous = |thread| before.sleeps.get(thread).copied().unwrap_or(0);
         self.sleeps.iter().map(|(thread, count)| count.saturating_sub(previous(thread))).sum()
     }
 }
 
-/// The processor time that the whole machine has used, to a hundredth of a second: user, nice, system, interrupts and
-/// what a hypervisor took (proc_stat(5)).
+/// Returns the host's total CPU time, with 10 ms resolution: user, nice, system, interrupts and steal (proc_stat(5)).
 pub(crate) fn host_cpu_time() -> Result<Duration> {
     const BUSY_COLUMNS: [usize; 6] = [0, 1, 2, 5, 6, 7];
     let stat = fs::read_to_string("/proc/stat").context("cannot read /proc/stat")?;
@@ -53,7 +52,7 @@ pub(crate) fn host_cpu_time() -> Result<Duration> {
     Ok(Duration::from_millis(ticks * 10))
 }
 
-/// Memory in MB (10^6 bytes), shared pages divided among those who share them.
+/// Returns the proportional set size (PSS) in MB (10^6 bytes).
 pub(crate) fn pss_megabytes(pid: u32) -> Result<f64> {
     smaps_rollup(pid, "Pss:")
 }

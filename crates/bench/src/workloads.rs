@@ -1,4 +1,4 @@
-//! The sets that are measured.
+//! The StatefulSets used in the benchmarks.
 
 use anyhow::{Context, Result};
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -6,20 +6,20 @@ use k8s_openapi::api::core::v1::Service;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// The manifest that users meet first.
+/// The introductory example manifest.
 const WEB: &str = include_str!("../../../examples/web/web.yaml");
 
-/// A set, with the service it needs.
+/// A StatefulSet and its optional Service.
 pub(crate) struct Workload {
     /// Its governing service, if it comes with one.
     pub(crate) service: Option<Service>,
-    /// The set.
+    /// The StatefulSet.
     pub(crate) set: StatefulSet,
 }
 
 impl Workload {
-    /// The minimal shape: one container that serves HTTP, no probes, no volumes,
-    /// and no grace (a server that is process 1 ignores SIGTERM, and would let all of it pass).
+    /// Returns a minimal workload: one HTTP container without probes, volumes or a grace period (as PID 1, the server
+    /// ignores SIGTERM and would use all of it).
     pub(crate) fn minimal(replicas: i32, parallel: bool) -> Self {
         let set = json!({
             "metadata": {"name": "b"},
@@ -42,26 +42,26 @@ impl Workload {
         Self { service: None, set: typed(set) }
     }
 
-    /// The same for nodes with this label.
+    /// Restricts the pods to nodes with this label.
     pub(crate) fn on_nodes(self, (label, value): (&str, &str)) -> Self {
         let mut set = serde_json::to_value(self.set).unwrap_or_default();
         set["spec"]["template"]["spec"]["nodeSelector"] = json!({label: value});
         Self { set: typed(set), ..self }
     }
 
-    /// The same with a shell script in the place of the server.
+    /// Replaces the server with a shell script.
     pub(crate) fn with_script(self, script: &str) -> Self {
         let mut set = serde_json::to_value(self.set).unwrap_or_default();
         set["spec"]["template"]["spec"]["containers"][0]["command"] = json!(["sh", "-c", script]);
         Self { set: typed(set), ..self }
     }
 
-    /// The same with a claim for each replica.
+    /// Adds a small PVC per replica.
     pub(crate) fn with_volumes(self) -> Self {
         self.with_volumes_of("64Mi", None)
     }
 
-    /// The same with a claim of this size and class for each replica.
+    /// Adds a PVC of the given size and StorageClass per replica.
     pub(crate) fn with_volumes_of(self, size: &str, class: Option<&str>) -> Self {
         let mut set = serde_json::to_value(self.set).unwrap_or_default();
         set["spec"]["volumeClaimTemplates"] = json!([{"metadata": {"name": "data"}, "spec": {
@@ -73,7 +73,7 @@ impl Workload {
         Self { set: typed(set), ..self }
     }
 
-    /// examples/web/web.yaml as it stands.
+    /// Returns the unmodified workload of examples/web/web.yaml.
     pub(crate) fn web() -> Result<Self> {
         let documents: Vec<Value> = serde_yaml_ng::Deserializer::from_str(WEB)
             .map(Value::deserialize)
@@ -89,7 +89,7 @@ impl Workload {
         })
     }
 
-    /// How many replicas it asks for.
+    /// Returns the desired number of replicas.
     pub(crate) fn replicas(&self) -> i32 {
         self.set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1)
     }
@@ -102,7 +102,7 @@ impl Workload {
     }
 }
 
-/// Our own literals are sets; a slip in them shows at the first run.
+/// Parses a StatefulSet literal. Panics if it is invalid, which the first run reveals.
 fn typed(set: Value) -> StatefulSet {
     serde_json::from_value(set).unwrap_or_else(|error| panic!("not a StatefulSet: {error}"))
 }
