@@ -1,7 +1,6 @@
-//! Four texts of the same length hashed at once, each in a lane of the processor's vectors: three times as quick as
-//! one after the other.
+//! Hashes four equal-length inputs in parallel AVX2 lanes, three times as fast as sequentially.
 //!
-//! Safety: what needs AVX2 is called where the processor has it.
+//! Safety: AVX2 code is called only after detecting CPU support for it.
 
 #![allow(unsafe_code)]
 
@@ -12,7 +11,7 @@ use std::arch::x86_64::{
 
 use crate::hash::{BLOCK, Hash, IV, PARAMETERS, SIGMA};
 
-/// The orders of bytes that turn each lane by 24 and by 16 bits.
+/// The byte shuffle masks that rotate each lane by 24 and by 16 bits.
 struct RotationMasks(__m256i, __m256i);
 
 #[target_feature(enable = "avx2")]
@@ -40,8 +39,8 @@ fn splat(word: u64) -> __m256i {
     _mm256_set1_epi64x(word.cast_signed())
 }
 
-/// The hashes of four texts, whose length is that of the first, and goes into whole blocks; `None` when the processor
-/// has no such vectors.
+/// Hashes four inputs of equal length, which must be a multiple of the block size. Returns `None` if the CPU lacks
+/// AVX2.
 pub(crate) fn hashes(inputs: [&[u8]; 4]) -> Option<[Hash; 4]> {
     std::arch::is_x86_feature_detected!("avx2").then(|| unsafe { hash_avx2(inputs) })
 }

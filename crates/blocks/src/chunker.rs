@@ -1,30 +1,30 @@
-//! Cuts files into pieces where what is in them says so: Rabin's fingerprint of the last 64 bytes. A byte that is put
-//! in or taken out changes one piece, and those after it are found again.
+//! Content-defined chunking with a Rabin fingerprint of the last 64 bytes. Inserting or removing a byte changes one
+//! chunk and leaves the later ones intact.
 
-/// No piece is shorter, except the last one of a file.
+/// The minimum chunk size, except for the last chunk of a file.
 const MIN_CHUNK_BYTES: usize = 512 << 10;
-/// No piece is longer.
+/// The maximum chunk size.
 pub const MAX_CHUNK_BYTES: usize = 8 << 20;
-/// A cut is where these bits of the fingerprint are zero: every MiB or so.
+/// A chunk ends where these fingerprint bits are zero, about once per MiB.
 const MASK: u64 = (1 << 20) - 1;
-/// The fingerprint is of so many bytes.
+/// The size of the rolling hash window, in bytes.
 const WINDOW: usize = 64;
-/// The degree of polynomials that are made here. It is prime, which makes them easy to prove.
+/// The degree of generated polynomials. It is prime, which simplifies the irreducibility test.
 const DEGREE: u32 = 53;
 
-/// Finds cuts.
+/// Finds chunk boundaries.
 #[derive(Debug)]
 pub struct Chunker {
-    /// What a byte has added to the fingerprint when it leaves the window.
+    /// The contribution of each byte value to the fingerprint when it leaves the window.
     out_table: [u64; 256],
-    /// What brings a fingerprint that has grown by a byte back below the polynomial.
+    /// The lookup table that reduces the fingerprint modulo the polynomial after a byte is appended.
     mod_table: [u64; 256],
-    /// Where the byte begins by which it has grown.
+    /// The bit position of the fingerprint's top byte.
     shift: u32,
 }
 
 impl Chunker {
-    /// `None` when the polynomial is not one to cut by.
+    /// Creates a chunker. Returns `None` if the polynomial's degree is unsupported.
     pub fn new(polynomial: u64) -> Option<Self> {
         let degree = polynomial.checked_ilog2()?;
         if !(20..=55).contains(&degree) {
@@ -38,7 +38,7 @@ impl Chunker {
         Some(Self { out_table, mod_table, shift: degree - 8 })
     }
 
-    /// How long the piece is with which this begins; `None` when more must be read to tell.
+    /// Returns the length of the first chunk in `bytes`, or `None` if more input is needed.
     pub fn next_chunk_len(&self, bytes: &[u8], is_eof: bool) -> Option<usize> {
         let end = bytes.len().min(MAX_CHUNK_BYTES);
         if end > MIN_CHUNK_BYTES {
@@ -65,7 +65,7 @@ impl Chunker {
     }
 }
 
-/// A polynomial over the field of two elements (a bit for each power), modulo another one.
+/// Reduces a polynomial over GF(2), with one bit per power, modulo another.
 fn reduce(mut value: u64, polynomial: u64) -> u64 {
     let degree = polynomial.ilog2();
     while let Some(power) = value.checked_ilog2().filter(|power| *power >= degree) {
@@ -74,9 +74,9 @@ fn reduce(mut value: u64, polynomial: u64) -> u64 {
     value
 }
 
-/// A polynomial to cut by, made of random numbers.
+/// Generates a random irreducible polynomial for chunking.
 pub fn polynomial(random: &mut dyn FnMut() -> u64) -> u64 {
-    // One in 27 or so is irreducible.
+    // About one candidate in 27 is irreducible.
     loop {
         let candidate = random() & ((1 << DEGREE) - 1) | 1 << DEGREE | 1;
         if is_irreducible(candidate) {
@@ -85,7 +85,7 @@ pub fn polynomial(random: &mut dyn FnMut() -> u64) -> u64 {
     }
 }
 
-/// Rabin's test. As the degree is prime, no smaller factor is left than those of degree one, which are `x` and `x + 1`.
+/// Rabin's irreducibility test. Because the degree is prime, the only other factors to rule out are `x` and `x + 1`.
 fn is_irreducible(polynomial: u64) -> bool {
     let squared = |value| multiply(value, value, polynomial);
     let power = (0..DEGREE).fold(2, |power, _| squared(power));
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn only_irreducible_polynomials_are_used() {
-        // The one that is in the documentation of restic's chunker.
+        // The example polynomial from the documentation of restic's chunker.
         assert!(is_irreducible(0x003D_A335_8B4D_C173));
         assert!(!is_irreducible(0x003D_A335_8B4D_C175));
         let mut number = 7_u64;

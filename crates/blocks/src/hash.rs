@@ -1,9 +1,9 @@
-//! BLAKE2b (RFC 7693), without a key: as strong as SHA-2, and quick where the processor has no instructions for that.
+//! Unkeyed BLAKE2b (RFC 7693): as strong as SHA-2, and fast on CPUs without SHA instructions.
 
 #[cfg(target_arch = "x86_64")]
 use crate::blake2b_avx2::hashes as at_once;
 
-/// Nobody has written this for other processors.
+/// There is no SIMD implementation for other architectures.
 #[cfg(not(target_arch = "x86_64"))]
 fn at_once(_: [&[u8]; 4]) -> Option<[Hash; 4]> {
     None
@@ -20,7 +20,7 @@ pub(crate) const IV: [u64; 8] = [
     0x5be0_cd19_137e_2179,
 ];
 
-/// The order in which each round takes the words of a block.
+/// The message word schedule of each round.
 pub(crate) const SIGMA: [[usize; 16]; 12] = [
     [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15],
     [14, 10, 4, 8, 9, 15, 13, 6, 1, 12, 0, 2, 11, 7, 5, 3],
@@ -36,12 +36,12 @@ pub(crate) const SIGMA: [[usize; 16]; 12] = [
     [14, 10, 4, 8, 9, 15, 13, 6, 1, 12, 0, 2, 11, 7, 5, 3],
 ];
 
-/// How many bytes are stirred in at once.
+/// The block size of the compression function, in bytes.
 pub(crate) const BLOCK: usize = 128;
-/// What the first word of the state differs in: the length of the hash, and that there is no key.
+/// The parameter word mixed into the initial state: the digest length and no key.
 pub(crate) const PARAMETERS: u64 = 0x0101_0000 ^ size_of::<Hash>() as u64;
 
-/// What a block of data is known by.
+/// A 128-bit digest that identifies a block of data.
 pub type Hash = [u8; 16];
 
 /// The hash of `data`.
@@ -65,7 +65,7 @@ pub fn hash(data: &[u8]) -> Hash {
     hash
 }
 
-/// The hash of a block of a file: of its quarters' hashes, if it can be cut into such.
+/// Hashes a file block. If it splits evenly into four parts, returns the hash of their hashes.
 pub fn block_hash(data: &[u8]) -> Hash {
     if data.is_empty() || !data.len().is_multiple_of(4 * BLOCK) {
         return hash(data);
@@ -119,7 +119,7 @@ fn compress(state: &mut [u64; 8], block: &[u8], count: u128, is_last: bool) {
 mod tests {
     use super::*;
 
-    /// As `b2sum --length=128` says.
+    /// The expected values come from `b2sum --length=128`.
     #[test]
     fn hashes_match_b2sum() {
         let hex = |data: &[u8]| hash(data).iter().map(|byte| format!("{byte:02x}")).collect::<String>();

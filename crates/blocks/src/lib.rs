@@ -1,9 +1,8 @@
-//! Blocks of files: where to cut them ([`chunker`]), what they are known by ([`hash`]), and how they get smaller
-//! ([`lz4`]).
+//! Block-level primitives: chunking ([`chunker`]), hashing ([`hash`]) and compression ([`lz4`]).
 //!
-//! **Its one rule: what works on each byte of somebody's data is here, and nothing else is.** This crate is optimised
-//! in debug builds, too, so that those who use it (`backup`, `mover`) need not be. `mover` compiles it into its copier
-//! with the compiler alone: it has no dependencies.
+//! **This crate holds exactly the code that processes every byte of user data.** It is optimized even in debug builds,
+//! so its users (`backup`, `mover`) need not be. It has no dependencies, because `mover` compiles it into its copier
+//! with rustc alone.
 //!
 //! ```
 //! let mut packed = Vec::new();
@@ -18,7 +17,7 @@ pub mod chunker;
 pub mod hash;
 pub mod lz4;
 
-/// Whether there is nothing but zeros.
+/// Returns whether all bytes are zero.
 pub fn is_zero(bytes: &[u8]) -> bool {
     bytes.iter().all(|byte| *byte == 0)
 }

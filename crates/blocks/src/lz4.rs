@@ -1,13 +1,13 @@
-//! Makes blocks smaller for slow lines, faster than most lines are: LZ4's format of blocks
+//! Compresses blocks for slow links, faster than most links can send, in the LZ4 block format
 //! (<https://github.com/lz4/lz4/blob/dev/doc/lz4_Block_format.md>).
 
-/// The shortest repetition that is worth a reference.
+/// The minimum match length.
 const MIN_MATCH: usize = 4;
-/// The end of a block holds no repetition, so that decoders may copy in large pieces.
+/// No match starts within this many bytes of the end, so that decoders can use wide copies.
 const MATCH_END_MARGIN: usize = 12;
-/// Its last bytes are always written out.
+/// The number of trailing bytes that are always literals.
 const LAST_LITERALS: usize = 5;
-/// How many places are remembered.
+/// The number of entries in the match hash table.
 const HASH_TABLE_SIZE: usize = 1 << 13;
 
 fn read_u32(data: &[u8], pos: usize) -> u32 {
@@ -22,7 +22,7 @@ fn write_length(out: &mut Vec<u8>, mut rest: usize) {
     out.push(rest as u8);
 }
 
-/// Bytes as they are, then a repetition of what stood `distance` before.
+/// Writes one sequence: literals, then an optional match `distance` bytes back.
 fn write_sequence(out: &mut Vec<u8>, literals: &[u8], back_reference: Option<(usize, usize)>) {
     let more = back_reference.map_or(0, |(_, count)| count - MIN_MATCH);
     out.push((literals.len().min(15) << 4 | more.min(15)) as u8);
@@ -38,7 +38,7 @@ fn write_sequence(out: &mut Vec<u8>, literals: &[u8], back_reference: Option<(us
     }
 }
 
-/// Packs at most 64 KiB into `out`; `false` when that is not worth it.
+/// Compresses at most 64 KiB into `out`. Returns `false` if the saving is too small.
 pub fn pack(data: &[u8], out: &mut Vec<u8>) -> bool {
     out.clear();
     let mut table = [0u16; HASH_TABLE_SIZE];
@@ -48,7 +48,7 @@ pub fn pack(data: &[u8], out: &mut Vec<u8>) -> bool {
         let slot = &mut table[(next.wrapping_mul(2_654_435_761) >> 19) as usize];
         let candidate = usize::from(std::mem::replace(slot, pos as u16));
         if candidate >= pos || read_u32(data, candidate) != next {
-            // Where nothing repeats, larger and larger steps are taken.
+            // Skip ahead faster through incompressible data.
             misses += 1;
             pos += 1 + (misses >> 5);
             continue;
@@ -63,10 +63,11 @@ pub fn pack(data: &[u8], out: &mut Vec<u8>) -> bool {
     out.len() + data.len() / 16 < data.len()
 }
 
-/// What was packed, which has this length.
+/// Decompresses a block whose original length is `size`.
 ///
 /// # Errors
-/// What is wrong with `compressed`.
+///
+/// Returns a message if `compressed` is corrupt.
 pub fn unpack(compressed: &[u8], size: usize) -> Result<Vec<u8>, &'static str> {
     let mut out = Vec::with_capacity(size);
     let mut rest = compressed;
@@ -99,7 +100,7 @@ pub fn unpack(compressed: &[u8], size: usize) -> Result<Vec<u8>, &'static str> {
         let count = length(&mut rest, token & 15)? + MIN_MATCH;
         let from = out.len().checked_sub(distance).filter(|_| distance > 0 && out.len() + count <= size);
         let from = from.ok_or("a block repeats what it does not have")?;
-        // It may repeat what it is just writing.
+        // Copy byte by byte, because the match may overlap its own output.
         for pos in from..from + count {
             out.push(out[pos]);
         }
@@ -111,7 +112,7 @@ pub fn unpack(compressed: &[u8], size: usize) -> Result<Vec<u8>, &'static str> {
 mod tests {
     use super::*;
 
-    /// Texts of words that repeat more or less often, by chance that is always the same.
+    /// Generates deterministic pseudo-random data from a vocabulary of the given size.
     fn text(length: usize, words: u32, seed: u32) -> Vec<u8> {
         let mut state = seed;
         let mut out = Vec::new();
