@@ -1,4 +1,4 @@
-//! Puts the files of the page that `stead ui` serves into the program: all that lie in `ui/dist`, built and committed.
+//! Embeds the prebuilt, committed assets in `ui/dist`, which `stead ui` serves.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ fn main() -> io::Result<()> {
     for path in &files {
         println!("cargo::rerun-if-changed={}", path.display());
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        // A string never fails to take text.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(table, "    ({name:?}, include_bytes!({path:?})),");
     }
     table.push_str("]\n");

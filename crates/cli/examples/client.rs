@@ -1,4 +1,4 @@
-//! The client alone, without a server in the same program: `cargo run -p cli --example client -- get pods -A`.
+//! The CLI client without the server: `cargo run -p cli --example client -- get pods -A`.
 
 use std::process::ExitCode;
 
@@ -13,7 +13,7 @@ struct Args {
 }
 
 fn main() -> ExitCode {
-    // Fails only when a provider is installed already: then there is one.
+    // Fails only if a provider is already installed, which is fine.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let args: Args = cli::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
     let program = cli::Program { command: Args::command(), build: cli::Build::default() };

@@ -1,4 +1,4 @@
-//! Requests to the API, answers as JSON, refusals as [`Error`].
+//! The API client: sends requests, parses JSON responses and converts failures to [`Error`].
 
 use std::io;
 use std::sync::Arc;
@@ -15,20 +15,20 @@ use serde_json::Value;
 use crate::error::Error;
 use crate::session::Out;
 
-/// What may stand as it is in a query.
+/// The percent-encoding set: everything except unreserved URL characters.
 const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
-/// Asks for rows and columns, as kubectl does.
+/// The `Accept` header that requests a table, as kubectl does.
 pub(crate) const AS_TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
-/// Asks for objects.
+/// The `Accept` header that requests full objects.
 pub(crate) const AS_JSON: &str = "application/json";
-/// Who asks: servers write down by this name who has set which field.
+/// The `User-Agent`, from which servers derive the field manager.
 const CLIENT_USER_AGENT: &str = concat!("stead/", env!("CARGO_PKG_VERSION"));
-/// The longest line of a watch: an object may have 3 MB, and a table row carries one and a half.
+/// The maximum length of a watch line. An object can be 3 MB, and a table row one and a half times that.
 const MAX_LINE_BYTES: usize = 16 << 20;
 /// The start of a warning that comes with every response, and is printed once.
 const EXPIRY_WARNING: &str = "the client certificate expires";
 
-/// The ways to say a change.
+/// The supported patch types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum PatchType {
     /// JSON patch (RFC 6902)
@@ -49,7 +49,7 @@ impl PatchType {
     }
 }
 
-/// A name as a part of a path.
+/// Percent-encodes a name as a path segment.
 pub(crate) fn segment(name: &str) -> String {
     utf8_percent_encode(name, UNRESERVED).to_string()
 }
@@ -69,30 +69,30 @@ impl Url {
         if value.is_empty() { self } else { self.repeated(key, value) }
     }
 
-    /// Adds a parameter that may stand there several times, empty or not.
+    /// Adds a repeatable parameter, even if its value is empty.
     pub(crate) fn repeated(mut self, key: &str, value: &str) -> Self {
         self.0.push(if self.0.contains('?') { '&' } else { '?' });
         self.0 += &format!("{key}={}", utf8_percent_encode(value, UNRESERVED));
         self
     }
 
-    /// Adds `key=true` when asked to.
+    /// Adds `key=true` if `set` is true.
     pub(crate) fn flag(self, key: &str, set: bool) -> Self {
         self.with(key, if set { "true" } else { "" })
     }
 
-    /// The text that goes over the wire.
+    /// Returns the encoded path and query.
     pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 }
 
-/// The server.
+/// A client for one API server.
 #[derive(Clone)]
 pub(crate) struct Api {
     client: kube::Client,
     server: String,
-    /// The command that starts the server, for the message when nobody answers.
+    /// The command that starts the server, suggested when the connection is refused.
     start_command: String,
     err: Out,
     has_warned_of_expiry: Arc<AtomicBool>,
@@ -103,27 +103,27 @@ impl Api {
         Self { client, server, start_command, err, has_warned_of_expiry: Arc::default() }
     }
 
-    /// The same, for requests that the user has not made: what the server warns of is not told.
+    /// Returns a client that discards server warnings, for requests that the user did not make.
     pub(crate) fn quiet(&self) -> Self {
         self.with_warnings_to(Out::null())
     }
 
-    /// The same, for requests of somebody else: what the server warns of is told there.
+    /// Returns a client that writes server warnings to `err`.
     pub(crate) fn with_warnings_to(&self, err: Out) -> Self {
         Self { err, has_warned_of_expiry: Arc::default(), ..self.clone() }
     }
 
-    /// Where the server is.
+    /// Returns the server URL.
     pub(crate) fn server(&self) -> &str {
         &self.server
     }
 
-    /// The client, for what is more than a request.
+    /// Returns the underlying kube client, for uses beyond plain requests.
     pub(crate) fn client(&self) -> &kube::Client {
         &self.client
     }
 
-    /// Sends a request; only a success is an answer.
+    /// Sends a request, prints its warnings and converts a non-success status to an error.
     pub(crate) async fn send(
         &self,
         method: Method,
@@ -174,7 +174,7 @@ impl Api {
             .map_err(|e| Error::plain(format!("the server's answer to {} is not JSON: {e}", url.as_str())))
     }
 
-    /// What stands at `url`, as text.
+    /// Gets `url` and returns the body as text.
     pub(crate) async fn get_text(&self, url: &Url) -> Result<String, Error> {
         let response = self.send(Method::GET, url, &[], Vec::new()).await?;
         Ok(String::from_utf8_lossy(&self.collect(response).await?).into_owned())
@@ -185,7 +185,7 @@ impl Api {
         self.get_as(url, AS_JSON).await
     }
 
-    /// What stands at `url` in the form that `accept` asks for.
+    /// Gets `url` with the given `Accept` header.
     pub(crate) async fn get_as(&self, url: &Url, accept: &str) -> Result<Value, Error> {
         self.json(Method::GET, url, &[(ACCEPT, accept)], Vec::new()).await
     }
@@ -199,14 +199,14 @@ impl Api {
         }
     }
 
-    /// Creates an object; unknown fields are refused.
+    /// Creates an object, rejecting unknown fields.
     pub(crate) async fn create(&self, url: &Url, object: &Value) -> Result<Value, Error> {
         let url = url.clone().with("fieldValidation", "Strict");
         let headers = [(ACCEPT, AS_JSON), (CONTENT_TYPE, AS_JSON)];
         self.json(Method::POST, &url, &headers, object.to_string().into_bytes()).await
     }
 
-    /// Changes an object; unknown fields are refused.
+    /// Patches an object, rejecting unknown fields.
     pub(crate) async fn patch(
         &self,
         url: &Url,
@@ -218,25 +218,25 @@ impl Api {
         self.json(Method::PATCH, &url, &headers, patch.to_string().into_bytes()).await
     }
 
-    /// Applies a configuration on the server; unknown fields are refused.
+    /// Performs a server-side apply, rejecting unknown fields.
     pub(crate) async fn apply(&self, url: &Url, config: &Value) -> Result<Value, Error> {
         let url = url.clone().with("fieldValidation", "Strict");
         let headers = [(ACCEPT, AS_JSON), (CONTENT_TYPE, "application/apply-patch+yaml")];
         self.json(Method::PATCH, &url, &headers, config.to_string().into_bytes()).await
     }
 
-    /// Deletes an object with `DeleteOptions`; the answer is the object or a `Status`.
+    /// Deletes an object with `DeleteOptions`. Returns the object or a `Status`.
     pub(crate) async fn delete(&self, url: &Url, options: &Value) -> Result<Value, Error> {
         let headers = [(ACCEPT, AS_JSON), (CONTENT_TYPE, AS_JSON)];
         self.json(Method::DELETE, url, &headers, options.to_string().into_bytes()).await
     }
 
-    /// A body that goes on.
+    /// Gets `url` as a stream of lines.
     pub(crate) async fn stream(&self, url: &Url) -> Result<Lines<'_>, Error> {
         self.stream_as(url, "*/*").await
     }
 
-    /// The events of a watch at `url` (which names its resourceVersion), objects as `accept` asks for them.
+    /// Starts a watch at `url`, which includes the resourceVersion. Events carry tables if `as_table` is set.
     pub(crate) async fn watch(&self, url: &Url, as_table: bool) -> Result<Watch<'_>, Error> {
         let url = url.clone().with("watch", "true");
         let accept = if as_table { AS_TABLE } else { AS_JSON };
@@ -248,7 +248,7 @@ impl Api {
         Ok(Lines { api: self, body: response.into_body(), buffer: BytesMut::new(), ended: false })
     }
 
-    /// What to say of a request that got no answer.
+    /// Converts a transport error to a user-facing error.
     pub(crate) fn unreachable(&self, error: &(dyn std::error::Error + 'static)) -> Error {
         let mut cause = error;
         loop {
@@ -265,7 +265,7 @@ impl Api {
     }
 }
 
-/// A body, line by line.
+/// Reads a response body line by line.
 pub(crate) struct Lines<'a> {
     api: &'a Api,
     body: Body,
@@ -274,7 +274,7 @@ pub(crate) struct Lines<'a> {
 }
 
 impl Lines<'_> {
-    /// The next line with its line break, or what is left at the end.
+    /// Returns the next line with its newline, or the unterminated remainder at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<BytesMut>, Error> {
         let mut searched = 0;
         loop {
@@ -299,7 +299,7 @@ impl Lines<'_> {
     }
 }
 
-/// A watch.
+/// A stream of watch events.
 pub(crate) struct Watch<'a>(Lines<'a>);
 
 impl Watch<'_> {
@@ -316,7 +316,7 @@ impl Watch<'_> {
     }
 }
 
-/// The sentence of a `Warning:` header: `299 - "text"` (RFC 7234, section 5.5).
+/// Extracts the text of a `Warning` header: `299 - "text"` (RFC 7234, section 5.5).
 fn warning_text(header: &str) -> Option<String> {
     let quoted = header.splitn(3, ' ').nth(2)?.trim();
     let inner = quoted.strip_prefix('"')?.strip_suffix('"')?;

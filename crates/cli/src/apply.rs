@@ -1,5 +1,4 @@
-//! The thinking behind `apply`: what was applied last stands in an annotation of the object, and from it, the manifest
-//! and the object the server has, follows the patch.
+//! Client-side apply: computes a three-way patch from the last-applied annotation, the manifest and the live object.
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::patch::three_way;
@@ -9,10 +8,10 @@ use serde_json::Value;
 use crate::api::PatchType;
 use crate::error::Error;
 
-/// Where the last applied manifest stands (`k8s.io/api/core/v1.LastAppliedConfigAnnotation`).
+/// The annotation that holds the last applied manifest (`k8s.io/api/core/v1.LastAppliedConfigAnnotation`).
 pub(crate) const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// The manifest with itself as its annotation, as it goes to the server.
+/// Returns the manifest with its last-applied annotation set, ready to send.
 pub(crate) fn with_last_applied(manifest: &Value) -> Value {
     let mut bare = manifest.clone();
     annotations(&mut bare).remove(LAST_APPLIED);
@@ -29,8 +28,8 @@ fn annotations(object: &mut Value) -> &mut serde_json::Map<String, Value> {
     annotations.as_object_mut().expect("made an object above")
 }
 
-/// As Go's encoder writes it, so that switching between kubectl and this changes nothing: characters of HTML are
-/// escaped, and a line break ends it.
+/// Encodes JSON like Go, with HTML characters escaped and a trailing newline, so that alternating with kubectl causes
+/// no diff.
 fn encode(object: &Value) -> String {
     let mut out = String::new();
     for c in object.to_string().chars() {
@@ -43,11 +42,11 @@ fn encode(object: &Value) -> String {
     out
 }
 
-/// The patch that brings `current` to what `desired` (with its annotation) says. An empty patch: there is nothing to
-/// do.
+/// Returns the patch from `current` to the annotated manifest `desired`. It is empty if nothing changes.
 ///
 /// # Errors
-/// When the annotation is damaged, or a list's item lacks its key.
+///
+/// Fails if the annotation is invalid or a list item lacks its merge key.
 pub(crate) fn patch(desired: &Value, current: &Value) -> Result<(PatchType, Value), Error> {
     let original: Value = match current.annotation(LAST_APPLIED) {
         None => Value::Object(serde_json::Map::new()),

@@ -1,7 +1,7 @@
-//! The flags that lead a command to the stead that was asked.
+//! Adds connection flags to suggested commands, so that they target the current instance.
 //!
-//! Planners and the server know neither data directory nor kubeconfig: they name commands as one types them for the
-//! default stead. Here these get what makes them work for this one, as they are pasted.
+//! Planners and the server do not know the data directory or kubeconfig, so they suggest commands for the default
+//! instance. This module makes those commands work when pasted.
 
 use std::path::Path;
 use std::sync::LazyLock;
@@ -10,39 +10,39 @@ use crate::command_line::KUBECTL_ONLY_COMMANDS;
 use crate::connection::is_default_data_dir;
 use crate::verbs::Command;
 
-/// Words of this program besides those of [`Command`].
+/// The subcommands of the binary that are not part of [`Command`].
 const SERVER_COMMANDS: &[&str] = &["up", "stop", "down", "image", "volume", "backup", "secrets"];
 
-/// The words of [`Command`], with their other names.
+/// The subcommands of [`Command`], including aliases.
 static VERBS: LazyLock<clap::Command> =
     LazyLock::new(|| <Command as clap::Subcommand>::augment_subcommands(clap::Command::new("stead")));
 
-/// What follows the verb in a command.
+/// The flags to insert after the subcommand.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CommandFlags {
-    /// Behind `stead`.
+    /// The flags for `stead` client commands.
     client: String,
-    /// Behind `stead` where it starts one: no kubeconfig says where that is to be.
+    /// The flags for `stead up`, which takes a data directory rather than a kubeconfig.
     up: String,
-    /// Behind `kubectl`.
+    /// The flags for `kubectl`.
     kubectl: String,
-    /// Behind `stead` and `kubectl` where a command names no namespace and means `default`.
+    /// The namespace flag for commands that omit it but refer to `default`.
     namespace: String,
 }
 
 impl CommandFlags {
-    /// For the stead whose data directory somebody has named, or the default one.
+    /// Returns the flags for an explicit or the default data directory.
     pub(crate) fn for_data_dir(dir: &Path, is_explicit: bool) -> Self {
         let kubeconfig = format!(" --kubeconfig {}", shell_quote_path(&dir.join("kubeconfig")));
-        // What KUBECONFIG names would come before the default one.
+        // `KUBECONFIG` would take precedence over the default directory.
         let is_implied =
             !is_explicit || (is_default_data_dir(dir) && std::env::var_os("KUBECONFIG").is_none());
         let client = if is_implied { String::new() } else { data_dir_flag(dir) };
         Self { client, up: flag_unless_default(dir), kubectl: kubeconfig, namespace: String::new() }
     }
 
-    /// For a server that a kubeconfig names: by a flag, or (`None`) by `KUBECONFIG`. `data_dir` is where a stead would
-    /// be started.
+    /// Returns the flags for a kubeconfig given by flag or, for `None`, by `KUBECONFIG`. `data_dir` is used for `stead
+    /// up`.
     pub(crate) fn for_kubeconfig(path: Option<&Path>, data_dir: &Path) -> Self {
         let flag = path.map_or_else(String::new, |path| format!(" --kubeconfig {}", shell_quote_path(path)));
         Self {
@@ -53,7 +53,7 @@ impl CommandFlags {
         }
     }
 
-    /// With the context that somebody has named, and the namespace that commands without one work in.
+    /// Adds the flags for an explicit context and for a context whose namespace is not `default`.
     pub(crate) fn in_context(mut self, context: Option<&str>, namespace: &str) -> Self {
         if let Some(context) = context {
             let flag = format!(" --context {}", quoted(context));
@@ -66,12 +66,12 @@ impl CommandFlags {
         self
     }
 
-    /// This program with what leads it to the same server: words of a command can follow.
+    /// Returns `stead` with the connection flags, ready for a subcommand to be appended.
     pub(crate) fn program(&self) -> String {
         format!("stead{}", self.client)
     }
 
-    /// The text, whose commands now lead to the stead that was asked.
+    /// Inserts the flags into every `stead` and `kubectl` command in `text`.
     pub(crate) fn add_to(&self, text: &str) -> String {
         // What follows `--` runs in a container, and may itself contain `-n` or `kubectl`.
         if let Some((outer, inner)) = text.split_once(" -- ") {
@@ -82,7 +82,7 @@ impl CommandFlags {
                 || VERBS.find_subcommand(word).is_some()
         };
         let words: Vec<&str> = text.split(' ').collect();
-        // The program and the verb, where a word is the verb of a command.
+        // Returns the program and subcommand if the word at this index is a subcommand.
         let command = |index: usize| {
             let program = words[index.checked_sub(1)?].rsplit(['(', '`']).next()?;
             let verb = words[index].trim_end_matches(|c: char| !c.is_ascii_alphanumeric());
@@ -98,7 +98,7 @@ impl CommandFlags {
             let mut following = (index + 1..words.len()).take_while(|next| command(*next).is_none());
             let has_namespace = verb == "up" || following.any(|next| words[next] == "-n");
             let namespace = if has_namespace { "" } else { &self.namespace };
-            // Between `create` and what it is to make, no flag is taken.
+            // No flags are accepted between `create` and the resource type.
             if verb == "create" {
                 return format!("{flags}{namespace} {}", words[index]).trim_start().to_owned();
             }
@@ -123,7 +123,7 @@ pub(crate) fn data_dir_flag(dir: &Path) -> String {
     format!(" --data-dir {}", shell_quote_path(dir))
 }
 
-/// `stead VERB`, for the stead in a data directory and no other, as a shell reads it.
+/// Returns a shell command `stead VERB` that targets exactly this data directory.
 pub fn command_line(verb: &str, data_dir: &Path) -> String {
     let flag = if verb == "up" { flag_unless_default(data_dir) } else { flag_unless_implied(data_dir) };
     format!("stead {verb}{flag}")
@@ -141,7 +141,7 @@ pub fn with_data_dir(message: &str, data_dir: &Path) -> String {
     parts.collect::<Vec<_>>().join("`")
 }
 
-/// A path as a shell reads it.
+/// Quotes a path for the shell.
 fn shell_quote_path(path: &Path) -> String {
     quoted(&path.display().to_string())
 }

@@ -1,5 +1,4 @@
-//! Flags as kubectl's scripts write them: `--overwrite`, and `--overwrite=true` or `--overwrite=false` as well; and
-//! some of them twice.
+//! Parses flags as kubectl does: boolean flags also accept `=true` and `=false`, and flags may be repeated.
 
 use std::ffi::OsString;
 
@@ -8,11 +7,12 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use crate::connection::DEFAULT_DATA_DIR;
 
-/// Reads a command line. To a flag that takes no value, `=true` adds nothing, and with `=false` it is not there. Of a
-/// flag that takes one value the last counts.
+/// Parses a command line. For a boolean flag, `=true` sets it and `=false` omits it. If a single-valued flag is
+/// repeated, the last value wins.
 ///
 /// # Errors
-/// What is wrong with the words.
+///
+/// Fails if the arguments are invalid.
 pub fn parse<P: Parser>(args: impl IntoIterator<Item = OsString>) -> Result<P, clap::Error> {
     let mut args: Vec<OsString> = args.into_iter().collect();
     loop {
@@ -34,7 +34,7 @@ pub fn parse<P: Parser>(args: impl IntoIterator<Item = OsString>) -> Result<P, c
     }
 }
 
-/// Words that kubectl has and this program has not.
+/// The kubectl commands that stead does not implement.
 pub(crate) const KUBECTL_ONLY_COMMANDS: &[&str] = &[
     "alpha",
     "certificate",
@@ -52,10 +52,10 @@ pub(crate) const KUBECTL_ONLY_COMMANDS: &[&str] = &[
     "uncordon",
 ];
 
-/// Those of our words to which kubectl takes a folder with a kustomization.
+/// The stead commands whose kubectl equivalents accept a kustomization directory.
 const KUSTOMIZE_COMMANDS: &[&str] = &["apply", "create", "delete", "describe", "get", "patch", "wait"];
 
-/// What to say of a word or a flag that was refused and that kubectl has: the command that does it.
+/// Returns a message with the equivalent kubectl command, if only kubectl supports the rejected subcommand or flag.
 fn kubectl_hint(parse_error: &clap::Error, args: &[OsString]) -> Option<String> {
     let text = |kind| match parse_error.get(kind) {
         Some(ContextValue::String(text)) => text.as_str(),
@@ -80,7 +80,7 @@ fn kubectl_hint(parse_error: &clap::Error, args: &[OsString]) -> Option<String> 
     ))
 }
 
-/// The flag that was refused for its value, and the value.
+/// Returns the flag that was rejected for having a boolean value, and that value.
 fn flag_with_value(parse_error: &clap::Error) -> Option<(&str, bool)> {
     let text = |kind| match parse_error.get(kind) {
         Some(ContextValue::String(text)) => Some(text.as_str()),

@@ -1,4 +1,4 @@
-//! Which server to talk to.
+//! Selects the server and connects to it.
 
 mod local;
 
@@ -14,16 +14,16 @@ use crate::command_flags::{CommandFlags, command_line};
 use crate::error::Error;
 use crate::session::{Out, Session};
 
-/// Where stead keeps its state when nobody says otherwise.
+/// The default data directory.
 pub const DEFAULT_DATA_DIR: &str = "/var/lib/stead";
 
-/// Flags that say which stead (or which cluster) is meant, and the namespace.
+/// Flags that select the stead instance or cluster, and the namespace.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct Connection {
-    /// The data directory of the stead to talk to
+    /// Data directory of the stead instance to use
     #[arg(long, global = true, value_name = "DIR", help_heading = "Global options")]
     data_dir: Option<PathBuf>,
-    /// A kubeconfig file that says how to reach the server
+    /// Path to the kubeconfig file to use
     #[arg(long, global = true, value_name = "FILE", help_heading = "Global options")]
     kubeconfig: Option<PathBuf>,
     /// The context of the kubeconfig to use
@@ -46,7 +46,7 @@ pub struct Connection {
     impersonate_groups: Vec<String>,
 }
 
-/// Where the kubeconfig was found, to say so when nobody answers.
+/// The origin of the kubeconfig, used in error messages.
 enum Source {
     DataDir(PathBuf),
     File(PathBuf),
@@ -54,20 +54,20 @@ enum Source {
 }
 
 impl Connection {
-    /// A connection by a kubeconfig alone.
+    /// Creates connection options with only a kubeconfig path.
     pub(crate) fn from_kubeconfig(path: &Path) -> Self {
         Self { kubeconfig: Some(path.to_owned()), ..Self::default() }
     }
 
-    /// The same, by a context of the kubeconfig.
+    /// Sets the kubeconfig context.
     pub(crate) fn in_context(self, context: Option<String>) -> Self {
         Self { context, ..self }
     }
 
-    /// The connection that flags name which nobody has read yet; `value` answers with that of an argument.
+    /// Creates connection options from an unparsed command line. `value` looks up an argument by name.
     pub(crate) fn from_raw_flags<'a>(value: impl Fn(&'static str) -> Option<&'a str>) -> Self {
         let text = |name| value(name).map(str::to_owned);
-        // The shell has not put the home folder in.
+        // The shell has not expanded `~` yet.
         let path = |name| {
             let (path, home) = (value(name)?, std::env::home_dir());
             Some(match (path.strip_prefix("~/"), home) {
@@ -85,17 +85,17 @@ impl Connection {
         }
     }
 
-    /// The data directory that is meant: `--data-dir`, or the default one.
+    /// Returns `--data-dir` or the default data directory.
     pub fn data_dir(&self) -> PathBuf {
         self.data_dir.clone().unwrap_or_else(|| PathBuf::from(DEFAULT_DATA_DIR))
     }
 
-    /// The same for what works on a stead that there is, which a kubeconfig may name: the one in whose data directory
-    /// that lies (`is_data_dir` tells).
+    /// Returns the data directory of an existing instance. Without `--data-dir`, this is the kubeconfig's directory if
+    /// `is_data_dir` accepts it.
     fn known_data_dir(&self, is_data_dir: impl Fn(&Path) -> bool) -> PathBuf {
         let first_of = |paths: OsString| std::env::split_paths(&paths).next();
         let specified = self.kubeconfig.clone().or_else(|| std::env::var_os("KUBECONFIG").and_then(first_of));
-        // It may be a link, as ~/.kube/config.
+        // Resolve symlinks, since ~/.kube/config may be one.
         let dir_path = specified.and_then(|path| path.canonicalize().ok()?.parent().map(Path::to_owned));
         match dir_path.filter(|dir| self.data_dir.is_none() && is_data_dir(dir)) {
             Some(dir) => dir,
@@ -103,10 +103,11 @@ impl Connection {
         }
     }
 
-    /// Reads the kubeconfig. Nothing is sent yet.
+    /// Loads the kubeconfig and creates a session, without sending a request.
     ///
     /// # Errors
-    /// When there is no kubeconfig, or it cannot be used.
+    ///
+    /// Fails if the kubeconfig is missing or unusable.
     pub(crate) async fn open(&self, out: Out, err: Out) -> Result<Session, Error> {
         let source = self.source()?;
         let start_command = command_line("up", &self.data_dir_of(&source));
@@ -147,7 +148,7 @@ impl Connection {
         Ok(session)
     }
 
-    /// The data directory of the stead that is asked: a kubeconfig may lie in one.
+    /// Returns the data directory of the target instance, which may be inferred from the kubeconfig's path.
     fn data_dir_of(&self, source: &Source) -> PathBuf {
         match source {
             Source::DataDir(dir) => dir.clone(),
@@ -181,14 +182,14 @@ impl Connection {
     }
 }
 
-/// Whether this is the data directory of a user who names none.
+/// Returns whether `dir` is the default data directory.
 pub fn is_default_data_dir(dir: &Path) -> bool {
     let default = Path::new(DEFAULT_DATA_DIR);
     dir == default
         || matches!((dir.canonicalize(), default.canonicalize()), (Ok(dir), Ok(default)) if dir == default)
 }
 
-/// What `KUBECONFIG` names, merged. As for kubectl, a list may name files that are not there.
+/// Loads and merges the files in `KUBECONFIG`. Like kubectl, skips missing files in a list.
 fn kubeconfig_from_env() -> Result<Option<Kubeconfig>, KubeconfigError> {
     let Some(list) = std::env::var_os("KUBECONFIG").filter(|list| !list.is_empty()) else { return Ok(None) };
     let paths: Vec<PathBuf> =
@@ -221,7 +222,7 @@ fn read(path: &Path, missing: impl FnOnce(String) -> Error) -> Result<Kubeconfig
         .map_err(|e| Error::plain(format!("cannot use {}: {}", path.display(), first_line(&e))))
 }
 
-/// What stands in the first line: the others draw the place in the file.
+/// Returns the first line of an error, omitting the source excerpt that follows.
 fn first_line(error: &dyn std::error::Error) -> String {
     error.to_string().lines().next().unwrap_or_default().to_owned()
 }

@@ -1,5 +1,4 @@
-//! Who owns which fields, on the way from client-side to server-side apply: what was applied on the client's side
-//! passes to who applies on the server's, so that fields can go which manifests no longer have
+//! Migrates field ownership from client-side to server-side apply, so that fields removed from a manifest are deleted
 //! (`k8s.io/client-go/util/csaupgrade`).
 
 use apimachinery::meta::ObjectExt;
@@ -7,11 +6,12 @@ use serde_json::{Map, Value, json};
 
 use crate::apply::LAST_APPLIED;
 
-/// Who holds the annotation of client-side apply once `kubectl` applies on the server's side: it stays, for the way
-/// back.
+/// The field manager that owns the last-applied annotation after `kubectl` switches to server-side apply. Keeping the
+/// annotation allows switching back.
 pub(crate) const LAST_APPLIED_MANAGER: &str = "kubectl-last-applied";
 
-/// What [`LAST_APPLIED_MANAGER`] is to apply: the annotation, when nobody has applied it yet.
+/// Returns the configuration for [`LAST_APPLIED_MANAGER`] to apply, unless an Apply manager already owns the
+/// annotation.
 pub(crate) fn last_applied_patch(object: &Value) -> Option<Value> {
     let text = object.annotation(LAST_APPLIED)?;
     if entries(object).iter().any(|entry| entry["operation"] == "Apply" && owns_annotation(entry)) {
@@ -24,8 +24,8 @@ pub(crate) fn last_applied_patch(object: &Value) -> Option<Value> {
     Some(json!({"apiVersion": object["apiVersion"], "kind": object["kind"], "metadata": metadata}))
 }
 
-/// The JSON patch that gives `manager`, who has applied the object, what client-side apply owns; `None` when that is
-/// nothing. It is refused when the object has changed.
+/// Returns a JSON patch that transfers client-side apply's fields to `manager`, or `None` if there are none. The server
+/// rejects the patch if the object has changed.
 pub(crate) fn upgrade_managed_fields_patch(object: &Value, manager: &str) -> Option<Value> {
     let is_update = |entry: &Value| entry["operation"] == "Update" && entry["subresource"].is_null();
     let (old, mut kept): (Vec<Value>, Vec<Value>) =
@@ -59,7 +59,8 @@ fn owns_annotation(entry: &Value) -> bool {
     !entry["fieldsV1"]["f:metadata"]["f:annotations"][format!("f:{LAST_APPLIED}")].is_null()
 }
 
-/// Adds a set of fields to another. An empty one is a field that is owned as a whole; above others, `.` says so.
+/// Merges one field set into another. An empty map marks an owned field; if the field also has children, a `.` key
+/// marks it instead.
 fn merge_field_sets(fields: &mut Map<String, Value>, additional: &Map<String, Value>) {
     for (name, children) in additional {
         match (fields.get_mut(name).and_then(Value::as_object_mut), children.as_object()) {

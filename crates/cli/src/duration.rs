@@ -1,20 +1,21 @@
-//! Spans of time on the command line, as kubectl takes them: `30s`, `1m30s`, `0`.
+//! Command-line durations in kubectl's format: `30s`, `1m30s`, `0`.
 
 use jiff::SignedDuration;
 
-/// How long "for ever" is where a span below zero asks for it.
+/// The timeout used when a negative duration requests an indefinite wait.
 const WEEK: SignedDuration = SignedDuration::from_hours(7 * 24);
 
-/// Reads a span of time.
+/// Parses a duration.
 ///
 /// # Errors
-/// A sentence, when the text is none.
+///
+/// Returns a user-facing message if `text` is not a valid duration.
 pub fn parse(text: &str) -> Result<SignedDuration, String> {
     let invalid = || format!("{text:?} is no span of time: write for instance 30s, 5m or 1h30m");
     apimachinery::duration::parse(text).ok_or_else(invalid)
 }
 
-/// How long to wait for something: below zero means a week, as kubectl has it.
+/// Returns the timeout to apply. As in kubectl, a negative value means one week.
 pub(crate) fn effective_timeout(timeout: SignedDuration) -> std::time::Duration {
     let duration = if timeout.is_negative() { WEEK } else { timeout };
     duration.unsigned_abs()

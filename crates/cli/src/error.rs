@@ -1,58 +1,58 @@
-//! What can go wrong, in kubectl's words.
+//! CLI errors, formatted like kubectl's.
 
 use std::fmt;
 use std::io;
 
 use serde_json::Value;
 
-/// The exit code of a program whose reader went away (128 + SIGPIPE), as shells report it.
+/// The exit code that shells report for a broken pipe (128 + SIGPIPE).
 const BROKEN_PIPE_EXIT_CODE: u8 = 141;
 
-/// Why a command failed. Shown on stderr as it displays.
+/// A command failure. Its `Display` output is printed to stderr.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// The server said no.
+    /// The server rejected the request.
     #[error("{0}")]
     Server(Box<StatusError>),
-    /// The command cannot be carried out as it was given.
+    /// The command cannot be run as given.
     #[error("error: {0}")]
     Plain(String),
-    /// No server: stead was not started, or not here.
+    /// stead is not running on this host.
     #[error("error: stead is not running: {cause}; start it with `{start_command}`")]
     NotRunning {
-        /// What was found instead.
+        /// The evidence that stead is not running.
         cause: String,
-        /// The command that helps.
+        /// The command that starts stead.
         start_command: String,
     },
     /// The server could not be reached for another reason.
     #[error("Unable to connect to the server: {0}")]
     Unreachable(String),
-    /// Everything was said already; only the exit code is left.
+    /// The failure has already been reported; only the exit code remains to be set.
     #[error("exit code {0}")]
     Exit(u8),
 }
 
-/// A `Status` that the server answered with.
+/// An error `Status` returned by the server.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct StatusError {
     /// The HTTP code.
     pub(crate) code: u16,
-    /// The machine's word: `NotFound`, `Conflict`, …
+    /// The machine-readable reason, such as `NotFound` or `Conflict`.
     pub(crate) reason: String,
-    /// The sentence.
+    /// The human-readable message.
     pub(crate) message: String,
-    /// `details`, or null.
+    /// The `details` of the status, or null.
     pub(crate) details: Value,
 }
 
 impl Error {
-    /// A sentence of our own.
+    /// Creates a client-side error with the given message.
     pub(crate) fn plain(message: impl Into<String>) -> Self {
         Self::Plain(message.into())
     }
 
-    /// A `Status` object, or whatever else came with an HTTP code that says no.
+    /// Creates an error from an HTTP error response, whether or not its body is a `Status`.
     pub(crate) fn from_status(code: u16, body: &[u8]) -> Self {
         let status: Value = serde_json::from_slice(body).unwrap_or_default();
         let text = |field: &str| status[field].as_str().unwrap_or_default().to_owned();
@@ -71,7 +71,7 @@ impl Error {
         Self::Server(Box::new(status_error))
     }
 
-    /// The same refusal, saying what was being done: `error when creating "web.yaml": …`.
+    /// Prefixes the message with the failed operation: `error when creating "web.yaml": …`.
     pub(crate) fn with_operation(self, verb: &str, source: &str) -> Self {
         match self {
             Self::Server(mut status_error) => {
@@ -83,7 +83,7 @@ impl Error {
         }
     }
 
-    /// The server's word for why, if it was the server.
+    /// Returns the status reason if the error came from the server.
     fn reason(&self) -> Option<&str> {
         match self {
             Self::Server(status_error) => Some(&status_error.reason),
@@ -91,12 +91,12 @@ impl Error {
         }
     }
 
-    /// Whether the object is not there.
+    /// Whether the object was not found.
     pub(crate) fn is_not_found(&self) -> bool {
         self.reason() == Some("NotFound")
     }
 
-    /// Whether the object has changed meanwhile.
+    /// Whether the object was modified concurrently.
     pub(crate) fn is_conflict(&self) -> bool {
         self.reason() == Some("Conflict")
     }
@@ -106,22 +106,22 @@ impl Error {
         self.reason() == Some("AlreadyExists")
     }
 
-    /// Whether the user may not do that.
+    /// Whether the request was forbidden.
     pub(crate) fn is_forbidden(&self) -> bool {
         self.reason() == Some("Forbidden")
     }
 
-    /// Whether a watch asked for a revision that is no longer known.
+    /// Whether a watch requested an expired resource version.
     pub(crate) fn is_expired(&self) -> bool {
         matches!(self, Self::Server(status_error) if status_error.code == 410)
     }
 
-    /// Whether the same request will always be refused. Too many requests (429) are not too many later.
+    /// Whether retrying is pointless. True for all 4xx responses except 429 Too Many Requests.
     pub(crate) fn is_permanent(&self) -> bool {
         matches!(self, Self::Server(status_error) if (400..500).contains(&status_error.code) && status_error.code != 429)
     }
 
-    /// The exit code that goes with it.
+    /// Returns the process exit code for this error.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::Exit(code) => *code,
@@ -140,8 +140,8 @@ impl From<io::Error> for Error {
 }
 
 impl fmt::Display for StatusError {
-    /// As kubectl says it (`k8s.io/kubectl/pkg/cmd/util.StandardErrorMessage`): broken rules name the object
-    /// and list the fields.
+    /// Matches kubectl (`k8s.io/kubectl/pkg/cmd/util.StandardErrorMessage`): validation errors name the object and list
+    /// the invalid fields.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let detail = |field: &str| self.details[field].as_str().unwrap_or_default();
         let causes = self.details["causes"].as_array().map(Vec::as_slice).unwrap_or_default();

@@ -1,15 +1,15 @@
-//! Texts of `explain`, made from an OpenAPI document; they are laid out as kubectl's are (its template `plaintext`).
+//! Renders `explain` output from an OpenAPI document, in the layout of kubectl's `plaintext` template.
 
 use serde_json::Value;
 
 use crate::error::Error;
 
-/// How wide descriptions may be, with what they are indented by.
+/// The maximum line width of descriptions, including indentation.
 const WIDTH: usize = 80;
-/// How far below each other fields are listed at the most: types that hold themselves (JSON schemas) have no end.
+/// The maximum nesting depth of listed fields. Recursive types, such as JSON schemas, would otherwise never end.
 const MAX_DEPTH: usize = 20;
 
-/// A kind and a path below it.
+/// The kind and field path to explain.
 pub(crate) struct ExplainQuery<'a> {
     pub(crate) group: &'a str,
     pub(crate) version: &'a str,
@@ -17,7 +17,7 @@ pub(crate) struct ExplainQuery<'a> {
     pub(crate) fields: &'a [String],
 }
 
-/// The schemas of a group's version.
+/// The OpenAPI schemas of one group version.
 pub(crate) struct Document<'d> {
     schemas: &'d Value,
 }
@@ -27,7 +27,7 @@ impl<'d> Document<'d> {
         Self { schemas: &document["components"]["schemas"] }
     }
 
-    /// The text about a kind or a field of it.
+    /// Returns the documentation of a kind or one of its fields.
     pub(crate) fn explain(&self, query: &ExplainQuery<'_>, recursive: bool) -> Result<String, Error> {
         let mut out = String::new();
         let mut line = |text: String| out += &format!("{text}\n");
@@ -60,7 +60,7 @@ impl<'d> Document<'d> {
         for text in description {
             wrap(text, 4).into_iter().for_each(&mut line);
         }
-        // kubectl's template ends the texts with an indented line of nothing.
+        // kubectl's template ends the description with an indented blank line.
         line("    ".to_owned());
         let inner = self.element_schema(schema);
         if !entries(&inner["properties"]).is_empty() {
@@ -89,7 +89,7 @@ impl<'d> Document<'d> {
         })
     }
 
-    /// What a reference leads to; the schema itself when it is none.
+    /// Returns the target of a `$ref`, or the schema itself if it is not a reference.
     fn resolve_ref(&self, schema: &'d Value) -> &'d Value {
         let inner = &schema["allOf"][0];
         let reference = inner["$ref"].as_str().or_else(|| schema["$ref"].as_str());
@@ -99,7 +99,7 @@ impl<'d> Document<'d> {
         }
     }
 
-    /// Whose fields a path goes on with: of the items, for lists and maps.
+    /// Returns the schema in which to look up the next path segment. For lists and maps, this is the element schema.
     fn element_schema(&self, schema: &'d Value) -> &'d Value {
         let target = self.resolve_ref(schema);
         match (&target["items"], &target["additionalProperties"]) {
@@ -109,7 +109,7 @@ impl<'d> Document<'d> {
         }
     }
 
-    /// `[]Container`, `map[string]string`, `StatefulSetSpec`.
+    /// Returns a type name such as `[]Container`, `map[string]string` or `StatefulSetSpec`.
     fn type_name(&self, schema: &'d Value) -> String {
         let inner = &schema["allOf"][0];
         if let Some(reference) = inner["$ref"].as_str().or_else(|| schema["$ref"].as_str()) {
@@ -159,7 +159,7 @@ fn entries(map: &Value) -> Vec<(&String, &Value)> {
     map.as_object().into_iter().flatten().collect()
 }
 
-/// The text in lines that fit, indented; its own line ends are kept.
+/// Wraps and indents `text`, preserving its line breaks.
 fn wrap(text: &str, indent: usize) -> Vec<String> {
     let mut lines = Vec::new();
     for paragraph in text.lines() {

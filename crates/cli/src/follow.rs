@@ -1,4 +1,4 @@
-//! Lists, then watches, and does both again as long as needed.
+//! Lists and watches objects, relisting and restarting the watch as needed.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -9,20 +9,20 @@ use serde_json::Value;
 use crate::api::{AS_JSON, AS_TABLE, Api, Url, Watch};
 use crate::error::Error;
 
-/// The first pause after a list or watch has failed; it doubles up to [`MAX_BACKOFF`].
+/// The initial backoff after a failed list or watch. Doubles up to [`MAX_BACKOFF`].
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
-/// The longest pause between tries.
+/// The maximum backoff between retries.
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
-/// What [`follow`] shows.
+/// An update that [`follow`] passes to its callback.
 pub(crate) enum WatchUpdateRef<'a> {
-    /// Everything as it is: at the start, and again when the server has forgotten what happened since.
+    /// The full list, sent at the start and whenever the resource version has expired.
     List(&'a Value),
-    /// What happened (`ADDED`, `MODIFIED`, `DELETED`), and to which object.
+    /// A watch event's type (`ADDED`, `MODIFIED`, `DELETED`) and object.
     Change(&'a str, &'a Value),
 }
 
-/// What [`ListWatcher::next`] brings: the same, to keep.
+/// The owned form of [`WatchUpdateRef`], returned by [`ListWatcher::next`].
 pub(crate) enum WatchUpdate {
     /// See [`WatchUpdateRef::List`].
     List(Value),
@@ -30,10 +30,11 @@ pub(crate) enum WatchUpdate {
     Change(String, Value),
 }
 
-/// Shows the objects at `url` and all that happens to them, until `on_update` answers with something.
+/// Lists and watches the objects at `url` until `on_update` returns a value.
 ///
 /// # Errors
-/// When the server cannot be reached or refuses, and what `on_update` fails with.
+///
+/// Fails if the server is unreachable or rejects the request, or if `on_update` fails.
 pub(crate) async fn follow<T>(
     api: &Api,
     url: &Url,
@@ -52,8 +53,8 @@ pub(crate) async fn follow<T>(
     }
 }
 
-/// Tells what happens at `url` until `on_update` breaks off, over failures, too: each is told, and then everything is
-/// listed anew. Ends as well when the server will always refuse.
+/// Passes updates from `url` to `on_update` until it breaks or a permanent error occurs. Errors are also passed to
+/// `on_update`; transient ones trigger a relist.
 pub(crate) async fn follow_with_retry(
     api: &Api,
     url: &Url,
@@ -82,26 +83,27 @@ pub(crate) async fn follow_with_retry(
     }
 }
 
-/// [`follow`] for whoever takes one thing after the other.
+/// A pull-based form of [`follow`].
 pub(crate) struct ListWatcher<'a> {
     api: &'a Api,
     url: &'a Url,
     as_table: bool,
-    /// How far it has come; `None` when everything must be listed.
+    /// The last observed resource version, or `None` if a list is needed.
     version: Option<String>,
     watch: Option<Watch<'a>>,
 }
 
 impl<'a> ListWatcher<'a> {
-    /// Nothing is asked yet.
+    /// Creates a watcher without sending a request.
     pub(crate) fn new(api: &'a Api, url: &'a Url, as_table: bool) -> Self {
         Self { api, url, as_table, version: None, watch: None }
     }
 
-    /// Waits for the next thing to see.
+    /// Waits for the next update.
     ///
     /// # Errors
-    /// When the server cannot be reached or refuses.
+    ///
+    /// Fails if the server is unreachable or rejects the request.
     pub(crate) async fn next(&mut self) -> Result<WatchUpdate, Error> {
         loop {
             let Some(version) = &mut self.version else {
@@ -129,7 +131,7 @@ impl<'a> ListWatcher<'a> {
     }
 }
 
-/// The next event of the watch, which is begun where there is none.
+/// Returns the next watch event, starting the watch if necessary.
 async fn next_event<'a>(
     api: &'a Api,
     url: &Url,
@@ -147,7 +149,7 @@ async fn next_event<'a>(
     watch.next().await
 }
 
-/// The version of an object, or of the one in a table's row.
+/// Returns the resource version of an object, or of the object in a table's first row.
 fn event_resource_version(object: &Value) -> Option<&str> {
     [object.resource_version(), object["rows"][0]["object"].resource_version()]
         .into_iter()

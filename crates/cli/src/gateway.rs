@@ -1,4 +1,4 @@
-//! Passes requests of others on to the API, with the user's own rights; streams and changes of protocol included.
+//! Proxies requests to the API server with the user's credentials, including streams and protocol upgrades.
 
 use http::header::{CONNECTION, HOST, HeaderName, TRANSFER_ENCODING, UPGRADE};
 use http::{Request, Response, StatusCode, Uri};
@@ -7,11 +7,12 @@ use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use kube::client::Body;
 
-/// What is about one connection alone.
+/// Hop-by-hop headers, which must not be forwarded.
 const HOP_BY_HOP_HEADERS: [HeaderName; 3] =
     [CONNECTION, TRANSFER_ENCODING, HeaderName::from_static("keep-alive")];
 
-/// Sends a request to `uri` of the API, with a body of at most `max_body` bytes, and answers with what that says.
+/// Forwards a request to `uri` on the API server and returns the response. The request body is limited to `max_body`
+/// bytes.
 pub(crate) async fn forward_request(
     client: &kube::Client,
     mut request: Request<Incoming>,
@@ -51,7 +52,7 @@ pub(crate) async fn forward_request(
     response
 }
 
-/// The host of a `Host:` header.
+/// Strips the port from a `Host` header value.
 pub(crate) fn without_port(host: &str) -> &str {
     match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
@@ -59,7 +60,7 @@ pub(crate) fn without_port(host: &str) -> &str {
     }
 }
 
-/// Says why something is refused, as text.
+/// Builds a plain-text error response.
 pub(crate) fn error_response(code: StatusCode, message: &str) -> Response<Body> {
     let mut response = Response::new(Body::from(format!("{message}\n").into_bytes()));
     *response.status_mut() = code;

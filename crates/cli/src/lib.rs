@@ -1,12 +1,12 @@
-//! kubectl's words without kubectl: get, apply, delete, logs, exec and their kin, against any Kubernetes API,
-//! with stead's own found by its data directory.
+//! The common kubectl commands (get, apply, delete, logs, exec and others) for any Kubernetes API. A local stead is
+//! found through its data directory.
 //!
-//! It is not a part of the server and shares no process with one: what it knows, it read from the API. Names and
-//! scopes of kinds come from `registry::KINDS`, rows of `get` from the server. **Its one rule: texts, exit codes and
-//! flags are kubectl's, so that scripts and fingers need not relearn**; where kubectl is unclear, we say what to do.
+//! The CLI runs in a separate process from the server and gets all its data from the API. Names and scopes of kinds
+//! come from `registry::KINDS`, and the rows of `get` from the server. **Output, exit codes and flags match kubectl, so
+//! that scripts and habits carry over**; where kubectl's errors are unclear, these suggest a fix.
 //!
-//! One file per verb stands in `verbs`; what only thinks (tables, descriptions, rollout texts) stands
-//! beside it and touches no network.
+//! `verbs` has one file per command. Pure logic (tables, descriptions, rollout messages) is in sibling modules that do
+//! no network I/O.
 
 mod api;
 mod apply;
@@ -52,23 +52,23 @@ pub use verbs::version::Build;
 use error::Error;
 use session::Out;
 
-/// What completion scripts call, with an unfinished command line and the part of its last word that the shell replaces,
-/// if that is not the whole word.
+/// The hidden command for completion scripts. It takes the partial command line and, optionally, the part of the last
+/// argument that the shell replaces.
 const COMPLETE_COMMAND: &str = "__complete";
-/// What `cargo xtask package` calls, with a folder for the man pages.
+/// The hidden command that `cargo xtask package` calls with an output directory for man pages.
 const MANUAL_COMMAND: &str = "__manual";
 
-/// The program that a command is run by.
+/// Information about the binary that embeds the CLI.
 pub struct Program {
-    /// All that its command line may hold, for completion: there may be words besides those of [`Command`].
+    /// The full command tree, for completion. It may have subcommands beyond those of [`Command`].
     pub command: clap::Command,
-    /// How it was built.
+    /// The build information.
     pub build: Build,
 }
 
-/// Runs a command to its end and says what went wrong, if anything did.
+/// Runs a command, prints any error and returns the exit code.
 ///
-/// The process needs a TLS provider for rustls installed before.
+/// A rustls crypto provider must already be installed.
 pub fn run(command: Command, connection: &Connection, program: Program) -> ExitCode {
     let result = match command {
         Command::Completion(completion) => {
@@ -91,17 +91,17 @@ pub fn run(command: Command, connection: &Connection, program: Program) -> ExitC
     }
 }
 
-/// Answers shells that ask for completions, and who makes packages and asks for the man pages: `args` follow the
-/// program's name. `None` for every other command line.
+/// Handles the hidden commands for shell completion and man pages. `args` are the arguments after the program name.
+/// Returns `None` for any other command line.
 ///
-/// The process needs a TLS provider for rustls installed before.
+/// A rustls crypto provider must already be installed.
 pub fn run_hidden_command(args: &[OsString], program: impl FnOnce() -> clap::Command) -> Option<ExitCode> {
     let (arg, rest) = args.split_first()?;
     if arg == COMPLETE_COMMAND {
         let text = |n: usize| rest.get(n).map(|arg| arg.to_string_lossy());
         let completions =
             verbs::completion::complete(program(), &text(0).unwrap_or_default(), text(1).as_deref());
-        // A shell that has gone away needs no answer.
+        // Ignore write errors, since the shell may have exited.
         let _ = io::stdout().write_all(completions.as_bytes());
         return Some(ExitCode::SUCCESS);
     }
@@ -113,7 +113,7 @@ pub fn run_hidden_command(args: &[OsString], program: impl FnOnce() -> clap::Com
     Some(ExitCode::SUCCESS)
 }
 
-/// Runs a command that needs a server, or at least asks whether there is one.
+/// Runs a command that contacts the server.
 fn run_with_session(command: Command, connection: &Connection) -> Result<(), Error> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -123,26 +123,28 @@ fn run_with_session(command: Command, connection: &Connection) -> Result<(), Err
         let session = connection.open(Out::new(io::stdout()), Out::new(io::stderr())).await;
         verbs::run(command, session).await
     });
-    // A read of stdin that nobody waits for any more must not keep the program.
+    // A pending read of stdin must not block the exit.
     runtime.shutdown_background();
     result
 }
 
-/// A client for whoever has the program's own work to do with objects.
+/// Returns a Kubernetes client for use by the rest of the binary.
 ///
 /// # Errors
-/// When the kubeconfig cannot be used.
+///
+/// Fails if the kubeconfig is unusable.
 pub async fn client(kubeconfig: &Path) -> anyhow::Result<kube::Client> {
     let session =
         Connection::from_kubeconfig(kubeconfig).open(Out::new(io::sink()), Out::new(io::stderr())).await?;
     Ok(session.api.client().clone())
 }
 
-/// Applies manifests (files, folders, `-` for stdin) as `apply -f` does; says on stderr what became of each object.
+/// Applies manifests (files, directories or `-` for stdin) like `apply -f`, printing each result to stderr.
 ///
 /// # Errors
-/// When the server cannot be reached, a manifest cannot be read, or an object is refused; the others are applied
-/// all the same.
+///
+/// Fails if the server is unreachable, a manifest is unreadable or an object is rejected. The other objects are still
+/// applied.
 pub async fn apply_files(files: &[PathBuf], kubeconfig: &Path) -> anyhow::Result<()> {
     let connection = Connection::from_kubeconfig(kubeconfig);
     let session = connection.open(Out::new(io::stderr()), Out::new(io::stderr())).await?;

@@ -1,4 +1,4 @@
-//! Manifests: files, folders and stdin into objects.
+//! Loads objects from manifest files, directories and stdin.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -14,30 +14,30 @@ use crate::resource::{Resource, crd_resources};
 use crate::session::Session;
 use crate::text;
 
-/// What a folder is searched for.
+/// The file extensions to load from a directory.
 const EXTENSIONS: [&str; 3] = ["json", "yaml", "yml"];
-/// How stdin is called in messages.
+/// The source name of stdin in messages.
 const STDIN: &str = "STDIN";
 
 /// Flags that name manifests.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Files {
-    /// A file or folder with manifests, or - for stdin; can be repeated
+    /// File or directory containing manifests, or - for stdin; can be repeated
     #[arg(short = 'f', long = "filename", value_name = "FILE", value_delimiter = ',')]
     filename: Vec<PathBuf>,
-    /// Read subfolders, too
+    /// Process directories recursively
     #[arg(short = 'R', long)]
     recursive: bool,
 }
 
-/// An object of a manifest, with where it belongs.
+/// An object from a manifest, with its resource type and namespace resolved.
 #[derive(Clone, Debug)]
 pub(crate) struct ResolvedObject {
     /// The kind.
     pub(crate) resource: Resource,
-    /// The namespace, filled in; empty for kinds without.
+    /// The namespace after defaulting; empty for cluster-scoped kinds.
     pub(crate) namespace: String,
-    /// The name; empty when the server shall make one from `generateName`.
+    /// The name; empty if the server generates one from `generateName`.
     pub(crate) name: String,
     /// The object.
     pub(crate) object: Value,
@@ -46,13 +46,13 @@ pub(crate) struct ResolvedObject {
 }
 
 impl ResolvedObject {
-    /// Where the object is, or will be.
+    /// Returns the object's API URL.
     pub(crate) fn url(&self) -> Url {
         self.resource.url(&self.namespace, &self.name)
     }
 }
 
-/// An object as it was read.
+/// A parsed object that has not been resolved yet.
 #[derive(Clone, Debug, PartialEq)]
 struct Document {
     object: Value,
@@ -60,7 +60,7 @@ struct Document {
 }
 
 impl Files {
-    /// These files.
+    /// Selects the given paths, without recursion.
     pub(crate) fn from_paths(paths: &[PathBuf]) -> Self {
         Self { filename: paths.to_vec(), recursive: false }
     }
@@ -70,14 +70,15 @@ impl Files {
         !self.filename.is_empty()
     }
 
-    /// Reads all objects and finds out where they belong. What is wrong with one of them, or with a file, stands
-    /// in its place: the others can do without it, as with kubectl.
+    /// Reads and resolves all objects. As in kubectl, an invalid object or file yields an error entry and does not
+    /// affect the others.
     ///
     /// # Errors
-    /// When a path that was named cannot be read.
+    ///
+    /// Fails if a given path cannot be read.
     pub(crate) async fn load(&self, session: &Session) -> Result<Vec<Result<ResolvedObject, Error>>, Error> {
         let (mut resolved, documents) = (Vec::new(), self.read(session.stdin.as_deref())?);
-        // Kinds that these very files define are not known to the server yet.
+        // The server does not know the kinds of CRDs defined in these files yet.
         let read = documents.iter().flatten();
         let defined: Vec<Resource> = read.flat_map(|document| crd_resources(&document.object)).collect();
         for document in documents {
@@ -123,7 +124,7 @@ impl Files {
     }
 }
 
-/// The file itself, or the manifests of a folder by name.
+/// Returns `path` if it is a file, or the directory's manifests sorted by name.
 fn expand_path(path: &Path, recursive: bool) -> Result<Vec<PathBuf>, Error> {
     let display_path = path.display();
     let metadata = std::fs::metadata(path).map_err(|e| match e.kind() {
@@ -159,7 +160,7 @@ fn manifests_in(dir: &Path, recursive: bool) -> Result<Vec<PathBuf>, Error> {
     Ok(files)
 }
 
-/// YAML documents, or JSON objects in a row, as programs write them that print one after the other.
+/// Parses YAML documents or a stream of concatenated JSON objects.
 fn parse(text: &str) -> Result<Vec<Value>, yaml::Error> {
     let mut objects = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
     let mut begin = 0;
@@ -173,14 +174,14 @@ fn parse(text: &str) -> Result<Vec<Value>, yaml::Error> {
     }
     let mut values = Vec::new();
     for part in parts {
-        // An error names its line in the whole text.
+        // Pad with newlines so that errors report line numbers relative to the whole input.
         let with_line_offset = || "\n".repeat(text[..part.start].matches('\n').count()) + &text[part.clone()];
         values.extend(yaml::parse(&text[part.clone()]).or_else(|_| yaml::parse(&with_line_offset()))?);
     }
     Ok(values)
 }
 
-/// What text that was copied from a page often has, and no manifest: it explains the error before it.
+/// Returns a hint to append to a parse error if the text has copy-and-paste artifacts: code fences or no-break spaces.
 fn copy_paste_hint(text: &str) -> String {
     let line = |predicate: fn(&str) -> bool| text.lines().position(predicate).map(|index| index + 1);
     if let Some(line) = line(|line| line.starts_with("```")) {
@@ -192,7 +193,7 @@ fn copy_paste_hint(text: &str) -> String {
     })
 }
 
-/// The objects of a text; lists are taken apart, empty documents left out.
+/// Splits a manifest into objects, flattening lists and skipping empty documents.
 fn split(text: &str, source: &str) -> Result<Vec<Document>, Error> {
     let values = parse(text)
         .map_err(|e| Error::plain(format!("error parsing {source}: {e}{}", copy_paste_hint(text))))?;

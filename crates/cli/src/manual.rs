@@ -1,4 +1,4 @@
-//! The manual: a page for the program and one for each of its commands, made from their help texts.
+//! Generates man pages for stead and its subcommands from their help text.
 
 use std::fs;
 use std::io;
@@ -7,10 +7,11 @@ use std::path::Path;
 use clap::Command;
 use clap_mangen::Man;
 
-/// The program does not know when it was written. An empty date would be left out, and what follows taken for it.
+/// A blank date, because the build date is unknown. An empty string would be omitted, and the next field would be read
+/// as the date.
 const NO_DATE: &str = " ";
 
-/// Writes `stead.1`, `stead-get.1` and so on into a folder.
+/// Writes `stead.1`, `stead-get.1` and so on to a directory.
 pub(crate) fn write(mut root: Command, dir: &Path) -> io::Result<()> {
     root = root.disable_help_subcommand(true);
     root.build();

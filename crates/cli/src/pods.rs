@@ -1,4 +1,4 @@
-//! Pods and containers as people name them: `web-0`, `sts/web`, a selector, a default container.
+//! Resolves pod and container arguments: `web-0`, `sts/web`, selectors and the default container.
 
 use std::time::Duration;
 
@@ -13,25 +13,26 @@ use crate::session::Session;
 
 /// How long to wait for a workload's first pod; `kubectl logs` waits as long.
 const FIRST_POD_TIMEOUT: Duration = Duration::from_secs(20);
-/// Says which container is meant when nobody does.
+/// The annotation that names a pod's default container.
 const DEFAULT_CONTAINER_ANNOTATION: &str = "kubectl.kubernetes.io/default-container";
 /// The lists of a pod's containers, in the order that they run.
 const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
 
-/// The lists of a pod's status that tell of containers.
+/// The pod status fields that hold container statuses.
 const STATUS_LISTS: [&str; 3] = ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"];
 
-/// What the pod's node tells of a container; null when that is nothing yet.
+/// Returns a container's status, or null if the node has not reported it yet.
 pub(crate) fn container_status<'p>(pod: &'p Value, container: &str) -> &'p Value {
     let mut all = STATUS_LISTS.iter().filter_map(|list| pod["status"][list].as_array()).flatten();
     all.find(|status| status["name"] == container).unwrap_or(&Value::Null)
 }
 
-/// The pods of a name: the pod itself, or the pods that `sts/web`, `svc/web` selects, those that can be expected to
-/// answer first.
+/// Returns the named pod, or the pods selected by a reference such as `sts/web` or `svc/web`. Running and ready pods
+/// come first.
 ///
 /// # Errors
-/// When there are none, or what is named selects no pods.
+///
+/// Fails if the object has no selector or no pods.
 pub(crate) async fn resolve_pods(session: &Session, reference: &str) -> Result<Vec<Value>, Error> {
     let (kind, name) = reference.split_once('/').unwrap_or(("pod", reference));
     let resource = session.resource(kind).await?;
@@ -90,7 +91,7 @@ fn phase_rank(pod: &Value) -> u8 {
     }
 }
 
-/// What `spec.selector` of a workload (a `LabelSelector`) or of a service (labels) selects.
+/// Parses the `spec.selector` of a workload (a `LabelSelector`) or a Service (a label map).
 pub(crate) fn selector_of(object: &Value) -> Option<Selector> {
     let selector = &object["spec"]["selector"];
     let fields = selector.as_object().filter(|fields| !fields.is_empty())?;
@@ -105,7 +106,7 @@ fn is_ready(pod: &Value) -> bool {
     conditions.iter().any(|c| c["type"] == "Ready" && c["status"] == "True")
 }
 
-/// The names of all containers of a pod, with a note on those that are not plain ones.
+/// Returns all container names of a pod, with a suffix for init and ephemeral containers.
 fn containers(pod: &Value) -> Vec<(String, &'static str)> {
     let notes = [" (init)", "", " (ephem)"];
     let lists = CONTAINER_LISTS.iter().zip(notes);
@@ -117,7 +118,7 @@ fn containers(pod: &Value) -> Vec<(String, &'static str)> {
         .collect()
 }
 
-/// What the pod's spec says of a container.
+/// Returns the spec of the named container.
 pub(crate) fn container_spec<'a>(pod: &'a Value, name: &str) -> Option<&'a Value> {
     let lists = CONTAINER_LISTS.iter().filter_map(|list| pod["spec"][list].as_array());
     lists.flatten().find(|container| container["name"] == name)
@@ -128,15 +129,15 @@ pub(crate) fn all_containers(pod: &Value) -> Vec<String> {
     containers(pod).into_iter().map(|(name, _)| name).collect()
 }
 
-/// The container that is meant: `requested`, the one that an annotation names, or the first. The second value is what
-/// to
-/// say when the choice was not the user's.
+/// Selects `requested`, else the annotated default container, else the first. The second value is a notice to print if
+/// the container was defaulted.
 ///
 /// # Errors
-/// When the pod has no such container.
+///
+/// Fails if the pod has no such container.
 pub(crate) fn container(pod: &Value, requested: Option<&str>) -> Result<(String, Option<String>), Error> {
     let mut all = containers(pod);
-    // As kubectl lists them: those that run only at the start come last.
+    // List init containers last, as kubectl does.
     all.sort_by_key(|(_, note)| *note == " (init)");
     let listed: Vec<String> = all.iter().map(|(name, note)| format!("{name}{note}")).collect();
     let listed = listed.join(", ");

@@ -1,4 +1,4 @@
-//! Kinds as the command line needs them: names, scope, paths.
+//! API resource types for the CLI: names, scope and URL paths.
 
 use apimachinery::spelling;
 use registry::{Kind, Scope};
@@ -14,15 +14,15 @@ pub(crate) struct Resource {
     pub(crate) group: String,
     /// The version.
     pub(crate) version: String,
-    /// `StatefulSet`.
+    /// The kind, such as `StatefulSet`.
     pub(crate) kind: String,
-    /// `statefulsets`.
+    /// The plural name, such as `statefulsets`.
     pub(crate) plural: String,
-    /// `statefulset`.
+    /// The singular name, such as `statefulset`.
     pub(crate) singular: String,
-    /// `sts`.
+    /// The short names, such as `sts`.
     pub(crate) short_names: Vec<String>,
-    /// `all`.
+    /// The categories, such as `all`.
     pub(crate) categories: Vec<String>,
     /// Whether objects live inside namespaces.
     pub(crate) namespaced: bool,
@@ -45,17 +45,17 @@ impl From<&Kind> for Resource {
 }
 
 impl Resource {
-    /// `v1` or `apps/v1`.
+    /// Returns the API version, such as `v1` or `apps/v1`.
     pub(crate) fn api_version(&self) -> String {
         if self.group.is_empty() { self.version.clone() } else { format!("{}/{}", self.group, self.version) }
     }
 
-    /// `statefulset.apps`: how results name the kind.
+    /// Returns the name used in command results, such as `statefulset.apps`.
     pub(crate) fn type_name(&self) -> String {
         self.with_group(&self.kind.to_lowercase())
     }
 
-    /// `statefulsets.apps`: how errors and `wait` name the kind.
+    /// Returns the name used in errors and by `wait`, such as `statefulsets.apps`.
     pub(crate) fn plural_name(&self) -> String {
         self.with_group(&self.plural)
     }
@@ -64,7 +64,7 @@ impl Resource {
         if self.group.is_empty() { base_name.to_owned() } else { format!("{base_name}.{}", self.group) }
     }
 
-    /// Whether a person may mean this kind by `name`.
+    /// Whether `name` is a name, short name or group-qualified name of this resource.
     pub(crate) fn matches_name(&self, name: &str) -> bool {
         let name = name.to_lowercase();
         let (base_name, rest) = name.split_once('.').map_or((name.as_str(), None), |(n, r)| (n, Some(r)));
@@ -76,7 +76,7 @@ impl Resource {
         name_matches && rest.is_none_or(|rest| rest == self.group || rest == versioned.trim_end_matches('.'))
     }
 
-    /// The objects of the kind: in a namespace, or everywhere when it has none or `namespace` is `None`.
+    /// Returns the collection URL. It is cluster-wide if the kind is cluster-scoped or `namespace` is `None`.
     pub(crate) fn collection(&self, namespace: Option<&str>) -> Url {
         let root = if self.group.is_empty() { "/api" } else { "/apis" };
         let base = format!("{root}/{}", self.api_version());
@@ -88,18 +88,18 @@ impl Resource {
         }
     }
 
-    /// One object.
+    /// Returns the URL of an object.
     pub(crate) fn url(&self, namespace: &str, name: &str) -> Url {
         Url::new(format!("{}/{}", self.collection(Some(namespace)).as_str(), segment(name)))
     }
 
-    /// A part of an object that has a path of its own.
+    /// Returns the URL of an object's subresource.
     pub(crate) fn subresource_url(&self, namespace: &str, name: &str, subresource: &str) -> Url {
         Url::new(format!("{}/{subresource}", self.url(namespace, name).as_str()))
     }
 }
 
-/// The kinds that a CustomResourceDefinition adds, one for each version that is served; none for other objects.
+/// Returns one resource per served version of a CustomResourceDefinition, or none for other objects.
 pub(crate) fn crd_resources(definition: &Value) -> Vec<Resource> {
     let (spec, names) = (&definition["spec"], &definition["spec"]["names"]);
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -118,7 +118,7 @@ pub(crate) fn crd_resources(definition: &Value) -> Vec<Resource> {
     served.collect()
 }
 
-/// The refusal of a word that names no kind, with the one that was probably meant.
+/// Returns the error for an unknown resource type, suggesting the closest name.
 pub(crate) fn unknown_resource_type(all: &[Resource], name: &str) -> Error {
     let names = all.iter().flat_map(|resource| {
         let short_names = resource.short_names.iter().map(String::as_str);
@@ -131,7 +131,7 @@ pub(crate) fn unknown_resource_type(all: &[Resource], name: &str) -> Error {
     Error::plain(format!("the server doesn't have a resource type {name:?}; {hint}"))
 }
 
-/// The refusal of what an object says it is, with what it should probably say.
+/// Returns the error for an unknown `apiVersion` and `kind`, suggesting the closest match.
 pub(crate) fn unknown_kind(all: &[Resource], api_version: &str, kind: &str) -> Error {
     let closest = spelling::nearest(kind, all.iter().map(|resource| resource.kind.as_str()));
     let hint = match all.iter().find(|resource| Some(resource.kind.as_str()) == closest) {
@@ -142,8 +142,7 @@ pub(crate) fn unknown_kind(all: &[Resource], api_version: &str, kind: &str) -> E
     Error::plain(format!("no matches for kind {kind:?} in version {api_version:?}: {hint}"))
 }
 
-/// Everything that the server offers, core first, then the groups in the server's order with the version that
-/// it prefers.
+/// Discovers all resources: the core group first, then each group's preferred version in the server's order.
 pub(crate) async fn discover(api: &Api) -> Result<Vec<Resource>, Error> {
     let mut all = parse_resource_list(&api.get(&Url::new("/api/v1")).await?);
     let groups = api.get(&Url::new("/apis")).await?;
@@ -155,7 +154,7 @@ pub(crate) async fn discover(api: &Api) -> Result<Vec<Resource>, Error> {
     Ok(all)
 }
 
-/// What the server offers in one version of a group, which it may prefer another one to.
+/// Discovers the resources of one group version, which need not be the preferred one.
 pub(crate) async fn discover_group_version(
     api: &Api,
     group: &str,
@@ -166,7 +165,7 @@ pub(crate) async fn discover_group_version(
     Ok(list.as_ref().map(parse_resource_list).unwrap_or_default())
 }
 
-/// Reads an `APIResourceList`; parts of objects (`pods/log`) are left out.
+/// Parses an `APIResourceList`, skipping subresources such as `pods/log`.
 fn parse_resource_list(list: &Value) -> Vec<Resource> {
     let group_version = list["groupVersion"].as_str().unwrap_or_default();
     let (group, version) = group_version.split_once('/').unwrap_or(("", group_version));

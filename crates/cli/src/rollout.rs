@@ -1,5 +1,5 @@
-//! What `rollout` thinks: how far a roll is, of a StatefulSet, a Deployment or a DaemonSet, and which revisions there
-//! are (`k8s.io/kubectl/pkg/polymorphichelpers`).
+//! Rollout status and revision history of StatefulSets, Deployments and DaemonSets
+//! (`k8s.io/kubectl/pkg/polymorphichelpers`).
 
 use apimachinery::annotations::{LAST_APPLIED, PAUSED};
 use apimachinery::meta::ObjectExt;
@@ -12,15 +12,15 @@ use serde_json::{Value, json};
 
 use crate::error::Error;
 
-/// Why somebody changed the template, by their own word.
+/// The annotation in which users record why the template changed.
 const CHANGE_CAUSE: &str = "kubernetes.io/change-cause";
 
-/// How far a roll is.
+/// The progress of a rollout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Progress {
-    /// One sentence.
+    /// The status message.
     pub(crate) text: String,
-    /// Whether there is nothing left to wait for.
+    /// Whether the rollout is complete.
     pub(crate) done: bool,
 }
 
@@ -34,10 +34,11 @@ impl Progress {
     }
 }
 
-/// How far the roll is.
+/// Returns the progress of a workload's rollout.
 ///
 /// # Errors
-/// When the set is not updated by itself (OnDelete), or a Deployment has got no further for too long.
+///
+/// Fails if the update strategy is OnDelete or a Deployment has exceeded its progress deadline.
 pub(crate) fn progress(kind: &str, object: &Value) -> Result<Progress, Error> {
     match kind {
         "Deployment" => progress_of_deployment(object),
@@ -66,7 +67,7 @@ fn progress_of_daemon_set(set: &Value) -> Result<Progress, Error> {
     Ok(Progress::waiting(format!("Waiting for daemon set {name:?} rollout to finish: {rest}")))
 }
 
-/// Nobody rolls what is updated when somebody deletes pods.
+/// Rejects the OnDelete strategy, which has no automatic rollout.
 fn require_rolling_update(set: &Value) -> Result<(), Error> {
     let strategy = set["spec"]["updateStrategy"]["type"].as_str();
     if strategy.is_some_and(|strategy| strategy != "RollingUpdate") {
@@ -139,29 +140,29 @@ fn progress_of_stateful_set(set: &Value) -> Result<Progress, Error> {
     )))
 }
 
-/// Whether the status speaks of the spec as it is now.
+/// Whether the controller has observed the current generation.
 fn is_observed(set: &Value) -> bool {
     let observed = set["status"]["observedGeneration"].as_i64().unwrap_or_default();
     observed > 0 && observed >= set["metadata"]["generation"].as_i64().unwrap_or_default()
 }
 
-/// Whether somebody has stopped the updates: of a set by an annotation.
+/// Whether the rollout is paused. StatefulSets are paused with an annotation.
 pub(crate) fn is_paused(object: &Value) -> bool {
     object.annotation(PAUSED) == Some("true") || object["spec"]["paused"] == true
 }
 
-/// Whether somebody should know at once what the set waits for.
+/// Whether the rollout is stalled or stuck, so that its cause should be reported immediately.
 pub(crate) fn needs_attention(set: &Value) -> bool {
     let reason = condition(set, conditions::PROGRESSING).and_then(|progress| progress["reason"].as_str());
     is_stalled(set) || reason.is_some_and(conditions::is_stuck_reason)
 }
 
-/// Whether the set needs help.
+/// Whether the `Stalled` condition is true.
 fn is_stalled(set: &Value) -> bool {
     condition(set, conditions::STALLED).is_some_and(|stalled| stalled["status"] == "True")
 }
 
-/// What the set waits for, as its conditions say it; one sentence, and where there is more.
+/// Returns the condition message that explains what the rollout is waiting for, followed by a `stead why` hint.
 pub(crate) fn cause(kind: &str, set: &Value) -> Option<String> {
     if !is_observed(set) {
         return None;
@@ -201,7 +202,7 @@ pub(crate) fn template_of(replica_set: &Value) -> Value {
     template
 }
 
-/// What a Deployment's ReplicaSet holds, as a set's revision would.
+/// Converts a Deployment's ReplicaSet to the shape of a ControllerRevision.
 pub(crate) fn revision_of(replica_set: &Value) -> Value {
     let mut template = template_of(replica_set);
     template["$patch"] = "replace".into();
@@ -225,7 +226,7 @@ pub(crate) fn undo_patch(kind: &str, object: &Value, revision: &Value) -> Value 
     patch
 }
 
-/// The object's own revisions, the oldest first.
+/// Returns the revisions that the object owns, oldest first.
 pub(crate) fn history(set: &Value, revisions: Vec<Value>) -> Vec<Value> {
     let owned = |revision: &Value| revision.controller_uid() == set.uid();
     let mut own: Vec<Value> = revisions.into_iter().filter(owned).collect();
@@ -238,7 +239,7 @@ pub(crate) fn number(revision: &Value) -> i64 {
     revision["revision"].as_i64().unwrap_or_default()
 }
 
-/// `REVISION  CHANGE-CAUSE`, tabs for columns; one sentence when there is nothing to list.
+/// Formats the tab-separated `REVISION  CHANGE-CAUSE` table, or a message if the history is empty.
 pub(crate) fn format_history(history: &[Value]) -> String {
     if history.is_empty() {
         return "No rollout history found.".to_owned();
@@ -249,10 +250,11 @@ pub(crate) fn format_history(history: &[Value]) -> String {
     "REVISION\tCHANGE-CAUSE\n".to_owned() + &history.iter().map(line).collect::<String>()
 }
 
-/// The revision with a number; the one before the last for 0.
+/// Returns the revision with the given number. 0 means the previous revision.
 ///
 /// # Errors
-/// When there is none.
+///
+/// Fails if there is no such revision.
 pub(crate) fn find(history: &[Value], desired: i64) -> Result<&Value, Error> {
     if desired == 0 {
         let previous = history.len().checked_sub(2).and_then(|index| history.get(index));
@@ -267,10 +269,11 @@ pub(crate) fn find(history: &[Value], desired: i64) -> Result<&Value, Error> {
     })
 }
 
-/// The object as it was at a revision.
+/// Returns the object with a revision applied.
 ///
 /// # Errors
-/// When the revision does not hold a patch for such an object.
+///
+/// Fails if the revision's data is not a valid patch for this kind.
 pub(crate) fn restored(kind: &str, object: &Value, revision: &Value) -> Result<Value, Error> {
     patched(kind, object, &revision["data"])
         .map_err(|e| Error::plain(format!("revision {} cannot be read: {e}", number(revision))))

@@ -1,5 +1,5 @@
-//! Which objects a command is about: `pods`, `pod web-0 web-1`, `pod/web-0 sts/web`, `pods,pvc -l app=web`,
-//! `-f FILE`.
+//! Parses the arguments that select objects: `pods`, `pod web-0 web-1`, `pod/web-0 sts/web`, `pods,pvc -l app=web`, `-f
+//! FILE`.
 
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
@@ -10,7 +10,7 @@ use crate::manifests::Files;
 use crate::resource::{self, Resource};
 use crate::session::Session;
 
-/// A word that stands for many kinds.
+/// The category that expands to several kinds.
 const ALL_CATEGORY: &str = "all";
 
 /// Flags that narrow down the objects of a kind.
@@ -27,25 +27,25 @@ pub(crate) struct Filters {
     pub(crate) all_namespaces: bool,
 }
 
-/// Some objects of one kind.
+/// A query for objects of one kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ObjectQuery {
     /// The kind.
     pub(crate) resource: Resource,
-    /// The namespace; empty for kinds without.
+    /// The namespace; empty for cluster-scoped kinds.
     pub(crate) namespace: String,
-    /// One object, or all that the filters let through.
+    /// The object's name; `None` selects all that match the filters.
     pub(crate) name: Option<String>,
 }
 
 impl ObjectQuery {
-    /// The object that is named.
+    /// Creates a query for one named object.
     pub(crate) fn named(resource: Resource, namespace: &str, name: &str) -> Self {
         let namespace = if resource.namespaced { namespace.to_owned() } else { String::new() };
         Self { resource, namespace, name: Some(name.to_owned()) }
     }
 
-    /// Where to get it.
+    /// Returns the URL for a get or list.
     pub(crate) fn url(&self, filters: &Filters) -> Url {
         match &self.name {
             Some(name) => self.resource.url(&self.namespace, name),
@@ -59,7 +59,7 @@ impl ObjectQuery {
         }
     }
 
-    /// Where to watch it: a list, narrowed to the one object when one is named.
+    /// Returns the URL for a watch, with a field selector if one object is named.
     pub(crate) fn watch_url(&self, filters: &Filters) -> Url {
         match &self.name {
             Some(name) => {
@@ -86,25 +86,26 @@ impl FetchedObject {
         format!("{}/{}", self.resource.type_name(), self.object.name())
     }
 
-    /// Where the object is.
+    /// Returns the object's URL.
     pub(crate) fn url(&self) -> Url {
         self.resource.url(self.object.namespace(), self.object.name())
     }
 }
 
-/// What words and files name.
+/// The objects that arguments or files select.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Selection {
     /// The objects.
     pub(crate) queries: Vec<ObjectQuery>,
-    /// Whether kinds have to be told apart in what is printed.
+    /// Whether the output must include kinds.
     pub(crate) many_kinds: bool,
 }
 
-/// Reads `TYPE`, `TYPE,TYPE`, `TYPE NAME…` and `TYPE/NAME…`, or the objects that files name.
+/// Parses `TYPE`, `TYPE,TYPE`, `TYPE NAME…` and `TYPE/NAME…`, or selects the objects in files.
 ///
 /// # Errors
-/// When nothing is named, words and files both are, or a kind is unknown.
+///
+/// Fails if neither or both of arguments and files are given, or a kind is unknown.
 pub(crate) async fn select(session: &Session, args: &[String], files: &Files) -> Result<Selection, Error> {
     if files.is_given() {
         if !args.is_empty() {
@@ -173,10 +174,11 @@ async fn by_type(session: &Session, types: &str, names: &[String]) -> Result<Sel
 }
 
 impl Selection {
-    /// Refuses words that name only a kind, for commands that must not touch everything by mistake.
+    /// Rejects a bare kind, so that a command cannot change all objects by mistake.
     ///
     /// # Errors
-    /// When a kind is named without names and neither a selector nor `all` says which.
+    ///
+    /// Fails if a kind has no names, no selector and no `all`.
     pub(crate) fn require_names(&self, filters: &Filters, all: bool) -> Result<(), Error> {
         let says_which = all || !filters.selector.is_empty() || !filters.field_selector.is_empty();
         if says_which || self.queries.iter().all(|query| query.name.is_some()) {
@@ -187,7 +189,7 @@ impl Selection {
         ))
     }
 
-    /// Whether a name is among the words, which filters then do not go with.
+    /// Returns whether any object is selected by name.
     pub(crate) fn has_names(&self) -> bool {
         self.queries.iter().any(|query| query.name.is_some())
     }
@@ -208,7 +210,7 @@ impl Selection {
     }
 }
 
-/// Gets the objects of one pick.
+/// Fetches the objects of one query.
 pub(crate) async fn fetch(
     session: &Session,
     query: &ObjectQuery,
@@ -221,7 +223,7 @@ pub(crate) async fn fetch(
     })
 }
 
-/// The items of a list, with the kind that the list leaves out.
+/// Returns the items of a list, adding the kind that list items omit.
 pub(crate) fn items(mut list: Value, resource: &Resource) -> Vec<FetchedObject> {
     let Some(items) = list.get_mut("items").and_then(Value::as_array_mut) else { return Vec::new() };
     let found = std::mem::take(items).into_iter().map(|mut object| {

@@ -1,4 +1,4 @@
-//! What every verb works with: the API, the namespace, and where words go.
+//! The context of every command: the API client, the namespace and the output streams.
 
 use std::io::{self, Write};
 use std::sync::atomic::AtomicBool;
@@ -12,17 +12,17 @@ use crate::error::Error;
 use crate::output::{escape_terminal, format_json_results};
 use crate::resource::{self, Resource};
 
-/// Somewhere that text goes: stdout, stderr, or a test's buffer.
+/// An output stream: stdout, stderr, or a test's buffer.
 #[derive(Clone)]
 pub(crate) struct Out(Arc<Mutex<Box<dyn Write + Send>>>);
 
 impl Out {
-    /// Text goes to `writer`.
+    /// Creates a stream that writes to `writer`.
     pub(crate) fn new(writer: impl Write + Send + 'static) -> Self {
         Self(Arc::new(Mutex::new(Box::new(writer))))
     }
 
-    /// Text goes nowhere.
+    /// Creates a stream that discards its output.
     pub(crate) fn null() -> Self {
         Self::new(io::sink())
     }
@@ -40,27 +40,27 @@ impl Out {
     }
 }
 
-/// A command's view of the world.
+/// The connection, namespace and streams of a command.
 pub(crate) struct Session {
-    /// The server.
+    /// The API client.
     pub(crate) api: Api,
     /// The namespace to work in.
     pub(crate) namespace: String,
     /// The context of the kubeconfig; empty when it has none.
     pub(crate) context: String,
-    /// What `-f -` reads, when that is not the process's stdin.
+    /// The input for `-f -`, if it replaces the process's stdin.
     pub(crate) stdin: Option<Vec<u8>>,
     /// Whether the namespace was given on the command line: manifests must then agree with it.
     pub(crate) namespace_is_explicit: bool,
-    /// What leads the commands that people are told to the same server.
+    /// The flags that point suggested commands at the same server.
     pub(crate) flags: CommandFlags,
-    /// Results.
+    /// Standard output.
     pub(crate) out: Out,
-    /// Everything else.
+    /// Standard error.
     pub(crate) err: Out,
-    /// Whether an object was printed that something was done to: the next is another document.
+    /// Whether a result object was printed, so that the next one needs a document separator.
     pub(crate) has_reported: AtomicBool,
-    /// Objects that something was done to, for one JSON document at the end.
+    /// The result objects, buffered for one JSON document.
     reported: Mutex<Vec<Value>>,
 }
 
@@ -99,18 +99,18 @@ impl Session {
         Self { context: self.context.clone(), ..session }
     }
 
-    /// Keeps an object that something was done to, for [`Session::flush_results`].
+    /// Buffers a result object for [`Session::flush_results`].
     pub(crate) fn report(&self, object: Value) {
         self.reported.lock().unwrap_or_else(PoisonError::into_inner).push(object);
     }
 
-    /// Prints what was kept.
+    /// Prints the buffered result objects.
     pub(crate) fn flush_results(&self) -> Result<(), Error> {
         let objects = std::mem::take(&mut *self.reported.lock().unwrap_or_else(PoisonError::into_inner));
         format_json_results(objects).map_or(Ok(()), |text| self.print(text))
     }
 
-    /// Says a line on stdout.
+    /// Prints a line to stdout.
     pub(crate) fn println(&self, text: impl AsRef<str>) -> Result<(), Error> {
         Ok(self.out.line(text.as_ref())?)
     }
@@ -120,18 +120,17 @@ impl Session {
         Ok(self.out.write(text.as_ref().as_bytes())?)
     }
 
-    /// Writes to stdout what the cluster says, in which a terminal finds nothing to obey (CVE-2021-25743).
+    /// Prints untrusted text to stdout, escaping control characters (CVE-2021-25743).
     pub(crate) fn print_escaped(&self, text: impl AsRef<str>) -> Result<(), Error> {
         self.print(escape_terminal(text.as_ref()))
     }
 
-    /// Says a line on stderr.
+    /// Prints a line to stderr.
     pub(crate) fn eprintln(&self, text: impl AsRef<str>) -> Result<(), Error> {
         Ok(self.err.line(text.as_ref())?)
     }
 
-    /// The kind that a person means by `sts` or `statefulsets.apps`: the built-in table knows it, or the
-    /// server does.
+    /// Resolves a name such as `sts` or `statefulsets.apps`, from the built-in table or by discovery.
     pub(crate) async fn resource(&self, word: &str) -> Result<Resource, Error> {
         if let Some(kind) = registry::by_name(word) {
             return Ok(Resource::from(kind));
@@ -150,7 +149,7 @@ impl Session {
         Err(resource::unknown_resource_type(&all, word))
     }
 
-    /// The kind that an object says it is.
+    /// Resolves an object's `apiVersion` and `kind`.
     pub(crate) async fn resource_of(&self, object: &Value) -> Result<Resource, Error> {
         let text = |field: &str| object[field].as_str().unwrap_or_default();
         let (api_version, kind) = (text("apiVersion"), text("kind"));
@@ -166,12 +165,12 @@ impl Session {
     }
 }
 
-/// Collects the failures of a command that goes on after one: each is said where it happens.
+/// Counts the failures of a command that continues after errors.
 #[derive(Default)]
 pub(crate) struct Failures(usize);
 
 impl Failures {
-    /// Keeps a success, says a failure. A reader that went away ends it all.
+    /// Returns the value of a success, or prints and counts a failure. A closed output pipe is returned as an error.
     pub(crate) fn record<T>(
         &mut self,
         session: &Session,

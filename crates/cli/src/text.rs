@@ -1,20 +1,22 @@
-//! Text that people give: UTF-8, or whatever else begins with a byte-order mark, as files do that Windows writes.
+//! Decodes user input: UTF-8, or an encoding with a byte-order mark, as Windows writes.
 
 use std::path::Path;
 
-/// A file as text.
+/// Reads a text file.
 ///
 /// # Errors
-/// Where it cannot be read or is none, in one sentence that names it.
+///
+/// Returns a message that names the file if it is unreadable or not text.
 pub(crate) fn read(path: &Path) -> Result<String, String> {
     let bytes = std::fs::read(path).map_err(|e| e.to_string());
     bytes.and_then(decode).map_err(|cause| format!("cannot read {}: {cause}", path.display()))
 }
 
-/// Bytes as text, without a byte-order mark.
+/// Decodes bytes and strips the byte-order mark.
 ///
 /// # Errors
-/// Where they are none, with the line and what to do.
+///
+/// Returns the invalid line and a hint.
 pub(crate) fn decode(bytes: Vec<u8>) -> Result<String, String> {
     let utf16 = |order: fn([u8; 2]) -> u16| {
         let (units, rest) = bytes[2..].as_chunks::<2>();

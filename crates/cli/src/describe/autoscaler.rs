@@ -35,10 +35,10 @@ pub(super) fn write(lines: &mut Lines, hpa: &Value) {
     conditions(lines, items(status, "/conditions"));
 }
 
-/// What a metric is called, how it is, and how it should be.
+/// Returns a metric's title, current value and target.
 fn metric_row(metric: &Value, current: &Value) -> (String, String, String) {
     let kind = metric["type"].as_str().unwrap_or_default();
-    // The source's own part stands under its type, with a small first letter.
+    // The source's field is named after the metric type, with a lowercase first letter.
     let source_field =
         kind.char_indices().map(|(index, c)| if index == 0 { c.to_ascii_lowercase() } else { c });
     let source_field: String = source_field.collect();

@@ -1,4 +1,4 @@
-//! What many descriptions share: names, labels, events, times.
+//! Helpers shared by the describers: names, labels, events and timestamps.
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::time::{self, human_age};
@@ -7,10 +7,10 @@ use serde_json::{Map, Value};
 
 use crate::apply::LAST_APPLIED;
 
-/// The longest annotation that stands on one line with its key.
+/// The maximum length of an annotation that is printed on the same line as its key.
 const MAX_INLINE_ANNOTATION_LEN: usize = 140;
 
-/// Lines of a description; tabs become columns in the end.
+/// The output buffer of a describer. Tabs are later aligned into columns.
 pub(crate) struct Lines {
     text: String,
     pub(super) now: Timestamp,
@@ -25,26 +25,26 @@ impl Lines {
         self.text
     }
 
-    /// A line, two spaces deeper for each level.
+    /// Writes a line, indented by two spaces per level.
     pub(crate) fn line(&mut self, level: usize, line: impl AsRef<str>) {
         self.text.extend(std::iter::repeat_n("  ", level));
         self.text.push_str(line.as_ref());
         self.text.push('\n');
     }
 
-    /// `Title:  value`.
+    /// Writes `Title:  value`.
     pub(crate) fn field(&mut self, level: usize, title: &str, value: impl AsRef<str>) {
         self.line(level, format!("{title}:\t{}", value.as_ref()));
     }
 
-    /// A field that is left out when it says nothing.
+    /// Writes a field unless its value is empty.
     pub(crate) fn optional(&mut self, level: usize, title: &str, value: impl AsRef<str>) {
         if !value.as_ref().is_empty() {
             self.field(level, title, value);
         }
     }
 
-    /// A field with several values, each on a line of its own.
+    /// Writes a field with one value per line.
     pub(crate) fn multi(&mut self, level: usize, title: &str, values: &[String]) {
         match values.split_first() {
             None => self.field(level, title, "<none>"),
@@ -55,14 +55,14 @@ impl Lines {
         }
     }
 
-    /// `Labels`, `Node-Selectors`: `key=value` each.
+    /// Writes a map such as `Labels` or `Node-Selectors`, one `key=value` per line.
     pub(crate) fn labels(&mut self, level: usize, title: &str, labels: Option<&Map<String, Value>>) {
         let pairs = labels.into_iter().flatten();
         let pairs: Vec<String> = pairs.map(|(key, value)| format!("{key}={}", value_text(value))).collect();
         self.multi(level, title, &pairs);
     }
 
-    /// `Annotations`: what apply keeps for itself is left out, long ones are folded out.
+    /// Writes the annotations, except the last-applied configuration. Long values start on a new line.
     pub(crate) fn annotations(&mut self, level: usize, object: &Value) {
         let mut values = Vec::new();
         for (key, value) in object.meta_map("annotations").into_iter().flatten() {
@@ -80,13 +80,13 @@ impl Lines {
         self.multi(level, "Annotations", &values);
     }
 
-    /// How long ago, in words.
+    /// Returns the human-readable age of a timestamp.
     pub(crate) fn age(&self, timestamp: &Value) -> String {
         age(timestamp, self.now)
     }
 }
 
-/// How long ago a moment was; `<unknown>` for none.
+/// Returns the human-readable age of a timestamp, or `<unknown>` if it is missing.
 pub(crate) fn age(timestamp: &Value, now: Timestamp) -> String {
     timestamp
         .as_str()
@@ -94,12 +94,12 @@ pub(crate) fn age(timestamp: &Value, now: Timestamp) -> String {
         .map_or_else(|| "<unknown>".to_owned(), |then| human_age(then, now))
 }
 
-/// The value at a JSON pointer as text; empty when there is none.
+/// Returns the value at a JSON pointer as text, or an empty string if it is missing.
 pub(crate) fn text_at(object: &Value, pointer: &str) -> String {
     object.pointer(pointer).map(value_text).unwrap_or_default()
 }
 
-/// A value as text; nothing for null.
+/// Formats a value as text. Null becomes an empty string.
 pub(crate) fn value_text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
@@ -108,7 +108,7 @@ pub(crate) fn value_text(value: &Value) -> String {
     }
 }
 
-/// The items at a JSON pointer; none when there is no list.
+/// Returns the array at a JSON pointer, or an empty slice if there is none.
 pub(crate) fn items<'a>(object: &'a Value, pointer: &str) -> &'a [Value] {
     object.pointer(pointer).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
 }
@@ -118,17 +118,17 @@ pub(crate) fn map<'a>(object: &'a Value, pointer: &str) -> Option<&'a Map<String
     object.pointer(pointer).and_then(Value::as_object)
 }
 
-/// The texts of a list, parted by `separator`.
+/// Joins the items of a list with `separator`.
 pub(crate) fn joined(list: &[Value], separator: &str) -> String {
     list.iter().map(value_text).collect::<Vec<_>>().join(separator)
 }
 
-/// A text, or `fallback` when it is empty.
+/// Returns `text`, or `fallback` if it is empty.
 pub(crate) fn non_empty_or(text: String, fallback: &str) -> String {
     if text.is_empty() { fallback.to_owned() } else { text }
 }
 
-/// A moment as `Mon, 02 Jan 2006 15:04:05 +0000`.
+/// Formats the timestamp at a JSON pointer as `Mon, 02 Jan 2006 15:04:05 +0000`.
 pub(crate) fn timestamp_at(object: &Value, pointer: &str) -> String {
     let text = text_at(object, pointer);
     match time::parse(&text) {
@@ -137,7 +137,7 @@ pub(crate) fn timestamp_at(object: &Value, pointer: &str) -> String {
     }
 }
 
-/// `RWO,ROX` (`k8s.io/kubectl/pkg/util/storage.GetAccessModesAsString`).
+/// Abbreviates access modes, as `RWO,ROX` (`k8s.io/kubectl/pkg/util/storage.GetAccessModesAsString`).
 pub(crate) fn access_modes(modes: &[Value]) -> String {
     let short = |mode: &Value| match mode.as_str() {
         Some("ReadWriteOnce") => "RWO".to_owned(),
@@ -149,13 +149,13 @@ pub(crate) fn access_modes(modes: &[Value]) -> String {
     modes.iter().map(short).collect::<Vec<_>>().join(",")
 }
 
-/// `StatefulSet/web`: who controls the object.
+/// Returns the object's controller owner, as `StatefulSet/web`.
 pub(crate) fn controller(object: &Value) -> String {
     let owner = items(object, "/metadata/ownerReferences").iter().find(|owner| owner["controller"] == true);
     owner.map(|owner| format!("{}/{}", text_at(owner, "/kind"), text_at(owner, "/name"))).unwrap_or_default()
 }
 
-/// When an event happened: `5s`, or `5s (x3 over 2m)`.
+/// Formats an event's age, as `5s` or `5s (x3 over 2m)`.
 pub(crate) fn interval(event: &Value, now: Timestamp) -> String {
     let first = match &event["eventTime"] {
         Value::Null => age(&event["firstTimestamp"], now),
@@ -169,12 +169,12 @@ pub(crate) fn interval(event: &Value, now: Timestamp) -> String {
     }
 }
 
-/// How often an event happened.
+/// Returns the number of occurrences of an event.
 pub(crate) fn count(event: &Value) -> i64 {
     event["series"]["count"].as_i64().or_else(|| event["count"].as_i64()).unwrap_or(1)
 }
 
-/// Who told an event.
+/// Returns the component that reported an event.
 fn source(event: &Value) -> String {
     non_empty_or(text_at(event, "/source/component"), &text_at(event, "/reportingComponent"))
 }
@@ -187,7 +187,7 @@ pub(super) fn events(lines: &mut Lines, events: &[Value]) {
     lines.line(1, "Type\tReason\tAge\tFrom\tMessage");
     lines.line(1, "----\t------\t----\t----\t-------");
     for event in events {
-        // Of which part: `spec.containers{db}`.
+        // Prefix the message with the field path, such as `spec.containers{db}`.
         let field_path = Some(text_at(event, "/involvedObject/fieldPath")).filter(|path| !path.is_empty());
         let field_path = field_path.map_or_else(String::new, |path| path + ": ");
         let cells = [

@@ -1,4 +1,4 @@
-//! Containers and volumes, of pods and of pod templates.
+//! Describes the containers and volumes of pods and pod templates.
 
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
@@ -14,7 +14,7 @@ const CONTAINER_LISTS: [(&str, &str); 3] = [
     ("ephemeralContainers", "Ephemeral Containers"),
 ];
 
-/// A pod template, as sets and revisions hold it.
+/// Writes the pod template of a workload or ControllerRevision.
 pub(crate) fn pod_template(lines: &mut Lines, template: &Value) {
     lines.line(0, "Pod Template:");
     lines.labels(1, "Labels", template.meta_map("labels"));
@@ -31,12 +31,12 @@ pub(crate) fn pod_template(lines: &mut Lines, template: &Value) {
     tolerations(lines, 1, spec);
 }
 
-/// Names inside a template stand one space deeper than a level, what is told of them at the usual one.
+/// Formats a container or volume name. Inside a template, the name is indented by one extra space; its fields are not.
 fn name_line(name: &str, level: usize) -> String {
     format!("{}{name}:", if level > 0 { " " } else { "" })
 }
 
-/// All containers of a pod spec, with their statuses when there are any.
+/// Writes all containers of a pod spec, with their statuses if available.
 pub(super) fn write_containers(lines: &mut Lines, level: usize, spec: &Value, pod: Option<&Value>) {
     for (list, heading) in CONTAINER_LISTS {
         let containers = items(spec, &format!("/{list}"));
@@ -227,7 +227,7 @@ fn environment(lines: &mut Lines, level: usize, container: &Value, pod: Option<&
     }
 }
 
-/// `metadata.name` and the like; what has quotes or brackets is not looked up.
+/// Resolves a field path such as `metadata.name`. Paths with quotes or brackets are not supported.
 fn resolve_field_ref(pod: &Value, path: &str) -> String {
     text_at(pod, &format!("/{}", path.replace('.', "/")))
 }
@@ -254,7 +254,7 @@ fn mounts(lines: &mut Lines, level: usize, container: &Value) {
     }
 }
 
-/// The volumes of a pod spec.
+/// Writes the volumes of a pod spec.
 pub(super) fn volumes(lines: &mut Lines, level: usize, spec: &Value) {
     let volumes = items(spec, "/volumes");
     if volumes.is_empty() {
@@ -267,7 +267,7 @@ pub(super) fn volumes(lines: &mut Lines, level: usize, spec: &Value) {
     }
 }
 
-/// Where a volume's files come from; of pods' volumes and of persistent ones.
+/// Writes the source of a pod volume or PersistentVolume.
 pub(super) fn volume_source(lines: &mut Lines, level: usize, volume: &Value) {
     let optional = |source: &Value| (source["optional"] == true).to_string();
     let empty = serde_json::Map::new();
@@ -339,7 +339,7 @@ pub(super) fn volume_source(lines: &mut Lines, level: usize, volume: &Value) {
     }
 }
 
-/// `key=value:Effect op=Exists for 300s`, one a line.
+/// Writes one toleration per line, as `key=value:Effect op=Exists for 300s`.
 pub(super) fn tolerations(lines: &mut Lines, level: usize, spec: &Value) {
     let formatted: Vec<String> = items(spec, "/tolerations")
         .iter()
@@ -366,7 +366,7 @@ pub(super) fn tolerations(lines: &mut Lines, level: usize, spec: &Value) {
     lines.multi(level, "Tolerations", &formatted);
 }
 
-/// `zone:DoNotSchedule when max skew 1 is exceeded for selector app=web`, one a line.
+/// Writes one constraint per line, as `zone:DoNotSchedule when max skew 1 is exceeded for selector app=web`.
 pub(super) fn topology_spread_constraints(lines: &mut Lines, level: usize, spec: &Value) {
     let mut constraints: Vec<&Value> = items(spec, "/topologySpreadConstraints").iter().collect();
     constraints.sort_by_key(|constraint| text_at(constraint, "/topologyKey"));

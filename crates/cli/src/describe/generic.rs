@@ -1,11 +1,11 @@
-//! `describe` of kinds that have no description of their own: all fields, names in words.
+//! Fallback `describe` for kinds without a dedicated describer. Prints all fields with title-cased names.
 
 use apimachinery::meta::ObjectExt;
 use serde_json::{Map, Value};
 
 use super::common::{Lines, value_text};
 
-/// What is told in the head, or is of no use to people.
+/// Metadata fields that are already in the header or are not useful to readers.
 const SKIPPED_METADATA: [&str; 5] = ["labels", "annotations", "managedFields", "name", "namespace"];
 
 pub(super) fn write(lines: &mut Lines, object: &Value) {
@@ -51,7 +51,7 @@ fn object(lines: &mut Lines, level: usize, fields: &Map<String, Value>) {
     fields.iter().for_each(|(key, value)| field(lines, level, key, value));
 }
 
-/// `creationTimestamp` as `Creation Timestamp`; a name with dots or slashes stays.
+/// Converts `creationTimestamp` to `Creation Timestamp`. Names with dots or slashes are unchanged.
 fn title_case(key: &str) -> String {
     if key.contains(['.', '/', '-', '_']) {
         return key.to_owned();

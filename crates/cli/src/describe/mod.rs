@@ -1,5 +1,5 @@
-//! Objects told at length, as `kubectl describe` lays them out (`k8s.io/kubectl/pkg/describe`). Pure: everything that a
-//! description needs is fetched before.
+//! Formats objects like `kubectl describe` (`k8s.io/kubectl/pkg/describe`). Does no I/O: callers fetch all related
+//! objects first.
 
 mod autoscaler;
 mod common;
@@ -28,22 +28,22 @@ pub(crate) use containers::pod_template;
 /// Spaces between the columns of a description.
 pub(crate) const PADDING: usize = 2;
 
-/// An object and what else its description shows.
+/// An object and the related objects that its description shows.
 #[derive(Debug, Default)]
 pub(crate) struct Subject {
     /// The object.
     pub(crate) object: Value,
     /// Events about it, the oldest first.
     pub(crate) events: Vec<Value>,
-    /// Pods that it has, or that use it.
+    /// The pods that belong to the object or use it.
     pub(crate) pods: Vec<Value>,
     /// The ReplicaSets of a Deployment.
     pub(crate) replica_sets: Vec<Value>,
-    /// The slices of a service's endpoints.
+    /// The EndpointSlices of a Service.
     pub(crate) endpoint_slices: Vec<Value>,
-    /// What bounds a namespace.
+    /// The ResourceQuotas of a namespace.
     pub(crate) quotas: Vec<Value>,
-    /// What bounds its pods and claims.
+    /// The LimitRanges of a namespace.
     pub(crate) limit_ranges: Vec<Value>,
     /// A node's lease.
     pub(crate) lease: Option<Value>,
@@ -88,7 +88,7 @@ pub(crate) fn describe(subject: &Subject, show_events: bool, now: Timestamp) -> 
     if registry::by_gvk(version, kind).is_some() && !planner::is_acted_on(version, kind) {
         lines.field(0, "Controller", "none of stead's: it stores this object and does nothing about it");
     }
-    // Nothing happens to these that an event would tell.
+    // These kinds have no events.
     if show_events && !matches!(kind, "Namespace" | "NetworkPolicy" | "ResourceQuota" | "LimitRange") {
         common::events(&mut lines, &subject.events);
     }

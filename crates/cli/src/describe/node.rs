@@ -6,11 +6,11 @@ use serde_json::Value;
 
 use super::common::{Lines, items, joined, map, non_empty_or, text_at, timestamp_at, value_text};
 
-/// What begins the label that names a role.
+/// The prefix of node role labels.
 const ROLE_LABEL_PREFIX: &str = "node-role.kubernetes.io/";
-/// What pods are promised of a node.
+/// The resources listed under "Allocated resources".
 const RESOURCES: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
-/// Only its sum is told.
+/// The resource that appears in the totals but has no per-pod column.
 const TOTAL_ONLY_RESOURCE: &str = "ephemeral-storage";
 /// The fields of `status.nodeInfo` and their titles.
 const SYSTEM_INFO: [(&str, &str); 10] = [
@@ -93,7 +93,7 @@ fn conditions(lines: &mut Lines, node: &Value) {
     }
 }
 
-/// The pods that run on the node, and what they have been promised.
+/// Writes the node's non-terminated pods with their requests and limits.
 fn write_non_terminated_pods(lines: &mut Lines, node: &Value, pods: &[Value]) {
     let pods: Vec<&Value> = pods
         .iter()
@@ -135,7 +135,7 @@ fn sum(pod: &Value, requirement: &str, resource: &str) -> Quantity {
         .fold(Quantity::from_units(0), Quantity::plus)
 }
 
-/// `250m (12%)` of what the node has.
+/// Formats a quantity with its percentage of the node's allocatable, as `250m (12%)`.
 fn format_with_percentage(quantity: Quantity, node: &Value, resource: &str) -> String {
     let allocatable =
         Quantity::from_value(&node["status"]["allocatable"][resource]).map(Quantity::milli_value);

@@ -1,4 +1,4 @@
-//! `describe` of quotas, ranges of limits, and the namespaces that have them.
+//! `describe` for ResourceQuotas, LimitRanges and the namespaces that contain them.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::common::{Lines, items, joined, map, text_at, timestamp_at, value_text};
 
-/// The columns of ranges, and where their values are.
+/// The LimitRange columns and the fields that they show.
 const LIMIT_COLUMNS: [(&str, &str); 7] = [
     ("Type", ""),
     ("Resource", ""),
@@ -35,7 +35,7 @@ pub(super) fn limit_range(lines: &mut Lines, range: &Value) {
     limits(lines, "", range);
 }
 
-/// What a namespace shows besides itself: these are all that it has.
+/// Writes a namespace's conditions and all of its ResourceQuotas and LimitRanges.
 pub(super) fn namespace_details(lines: &mut Lines, namespace: &Value, quotas: &[Value], ranges: &[Value]) {
     let conditions = items(namespace, "/status/conditions");
     if !conditions.is_empty() {
@@ -133,7 +133,7 @@ fn limits(lines: &mut Lines, prefix: &str, range: &Value) {
     }
 }
 
-/// An amount in its shortest form.
+/// Formats a quantity in canonical form.
 fn canonical_quantity(value: &Value) -> String {
     Quantity::from_value(value).map_or_else(|_| value_text(value), |quantity| quantity.to_string())
 }

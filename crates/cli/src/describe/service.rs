@@ -38,7 +38,7 @@ pub(super) fn write(lines: &mut Lines, service: &Value, slices: &[Value]) {
     lines.optional(0, "Internal Traffic Policy", text_at(service, "/spec/internalTrafficPolicy"));
 }
 
-/// `10.0.0.1:80,10.0.0.2:80 + 3 more...`: those that are ready, the first three by name.
+/// Lists the first three ready endpoints and counts the rest, as `10.0.0.1:80,10.0.0.2:80 + 3 more...`.
 fn endpoints(slices: &[Value], port_name: &str) -> String {
     if slices.is_empty() {
         return "<none>".to_owned();

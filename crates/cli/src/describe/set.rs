@@ -1,4 +1,4 @@
-//! `describe` of what keeps pods: StatefulSets, DaemonSets, ReplicaSets, ReplicationControllers.
+//! `describe` for StatefulSets, DaemonSets, ReplicaSets and ReplicationControllers.
 
 use apimachinery::meta::ObjectExt;
 use serde_json::{Value, json};
@@ -45,7 +45,7 @@ pub(super) fn daemon_set(lines: &mut Lines, set: &Value, pods: &[Value]) {
         ("Number of Nodes Scheduled with Available Pods", "numberAvailable"),
         ("Number of Nodes Misscheduled", "numberMisscheduled"),
     ] {
-        // One space, as kubectl has it: these would push all others to the right.
+        // Use a space instead of a tab, as kubectl does: these long titles would widen the column for all other fields.
         lines.line(0, format!("{title}: {}", non_empty_or(text_at(set, &format!("/status/{field}")), "0")));
     }
     lines.field(0, "Pods Status", pods_status(pods));
@@ -53,7 +53,7 @@ pub(super) fn daemon_set(lines: &mut Lines, set: &Value, pods: &[Value]) {
     conditions(lines, items(set, "/status/conditions"));
 }
 
-/// A ReplicaSet or a ReplicationController.
+/// Describes a ReplicaSet or a ReplicationController.
 pub(super) fn replicas(lines: &mut Lines, set: &Value, pods: &[Value]) {
     let labels = &set["spec"]["selector"];
     let is_replication_controller = set["kind"] == "ReplicationController";
@@ -77,7 +77,8 @@ pub(super) fn replicas(lines: &mut Lines, set: &Value, pods: &[Value]) {
     conditions(lines, items(set, "/status/conditions"));
 }
 
-/// As for Deployments, and with the sentence behind the reason: it says what the set waits for.
+/// Writes conditions as kubectl does for Deployments, plus the message, which explains what the workload is waiting
+/// for.
 pub(super) fn conditions(lines: &mut Lines, conditions: &[Value]) {
     if conditions.is_empty() {
         return;
@@ -91,7 +92,7 @@ pub(super) fn conditions(lines: &mut Lines, conditions: &[Value]) {
     }
 }
 
-/// `app=web,tier in (a,b)`.
+/// Formats a label selector, as `app=web,tier in (a,b)`.
 pub(super) fn selector(selector: &Value) -> String {
     let mut parts: Vec<String> = Vec::new();
     for (key, value) in map(selector, "/matchLabels").into_iter().flatten() {

@@ -53,7 +53,7 @@ pub(super) fn priority_class(lines: &mut Lines, object: &Value) {
     lines.annotations(0, object);
 }
 
-/// How many bytes a text in base64 stands for.
+/// Returns the decoded size of a base64 string in bytes.
 fn decoded_len(value: &Value) -> usize {
     value.as_str().and_then(|text| BASE64.decode(text).ok()).map_or(0, |bytes| bytes.len())
 }

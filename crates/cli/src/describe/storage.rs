@@ -1,4 +1,4 @@
-//! `describe` of claims, volumes and storage classes.
+//! `describe` for PVCs, PersistentVolumes and StorageClasses.
 
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::common::{Lines, access_modes, items, joined, map, non_empty_or, text_at, timestamp_at};
 use super::containers;
 
-/// Says that a class is the one for claims that name none.
+/// The annotation that marks the default StorageClass.
 const DEFAULT_CLASS_ANNOTATION: &str = "storageclass.kubernetes.io/is-default-class";
 
 fn status(lines: &Lines, object: &Value) -> String {
@@ -56,7 +56,7 @@ pub(super) fn claim(lines: &mut Lines, claim: &Value, pods: &[Value]) {
     }
 }
 
-/// What a claim is made from that belongs to a pod: it has no volume yet.
+/// Writes the PVC template of an ephemeral volume. A template has no bound volume.
 pub(super) fn claim_template(lines: &mut Lines, level: usize, template: &Value) {
     lines.field(level, "StorageClass", text_at(template, "/spec/storageClassName"));
     lines.field(level, "Volume", "");

@@ -6,10 +6,10 @@ use serde_json::Value;
 use super::table;
 use crate::error::Error;
 
-/// What stands where a path finds nothing.
+/// The placeholder for a path that matches nothing.
 const NONE: &str = "<none>";
 
-/// Columns of the user's own.
+/// User-defined table columns.
 #[derive(Clone, Debug)]
 pub(crate) struct CustomColumns {
     headings: Vec<String>,
@@ -17,7 +17,7 @@ pub(crate) struct CustomColumns {
 }
 
 impl CustomColumns {
-    /// Reads `HEADING:PATH,…`.
+    /// Parses `HEADING:PATH,…`.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let mut columns = Self { headings: Vec::new(), paths: Vec::new() };
         for column in text.split(',') {
@@ -29,7 +29,7 @@ impl CustomColumns {
         Ok(columns)
     }
 
-    /// Reads a line of headings and a line of paths.
+    /// Parses a line of headers followed by a line of paths.
     pub(super) fn from_file(text: &str) -> Result<Self, String> {
         let mut lines = text.lines();
         let split_fields = |line: Option<&str>| -> Vec<String> {
@@ -59,7 +59,7 @@ impl CustomColumns {
         Self { headings: Vec::new(), ..self }
     }
 
-    /// A row for the object, or one for each item of a list.
+    /// Formats one row for an object, or one row per item for a list.
     pub(super) fn print(&self, object: &Value) -> Result<String, Error> {
         let items = match object["items"].as_array() {
             Some(items) => items.iter().collect(),

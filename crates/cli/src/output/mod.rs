@@ -1,4 +1,4 @@
-//! The forms of output: `-o json|yaml|name|wide|jsonpath=…|custom-columns=…`.
+//! Output formats: `-o json|yaml|name|wide|jsonpath=…|custom-columns=…`.
 
 mod custom_columns;
 pub(crate) mod table;
@@ -19,35 +19,35 @@ use crate::session::Session;
 use crate::text;
 use custom_columns::CustomColumns;
 
-/// What `-o` may say.
+/// The allowed values of `-o`.
 const FORMATS: &str = "custom-columns=…, custom-columns-file=…, json, jsonpath=…, jsonpath-as-json=…, \
      jsonpath-file=…, name, wide, yaml";
 
-/// A form of output.
+/// An output format.
 #[derive(Clone, Debug)]
 pub(crate) enum Format {
-    /// A table with the columns of priority 1 too.
+    /// A table that includes the priority 1 columns.
     Wide,
     /// `kind.group/name`.
     Name,
-    /// Objects in a form that programs read.
+    /// A machine-readable format.
     Data(DataFormat),
 }
 
-/// A form of output for objects as data.
+/// A machine-readable output format.
 #[derive(Clone, Debug)]
 pub(crate) enum DataFormat {
     /// JSON, indented by four.
     Json,
     /// YAML.
     Yaml,
-    /// What a template finds.
+    /// The results of a JSONPath template.
     JsonPath(JsonPath),
-    /// A table of the user's own making.
+    /// A table with user-defined columns.
     CustomColumns(CustomColumns),
 }
 
-/// A template and how its findings are printed.
+/// A JSONPath template, and whether to print its results as JSON.
 #[derive(Clone, Debug)]
 pub(crate) struct JsonPath {
     template: Template,
@@ -97,7 +97,7 @@ impl FromStr for Format {
 }
 
 impl DataFormat {
-    /// The same without headings, where it has any.
+    /// Returns this format with column headers disabled.
     pub(crate) fn without_headings(self) -> Self {
         match self {
             Self::CustomColumns(columns) => Self::CustomColumns(columns.without_headings()),
@@ -105,10 +105,11 @@ impl DataFormat {
         }
     }
 
-    /// The object (or `List`) in this form, as it goes to stdout.
+    /// Formats an object or `List` for stdout.
     ///
     /// # Errors
-    /// When a template asks for what cannot be had.
+    ///
+    /// Fails if a template cannot be evaluated.
     pub(crate) fn print(&self, object: &Value) -> Result<String, Error> {
         Ok(match self {
             Self::Json => indented(object) + "\n",
@@ -126,7 +127,7 @@ impl DataFormat {
     }
 }
 
-/// JSON with kubectl's indent of four.
+/// Formats JSON with four-space indentation, as kubectl does.
 pub(crate) fn indented(value: &Value) -> String {
     let mut out = Vec::new();
     let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
@@ -135,7 +136,7 @@ pub(crate) fn indented(value: &Value) -> String {
     String::from_utf8(out).expect("JSON is UTF-8")
 }
 
-/// Text in which a terminal finds nothing to obey: what controls one is only shown (upstream: `WriteEscaped`).
+/// Escapes control characters so that a terminal does not interpret them (upstream: `WriteEscaped`).
 pub(crate) fn escape_terminal(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for character in text.chars() {
@@ -149,14 +150,14 @@ pub(crate) fn escape_terminal(text: &str) -> String {
     out
 }
 
-/// Several objects as one.
+/// Wraps objects in a `List`.
 pub(crate) fn list_of(objects: Vec<Value>) -> Value {
     let mut list = json!({"apiVersion": "v1", "kind": "List", "metadata": {"resourceVersion": ""}});
     list["items"] = objects.into();
     list
 }
 
-/// The objects that something was done to, as kubectl's `apply -o json` prints them: one by itself, several as a list.
+/// Formats the affected objects like `kubectl apply -o json`: a single object as is, several as a `List`.
 pub(crate) fn format_json_results(mut objects: Vec<Value>) -> Option<String> {
     let document = match objects.len() {
         0 => return None,
@@ -166,16 +167,16 @@ pub(crate) fn format_json_results(mut objects: Vec<Value>) -> Option<String> {
     Some(indented(&document) + "\n")
 }
 
-/// Leaves out who set which field: nobody reads that unless asked for.
+/// Removes `metadata.managedFields`, which is hidden by default.
 pub(crate) fn without_managed_fields(mut object: Value) -> Value {
     object.meta_mut().remove("managedFields");
     object
 }
 
-/// Flags of commands that change objects and say what they did.
+/// Output and dry-run flags of commands that modify objects.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Report {
-    /// Print the object instead of a sentence: name, yaml, json, jsonpath=…
+    /// Output format: name, yaml, json, jsonpath=…
     #[arg(short = 'o', long, value_name = "FORMAT")]
     output: Option<Format>,
     /// Change nothing, only print what would change
@@ -183,15 +184,15 @@ pub(crate) struct Report {
     pub(crate) dry_run: DryRun,
 }
 
-/// How far a command goes.
+/// The dry-run mode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum DryRun {
     /// Make the change
     #[default]
     None,
-    /// Send nothing to the server that would change it
+    /// Print the result without sending changes to the server
     Client,
-    /// Check on the server, save nothing
+    /// Validate on the server without persisting
     Server,
 }
 
@@ -203,7 +204,7 @@ impl DryRun {
 }
 
 impl Report {
-    /// Says that `operation` was done to an object: `statefulset.apps/web scaled`.
+    /// Prints the result of `operation`, such as `statefulset.apps/web scaled`.
     pub(crate) fn print_result(
         &self,
         session: &Session,
@@ -220,7 +221,7 @@ impl Report {
         match &self.output {
             None | Some(Format::Wide) => session.println(format!("{name} {operation}{suffix}")),
             Some(Format::Name) => session.println(name),
-            // Programs read one document: it is printed when all is done.
+            // JSON output must be a single document, so it is printed when the command finishes.
             Some(Format::Data(DataFormat::Json)) => {
                 session.report(without_managed_fields(object.clone()));
                 Ok(())

@@ -8,35 +8,35 @@ use super::escape_terminal;
 
 /// Spaces between columns.
 const PADDING: usize = 3;
-/// The least width of a column, its padding counted.
+/// The minimum column width, including padding.
 const MIN_COLUMN_WIDTH: usize = 6;
 
-/// What is shown of a table.
+/// Options that select a table's columns.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Columns {
-    /// Also the columns that only `-o wide` shows.
+    /// Includes the `-o wide` columns.
     pub(crate) wide: bool,
-    /// The namespace, first.
+    /// Adds the namespace as the first column.
     pub(crate) namespace: bool,
-    /// All labels, last.
+    /// Adds all labels as the last column.
     pub(crate) labels: bool,
-    /// These labels, each in a column of its own.
+    /// Label keys that each get their own column.
     pub(crate) label_columns: Vec<String>,
-    /// The kind before the name, as `statefulset.apps/`.
+    /// A kind prefix for names, as in `statefulset.apps/`.
     pub(crate) kind: Option<String>,
 }
 
-/// The answer to a request for a table, as rows of text.
+/// A server-side table converted to rows of text.
 #[derive(Debug)]
 pub(crate) struct Grid {
     /// The headings, in upper case.
     pub(crate) headings: Vec<String>,
-    /// The rows, one word for each heading.
+    /// The rows, with one cell per header.
     pub(crate) rows: Vec<Vec<String>>,
 }
 
-/// Reads a `meta.k8s.io/v1.Table`. `definitions` are its `columnDefinitions`, or those of an earlier table of the same
-/// watch, which tells them only once.
+/// Converts a `meta.k8s.io/v1.Table`. `definitions` are its `columnDefinitions`, or those of an earlier event, because
+/// a watch sends them only once.
 pub(crate) fn grid(table: &Value, definitions: &Value, columns: &Columns) -> Grid {
     let definitions = definitions.as_array().map(Vec::as_slice).unwrap_or_default();
     let visible: Vec<usize> =
@@ -75,12 +75,12 @@ pub(crate) fn grid(table: &Value, definitions: &Value, columns: &Columns) -> Gri
     Grid { rows: rows.collect(), headings }
 }
 
-/// `app.kubernetes.io/name` is headed `NAME`.
+/// Returns the column header for a label key: `NAME` for `app.kubernetes.io/name`.
 fn label_heading(key: &str) -> String {
     key.rsplit('/').next().unwrap_or(key).to_uppercase()
 }
 
-/// `a=b,c=d`, or `<none>`.
+/// Formats an object's labels as `a=b,c=d`, or `<none>`.
 pub(crate) fn labels(object: &Value) -> String {
     let pairs: Vec<String> = object
         .meta_map("labels")
@@ -91,8 +91,7 @@ pub(crate) fn labels(object: &Value) -> String {
     if pairs.is_empty() { "<none>".to_owned() } else { pairs.join(",") }
 }
 
-/// A cell on one line: what follows a line break is cut off, and what a terminal would obey is only shown
-/// (CVE-2021-25743).
+/// Formats a cell, truncating at the first line break and escaping control characters (CVE-2021-25743).
 fn cell(value: &Value) -> String {
     let text = match value {
         Value::String(text) => text.clone(),
@@ -105,20 +104,20 @@ fn cell(value: &Value) -> String {
     }
 }
 
-/// Rows aligned at once.
+/// Aligns a complete set of rows.
 pub(crate) fn align(rows: &[Vec<String>]) -> String {
     let mut aligner = Aligner::default();
     aligner.lines(rows)
 }
 
-/// Aligns rows that come in portions: columns never get narrower, so that the rows of a watch stand below each other.
+/// Aligns rows that arrive in batches. Columns never shrink, so watch output stays aligned.
 #[derive(Debug, Default)]
 pub(crate) struct Aligner {
     widths: Vec<usize>,
 }
 
 impl Aligner {
-    /// The rows as lines. The last column is not padded.
+    /// Formats rows as aligned lines. The last column is not padded.
     pub(crate) fn lines(&mut self, rows: &[Vec<String>]) -> String {
         for row in rows {
             let padded = row.len().saturating_sub(1);

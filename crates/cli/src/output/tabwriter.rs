@@ -1,7 +1,7 @@
-//! Text with tabs into aligned columns, as Go's `text/tabwriter` does it: a column is a run of lines that have a tab
-//! there, and each run has its own width. `describe`, `events` and `rollout history` are laid out with it.
+//! Aligns tab-separated text like Go's `text/tabwriter`: consecutive lines with a tab-terminated cell form a column
+//! with its own width. Used by `describe`, `events` and `rollout history`.
 
-/// Aligns `text`; `padding` spaces part columns at least.
+/// Aligns `text`, with at least `padding` spaces between columns.
 pub(crate) fn align(text: &str, padding: usize) -> String {
     let lines: Vec<Vec<&str>> = text.lines().map(|line| line.split('\t').collect()).collect();
     let mut widths = Vec::new();
@@ -10,7 +10,7 @@ pub(crate) fn align(text: &str, padding: usize) -> String {
     out
 }
 
-/// Writes `lines`, all of which lie within the columns whose widths are known.
+/// Writes a block of `lines` whose leading column widths are already in `widths`.
 fn format(lines: &[Vec<&str>], padding: usize, widths: &mut Vec<usize>, out: &mut String) {
     let column = widths.len();
     let has_cell = |line: &Vec<&str>| column + 1 < line.len();

@@ -1,4 +1,4 @@
-//! Joins a container that somebody has just asked for, once it runs.
+//! Attaches to a newly created container once it is running.
 
 use std::time::Duration;
 
@@ -14,13 +14,14 @@ use crate::log_line;
 use crate::pods;
 use crate::session::Session;
 
-/// How long a pod's status may take to tell that a container has ended.
+/// The time to wait for the pod status to report that a container has exited.
 const STATUS_UPDATE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Waits until the container of the pod has started, and joins it. What it wrote before that comes from its log.
+/// Waits for the container to start and attaches to it. Earlier output is read from its log.
 ///
 /// # Errors
-/// When it does not start in time, and what its process ends with.
+///
+/// Fails if the container does not start in time or its process fails.
 pub(crate) async fn attach_when_started(
     session: &Session,
     pod: &Value,
@@ -48,7 +49,7 @@ pub(crate) async fn attach_when_started(
     let url = super::url(session, &pod, container, "attach", streams).await?;
     let mut printed_bytes = None;
     let output = async |data: &[u8]| {
-        // An empty message comes first: what the process says from now on comes here, and what it said is in its log.
+        // The first message is empty. Later output arrives on this stream; earlier output is in the log.
         if data.is_empty() && printed_bytes.is_none() {
             printed_bytes = Some(print_log_until(session, &log, Timestamp::now()).await.unwrap_or(0));
         }
@@ -58,7 +59,7 @@ pub(crate) async fn attach_when_started(
         Err(attach_error @ Error::Server(_)) => attach_error,
         other => return other,
     };
-    // Most often because the process has ended meanwhile, of which the pod's status tells a moment later.
+    // Attach usually fails because the process has already exited, which the pod status reports shortly afterwards.
     let has_ended = |current: &Value| pods::container_status(current, container)["state"] != *state;
     if wait_for_pod(session, &pod, STATUS_UPDATE_TIMEOUT, has_ended).await.is_err() {
         return Err(attach_error);
@@ -66,7 +67,7 @@ pub(crate) async fn attach_when_started(
     print_log(session, &log, printed_bytes.unwrap_or(0)).await
 }
 
-/// Prints what a container wrote before a moment; tells how many bytes that was.
+/// Prints the container's log up to `end` and returns the number of bytes printed.
 async fn print_log_until(session: &Session, log: &Url, end: Timestamp) -> Result<usize, Error> {
     let mut lines = session.api.stream(&log.clone().flag("timestamps", true)).await?;
     let mut printed_bytes = 0;
@@ -78,7 +79,7 @@ async fn print_log_until(session: &Session, log: &Url, end: Timestamp) -> Result
     Ok(printed_bytes)
 }
 
-/// Prints what a container wrote, but for the bytes that were `printed_bytes` already.
+/// Prints the container's log, skipping the first `printed_bytes` bytes.
 async fn print_log(session: &Session, log: &Url, mut printed_bytes: usize) -> Result<(), Error> {
     let mut lines = session.api.stream(log).await?;
     while let Some(line) = lines.next().await? {
@@ -89,10 +90,11 @@ async fn print_log(session: &Session, log: &Url, mut printed_bytes: usize) -> Re
     Ok(())
 }
 
-/// Waits until a pod is as it should be, and answers with it.
+/// Waits until the pod satisfies `condition` and returns it.
 ///
 /// # Errors
-/// When it goes, or is not so in time.
+///
+/// Fails if the pod is deleted or the wait times out.
 pub(crate) async fn wait_for_pod(
     session: &Session,
     pod: &Value,

@@ -1,4 +1,5 @@
-//! Streams inside WebSocket messages: the first byte says which (`v5.channel.k8s.io`, KEP-4006).
+//! Multiplexes streams over a WebSocket. The first byte of each message identifies the channel (`v5.channel.k8s.io`,
+//! KEP-4006).
 
 use serde_json::{Value, json};
 use tokio_tungstenite::tungstenite::Message;
@@ -13,16 +14,16 @@ const STATUS: u8 = 3;
 const RESIZE: u8 = 4;
 const CLOSE: u8 = 255;
 
-/// What a message carries.
+/// The payload of a message from the server.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Incoming<'a> {
     Stdout(&'a [u8]),
     Stderr(&'a [u8]),
-    /// How the command ended, as a `Status`.
+    /// The command's result, as a `Status`.
     Status(&'a [u8]),
 }
 
-/// Reads a message; `None` for channels that mean nothing to a client.
+/// Parses a message. Returns `None` for channels that clients ignore.
 pub(super) fn read(message: &[u8]) -> Option<Incoming<'_>> {
     let (channel, data) = message.split_first()?;
     match *channel {
@@ -33,28 +34,28 @@ pub(super) fn read(message: &[u8]) -> Option<Incoming<'_>> {
     }
 }
 
-/// Input for the command.
+/// Builds a stdin message.
 pub(super) fn stdin(data: &[u8]) -> Message {
     Message::binary([&[STDIN], data].concat())
 }
 
-/// There is no more input.
+/// Builds the message that closes stdin.
 pub(super) fn close_stdin() -> Message {
     Message::binary(vec![CLOSE, STDIN])
 }
 
-/// The terminal has this many columns and rows.
+/// Builds a terminal resize message.
 pub(super) fn size((columns, rows): (u16, u16)) -> Message {
     let size = json!({"Width": columns, "Height": rows}).to_string();
     Message::binary([&[RESIZE], size.as_bytes()].concat())
 }
 
-/// How a command ended.
+/// The result of a remote command.
 #[derive(Debug, PartialEq)]
 pub(super) enum Outcome {
     Success,
     ExitCode(u8),
-    /// It did not run, or was cut off.
+    /// The command did not start or was interrupted.
     Failed(Vec<u8>),
 }
 

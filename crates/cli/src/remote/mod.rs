@@ -1,4 +1,4 @@
-//! A process in a container and the user's own stdin, stdout and terminal, over a WebSocket.
+//! Connects the local stdin, stdout and terminal to a container process over a WebSocket.
 
 mod attach;
 mod channels;
@@ -22,21 +22,21 @@ pub(crate) use attach::{attach_when_started, wait_for_pod};
 use channels::{Incoming, Outcome};
 use terminal::RawMode;
 
-/// How much of stdin goes in one message.
+/// The maximum number of stdin bytes per message.
 const STDIN_CHUNK: usize = 32 << 10;
 /// The exit code after SIGTERM, as shells report it.
 const SIGTERM_EXIT_CODE: u8 = 143;
 
-/// What of the user's goes to the process.
+/// Stream options for `exec` and `attach`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Streams {
-    /// Stdin is passed on.
+    /// Whether to forward stdin.
     pub(crate) stdin: bool,
-    /// It is a terminal, and the process has one too.
+    /// Whether stdin is a terminal and the process has a TTY.
     pub(crate) tty: bool,
 }
 
-/// Whether there is a terminal to use, when one is asked for; says why not.
+/// Returns whether a requested TTY can be used, and prints the reason if not.
 pub(crate) fn can_use_tty(session: &Session, stdin: bool, tty: bool) -> Result<bool, Error> {
     let usable = tty && stdin && terminal::is_terminal();
     if tty && !usable {
@@ -46,7 +46,7 @@ pub(crate) fn can_use_tty(session: &Session, stdin: bool, tty: bool) -> Result<b
     Ok(usable)
 }
 
-/// Where to ask for `exec` or `attach` in a container.
+/// Returns the `exec` or `attach` URL of a container.
 pub(crate) async fn url(
     session: &Session,
     pod: &Value,
@@ -60,12 +60,12 @@ pub(crate) async fn url(
         .with("container", container)
         .flag("stdin", streams.stdin)
         .flag("stdout", true)
-        // A terminal has one stream for both.
+        // A TTY merges stderr into stdout.
         .flag("stderr", !streams.tty)
         .flag("tty", streams.tty))
 }
 
-/// Where to ask for a command in a container.
+/// Returns the `exec` URL that runs `command` in a container.
 pub(crate) async fn command_url(
     session: &Session,
     pod: &Value,
@@ -77,7 +77,7 @@ pub(crate) async fn command_url(
     Ok(command.iter().fold(url, |url, arg| url.repeated("command", arg.as_ref())))
 }
 
-/// Asks for a WebSocket.
+/// Opens a WebSocket connection.
 pub(crate) async fn connect(session: &Session, url: &Url) -> Result<Connection, Error> {
     let request = Request::get(url.as_str())
         .body(Vec::new())
@@ -91,12 +91,12 @@ pub(crate) async fn connect(session: &Session, url: &Url) -> Result<Connection, 
     })
 }
 
-/// Joins the two until the process ends; its exit code is the outcome.
+/// Relays the standard streams until the process exits, and propagates its exit code.
 pub(crate) async fn run(session: &Session, url: &Url, streams: Streams) -> Result<(), Error> {
     run_with_output(session, url, streams, async |data| session.out.write(data)).await
 }
 
-/// The same, with the process's output going elsewhere.
+/// Like [`run`], but sends the process's stdout to `output`.
 async fn run_with_output(
     session: &Session,
     url: &Url,
@@ -106,13 +106,13 @@ async fn run_with_output(
     let connection = connect(session, url).await?;
     let raw_mode = if streams.tty { Some(RawMode::enter()?) } else { None };
     let outcome = relay_streams(session, connection, streams, tokio::io::stdin(), output).await;
-    // Before anything is said: a raw terminal does not return the carriage.
+    // Leave raw mode before printing: in raw mode, a newline does not return the cursor to the first column.
     drop(raw_mode);
     outcome?.into_result(session)
 }
 
-/// Runs a command between `input` and `output`; tells whether it succeeded. Input that it did not want is dropped when
-/// it has ended.
+/// Runs a command with `input` as stdin and `output` as stdout, and returns whether it succeeded. Unread input is
+/// discarded on exit.
 pub(crate) async fn pipe(
     session: &Session,
     (pod, container): (&Value, &str),
@@ -140,7 +140,7 @@ async fn relay_streams(
     let can_close = connection.supports_stream_close();
     let (sink, stream) = connection.into_stream().split();
     let mut terminated = signal(SignalKind::terminate())?;
-    // At the same time: a process that is not read from does not read either.
+    // Send and receive concurrently: a process that is blocked on output stops reading its input.
     tokio::select! {
         outcome = receive(session, stream, output) => outcome,
         Err(error) = send(sink, input, streams, can_close) => Err(error),
@@ -148,7 +148,7 @@ async fn relay_streams(
     }
 }
 
-/// Hands on what the process says, until it ends.
+/// Forwards the process's output until it exits.
 async fn receive(
     session: &Session,
     mut stream: impl Stream<Item = Result<Message, WebSocketError>> + Unpin,
@@ -165,7 +165,7 @@ async fn receive(
             },
             Ok(Message::Close(_)) => break,
             Ok(_) => {}
-            // Some servers close without a goodbye after the status.
+            // Some servers disconnect after the status without sending a close frame.
             Err(_) if outcome.is_some() => break,
             Err(error) => {
                 return Err(Error::Unreachable(format!("the connection to the container broke: {error}")));
@@ -176,8 +176,8 @@ async fn receive(
         .ok_or_else(|| Error::Unreachable("the server closed the connection without an exit code".to_owned()))
 }
 
-/// Sends the input until it ends, and the sizes of the terminal. A connection that breaks ends this: whoever
-/// receives hears why.
+/// Sends stdin until EOF, and terminal resize events. Returns without error if the connection breaks; the receiving
+/// side reports the cause.
 async fn send(
     mut sink: impl Sink<Message> + Unpin,
     mut input: impl AsyncRead + Unpin,

@@ -1,4 +1,4 @@
-//! The user's terminal: raw while a command has it, as it was before afterwards.
+//! Puts the local terminal in raw mode during a remote command and restores it afterwards.
 
 use std::io::{self, IsTerminal};
 
@@ -15,7 +15,7 @@ pub(super) fn size() -> io::Result<(u16, u16)> {
     Ok((size.ws_col, size.ws_row))
 }
 
-/// Keys go through as they are pressed, Ctrl-C too, until this is dropped.
+/// A guard that keeps the terminal in raw mode, which passes through all keys including Ctrl-C.
 pub(super) struct RawMode {
     original: Termios,
 }
@@ -32,7 +32,7 @@ impl RawMode {
 
 impl Drop for RawMode {
     fn drop(&mut self) {
-        // A terminal that is gone needs no restoring.
+        // Ignore errors: a closed terminal does not need to be restored.
         let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.original);
     }
 }

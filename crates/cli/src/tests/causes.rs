@@ -1,4 +1,4 @@
-//! `why` and `timeline` against a server: what they read, and how they end.
+//! Tests of `why` and `timeline` against an API server.
 
 use serde_json::Value;
 

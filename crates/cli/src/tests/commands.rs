@@ -33,7 +33,7 @@ spec:
   - {name: side, image: busybox}
 ";
 
-/// The first words of each line: ages are never the same.
+/// Removes the age column, which varies between runs.
 fn without_ages(table: &str) -> String {
     let cut = |line: &str| line.rsplit_once("   ").map_or(line, |(rest, _)| rest).trim_end().to_owned();
     table.lines().map(cut).collect::<Vec<_>>().join("\n")
@@ -82,7 +82,7 @@ async fn create_output_can_be_applied() {
     let file = stead.manifest("two.json", &printed);
     let apply = format!("apply -f {}", file.display());
     assert_eq!(stead.ok(&apply).await, "configmap/a created\nconfigmap/b created\n");
-    // Of those that are refused the others are told all the same.
+    // Accepted objects are printed even if others are rejected.
     let third = two.replace("name: b", "name: B");
     let file = stead.manifest("third.yaml", &third);
     let ran = stead.run(&["apply", "-o", "json", "-f", &file.display().to_string()]).await;
@@ -136,7 +136,7 @@ async fn server_side_apply_prunes_client_side_fields() {
     let apply = format!("apply --server-side -f {}", file.display());
     assert_eq!(stead.ok(&apply).await, "configmap/c serverside-applied\n");
     assert_eq!(stead.ok("get cm c -o jsonpath={.data}").await, r#"{"a":"1","theirs":"3"}"#);
-    // For the way back the annotation stays, as the manifest is now.
+    // The annotation stays current, so that client-side apply still works.
     let annotations = stead.ok("get cm c -o jsonpath={.metadata.annotations}").await;
     assert!(annotations.contains("last-applied") && !annotations.contains("\\\"b\\\""), "{annotations}");
 }

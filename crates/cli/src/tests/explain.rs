@@ -1,4 +1,4 @@
-//! What the server says of itself: `explain`, `api-versions`, `cluster-info`.
+//! Tests of `explain`, `api-versions` and `cluster-info`.
 
 use super::harness::Stead;
 

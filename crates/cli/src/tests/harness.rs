@@ -1,4 +1,4 @@
-//! A server of its own for each test, and commands as a user types them.
+//! Starts an API server for each test, and runs command lines against it.
 
 use std::ffi::OsString;
 use std::io::{self, Write};
@@ -22,7 +22,7 @@ use tokio::sync::{Notify, oneshot};
 use crate::session::Out;
 use crate::{Command, Connection, verbs};
 
-/// How long a test waits for words that do not come.
+/// The timeout for expected output.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Parser)]
@@ -34,14 +34,14 @@ struct TestArgs {
     command: Command,
 }
 
-/// A server with nothing in it, gone when this is dropped.
+/// An empty API server, stopped on drop.
 pub(super) struct Stead {
     dir: tempfile::TempDir,
     /// Dropping it ends the server.
     _stop: oneshot::Sender<()>,
 }
 
-/// What a command did.
+/// The output and exit code of a command.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct CommandOutput {
     pub(super) out: String,
@@ -52,7 +52,7 @@ pub(super) struct CommandOutput {
 #[derive(Clone, Default)]
 pub(super) struct Buffer {
     bytes: Arc<Mutex<Vec<u8>>>,
-    /// Told at each write.
+    /// Notified on each write.
     written: Arc<Notify>,
 }
 
@@ -73,7 +73,7 @@ impl Buffer {
         String::from_utf8_lossy(&self.bytes.lock().expect("nobody panicked")).into_owned()
     }
 
-    /// Waits until this text was written; tells all that was.
+    /// Waits until this text is written, and returns all output so far.
     pub(super) async fn wait_for(&self, expected: &str) -> String {
         loop {
             let text = self.text();
@@ -88,7 +88,7 @@ impl Buffer {
 
 impl Stead {
     pub(super) async fn start() -> Self {
-        // Fails when another test of this process was first: then there is one.
+        // This fails if another test has already installed a provider.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let dir = tempfile::tempdir().expect("a directory");
         let api = ApiServer::new(Config {
@@ -118,7 +118,7 @@ impl Stead {
         self.run_into(args, Buffer::default()).await
     }
 
-    /// Does something while a command runs that does not end by itself; the command prints into `out`.
+    /// Runs `script` while a non-terminating command writes to `out`.
     pub(super) async fn during(&self, args: &[&str], out: &Buffer, script: impl Future<Output = ()>) {
         tokio::select! {
             ran = self.run_into(args, out.clone()) => panic!("{args:?} ended: {ran:?}"),
@@ -126,7 +126,7 @@ impl Stead {
         }
     }
 
-    /// Does something while a command runs that ends by itself; the command prints into `out`.
+    /// Runs `script` concurrently with a terminating command that writes to `out`.
     pub(super) async fn run_concurrently(
         &self,
         args: &[&str],
@@ -163,26 +163,26 @@ impl Stead {
         CommandOutput { out: out.text(), err: err.text(), code }
     }
 
-    /// Runs a line of words parted by spaces that shall succeed; tells what it printed.
+    /// Runs a space-separated command line, asserts success and returns stdout.
     pub(super) async fn ok(&self, line: &str) -> String {
         let ran = self.run(&line.split(' ').collect::<Vec<_>>()).await;
         assert_eq!(ran.code, 0, "{line}: {ran:?}");
         ran.out
     }
 
-    /// The same, with `DIR` for the server's data directory.
+    /// Like [`Self::ok`], with the data directory replaced by `DIR`.
     pub(super) async fn ok_normalized(&self, line: &str) -> String {
         self.ok(line).await.replace(&self.dir.path().display().to_string(), "DIR")
     }
 
-    /// Runs a line of words that shall fail; tells what it said.
+    /// Runs a command line, asserts failure and returns stderr.
     pub(super) async fn fails(&self, line: &str) -> String {
         let ran = self.run(&line.split(' ').collect::<Vec<_>>()).await;
         assert_ne!(ran.code, 0, "{line}: {ran:?}");
         ran.err
     }
 
-    /// A manifest in a file; tells its path.
+    /// Writes a manifest file and returns its path.
     pub(super) fn manifest(&self, name: &str, text: &str) -> PathBuf {
         let path = self.dir.path().join(name);
         std::fs::write(&path, text).expect("written");
@@ -194,7 +194,7 @@ impl Stead {
     }
 }
 
-/// A node whose containers say what they are asked.
+/// A fake node whose containers echo each request.
 struct Echo;
 
 impl NodeStreams for Echo {
@@ -212,7 +212,7 @@ impl NodeStreams for Echo {
         })
     }
 
-    /// Says `joined`; the container `gone` has ended.
+    /// Prints `joined`; the container `gone` has exited.
     fn attach<'a>(
         &'a self,
         container: &'a ContainerRef,
@@ -232,7 +232,7 @@ impl NodeStreams for Echo {
         })
     }
 
-    /// Prints the command; `exit N` ends with N. There are no folders, and so nowhere to unpack an archive.
+    /// Prints the command; `exit N` exits with N. There are no directories, so unpacking an archive fails.
     fn exec<'a>(
         &'a self,
         _: &'a ContainerRef,

@@ -1,4 +1,4 @@
-//! Pods from flags, containers beside those of a pod, and the API at a port of one's own.
+//! Tests of `run`, `debug` and `proxy`.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +34,7 @@ async fn a_pod_is_made_from_flags_with_its_service() {
     );
 }
 
-/// What a node says of a pod with one container.
+/// Writes the status of a single-container pod, as its node would.
 async fn set_status(stead: &Stead, pod: &str, phase: &str, restarts: i32, state: &str) {
     let status = format!(
         "{{\"status\":{{\"phase\":\"{phase}\",\"containerStatuses\":[{{\"name\":\"{pod}\",\"image\":\"a\",\
@@ -44,7 +44,7 @@ async fn set_status(stead: &Stead, pod: &str, phase: &str, restarts: i32, state:
 }
 
 const RUNNING: &str = "{\"running\":{\"startedAt\":\"2026-01-01T00:00:00Z\"}}";
-/// With a name and a node, the rest is the test's.
+/// An override that binds the pod to a node.
 const ON_A_NODE: &str = "{\"spec\":{\"nodeName\":\"n1\"}}";
 
 #[tokio::test]

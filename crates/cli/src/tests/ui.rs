@@ -1,4 +1,4 @@
-//! `ui`: who may come in, and what goes through it.
+//! Tests of the authentication and proxying of `ui`.
 
 use futures::{SinkExt, StreamExt};
 use http::header::{HeaderName, ORIGIN};
@@ -11,7 +11,7 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 
 use super::harness::{Buffer, Stead};
 
-/// A browser that opened the page, or did not.
+/// An HTTP client, with or without a session cookie.
 struct Browser {
     /// `127.0.0.1:PORT`.
     host: String,
@@ -19,7 +19,7 @@ struct Browser {
 }
 
 impl Browser {
-    /// Waits for the page's address; tells its token too.
+    /// Waits for the UI's URL, and returns a client and the token.
     async fn find(out: &Buffer) -> (Self, String) {
         let output = out.wait_for("\n").await;
         let address = output.trim().strip_prefix("http://").expect("an address").to_owned();
@@ -36,7 +36,7 @@ impl Browser {
         browser
     }
 
-    /// Sends a request as it stands here; headers end with line breaks.
+    /// Sends a raw request. Each header must end with a line break.
     async fn send(&self, first_line: &str, headers: &str, body: &str) -> BufReader<TcpStream> {
         let mut connection = TcpStream::connect(&self.host).await.expect("a connection");
         let cookie = &self.cookie;
@@ -83,7 +83,7 @@ impl Browser {
     }
 }
 
-/// Starts `stead ui` on a free port, and does something with its page.
+/// Starts `stead ui` on a free port and runs `script` against it.
 async fn with_ui(stead: &Stead, script: impl AsyncFnOnce(&Buffer)) {
     let out = Buffer::default();
     stead.during(&["ui", "--no-browser", "--listen=127.0.0.1:0"], &out, script(&out)).await;
@@ -313,7 +313,7 @@ async fn why_stream_follows_changes() {
         assert_eq!(update["items"][0]["name"], "data", "{update}");
         let requested: Value = serde_json::from_str(&stead.ok("why -o json").await).expect("JSON");
         assert_eq!(update, requested);
-        // Nobody is here who would let it go.
+        // No node runs here to complete a graceful deletion.
         stead.ok(r#"patch pvc data --type=merge -p {"metadata":{"finalizers":null}}"#).await;
         stead.ok("delete pvc data").await;
         assert_eq!(next().await, json!({"items": []}));

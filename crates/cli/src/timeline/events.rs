@@ -1,4 +1,4 @@
-//! What an event tells, in the words that objects use for the same where they do.
+//! Converts events to steps, with the same wording as steps from objects, so that duplicates can be merged.
 
 use apimachinery::meta::ObjectExt;
 use jiff::Timestamp;
@@ -25,14 +25,14 @@ pub(super) fn steps(event: &Value) -> Vec<Step> {
     let last =
         StepTime::read(&event["series"]["lastObservedTime"]).or(StepTime::read(&event["lastTimestamp"]));
     if let Some(step_time) = last.filter(|last| count > 1 && last.second() > first.second()) {
-        // What objects tell too is told by its time alone.
+        // Steps that objects also report carry no count.
         let count = if rank == Rank::Reported || rank == Rank::After { count } else { 1 };
         steps.push(Step { time: step_time, subject, description, count, rank });
     }
     steps
 }
 
-/// When the event was first seen.
+/// Returns the time of the event's first occurrence.
 pub(super) fn first_seen(event: &Value) -> Option<StepTime> {
     let reported = StepTime::read(&event["eventTime"])
         .or(StepTime::read(&event["firstTimestamp"]))
@@ -41,7 +41,7 @@ pub(super) fn first_seen(event: &Value) -> Option<StepTime> {
     Some(if reported.is_exact { reported } else { by_name.unwrap_or(reported) })
 }
 
-/// The moment that a recorder wrote into the event's name: `web-0.18a5f0c3b2d1e4f0`, nanoseconds since 1970
+/// Parses the timestamp in an event's name: `web-0.18a5f0c3b2d1e4f0` ends in hexadecimal Unix nanoseconds
 /// (`k8s.io/client-go/tools/record`).
 fn time_from_name(name: &str) -> Option<StepTime> {
     let (_, digits) = name.rsplit_once('.')?;
@@ -49,16 +49,16 @@ fn time_from_name(name: &str) -> Option<StepTime> {
     Some(StepTime::exact(Timestamp::from_nanosecond(nanos).ok()?))
 }
 
-/// To whom what happened.
+/// Returns the subject, description and rank of an event.
 fn describe(event: &Value) -> (String, String, Rank) {
     let involved = &event["involvedObject"];
     let (reason, message) = (text(&event["reason"]), text(&event["message"]));
     let subject = display_name(text(&involved["kind"]), text(&involved["name"]));
     let words: Vec<&str> = message.split(' ').collect();
-    // Empty where it is the whole pod's story.
+    // Empty if the event is about the whole pod.
     let container = container_of(text(&involved["fieldPath"])).unwrap_or_default();
     match (reason, words.as_slice()) {
-        // The StatefulSet controller tells what it did to others: it is their story.
+        // Attribute the StatefulSet controller's events to the pods and PVCs that they describe.
         ("SuccessfulCreate", ["create", "Pod", pod, "in", ..]) => {
             return (display_name("Pod", pod), "created".to_owned(), Rank::Created);
         }
@@ -75,7 +75,7 @@ fn describe(event: &Value) -> (String, String, Rank) {
         ("Started", ["Container", ..]) => {
             return (subject, format!("container {container} started"), Rank::Started);
         }
-        // Its condition tells it, too.
+        // Use the condition's wording, so that the two steps are merged.
         (conditions::STALLED, _) if matches!(text(&involved["kind"]), "StatefulSet" | "DaemonSet") => {
             return (subject, stalled(message), Rank::Condition);
         }

@@ -4,29 +4,28 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::{Step, StepTime};
 
-/// How wide the columns of times are at least.
+/// The minimum width of the time columns.
 const MIN_TIME_WIDTH: usize = 9;
 
-/// Lays steps out, at once or in portions: columns never get narrower, and the time goes on.
+/// Renders steps in one or more batches. Columns never shrink, and offsets continue across batches.
 #[derive(Debug, Default)]
 pub(crate) struct Lines {
     origin: Option<Timestamp>,
-    /// When the last step was, since the first one.
+    /// The offset of the previous step from the first one.
     previous: Option<Span>,
     widths: [usize; 3],
 }
 
-/// A span of time, as exactly as it is known.
+/// A duration and its precision.
 #[derive(Clone, Copy, Debug)]
 struct Span {
     length: SignedDuration,
-    /// Whether it is known to more than the second.
+    /// Whether the duration has sub-second precision.
     is_exact: bool,
 }
 
 impl Lines {
-    /// Lines with the time since the first step, the time since the line before where that is known and more than
-    /// nothing, who, and what.
+    /// Renders each step's offset, its gap to the previous step if known and non-zero, its subject and its description.
     pub(crate) fn render(&mut self, steps: &[Step]) -> String {
         let mut out = String::new();
         let origin = match (self.origin, origin(steps)) {
@@ -41,7 +40,7 @@ impl Lines {
         for step in steps {
             let elapsed = step.time.at.duration_since(origin).max(SignedDuration::ZERO);
             let length = match self.previous {
-                // It stands behind what must have come before it.
+                // An imprecise step cannot precede the previous line.
                 Some(before) if !step.time.is_exact => elapsed.max(before.length),
                 _ => elapsed,
             };
@@ -64,8 +63,8 @@ impl Lines {
     }
 }
 
-/// The moment that times are counted from: the first one, or, where that is known to the second only, the first
-/// exact one of that second, lest part of a second be counted that nobody knows of.
+/// Returns the origin of the offsets: the first step's time or, if that has second precision, the first precise time in
+/// the same second.
 fn origin(steps: &[Step]) -> Option<StepTime> {
     let first = steps.first()?.time;
     let exact = steps.iter().map(|step| step.time).find(|step_time| step_time.is_exact);
@@ -77,7 +76,7 @@ fn format_timestamp(step_time: StepTime) -> String {
     step_time.at.strftime(form).to_string()
 }
 
-/// The time between two steps; nothing when it is nothing, or less than is known.
+/// Formats the gap between two steps; empty if it is zero or below their precision.
 fn gap(before: Span, now: Span) -> String {
     let length = now.length.saturating_sub(before.length);
     let is_exact = before.is_exact && now.is_exact;

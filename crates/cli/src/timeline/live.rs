@@ -1,4 +1,4 @@
-//! A story that goes on: tells each step once, as objects and events change.
+//! A live timeline, which reports each step once as objects and events change.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -8,22 +8,22 @@ use serde_json::Value;
 
 use super::{Step, StepTime, TimelineScope, display_name, observed, predecessors, steps};
 
-/// What is known, and what was told.
+/// The cached objects and events, and the steps reported so far.
 #[derive(Debug)]
 pub(crate) struct Live {
     scope: TimelineScope,
-    /// By kind and name: in this order equal moments are told.
+    /// The objects by kind and name, which is also the order of simultaneous steps.
     objects: BTreeMap<(String, String), Value>,
-    /// By name.
+    /// The events by name.
     events: BTreeMap<String, Value>,
-    /// Who, what, and when; only of what objects and events still tell.
+    /// The times of reported steps, by subject and description. Entries are dropped with their objects and events.
     reported: HashMap<(String, String), Vec<StepTime>>,
-    /// How often each thing had happened when that was told last.
+    /// The count of each step when it was last reported.
     reported_counts: HashMap<(String, String), i64>,
 }
 
 impl Live {
-    /// Nothing is known yet.
+    /// Creates an empty timeline.
     pub(crate) fn new(scope: TimelineScope) -> Self {
         Self {
             scope,
@@ -34,7 +34,7 @@ impl Live {
         }
     }
 
-    /// Takes in a list of all objects of a kind; those of the family that are in it no more are gone.
+    /// Applies a full list of one kind. Cached objects that it lacks are treated as deleted.
     pub(crate) fn list(
         &mut self,
         kind: &str,
@@ -54,7 +54,7 @@ impl Live {
         steps
     }
 
-    /// Takes in one object, new or changed. Tells what only those see who watch.
+    /// Applies an added or modified object. Returns the steps that are visible only to a watch.
     pub(crate) fn put(&mut self, kind: &str, mut object: Value, received_at: Option<Timestamp>) -> Vec<Step> {
         object["kind"] = kind.into();
         if kind == "Event" {
@@ -76,7 +76,7 @@ impl Live {
         observed.unwrap_or_default()
     }
 
-    /// Takes in that an object is gone. What it told is forgotten with it.
+    /// Applies a deletion, and drops the object's steps.
     pub(crate) fn remove(&mut self, kind: &str, name: &str, received_at: Option<Timestamp>) -> Option<Step> {
         if kind == "Event" {
             self.events.remove(name);
@@ -89,12 +89,12 @@ impl Live {
             .map(|received_at| Step::observed(received_at, display_name(kind, name), "gone"))
     }
 
-    /// What was not told yet, in order. A step that was heard of within a second of the moment it gives is known to
-    /// have been no later than `received_at`, and is told as of then.
+    /// Returns the unreported steps in order. A step that is received within a second of its timestamp gets the more
+    /// precise time `received_at`.
     pub(crate) fn new_steps(&mut self, received_at: Option<Timestamp>) -> Vec<Step> {
         let mut objects: Vec<&Value> =
             self.objects.values().filter(|object| self.scope.includes(object)).collect();
-        // The head comes first, then what it needs to begin.
+        // Sort the root first, then its prerequisites.
         objects.sort_by_key(|object| (!self.scope.is_root(object), object["kind"] == "Pod", ordinal(object)));
         let events = self.events.values().filter(|event| self.scope.includes_event(event)).collect();
         let events = predecessors::filter_out(events, self.objects.values(), &self.scope);
@@ -103,10 +103,10 @@ impl Live {
         for mut step in steps(&objects, &events, &self.scope.root()) {
             let key = (step.subject.clone(), step.description.clone());
             let before = self.reported.entry(key.clone()).or_default();
-            // Each telling accounts for one step: a container may start twice within a second.
+            // Each earlier report matches only one step, because a container can start twice in a second.
             let same = before.iter().position(|reported| reported.may_coincide(step.time));
             let is_new = same.map(|index| before.remove(index)).is_none();
-            // What goes on and on is told at the second time, the fourth, the eighth.
+            // Report a repeating step only when its count doubles.
             let counted = self.reported_counts.entry(key.clone()).or_default();
             let is_often = step.count > 1 && received_at.is_some() && step.count < *counted * 2;
             if is_new && !is_often {
@@ -128,14 +128,14 @@ impl Live {
         unreported
     }
 
-    /// Whether there is anything to tell: the object, or an event about it.
+    /// Returns whether the root object or an event about it exists.
     pub(crate) fn is_known(&self) -> bool {
         self.objects.values().any(|object| self.scope.is_root(object))
             || self.events.values().any(|event| self.scope.includes_event(event))
     }
 }
 
-/// Names with numbers in the order of their numbers.
+/// Returns a sort key that orders names by their numeric suffix.
 fn ordinal(object: &Value) -> (String, u64) {
     let name = object.name();
     match name.rsplit_once('-').and_then(|(stem, digits)| Some((stem, digits.parse().ok()?))) {

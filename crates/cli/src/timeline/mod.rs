@@ -1,8 +1,8 @@
-//! What happened to an object and to what belongs to it, in order: pure, from objects and events as they are now.
+//! Builds the ordered history of an object and its dependents. It is a pure function of current objects and events.
 //!
-//! Most of the API's times are whole seconds, and much happens within one. A few are exact: events that say so, and
-//! those whose names end in the moment they were made (client-go's recorder names them so, and stead's). **Nothing is
-//! guessed**: a step that is known to the second is shown so, and stands behind what must have come before it.
+//! Most API timestamps have whole seconds, and many steps can share one. Precise times come from `eventTime` and from
+//! event names, in which client-go's and stead's recorders encode them. **No time is guessed**: a step with second
+//! precision is shown that way, after the steps that must precede it.
 
 mod events;
 mod lines;
@@ -24,27 +24,27 @@ pub(crate) use lines::Lines;
 pub(crate) use live::Live;
 pub(crate) use scope::TimelineScope;
 
-/// What the API's times leave out: such a moment can be any within its second.
+/// The uncertainty of a timestamp with second precision.
 const SECOND: SignedDuration = SignedDuration::from_secs(1);
-/// Two tellings of one step are less than this apart: who tells of it may have been busy.
+/// Two reports within this interval can describe the same step, because a reporter may lag.
 const DEDUP_WINDOW: SignedDuration = SignedDuration::from_secs(1);
 
-/// A moment, as exactly as it is known.
+/// A timestamp and its precision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct StepTime {
-    /// The moment; of one known to the second the earliest that it can be.
+    /// The timestamp; with second precision, the earliest possible time.
     pub(crate) at: Timestamp,
-    /// Whether it is known to more than the second.
+    /// Whether the timestamp has sub-second precision.
     pub(crate) is_exact: bool,
 }
 
 impl StepTime {
-    /// A moment that is known exactly.
+    /// Creates a precise timestamp.
     pub(crate) fn exact(at: Timestamp) -> Self {
         Self { at, is_exact: true }
     }
 
-    /// A time as the API writes it; digits behind the second make it exact.
+    /// Parses an API timestamp. It is precise if it has fractional seconds.
     fn read(value: &Value) -> Option<Self> {
         let text = value.as_str()?;
         Some(Self { at: time::parse(text)?, is_exact: text.contains('.') })
@@ -54,18 +54,18 @@ impl StepTime {
         self.at.as_second()
     }
 
-    /// The latest that it can be.
+    /// Returns the latest possible time.
     fn latest(self) -> Timestamp {
         if self.is_exact { self.at } else { self.at + SECOND }
     }
 
-    /// The least time that can be between both.
+    /// Returns the minimum possible interval between two timestamps.
     fn min_distance(self, other: Self) -> SignedDuration {
         let (first, second) = if self.at <= other.at { (self, other) } else { (other, self) };
         second.at.duration_since(first.latest()).max(SignedDuration::ZERO)
     }
 
-    /// Whether both may be tellings of the same moment.
+    /// Returns whether both timestamps can belong to the same step.
     fn may_coincide(self, other: Self) -> bool {
         self.min_distance(other) < DEDUP_WINDOW
     }
@@ -85,22 +85,22 @@ enum Rank {
     After,
 }
 
-/// One thing that happened.
+/// One entry of a timeline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
-    /// When.
+    /// The time of the step.
     pub(crate) time: StepTime,
-    /// To whom: `pod/web-0`.
+    /// The affected object: `pod/web-0`.
     pub(crate) subject: String,
-    /// What.
+    /// The description of the step.
     pub(crate) description: String,
-    /// How often it has happened by then.
+    /// The number of occurrences so far.
     count: i64,
     rank: Rank,
 }
 
 impl Step {
-    /// Something that was watched happening.
+    /// Creates a step that was observed through a watch.
     pub(crate) fn observed(at: Timestamp, subject: String, description: &str) -> Self {
         Self {
             time: StepTime::exact(at),
@@ -111,7 +111,7 @@ impl Step {
         }
     }
 
-    /// What happened, and how often where that is more than once.
+    /// Returns the description, with the count if it is above one.
     pub(crate) fn sentence(&self) -> String {
         match self.count {
             ..=1 => self.description.clone(),
@@ -119,7 +119,7 @@ impl Step {
         }
     }
 
-    /// The step as data.
+    /// Returns the step as JSON.
     pub(crate) fn to_json(&self) -> Value {
         let at = if self.time.is_exact {
             time::format_micros(self.time.at)
@@ -142,7 +142,7 @@ fn list(value: &Value) -> &[Value] {
     value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
-/// How people call an object: by its kind's short name where the kind's own is long (`pvc/data-db-0`).
+/// Formats an object's name, abbreviating long kinds (`pvc/data-db-0`).
 pub(crate) fn display_name(kind: &str, name: &str) -> String {
     const LONG_KIND_LENGTH: usize = 12;
     let word = kind.to_lowercase();
@@ -151,8 +151,8 @@ pub(crate) fn display_name(kind: &str, name: &str) -> String {
     format!("{}/{name}", short.copied().unwrap_or(&word))
 }
 
-/// All that these objects and events tell, the oldest first; what is told twice stands once. Events from before `root`
-/// (`pod/db-0`) was created are about another object of that name.
+/// Returns the deduplicated steps of the objects and events, oldest first. Events from before the creation of `root`
+/// (`pod/db-0`) belong to an earlier object with that name.
 pub(crate) fn steps(objects: &[&Value], events: &[&Value], root: &str) -> Vec<Step> {
     let mut of_objects: BTreeMap<String, Vec<Step>> = BTreeMap::new();
     let mut order: Vec<String> = Vec::new();
@@ -180,13 +180,13 @@ pub(crate) fn steps(objects: &[&Value], events: &[&Value], root: &str) -> Vec<St
         all.extend(merge_steps(from_object, by_events));
     }
     order_summary_conditions(&mut all);
-    // Equal moments keep the order in which the objects were given.
+    // The sort is stable, so ties keep the input order.
     all.sort_by_key(|(placed, _)| *placed);
     all.into_iter().map(|(_, step)| step).collect()
 }
 
-/// Puts the conditions of sets and deployments behind what their pods did in the same second: they sum that up. That
-/// something progresses comes before.
+/// Moves workload conditions after their pods' steps of the same second, which they summarize. `Progressing` stays
+/// before them.
 fn order_summary_conditions(all: &mut [(Timestamp, Step)]) {
     const SUMMARY_CONDITIONS: &[&str] = &["statefulset/", "deployment/", "replicaset/"];
     let sums_up = |step: &Step| SUMMARY_CONDITIONS.iter().any(|kind| step.subject.starts_with(kind));
@@ -203,14 +203,14 @@ fn order_summary_conditions(all: &mut [(Timestamp, Step)]) {
     });
     for (at, step) in sums {
         if let Some(last) = last.get(&step.time.second()) {
-            // Behind what stands at the very same place, too.
+            // Also sort after steps with exactly the same time.
             *at = (*at).max(*last + SignedDuration::from_nanos(1));
         }
     }
 }
 
-/// One object's steps, each with the moment that it is placed at: `from_object` by the object in the order that they
-/// must have happened, and by its events.
+/// Merges an object's own steps (`from_object`, in causal order) with those of its events, and assigns each a sort
+/// time.
 fn merge_steps(mut from_object: Vec<Step>, events: Vec<Step>) -> Vec<(Timestamp, Step)> {
     from_object.sort_by_key(|step| step.time.second());
     let mut others: Vec<Step> = Vec::new();
@@ -240,13 +240,13 @@ fn merge_steps(mut from_object: Vec<Step>, events: Vec<Step>) -> Vec<(Timestamp,
         let earlier: Vec<Step> = exact.iter().chain(&others[..index]).cloned().collect();
         placed.push((sort_time(step, &[], &earlier), step.clone()));
     }
-    // Where an exact step stands at the same place: what was put behind it comes after it.
+    // On a tie, the precise step comes first.
     placed.sort_by_key(|(at, step)| (*at, !step.time.is_exact && *at > step.time.at));
     placed
 }
 
-/// Where a step stands: one that is known to the second behind all of that second that must come before it, but not
-/// behind the next one `after` it.
+/// Returns a step's sort time. One with second precision follows its prerequisites in that second, but precedes the
+/// first step in `after`.
 fn sort_time(step: &Step, after: &[Step], others: &[Step]) -> Timestamp {
     let step_time = step.time;
     if step_time.is_exact {

@@ -1,4 +1,4 @@
-//! What an object tells of its own past: its metadata, its conditions, its containers' states.
+//! Derives steps from an object's metadata, conditions and container states.
 
 use apimachinery::meta::ObjectExt;
 use jiff::SignedDuration;
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::{Rank, Step, StepTime, display_name, list, text};
 
-/// Conditions that others say better, or that every pod passes at once.
+/// Conditions that are redundant, or that every pod passes immediately.
 const SKIPPED_CONDITIONS: &[&str] = &["PodReadyToStartContainers"];
 /// The conditions that the controllers of StatefulSets and DaemonSets keep.
 const WORKLOAD_CONDITIONS: &[&str] = &[conditions::AVAILABLE, conditions::PROGRESSING, conditions::STALLED];
@@ -41,7 +41,7 @@ pub(super) fn steps(object: &Value) -> Vec<Step> {
     collector.steps
 }
 
-/// The statuses of containers that run beside each other.
+/// The status lists of containers that run concurrently.
 const CONTAINERS: &[&str] = &["containerStatuses", "ephemeralContainerStatuses"];
 
 fn matching_conditions(object: &Value, predicate: impl Fn(&str) -> bool) -> impl Iterator<Item = &Value> {
@@ -49,7 +49,7 @@ fn matching_conditions(object: &Value, predicate: impl Fn(&str) -> bool) -> impl
     all.filter(move |condition| predicate(text(&condition["type"])))
 }
 
-/// `: why`, the first line of it, or nothing.
+/// Returns a colon and the first line of `cause`, or an empty string.
 pub(super) fn cause_suffix(cause: &str) -> String {
     match cause.trim().lines().next() {
         None | Some("") => String::new(),
@@ -57,13 +57,13 @@ pub(super) fn cause_suffix(cause: &str) -> String {
     }
 }
 
-/// That a set is stalled: what keeps its pod is the pod's own story, and may be told in ever new words.
+/// Describes a stall without the pod's own problem, which has its own steps and may keep changing.
 pub(super) fn stalled(message: &str) -> String {
     let message = message.find(NOT_READY).map_or(message, |at| &message[..at + NOT_READY.len() - 1]);
     format!("{}{}", conditions::STALLED, cause_suffix(message))
 }
 
-/// What stands between a pod's name and its trouble in the message of a stalled set.
+/// The text between the pod's name and its problem in a `Stalled` message.
 const NOT_READY: &str = " is not Ready:";
 
 struct StepCollector {
@@ -88,12 +88,12 @@ impl StepCollector {
         let (kind, status) = (text(&condition["type"]), text(&condition["status"]));
         let step_time = StepTime::read(&condition["lastTransitionTime"]);
         let is_untold = SKIPPED_CONDITIONS.contains(&kind)
-            // Nobody waits for init containers where there are none.
+            // `Initialized` is trivial without init containers.
             || (kind == "Initialized" && list(&object["status"]["initContainerStatuses"]).is_empty())
-            // It goes with Ready, unless a readiness gate is closed.
+            // `ContainersReady` duplicates `Ready` unless a readiness gate fails.
             || (kind == "ContainersReady"
                 && matching_conditions(object, |kind| kind == "Ready").any(|ready| ready["status"] == condition["status"]))
-            // It has never been otherwise.
+            // The initial value is not a transition.
             || (status == "False" && step_time == created && kind != "PodScheduled");
         if is_untold {
             return;
@@ -119,7 +119,7 @@ impl StepCollector {
         self.push(step_time, rank, description);
     }
 
-    /// What conditions say besides their status changes without a transition: only of a stall it tells what happened.
+    /// Adds a workload condition. Messages can change without a transition, so only that of a stall is included.
     fn condition_of_set(&mut self, condition: &Value, created: Option<StepTime>) {
         let (kind, status) = (text(&condition["type"]), text(&condition["status"]));
         let step_time = StepTime::read(&condition["lastTransitionTime"]);
@@ -128,7 +128,7 @@ impl StepCollector {
         let description = match (kind, status) {
             (conditions::STALLED, "True") => stalled(text(&condition["message"])),
             (kind, "True") => kind.to_owned(),
-            // It has never been otherwise.
+            // The initial value is not a transition.
             _ if is_first => return,
             (conditions::STALLED, _) => format!("not {kind} any more"),
             (kind, _) => format!("not {kind}"),
@@ -151,7 +151,7 @@ impl StepCollector {
         self.push(StepTime::read(&terminated["finishedAt"]), Rank::Terminated, description);
     }
 
-    /// The moment in the metadata is when the grace period ends.
+    /// Adds the deletion request. `deletionTimestamp` is the end of the grace period.
     fn deletion(&mut self, object: &Value) {
         let metadata = &object["metadata"];
         let grace = metadata["deletionGracePeriodSeconds"].as_i64().unwrap_or(0);

@@ -1,11 +1,11 @@
-//! What nobody writes down: it can only be seen happening.
+//! Steps that have no timestamp in the API, and are visible only to a watch.
 
 use serde_json::Value;
 
 use super::{list, text};
 use crate::pods::container_status;
 
-/// What became of an object between two looks at it.
+/// Describes the changes between two versions of an object.
 pub(super) fn changes(before: &Value, now: &Value) -> Vec<String> {
     match now["kind"].as_str() {
         Some("Pod") => probes(before, now),
@@ -29,7 +29,7 @@ fn probes(before: &Value, now: &Value) -> Vec<String> {
     for container in list(&now["spec"]["containers"]).iter().chain(list(&now["spec"]["initContainers"])) {
         let name = text(&container["name"]);
         let (old, new) = (container_status(before, name), container_status(now, name));
-        // Another run begins anew.
+        // A restart resets the probes.
         if !new["state"]["running"].is_object() || old["containerID"] != new["containerID"] {
             continue;
         }

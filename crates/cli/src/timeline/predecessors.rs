@@ -1,4 +1,4 @@
-//! Names come again: events of an earlier set, and of its pods, are told apart by the uids of what they are about.
+//! Filters out events of earlier objects with the same name, by uid.
 
 use std::collections::HashMap;
 
@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use super::{StepTime, TimelineScope, events, text};
 
-/// The events without those about earlier objects of the same names. Of pods that are gone only their events are left:
-/// those that began before the set was created were another one's.
+/// Drops the events of earlier objects with the same names. A deleted pod counts as earlier if its events began before
+/// the root was created.
 pub(super) fn filter_out<'e, 'o>(
     mut events: Vec<&'e Value>,
     objects: impl Iterator<Item = &'o Value>,
@@ -27,7 +27,7 @@ pub(super) fn filter_out<'e, 'o>(
         Some(root) => {
             (root.uid(), StepTime::read(&root["metadata"]["creationTimestamp"]).map(StepTime::second))
         }
-        // It is gone: the one that was there last is meant.
+        // The root was deleted, so use its most recent incarnation.
         None => {
             let heads =
                 events.iter().filter(|event| scope.is_about_root(event)).map(|event| involved_uid(event));
@@ -44,7 +44,7 @@ pub(super) fn filter_out<'e, 'o>(
     events
 }
 
-/// The uid of what an event is about; empty where it does not say.
+/// Returns the uid of the event's involved object, or an empty string.
 fn involved_uid(event: &Value) -> &str {
     text(&event["involvedObject"]["uid"])
 }

@@ -1,5 +1,5 @@
-//! What belongs to an object: a set's pods, revisions and claims, a deployment's replica sets and their pods, a pod's
-//! claims.
+//! Selects the objects of a timeline: a StatefulSet's pods, revisions and PVCs, a Deployment's ReplicaSets and pods, or
+//! a pod's PVCs.
 
 use std::collections::BTreeMap;
 
@@ -9,25 +9,25 @@ use serde_json::Value;
 
 use super::{display_name, list, text};
 
-/// An object, there or not, whose story is asked for.
+/// The root object of a timeline, which need not exist, and its dependents.
 #[derive(Clone, Debug)]
 pub(crate) struct TimelineScope {
     kind: String,
     name: String,
-    /// Empty while the object is not there.
+    /// The root's uid; empty while it does not exist.
     uid: String,
-    /// Claims by name, as a pod names them.
+    /// The names of the PVCs that a pod references.
     claims: Vec<String>,
-    /// What claims that come with a set's pods are called before the pod's name.
+    /// The name prefixes of a StatefulSet's PVCs.
     claim_prefixes: Vec<String>,
-    /// Whether pods are made from a template of the object itself.
+    /// Whether the root creates pods directly from its template.
     creates_pods: bool,
-    /// The uids of replica sets by their names: whose pods belong here, too.
+    /// The uids of the root's ReplicaSets, by name. Their pods are included too.
     replica_sets: BTreeMap<String, String>,
 }
 
 impl TimelineScope {
-    /// The family of a name; nothing is known of the object yet.
+    /// Creates the scope for an object that has not been fetched yet.
     pub(crate) fn new(kind: &str, name: &str) -> Self {
         Self {
             kind: kind.to_owned(),
@@ -40,12 +40,12 @@ impl TimelineScope {
         }
     }
 
-    /// How people call the object: `sts/db`.
+    /// Returns the root's display name: `sts/db`.
     pub(crate) fn root(&self) -> String {
         display_name(&self.kind, &self.name)
     }
 
-    /// Whether this is the object itself.
+    /// Returns whether this is the root object.
     pub(crate) fn is_root(&self, object: &Value) -> bool {
         object["kind"] == self.kind.as_str() && object.name() == self.name
     }
@@ -56,7 +56,7 @@ impl TimelineScope {
         involved["kind"] == self.kind.as_str() && involved["name"] == self.name.as_str()
     }
 
-    /// Learns from the object, or from what belongs to it, what else does. What it once had stays in the family.
+    /// Adds the dependents that an object references. Members are never removed.
     pub(crate) fn extend_from(&mut self, object: &Value) {
         if object["kind"] == "ReplicaSet" && self.includes(object) {
             self.replica_sets.insert(object.name().to_owned(), object.uid().to_owned());
@@ -75,7 +75,7 @@ impl TimelineScope {
         self.claim_prefixes.dedup();
     }
 
-    /// Whether the object's past is a part of the story.
+    /// Returns whether the object belongs to the timeline.
     pub(crate) fn includes(&self, object: &Value) -> bool {
         let mut owners = object.owner_references().iter().map(|owner| text(&owner["uid"]));
         let is_owned = owners.any(|uid| {
@@ -85,7 +85,7 @@ impl TimelineScope {
         self.is_root(object) || is_owned || is_claim
     }
 
-    /// Whether an event is: also one about a pod that is gone by now.
+    /// Returns whether an event belongs to the timeline, even if its pod was deleted.
     pub(crate) fn includes_event(&self, event: &Value) -> bool {
         let involved = &event["involvedObject"];
         let name = text(&involved["name"]);
@@ -98,7 +98,7 @@ impl TimelineScope {
         }
     }
 
-    /// A set tells about its pods and claims: of those only what the story is about is a part of it.
+    /// Returns whether a StatefulSet's event describes a pod or PVC in this timeline.
     fn is_about_member(&self, event: &Value) -> bool {
         match text(&event["message"]).split(' ').collect::<Vec<_>>().as_slice() {
             ["create" | "delete", "Pod", pod, "in", ..] => self.kind == "Pod" && *pod == self.name,

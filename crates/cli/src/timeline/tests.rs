@@ -1,24 +1,24 @@
-//! Stories as lines: objects and events in, text out.
+//! Golden tests of timelines: objects and events in, text out.
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
 use super::{Lines, Live, Step, TimelineScope, display_name};
 
-/// The moment that all stories begin at, in seconds since 1970.
+/// The start time of all tests, in Unix seconds.
 const EPOCH: i64 = 1_767_323_045;
 
-/// So many milliseconds after the beginning.
+/// Returns the time `millis` after the start.
 fn at(millis: i64) -> Timestamp {
     Timestamp::new(EPOCH, 0).expect("a moment") + SignedDuration::from_millis(millis)
 }
 
-/// The same as the API writes it, without what is behind the second.
+/// Formats that time as an API timestamp with second precision.
 fn time(millis: i64) -> String {
     apimachinery::time::format_seconds(at(millis))
 }
 
-/// An event that a recorder made, named as recorders do.
+/// Builds an event that is named like client-go's.
 fn event(subject: &str, millis: i64, reason: &str, message: &str) -> Value {
     let (kind, name) = subject.split_once('/').expect("KIND/NAME");
     json!({
@@ -70,7 +70,7 @@ fn for_container(mut event: Value) -> Value {
     event
 }
 
-/// What the set's controller, the scheduler and the node tell while a pod comes up.
+/// Returns the events of the controller, the scheduler and the node during a pod's startup.
 fn startup_events(pod: &str, millis: i64) -> Vec<Value> {
     let subject = format!("Pod/{pod}");
     let create = format!("create Claim data-{pod} Pod {pod} in StatefulSet db success");
@@ -88,7 +88,7 @@ fn startup_events(pod: &str, millis: i64) -> Vec<Value> {
     ]
 }
 
-/// Everything at once about an object.
+/// Renders the complete timeline of an object.
 fn render(subject: &str, objects: &[(&str, Value)], events: Vec<Value>) -> String {
     let (kind, name) = subject.split_once('/').expect("KIND/NAME");
     let mut live = Live::new(TimelineScope::new(kind, name));
@@ -280,7 +280,7 @@ fn watch_reports_each_step_once() {
     young["status"] = json!({});
     live.list("Pod", vec![young.clone(), pod("other", 0)], None);
     report(&mut live, Vec::new(), None);
-    // A status, and then the event about the same, which is more exact but no news.
+    // A status update, then a more precise event about the same step, which must not be repeated.
     let observed = live.put("Pod", pod("db-0", 0), Some(at(120)));
     report(&mut live, observed, Some(120));
     live.list("Event", startup_events("db-0", 10), Some(at(130)));
@@ -317,7 +317,7 @@ fn long_spans_lose_their_milliseconds_and_long_kinds_their_names() {
     assert_eq!(Lines::default().render(&[]), "");
 }
 
-/// A set's condition, as it has been since this moment.
+/// Builds a StatefulSet condition with this transition time.
 fn set_condition(kind: &str, status: &str, millis: i64, message: &str) -> Value {
     let mut condition = condition(kind, status, millis);
     condition["message"] = message.into();
@@ -533,7 +533,7 @@ fn watch_reports_probe_and_pvc_changes() {
     for (started, ready, millis) in moments {
         out += &lines.render(&live.put("Pod", probed(started, ready), Some(at(millis))));
     }
-    // Another run begins anew.
+    // A restart resets the probes.
     let mut again = probed(true, true);
     again["status"]["containerStatuses"][0]["containerID"] = "second".into();
     out += &lines.render(&live.put("Pod", again, Some(at(6000))));

@@ -1,4 +1,4 @@
-//! `api-resources`: the kinds that the server has.
+//! `api-resources`: lists the server's resources.
 
 use crate::error::Error;
 use crate::output::{Format, table};

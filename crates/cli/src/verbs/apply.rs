@@ -1,4 +1,4 @@
-//! `apply -f`: objects become what manifests say.
+//! `apply -f`: creates or updates objects from manifests.
 
 use std::path::PathBuf;
 
@@ -14,11 +14,11 @@ use crate::manifests::{Files, ResolvedObject};
 use crate::output::{DryRun, Report};
 use crate::session::{Failures, Session};
 
-/// kubectl's own name on the server's side: what one of the two applied the other may apply again.
+/// kubectl's field manager for server-side apply. Sharing it lets either tool reapply the other's objects.
 const MANAGER: &str = "kubectl";
-/// And on the client's.
+/// kubectl's field manager for client-side apply.
 const CLIENT_SIDE_MANAGER: &str = "kubectl-client-side-apply";
-/// How often to try to take over fields of an object that others change all the time.
+/// The number of attempts to migrate managedFields when updates conflict.
 const MAX_ATTEMPTS: usize = 5;
 
 /// Flags of `apply`.
@@ -34,13 +34,13 @@ pub struct Apply {
     /// Only objects with these labels
     #[arg(short = 'l', long, value_name = "SELECTOR")]
     selector: Option<String>,
-    /// Merge on the server, which records who owns each field
+    /// Use server-side apply
     #[arg(long)]
     server_side: bool,
-    /// Take over fields that others own
+    /// Take ownership of fields that other managers own
     #[arg(long, requires = "server_side")]
     force_conflicts: bool,
-    /// Name of the owner of the fields
+    /// Name of the field manager
     #[arg(long, value_name = "NAME")]
     field_manager: Option<String>,
 }
@@ -123,7 +123,7 @@ impl Apply {
             DryRun::Client => desired,
             _ => session.api.patch(&url, form, &patch).await.map_err(failed("patching"))?,
         };
-        // Lists that are replaced as a whole, as volumeClaimTemplates, are in every patch: the server knows best.
+        // Atomic lists such as volumeClaimTemplates are in every patch, so compare resourceVersions to detect a change.
         let is_same = dry_run == DryRun::None && patched.resource_version() == current.resource_version();
         let operation = if is_same { "unchanged" } else { "configured" };
         self.report.print_result(session, &manifest.resource, &patched, operation)
@@ -145,7 +145,7 @@ impl Apply {
         if dry_run == DryRun::None {
             match take_over(session, manifest, applied.clone(), manager).await {
                 Ok(false) => {}
-                // Only now fields go that the manifest no longer has.
+                // Apply again to prune the fields that the manifest no longer has.
                 Ok(true) => applied = apply().await?,
                 Err(error) => session.eprintln(format!(
                     "Warning: {} was applied, but keeps fields that only client-side apply had set: {error}",
@@ -157,7 +157,7 @@ impl Apply {
     }
 }
 
-/// Makes the manager own what client-side apply owns of an object; tells whether that was anything.
+/// Transfers client-side apply's fields to `manager`. Returns whether there were any.
 async fn take_over(
     session: &Session,
     manifest: &ResolvedObject,

@@ -1,4 +1,4 @@
-//! `attach`: a container's own process, with its streams.
+//! `attach`: connects to the streams of a container's main process.
 
 use crate::error::Error;
 use crate::pods;

@@ -1,4 +1,4 @@
-//! `auth`: who one is and what one may do (`k8s.io/kubectl/pkg/cmd/auth`).
+//! `auth`: shows the current user and checks permissions (`k8s.io/kubectl/pkg/cmd/auth`).
 
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ use crate::session::Session;
 
 const REVIEWS: &str = "/apis/authorization.k8s.io/v1";
 
-/// What can be asked.
+/// Subcommands of `auth`.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum Auth {
     /// Check whether an action is allowed; exit code 1 if not
@@ -35,7 +35,7 @@ pub struct CanI {
     /// In all namespaces
     #[arg(short = 'A', long)]
     all_namespaces: bool,
-    /// Print nothing: the exit code is the answer
+    /// Print nothing; only set the exit code
     #[arg(short, long)]
     quiet: bool,
     /// List all allowed actions in the namespace
@@ -88,7 +88,7 @@ impl CanI {
             return Ok(json!({"nonResourceAttributes": {"verb": verb, "path": what}}));
         }
         let (word, name) = what.split_once('/').unwrap_or((what, ""));
-        // What no server knows may still be written in a role: it is asked about as it stands.
+        // A role can name a resource that the server does not serve, so an unknown name is checked verbatim.
         let (group, resource, namespaced) = match session.resource(word).await {
             _ if word == "*" => (String::from("*"), String::from("*"), true),
             Ok(known) => (known.group.clone(), known.plural.clone(), known.namespaced),
@@ -156,7 +156,7 @@ impl Whoami {
     }
 }
 
-/// Who the server takes one for, as a `SelfSubjectReview`.
+/// Returns the `SelfSubjectReview` of the authenticated user.
 pub(crate) async fn self_review(api: &Api) -> Result<Value, Error> {
     let url = Url::new("/apis/authentication.k8s.io/v1/selfsubjectreviews");
     let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});

@@ -1,4 +1,4 @@
-//! `autoscale`: an autoscaler for what has replicas.
+//! `autoscale`: creates a HorizontalPodAutoscaler for a workload.
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::quantity::Quantity;
@@ -17,29 +17,29 @@ pub struct Autoscale {
     words: Vec<String>,
     #[command(flatten)]
     files: Files,
-    /// The fewest pods
+    /// Minimum number of replicas
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..))]
     min: i32,
-    /// The most pods
+    /// Maximum number of replicas
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     max: i32,
-    /// What each pod should use of the cpu: a share of what it requests (70%) or an amount (500m)
+    /// Target CPU usage per pod: a percentage of its request (70%) or a quantity (500m)
     #[arg(long, value_name = "TARGET", value_parser = |text: &str| parse_target(text, "m"))]
     cpu: Option<Value>,
-    /// The same as --cpu, as a number of per cent
+    /// Like --cpu, as a percentage
     #[arg(long, value_name = "PERCENT", conflicts_with = "cpu", value_parser = clap::value_parser!(i32).range(1..))]
     cpu_percent: Option<i32>,
-    /// What each pod should use of memory: a share of what it requests (70%) or an amount (200Mi)
+    /// Target memory usage per pod: a percentage of its request (70%) or a quantity (200Mi)
     #[arg(long, value_name = "TARGET", value_parser = |text: &str| parse_target(text, "Mi"))]
     memory: Option<Value>,
-    /// The autoscaler's name, if it is not to be that of what it scales
+    /// Name of the autoscaler; default: the workload's name
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
     #[command(flatten)]
     report: Report,
 }
 
-/// `70%` or `500m`, as an autoscaler has it; a bare number has this unit, as kubectl's.
+/// Parses `70%` or `500m` into a metric target. As in kubectl, a bare number gets the suffix `unit`.
 fn parse_target(text: &str, unit: &str) -> Result<Value, String> {
     if let Some(percent) = text.strip_suffix('%') {
         let percent = percent.parse::<i32>().ok().filter(|percent| *percent > 0);
@@ -106,7 +106,7 @@ impl Autoscale {
             "metadata": {"name": name, "namespace": object.namespace()},
             "spec": {"minReplicas": self.min, "maxReplicas": self.max,
                 "scaleTargetRef": {"apiVersion": resource.api_version(), "kind": resource.kind, "name": object.name()}}});
-        // Without any the server chooses one.
+        // Without metrics, the server applies its default.
         if !metrics.is_empty() {
             hpa["spec"]["metrics"] = metrics.into();
         }

@@ -1,4 +1,4 @@
-//! `cluster-info`: where the API and the cluster's own services answer.
+//! `cluster-info`: prints the URLs of the API server and of cluster Services.
 
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
@@ -7,10 +7,10 @@ use crate::api::Url;
 use crate::error::Error;
 use crate::session::Session;
 
-/// Where services of the cluster itself live, and the label that they have (upstream: `kubectl cluster-info`).
+/// The collection and label selector of cluster Services (upstream: `kubectl cluster-info`).
 const SERVICES: &str = "/api/v1/namespaces/kube-system/services";
 const CLUSTER_SERVICE: &str = "kubernetes.io/cluster-service=true";
-/// What such a service is called among people.
+/// The label with a cluster Service's display name.
 const DISPLAY_NAME_LABEL: &str = "kubernetes.io/name";
 
 /// `cluster-info` has no flags.
@@ -19,7 +19,7 @@ pub struct ClusterInfo {}
 
 impl ClusterInfo {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
-        // Only a server that answers is told of.
+        // Send a request first, so that an unreachable server is not reported as running.
         let services = session.api.get(&Url::new(SERVICES).with("labelSelector", CLUSTER_SERVICE)).await?;
         let server = session.api.server();
         session.println(format!("Kubernetes control plane is running at {server}"))?;
@@ -34,7 +34,7 @@ impl ClusterInfo {
     }
 }
 
-/// The service and its first port as the API's proxy takes them: `[https:]name[:port]`.
+/// Formats a Service and its first port for the API proxy: `[https:]name[:port]`.
 fn proxy_target(service: &Value) -> String {
     let port = &service["spec"]["ports"][0];
     let (name, port_name) = (service.name(), port["name"].as_str().unwrap_or_default());

@@ -1,9 +1,8 @@
-//! `completion`: what a shell needs to complete words.
+//! `completion`: shell completion.
 //!
-//! The scripts for bash, zsh and fish know no word: they hand the line to this program as it is typed
-//! ([`complete`]), which reads it by its own description of its arguments and asks the server for names. **Its one
-//! rule: nobody is held up or disturbed.** Without an answer within a second there is nothing to choose from, and no
-//! error is shown.
+//! The bash, zsh and fish scripts pass the current line to [`complete`], which parses it with clap's definitions and
+//! requests object names from the server. **Completion never blocks or prints errors:** if the server does not respond
+//! within a second, there are no candidates.
 
 mod candidates;
 mod line;
@@ -25,13 +24,13 @@ pub struct Completion {
 }
 
 impl Completion {
-    /// The script that completes the words of `program`, all its subcommands' included.
+    /// Returns the completion script for `program` and all its subcommands.
     pub fn script(&self, mut program: clap::Command) -> Vec<u8> {
         match self.shell {
             Shell::Bash => include_bytes!("completion/stead.bash").to_vec(),
             Shell::Zsh => include_bytes!("completion/stead.zsh").to_vec(),
             Shell::Fish => include_bytes!("completion/stead.fish").to_vec(),
-            // These know subcommands and flags.
+            // Other shells get static completion of subcommands and flags.
             other => {
                 let name = program.get_name().to_owned();
                 let mut script = Vec::new();
@@ -42,11 +41,11 @@ impl Completion {
     }
 }
 
-/// What may stand at the end of a command line, for the scripts: `words`, `files` or `folders`, then a line for each
-/// word, with a tab before what it is for.
+/// Returns the completions for the end of a command line. The first line is `words`, `files` or `folders`; each further
+/// line has a candidate, a tab and its description.
 ///
-/// `replaced` is the part of the last word that the shell puts the choice in the place of: bash's words end at `=` and
-/// `:`. Without it, it is the whole word.
+/// `replaced` is the part of the last word that the shell replaces, because bash splits words at `=` and `:`. The
+/// default is the whole word.
 pub(crate) fn complete(mut program: clap::Command, line: &str, replaced: Option<&str>) -> String {
     program.build();
     let line = Line::parse(&program, line);
@@ -83,7 +82,7 @@ pub(crate) fn complete(mut program: clap::Command, line: &str, replaced: Option<
     output
 }
 
-/// The server that the line is about, by the flags that stand in it.
+/// Returns the connection that the line's flags select.
 fn connection(line: &Line) -> Connection {
     Connection::from_raw_flags(|flag| line.values(flag).last())
 }

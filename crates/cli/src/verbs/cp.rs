@@ -1,4 +1,4 @@
-//! `cp`: files and folders to and from containers, as an archive that `tar` in the container makes or unpacks.
+//! `cp`: copies files and directories to and from containers, using `tar` in the container.
 
 use std::fs;
 use std::io::{self, Read};
@@ -17,10 +17,10 @@ use crate::session::{Out, Session};
 /// Flags of `cp`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Cp {
-    /// What to copy: a local path, or [NAMESPACE/]POD:PATH
+    /// Source: a local path, or [NAMESPACE/]POD:PATH
     #[arg(value_name = "FROM")]
     from: String,
-    /// Where to: a local path, or [NAMESPACE/]POD:PATH
+    /// Destination: a local path, or [NAMESPACE/]POD:PATH
     #[arg(value_name = "TO")]
     to: String,
     /// The container; by default the first one
@@ -28,7 +28,7 @@ pub struct Cp {
     container: Option<String>,
 }
 
-/// One end of a copy.
+/// The source or destination of a copy.
 #[derive(Debug, PartialEq, Eq)]
 enum Spec<'a> {
     Local(&'a Path),
@@ -36,7 +36,7 @@ enum Spec<'a> {
 }
 
 impl<'a> Spec<'a> {
-    /// Reads `PATH` or `[NAMESPACE/]POD:PATH`. A path with a colon in it can be said with `./`.
+    /// Parses `PATH` or `[NAMESPACE/]POD:PATH`. A local path with a colon needs the prefix `./`.
     fn parse(arg: &'a str) -> Result<Self, Error> {
         let Some((pod, path)) = arg.split_once(':').filter(|(pod, _)| !pod.starts_with(['.', '/'])) else {
             return Ok(Self::Local(Path::new(arg)));
@@ -59,7 +59,7 @@ struct RemoteContainer<'a> {
     container: String,
 }
 
-/// How much of an archive waits for the other side.
+/// The size of the archive buffer, in bytes.
 const BUFFER_SIZE: usize = 64 << 10;
 
 impl Cp {
@@ -101,7 +101,7 @@ impl Cp {
 }
 
 impl RemoteContainer<'_> {
-    /// Runs a command between `input` and `output`; tells whether it succeeded.
+    /// Runs a command with the given stdin and stdout, and returns whether it succeeded.
     async fn pipe(
         &self,
         command: &[&str],
@@ -111,7 +111,7 @@ impl RemoteContainer<'_> {
         remote::pipe(self.session, (&self.pod, &self.container), command, input, output).await
     }
 
-    /// The outcome of `tar`, and of who worked with it here.
+    /// Combines the results of the remote `tar` and the local archive task.
     fn finish(&self, succeeded: bool, local_result: Result<io::Result<()>, JoinError>) -> Result<(), Error> {
         if !succeeded {
             return Err(Error::plain(format!("tar in container {} has failed", self.container)));
@@ -121,7 +121,7 @@ impl RemoteContainer<'_> {
 
     async fn upload(&self, from: PathBuf, to: &str, is_dir: bool) -> Result<(), Error> {
         let own_name = from.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
-        // Into a folder that is there, else under the name that is said.
+        // Copy into the destination if it is a directory, otherwise to that name.
         let to = to.trim_end_matches('/');
         let to = if to.is_empty() { "/" } else { to };
         let (dir, name) = match to.rsplit_once('/') {
@@ -136,7 +136,7 @@ impl RemoteContainer<'_> {
         let packing = tokio::task::spawn_blocking(move || -> io::Result<()> {
             let mut archive = tar::Builder::new(SyncIoBridge::new(stdin));
             archive.follow_symlinks(false);
-            // Only GNU tar knows files with holes.
+            // Only GNU tar supports sparse files.
             archive.sparse(false);
             if is_dir {
                 archive.append_dir_all(&name, &from)?;
@@ -145,7 +145,7 @@ impl RemoteContainer<'_> {
             }
             archive.into_inner()?.shutdown()
         });
-        // Takes the archive along: who still packs when tar has ended finds nobody who reads.
+        // This consumes the reader, so the archive task fails instead of blocking if tar exits early.
         let unpacked = self.pipe(&["tar", "-xmf", "-", "-C", dir], archive, async |_| Ok(())).await;
         let packed = packing.await;
         self.finish(unpacked?, packed)
@@ -159,7 +159,7 @@ impl RemoteContainer<'_> {
         let unpacking = tokio::task::spawn_blocking(move || {
             let mut output = SyncIoBridge::new(stdout);
             let unpacked = unpack(&mut output, Path::new(&root), &to, &err);
-            // tar must not wait for somebody who reads no more.
+            // Drain the stream, so that tar does not block.
             io::copy(&mut output, &mut io::sink()).and(unpacked)
         });
         let output = async |data: &[u8]| archive.write_all(data).await;
@@ -170,8 +170,8 @@ impl RemoteContainer<'_> {
     }
 }
 
-/// Puts what an archive has below `root` at `to`. What the container says cannot lead out of there: links are left
-/// out, as kubectl does.
+/// Extracts the entries below `root` to `to`. The archive is untrusted, so entries outside `to` and links are skipped,
+/// as in kubectl.
 fn unpack(archive: impl Read, root: &Path, to: &Path, err: &Out) -> io::Result<()> {
     for entry in tar::Archive::new(archive).entries()? {
         let mut entry = entry?;
@@ -222,7 +222,7 @@ mod tests {
             let mut header = tar::Header::new_gnu();
             header.set_size(1);
             header.set_entry_type(tar::EntryType::Regular);
-            // As somebody would who means harm: the crate refuses such paths.
+            // Write the malicious path directly, because the tar crate rejects it.
             header.as_gnu_mut().unwrap().name[..path.len()].copy_from_slice(path.as_bytes());
             header.set_cksum();
             archive.append(&header, &b"x"[..]).unwrap();

@@ -1,4 +1,4 @@
-//! `debug`: a container with tools beside those of a running pod (`k8s.io/kubectl/pkg/cmd/debug`).
+//! `debug`: adds an ephemeral container to a running pod (`k8s.io/kubectl/pkg/cmd/debug`).
 
 use apimachinery::meta::ObjectExt;
 use jiff::SignedDuration;
@@ -52,20 +52,20 @@ pub struct Debug {
     command: Vec<String>,
 }
 
-/// What a container for looking around may do.
+/// The security profile of a debug container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Profile {
-    /// What any container may
+    /// Default privileges
     Legacy,
     /// Trace processes
     General,
-    /// What the baseline of pod security allows
+    /// Meets the baseline Pod Security Standard
     Baseline,
-    /// What the restricted level of pod security allows
+    /// Meets the restricted Pod Security Standard
     Restricted,
     /// Configure the network
     Netadmin,
-    /// Everything
+    /// Privileged
     Sysadmin,
 }
 
@@ -82,7 +82,7 @@ impl Profile {
     }
 }
 
-/// How long the container may take to start, its image included.
+/// The timeout for starting the container, including the image pull.
 const START_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 
 impl Debug {
@@ -114,7 +114,8 @@ impl Debug {
         .await
     }
 
-    /// The name that is wanted, or the first `debugger-N` that is free: such containers stay in the pod's spec.
+    /// Returns the requested name, or the first unused `debugger-N`. Ephemeral containers are never removed from the
+    /// spec.
     fn name(&self, pod: &Value) -> String {
         let taken = pods::all_containers(pod);
         let free = || (1..).map(|number| format!("debugger-{number}")).find(|name| !taken.contains(name));

@@ -1,4 +1,4 @@
-//! `delete`: asks for objects to go, and waits until they are gone.
+//! `delete`: deletes objects and waits until they are removed.
 
 use std::time::Duration;
 
@@ -26,10 +26,10 @@ pub struct Delete {
     /// All objects of the type in the namespace
     #[arg(long)]
     all: bool,
-    /// What happens to dependents of the deleted objects
+    /// Cascading deletion policy for dependents
     #[arg(long, value_name = "HOW", num_args = 0..=1, default_value = "background", default_missing_value = "background", require_equals = true)]
     cascade: Cascade,
-    /// Seconds that a pod gets to stop; by default what the pod says
+    /// Seconds that a pod gets to stop; default: its terminationGracePeriodSeconds
     #[arg(long, value_name = "SECONDS", default_value_t = -1, allow_negative_numbers = true)]
     grace_period: i64,
     /// Stop pods within a second
@@ -55,7 +55,7 @@ pub struct Delete {
     dry_run: DryRun,
 }
 
-/// What becomes of owned objects.
+/// The propagation policy for dependents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Cascade {
     /// Delete them afterwards.
@@ -87,7 +87,7 @@ impl Delete {
         let mut found_any = false;
         for query in &selection.queries {
             let objects = match query.name {
-                // Not looked at first: the delete itself says whether it is there.
+                // No GET is needed: the DELETE reports a missing object.
                 Some(_) => vec![query.clone()],
                 None => failures.record(session, self.list(session, query).await)?.unwrap_or_default(),
             };
@@ -120,7 +120,7 @@ impl Delete {
         Ok(named.collect())
     }
 
-    /// Asks for one object to go; tells the object as it was.
+    /// Deletes one object and returns its last state.
     async fn delete_one(&self, session: &Session, query: &ObjectQuery) -> Result<FetchedObject, Error> {
         let url = query.url(&Filters::default());
         let response = match self.dry_run {
@@ -144,7 +144,7 @@ impl Delete {
                 session.println(format!("{type_name} \"{name}\" {operation}{suffix}"))?;
             }
         }
-        // A Status tells the uid in its details, the object in its metadata.
+        // The response is either a Status, with the uid in its details, or the object.
         let uid = [response.uid(), response["details"]["uid"].as_str().unwrap_or_default()].concat();
         let object = json!({"metadata": {"name": name, "namespace": query.namespace, "uid": uid}});
         Ok(FetchedObject { resource: query.resource.clone(), object })
@@ -160,7 +160,7 @@ impl Delete {
         let grace = match (self.force, self.now, self.grace_period) {
             (true, ..) => Some(0),
             (_, true, _) => Some(1),
-            // 0 would skip the proof that the processes are gone: that takes --force.
+            // 0 would not wait for the processes to exit, which requires --force.
             (.., 0) => Some(1),
             (.., seconds) if seconds > 0 => Some(seconds),
             _ => None,
@@ -187,7 +187,7 @@ impl Delete {
     }
 }
 
-/// Waits until the object with that uid is gone; one of the same name that comes after it does not count.
+/// Waits until the object with this uid is removed. A replacement with the same name is ignored.
 pub(crate) async fn wait_until_deleted(session: &Session, deleted: &FetchedObject) -> Result<(), Error> {
     let query =
         ObjectQuery::named(deleted.resource.clone(), deleted.object.namespace(), deleted.object.name());

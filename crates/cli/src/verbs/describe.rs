@@ -1,4 +1,4 @@
-//! `describe`: objects at length, with what belongs to them.
+//! `describe`: prints objects in detail, with related objects and events.
 
 use apimachinery::meta::ObjectExt;
 use jiff::Timestamp;
@@ -11,7 +11,7 @@ use crate::manifests::Files;
 use crate::selection::{self, FetchedObject, Filters, ObjectQuery};
 use crate::session::{Failures, Session};
 
-/// Where nodes' leases are kept.
+/// The namespace of node Leases.
 const LEASE_NAMESPACE: &str = "kube-node-lease";
 
 /// Flags of `describe`.
@@ -49,7 +49,7 @@ impl Describe {
         failures.into_result()
     }
 
-    /// The objects; a name that no object has may be the beginning of some.
+    /// Fetches the objects. A name without an exact match is treated as a prefix.
     async fn fetch(&self, session: &Session, query: &ObjectQuery) -> Result<Vec<FetchedObject>, Error> {
         let missing = match selection::fetch(session, query, &self.filters).await {
             Err(error) if error.is_not_found() => error,
@@ -63,7 +63,7 @@ impl Describe {
     }
 }
 
-/// Fetches what the description of an object shows besides.
+/// Fetches the related objects that a description shows.
 async fn fetch_related(session: &Session, found: FetchedObject, show_events: bool) -> Result<Subject, Error> {
     let FetchedObject { resource, object } = found;
     let mut subject = Subject::default();
@@ -128,7 +128,7 @@ pub(crate) async fn events(session: &Session, kind: &str, object: &Value) -> Res
     let list =
         session.api.get(&filter_by_object(resource.collection(namespace), kind, object.name())).await?;
     let mut events: Vec<Value> = selection::items(list, &resource).into_iter().map(|f| f.object).collect();
-    // A predecessor of the same name is somebody else; nodes go by their name for a uid.
+    // Skip events of an earlier object with the same name. Node events use the node's name as the uid.
     events.retain(|event| {
         let uid = event["involvedObject"]["uid"].as_str().unwrap_or_default();
         uid.is_empty() || uid == object.uid() || uid == object.name()

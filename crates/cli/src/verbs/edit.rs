@@ -1,4 +1,4 @@
-//! `edit`: an object in the user's editor.
+//! `edit`: edits an object in the user's editor.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ use crate::text;
 
 /// The editor when the environment names none.
 const DEFAULT_EDITOR: &str = "vi";
-/// What stands above the object.
+/// The comment at the top of the edited file.
 const HEADER: &str = "\
 # Please edit the object below. Lines beginning with a '#' will be ignored,
 # and an empty file will abort the edit. If an error occurs while saving this file will be
@@ -115,7 +115,7 @@ fn without_comments(text: &str) -> String {
     text.split_inclusive('\n').skip_while(|line| line.starts_with('#')).collect()
 }
 
-/// Keeps what was edited in a file that stays.
+/// Saves the edited text to a temporary file that is not deleted.
 fn save_copy(text: &str) -> Result<PathBuf, Error> {
     let mut file = tempfile::Builder::new().prefix("stead-edit-").suffix(".yaml").tempfile()?;
     file.write_all(text.as_bytes())?;
@@ -123,7 +123,7 @@ fn save_copy(text: &str) -> Result<PathBuf, Error> {
     Ok(path)
 }
 
-/// What the user makes of the text.
+/// Opens the text in the editor and returns the result.
 fn open_editor(text: &str, prefix: &str) -> Result<String, Error> {
     let mut file = tempfile::Builder::new().prefix(prefix).suffix(".yaml").tempfile()?;
     file.write_all(text.as_bytes())?;
@@ -131,7 +131,7 @@ fn open_editor(text: &str, prefix: &str) -> Result<String, Error> {
     let env_var = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let editor =
         env_var("KUBE_EDITOR").or_else(|| env_var("EDITOR")).unwrap_or_else(|| DEFAULT_EDITOR.to_owned());
-    // Through a shell: the variable may hold flags too.
+    // Use a shell, because the variable may contain arguments.
     let status = Command::new("sh")
         .arg("-c")
         .arg(format!("{editor} \"$1\""))
@@ -142,7 +142,7 @@ fn open_editor(text: &str, prefix: &str) -> Result<String, Error> {
     if !status.success() {
         return Err(Error::plain(format!("there was a problem with the editor {editor:?}: {status}")));
     }
-    // Editors replace files as well as write them: read by name.
+    // Editors may replace the file, so reopen it by path.
     text::read(file.path()).map_err(Error::plain)
 }
 

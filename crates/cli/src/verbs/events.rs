@@ -1,4 +1,4 @@
-//! `events`: what happened.
+//! `events`: lists and watches events.
 
 use apimachinery::meta::ObjectExt;
 use jiff::Timestamp;
@@ -16,7 +16,7 @@ use crate::session::Session;
 /// Flags of `events`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Events {
-    /// Only about this object
+    /// Only events about this object
     #[arg(long = "for", value_name = "TYPE/NAME")]
     about: Option<String>,
     /// Only of these types: Normal, Warning
@@ -79,7 +79,7 @@ impl Events {
             Error::plain(format!("--for must be in resource/name form, as in --for pod/web-0, not {about:?}"))
         })?;
         let query = ObjectQuery::named(session.resource(kind).await?, &session.namespace, name);
-        // Events about things without a namespace are kept in one all the same.
+        // Events about cluster-scoped objects are namespaced too, so search all namespaces.
         let namespace = namespace.filter(|_| query.resource.namespaced);
         Ok(filter_by_object(resource.collection(namespace), &query.resource.kind, name))
     }
@@ -147,14 +147,14 @@ pub(crate) fn filter_by_object(events: Url, kind: &str, name: &str) -> Url {
     events.with("fieldSelector", format!("involvedObject.kind={kind},involvedObject.name={name}"))
 }
 
-/// When an event was last seen.
+/// Returns the time at which an event was last observed.
 pub(crate) fn last_seen(event: &Value) -> &str {
     let candidates = [&event["series"]["lastObservedTime"], &event["lastTimestamp"], &event["eventTime"]];
     let timestamp = candidates.into_iter().find_map(Value::as_str);
     timestamp.unwrap_or_else(|| event.meta_str("creationTimestamp"))
 }
 
-/// The oldest first.
+/// Sorts events from oldest to newest.
 pub(crate) fn sort(events: &mut [Value]) {
     events.sort_by(|a, b| last_seen(a).cmp(last_seen(b)));
 }

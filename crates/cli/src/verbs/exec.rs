@@ -1,4 +1,4 @@
-//! `exec`: a command in a container, with its streams and its exit code.
+//! `exec`: runs a command in a container, and forwards its streams and exit code.
 
 use crate::error::Error;
 use crate::pods;

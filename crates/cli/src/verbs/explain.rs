@@ -1,4 +1,4 @@
-//! `explain`: what the fields of a kind are for, from the server's OpenAPI document.
+//! `explain`: documents the fields of a kind, from the server's OpenAPI document.
 
 use crate::api::Url;
 use crate::error::Error;
@@ -34,8 +34,8 @@ impl Explain {
         session.print(Document::new(&document).explain(&wanted, self.recursive)?)
     }
 
-    /// The kind and the path below it. A word with dots may name a group too (`statefulsets.apps`): the longest that
-    /// names a kind counts.
+    /// Splits the argument into a resource and a field path. Dots can also be part of a group (`statefulsets.apps`), so
+    /// the longest matching resource wins.
     async fn split(&self, session: &Session) -> Result<(Resource, Vec<String>), Error> {
         let all = resource::discover(&session.api).await?;
         let segments: Vec<&str> = self.what.split('.').collect();

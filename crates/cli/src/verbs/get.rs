@@ -1,4 +1,4 @@
-//! `get`: objects as tables or data, once or as they change.
+//! `get`: prints or watches objects, as tables or in a structured format.
 
 use apimachinery::jsonpath::Template;
 use apimachinery::meta::ObjectExt;
@@ -58,7 +58,7 @@ pub struct Get {
     /// Show this subresource: status, scale
     #[arg(long, value_name = "PART")]
     subresource: Option<String>,
-    /// Print the server's answer at this path
+    /// Print the raw response for this API path
     #[arg(long, value_name = "PATH", conflicts_with = "words")]
     raw: Option<String>,
 }
@@ -100,7 +100,7 @@ impl Get {
         }
     }
 
-    /// One table for each kind, parted by empty lines.
+    /// Prints one table per kind, separated by blank lines.
     async fn tables(&self, session: &Session, selection: &Selection) -> Result<(), Error> {
         let mut failures = Failures::default();
         let mut portions: Vec<(&ObjectQuery, Grid)> = Vec::new();
@@ -140,7 +140,7 @@ impl Get {
         let url = self.url(query).with("includeObject", include_object);
         let mut table = session.api.get_as(&url, AS_TABLE).await?;
         if table["kind"] != "Table" {
-            // A server without tables for this kind: a name and an age can be told all the same.
+            // The server has no table for this kind, so fall back to name and age.
             table = fallback_table(&table, query);
         }
         if let (Some(path), Some(rows)) = (&self.sort_by, table["rows"].as_array_mut()) {
@@ -195,7 +195,7 @@ impl Get {
         Ok((all, failures))
     }
 
-    /// `None` for an object that may be missing and is.
+    /// Maps NotFound to `None` if `--ignore-not-found` is set.
     fn allow_not_found<T>(&self, response: Result<T, Error>) -> Result<Option<T>, Error> {
         match response {
             Ok(response) => Ok(Some(response)),
@@ -204,7 +204,7 @@ impl Get {
         }
     }
 
-    /// The objects now, then each change, until the reader has enough.
+    /// Prints the current objects, then each change until the output is closed.
     async fn watch(&self, session: &Session, selection: &Selection) -> Result<(), Error> {
         let [query] = selection.queries.as_slice() else {
             return Err(Error::plain("you may only specify a single resource type or name with --watch"));
@@ -217,7 +217,7 @@ impl Get {
             has_printed_header: self.no_headers,
         };
         if query.name.is_some() && !self.watch_only {
-            // Says that the object is not there; a list would only be empty.
+            // A GET reports a missing object, whereas a list would only be empty.
             session.api.get(&self.url(query)).await?;
         }
         let mut skip_list = self.watch_only;
@@ -234,7 +234,7 @@ impl Get {
     }
 }
 
-/// What a watch has printed so far.
+/// The output state of a watch.
 struct WatchPrinter<'a> {
     verb: &'a Get,
     columns: Columns,
@@ -271,7 +271,7 @@ impl WatchPrinter<'_> {
     }
 
     fn rows(&mut self, session: &Session, change: &str, table: &Value) -> Result<(), Error> {
-        // Only the first table of a watch tells its columns.
+        // Only the first table of a watch has column definitions.
         if table["columnDefinitions"].as_array().is_some_and(|columns| !columns.is_empty()) {
             self.definitions = table["columnDefinitions"].clone();
         }
@@ -324,7 +324,7 @@ fn fallback_table(response: &Value, query: &ObjectQuery) -> Value {
     json!({"columnDefinitions": [{"name": "Name", "priority": 0}, {"name": "Created At", "priority": 0}], "rows": rows})
 }
 
-/// Orders by what stands at a path; what has nothing there comes first.
+/// Sorts by the value at a JSONPath. Items without that value come first.
 fn sort<T>(items: &mut [T], path: &str, object: impl Fn(&T) -> &Value) -> Result<(), Error> {
     let template = Template::parse_relaxed(path).map_err(|e| Error::plain(e.to_string()))?;
     let key = |item: &T| template.find(object(item)).ok().and_then(|found| found.into_iter().next());

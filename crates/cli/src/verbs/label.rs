@@ -1,4 +1,4 @@
-//! `label` and `annotate`: words on objects.
+//! `label` and `annotate`: update the labels or annotations of objects.
 
 use apimachinery::meta::ObjectExt;
 use serde_json::{Map, Value, json};
@@ -35,12 +35,12 @@ pub struct Label {
     report: Report,
 }
 
-/// Which words.
+/// The metadata map to update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MetadataField {
-    /// Those that select.
+    /// `metadata.labels`.
     Labels,
-    /// Those that tell.
+    /// `metadata.annotations`.
     Annotations,
 }
 
@@ -53,7 +53,7 @@ impl MetadataField {
     }
 }
 
-/// What shall be set (`Some`) and removed (`None`).
+/// The keys to set (`Some`) or remove (`None`).
 type Changes = Vec<(String, Option<String>)>;
 
 impl Label {
@@ -114,7 +114,7 @@ impl Label {
     }
 }
 
-/// Parts the objects from the changes.
+/// Splits the arguments into objects and changes.
 fn split(args: &[String]) -> Result<(Vec<String>, Changes), Error> {
     let mut objects = Vec::new();
     let mut changes: Changes = Vec::new();
@@ -142,7 +142,7 @@ fn split(args: &[String]) -> Result<(Vec<String>, Changes), Error> {
     Ok((objects, changes))
 }
 
-/// The merge patch of the words, and how to say what was done.
+/// Returns the merge patch for the changes, and the operation to report.
 fn plan(
     field: MetadataField,
     current: &Map<String, Value>,

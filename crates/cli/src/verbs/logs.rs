@@ -1,4 +1,4 @@
-//! `logs`: what containers wrote.
+//! `logs`: prints container logs.
 
 mod follower;
 
@@ -17,7 +17,7 @@ use crate::pods;
 use crate::selection::{self, Filters, ObjectQuery};
 use crate::session::{Failures, Session};
 
-/// How many lines each container tells when a selector names the pods and `--tail` is not given.
+/// The default `--tail` when pods are selected by labels.
 const SELECTED_TAIL: i64 = 10;
 
 /// Flags of `logs`.
@@ -50,7 +50,7 @@ pub struct Logs {
     /// Print the time before each line
     #[arg(long)]
     timestamps: bool,
-    /// Print at most so many bytes of each container
+    /// Maximum bytes to print per container
     #[arg(long, value_name = "BYTES")]
     limit_bytes: Option<u64>,
     /// All containers of the pod
@@ -68,7 +68,7 @@ pub struct Logs {
     /// Maximum number of containers to follow
     #[arg(long, value_name = "N", default_value_t = 5)]
     max_log_requests: usize,
-    /// Go on with the next container if the log of one cannot be read
+    /// Continue with the next container if a log cannot be read
     #[arg(long)]
     ignore_errors: bool,
 }
@@ -77,11 +77,11 @@ pub struct Logs {
 struct Source {
     pod: Value,
     container: String,
-    /// The log without a word on which lines.
+    /// The log URL without line selection parameters.
     base_url: Url,
-    /// The lines that are asked for.
+    /// The URL of the requested lines.
     url: Url,
-    /// What stands before each line.
+    /// The prefix of each printed line.
     prefix: String,
 }
 
@@ -164,7 +164,7 @@ impl Logs {
     async fn source(&self, session: &Session, pod: &Value, container: &str) -> Result<Source, Error> {
         let number = |value: Option<i64>| value.map(|n| n.to_string()).unwrap_or_default();
         let tail = self.tail.or(self.selector.is_some().then_some(SELECTED_TAIL)).filter(|lines| *lines >= 0);
-        // Whole seconds, rounded up: the API knows no parts of them.
+        // Round up, because the API accepts only whole seconds.
         let since = self.since.map(|span| span.as_secs() + i64::from(span.subsec_nanos() > 0));
         let base_url = session.resource("pods").await?.subresource_url(pod.namespace(), pod.name(), "log");
         let base_url = base_url
@@ -182,7 +182,7 @@ impl Logs {
         Ok(Source { pod: pod.clone(), container: container.to_owned(), base_url, url, prefix })
     }
 
-    /// Whether there is more to come after the end of a connection or of a run.
+    /// Returns whether to keep following after a disconnect or a container restart.
     fn should_reconnect(&self) -> bool {
         self.follow && !self.previous && self.limit_bytes.is_none()
     }

@@ -62,7 +62,7 @@ pub enum Command {
     Annotate(label::Label),
     /// Set the number of replicas
     Scale(scale::Scale),
-    /// Let the number of replicas follow cpu and memory
+    /// Scale a workload automatically by CPU or memory usage
     Autoscale(autoscale::Autoscale),
     /// Set the images of containers
     #[command(subcommand)]
@@ -76,7 +76,7 @@ pub enum Command {
     Exec(exec::Exec),
     /// Run an image in a new pod
     Run(run::Run),
-    /// Add a container with tools to a running pod
+    /// Add a debug container to a running pod
     Debug(debug::Debug),
     /// Attach to a running container
     Attach(attach::Attach),
@@ -86,36 +86,36 @@ pub enum Command {
     PortForward(port_forward::PortForward),
     /// Serve the API on a local port, without authentication
     Proxy(proxy::Proxy),
-    /// Show StatefulSets live on a page in the browser
+    /// Open the web UI
     Ui(ui::Ui),
     /// Wait until objects meet a condition
     Wait(wait::Wait),
-    /// Move a StatefulSet with its data to another cluster, or from there
+    /// Move a StatefulSet with its data to or from another cluster
     Move(moving::Move),
-    /// Let machines join, and remove them
+    /// Add and remove nodes
     #[command(subcommand)]
     Node(node::Node),
     /// Explain why an object is not ready, and what to do about it
     Why(why::Why),
     /// Show what happened to an object and its pods, in order
     Timeline(timeline::Timeline),
-    /// Show the cpu and memory that nodes and pods use
+    /// Show the CPU and memory usage of nodes and pods
     #[command(subcommand)]
     Top(top::Top),
     /// Show events
     Events(events::Events),
-    /// List the kinds that the server has
+    /// List the server's API resources
     ApiResources(api_resources::ApiResources),
-    /// Show who you are and what you may do
+    /// Show the current user and check permissions
     #[command(subcommand)]
     Auth(auth::Auth),
-    /// List the API versions that the server has
+    /// List the server's API versions
     ApiVersions(api_versions::ApiVersions),
     /// Describe the fields of a kind
     Explain(explain::Explain),
     /// Show the server's address
     ClusterInfo(cluster_info::ClusterInfo),
-    /// Show the versions of this program and of the server
+    /// Show the client and server versions
     Version(version::Version),
     /// Print a completion script for a shell
     Completion(completion::Completion),
@@ -130,7 +130,7 @@ pub(crate) async fn run(command: Command, session: Result<Session, Error>) -> Re
         (command, session) => (command, &session?),
     };
     let result = run_verb(command, session).await;
-    // What was done before a failure is told as well.
+    // Print the results from before a failure too.
     session.flush_results().and(result)
 }
 

@@ -1,4 +1,4 @@
-//! `patch`: a change said as a patch.
+//! `patch`: applies a strategic merge, merge or JSON patch.
 
 use std::path::PathBuf;
 

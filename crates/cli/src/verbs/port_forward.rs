@@ -1,4 +1,4 @@
-//! `port-forward`: ports of this machine that lead into a pod.
+//! `port-forward`: forwards local ports to a pod.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -18,15 +18,15 @@ use crate::pods;
 use crate::remote;
 use crate::session::Session;
 
-/// The bytes of the one port.
+/// The channel that carries the port's data.
 const DATA_CHANNEL: u8 = 0;
-/// What goes wrong with it.
+/// The channel that carries the port's errors.
 const ERROR_CHANNEL: u8 = 1;
 /// The channel that the next byte names is closed (`v5.channel.k8s.io`).
 const CLOSE_CHANNEL: u8 = 255;
-/// How much is read from a connection at once.
+/// The size of the read buffer, in bytes.
 const BUFFER_SIZE: usize = 32 << 10;
-/// Connections at once; further ones wait to be accepted.
+/// The maximum number of concurrent connections; further ones wait in the backlog.
 const MAX_CONNECTIONS: usize = 1024;
 
 /// Flags of `port-forward`.
@@ -43,10 +43,10 @@ pub struct PortForward {
     address: Vec<String>,
 }
 
-/// A port here, and where it leads.
+/// A local port and its remote port.
 #[derive(Debug, PartialEq, Eq)]
 struct Mapping {
-    /// 0 for any free one.
+    /// The local port; 0 selects a free one.
     local: u16,
     remote: u16,
 }
@@ -69,7 +69,7 @@ impl PortForward {
         serve(session, &url, &listeners).await
     }
 
-    /// The service, if it is one that is named: its ports are then meant.
+    /// Returns the Service if the target is one. Remote ports then refer to its ports.
     async fn service(&self, session: &Session) -> Result<Option<Value>, Error> {
         let Some((kind, name)) = self.pod.split_once('/') else { return Ok(None) };
         let resource = session.resource(kind).await?;
@@ -96,7 +96,7 @@ impl PortForward {
                         session.println(format!("Forwarding from {bound} -> {}", mapping.remote))?;
                         listeners.push((listener, mapping.remote));
                     }
-                    // localhost is both; a machine without one of them has the other.
+                    // localhost means IPv4 and IPv6; one of them is enough.
                     Err(_) if !needed && !listeners.is_empty() => {}
                     Err(error) => {
                         return Err(Error::plain(format!(
@@ -113,7 +113,7 @@ impl PortForward {
     }
 }
 
-/// The addresses that are named, and whether each must do.
+/// Parses the listen addresses, each with whether binding it is required.
 fn addresses(names: &[String]) -> Result<Vec<(IpAddr, bool)>, Error> {
     let mut all = Vec::new();
     for name in names {
@@ -129,7 +129,7 @@ fn addresses(names: &[String]) -> Result<Vec<(IpAddr, bool)>, Error> {
     Ok(all)
 }
 
-/// Reads `REMOTE`, `LOCAL:REMOTE` or `:REMOTE`; the remote one may have a name. Of a service, its own ports are meant.
+/// Parses `REMOTE`, `LOCAL:REMOTE` or `:REMOTE`. The remote port may be a name, and refers to `service` if given.
 fn parse_mapping(arg: &str, pod: &Value, service: Option<&Value>) -> Result<Mapping, Error> {
     let invalid = |cause: &str| Error::plain(format!("invalid port {arg:?}: {cause}"));
     let (local, remote) = match arg.split_once(':') {
@@ -153,7 +153,7 @@ fn parse_mapping(arg: &str, pod: &Value, service: Option<&Value>) -> Result<Mapp
     Ok(Mapping { local, remote: target_port })
 }
 
-/// A port of a service, and where it leads in the pod.
+/// Returns a Service port and its target port in the pod.
 fn service_port(service: &Value, arg: &str, pod: &Value) -> Option<(u16, u16)> {
     let ports = service["spec"]["ports"].as_array()?;
     let number: Option<u64> = arg.parse().ok();
@@ -166,12 +166,12 @@ fn service_port(service: &Value, arg: &str, pod: &Value) -> Option<(u16, u16)> {
         Value::Number(number) => u16::try_from(number.as_u64()?).ok()?,
         _ => exposed,
     };
-    // One without an address of its own has no ports of its own either.
+    // A headless Service does not translate ports.
     let headless = service["spec"]["clusterIP"] == "None";
     Some((exposed, if headless && port["name"] != arg { exposed } else { target_port }))
 }
 
-/// The number of a port that a container of the pod has given a name.
+/// Resolves a named container port.
 fn pod_port(pod: &Value, name: &str) -> Option<u16> {
     let containers = pod["spec"]["containers"].as_array()?.iter();
     let mut ports = containers.filter_map(|container| container["ports"].as_array()).flatten();
@@ -203,8 +203,7 @@ async fn serve(session: &Session, url: &Url, listeners: &[(TcpListener, u16)]) -
     }
 }
 
-/// Carries one connection. What goes wrong with it is said, and the others go on; when the pod cannot be reached any
-/// more, that is an error.
+/// Forwards one connection. Its own errors are only printed; an error is returned if the pod is unreachable.
 async fn forward(
     session: &Session,
     url: &Url,
@@ -220,7 +219,7 @@ async fn forward(
     let (from, to) = tokio::io::split(KeepAlive::new(connection));
     let receiving = receive(stream, to);
     let sending = async {
-        // Whoever stops sending may still want the answer.
+        // A client that half-closes still expects the response.
         let _ = send(from, sink, can_close).await;
         std::future::pending::<()>().await;
     };
@@ -257,12 +256,12 @@ where
     sink.send(end).await
 }
 
-/// Gives the user's side what the pod sends. Answers with what went wrong, if anything did.
+/// Copies the pod's data to the local connection. Returns the remote error, if any.
 async fn receive<S>(mut stream: SplitStream<Socket<S>>, mut to: WriteHalf<KeepAlive>) -> Option<String>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
 {
-    // The first message of each channel says its port.
+    // The first message on each channel contains its port number.
     let mut has_header = [false; 2];
     let mut failure = None;
     while let Some(Ok(message)) = stream.next().await {

@@ -1,4 +1,4 @@
-//! `proxy`: the API at a port of this machine, with the user's own rights (`k8s.io/kubectl/pkg/proxy`).
+//! `proxy`: serves the API on a local port, with the user's credentials (`k8s.io/kubectl/pkg/proxy`).
 
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
@@ -22,15 +22,15 @@ use crate::error::Error;
 use crate::gateway::{error_response, forward_request, without_port};
 use crate::session::Session;
 
-/// Connections at once; further ones wait to be accepted.
+/// The maximum number of concurrent connections; further ones wait in the backlog.
 const MAX_CONNECTIONS: usize = 1024;
-/// The largest body of a request: what is sent to a pod may be larger than an object.
+/// The maximum request body size. Requests that are proxied to pods can be larger than API objects.
 const MAX_BODY: usize = 1 << 30;
 
 /// Flags of `proxy`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Proxy {
-    /// Where to listen
+    /// Address to listen on
     #[arg(long, value_name = "IP", default_value = "127.0.0.1")]
     address: IpAddr,
     /// The port; 0 chooses a free one
@@ -64,12 +64,12 @@ pub struct Proxy {
     /// Rejected methods, as regular expressions
     #[arg(long, value_name = "REGEX,…", value_delimiter = ',', default_value = "^$")]
     reject_methods: Vec<String>,
-    /// Accept everything: whoever reaches the port can do all that you can
+    /// Accept all requests: anyone who can reach the port gets your permissions
     #[arg(long)]
     disable_filter: bool,
 }
 
-/// Who may ask for what.
+/// The hosts, paths and methods that the proxy accepts.
 struct Filter {
     accept_hosts: RegexSet,
     accept_paths: RegexSet,
@@ -87,7 +87,7 @@ impl Filter {
     }
 }
 
-/// A path as the server will read it: whoever spells it otherwise asks for the same.
+/// Normalizes a path as the server does, so that other encodings cannot bypass the filter.
 fn normalize_path(path: &str) -> String {
     let path = percent_decode_str(path).decode_utf8_lossy();
     let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
@@ -95,11 +95,11 @@ fn normalize_path(path: &str) -> String {
     format!("/{}{end}", parts.join("/"))
 }
 
-/// What every connection is served with.
+/// The state shared by all connections.
 struct Server {
     client: kube::Client,
     filter: Option<Filter>,
-    /// Without a slash at its end.
+    /// The API prefix, without a trailing slash.
     prefix: String,
 }
 
@@ -153,7 +153,7 @@ fn cannot_listen(address: &dyn std::fmt::Display, error: &std::io::Error) -> Err
     Error::plain(format!("cannot listen on {address}: {error}; choose another with --port or --unix-socket"))
 }
 
-/// Serves one connection, as long as it has its `permit` among those that there may be.
+/// Serves one connection, holding `permit` until it closes.
 async fn serve<P>(
     server: Arc<Server>,
     connection: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -165,7 +165,7 @@ async fn serve<P>(
     });
     let serving =
         hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(connection), service);
-    // Whoever breaks a connection off knows it.
+    // A client that disconnects is not an error.
     let _ = serving.with_upgrades().await;
     drop(permit);
 }

@@ -1,4 +1,4 @@
-//! `run`: one pod from flags (`k8s.io/kubectl/pkg/cmd/run`).
+//! `run`: creates a pod from flags (`k8s.io/kubectl/pkg/cmd/run`).
 
 use std::time::Duration;
 
@@ -127,7 +127,7 @@ impl Run {
         session.api.create(&url.with("dryRun", dry_run.parameter()), &object).await
     }
 
-    /// Joins the pod; how its container ends is how this command does, where it ends for good.
+    /// Attaches to the pod. If its container will not restart, its exit code becomes the command's.
     async fn attach_to(&self, session: &Session, pod: &Value) -> Result<(), Error> {
         let limit = duration::effective_timeout(self.pod_running_timeout);
         let container = pod["spec"]["containers"][0]["name"].as_str().unwrap_or_default();
@@ -205,7 +205,7 @@ impl Run {
     }
 }
 
-/// `KEY=VALUE` words as a map.
+/// Parses `KEY=VALUE` arguments into a map.
 pub(super) fn parse_pairs(args: &[String], flag: &str) -> Result<Map<String, Value>, Error> {
     let pair = |word: &String| match word.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.into())),

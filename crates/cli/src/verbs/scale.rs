@@ -1,4 +1,4 @@
-//! `scale`: how many replicas.
+//! `scale`: sets a workload's replica count.
 
 use apimachinery::meta::ObjectExt;
 use serde_json::json;
@@ -66,7 +66,7 @@ impl Scale {
             if let Some(expected) = self.current_replicas.filter(|expected| *expected != replicas) {
                 return Err(Error::plain(format!("Expected replicas to be {expected}, was {replicas}")));
             }
-            // What was looked at must be what is changed.
+            // Make the update conditional on the version that was checked.
             let version = self.resource_version.as_deref().unwrap_or(scale.resource_version());
             patch["metadata"]["resourceVersion"] = version.into();
         }

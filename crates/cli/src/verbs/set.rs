@@ -1,4 +1,4 @@
-//! `set image`: other images for containers.
+//! `set image`: updates container images.
 
 use apimachinery::patch::{merge, strategic};
 use apimachinery::schema::Schema;
@@ -11,10 +11,10 @@ use crate::output::{DryRun, Report};
 use crate::selection::{self, FetchedObject, Filters};
 use crate::session::{Failures, Session};
 
-/// Where the spec of pods stands: in a template, in a CronJob's job template, or in a pod itself.
+/// The JSON pointers to the pod spec in a workload, a CronJob and a pod.
 const POD_SPECS: [&str; 3] = ["/spec/template/spec", "/spec/jobTemplate/spec/template/spec", "/spec"];
 
-/// What to set.
+/// Subcommands of `set`.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum Set {
     /// Set the images of containers
@@ -93,7 +93,7 @@ pub(super) fn difference(old: &Value, new: &Value) -> (PatchType, Value) {
     }
 }
 
-/// The object with other images.
+/// Returns a copy of the object with the new images.
 fn with_images(object: &Value, images: &[(&str, &str)]) -> Result<Value, String> {
     let mut object = object.clone();
     let pointer = POD_SPECS

@@ -1,4 +1,4 @@
-//! `timeline`: what happened to an object and to what belongs to it, now and from now on.
+//! `timeline`: prints and watches the history of an object and its dependents.
 
 use std::cell::RefCell;
 
@@ -16,7 +16,7 @@ use crate::selection::{Filters, ObjectQuery};
 use crate::session::Session;
 use crate::timeline::{Lines, Live, Step, TimelineScope};
 
-/// Kinds of things that can belong to an object.
+/// The resources that can be dependents in a timeline.
 const DEPENDENT_RESOURCES: &[&str] =
     &["controllerrevisions", "persistentvolumeclaims", "replicasets", "pods"];
 
@@ -34,7 +34,7 @@ pub struct Timeline {
     output: Option<Format>,
 }
 
-/// Something to read: a kind, and where.
+/// A collection to list and watch.
 struct Source {
     kind: String,
     url: Url,
@@ -51,7 +51,7 @@ impl Timeline {
             live.list(&source.kind, items(list), None);
         }
         if !live.is_known() {
-            // Says so in the server's words; an object that came just now is there.
+            // Get the object, so that the server reports NotFound unless it was just created.
             session.api.get(&query.url(&Filters::default())).await?;
         }
         let steps = live.new_steps(None);
@@ -71,11 +71,11 @@ impl Timeline {
     }
 }
 
-/// How steps are told.
+/// The output format of steps.
 enum StepPrinter<'f> {
-    /// As lines.
+    /// Aligned text.
     Lines(Lines),
-    /// As data, one after the other.
+    /// One document per step.
     Documents(&'f DataFormat),
 }
 
@@ -91,7 +91,7 @@ impl StepPrinter<'_> {
     }
 }
 
-/// Where to read: the object, what can belong to it, and events.
+/// Returns the collections to read: the object, its possible dependents, and events.
 async fn sources(session: &Session, query: &ObjectQuery) -> Result<Vec<Source>, Error> {
     let root = query.watch_url(&Filters::default());
     let mut sources = vec![Source { kind: query.resource.kind.clone(), url: root }];
@@ -106,7 +106,7 @@ async fn sources(session: &Session, query: &ObjectQuery) -> Result<Vec<Source>, 
     Ok(sources)
 }
 
-/// Tells what happens, as it happens, until the reader has enough.
+/// Prints new steps until the output is closed.
 async fn watch_steps(
     session: &Session,
     sources: &[Source],

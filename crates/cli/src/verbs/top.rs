@@ -1,4 +1,4 @@
-//! `top`: what nodes and pods use (`k8s.io/kubectl/pkg/cmd/top`).
+//! `top`: shows the resource usage of nodes and pods (`k8s.io/kubectl/pkg/cmd/top`).
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::quantity::Quantity;
@@ -11,7 +11,7 @@ use crate::session::Session;
 
 const METRICS: &str = "/apis/metrics.k8s.io/v1beta1";
 
-/// Whose figures are shown.
+/// Subcommands of `top`.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum Top {
     /// Show the usage of pods
@@ -60,7 +60,7 @@ pub struct TopNode {
     no_headers: bool,
 }
 
-/// Thousandths of a processor, and bytes.
+/// CPU usage in millicores, and memory usage in bytes.
 #[derive(Clone, Copy, Default)]
 struct Usage {
     cpu: i64,
@@ -102,7 +102,7 @@ impl Top {
     }
 }
 
-/// The items of a list, or the one object that was asked for.
+/// Fetches a list's items, or the one named object.
 async fn items(
     session: &Session,
     url: Url,

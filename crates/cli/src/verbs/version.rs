@@ -1,4 +1,4 @@
-//! `version`: of this program and of the server.
+//! `version`: prints the client and server versions.
 
 use std::io;
 
@@ -12,31 +12,31 @@ use crate::session::{Out, Session};
 /// The version of this program.
 const CLIENT_VERSION: &str = concat!("v", env!("CARGO_PKG_VERSION"));
 
-/// How a program was built.
+/// The build type of the binary.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Build {
-    /// The word for programs.
+    /// The machine-readable name.
     pub name: &'static str,
-    /// What that means, for people.
+    /// The human-readable description.
     pub meaning: &'static str,
 }
 
 /// Flags of `version`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Version {
-    /// Print only the version of this program
+    /// Print only the client version
     #[arg(long)]
     client: bool,
     /// Output format: json, yaml
     #[arg(short = 'o', long, value_name = "FORMAT")]
     output: Option<Format>,
-    /// Which build this is: whoever runs the command knows.
+    /// The build type, set by the caller.
     #[arg(skip)]
     pub(crate) build: Build,
 }
 
 impl Version {
-    /// `session` may have failed: the own version is told all the same, and then what is wrong.
+    /// Prints the versions. If `session` is an error, prints the client version and then returns that error.
     pub(crate) async fn run(&self, session: Result<Session, Error>) -> Result<(), Error> {
         let out = session.as_ref().map_or_else(|_| Out::new(io::stdout()), |session| session.out.clone());
         let server = if self.client { Ok(None) } else { server_version(session).await.map(Some) };

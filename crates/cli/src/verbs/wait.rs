@@ -1,4 +1,4 @@
-//! `wait --for=…`: until objects are as they should be.
+//! `wait --for=…`: waits until objects meet a condition.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -37,25 +37,25 @@ pub struct Wait {
     timeout: SignedDuration,
 }
 
-/// What is waited for.
+/// The condition of `--for`.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum WaitCondition {
-    /// The object is there.
+    /// The object exists.
     Create,
-    /// The object is gone.
+    /// The object is deleted.
     Delete,
     /// A condition of its status has a value.
     Condition {
-        /// The condition's type, in any case.
+        /// The condition's type, case-insensitive.
         name: String,
-        /// Its status, in any case.
+        /// The expected status, case-insensitive.
         status: String,
     },
-    /// A path finds something, or a value.
+    /// A JSONPath matches, optionally with a given value.
     Path(JsonPathCondition),
 }
 
-/// A path, and the value that it shall find.
+/// A JSONPath and its expected value.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct JsonPathCondition {
     path: Template,
@@ -100,7 +100,7 @@ impl WaitCondition {
         Ok(Self::Path(JsonPathCondition { path, value }))
     }
 
-    /// Whether the object is as it should be.
+    /// Returns whether the object meets the condition.
     fn is_met(&self, object: &Value) -> Result<bool, Error> {
         match self {
             Self::Create => Ok(true),
@@ -124,7 +124,7 @@ impl WaitCondition {
     }
 }
 
-/// Whether the status has the condition, and it is about the object as it is now.
+/// Returns whether the status has the condition for the current generation.
 fn has_condition(object: &Value, name: &str, status: &str) -> bool {
     let conditions = object["status"]["conditions"].as_array().map(Vec::as_slice).unwrap_or_default();
     let text = |condition: &Value, field: &str| condition[field].as_str().unwrap_or_default().to_owned();

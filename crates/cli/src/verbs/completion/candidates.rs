@@ -1,30 +1,30 @@
-//! What may stand at the cursor. Nothing here asks the server: it says what to ask.
+//! Computes the completion candidates at the cursor. Server lookups are only described here, not performed.
 
 use clap::builder::StyledStr;
 use clap::{Arg, Command, ValueHint};
 
 use super::line::{CursorPosition, Line};
 
-/// A word to choose, and what it is for.
+/// A candidate and its description.
 pub(super) type Choice = (String, String);
 
-/// What a shell is to offer.
+/// The candidates that the shell should show.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Candidates {
-    /// Some of these words: those that begin as what is typed does.
+    /// Fixed words, to be filtered by the typed prefix.
     Words(Vec<Choice>),
-    /// What lies on the disk.
+    /// Local files.
     Files,
-    /// Folders alone.
+    /// Local directories.
     Directories,
-    /// Names that the server knows.
+    /// Object names from the server.
     Names {
         /// The kind, as the user has written it.
         kind: String,
-        /// What stands before each name: `pod/`.
+        /// The prefix of each name: `pod/`.
         prefix: String,
     },
-    /// What `cp` copies from or to: `POD:…`, or a file.
+    /// An operand of `cp`: `POD:…`, or a file.
     CopyPath,
     /// The containers of a pod, or of `sts/db`.
     Containers(String),
@@ -34,7 +34,7 @@ pub(super) enum Candidates {
 const ARGS_WITH_VALUES_IN_HELP: [&str; 5] =
     ["image_pull_policy", "output", "restart", "subresource", "types"];
 
-/// What may stand at the cursor.
+/// Returns the candidates at the cursor.
 pub(super) fn at_cursor(line: &Line) -> Candidates {
     match line.position {
         CursorPosition::Flag => Candidates::Words(flags(line.command)),
@@ -91,7 +91,7 @@ fn value(line: &Line, arg: &Arg) -> Candidates {
     }
 }
 
-/// `TYPE NAME…` or `TYPE/NAME…`; `first` is the first of these words that is there.
+/// Completes `TYPE NAME…` or `TYPE/NAME…`. `first` is the first of these arguments, if already typed.
 fn object(line: &Line, first: Option<&str>) -> Candidates {
     match (line.typed.split_once('/'), first) {
         (Some((kind, _)), _) => names(kind, format!("{kind}/")),
@@ -105,13 +105,13 @@ fn names(kind: &str, prefix: String) -> Candidates {
     Candidates::Names { kind: kind.to_owned(), prefix }
 }
 
-/// The kinds of objects, each with what manifests call it. Of `pods,sv` the last one is looked for.
+/// Returns resource names, described by their kinds. In `pods,sv`, only the last item is completed.
 fn kinds(typed: &str, after: &str) -> Vec<Choice> {
     let before = typed.rfind(',').map_or("", |comma| &typed[..=comma]);
     let partial = &typed[before.len()..];
     let mut all: Vec<(&str, &str)> = registry::KINDS.iter().map(|kind| (kind.plural, kind.kind)).collect();
     if !all.iter().any(|(plural, _)| plural.starts_with(partial)) {
-        // A short name is right as it is.
+        // A short name is already complete.
         all.extend(registry::by_name(partial).map(|kind| (partial, kind.kind)));
     }
     all.sort_unstable();
@@ -125,7 +125,7 @@ fn flags(command: &Command) -> Vec<Choice> {
     long.collect()
 }
 
-/// The values in `Output format: json, yaml, jsonpath=…; and what else there is to say`.
+/// Extracts the values from a help text such as `Output format: json, yaml, jsonpath=…; more text`.
 fn values_from_help(help: &str) -> Vec<Choice> {
     let values = help.split_once(": ").map_or("", |(_, values)| values);
     let values = values.split(';').next().unwrap_or_default().split(", ");

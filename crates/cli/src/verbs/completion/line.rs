@@ -1,22 +1,22 @@
-//! A command line that is not finished: which argument the cursor is in, and what stands before it.
+//! Parses an incomplete command line to find the argument at the cursor.
 
 use clap::{Arg, Command};
 
-/// A command line up to the cursor, read by the program's own description of its words.
+/// A command line up to the cursor, parsed with clap's definitions.
 pub(super) struct Line<'c> {
-    /// The subcommand that it has come to.
+    /// The innermost subcommand.
     pub(super) command: &'c Command,
-    /// What the word at the cursor is.
+    /// The role of the word at the cursor.
     pub(super) position: CursorPosition<'c>,
-    /// That word as far as it is typed; of `--flag=value` only the value.
+    /// The typed part of that word; for `--flag=value`, only the value.
     pub(super) typed: String,
-    /// What stands before `typed` in the same word: `--flag=`.
+    /// The text before `typed` in the same word: `--flag=`.
     pub(super) prefix: String,
     /// The values given so far, each with the name of its argument.
     values: Vec<(&'c str, String)>,
 }
 
-/// What a word may be.
+/// The role of a word in a command line.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum CursorPosition<'c> {
     /// A flag.
@@ -25,7 +25,7 @@ pub(super) enum CursorPosition<'c> {
     Value(&'c Arg),
     /// A subcommand.
     Subcommand,
-    /// Nothing that is known.
+    /// A word that matches no argument.
     Unknown,
 }
 
@@ -71,7 +71,7 @@ impl<'c> Line<'c> {
         self.values.iter().filter(move |(arg_id, _)| *arg_id == name).map(|(_, value)| value.as_str())
     }
 
-    /// The word at the cursor.
+    /// Classifies the word at the cursor.
     fn set_current_word(&mut self, word: String, flag: Option<&'c Arg>, after_separator: bool) {
         self.position = match (flag, word.strip_prefix("--").and_then(|long| long.split_once('='))) {
             (Some(arg), _) => CursorPosition::Value(arg),
@@ -98,7 +98,7 @@ impl<'c> Line<'c> {
         }
     }
 
-    /// Takes `name` or `name=value`; answers with the flag when its value is to come.
+    /// Parses `name` or `name=value`. Returns the flag if the next word is its value.
     fn take_long(&mut self, word: &str) -> Option<&'c Arg> {
         let (name, value) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
         let arg = self.flag(|arg| arg.get_long() == Some(name))?;
@@ -109,7 +109,7 @@ impl<'c> Line<'c> {
         None
     }
 
-    /// Takes flags of one letter: `it`, `n`, `nshop`.
+    /// Parses a group of short flags: `it`, `n`, `nshop`.
     fn take_short(&mut self, word: &str) -> Option<&'c Arg> {
         for (at, letter) in word.char_indices() {
             let arg = self.flag(|arg| arg.get_short() == Some(letter))?;
@@ -130,7 +130,7 @@ impl<'c> Line<'c> {
         self.command.get_arguments().find(|arg| predicate(arg))
     }
 
-    /// The argument without a flag that the next word belongs to; the last one may take many.
+    /// Returns the positional argument that receives the next word. The last one may be variadic.
     fn positional(&self, after_separator: bool) -> Option<&'c Arg> {
         let is_full = |arg: &Arg| {
             let max_values = arg.get_num_args().map_or(1, |range| range.max_values());
@@ -147,7 +147,7 @@ fn takes_value(arg: &Arg) -> bool {
     arg.get_action().takes_values() && min_values > 0
 }
 
-/// The words of a line as a shell reads them; the last one may be empty, or its quotes open.
+/// Splits a line into words as a shell does. The last word may be empty or have an unclosed quote.
 fn split(line: &str) -> Vec<String> {
     let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
     let mut letters = line.chars();

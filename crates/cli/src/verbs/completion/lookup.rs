@@ -1,4 +1,4 @@
-//! Names that the server knows.
+//! Looks up completion candidates on the server.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use crate::error::Error;
 use crate::pods;
 use crate::session::{Out, Session};
 
-/// How long the server may take.
+/// The timeout for a lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
-/// Asks for objects without what is in them.
+/// The `Accept` header that requests only metadata.
 const AS_METADATA: &str = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io";
 
-/// The names of all objects of a kind in the connection's namespace; none when the server does not say.
+/// Returns the names of all objects of a kind in the namespace, or none on an error.
 pub(super) fn names(connection: Connection, kind: String) -> Vec<String> {
     with_timeout(connection, async move |session| {
         let url = session.resource(&kind).await?.collection(Some(&session.namespace));
@@ -33,8 +33,8 @@ pub(super) fn containers(connection: Connection, pod: String) -> Vec<String> {
     })
 }
 
-/// Asks on a thread that nobody waits for when it is late: what takes long need not be the server, as a kubeconfig may
-/// name a program that logs in.
+/// Runs a lookup on a thread that is abandoned at the timeout. A thread is needed because a kubeconfig's credential
+/// plugin can block, too.
 fn with_timeout(
     connection: Connection,
     lookup: impl AsyncFnOnce(Session) -> Result<Vec<String>, Error> + Send + 'static,
@@ -44,7 +44,7 @@ fn with_timeout(
         let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else { return };
         let names =
             runtime.block_on(async { lookup(connection.open(Out::null(), Out::null()).await?).await });
-        // Who has given up hears nothing.
+        // The receiver is gone after the timeout.
         let _ = sender.send(names.unwrap_or_default());
     });
     receiver.recv_timeout(LOOKUP_TIMEOUT).unwrap_or_default()

@@ -1,4 +1,4 @@
-//! What is offered at the end of a line, as long as nobody has to be asked.
+//! Tests of completion without a server.
 
 use clap::{Parser, Subcommand};
 
@@ -20,7 +20,7 @@ enum Subcommands {
     _Client(Command),
 }
 
-/// What a shell would show: the words, or what else may stand there.
+/// Returns the candidates for a line, or their type if they are paths.
 fn completions(line: &str) -> Vec<String> {
     let output = complete(<Program as clap::CommandFactory>::command(), line, None);
     let mut lines = output.lines().map(|line| line.split('\t').next().unwrap_or_default().to_owned());

@@ -1,4 +1,4 @@
-//! Small objects from flags (`k8s.io/kubectl/pkg/cmd/create`).
+//! Generates ConfigMaps, Secrets and other simple objects from flags (`k8s.io/kubectl/pkg/cmd/create`).
 
 use std::path::{Path, PathBuf};
 
@@ -8,13 +8,13 @@ use serde_json::{Map, Value, json};
 
 use crate::error::Error;
 
-/// Flags that give values by key.
+/// Flags that supply key-value data.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Data {
     /// A key and its value; can be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     from_literal: Vec<String>,
-    /// A file under its own name or under KEY, or all files of a folder; can be repeated
+    /// A file, keyed by its name or by KEY, or all files of a directory; can be repeated
     #[arg(long, value_name = "[KEY=]PATH")]
     from_file: Vec<String>,
     /// A file with a line KEY=VALUE for each value; can be repeated
@@ -22,12 +22,12 @@ pub(crate) struct Data {
     from_env_file: Vec<PathBuf>,
 }
 
-/// An object of core/v1 that is only a name.
+/// Returns a core/v1 object with only a name.
 pub(super) fn empty_object(kind: &str, name: &str) -> Value {
     json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": name}})
 }
 
-/// A config map; values that are no text go to `binaryData`.
+/// Builds a ConfigMap. Values that are not UTF-8 go into `binaryData`.
 pub(super) fn config_map(name: &str, data: &Data) -> Result<Value, Error> {
     let mut object = empty_object("ConfigMap", name);
     for (key, value) in data.read()? {
@@ -39,7 +39,7 @@ pub(super) fn config_map(name: &str, data: &Data) -> Result<Value, Error> {
     Ok(object)
 }
 
-/// A secret of type `Opaque`, or of another.
+/// Builds a Secret. The default type is `Opaque`.
 pub(super) fn secret(name: &str, data: &Data, secret_type: Option<&str>) -> Result<Value, Error> {
     let mut object = empty_object("Secret", name);
     if let Some(secret_type) = secret_type {

@@ -6,14 +6,14 @@ use super::Options;
 use crate::error::Error;
 use crate::session::Session;
 
-/// The annotation of a job that somebody made from a CronJob by hand.
+/// The annotation that marks a Job as created manually from a CronJob.
 const INSTANTIATE: &str = "cronjob.kubernetes.io/instantiate";
 
 /// Flags of `create job`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Job {
     name: String,
-    /// The image that its container runs
+    /// The container image
     #[arg(long, required_unless_present = "from", conflicts_with = "from")]
     image: Option<String>,
     /// Run the job of this CronJob now
@@ -30,13 +30,13 @@ pub(crate) struct Job {
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct CronJob {
     name: String,
-    /// The image that its container runs
+    /// The container image
     #[arg(long)]
     image: String,
-    /// When jobs are made, as cron writes it: "0 3 * * *", @daily
+    /// The schedule, in cron format: "0 3 * * *", @daily
     #[arg(long)]
     schedule: String,
-    /// Start a container that fails again in its pod (OnFailure), or a new pod (Never)
+    /// Restart policy: OnFailure, Never
     #[arg(long, default_value = "OnFailure")]
     restart: String,
     #[command(flatten)]

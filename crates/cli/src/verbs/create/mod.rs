@@ -1,4 +1,4 @@
-//! `create`: from manifests, or small objects from flags.
+//! `create`: creates objects from manifests or from flags.
 
 mod generate;
 mod job;
@@ -26,7 +26,7 @@ pub struct Create {
     generator: Option<Generator>,
 }
 
-/// Flags that go with files and generators alike.
+/// Flags shared by manifests and generators.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Options {
     #[command(flatten)]
@@ -36,7 +36,7 @@ pub(crate) struct Options {
     save_config: bool,
 }
 
-/// Objects that flags can describe.
+/// Subcommands that generate an object from flags.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(crate) enum Generator {
     /// Create a namespace
@@ -45,7 +45,7 @@ pub(crate) enum Generator {
     /// Create a service account
     #[command(alias = "sa")]
     Serviceaccount(NameArgs),
-    /// Create a ConfigMap from files, folders and values
+    /// Create a ConfigMap from files, directories or literal values
     #[command(alias = "cm")]
     Configmap(DataArgs),
     /// Create a secret
@@ -55,7 +55,7 @@ pub(crate) enum Generator {
     /// Create a CronJob
     #[command(alias = "cj")]
     Cronjob(job::CronJob),
-    /// Create a quota: how much a namespace may have
+    /// Create a ResourceQuota
     #[command(alias = "resourcequota")]
     Quota(quota::Quota),
     /// Create a role with one rule
@@ -70,7 +70,7 @@ pub(crate) enum Generator {
     Token(rbac::Token),
 }
 
-/// An object that is only a name.
+/// Arguments for an object that needs only a name.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct NameArgs {
     name: String,
@@ -78,7 +78,7 @@ pub(crate) struct NameArgs {
     options: Options,
 }
 
-/// An object that holds values by key.
+/// Arguments for a ConfigMap or a Secret.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct DataArgs {
     name: String,
@@ -97,7 +97,7 @@ pub(crate) struct Secret {
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(crate) enum SecretForm {
-    /// Create a secret from files, folders and values
+    /// Create a Secret from files, directories or literal values
     Generic(GenericSecret),
 }
 

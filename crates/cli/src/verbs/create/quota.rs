@@ -1,4 +1,4 @@
-//! `create quota`: how much a namespace may have.
+//! `create quota`: generates a ResourceQuota.
 
 use serde_json::{Map, Value, json};
 

@@ -26,7 +26,7 @@ pub(crate) struct Role {
     options: Options,
 }
 
-/// A ClusterRole has more to say than a Role.
+/// The flags of a Role, plus those that only a ClusterRole has.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ClusterRole {
     #[command(flatten)]
@@ -105,7 +105,7 @@ impl Role {
         if self.resource.is_empty() {
             return Err(Error::plain("at least one resource must be specified"));
         }
-        // One rule for each group, as kubectl makes them.
+        // Generate one rule per API group, as kubectl does.
         let mut groups: Map<String, Value> = Map::new();
         for word in &self.resource {
             let (word, part) =

@@ -1,6 +1,6 @@
-//! `logs -f` goes on: when the container is started again, and when stead is. No line is lost or told twice.
+//! Keeps `logs -f` running across restarts of the container and of stead, without losing or repeating lines.
 //!
-//! A log is asked for with its times, and where it ended it is asked for again from the last of them on.
+//! The log is requested with timestamps, and resumed from the last one.
 
 use std::time::Duration;
 
@@ -18,11 +18,11 @@ use crate::pods;
 use crate::selection::{Filters, ObjectQuery};
 use crate::session::Session;
 
-/// How long stead may be away.
+/// The maximum time to wait for an unavailable server.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(120);
-/// The pause between looks whether it is there again.
+/// The interval between reconnection attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// A log that ended though its container runs is asked for again after this, when nothing new was in it.
+/// The delay before reopening a running container's log that ended without new lines.
 const IDLE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// One container to follow.
@@ -32,24 +32,24 @@ pub(super) struct Follower<'a> {
     pub(super) pod: ObjectQuery,
     pub(super) uid: String,
     pub(super) container: String,
-    /// The container's log, without a word on which lines.
+    /// The log URL without line selection parameters.
     pub(super) base_url: Url,
-    /// The lines that were asked for.
+    /// The URL of the first request.
     pub(super) initial_url: Url,
-    /// What stands before each line.
+    /// The prefix of each printed line.
     pub(super) prefix: String,
-    /// Whether their times are wanted.
+    /// Whether to print timestamps.
     pub(super) timestamps: bool,
-    /// Where to go on when nothing was told yet: from the beginning, or from when only new lines were asked for.
+    /// The time to resume from if no line was printed yet; `None` for the start of the log.
     pub(super) start_time: Option<Timestamp>,
 }
 
-/// The last line that was told.
+/// The position of the last printed line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct LogPosition {
-    /// Its time.
+    /// The line's timestamp.
     timestamp: Option<Timestamp>,
-    /// How many lines were told that have this time.
+    /// The number of printed lines with this timestamp.
     count: usize,
 }
 
@@ -59,11 +59,11 @@ impl LogPosition {
         *self = Self { timestamp: Some(at), count };
     }
 
-    /// Whether a line of a log that is read again was told. To be asked of one line after the other.
+    /// Returns whether a line of a resumed log was already printed. Must be called for each line in order.
     fn skip_printed(&mut self, at: Timestamp) -> bool {
         let printed = self.timestamp.is_some_and(|last| at < last || (at == last && self.count > 0));
         if !printed {
-            // From here on all is new, whatever the clock says.
+            // All later lines are new, even if the clock steps back.
             *self = Self::default();
         } else if self.timestamp == Some(at) {
             self.count -= 1;
@@ -72,26 +72,26 @@ impl LogPosition {
     }
 }
 
-/// What is to be expected of a container's log.
+/// Whether a container's log can still grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LogState {
-    /// Nothing more.
+    /// The container will not run again.
     Finished,
-    /// More when the container is started (again).
+    /// The container is waiting to start or restart.
     Waiting,
-    /// It runs; it was started again so often.
+    /// The container is running, with this restart count.
     Running(i64),
 }
 
 impl Follower<'_> {
-    /// Tells the log until there is nothing more to come of this container.
+    /// Prints the log until the container has finished for good.
     pub(super) async fn run(self, pod: &Value) -> Result<(), Error> {
         let mut run = match log_state(pod, &self.container) {
             LogState::Running(run) => run,
             _ => pods::container_status(pod, &self.container)["restartCount"].as_i64().unwrap_or(0),
         };
         let mut position = LogPosition { timestamp: self.start_time, count: 0 };
-        // What is wrong at the first time is told; later it may be that stead is away.
+        // Report an error of the first request. Later errors may only mean that the server is restarting.
         let mut lines = Some(self.session.api.stream(&self.initial_url).await?);
         let mut printed = LogPosition::default();
         loop {
@@ -104,7 +104,7 @@ impl Follower<'_> {
             match self.wait_for_more(run, is_quiet).await? {
                 None => return self.write(&rest),
                 Some(next) if next > run => {
-                    // What the run before said last, and was not heard.
+                    // Print the missed final lines of the previous run.
                     let url = self.resume_url(position).flag("previous", true);
                     if let Ok(mut lines) = self.session.api.stream(&url).await {
                         let printed = position;
@@ -125,19 +125,19 @@ impl Follower<'_> {
             let url = self.resume_url(position).flag("follow", true);
             lines = match self.session.api.stream(&url).await {
                 Err(error @ Error::Exit(_)) => return Err(error),
-                // `next` finds out what it means.
+                // The next wait diagnoses the error.
                 other => other.ok(),
             };
         }
     }
 
     fn resume_url(&self, position: LogPosition) -> Url {
-        // Whole seconds: clusters may know no parts of them.
+        // Use whole seconds, because servers may not support fractions.
         let since = position.timestamp.and_then(|at| Timestamp::from_second(at.as_second()).ok());
         self.base_url.clone().with("sinceTime", since.map(|at| at.to_string()).unwrap_or_default())
     }
 
-    /// Tells lines to the end of a log, but for those that were told already. Gives back what is no whole line.
+    /// Prints a log stream, skipping lines that were already printed. Returns any incomplete last line.
     async fn print_new_lines(
         &self,
         lines: &mut crate::api::Lines<'_>,
@@ -148,7 +148,7 @@ impl Follower<'_> {
             let line = match lines.next().await {
                 Ok(Some(line)) if line.ends_with(b"\n") => line,
                 Ok(Some(rest)) => return Ok(rest),
-                // A connection that broke is an end as well.
+                // Treat a broken connection as the end of the stream.
                 Ok(None) | Err(Error::Unreachable(_) | Error::NotRunning { .. }) => {
                     return Ok(BytesMut::new());
                 }
@@ -175,8 +175,8 @@ impl Follower<'_> {
         Ok(self.session.out.write(&[self.prefix.as_bytes(), text].concat())?)
     }
 
-    /// Waits until there is more to read, and tells of which run; `None` when there never will be. When the last look
-    /// was in vain, another run or a pause must come first.
+    /// Waits until there is more to read, and returns the restart count, or `None` if the log is finished. If the last
+    /// request returned nothing new, first waits for a restart or a delay.
     async fn wait_for_more(&self, run: i64, is_quiet: bool) -> Result<Option<i64>, Error> {
         let url = self.pod.watch_url(&Filters::default());
         let mut unavailable_since: Option<Instant> = None;
@@ -204,7 +204,7 @@ impl Follower<'_> {
                 Err(error) if is_transient(&error) => error,
                 other => return other,
             };
-            // Who was there for a while is away anew.
+            // Restart the timeout if the server was available in between.
             let before = unavailable_since.filter(|_| started.elapsed() < IDLE_RETRY_DELAY);
             if before.is_none() {
                 self.session.eprintln("stead does not answer; the log goes on when it does")?;
@@ -219,7 +219,7 @@ impl Follower<'_> {
     }
 }
 
-/// Whether the server may be there again soon.
+/// Returns whether the error may be a temporary server outage.
 fn is_transient(error: &Error) -> bool {
     match error {
         Error::NotRunning { .. } | Error::Unreachable(_) => true,
@@ -228,7 +228,7 @@ fn is_transient(error: &Error) -> bool {
     }
 }
 
-/// What the pod says of a container's future.
+/// Derives the state of a container's log from its pod.
 fn log_state(pod: &Value, container: &str) -> LogState {
     let status = pods::container_status(pod, container);
     if !status["state"]["running"].is_null() {

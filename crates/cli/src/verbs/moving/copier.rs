@@ -1,4 +1,4 @@
-//! The pods that copy, and the streams between them: all goes through the two APIs and this command.
+//! The copier pods and their streams, which this command relays between the two API servers.
 
 use std::cell::Cell;
 use std::io;
@@ -19,22 +19,22 @@ use crate::error::Error;
 use crate::follow::{WatchUpdateRef, follow};
 use crate::remote;
 
-/// How much waits between the two sides.
+/// The size of the relay buffer, in bytes.
 const BUFFER_SIZE: usize = 1 << 20;
-/// How often a copy is begun again whose connection broke, and the first pause before that.
+/// The number of attempts for a copy whose connection breaks.
 const MAX_ATTEMPTS: u32 = 6;
 const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 /// The only container of a copying pod.
 const CONTAINER: &str = "copier";
 
-/// A pod with volumes, and the copier in it.
+/// A pod that mounts volumes and runs the copier.
 pub(super) struct Copier<'p> {
     site: &'p Site,
     pod: Value,
 }
 
 impl<'p> Copier<'p> {
-    /// Makes the pod, and waits until the copier can be run.
+    /// Creates the pod and waits until the copier can run in it.
     pub(super) async fn start(site: &'p Site, pod: &Value) -> Result<Self, Error> {
         site.create(pod).await?;
         let url =
@@ -52,7 +52,7 @@ impl<'p> Copier<'p> {
 
     async fn upload(&self) -> Result<(), Error> {
         let program = mover::COPIER;
-        // Not every server tells the end of what it is sent.
+        // Read an exact length, because some servers do not forward the end of stdin.
         let script =
             format!("head -c {} > {TOOLS_DIR}/copier && chmod 755 {TOOLS_DIR}/copier", program.len());
         let container = (&self.pod, CONTAINER);
@@ -79,19 +79,19 @@ impl<'p> Copier<'p> {
         result.map_err(|cause| Error::plain(format!("PVC {claim} in {}: {cause}", self.site.describe())))
     }
 
-    /// Connects from here to an address; answers why it cannot.
+    /// Connects from this pod to an address. The inner error is the connection failure.
     pub(super) async fn check_connection(&self, address: &str) -> Result<Result<(), String>, Error> {
         let result = self.exec("reach", address, tokio::io::empty(), async |_| Ok(()), |_, _| {}).await?;
         Ok(result.map(drop))
     }
 
-    /// Connects from the pod of another copier to this one; answers why it cannot.
+    /// Connects from another copier's pod to this one. The inner error is the connection failure.
     pub(super) async fn check_reachable_from(&self, other: &Copier<'_>) -> Result<Result<(), String>, Error> {
         let (port_sender, port) = oneshot::channel();
         let mut port_sender = Some(port_sender);
         let on_data = async |data: &[u8]| {
             if let (Some(port_sender), [high, low, ..]) = (port_sender.take(), data) {
-                // Whoever waits for it may have ended.
+                // The receiver may have been dropped.
                 let _ = port_sender.send(u16::from_be_bytes([*high, *low]));
             }
             Ok(())
@@ -111,7 +111,7 @@ impl<'p> Copier<'p> {
         }
     }
 
-    /// Runs one job of the copier; answers with its outcome, or why it failed.
+    /// Runs one copier job. The inner result is the job's own outcome.
     async fn exec(
         &self,
         job: &str,
@@ -145,7 +145,7 @@ impl<'p> Copier<'p> {
     }
 }
 
-/// Makes a pod with images that need not run, and waits until its node has them.
+/// Creates a pod and waits until its images are pulled. Its containers need not start.
 pub(super) async fn pull_images(site: &Site, pod: &Value) -> Result<(), Error> {
     site.create(pod).await?;
     let url = site.url("pods", None).await?.with("fieldSelector", format!("metadata.name={}", pod.name()));
@@ -176,7 +176,7 @@ pub(super) async fn pull_images(site: &Site, pod: &Value) -> Result<(), Error> {
     .await
 }
 
-/// What is said when the cluster cannot pull an image.
+/// Returns the error for an image that the cluster cannot pull.
 fn image_pull_error(site: &Site, container: &Value, waiting: &Value) -> Error {
     Error::plain(format!(
         "{} cannot have the image {}: {}\n→ push it to a registry that the cluster can reach; the set runs on where it \
@@ -187,7 +187,7 @@ fn image_pull_error(site: &Site, container: &Value, waiting: &Value) -> Error {
     ))
 }
 
-/// Whether the copying pod runs; an error when it never will.
+/// Returns the pod if it is running, or an error if it can never start.
 fn running_pod(site: &Site, pod: &Value) -> Result<Option<Value>, Error> {
     let state = &pod["status"]["containerStatuses"][0]["state"];
     let reason = state["waiting"]["reason"].as_str().unwrap_or_default();
@@ -205,17 +205,17 @@ fn running_pod(site: &Site, pod: &Value) -> Result<Option<Value>, Error> {
     Ok(state["running"].is_object().then(|| pod.clone()))
 }
 
-/// A volume at both places.
+/// A PVC with its source and destination copiers.
 pub(super) struct Volume<'p> {
     pub(super) claim: &'p Claim,
     pub(super) source: &'p Copier<'p>,
     pub(super) destination: &'p Copier<'p>,
-    /// Its number in the progress.
+    /// The volume's index in the progress display.
     pub(super) progress_index: usize,
 }
 
 impl Volume<'_> {
-    /// What the new place has, with a hash of every block.
+    /// Returns an index of the destination's files, with a hash of every block.
     pub(super) async fn index(&self) -> Result<tokio::fs::File, Error> {
         let mut backoff = INITIAL_BACKOFF;
         for _ in 1..MAX_ATTEMPTS {
@@ -236,8 +236,8 @@ impl Volume<'_> {
         Ok(file)
     }
 
-    /// Brings the new place what it lacks; answers with the bytes that crossed, and what came of it. Where no index is
-    /// at hand, or the connection broke, the new place is looked through first.
+    /// Copies the differences to the destination, and returns the transferred bytes and the outcome. Builds a new index
+    /// first if none is given or the connection broke.
     pub(super) async fn copy(
         &self,
         index: Option<tokio::fs::File>,
@@ -279,7 +279,7 @@ impl Volume<'_> {
             self.source.run("diff", name, index, data, port_sender).await
         };
         let apply = self.destination.run("apply", name, changes, async |_| Ok(()), |_, _| {});
-        // What fails first ends the other, and says why.
+        // The first failure cancels the other side and is reported.
         let (_, outcome) = tokio::try_join!(compare, apply)?;
         Ok((transferred.get(), outcome))
     }

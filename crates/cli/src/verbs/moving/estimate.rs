@@ -1,4 +1,4 @@
-//! What a move will take: asked from both clusters before anything is changed. What somebody may not see is left out.
+//! Estimates the size and duration of a move before anything changes. Data that the user may not read is omitted.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -15,20 +15,20 @@ use super::progress::{format_duration, format_size};
 use super::site::Site;
 use crate::api::Url;
 
-/// How many bytes are sent to learn how fast a connection is.
+/// The size of the bandwidth probe, in bytes.
 const PROBE_BYTES: usize = 300_000;
 
-/// The part of the plan that says what it costs.
+/// The size and duration estimates of the plan.
 #[derive(Debug, Default)]
 pub(super) struct Estimate {
     /// The bytes in each claim, where that is known.
     pub(super) used: BTreeMap<String, u64>,
-    /// Whole sentences.
+    /// The sentences to print.
     pub(super) lines: Vec<String>,
 }
 
 impl Estimate {
-    /// Asks both places.
+    /// Queries both clusters.
     pub(super) async fn gather(source: &Site, destination: &Site, survey: &MovePlan) -> Self {
         let pods = source.list("pods").await.unwrap_or_default();
         let node_names = nodes(&survey.set, &pods);
@@ -37,7 +37,7 @@ impl Estimate {
             let path = format!("/api/v1/nodes/{}/proxy/stats/summary", crate::api::segment(node));
             summaries.extend(source.session.api.get(&Url::new(path)).await.ok());
         }
-        // stead measures folders.
+        // stead reports the usage of directory volumes.
         let is_measured = source.is_stead().await.unwrap_or(false);
         let is_own = |name: &str, capacity: u64| {
             let claim = survey.claims.iter().find(|(claim, _)| claim.name == name);
@@ -90,7 +90,7 @@ async fn duration_summary(source: &Site, destination: &Site, survey: &MovePlan, 
     )
 }
 
-/// Nobody can tell seconds beforehand.
+/// Formats an estimated duration. Short ones are too uncertain for a number.
 fn format_approximate(time: Duration) -> String {
     if time < Duration::from_secs(10) {
         "a few seconds".to_owned()
@@ -99,8 +99,7 @@ fn format_approximate(time: Duration) -> String {
     }
 }
 
-/// How many bytes a second go to a place and back: an object that is only checked there is sent, a small one and a
-/// large one.
+/// Measures the bandwidth to a cluster in bytes per second, with dry-run creates of a small and a large object.
 async fn measure_bandwidth(site: &Site) -> Option<u64> {
     let url = site.url("configmaps", None).await.ok()?.with("dryRun", "All");
     let mut times = [Duration::ZERO; 2];
@@ -113,6 +112,6 @@ async fn measure_bandwidth(site: &Site) -> Option<u64> {
         *time = started.elapsed();
     }
     let milliseconds = times[1].saturating_sub(times[0]).as_millis().max(1);
-    // Both ways, in base64.
+    // The payload travels in both directions, base64-encoded.
     u64::try_from(PROBE_BYTES as u128 * 2 * 4 / 3 * 1000 / milliseconds).ok()
 }

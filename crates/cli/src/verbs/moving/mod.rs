@@ -1,7 +1,7 @@
-//! `move`: a StatefulSet with its data, to another cluster and back.
+//! `move`: migrates a StatefulSet and its data between clusters.
 //!
-//! Two copiers (`mover::files`) speak through this command and the two APIs; nothing else has to be reachable. What has
-//! been done stands on the sets themselves (`mover::state`).
+//! Two copiers (`mover::files`) communicate through this command and the two API servers; nothing else needs to be
+//! reachable. Progress is recorded on the StatefulSets (`mover::state`).
 
 mod copier;
 mod estimate;
@@ -48,34 +48,34 @@ pub struct Move {
     /// The context of that kubeconfig
     #[arg(long, value_name = "NAME")]
     other_context: Option<String>,
-    /// The namespace at the new place; by default the same
+    /// Destination namespace; default: the source namespace
     #[arg(long, value_name = "NAMESPACE")]
     to_namespace: Option<String>,
-    /// The StorageClass at the new place; by default the one of the same name, or the default one
+    /// Destination StorageClass; default: the class with the same name, or the default class
     #[arg(long, value_name = "NAME")]
     storage_class: Option<String>,
-    /// The image of the pods that copy; it needs a shell. By default the set's own
+    /// Image of the copier pods, which needs a shell; default: the StatefulSet's image
     #[arg(long, value_name = "IMAGE")]
     image: Option<String>,
-    /// Let the set run on where it is, and start a copy of it with the data of this moment
+    /// Keep the source running, and start a copy from snapshots
     #[arg(long, conflicts_with_all = ["undo", "done"])]
     copy: bool,
-    /// Move one replica after the other while the others run on; pods of both places must reach each other
+    /// Move one replica at a time while the others keep running; pods of both clusters must reach each other
     #[arg(long, conflicts_with = "copy")]
     one_by_one: bool,
-    /// Show what would be done, and do nothing
+    /// Only print the plan
     #[arg(long)]
     dry_run: bool,
-    /// Print the objects for the new place, and do nothing: yaml, json, …
+    /// Only print the destination's objects: yaml, json, …
     #[arg(short = 'o', long, value_name = "FORMAT")]
     output: Option<Format>,
-    /// Start the set again where it was, and stop it at the new place
+    /// Stop the destination and start the source again
     #[arg(long)]
     undo: bool,
-    /// Delete the set and its PVCs where it was
+    /// Delete the source StatefulSet and its PVCs
     #[arg(long, conflicts_with = "undo")]
     done: bool,
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(short = 'y', long)]
     yes: bool,
 }
@@ -122,7 +122,7 @@ impl Move {
         self.execute(&steps).await
     }
 
-    /// Asks, and does what is wanted of the move.
+    /// Prompts for confirmation and performs the requested operation.
     async fn execute(&self, steps: &Migration<'_>) -> Result<(), Error> {
         let (old, new, session) = (steps.source, steps.destination, steps.session);
         let name = &old.set;
@@ -163,7 +163,7 @@ impl Move {
             return if self.confirm(&prompt)? { steps.finish().await } else { cancelled() };
         }
         if steps.is_complete() {
-            // The command that moved it may have ended before that.
+            // The previous command may have exited before the cleanup.
             steps.settle().await?;
             if steps.survey.mode == MoveMode::OneByOne {
                 Peers::new(old, new, steps.survey).sync().await?;
@@ -201,7 +201,7 @@ impl Move {
         session.println(format!("The old set is stopped and keeps its PVCs{NEXT_STEPS_HINT}"))
     }
 
-    /// The old place and the new one.
+    /// Connects to the source and the destination.
     async fn connect_sites(&self, session: &Session, set: &str) -> Result<(Site, Site), Error> {
         let local = session.with_namespace(None, session.out.clone(), session.err.clone());
         let file =
@@ -216,7 +216,7 @@ impl Move {
         Ok((Site::new(old, set).await?, Site::new(new, set).await?))
     }
 
-    /// Asks on a terminal. Elsewhere nobody can answer, and the user has to say so beforehand.
+    /// Prompts for confirmation. Without a terminal, `--yes` is required.
     fn confirm(&self, prompt: &str) -> Result<bool, Error> {
         if self.yes {
             return Ok(true);
@@ -232,7 +232,7 @@ impl Move {
     }
 }
 
-/// What can be done after a move.
+/// The hint that is printed after a move.
 const NEXT_STEPS_HINT: &str =
     ": the same command with --done deletes them, with --undo it starts the old set again";
 
@@ -240,7 +240,7 @@ fn cancelled() -> Result<(), Error> {
     Err(Error::plain("nothing was changed"))
 }
 
-/// All objects as they are to be at the new place, as one list.
+/// Prints the destination's objects as one List.
 fn print(session: &Session, format: &Format, survey: &MovePlan, new: &Site) -> Result<(), Error> {
     let Format::Data(format) = format else {
         return Err(Error::plain("move prints objects: use -o yaml or -o json"));

@@ -1,5 +1,5 @@
-//! `--one-by-one`: replicas move one after the other, each with its data, while the others run on. Which are where is
-//! in both sets' `replicas` (`mover::ordinal_split`), so that any command can go on.
+//! `--one-by-one`: moves one replica at a time while the others keep running. The `replicas` of both StatefulSets
+//! record the split (`mover::ordinal_split`), so any later command can resume.
 
 use std::time::Instant;
 
@@ -18,7 +18,7 @@ use super::steps::Migration;
 use crate::error::Error;
 
 impl Migration<'_> {
-    /// Why the replicas have to move together, if they do.
+    /// Returns an error if the replicas can only move together.
     pub(super) fn check_one_by_one(&self) -> Result<(), Error> {
         let survey = self.survey;
         let is_shared = survey.claims.iter().any(|(claim, _)| claim.template.is_none());
@@ -32,13 +32,13 @@ impl Migration<'_> {
         })
     }
 
-    /// Whether some or all of its replicas went one after the other, so that they can come back with their data.
+    /// Returns whether replicas were moved one by one, so that an undo can copy their data back.
     pub(super) fn undoes_one_by_one(&self) -> bool {
         State::from_set(&self.survey.set).is_some_and(|state| state.is_rolling_move_source())
             && self.survey.destination_set.is_some()
     }
 
-    /// Moves all replicas that are not there yet, or brings back all that have gone.
+    /// Moves all remaining replicas in the given direction.
     pub(super) async fn one_by_one(&self, direction: Direction) -> Result<(), Error> {
         let Err(error) = self.move_in_order(direction).await else { return Ok(()) };
         let _ = future::join(
@@ -51,7 +51,7 @@ impl Migration<'_> {
             && state.phase == Phase::Leaving
         {
             if replicas(&set) == state.replicas {
-                // Nothing has moved yet: the set is as it was.
+                // No replica has moved yet, so restore the source.
                 let _ = self
                     .source
                     .patch_set(Precondition::OwnedBy(&self.run_id), &start_patch(&state, None))
@@ -82,7 +82,7 @@ impl Migration<'_> {
         self.complete(direction, &peers).await
     }
 
-    /// Writes down at both places that this command works on the move, and makes what is missing there.
+    /// Records this command as the move's owner in both clusters, and creates missing objects.
     async fn begin(&self, direction: Direction) -> Result<OrdinalSplit, Error> {
         let survey = self.survey;
         let back = State::from_set(&survey.set).is_some_and(|state| state.moving_back);
@@ -114,7 +114,7 @@ impl Migration<'_> {
         }
         while let Some(ordinal) = split.next(direction) {
             if direction == Direction::Forward {
-                // Whoever stops one more must know that the others can go on without it.
+                // Stop another replica only when all others are ready.
                 future::try_join(self.source.wait_until_ready(), self.destination.wait_until_ready()).await?;
             }
             self.move_replica(split, direction, ordinal, true).await?;
@@ -122,8 +122,8 @@ impl Migration<'_> {
         Ok(())
     }
 
-    /// Brings one replica to where it goes. Its newest data may be there already, if the last command went the other
-    /// way.
+    /// Moves one replica. If the previous command went in the other direction, the target may already have the newest
+    /// data.
     async fn move_replica(
         &self,
         split: &mut OrdinalSplit,
@@ -167,7 +167,7 @@ impl Migration<'_> {
         self.session.println(format!("{pod} runs in {}{downtime}", to.describe()))
     }
 
-    /// Where replicas come from, and where they go.
+    /// Returns the sites that replicas move from and to.
     fn endpoints(&self, direction: Direction) -> (&Site, &Site) {
         if direction == Direction::Forward {
             (self.source, self.destination)
@@ -186,7 +186,7 @@ impl Migration<'_> {
                 .patch_set(run, &split.old_patch(&self.source_state(*split, false, &activity)))
                 .await;
         }
-        // Known before it is so: nobody else must take the data at the old place for the newest.
+        // Record this first, so that no later command mistakes the source's data for the newest.
         self.record_progress(*split, true, &activity).await?;
         split.new -= 1;
         self.destination.patch_set(run, &split.new_patch(&self.destination_state())).await
@@ -209,7 +209,7 @@ impl Migration<'_> {
         self.source.patch_set(run, &split.old_patch(&self.source_state(*split, true, &activity))).await
     }
 
-    /// Writes down what is being done.
+    /// Records the current step on the source StatefulSet.
     async fn record_progress(&self, split: OrdinalSplit, back: bool, activity: &str) -> Result<(), Error> {
         self.source
             .patch_set(
@@ -228,7 +228,7 @@ impl Migration<'_> {
         State { one_by_one: true, ..self.destination_move_state(Phase::Joining) }
     }
 
-    /// The end: one place has all of the set.
+    /// Completes the move once one cluster has all replicas.
     async fn complete(&self, direction: Direction, peers: &Peers<'_>) -> Result<(), Error> {
         let run = Precondition::OwnedBy(&self.run_id);
         let set = &self.source.set;
@@ -255,7 +255,7 @@ impl Migration<'_> {
         ))
     }
 
-    /// Whether pods of both places reach each other, and those that move the ones that are still here.
+    /// Checks that pods of both clusters reach each other, and that moved replicas will reach the remaining ones.
     async fn check_connectivity(&self, split: OrdinalSplit) -> Result<(), Error> {
         let pod_at = |site: &Site, at: Placement<'_>| {
             let namespace = &site.session.namespace;

@@ -1,5 +1,5 @@
-//! Lets the pods of a set find each other while they run at two places: each place's Services lead to those of the
-//! other one as well (`mover::peers`).
+//! Mirrors EndpointSlices between the two clusters, so that each cluster's Services include the other's pods during a
+//! move (`mover::peers`).
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -16,7 +16,7 @@ use super::site::Site;
 use crate::error::Error;
 use crate::follow::follow_with_retry;
 
-/// Between two tries to write what has changed.
+/// The interval between attempts to write a change.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The Services of a set.
@@ -30,7 +30,7 @@ impl<'a> Peers<'a> {
         Self { sites: [old, new], services: survey.services() }
     }
 
-    /// Makes each place know the pods of the other one as they are now.
+    /// Mirrors the current endpoints in both directions.
     pub(super) async fn sync(&self) -> Result<(), Error> {
         let [old, new] = self.sites;
         futures::future::try_join(self.mirror_endpoints(old, new), self.mirror_endpoints(new, old))
@@ -38,11 +38,11 @@ impl<'a> Peers<'a> {
             .map(drop)
     }
 
-    /// Keeps that up to date, for as long as somebody waits for it.
+    /// Keeps the mirrored endpoints current until the future is dropped.
     pub(super) async fn keep_in_sync(&self) {
         let [old, new] = self.sites;
         futures::future::join(self.follow(old, new), self.follow(new, old)).await;
-        // Nothing is to be heard any more: what is there stays.
+        // Both watches have ended; leave the endpoints unchanged.
         std::future::pending::<()>().await;
     }
 
@@ -58,7 +58,7 @@ impl<'a> Peers<'a> {
         .await;
     }
 
-    /// Writes at one place where the set's pods are at the other.
+    /// Mirrors the StatefulSet's endpoints from one cluster to the other.
     async fn mirror_endpoints(&self, from: &Site, to: &Site) -> Result<(), Error> {
         let namespace = &to.session.namespace;
         let is_own =

@@ -1,4 +1,4 @@
-//! What there is at both places, and what a move would do: the plan that the user reads.
+//! Inspects both clusters and builds the plan that is shown to the user.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,52 +16,52 @@ use super::site::Site;
 use crate::api::Url;
 use crate::error::Error;
 
-/// What becomes of an object at the new place.
+/// The state of an object at the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ObjectStatus {
-    /// It is made.
+    /// The object will be created.
     New,
-    /// It is there, and says the same.
+    /// An equivalent object exists.
     Same,
-    /// It is there, and says something else.
+    /// An object with different content exists.
     Differs,
 }
 
-/// How a set gets to its new place.
+/// The way in which a StatefulSet is moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MoveMode {
     /// All replicas together.
     Together,
-    /// One after the other.
+    /// One replica at a time.
     OneByOne,
-    /// Not at all: a copy of it does.
+    /// The source keeps running, and a copy is started.
     Copy,
 }
 
-/// All that a move is about.
+/// The objects and settings of a move.
 pub(super) struct MovePlan {
-    /// The set at its old place.
+    /// The source StatefulSet.
     pub(super) set: Value,
-    /// The one at its new place, if there is one.
+    /// The destination StatefulSet, if it exists.
     pub(super) destination_set: Option<Value>,
-    /// How many replicas it has when it runs.
+    /// The replica count of the running StatefulSet.
     pub(super) replicas: i64,
-    /// Its claims, with the class that each gets.
+    /// The PVCs, each with its destination StorageClass.
     pub(super) claims: Vec<(Claim, String)>,
-    /// Claims that are there.
+    /// The PVCs that already exist at the destination.
     pub(super) existing_claims: BTreeSet<String>,
-    /// What else belongs to the set, cleaned.
+    /// The other dependencies, without cluster-specific fields.
     pub(super) objects: Vec<(Value, ObjectStatus)>,
-    /// Whether the new place has the namespace.
+    /// Whether the destination namespace exists.
     pub(super) has_namespace: bool,
-    /// What people should know.
+    /// Notes to show to the user.
     pub(super) notes: Vec<String>,
-    /// How it moves.
+    /// The mode of the move.
     pub(super) mode: MoveMode,
 }
 
 impl MovePlan {
-    /// Looks at both places. Nothing is changed.
+    /// Inspects both clusters without changing them.
     pub(super) async fn build(
         source: &Site,
         destination: &Site,
@@ -94,7 +94,7 @@ impl MovePlan {
         let namespace = &destination.session.namespace;
         let namespaces = Url::new(format!("/api/v1/namespaces/{}", crate::api::segment(namespace)));
         let has_namespace = match destination.session.api.find(&namespaces).await {
-            // Who may work in a namespace may not always look at it.
+            // A namespace user may lack permission to get the Namespace.
             Err(error) if error.is_forbidden() => true,
             found => found?.is_some(),
         };
@@ -121,7 +121,7 @@ impl MovePlan {
         requested: Option<&str>,
     ) -> Result<(), Error> {
         let classes = match (destination.list("storageclasses").await, requested) {
-            // Who names one need not see it.
+            // An explicit StorageClass needs no permission to list classes.
             (Err(error), Some(requested)) if error.is_forbidden() => {
                 Some(vec![json!({"metadata": {"name": requested}})])
             }
@@ -192,7 +192,7 @@ impl MovePlan {
             let fate = match existing {
                 None => ObjectStatus::New,
                 Some(existing) => {
-                    // Its own ports are not taken by others.
+                    // The object's own ports do not count as conflicts.
                     let existing = sanitize(existing, &destination.session.namespace, &taken);
                     if is_subset(&clean, &existing) { ObjectStatus::Same } else { ObjectStatus::Differs }
                 }
@@ -221,18 +221,18 @@ impl MovePlan {
         self.claims.iter().filter_map(of_template).collect()
     }
 
-    /// The Services that lead to its pods.
+    /// Returns the Services that select the StatefulSet's pods.
     pub(super) fn services(&self) -> BTreeSet<&str> {
         let objects = self.objects.iter().map(|(object, _)| object);
         objects.filter(|object| object["kind"] == "Service").map(ObjectExt::name).collect()
     }
 
-    /// The image of the copying pods: the one that the new place must have anyway.
+    /// Returns the default copier image: the first container's, which the destination needs anyway.
     pub(super) fn image(&self) -> &str {
         self.set["spec"]["template"]["spec"]["containers"][0]["image"].as_str().unwrap_or_default()
     }
 
-    /// The plan in words.
+    /// Formats the plan for the user.
     pub(super) fn describe(&self, source: &Site, destination: &Site, estimate: &Estimate) -> String {
         let pods =
             if self.replicas == 1 { "1 replica".to_owned() } else { format!("{} replicas", self.replicas) };
@@ -278,12 +278,12 @@ impl MovePlan {
     }
 }
 
-/// `secret/db`.
+/// Formats an object as `secret/db`.
 fn type_and_name(object: &Value) -> String {
     format!("{}/{}", object["kind"].as_str().unwrap_or_default().to_lowercase(), object.name())
 }
 
-/// Refuses a move where one of the two sets has nothing to do with it.
+/// Rejects the move if either StatefulSet conflicts with it.
 fn check_conflicts(
     source: &Site,
     destination: &Site,
@@ -332,7 +332,7 @@ fn check_conflicts(
     let Some(at_destination) = at_destination else { return Ok(()) };
     match State::from_set(at_destination) {
         Some(other) if other.other_id == source.id() && replicas(at_destination) == 0 => Ok(()),
-        // The move is over, and its last words were not heard; or both have a part of the set.
+        // The move completed but its final response was lost, or the replicas are split across both clusters.
         Some(other)
             if other.other_id == source.id() && matches!(phase, Some(Phase::Moved | Phase::Leaving)) =>
         {

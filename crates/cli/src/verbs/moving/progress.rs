@@ -1,20 +1,20 @@
-//! How far a copy is, in one line of a terminal.
+//! Shows the progress of a copy on one terminal line.
 
 use std::cell::RefCell;
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-/// How often the line is written.
+/// The minimum interval between redraws.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What one volume has come to.
+/// The progress of one volume.
 #[derive(Clone, Copy, Debug, Default)]
 struct VolumeProgress {
     done: u64,
     total: u64,
 }
 
-/// A line that is written over and over; silent when nobody looks.
+/// A progress line that is redrawn in place. It prints nothing unless stderr is a terminal.
 pub(super) struct Progress {
     visible: bool,
     started: Instant,
@@ -22,14 +22,14 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// Of this many volumes.
+    /// Creates a progress line for this many volumes.
     pub(super) fn new(volumes: usize) -> Self {
         let now = Instant::now();
         let state = RefCell::new((vec![VolumeProgress::default(); volumes], now, false));
         Self { visible: std::io::stderr().is_terminal(), started: now, state }
     }
 
-    /// A volume has come so far.
+    /// Records the progress of a volume.
     pub(super) fn update(&self, volume: usize, done: u64, total: u64) {
         let mut state = self.state.borrow_mut();
         state.0[volume] = VolumeProgress { done, total };
@@ -38,11 +38,11 @@ impl Progress {
         }
         (state.1, state.2) = (Instant::now(), true);
         let (done, total) = state.0.iter().fold((0, 0), |sum, part| (sum.0 + part.done, sum.1 + part.total));
-        // Nothing depends on it: a terminal that is gone needs no progress. "K" clears what was longer.
+        // Ignore write errors. The escape sequence "K" erases the rest of the line.
         let _ = write!(std::io::stderr(), "\r{}\x1b[K", text(done, total, self.started.elapsed()));
     }
 
-    /// Leaves the line clean.
+    /// Erases the progress line.
     pub(super) fn clear(&self) {
         if std::mem::take(&mut self.state.borrow_mut().2) {
             let _ = write!(std::io::stderr(), "\r\x1b[K");
@@ -69,7 +69,7 @@ fn text(done: u64, total: u64, time: Duration) -> String {
     )
 }
 
-/// A number of bytes, in words.
+/// Formats a byte count.
 pub(super) fn format_size(bytes: u64) -> String {
     let units = ["bytes", "kB", "MB", "GB", "TB"];
     let (mut scaled, mut unit) = (bytes as f64, 0);
@@ -81,7 +81,7 @@ pub(super) fn format_size(bytes: u64) -> String {
     format!("{scaled:.digits$} {}", units[unit])
 }
 
-/// A span of time, in words.
+/// Formats a duration.
 pub(super) fn format_duration(time: Duration) -> String {
     match time.as_secs() {
         0..10 => format!("{:.1} s", time.as_secs_f64()),

@@ -1,4 +1,4 @@
-//! One of the two clusters: the old place of a set, or its new one.
+//! The source or destination of a move: a cluster and a namespace.
 
 use std::collections::BTreeSet;
 
@@ -12,30 +12,30 @@ use crate::follow::{WatchUpdateRef, follow};
 use crate::selection;
 use crate::session::Session;
 
-/// How often a change is tried that others come in between of.
+/// The number of attempts for a patch that conflicts.
 const MAX_CONFLICT_RETRIES: usize = 10;
 
-/// What must be true of a set that is changed: two commands may work on one move.
+/// A precondition for patching a StatefulSet, because two commands may work on one move.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Precondition<'e> {
-    /// This command works on its move.
+    /// The command with this ID owns the move.
     OwnedBy(&'e str),
-    /// Its move is as far as it was here, and it runs or not, as here.
+    /// The move state, and whether the StatefulSet runs, match this earlier copy.
     Unchanged(&'e Value),
-    /// Nothing.
+    /// No precondition.
     Any,
 }
 
-/// What a command says when another one has taken its place.
+/// Returns the error for a command that another one has superseded.
 pub(super) fn superseded_error() -> Error {
     Error::plain("another command works on this move now, and this one ends")
 }
 
-/// Where a set is, or will be.
+/// The source or destination of a StatefulSet.
 pub(super) struct Site {
     /// The cluster and the namespace.
     pub(super) session: Session,
-    /// What the cluster is known by: the uid of its namespace `kube-system`, which no cluster gives up.
+    /// The cluster's identity: the uid of `kube-system`, which cannot be deleted.
     pub(super) cluster: String,
     /// The set's name.
     pub(super) set: String,
@@ -44,7 +44,7 @@ pub(super) struct Site {
 impl Site {
     pub(super) async fn new(session: Session, set: &str) -> Result<Self, Error> {
         let cluster = match session.api.get(&Url::new("/api/v1/namespaces/kube-system")).await {
-            // Not everybody may look at it.
+            // The user may lack permission to read that namespace.
             Err(error) if error.is_forbidden() => session.api.server().to_owned(),
             system => system?.uid().to_owned(),
         };
@@ -57,17 +57,17 @@ impl Site {
         Ok(version["gitVersion"].as_str().unwrap_or_default().contains("+stead"))
     }
 
-    /// For people: `namespace shop at https://…`.
+    /// Describes the site for messages: `namespace shop at https://…`.
     pub(super) fn describe(&self) -> String {
         format!("namespace {} at {}", self.session.namespace, self.session.api.server())
     }
 
-    /// For programs.
+    /// Returns the site's stable identifier.
     pub(super) fn id(&self) -> String {
         format!("{}/{}", self.cluster, self.session.namespace)
     }
 
-    /// Where objects of a kind are, or one of them.
+    /// Returns the URL of a collection, or of one object in it.
     pub(super) async fn url(&self, kind: &str, name: Option<&str>) -> Result<Url, Error> {
         let resource = self.session.resource(kind).await?;
         let namespace = &self.session.namespace;
@@ -91,7 +91,7 @@ impl Site {
         Ok(set)
     }
 
-    /// Makes an object, unless there is one of its name.
+    /// Creates an object unless it already exists.
     pub(super) async fn create(&self, object: &Value) -> Result<(), Error> {
         let resource = self.session.resource_of(object).await?;
         let url = resource.collection(Some(&self.session.namespace));
@@ -103,7 +103,7 @@ impl Site {
         }
     }
 
-    /// Changes the set, if it is as it has to be.
+    /// Patches the StatefulSet if the precondition holds.
     pub(super) async fn patch_set(&self, expected: Precondition<'_>, patch: &Value) -> Result<(), Error> {
         let url = self.url("sts", Some(&self.set)).await?;
         for _ in 0..MAX_CONFLICT_RETRIES {
@@ -130,7 +130,7 @@ impl Site {
         Err(Error::plain(format!("statefulset/{} changes again and again: try again later", self.set)))
     }
 
-    /// Waits until the set's controller has seen what was written last: until then it may make pods again.
+    /// Waits until the controller has observed the latest generation. Until then it may still recreate pods.
     async fn wait_until_observed(&self) -> Result<(), Error> {
         self.wait_for_set(is_observed).await
     }
@@ -149,12 +149,12 @@ impl Site {
         self.wait_until_no_pod(self.url("pods", None).await?, |pod| pod.controller_uid() == uid).await
     }
 
-    /// Removes the pods that copy data, also those of a command that broke off, and waits until they are gone.
+    /// Deletes all copier pods, including those of interrupted commands, and waits until they are removed.
     pub(super) async fn remove_copiers(&self) -> Result<(), Error> {
         self.wait_until_no_pod(self.remove_all("pods").await?, |_| true).await
     }
 
-    /// Removes the pods that copy data for this command alone.
+    /// Deletes only this command's copier pods.
     pub(super) async fn remove_own_copiers(&self, run: &str) -> Result<(), Error> {
         let options = json!({"kind": "DeleteOptions", "apiVersion": "v1", "gracePeriodSeconds": 1});
         let pods = self.list("pods").await?;
@@ -164,7 +164,7 @@ impl Site {
         Ok(())
     }
 
-    /// Removes all objects of a kind that were made for moves of this set; answers where they are.
+    /// Deletes all objects of a kind that were created for this StatefulSet's moves. Returns the URL that lists them.
     pub(super) async fn remove_all(&self, kind: &str) -> Result<Url, Error> {
         let url = self.url(kind, None).await?.with("labelSelector", format!("{ANNOTATION}={}", self.set));
         let options = json!({"kind": "DeleteOptions", "apiVersion": "v1", "gracePeriodSeconds": 1});
@@ -191,7 +191,7 @@ impl Site {
         .await
     }
 
-    /// Makes the namespace, and waits until pods can be made in it.
+    /// Creates the namespace, and waits until pods can be created in it.
     pub(super) async fn create_namespace(&self) -> Result<(), Error> {
         let object =
             json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.session.namespace}});
@@ -206,7 +206,7 @@ impl Site {
                 WatchUpdateRef::Change(change, _) => (change != "DELETED").then_some(()),
             })
         });
-        // Who may not look has to try.
+        // Without permission to check, proceed anyway.
         found.await.or_else(|error| if error.is_forbidden() { Ok(()) } else { Err(error) })
     }
 
@@ -230,7 +230,7 @@ impl Site {
     }
 }
 
-/// Whether the set's controller knows what the set is to be.
+/// Returns whether the controller has observed the StatefulSet's current generation.
 fn is_observed(set: &Value) -> bool {
     set["status"]["observedGeneration"].as_i64() >= set["metadata"]["generation"].as_i64()
 }

@@ -1,5 +1,4 @@
-//! What reads snapshots: `--copy`, with which the set runs on and another one begins with the data of one moment, and
-//! the first copy of volumes that no other pod may mount.
+//! Copies data from snapshots: for `--copy`, and for the first pass over ReadWriteOncePod volumes.
 
 use std::time::Instant;
 
@@ -32,8 +31,8 @@ impl Migration<'_> {
         self.session.println(format!("a copy of statefulset/{set} runs in {}", self.destination.describe()))
     }
 
-    /// Copies the data of this moment while the set runs, though its volumes are for its own pods alone. Where that
-    /// cannot be, all is copied once the set has stopped.
+    /// Pre-copies ReadWriteOncePod volumes from snapshots while the source runs. Without snapshot support, all data is
+    /// copied after the source stops.
     pub(super) async fn copy_from_snapshots(&self, new: &Copiers<'_>) -> Result<(), Error> {
         if !self.remove_snapshots().await? {
             return Ok(());
@@ -54,7 +53,7 @@ impl Migration<'_> {
         self.remove_snapshots().await.map(drop)
     }
 
-    /// Takes a snapshot of each volume; answers with copying pods that have what these hold.
+    /// Snapshots each volume, and returns copier pods that mount the restored snapshots.
     async fn copiers_of_snapshots(&self) -> Result<Copiers<'_>, Error> {
         let all = self.survey.claims.iter().map(|(claim, _)| self.snapshot(claim));
         let snapshots = future::try_join_all(all).await?;
@@ -65,13 +64,14 @@ impl Migration<'_> {
         self.copiers_of(self.source, |_| Placement::Anywhere, |claim| self.snapshot_name(claim)).await
     }
 
-    /// Removes what copies have needed beside the sets.
+    /// Deletes the temporary pods, PVCs and snapshots of earlier copies.
     async fn remove_leftovers(&self) -> Result<(), Error> {
         self.remove_copiers().await?;
         if self.remove_snapshots().await? { Ok(()) } else { Err(self.no_snapshots()) }
     }
 
-    /// Removes the snapshots that moves of this set have taken, and their PVCs. Answers whether the old place has any.
+    /// Deletes the snapshots of this StatefulSet's moves, and their PVCs. Returns whether the source supports
+    /// snapshots.
     pub(super) async fn remove_snapshots(&self) -> Result<bool, Error> {
         self.source.remove_all("pvc").await?;
         match self.source.remove_all("volumesnapshots").await {

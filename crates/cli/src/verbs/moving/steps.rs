@@ -1,4 +1,4 @@
-//! The steps of a move. Each can be done again: what breaks off goes on with the same command.
+//! The steps of a move. Each is idempotent, so repeating the command resumes an interrupted move.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -20,36 +20,37 @@ use crate::api::PatchType;
 use crate::error::Error;
 use crate::session::Session;
 
-/// Volumes that are copied at the same time.
+/// The maximum number of volumes that are copied concurrently.
 const MAX_CONCURRENT_COPIES: usize = 4;
-/// While a pass over the running set's data takes longer than this, much will have changed since: it is done again.
+/// A pre-copy pass that takes longer than this is repeated, because much data may have changed meanwhile.
 const REPEAT_PASS_THRESHOLD: Duration = Duration::from_secs(5);
-/// The most passes over the data of a running set, and of a stopped one.
+/// The maximum number of passes, both before and after the source stops.
 const MAX_PASSES: usize = 5;
 
-/// A move of which all is known.
+/// A planned move that is ready to execute.
 pub(super) struct Migration<'a> {
     pub(super) source: &'a Site,
     pub(super) destination: &'a Site,
     pub(super) survey: &'a MovePlan,
     /// The image of the copying pods.
     pub(super) image: &'a str,
-    /// What this command is known by.
+    /// The unique ID of this command invocation.
     pub(super) run_id: String,
-    /// Where words go.
+    /// The session that receives the output.
     pub(super) session: &'a Session,
-    /// The only replica that is meant, where they move one after the other.
+    /// Restricts the steps to one replica, for `--one-by-one`.
     pub(super) only_ordinal: Option<i64>,
 }
 
-/// The copying pods of one place, by the replica whose volumes they have.
+/// The copier pods of one site, by replica ordinal.
 pub(super) type Copiers<'p> = BTreeMap<i64, Copier<'p>>;
 
 impl Migration<'_> {
-    /// Goes on where the move is, to its end. What cannot be done leaves no pods behind, and says how the set is.
+    /// Runs the move from its recorded state to completion. On failure, deletes the copier pods and reports the
+    /// StatefulSet's state.
     pub(super) async fn resume(&self) -> Result<(), Error> {
         let Err(error) = self.all_steps().await else { return Ok(()) };
-        // Best effort: what went wrong first is what matters, and the next command removes them as well.
+        // Best effort: the original error matters more, and the next command deletes the pods too.
         let _ = future::join(
             self.source.remove_own_copiers(&self.run_id),
             self.destination.remove_own_copiers(&self.run_id),
@@ -127,7 +128,7 @@ impl Migration<'_> {
         future::try_join(self.source.remove_copiers(), self.destination.remove_copiers()).await.map(drop)
     }
 
-    /// What is written on the old set.
+    /// Returns the move state to record on the source.
     pub(super) fn move_state(&self, phase: Phase) -> State {
         let set = &self.survey.set;
         let before = State::from_set(set).filter(|state| replicas(set) == 0 || state.phase == Phase::Leaving);
@@ -146,12 +147,12 @@ impl Migration<'_> {
         }
     }
 
-    /// What is written on the new one.
+    /// Returns the move state to record on the destination.
     pub(super) fn destination_move_state(&self, phase: Phase) -> State {
         State { other: self.source.describe(), other_id: self.source.id(), ..self.move_state(phase) }
     }
 
-    /// What belongs to the set, and the set itself without pods.
+    /// Creates the dependencies and the destination StatefulSet, scaled to zero.
     pub(super) async fn create_objects(&self) -> Result<(), Error> {
         self.create_dependencies().await?;
         let state = self.destination_move_state(Phase::Receiving);
@@ -160,7 +161,7 @@ impl Migration<'_> {
         self.create_set(set, &state, &stop_patch(&state)).await
     }
 
-    /// The set without pods. If it is there, it is patched.
+    /// Creates the destination StatefulSet scaled to zero, or patches an existing one.
     pub(super) async fn create_set(&self, set: Value, state: &State, patch: &Value) -> Result<(), Error> {
         let Some(existing) = &self.survey.destination_set else {
             return self.destination.create(&scaled_to_zero(set, state)).await;
@@ -176,7 +177,7 @@ impl Migration<'_> {
             .map(drop)
     }
 
-    /// The namespace, the set's claims and what else belongs to it.
+    /// Creates the namespace, the PVCs and the StatefulSet's other dependencies.
     pub(super) async fn create_dependencies(&self) -> Result<(), Error> {
         let namespace = &self.destination.session.namespace;
         if !self.survey.has_namespace {
@@ -196,7 +197,8 @@ impl Migration<'_> {
         Ok(())
     }
 
-    /// Whether the new place can have the images of the set, besides that of the copying pods, which shows by itself.
+    /// Checks that the destination can pull the StatefulSet's images. The copier's image is checked when its pod
+    /// starts.
     pub(super) async fn check_images(&self) -> Result<(), Error> {
         let mut images = images(&self.survey.set);
         images.remove(self.image);
@@ -209,7 +211,7 @@ impl Migration<'_> {
         self.destination.remove_copiers().await
     }
 
-    /// A copying pod for each replica with volumes.
+    /// Starts a copier pod for each replica that has volumes.
     pub(super) async fn copiers<'p>(&self, site: &'p Site) -> Result<Copiers<'p>, Error> {
         let is_old = std::ptr::eq(site, self.source);
         let pods = site.list("pods").await?;
@@ -226,7 +228,7 @@ impl Migration<'_> {
         self.copiers_of(site, at, |claim| claim.name.clone()).await
     }
 
-    /// The same, with the claims that `claim_name` says in place of the set's.
+    /// Starts copier pods that mount the PVCs returned by `claim_name` instead of the StatefulSet's own.
     pub(super) async fn copiers_of<'p, 'n>(
         &self,
         site: &'p Site,
@@ -271,7 +273,7 @@ impl Migration<'_> {
                 format_duration(time),
                 self.source.set
             ))?;
-            // It changes faster than it can be copied, or hardly.
+            // Stop if little has changed, or if the data changes faster than it can be copied.
             if time < REPEAT_PASS_THRESHOLD || transferred > before / 2 {
                 break;
             }
@@ -288,7 +290,7 @@ impl Migration<'_> {
         all.buffered(MAX_CONCURRENT_COPIES).try_collect().await
     }
 
-    /// Copies what differs of each volume: how much crossed, and whether all is the same now.
+    /// Copies the differences of each volume. Returns the transferred bytes, and whether both sides now match.
     pub(super) async fn copy_pass(
         &self,
         volumes: &[Volume<'_>],
@@ -318,7 +320,7 @@ impl Migration<'_> {
         self.source.wait_until_stopped(&self.survey.set).await
     }
 
-    /// Copies until both places are the same.
+    /// Copies until the source and the destination match.
     pub(super) async fn final_copy(
         &self,
         volumes: &[Volume<'_>],
@@ -344,7 +346,7 @@ impl Migration<'_> {
         )))
     }
 
-    /// Lets the new set run. The old one has no pods any more.
+    /// Starts the destination StatefulSet once the source has no pods.
     async fn start(&self, expected: Precondition<'_>, started: Option<Instant>) -> Result<(), Error> {
         let set = &self.source.set;
         self.source.wait_until_stopped(&self.survey.set).await?;
@@ -373,7 +375,7 @@ impl Migration<'_> {
                 self.source.describe()
             )));
         };
-        // Whoever works on the move hears of it, and ends.
+        // Take ownership, so that any other command working on the move exits.
         self.source
             .patch_set(Precondition::Any, &annotation_patch(Some(&self.move_state(state.phase))))
             .await?;
@@ -391,12 +393,12 @@ impl Migration<'_> {
         self.session.println(format!("statefulset/{set} runs in {}", self.source.describe()))
     }
 
-    /// Deletes the old set with its claims.
+    /// Deletes the source StatefulSet and its PVCs.
     pub(super) async fn finish(&self) -> Result<(), Error> {
         let set = &self.source.set;
         let options = json!({"kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": "Background"});
         let api = &self.source.session.api;
-        // Until here the old set has claims that nothing else deletes.
+        // Delete the StatefulSet after its PVCs, which nothing else would clean up.
         api.delete(&self.source.url("sts", Some(set)).await?, &options).await?;
         for (claim, _) in self.survey.claims.iter().filter(|(claim, _)| claim.template.is_some()) {
             api.delete(&self.source.url("pvc", Some(&claim.name)).await?, &options).await?;
@@ -417,7 +419,7 @@ impl Migration<'_> {
             .is_some_and(|existing| replicas(existing) > 0 && ready(existing) >= replicas(existing))
     }
 
-    /// Whether the move is over, but for the old set.
+    /// Returns whether the move is complete, except for deleting the source.
     pub(super) fn is_complete(&self) -> bool {
         let phase = |set: &Value| State::from_set(set).map(|state| state.phase);
         phase(&self.survey.set) == Some(Phase::Moved)

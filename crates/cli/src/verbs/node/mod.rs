@@ -1,4 +1,4 @@
-//! `node`: lets machines in, takes them out again, and gives up those that are off.
+//! `node`: creates join tokens, removes nodes, and marks nodes as powered off.
 
 mod off;
 mod remove;
@@ -7,14 +7,14 @@ mod token;
 use crate::error::Error;
 use crate::session::Session;
 
-/// What can be done with machines.
+/// Subcommands of `node`.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum Node {
     /// Print the command that lets another machine join
     Token(token::Token),
-    /// Move the pods of a machine elsewhere, and remove it
+    /// Drain a node and remove it from the cluster
     Remove(remove::Remove),
-    /// Say that the machine of a node is off, so that its pods can run elsewhere
+    /// Declare that a node is powered off, so that its pods can be replaced
     Off(off::Off),
 }
 

@@ -1,4 +1,4 @@
-//! `node off`: somebody says that a node's machine is off, and its pods are given up.
+//! `node off`: declares that a node is powered off, so that its pods are force-deleted.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use crate::error::Error;
 use crate::follow::{WatchUpdateRef, follow};
 use crate::session::Session;
 
-/// How long a node may take to contradict.
+/// The time that a running node gets to report itself Ready again.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Flags of `node off`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Off {
-    /// The node whose machine is off
+    /// The node that is powered off
     name: String,
 }
 
@@ -29,10 +29,10 @@ impl Off {
         if is_ready(&node) {
             self.probe_node(session, &node).await?;
         }
-        // They are counted first: with the taint they go at once.
+        // Count the pods first, because the taint deletes them immediately.
         let pods = Url::new("/api/v1/pods").with("fieldSelector", format!("spec.nodeName={name}"));
         let pods = session.api.get(&pods).await?["items"].as_array().map_or(0, Vec::len);
-        // What was looked at is what is changed: a node that speaks up now has the last word.
+        // The update is conditional on this version, so it fails if the node reports in meanwhile.
         let node = session.api.get(&url).await?;
         if is_ready(&node) {
             return Err(self.still_running_error());
@@ -50,7 +50,7 @@ impl Off {
             .println(format!("node/{name} is off: {summary}; the node takes pods again when its stead runs"))
     }
 
-    /// Doubts a node that was well a moment ago. If its stead lives, it contradicts at once.
+    /// Resets the Ready condition of a node. If its agent is alive, it restores the condition immediately.
     async fn probe_node(&self, session: &Session, node: &Value) -> Result<(), Error> {
         let name = &self.name;
         let runtime = node["status"]["nodeInfo"]["containerRuntimeVersion"].as_str().unwrap_or_default();

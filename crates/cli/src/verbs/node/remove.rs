@@ -1,4 +1,4 @@
-//! `node remove`: empties a machine as `kubectl drain` does, and then takes its rights.
+//! `node remove`: drains a node like `kubectl drain`, then revokes its access.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,9 +15,9 @@ use crate::selection::FetchedObject;
 use crate::session::Session;
 use crate::verbs::delete::wait_until_deleted;
 
-/// How soon an eviction that a budget does not allow yet is tried again (`kubectl drain`: 5 s).
+/// The retry interval for an eviction that a PodDisruptionBudget blocks (`kubectl drain`: 5 s).
 const EVICTION_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Keeps the pods of DaemonSets from coming back, and ends them.
+/// The taint that evicts DaemonSet pods and keeps them off the node.
 const REMOVED_TAINT: &str = "stead.dev/removed";
 
 /// Flags of `node remove`.
@@ -25,10 +25,10 @@ const REMOVED_TAINT: &str = "stead.dev/removed";
 pub struct Remove {
     /// The node's name
     name: String,
-    /// Remove it although volumes are on it: their data stays on that machine
+    /// Remove the node even if it has volumes; their data stays on that machine
     #[arg(long)]
     leave_volumes: bool,
-    /// Delete pods that nobody makes again, too
+    /// Also delete pods that have no controller
     #[arg(long)]
     force: bool,
 }
@@ -60,7 +60,7 @@ impl Remove {
         try_join_all(owners.into_values().map(|pods| evict(session, pods))).await?;
         self.evict_daemon_pods(session, &url, &node).await?;
         let lease = format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{name}");
-        // The node last: with it goes a server, which may be the one that answers.
+        // Delete the Node last: that removes its server, which may be the one serving this command.
         for url in [&Url::new(lease), &url] {
             match session.api.delete(url, &json!({})).await {
                 Err(error) if !error.is_not_found() => return Err(error),
@@ -91,7 +91,7 @@ impl Remove {
         )))
     }
 
-    /// Ends the pods that each node has. They do not come back to one that is tainted.
+    /// Evicts DaemonSet pods by tainting the node.
     async fn evict_daemon_pods(&self, session: &Session, url: &Url, node: &Value) -> Result<(), Error> {
         let daemons: Vec<Value> = self.pods(session).await?.into_iter().filter(is_daemon).collect();
         if daemons.is_empty() {
@@ -100,13 +100,13 @@ impl Remove {
         let mut taints = node["spec"]["taints"].as_array().cloned().unwrap_or_default();
         taints.push(json!({"key": REMOVED_TAINT, "effect": "NoExecute"}));
         session.api.patch(url, PatchType::Merge, &json!({"spec": {"taints": taints}})).await?;
-        // One that tolerates everything is not driven off, and ends with the machine.
+        // A pod that tolerates every taint is not evicted, and stops with the node.
         let evicted = daemons.into_iter().filter(|pod| !tolerates_all(pod));
         try_join_all(evicted.map(|pod| wait_for_deletion(session, pod))).await.map(drop)
     }
 }
 
-/// Only the machine itself can say that its pods have ended.
+/// Rejects an unready node that has pods, because only the node can confirm their termination.
 fn reject_unready_node(node: &Value, pods: &[Value]) -> Result<(), Error> {
     let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
     let is_ready = conditions.any(|held| held["type"] == "Ready" && held["status"] == "True");
@@ -120,7 +120,7 @@ fn reject_unready_node(node: &Value, pods: &[Value]) -> Result<(), Error> {
     )))
 }
 
-/// Data stays where it is: whoever removes its machine must know.
+/// Rejects a node with volumes in use, because their data would be left behind.
 fn reject_local_volumes(node: &str, volumes: &Value) -> Result<(), Error> {
     let is_on_node = |volume: &&Value| {
         let terms =
@@ -144,7 +144,7 @@ fn reject_local_volumes(node: &str, volumes: &Value) -> Result<(), Error> {
     )))
 }
 
-/// Pods by who makes them again: of each set the highest ordinal comes first, as when it is scaled down.
+/// Groups pods by controller, highest ordinal first, as in a scale-down.
 fn by_owner(mut pods: Vec<Value>) -> BTreeMap<String, Vec<Value>> {
     pods.sort_by(|a, b| (b.name().len(), b.name()).cmp(&(a.name().len(), a.name())));
     let mut owners = BTreeMap::<String, Vec<Value>>::new();
@@ -155,7 +155,7 @@ fn by_owner(mut pods: Vec<Value>) -> BTreeMap<String, Vec<Value>> {
     owners
 }
 
-/// Evicts one pod after the other, as budgets allow.
+/// Evicts the pods one at a time, honouring PodDisruptionBudgets.
 async fn evict(session: &Session, pods: Vec<Value>) -> Result<(), Error> {
     for pod in pods {
         let pod_name = namespaced_name(&pod);

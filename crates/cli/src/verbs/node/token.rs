@@ -1,4 +1,4 @@
-//! `node token`: bootstrap tokens, as `kubeadm token` makes them, in the line that another machine joins with.
+//! `node token`: manages kubeadm-style bootstrap tokens and prints the join command.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
@@ -17,32 +17,32 @@ use crate::duration;
 use crate::error::Error;
 use crate::session::Session;
 
-/// Where the tokens are.
+/// The collection that stores the tokens.
 const SECRETS_PATH: &str = "/api/v1/namespaces/kube-system/secrets";
-/// What their names begin with.
+/// The name prefix of token Secrets.
 const PREFIX: &str = "bootstrap-token-";
-/// The group of those who may come in as servers, and are given all keys.
+/// The group that may join as a server, and so receives all cluster keys.
 const SERVERS_GROUP: &str = "system:bootstrappers:servers";
-/// What tokens are made of.
+/// The characters of a token.
 const ALPHABET: &[u8; 36] = b"abcdefghijklmnopqrstuvwxyz0123456789";
-/// An address that is nobody's (RFC 5737), by way of the default route.
+/// A documentation address (RFC 5737), used to select the default route.
 const ROUTE_PROBE_ADDRESS: (Ipv4Addr, u16) = (Ipv4Addr::new(198, 51, 100, 1), 9);
-/// How long this machine may take to answer itself.
+/// The timeout for connecting to this host's own address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Flags of `node token`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Token {
-    /// How long the token is good for
+    /// Lifetime of the token
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = duration::parse)]
     ttl: SignedDuration,
-    /// Make one for machines that only run pods: it does not let them become servers
+    /// Create a token that can join only workers, not servers
     #[arg(long)]
     worker: bool,
-    /// List the tokens that there are
+    /// List existing tokens
     #[arg(long, conflicts_with_all = ["delete", "ttl", "worker"])]
     list: bool,
-    /// Withdraw a token, by its first six letters
+    /// Revoke a token by its ID (the first six characters)
     #[arg(long, value_name = "TOKEN", conflicts_with_all = ["ttl", "worker"])]
     delete: Option<String>,
 }
@@ -116,8 +116,8 @@ fn rows(all: &Value, now: Timestamp) -> Vec<[String; 3]> {
     secrets.filter(|secret| secret.name().starts_with(PREFIX)).map(row).collect()
 }
 
-/// Where other machines reach the server. A kubeconfig names loopback for one that listens on all addresses, too: then
-/// this machine asks itself at the address that its default route begins with.
+/// Returns the server's URL for other nodes. The kubeconfig names loopback even if the server listens on all addresses,
+/// so in that case the default route's source address is probed.
 async fn join_url(server: &str) -> Result<String, Error> {
     let uri: http::Uri = server.parse().map_err(|_| Error::plain(format!("{server} is no address")))?;
     let is_here = match uri.host().unwrap_or_default().trim_matches(['[', ']']).parse::<IpAddr>() {
@@ -140,7 +140,7 @@ async fn join_url(server: &str) -> Result<String, Error> {
     )))
 }
 
-/// Connecting a datagram socket sends nothing, and chooses an address.
+/// Returns the default route's source address. Connecting a UDP socket selects it without sending a packet.
 fn default_source_address() -> Option<IpAddr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
     socket.connect(ROUTE_PROBE_ADDRESS).ok()?;
@@ -156,10 +156,10 @@ fn certificate_hash(pem: &str) -> Result<String, Error> {
     Ok(Sha256::digest(&der).iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// So many letters and digits, drawn by chance.
+/// Returns `count` random letters and digits.
 fn random_string(count: usize) -> String {
     let draws = std::iter::from_fn(|| Some(rand::random::<u8>()));
-    // All are as likely as the others.
+    // Rejection sampling avoids modulo bias.
     let unbiased = draws.filter(|drawn| usize::from(*drawn) < 256 / ALPHABET.len() * ALPHABET.len());
     unbiased.take(count).map(|drawn| char::from(ALPHABET[usize::from(drawn) % ALPHABET.len()])).collect()
 }

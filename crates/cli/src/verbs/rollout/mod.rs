@@ -1,5 +1,4 @@
-//! `rollout`: how the update of a StatefulSet, Deployment or DaemonSet goes, where it was before, the way back, and a
-//! pause.
+//! `rollout`: shows, restarts, pauses and rolls back updates of StatefulSets, Deployments and DaemonSets.
 
 mod status;
 
@@ -18,17 +17,17 @@ use crate::rollout;
 use crate::selection::{self, FetchedObject, Filters, ObjectQuery};
 use crate::session::{Failures, Session};
 
-/// The annotation of a template whose change starts a roll (upstream: `objectrestarter.go`).
+/// The pod template annotation that triggers a restart (upstream: `objectrestarter.go`).
 const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 
-/// What to do with a rollout.
+/// Subcommands of `rollout`.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum Rollout {
     /// Show rollout progress until it finishes
     Status(status::Status),
     /// List the revisions
     History(History),
-    /// Go back to an earlier revision
+    /// Roll back to an earlier revision
     Undo(Undo),
     /// Restart all pods, one after the other
     Restart(Change),
@@ -53,7 +52,7 @@ pub struct History {
 pub struct Undo {
     #[command(flatten)]
     targets: Targets,
-    /// The revision to go back to; 0 is the previous one
+    /// The revision to roll back to; 0 is the previous one
     #[arg(long, value_name = "N", default_value_t = 0)]
     to_revision: i64,
     #[command(flatten)]
@@ -69,7 +68,7 @@ pub struct Change {
     report: Report,
 }
 
-/// Which of them.
+/// Arguments that select the workloads.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Targets {
     /// TYPE NAME… or TYPE/NAME…
@@ -142,7 +141,7 @@ impl Rollout {
     }
 }
 
-/// The revisions, the oldest first: of a Deployment, its ReplicaSets hold them.
+/// Returns the revisions, oldest first. A Deployment's revisions are its ReplicaSets.
 async fn history(session: &Session, found: &FetchedObject) -> Result<Vec<Value>, Error> {
     let is_deployment = found.resource.kind == "Deployment";
     let resource = if is_deployment { "replicasets.apps" } else { "controllerrevisions.apps" };
@@ -208,7 +207,7 @@ impl Change {
         change(session, found, &self.report, &patch, "restarted").await
     }
 
-    /// Says it where planners look for it.
+    /// Pauses or resumes a rollout, through the field or annotation that its controller reads.
     async fn pause(&self, session: &Session, found: &FetchedObject, pause: bool) -> Result<(), Error> {
         if found.resource.kind == "DaemonSet" {
             return Err(Error::plain(format!(

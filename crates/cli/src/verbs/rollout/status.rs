@@ -1,4 +1,4 @@
-//! `rollout status`: in kubectl's words how far a roll is, and on stderr what it waits for when it waits long.
+//! `rollout status`: prints kubectl's progress messages, and the cause of a long delay on stderr.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::rollout;
 use crate::selection::{FetchedObject, Filters, ObjectQuery};
 use crate::session::Session;
 
-/// A roll that has said nothing new for so long waits long.
+/// The time without progress after which the cause is printed.
 const CAUSE_REPORT_DELAY: Duration = Duration::from_secs(5);
 
 /// Flags of `rollout status`.
@@ -31,12 +31,12 @@ pub struct Status {
     timeout: SignedDuration,
 }
 
-/// What was said, and what is there to say.
+/// The last printed status and cause.
 #[derive(Default)]
 struct PrintedStatus {
     text: String,
     cause: String,
-    /// What the roll waits for, whether said or not.
+    /// The current cause of the delay, whether printed or not.
     current_cause: String,
 }
 
@@ -63,7 +63,7 @@ impl Status {
             }
             let waits_for = if progress.done { None } else { rollout::cause(&found.resource.kind, set) };
             printed.current_cause = waits_for.map_or_else(String::new, |cause| session.flags.add_to(&cause));
-            // What may need somebody is said at once, and all of it to one who will not wait.
+            // Print the cause immediately if it may need intervention, or without --watch.
             if rollout::needs_attention(set) || !self.watch {
                 print_cause(session, printed)?;
             }
@@ -88,7 +88,7 @@ impl Status {
     }
 }
 
-/// Says what the roll waits for, unless that was the last thing said of it.
+/// Prints the current cause unless it was just printed.
 fn print_cause(session: &Session, printed: &mut PrintedStatus) -> Result<(), Error> {
     if printed.current_cause.is_empty() || printed.current_cause == printed.cause {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Who may come in: the browser that was given the address, on the page that is served here.
+//! Authenticates the browser that opened the token URL, and rejects cross-site requests.
 
 use std::cell::Cell;
 use std::net::IpAddr;
@@ -13,24 +13,24 @@ use crate::gateway::without_port;
 /// The cookie's name, before the port: browsers send cookies to all ports of a host.
 const COOKIE_NAME: &str = "stead-ui";
 
-/// Why somebody may not come in.
+/// The reason why a request is denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AccessDenied {
-    /// The request names another host: a site may have led its name here (DNS rebinding).
+    /// The `Host` header is not local, as in a DNS rebinding attack.
     Host,
     /// The request comes from another site's page.
     Origin,
-    /// The browser was never given the address.
+    /// The request has no valid session cookie.
     NoSession,
-    /// The address was used before.
+    /// The token was already redeemed.
     TokenUsed,
 }
 
-/// Keeps the door.
+/// The one-time token and the session secret.
 pub(super) struct Authenticator {
     token: String,
     is_used: Cell<bool>,
-    /// What the cookie holds; nobody has it before the token was used.
+    /// The cookie's value, issued when the token is redeemed.
     secret: String,
 }
 
@@ -39,19 +39,19 @@ impl Authenticator {
         Self { token: secret(), is_used: Cell::new(false), secret: secret() }
     }
 
-    /// What the address carries, for one use.
+    /// Returns the one-time token for the URL.
     pub(super) fn token(&self) -> &str {
         &self.token
     }
 
-    /// Lets a request pass that came to the address `local` of this machine.
+    /// Authenticates a request that arrived on the address `local`.
     pub(super) fn check<B>(&self, request: &Request<B>, local: IpAddr) -> Result<(), AccessDenied> {
         let headers = request.headers();
         let host = text(headers, HOST.as_str());
         if !is_local_host(host, local) {
             return Err(AccessDenied::Host);
         }
-        // Newer browsers say whose page asks. A link to the page may stand anywhere.
+        // Newer browsers send fetch metadata. Top-level navigation is allowed from any site.
         let from = text(headers, "sec-fetch-site");
         let is_others = !matches!(from, "" | "none" | "same-origin") && request.uri().path() != "/";
         let is_same_origin = text(headers, ORIGIN.as_str()) == format!("http://{host}");
@@ -69,7 +69,7 @@ impl Authenticator {
         }
     }
 
-    /// The cookie for whoever brings the token first.
+    /// Exchanges the token for the session cookie, once.
     pub(super) fn redeem<B>(&self, request: &Request<B>) -> Result<HeaderValue, AccessDenied> {
         let token = token_of(request.uri()).filter(|_| request.method() == Method::GET);
         if !token.is_some_and(|token| constant_time_eq(token, &self.token)) {
@@ -84,7 +84,7 @@ impl Authenticator {
     }
 }
 
-/// 256 bits that nobody guesses.
+/// Generates a random 256-bit secret.
 fn secret() -> String {
     BASE64_URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>())
 }
@@ -93,7 +93,7 @@ fn text<'h>(headers: &'h HeaderMap, name: &str) -> &'h str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
-/// The names of this machine that nobody else can take: addresses, and `localhost`. The port may be another one, as
+/// Returns whether the host is a local IP address or `localhost`, which DNS cannot rebind. The port may differ, as
 /// behind `ssh -L`.
 fn is_local_host(host: &str, local: IpAddr) -> bool {
     let name = without_port(host);
@@ -102,7 +102,7 @@ fn is_local_host(host: &str, local: IpAddr) -> bool {
     is_address || name.eq_ignore_ascii_case("localhost")
 }
 
-/// Whether a request does something, or opens a stream that another site could read: browsers say whose those are.
+/// Returns whether a request writes or opens a WebSocket. Browsers always send `Origin` with those.
 fn requires_origin<B>(request: &Request<B>) -> bool {
     let reads = matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
     !reads || request.headers().contains_key(UPGRADE)
@@ -113,7 +113,7 @@ fn cookie_name(host: &str) -> String {
     if port.is_empty() { COOKIE_NAME.to_owned() } else { format!("{COOKIE_NAME}-{port}") }
 }
 
-/// The token that an address carries.
+/// Extracts the token from a URL.
 pub(super) fn token_of(uri: &Uri) -> Option<&str> {
     if uri.path() != "/" {
         return None;
@@ -121,7 +121,7 @@ pub(super) fn token_of(uri: &Uri) -> Option<&str> {
     uri.query()?.split('&').find_map(|pair| pair.strip_prefix("token="))
 }
 
-/// Compares secrets in a time that tells nothing of where they differ.
+/// Compares secrets in constant time.
 fn constant_time_eq(given: &str, expected: &str) -> bool {
     let differences = given.bytes().zip(expected.bytes()).fold(0, |sum, (a, b)| sum | (a ^ b));
     given.len() == expected.len() && differences == 0

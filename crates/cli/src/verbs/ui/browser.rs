@@ -1,11 +1,11 @@
-//! Opens the user's browser, where there is a screen for it.
+//! Opens the user's browser if there is a desktop session.
 
 use std::env;
 use std::process::Stdio;
 
 use tokio::process::Command;
 
-/// What says that there is a desktop.
+/// The environment variables that indicate a desktop session.
 const DISPLAYS: [&str; 2] = ["WAYLAND_DISPLAY", "DISPLAY"];
 
 /// Opens the page in `$BROWSER`, or what the desktop prefers. Without a desktop, or a browser, nothing happens: the
@@ -20,7 +20,7 @@ pub(super) fn open(page: &str) {
         let (program, arguments) = command(browser, page);
         let mut command = Command::new(program);
         command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        // Ctrl-C in this terminal is not for the browser.
+        // Use a new process group, so that Ctrl-C does not reach the browser.
         if command.process_group(0).spawn().is_ok() {
             return;
         }

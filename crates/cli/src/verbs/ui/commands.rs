@@ -1,4 +1,4 @@
-//! `/stead/run`: commands as one would type them, with this session's server and user.
+//! `/stead/run`: runs CLI commands with this session's server and credentials.
 
 use std::ffi::OsString;
 use std::io::{self, Write};
@@ -16,21 +16,21 @@ use crate::verbs::{self, Command};
 
 /// The longest output of a command.
 const MAX_OUTPUT: usize = 16 << 20;
-/// Flags that name files of this machine, which the page has no business with.
+/// Flags that read local files, which the UI may not use.
 const FILE_FLAGS: [&str; 2] = ["from_file", "from_env_file"];
 
-/// What the page asks for.
+/// The request body.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RunRequest {
-    /// The words after `stead`.
+    /// The arguments after `stead`.
     arguments: Vec<String>,
-    /// What `-f -` reads.
+    /// The input for `-f -`.
     #[serde(default)]
     stdin: String,
 }
 
-/// A command line without the flags that say which server is meant: that is decided.
+/// A command line without connection flags, because the session fixes the server.
 #[derive(Parser)]
 #[command(name = "stead", disable_help_subcommand = true)]
 struct Line {
@@ -41,7 +41,7 @@ struct Line {
     command: Command,
 }
 
-/// Where a command's words are kept.
+/// A size-limited buffer for a command's output.
 #[derive(Clone, Default)]
 struct OutputBuffer(Arc<Mutex<Vec<u8>>>);
 
@@ -68,7 +68,7 @@ impl OutputBuffer {
     }
 }
 
-/// Runs a command to its end and tells what it said.
+/// Runs a command, and returns its output and exit code.
 pub(super) async fn run(session: &Session, request: RunRequest) -> Value {
     let (out, err) = (OutputBuffer::default(), OutputBuffer::default());
     let code = match parse_command(&request.arguments) {
@@ -76,7 +76,7 @@ pub(super) async fn run(session: &Session, request: RunRequest) -> Value {
             let mut session =
                 session.with_namespace(line.namespace, Out::new(out.clone()), Out::new(err.clone()));
             session.stdin = Some(request.stdin.into_bytes());
-            // This very verb is one of all: without a box its future would hold itself.
+            // The future is recursive, because `ui` is itself a command.
             let running: Pin<Box<dyn Future<Output = _>>> = Box::pin(verbs::run(line.command, Ok(session)));
             match running.await {
                 Ok(()) => 0,
@@ -90,13 +90,13 @@ pub(super) async fn run(session: &Session, request: RunRequest) -> Value {
 
 fn report_error(error: &Error, mut err: OutputBuffer) -> u8 {
     if !matches!(error, Error::Exit(_)) {
-        // What is too long is cut off.
+        // Output beyond the limit is dropped.
         let _ = writeln!(err, "{error}");
     }
     error.exit_code()
 }
 
-/// Reads a command line, which must be one that the page may run.
+/// Parses a command line, and checks that the UI may run it.
 fn parse_command(arguments: &[String]) -> Result<Line, Error> {
     let args = std::iter::once("stead").chain(arguments.iter().map(String::as_str)).map(OsString::from);
     let Checked { line, names_files } = crate::parse(args).map_err(|error| {
@@ -143,7 +143,7 @@ impl CommandFactory for Checked {
 
 impl Parser for Checked {}
 
-/// Commands that end by themselves and need no terminal.
+/// Returns whether the command terminates and needs no terminal.
 fn is_allowed(command: &Command) -> bool {
     matches!(
         command,

@@ -1,4 +1,4 @@
-//! The page's files, which lie in the program.
+//! The UI's static assets, embedded in the binary.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -12,7 +12,7 @@ const FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/page.rs"));
 /// The page itself.
 pub(super) const INDEX: &str = "index.html";
 
-/// The file of this name, for a browser that called this `host`.
+/// Serves the named asset for a request to `host`.
 pub(super) fn serve(name: &str, request_headers: &HeaderMap, host: &str) -> Option<Response<Content>> {
     let (_, file) = FILES.iter().find(|(known, _)| *known == name)?;
     let tag = etag(file);
@@ -22,14 +22,14 @@ pub(super) fn serve(name: &str, request_headers: &HeaderMap, host: &str) -> Opti
         false => buffered(StatusCode::OK, media_type(name), *file),
     };
     let headers = reply.headers_mut();
-    // Kept, and asked about each time: another version of the program has another page at the same address.
+    // Revalidate on every use, because another release serves different assets at the same URL.
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     headers.insert(ETAG, tag);
     headers.insert(CONTENT_SECURITY_POLICY, content_security_policy(host)?);
     Some(reply)
 }
 
-/// What the page may load: its own files, and data from here.
+/// Returns the Content-Security-Policy, which allows only this origin.
 pub(super) fn content_security_policy(host: &str) -> Option<HeaderValue> {
     // Older browsers do not count WebSockets of the same host as 'self'.
     let policy = format!(

@@ -1,6 +1,6 @@
-//! Streams of JSON, a line for each value: as the body of an answer, or as messages of a WebSocket.
+//! Streams JSON values, as newline-delimited JSON or as WebSocket messages.
 //!
-//! A browser has six connections to a host, in all its windows together; WebSockets do not count among them.
+//! Browsers allow six HTTP connections per host across all windows; WebSockets do not count towards that limit.
 
 use std::convert::Infallible;
 use std::ops::ControlFlow;
@@ -23,13 +23,13 @@ use tokio_tungstenite::tungstenite::protocol::Role;
 
 use super::response::{Content, buffered, content, status_error};
 
-/// Lines that were made and not sent yet: who reads slowly is told later, not more.
+/// The number of buffered lines. A slow reader applies backpressure.
 const CHANNEL_CAPACITY: usize = 16;
 
-/// Where values go.
+/// The sending half of a stream.
 pub(super) type Lines = Sender<String>;
 
-/// Sends a value, if somebody listens still.
+/// Sends a value, and breaks if the client has disconnected.
 pub(super) async fn send(lines: &Lines, value: &Value) -> ControlFlow<()> {
     match lines.send(value.to_string()).await {
         Ok(()) => ControlFlow::Continue(()),
@@ -37,7 +37,7 @@ pub(super) async fn send(lines: &Lines, value: &Value) -> ControlFlow<()> {
     }
 }
 
-/// Answers with what `produce` sends, for as long as somebody listens.
+/// Responds with the values that `produce` sends, until the client disconnects.
 pub(super) fn respond<T: Future<Output = ()> + 'static>(
     request: Request<Incoming>,
     produce: impl FnOnce(Lines) -> T,
@@ -92,7 +92,7 @@ async fn as_messages(request: Request<Incoming>, mut receiver: Receiver<String>)
                     break;
                 }
             }
-            // The page has nothing to say but that it goes.
+            // The only message expected from the UI is a close.
             message = from_page.next() => {
                 if !matches!(message, Some(Ok(message)) if !message.is_close()) {
                     break;

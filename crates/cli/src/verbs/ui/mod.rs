@@ -1,7 +1,7 @@
-//! `ui`: a page in the browser that shows sets as they live, and the API behind it, with the user's own rights.
+//! `ui`: serves the web UI and proxies the API with the user's credentials.
 //!
-//! Whoever can send requests here acts as the user. So a request must come from the page (`entrance`), and what the API
-//! or a pod answers is data for it and never a page of its own (`answer`).
+//! Any client of this server acts as the user. Requests must therefore come from the UI itself ([`access`]), and
+//! responses of the API or of pods are never rendered as pages ([`response`]).
 
 mod access;
 mod browser;
@@ -30,20 +30,20 @@ use crate::error::Error;
 use crate::session::Session;
 use server::Server;
 
-/// Where the page is, unless somebody says otherwise or is there already: a browser keeps settings by address.
+/// The default port. It is fixed because browsers store settings per origin.
 const DEFAULT_PORT: u16 = 7833;
-/// Connections at once; further ones wait to be accepted.
+/// The maximum number of concurrent connections; further ones wait in the backlog.
 const MAX_CONNECTIONS: usize = 256;
-/// How long to wait when the machine has no file descriptor left for another connection.
+/// The delay after `accept` fails for lack of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Flags of `ui`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Ui {
-    /// Where to listen; by default 127.0.0.1:7833, or another port if that is taken
+    /// Address to listen on; default: 127.0.0.1:7833, or a free port if that one is in use
     #[arg(long, value_name = "ADDR:PORT", value_parser = address)]
     listen: Option<SocketAddr>,
-    /// Only print the address, open no browser
+    /// Only print the URL; do not open a browser
     #[arg(long)]
     no_browser: bool,
 }
@@ -54,7 +54,7 @@ fn address(text: &str) -> Result<SocketAddr, &'static str> {
 
 impl Ui {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
-        // A page that can show nothing is no answer to who has no server, or may not use it.
+        // Fail early if the server is unreachable or rejects the credentials.
         session.api.get(&Url::new("/version")).await?;
         let listener = self.bind().await?;
         let address = listener.local_addr()?;
@@ -109,9 +109,9 @@ async fn accept(listener: &TcpListener, server: &Rc<Server>) -> Result<(), Error
     }
 }
 
-/// Serves one connection, which has its place until it ends.
+/// Serves one connection, holding its permit until it closes.
 async fn serve(server: Rc<Server>, connection: TcpStream, permit: OwnedSemaphorePermit) {
-    // Small answers must not wait for each other.
+    // Disable Nagle's algorithm, which delays small responses.
     let _ = connection.set_nodelay(true);
     let Ok(local) = connection.local_addr() else { return };
     let connection = proxy::KeepAlive::new(connection);
@@ -121,7 +121,7 @@ async fn serve(server: Rc<Server>, connection: TcpStream, permit: OwnedSemaphore
     });
     let mut http = hyper::server::conn::http1::Builder::new();
     let serving = http.timer(TokioTimer::new()).serve_connection(TokioIo::new(connection), service);
-    // Whoever breaks a connection off knows it.
+    // A client that disconnects is not an error.
     let _ = serving.with_upgrades().await;
     drop(permit);
 }

@@ -1,4 +1,4 @@
-//! `/stead/why`: what `stead why -o json` says of a namespace, whenever it changes.
+//! `/stead/why`: streams the output of `stead why -o json` whenever it changes.
 
 use http::{Request, Response};
 use hyper::body::Incoming;
@@ -10,7 +10,7 @@ use super::response::{Content, status_of};
 use crate::session::Session;
 use crate::verbs::why::follow_reasons;
 
-/// Answers `/stead/why?namespace=NS`; without a namespace, of all.
+/// Handles `/stead/why?namespace=NS`. Without a namespace, it covers all namespaces.
 pub(super) fn handle(session: &Session, request: Request<Incoming>) -> Response<Content> {
     let query = request.uri().query().unwrap_or_default();
     let namespace = query.split('&').find_map(|pair| pair.strip_prefix("namespace=")).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Answers, and what browsers must know of each.
+//! Builds HTTP responses with their security headers.
 
 use bytes::Bytes;
 use http::header::{
@@ -13,18 +13,19 @@ use serde_json::{Value, json};
 
 use crate::error::Error;
 
-/// What an answer carries.
+/// The body of a response.
 pub(super) type Content = UnsyncBoxBody<Bytes, Box<dyn std::error::Error + Send + Sync>>;
 
-/// For what is no page of ours: a pod behind the API's proxy may answer with one, which must not act as ours.
+/// The Content-Security-Policy for everything except the UI. A proxied pod could return HTML, which must not run in the
+/// UI's origin.
 const DATA_CSP: &str = "default-src 'none'; frame-ancestors 'none'; sandbox";
-/// What other sites may do with an answer: nothing.
+/// The headers that deny other origins access to a response.
 const CROSS_ORIGIN_HEADERS: [(HeaderName, &str); 2] = [
     (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
     (HeaderName::from_static("cross-origin-opener-policy"), "same-origin"),
 ];
 
-/// A body of any kind.
+/// Boxes any body.
 pub(super) fn content<B>(body: B) -> Content
 where
     B: Body<Data = Bytes> + Send + 'static,
@@ -33,7 +34,7 @@ where
     body.map_err(Into::into).boxed_unsync()
 }
 
-/// An answer that is known as a whole.
+/// Builds a response with a complete body.
 pub(super) fn buffered(code: StatusCode, media_type: &str, body: impl Into<Bytes>) -> Response<Content> {
     let mut response = Response::new(content(Full::new(body.into())));
     *response.status_mut() = code;
@@ -43,19 +44,19 @@ pub(super) fn buffered(code: StatusCode, media_type: &str, body: impl Into<Bytes
     response
 }
 
-/// Data.
+/// Builds a JSON response.
 pub(super) fn json(code: StatusCode, value: &Value) -> Response<Content> {
     buffered(code, "application/json", value.to_string())
 }
 
-/// A refusal as the API says it.
+/// Builds an error response with a `Status` body.
 pub(super) fn status_error(code: StatusCode, message: &str) -> Response<Content> {
     let status = json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "code": code.as_u16(),
         "message": message});
     json(code, &status)
 }
 
-/// What went wrong, as a `Status`.
+/// Converts an error to a `Status`.
 pub(super) fn status_of(error: &Error) -> Value {
     let (code, reason, message) = match error {
         Error::Server(refusal) => (refusal.code, refusal.reason.as_str(), refusal.message.clone()),
@@ -71,7 +72,7 @@ pub(super) fn status_of(error: &Error) -> Value {
         "message": message})
 }
 
-/// [`status_of`] as an answer.
+/// Converts an error to a response.
 pub(super) fn failure(error: &Error) -> Response<Content> {
     let status = status_of(error);
     let code = status["code"].as_u64().and_then(|code| u16::try_from(code).ok());
@@ -79,7 +80,7 @@ pub(super) fn failure(error: &Error) -> Response<Content> {
     json(code, &status)
 }
 
-/// Adds what every answer says to browsers; those that are pages have said their policy already.
+/// Adds the security headers. An existing Content-Security-Policy is kept.
 pub(super) fn with_security_headers(mut response: Response<Content>) -> Response<Content> {
     let headers = response.headers_mut();
     headers.entry(CONTENT_SECURITY_POLICY).or_insert(HeaderValue::from_static(DATA_CSP));
@@ -91,7 +92,7 @@ pub(super) fn with_security_headers(mut response: Response<Content>) -> Response
     response
 }
 
-/// Takes from an answer of the API, or of a pod behind it, what would speak for this page.
+/// Removes the headers with which a proxied response could affect the UI's origin.
 pub(super) fn as_data<B>(mut response: Response<B>) -> Response<B> {
     for name in [CONTENT_SECURITY_POLICY, SET_COOKIE, ACCESS_CONTROL_ALLOW_ORIGIN] {
         response.headers_mut().remove(name);

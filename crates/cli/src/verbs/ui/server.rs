@@ -1,4 +1,4 @@
-//! Who answers which path.
+//! Routes the UI server's requests.
 
 use std::net::IpAddr;
 
@@ -23,20 +23,20 @@ use crate::gateway::forward_request;
 use crate::session::Session;
 use crate::verbs::auth;
 
-/// The largest body of a request: more than any object, and so much may be sent to a pod.
+/// The maximum request body size. It exceeds any object's, because requests can be proxied to pods.
 const MAX_BODY: usize = 64 << 20;
-/// Where the API is, and nothing else.
+/// The path prefixes that are proxied to the API server.
 const API_PREFIXES: [&str; 4] = ["/api", "/apis", "/openapi", "/version"];
-/// What a browser says that is not for the API: with it, some would take the page for a stranger.
+/// Browser headers that are not forwarded, because some servers would reject the request.
 const BROWSER_HEADERS: [HeaderName; 4] = [AUTHORIZATION, COOKIE, ORIGIN, REFERER];
-/// How requests say that they act for somebody else: here they act for the user.
+/// The prefix of impersonation headers, which are not forwarded.
 const IMPERSONATION: &str = "impersonate-";
-/// What pages are.
+/// The media type of HTML pages.
 const HTML: &str = "text/html; charset=utf-8";
-/// What a version of stead's says.
+/// The marker in stead's `gitVersion`.
 const STEAD_VERSION_MARKER: &str = "+stead";
 
-/// What all requests share.
+/// The state shared by all requests.
 pub(super) struct Server {
     pub(super) authenticator: Authenticator,
     session: Session,
@@ -48,15 +48,15 @@ impl Server {
         Self { authenticator: Authenticator::new(), session }
     }
 
-    /// Answers a request that came to the address `local` of this machine.
+    /// Handles a request that arrived on the address `local`.
     pub(super) async fn handle(&self, request: Request<Incoming>, local: IpAddr) -> Response<Content> {
         let reply = match self.authenticator.check(&request, local) {
-            // Whoever comes back to the address that was printed is in already.
+            // An authenticated browser has reopened the token URL.
             Ok(()) if token_of(request.uri()).is_some() => redirect_to_index(&request, None),
             Ok(()) => self.serve(request).await,
             Err(AccessDenied::NoSession) => match self.authenticator.redeem(&request) {
                 Ok(cookie) => redirect_to_index(&request, Some(cookie)),
-                // It may have a cookie that it does not show to those who come from another site.
+                // The browser may have a SameSite cookie that it omits on cross-site navigation.
                 Err(AccessDenied::NoSession) if is_page(&request) && is_cross_site(&request) => {
                     redirect_to_index(&request, None)
                 }
@@ -105,7 +105,7 @@ impl Server {
             Ok(version) => version["gitVersion"].as_str().unwrap_or_default().to_owned(),
             Err(error) => return failure(&error),
         };
-        // Servers before Kubernetes 1.28 do not say who one is.
+        // Servers before Kubernetes 1.28 have no SelfSubjectReview.
         let review = auth::self_review(&api).await.unwrap_or_default();
         let user = review["status"]["userInfo"]["username"].as_str().unwrap_or_default();
         json(
@@ -150,17 +150,16 @@ fn is_page<B>(request: &Request<B>) -> bool {
     request.uri().path() == "/"
 }
 
-/// Whether a link to the page stood in another site's page.
+/// Returns whether the navigation started on another site.
 fn is_cross_site<B>(request: &Request<B>) -> bool {
     let from = request.headers().get("sec-fetch-site").map(HeaderValue::as_bytes);
     from.is_some_and(|from| !matches!(from, b"none" | b"same-origin"))
 }
 
-/// Leads a browser to the page.
+/// Redirects the browser to the UI.
 fn redirect_to_index<B>(request: &Request<B>, cookie: Option<HeaderValue>) -> Response<Content> {
     let mut reply = if is_cross_site(request) {
-        // Sent on from here, the browser would still come from there, and not show its cookie. A page of our own is
-        // where it comes from next.
+        // An HTTP redirect would still be cross-site and omit the cookie, so use a meta refresh.
         let page = "<!doctype html><meta http-equiv=refresh content=\"0;url=/\">";
         let mut reply = buffered(StatusCode::OK, HTML, page);
         reply.headers_mut().extend(
@@ -177,7 +176,7 @@ fn redirect_to_index<B>(request: &Request<B>, cookie: Option<HeaderValue>) -> Re
     reply
 }
 
-/// Says why somebody may not come in: as a page to people, as data to programs.
+/// Responds with the reason for a denial: HTML for navigation, otherwise JSON.
 fn deny<B>(request: &Request<B>, denial: AccessDenied) -> Response<Content> {
     let (code, message) = match denial {
         AccessDenied::Host => (

@@ -1,4 +1,4 @@
-//! `/stead/watch`: several lists and all that happens to them, in one stream.
+//! `/stead/watch`: multiplexes several lists and watches into one stream.
 
 use futures::future::join_all;
 use http::{Request, Response, StatusCode};
@@ -11,10 +11,10 @@ use super::response::{Content, status_error, status_of};
 use crate::api::{Api, Url};
 use crate::follow::{WatchUpdate, follow_with_retry};
 
-/// How many lists one stream may have.
+/// The maximum number of collections per stream.
 const MAX_LISTS: usize = 64;
 
-/// Answers `/stead/watch?path=P&path=P…`.
+/// Handles `/stead/watch?path=P&path=P…`.
 pub(super) fn handle(api: &Api, request: Request<Incoming>) -> Response<Content> {
     let query = request.uri().query().unwrap_or_default();
     let paths = query.split('&').filter_map(|pair| pair.strip_prefix("path="));
@@ -36,7 +36,7 @@ pub(super) fn handle(api: &Api, request: Request<Incoming>) -> Response<Content>
     })
 }
 
-/// Tells of one list, until nobody listens or the API will always refuse.
+/// Streams one collection until the client disconnects or an error is permanent.
 async fn follow(api: &Api, path: &str, lines: &Lines) {
     follow_with_retry(api, &Url::new(path), async |update| {
         let line = match update {

@@ -1,4 +1,4 @@
-//! What containers wrote last before they failed: the nearest to a reason where they left none themselves.
+//! Adds log excerpts to failed containers that left no termination message.
 
 use std::cmp::Reverse;
 
@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::excerpt::{TAIL, excerpt};
 use crate::session::Session;
 
-/// The logs of at most so many containers are read for their last words.
+/// The maximum number of container logs to read.
 const MAX_LOGS: usize = 8;
 /// The number of final lines that are searched for the cause. Stack traces and shutdown messages can follow it.
 const SEARCHED_LINES: usize = 500;
@@ -23,7 +23,7 @@ const KILLED: i32 = 137;
 /// Pods of `namespace`, or all, are looked at; those of `target` first.
 pub(super) async fn add(session: &Session, namespace: Option<&str>, target: &Value, pods: &mut [Value]) {
     let Ok(resource) = session.resource("pods").await else { return };
-    // Those that are asked about come first: the number of logs is limited.
+    // The target's pods come first, because the number of logs is limited.
     let is_target = |pod: &Value| {
         pod.uid() == target.uid() || pod.owner_references().iter().any(|owner| owner["uid"] == *target.uid())
     };

@@ -1,4 +1,4 @@
-//! What `why` reads: everything that planners know, as far as it can matter, and events.
+//! Fetches the objects and events that `why` needs.
 
 use apimachinery::interner::intern;
 use apimachinery::meta::ObjectExt;
@@ -17,30 +17,31 @@ use crate::error::Error;
 use crate::resource::{Resource, crd_resources};
 use crate::session::Session;
 
-/// Of these kinds all namespaces matter: the scheduler counts every pod on a node, volumes know their claim.
+/// Kinds that are needed from all namespaces: the scheduler counts every pod on a node, and PVs reference PVCs
+/// anywhere.
 pub(super) const CLUSTER_WIDE_KINDS: &[&str] = &["Pod", "PersistentVolumeClaim"];
-/// Without all of these nobody can say where a pod fits: then nodes say nothing either.
+/// Nodes are hidden if only some pods are visible, because scheduling cannot be explained then.
 pub(super) const NODE: KindName = ("v1", "Node");
-/// Nodes renew them.
+/// The kind of node heartbeats.
 const LEASE: KindName = ("coordination.k8s.io/v1", "Lease");
-/// These matter only to a namespace that is being emptied, and not everybody may read leases.
+/// Kinds that are fetched only for a terminating namespace. Many users may not list Leases.
 pub(super) const NAMESPACE_DELETION_KINDS: &[&str] = &["Endpoints", "Lease"];
 
-/// Whoever may not read these misses causes that nothing else tells as well. Who may not read pods learns nothing.
+/// Kinds without which some causes cannot be found. Without pods, the command fails instead.
 const ESSENTIAL_KINDS: &[&str] = &["ConfigMap", "Node", "PersistentVolume", "Secret", "StorageClass"];
 
-/// The plurals of what whoever asks may not read, as far as it matters to them.
+/// Returns the essential resources that the user may not list.
 pub(super) fn hidden(world: &World) -> Vec<&'static str> {
     let hidden = ESSENTIAL_KINDS.iter().filter(|kind| world.is_hidden(kind));
     hidden.filter_map(|kind| registry::by_name(kind)).map(|kind| kind.plural).collect()
 }
 
-/// A list that somebody may not read who may ask why all the same.
+/// Returns whether `why` can continue after this list was forbidden.
 pub(super) fn may_be_hidden(kind: KindName, error: &Error) -> bool {
     error.is_forbidden() && kind.1 != "Pod"
 }
 
-/// The namespace to read a kind in: that of whoever asks, or all, where all matter and may be read.
+/// Returns the namespace to list a kind in, or `None` if all namespaces are needed and readable.
 pub(super) async fn readable_scope<'n>(
     session: &Session,
     namespace: Option<&'n str>,
@@ -55,14 +56,14 @@ pub(super) async fn readable_scope<'n>(
     }
 }
 
-/// What planners would see.
+/// The fetched objects and events.
 pub(super) struct ClusterState {
     pub(super) world: World,
     pub(super) events: Vec<Event>,
 }
 
-/// Reads what matters to objects of one namespace, or of all. The last words of containers of `target` come first:
-/// their number is limited.
+/// Fetches the state of one namespace, or of all. The number of container logs is limited, so those of `target` come
+/// first.
 pub(super) async fn fetch(
     session: &Session,
     namespace: Option<&str>,
@@ -85,7 +86,7 @@ pub(super) async fn fetch(
     lists.extend(custom(&mut world, target));
     let definitions = lists.iter().filter(|(kind, _)| kind.1 == "CustomResourceDefinition");
     let definitions = definitions.flat_map(|(_, list)| list);
-    // What is in a namespace that goes, and what a definition that goes has defined.
+    // Also fetch the custom resources of a terminating namespace or CRD.
     let holding = definitions
         .filter(|definition| is_emptied || definition["metadata"]["uid"] == target["metadata"]["uid"]);
     let defined: Vec<Resource> =
@@ -109,12 +110,12 @@ pub(super) async fn fetch(
     Ok(ClusterState { world, events })
 }
 
-/// What nodes have promised for the time when nobody hears them, as far as the user may know.
+/// Fetches the node Leases with their fencing timeouts, if permitted.
 async fn node_leases(session: &Session, world: &mut World) -> Result<(), Error> {
     let Some(known) = registry::by_gvk(LEASE.0, LEASE.1) else { return Ok(()) };
     match session.api.quiet().get(&Resource::from(known).collection(Some(LEASE_NAMESPACE))).await {
         Ok(list) => {
-            // One that cannot be read promises nothing.
+            // Ignore a Lease that cannot be decoded.
             items(list).into_iter().for_each(|lease| drop(world.apply(LEASE, lease)));
             Ok(())
         }
@@ -123,7 +124,7 @@ async fn node_leases(session: &Session, world: &mut World) -> Result<(), Error> 
     }
 }
 
-/// Where webhooks are configured, as far as the user may know.
+/// Fetches the webhook configurations, if permitted.
 async fn webhooks(session: &Session, world: &mut World) -> Result<(), Error> {
     let api = session.api.quiet();
     for kind in ["MutatingWebhookConfiguration", "ValidatingWebhookConfiguration"] {
@@ -155,7 +156,7 @@ async fn instances(
     Ok(found)
 }
 
-/// An object of a kind that a definition has added.
+/// Returns `target` with its kind, if it is a custom resource.
 fn custom(world: &mut World, target: &Value) -> Option<(KindName, Vec<Value>)> {
     let text_field = |field: &str| target[field].as_str();
     let (version, kind) = (text_field("apiVersion")?, text_field("kind")?);
@@ -171,7 +172,7 @@ async fn kinds(
     world: &mut World,
     predicate: impl Fn(&str) -> bool,
 ) -> Result<Vec<(KindName, Vec<Value>)>, Error> {
-    // Nobody asked for these lists: a warning about one of them is not for who asks why.
+    // Suppress server warnings, because the user did not request these lists.
     let api = session.api.quiet();
     let kinds = World::KINDS.iter().filter(|(_, kind)| predicate(kind));
     let lists = try_join_all(kinds.map(async |kind| {
@@ -199,8 +200,7 @@ async fn kinds(
     Ok(found)
 }
 
-/// What no planner acts on and what can hold up a deletion all the same. Other clusters may lack some of it, and not
-/// everybody may read all.
+/// Fetches the kinds that no planner acts on but that can block a deletion. Missing or forbidden kinds are skipped.
 async fn other_kinds(
     session: &Session,
     namespace: Option<&str>,

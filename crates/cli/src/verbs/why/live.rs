@@ -1,4 +1,4 @@
-//! What `why` says of a namespace, kept up to date by watches.
+//! Keeps the output of `why` for a namespace current through watches.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -23,16 +23,16 @@ use crate::follow::{WatchUpdate, follow_with_retry};
 use crate::resource::Resource;
 use crate::session::Session;
 
-/// What was heard and not looked at yet.
+/// The number of buffered watch updates.
 const CHANNEL_CAPACITY: usize = 64;
-/// How long nothing is looked at after it was: many things change at once.
+/// The minimum interval between refreshes, which batches bursts of changes.
 const DEBOUNCE_INTERVAL: Duration = Duration::from_millis(250);
-/// While something waits, its explanation says for how long: so often it is told anew.
+/// The refresh interval while an object is waiting, because explanations include durations.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
-/// How long the last words of a container may take.
+/// The timeout for reading the logs of failed containers.
 const LOG_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Events are no objects of the world.
+/// Events are cached separately from the world.
 const EVENT: KindName = ("v1", "Event");
 
 /// A list to follow.
@@ -40,16 +40,16 @@ struct Source {
     kind: KindName,
     url: Url,
     is_namespaced: bool,
-    /// Whether it matters only while a namespace is being emptied.
+    /// Whether the list is needed only while a namespace is terminating.
     is_for_namespace_deletion: bool,
-    /// Whether all of them matter, and only those of one namespace may be read.
+    /// Whether all namespaces are needed but only one is readable.
     is_partial: bool,
 }
 
 type SourceUpdate = (usize, Result<WatchUpdate, Error>);
 
-/// Tells what `why -o json` prints for `namespace`, or for all: at once, and again whenever it has changed. Ends when
-/// `on_change` breaks off, or with what the server refuses.
+/// Calls `on_change` with the output of `why -o json`, initially and on every change. Returns when the callback breaks
+/// or the server rejects a request.
 pub(crate) async fn follow_reasons(
     session: &Session,
     namespace: Option<&str>,
@@ -90,19 +90,19 @@ async fn feed(api: &Api, url: &Url, index: usize, updates: Sender<SourceUpdate>)
     .await;
 }
 
-/// What is known, and what was told of it.
+/// The cached state and the last output.
 struct View<'a> {
     session: &'a Session,
     namespace: Option<&'a str>,
     sources: &'a [Source],
-    /// What was not listed yet.
+    /// The sources that have not been listed yet.
     unlisted: BTreeSet<usize>,
-    /// Whether what matters for emptying is followed, too.
+    /// Whether the sources for namespace deletion are watched too.
     follows_namespace_deletion: bool,
     world: World,
     events: Vec<Event>,
     last_sent: Value,
-    /// Whether it was told that the server is gone.
+    /// Whether the loss of the server was reported.
     is_disconnected: bool,
     last_refresh: Instant,
     next_refresh: Instant,
@@ -132,7 +132,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Resolves when there may be something to tell.
+    /// Waits until the next refresh is due.
     async fn is_due(&self) {
         if !self.unlisted.is_empty() {
             std::future::pending::<()>().await;
@@ -140,7 +140,7 @@ impl<'a> View<'a> {
         sleep_until(self.next_refresh).await;
     }
 
-    /// What is to be told; `None` when that was told already.
+    /// Recomputes the output. Returns `None` if it is unchanged.
     fn refresh(&mut self) -> Option<Value> {
         let now = Instant::now();
         (self.last_refresh, self.next_refresh, self.is_disconnected) = (now, now + REFRESH_INTERVAL, false);
@@ -156,10 +156,10 @@ impl<'a> View<'a> {
             Ok(update) => self.apply_objects(source.kind, update).await,
             // Not every cluster has every kind.
             Err(error) if error.is_not_found() => {}
-            // Not everybody may read all, and the rest still helps.
+            // Continue without kinds that the user may not list.
             Err(error) if may_be_hidden(source.kind, &error) => self.world.hide(source.kind),
             Err(error) => {
-                // When the server is back, all is told again. That it is gone, each watch finds out.
+                // Resend the output after reconnecting. Every watch fails, so report the outage only once.
                 self.unlisted.insert(index);
                 self.last_sent = Value::Null;
                 let is_new = !std::mem::replace(&mut self.is_disconnected, true);
@@ -183,7 +183,7 @@ impl<'a> View<'a> {
             }
             WatchUpdate::Change(_, object) => {
                 for object in self.with_last_words(kind, vec![object]).await {
-                    // One that cannot be read stays as it was.
+                    // An object that cannot be decoded keeps its cached version.
                     let _ = self.world.apply(kind, object);
                 }
             }
@@ -193,7 +193,7 @@ impl<'a> View<'a> {
     async fn with_last_words(&self, kind: KindName, mut objects: Vec<Value>) -> Vec<Value> {
         if kind.1 == "Pod" {
             let adding = crash_logs::add(self.session, self.namespace, &Value::Null, &mut objects);
-            // A node that is silent has none.
+            // An unreachable node returns no logs.
             let _ = timeout(LOG_TIMEOUT, adding).await;
         }
         objects
@@ -211,7 +211,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// What matters besides, once a namespace is being emptied.
+    /// Returns the additional sources to watch once a namespace is terminating.
     fn further_sources(&mut self) -> Vec<usize> {
         let is_of_interest = |name: &str| self.namespace.is_none_or(|namespace| namespace == name);
         let is_emptied = self.world.namespaces.iter().any(|namespace| {
@@ -236,7 +236,7 @@ fn revision(object: &Value) -> u64 {
     object.resource_version().parse().unwrap_or(0)
 }
 
-/// What `fetch` reads once.
+/// Returns the collections that `fetch` lists.
 async fn sources(session: &Session, namespace: Option<&str>) -> Vec<Source> {
     let source = |kind: KindName, scope: Option<&str>, is_for_namespace_deletion: bool| {
         let resource = Resource::from(registry::by_gvk(kind.0, kind.1)?);
@@ -246,7 +246,7 @@ async fn sources(session: &Session, namespace: Option<&str>) -> Vec<Source> {
     };
     let mut sources = Vec::new();
     for kind in World::KINDS {
-        // A server that does not answer is found out by whoever follows the list.
+        // Ignore errors here; the watch reports an unreachable server.
         let scope = readable_scope(session, namespace, *kind).await.unwrap_or_default();
         sources.extend(source(*kind, scope, NAMESPACE_DELETION_KINDS.contains(&kind.1)));
     }

@@ -1,4 +1,4 @@
-//! `why`: the chain of causes of what something waits for, as `planner::explain` finds it in what the API tells.
+//! `why`: fetches the cluster's state and prints the chain of causes that blocks an object.
 
 mod crash_logs;
 mod excerpt;
@@ -21,14 +21,14 @@ use crate::session::Session;
 use fetch::{ClusterState, fetch, hidden};
 pub(crate) use live::follow_reasons;
 
-/// Events about things without a namespace are kept here.
+/// The namespace that holds events about cluster-scoped objects.
 pub(crate) const CLUSTER_EVENTS_NAMESPACE: &str = "default";
 
 /// Flags of `why`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Why {
-    /// TYPE/NAME or TYPE NAME: sts/db, deploy/web, ds/agent, job/import, pod/db-0, pvc/data-db-0, svc/db, node/…;
-    /// TYPE alone for all waiting objects of it; nothing for all waiting objects
+    /// TYPE/NAME or TYPE NAME: sts/db, deploy/web, ds/agent, job/import, pod/db-0, pvc/data-db-0, svc/db, node/…; TYPE
+    /// alone for all waiting objects of that type; default: all waiting objects
     #[arg(num_args = 0..=2)]
     words: Vec<String>,
     /// In all namespaces, with nodes and volumes
@@ -55,7 +55,7 @@ impl Why {
         }
     }
 
-    /// One object.
+    /// Explains one object.
     async fn explain(&self, session: &Session, query: &ObjectQuery) -> Result<(), Error> {
         let kind = (&*query.resource.api_version(), &*query.resource.kind);
         let is_custom = registry::by_gvk(kind.0, kind.1).is_none();
@@ -76,7 +76,7 @@ impl Why {
         let mut chain = explain(&world, &events, &object, &kind, namespace, name, Timestamp::now());
         chain.map_commands(&|fix| session.flags.add_to(fix));
         warn_about_hidden(session, &world)?;
-        // What is not there has a story of its own where somebody is about to make it, or leaves it out.
+        // A missing object has an explanation if a controller is about to create it, or skips it.
         match missing {
             Some(missing) if chain.causes.iter().all(|cause| cause.because.is_empty()) => Err(missing),
             _ => self.print(session, query, namespace, &chain),
@@ -113,7 +113,7 @@ impl Why {
         }
     }
 
-    /// All objects, or all of one kind.
+    /// Explains all waiting objects, optionally of one kind.
     async fn explain_all(&self, session: &Session, resource: Option<&Resource>) -> Result<(), Error> {
         let namespace = Some(session.namespace.as_str()).filter(|_| !self.all_namespaces);
         let namespace = namespace.filter(|_| resource.is_none_or(|resource| resource.namespaced));
@@ -135,8 +135,7 @@ impl Why {
     }
 }
 
-/// The same for programs; with what might have told more, had it been allowed to be read, and how several servers
-/// stand.
+/// Returns the survey as JSON, with the unreadable resources and the health of the servers.
 fn as_data(world: &World, found: &Survey) -> Value {
     let mut data = json!({"items": found.waiting});
     let hidden = hidden(world);
@@ -160,7 +159,7 @@ fn warn_about_hidden(session: &Session, world: &World) -> Result<(), Error> {
     }
 }
 
-/// All that waits: of one kind, or of all.
+/// Collects the waiting objects of one kind, or of all kinds.
 fn survey_waiting(
     session: &Session,
     world: &World,
@@ -172,12 +171,12 @@ fn survey_waiting(
     for explained in &mut found.waiting {
         explained.chain.map_commands(&|fix| session.flags.add_to(fix));
     }
-    // Of each namespace what explains the rest comes first.
+    // The sort is stable, so root causes stay first within each namespace.
     found.waiting.sort_by(|a, b| a.namespace.cmp(&b.namespace));
     found
 }
 
-/// The chains one after the other, or that all is well.
+/// Formats the chains, or reports that everything is healthy.
 fn format_survey(
     found: &Survey,
     resource_name: &str,
@@ -204,7 +203,7 @@ fn format_survey(
     of_one.map(|of_one| format!("{}{}", heading(&of_one[0].namespace), chains(of_one))).collect()
 }
 
-/// What stands above the objects of a namespace; nothing above those without one.
+/// Returns a namespace's heading; empty for cluster-scoped objects.
 fn heading(namespace: &str) -> String {
     if namespace.is_empty() { String::new() } else { format!("namespace {namespace}:\n") }
 }
@@ -225,16 +224,17 @@ fn unsupported_kind(resource: &Resource) -> Error {
     ))
 }
 
-/// The word that people use for a kind.
+/// Returns the usual command-line name of a kind.
 fn display_name(kind: &registry::Kind) -> &'static str {
     let short = kind.short_names.first().filter(|_| kind.singular.len() > "node".len());
     short.copied().unwrap_or(kind.singular)
 }
 
-/// The one object that `TYPE/NAME` or `TYPE NAME` names.
+/// Resolves `TYPE/NAME` or `TYPE NAME`.
 ///
 /// # Errors
-/// When the words name none or several, or the kind is unknown.
+///
+/// Fails unless the arguments name exactly one object of a known kind.
 pub(crate) async fn one_object(session: &Session, words: &[String]) -> Result<ObjectQuery, Error> {
     let selection = selection::select(session, words, &crate::manifests::Files::default()).await?;
     match <[ObjectQuery; 1]>::try_from(selection.queries) {
@@ -243,7 +243,7 @@ pub(crate) async fn one_object(session: &Session, words: &[String]) -> Result<Ob
     }
 }
 
-/// The namespace to look around in: the object's own, the one that it is, or that of the claim that has it.
+/// Returns the namespace to fetch: the object's, the Namespace itself, or that of a PV's claim.
 fn namespace_of<'a>(query: &'a ObjectQuery, object: &'a Value, session: &'a Session) -> &'a str {
     match query.resource.kind.as_str() {
         "Namespace" => query.name.as_deref().unwrap_or_default(),
