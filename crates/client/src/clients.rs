@@ -1,21 +1,21 @@
-//! The API as each part of stead reaches it.
+//! API clients for each of stead's components.
 
 use std::sync::Arc;
 
 use kube::Client;
 
-/// Clients by the user that they ask as. Inside the process every part is a user of its own, so that the API's roles
-/// bind it and refusals say who; elsewhere all parts are whoever the kubeconfig says. Cheap to clone.
+/// A factory of clients by user name. In-process, each component has its own user, so that RBAC applies and errors name
+/// it. Against a remote server, all components use the kubeconfig's identity. Cheap to clone.
 #[derive(Clone)]
 pub struct Clients(Arc<dyn Fn(&str) -> Client + Send + Sync>);
 
 impl Clients {
-    /// Clients that `factory` makes for each user.
+    /// Uses `factory` to create each user's client.
     pub fn new(factory: impl Fn(&str) -> Client + Send + Sync + 'static) -> Self {
         Self(Arc::new(factory))
     }
 
-    /// One client, whoever asks.
+    /// Uses the same client for every user.
     pub fn shared(client: Client) -> Self {
         Self::new(move |_| client.clone())
     }

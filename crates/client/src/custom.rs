@@ -1,4 +1,4 @@
-//! Informers of custom resources: each begins when its definition is served, and ends with it.
+//! Starts and stops informers for custom resources as their CRDs come and go.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use crate::informers::{Informers, WatchedKind};
 
-/// Follows whatever kinds the definitions of the world add, until it is dropped.
+/// Watches the kinds of all served CRDs until the future is dropped.
 pub(crate) async fn follow(informers: Arc<Informers>) {
     let Some(defined) = &informers.crds_changed else { return };
     let (mut tasks, mut followed): (JoinSet<()>, Vec<(WatchedKind, AbortHandle)>) =
@@ -44,7 +44,7 @@ fn served_kinds(world: &World) -> Vec<WatchedKind> {
         let is_built_in =
             registry::served().any(|kind| kind.group == spec.group && kind.plural == spec.names.plural);
         (!is_built_in).then(|| WatchedKind {
-            // Only their metadata is read: that needs no webhook that converts the rest.
+            // Only metadata is read, so no conversion webhook is needed.
             path: format!("/apis/{version}/{}?asStored=true", spec.names.plural),
             name: (intern(&version), intern(&definition.qualified_kind())),
             is_namespaced: spec.scope == "Namespaced",

@@ -1,4 +1,4 @@
-//! Metrics that other API servers have, for autoscalers: custom.metrics.k8s.io and external.metrics.k8s.io (upstream:
+//! Fetches autoscaler metrics from custom.metrics.k8s.io and external.metrics.k8s.io (upstream:
 //! `k8s.io/metrics/pkg/client`).
 
 use http::Method;
@@ -17,7 +17,7 @@ const CUSTOM: &str = "/apis/custom.metrics.k8s.io";
 const EXTERNAL: &str = "/apis/external.metrics.k8s.io/v1beta1";
 
 impl Executor {
-    /// What other API servers say of the metrics that the autoscaler goes by.
+    /// Fetches each custom and external metric of an autoscaler.
     pub(crate) async fn custom_metrics(
         &self,
         hpa_key: &Key,
@@ -46,7 +46,7 @@ impl Executor {
             let path =
                 format!("{EXTERNAL}/{namespace_path}/{name}?labelSelector={}", query(selector.as_ref())?);
             return self.get_metrics(target, path).await.map_err(|cause| match cause.as_str() {
-                // As upstream's client says what it has asked for.
+                // Append the request to the message, as upstream's client does.
                 "the server could not find the requested resource" => {
                     format!("{cause} (get {name}.external.metrics.k8s.io)")
                 }
@@ -74,7 +74,8 @@ impl Executor {
         read(self.request("measure what scales", target, Method::GET, Some(path), &Value::Null).await)
     }
 
-    /// `ingresses.networking.k8s.io/front`; a namespace has its metrics beside those of what is in it.
+    /// Returns the path of an object's metrics, such as `ingresses.networking.k8s.io/front`. Namespaces have a special
+    /// path.
     fn object_metric_path(&self, source: &ObjectMetricSource) -> Result<String, String> {
         let described = &source.described_object;
         let api_version = described.api_version.as_deref().unwrap_or_default();

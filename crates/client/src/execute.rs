@@ -25,11 +25,10 @@ use crate::recorder::Recorder;
 use crate::request::send_for;
 use crate::reservation::Reservation;
 
-/// Writes of one plan that are under way at the same time. The store commits what waits for it together, so a plan
-/// of many takes as many commits fewer.
+/// The maximum number of concurrent writes of one plan. The store commits concurrent writes as a group.
 const MAX_CONCURRENT_WRITES: usize = 32;
 
-/// Why an action was not carried out.
+/// The reason why an action failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ExecuteError {
     /// The API refused, or could not be reached.
@@ -39,10 +38,10 @@ pub enum ExecuteError {
         verb: &'static str,
         /// The object.
         object: String,
-        /// What came back.
+        /// The client error.
         source: kube::Error,
     },
-    /// What the plan took for gone is there.
+    /// An object that the plan assumed to be deleted still exists.
     #[error("{0} still exists")]
     StillThere(String),
     /// The plan names a kind that is not in the table.
@@ -56,7 +55,7 @@ pub enum ExecuteError {
 }
 
 impl ExecuteError {
-    /// Whether the world has moved on since the plan was made: plan again, nothing is wrong.
+    /// Returns whether the plan was based on stale state, and only needs to be recomputed.
     pub fn is_stale(&self) -> bool {
         match self {
             Self::Api { source: kube::Error::Api(status), .. } => matches!(status.code, 404 | 409),
@@ -65,7 +64,7 @@ impl ExecuteError {
         }
     }
 
-    /// What the API said, without what was asked of it: events say that themselves.
+    /// Returns the server's message without the request, which events describe themselves.
     pub(crate) fn reason(&self) -> String {
         match self {
             Self::Api { source, .. } => error_message(source),
@@ -73,7 +72,7 @@ impl ExecuteError {
         }
     }
 
-    /// What the API had against a write, where planning again will not help by itself.
+    /// Returns the server's rejection, if replanning alone will not resolve it.
     pub fn refusal(&self) -> Option<RejectedWrite> {
         match self {
             Self::Api { verb, source: source @ kube::Error::Api(_), .. } if !self.is_stale() => {
@@ -89,7 +88,7 @@ impl ExecuteError {
     }
 }
 
-/// What came back in plain words.
+/// Returns the message of a client error.
 fn error_message(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) if !status.message.is_empty() => status.message.clone(),
@@ -97,42 +96,40 @@ fn error_message(error: &kube::Error) -> String {
     }
 }
 
-/// Carries out plans: the hands of every planner.
+/// Executes plans through the API.
 #[derive(Clone)]
 pub struct Executor {
     client: Client,
     pub(crate) informers: Arc<Informers>,
     recorder: Recorder,
-    /// Tells of pods that get their node as they are made; `None` where that is not ours to choose.
+    /// Records `Scheduled` events for pods that are scheduled on creation; `None` disables that shortcut.
     scheduler: Option<Recorder>,
 }
 
 impl Executor {
-    /// An executor that writes through `client` and lets `informers` know what came of it at once.
+    /// Creates an executor that writes through `client` and applies the responses to `informers`.
     pub fn new(client: Client, informers: Arc<Informers>, recorder: Recorder) -> Self {
         Self { client, informers, recorder, scheduler: None }
     }
 
-    /// From now on a pod that can go to a node at once is made with it, and `scheduler` tells of that. For where the
-    /// scheduler plans on the same informers' world.
+    /// Enables scheduling pods on creation, with events from `scheduler`. The scheduler must use the same informers.
     #[must_use]
     pub fn with_scheduler(self, scheduler: Option<Recorder>) -> Self {
         Self { scheduler, ..self }
     }
 
-    /// Carries out a whole plan in order. Writes that need not wait for each other ([`can_run_concurrently`]) are under
-    /// way
-    /// at the same time.
+    /// Executes a plan in order. Independent writes ([`can_run_concurrently`]) run concurrently.
     ///
     /// # Errors
-    /// The first failure. It stops what comes after it, unless the plan's actions are independent.
+    ///
+    /// Returns the first failure. It cancels later actions unless the plan marks them as independent.
     pub async fn execute(&self, plan: &Plan) -> Result<(), ExecuteError> {
         let mut first = Ok(());
-        // Events follow the write they speak of: what became of it decides how they are told.
+        // Group each write with its events, which depend on its outcome.
         let steps: Vec<&[Action]> =
             plan.actions.chunk_by(|_, next| matches!(next, Action::RecordEvent { .. })).collect();
         for wave in steps.chunk_by(|one, next| can_run_concurrently(plan, &one[0], &next[0])) {
-            // Where a failure stops the rest, one goes ahead to see (upstream: `slowStartBatch`).
+            // If a failure cancels the rest, try one write first (upstream: `slowStartBatch`).
             let (ahead, rest) = wave.split_at(usize::from(!plan.independent));
             for steps in [ahead, rest] {
                 first = first.and(self.steps(steps, plan.independent).await);
@@ -144,7 +141,8 @@ impl Executor {
         first
     }
 
-    /// Carries out steps together; answers the first failure. Unless they are `independent`, none is begun after it.
+    /// Executes steps concurrently and returns the first failure. Unless they are `independent`, no step starts after
+    /// it.
     async fn steps(&self, steps: &[&[Action]], independent: bool) -> Result<(), ExecuteError> {
         let (mut outcome, mut waiting, mut under_way) = (Ok(()), steps.iter(), FuturesOrdered::new());
         loop {
@@ -159,7 +157,7 @@ impl Executor {
         }
     }
 
-    /// One write, and the events that speak of it.
+    /// Executes one write and records its events.
     async fn step(&self, step: &[Action]) -> Result<(), ExecuteError> {
         let Some((write, events)) = step.split_first() else { return Ok(()) };
         let mut created = String::new();
@@ -240,7 +238,7 @@ impl Executor {
                 });
                 let path = self.path(pod, Part::Binding);
                 let bound = self.send("bind", pod, Method::POST, path, &binding).await;
-                // The answer is no pod: what became of it is read, so that nobody plans on the room twice.
+                // The response is not a pod, so fetch the pod; otherwise its node's capacity could be allocated twice.
                 let refreshed = self.refresh(pod).await;
                 bound.and(refreshed.map(drop))
             }
@@ -251,8 +249,8 @@ impl Executor {
         }
     }
 
-    /// Whether the API, left to itself, would let the dependents of an object stay. Nobody here means that, unless the
-    /// object's own finalizer says so.
+    /// Returns whether the server's default policy would orphan the object's dependents. Planners want that only if the
+    /// object has the orphan finalizer.
     fn would_orphan(&self, target: &ObjectRef) -> bool {
         let kind = registry::by_gvk(&target.api_version, &target.kind);
         let orphans = |kind: &registry::Kind| {
@@ -267,7 +265,7 @@ impl Executor {
         }
     }
 
-    /// Makes an object; answers with the name that it has got.
+    /// Creates an object and returns its name.
     async fn create(&self, object: &Value) -> Result<String, ExecuteError> {
         let target = reference(object);
         let path = self.collection(&target.api_version, &target.kind, &target.namespace);
@@ -300,8 +298,7 @@ impl Executor {
         }
     }
 
-    /// Asks the API itself whether anything is left in a namespace: what came in at the last moment may not have been
-    /// heard of, and must not outlive it.
+    /// Checks with the server that a namespace is empty, because the cache may lack recently created objects.
     async fn expect_empty(&self, namespace: &Value) -> Result<(), ExecuteError> {
         let target = reference(namespace);
         let custom: Vec<(String, String)> = {
@@ -319,7 +316,7 @@ impl Executor {
         Ok(())
     }
 
-    /// Asks the API itself whether there is an object of this kind, in one namespace or at all.
+    /// Checks with the server that no object of a kind exists, in one namespace or in all.
     async fn expect_none(
         &self,
         subject: &ObjectRef,
@@ -351,11 +348,11 @@ impl Executor {
         object_in(&self.informers.world(), object, part)
     }
 
-    /// Reads an object, and lets the informers know of it; answers with its uid, `None` when there is none of this
-    /// name.
+    /// Fetches an object into the informers' cache. Returns its uid, or `None` if it does not exist.
     ///
     /// # Errors
-    /// When the API refuses, or cannot be reached.
+    ///
+    /// Fails if the request fails.
     pub async fn refresh(&self, target: &ObjectRef) -> Result<Option<String>, ExecuteError> {
         let path = self.path(target, Part::Object);
         match self.request("look for", target, Method::GET, path, &Value::Null).await {
@@ -415,9 +412,8 @@ impl Executor {
     }
 }
 
-/// Whether two actions that stand next to each other may be under way at the same time: objects of one kind that are
-/// made, and, where the plan says that nothing in it depends on anything else, pods that are bound. Deletions keep
-/// their order: it is what an ordered set promises.
+/// Returns whether two adjacent actions may run concurrently: creates of one kind, or bindings in an independent plan.
+/// Deletions stay sequential, as an ordered StatefulSet guarantees.
 fn can_run_concurrently(plan: &Plan, one: &Action, next: &Action) -> bool {
     match (one, next) {
         (Action::Create(one), Action::Create(next)) => one["kind"] == next["kind"],
@@ -426,7 +422,7 @@ fn can_run_concurrently(plan: &Plan, one: &Action, next: &Action) -> bool {
     }
 }
 
-/// Objects that nobody reads in full.
+/// A list whose items are not decoded.
 #[derive(Deserialize)]
 struct List<'a> {
     #[serde(borrow, default)]
@@ -438,7 +434,7 @@ fn unknown_kind(target: &ObjectRef) -> ExecuteError {
 }
 
 fn delete_options(target: &ObjectRef, resource_version: Option<&str>, grace_period: Option<i64>) -> Value {
-    // No word on dependents: they go afterwards, unless a finalizer of the object says otherwise.
+    // Without a propagation policy, dependents are deleted in the background unless a finalizer requests otherwise.
     let mut options = json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {}});
     if !target.uid.is_empty() {
         options["preconditions"]["uid"] = target.uid.as_str().into();

@@ -1,4 +1,4 @@
-//! As much of an object on the wire as is needed to know whether the rest is worth reading.
+//! Parses just enough of a serialized object to decide whether to decode the rest.
 
 use std::borrow::Cow;
 
@@ -8,7 +8,7 @@ use registry::GC_KINDS;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-/// What an object begins with.
+/// The type and identity of an object.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Head<'a> {
@@ -36,7 +36,7 @@ struct Meta<'a> {
 }
 
 impl<'a> Head<'a> {
-    /// The head of an object; an empty one of what is no object.
+    /// Parses the head of an object. Invalid input yields an empty head.
     pub(crate) fn parse(object: &'a RawValue) -> Self {
         serde_json::from_str(object.get()).unwrap_or(Self {
             api_version: Cow::default(),
@@ -51,7 +51,7 @@ impl<'a> Head<'a> {
         kinds.find(|(version, kind)| *version == self.api_version && *kind == self.kind)
     }
 
-    /// Its place within its kind.
+    /// Returns the object's namespace and name.
     pub(crate) fn key(&self) -> Key {
         Key::new(&self.metadata.namespace, &self.metadata.name)
     }
@@ -64,8 +64,7 @@ impl<'a> Head<'a> {
         &self.metadata.uid
     }
 
-    /// The text of the object that this is the head of, without who owns which field: no planner asks that, and it is
-    /// half of what there is to read.
+    /// Returns the object's JSON without managedFields, which no planner reads and which are half of its size.
     pub(crate) fn without_managed_fields(&self, object: &'a RawValue) -> Cow<'a, str> {
         let text = object.get();
         let Some(owners) = self.metadata.managed_fields.map(RawValue::get) else { return text.into() };

@@ -1,5 +1,5 @@
-//! List and watch: keeps a world current and tells listeners what changed
-//! (`k8s.io/client-go/tools/cache.Reflector`'s job).
+//! Lists and watches objects to keep a world current, and notifies listeners (like
+//! `k8s.io/client-go/tools/cache.Reflector`).
 
 mod clock;
 
@@ -33,21 +33,21 @@ use crate::head::Head;
 use crate::paths::collection_path;
 use crate::referenced::{self, PodReference, ReferencedObjects};
 
-/// The first pause after a failed list or watch; it doubles up to [`MAX_BACKOFF`].
+/// The backoff after a failed list or watch; it doubles up to [`MAX_BACKOFF`].
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
-/// The longest pause between tries. A watch that lived as long as this was a good one.
+/// The maximum backoff. A watch that lasts this long resets the backoff.
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
-/// How long the API is asked to keep one watch open, in seconds.
+/// The `timeoutSeconds` of a watch.
 const WATCH_SECONDS: u32 = 290;
-/// How to ask for whole objects, alone and in lists.
+/// The `Accept` headers for full objects and for lists of them.
 const ACCEPT_FULL: [&str; 2] = ["application/json"; 2];
-/// How to ask for nothing but their metadata.
+/// The `Accept` headers for metadata only.
 const ACCEPT_METADATA: [&str; 2] = [
     "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1",
     "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1",
 ];
 
-/// What a node looks at besides its own pods: whom they may talk to, where services lead, and their volumes.
+/// The kinds that a node needs for pods, NetworkPolicies, Services and volumes.
 const NODE_KINDS: [KindName; 13] = [
     ("v1", "Namespace"),
     ("v1", "Node"),
@@ -74,37 +74,34 @@ pub struct Informers {
     step_detector: Mutex<StepDetector>,
     clock_offset: watch::Sender<SignedDuration>,
     kinds: Vec<GcKind>,
-    /// Told when the kinds that definitions add may be others; `None` where nobody asks for them.
+    /// Notified when a CRD changes; `None` if custom resources are not watched.
     pub(crate) crds_changed: Option<Notify>,
-    /// The objects that are followed one by one; `None` where their kinds are.
+    /// The individually watched Secrets and ConfigMaps; `None` if all are watched.
     pub(crate) singles: Option<ReferencedObjects>,
     world: RwLock<World>,
-    /// Held from a change of the world until all listeners know of it: they hear of changes in the order in
-    /// which the world took them, whoever brought them.
+    /// Held from a change until all listeners have run, so that they see changes in order.
     order: Mutex<()>,
     listeners: RwLock<Vec<Listener>>,
     unsynced: AtomicUsize,
-    /// Told when the last kind has been listed. (A channel of tokio's would wake its waiters in an order drawn
-    /// by chance.)
+    /// Notified when the last kind has been listed. A tokio watch channel would wake waiters in random order.
     synced: Notify,
 }
 
 impl Informers {
-    /// Informers with an empty world; [`Informers::run`] fills it with the objects that planners act on, and notes by
-    /// `clock` when nodes are heard of.
+    /// Creates informers for the kinds that planners act on. [`Informers::run`] starts them. `clock` timestamps node
+    /// heartbeats.
     pub fn new(client: Client, clock: Clock) -> Arc<Self> {
         let kinds = GC_KINDS.iter().filter(|kind| is_fully_cached(kind)).copied().collect();
         Self::with_kinds(kinds, (None, None), client, clock)
     }
 
-    /// The same, with the metadata of all that can own or be owned besides, custom resources too: what the garbage
-    /// collector needs.
+    /// Like [`Self::new`], but also caches the metadata of all other kinds, for the garbage collector.
     pub fn for_all_kinds(client: Client, clock: Clock) -> Arc<Self> {
         Self::with_kinds(GC_KINDS.clone(), (Some(Notify::new()), None), client, clock)
     }
 
-    /// What the agent of a node needs that may read no more than that: of ConfigMaps and Secrets those that
-    /// `references` finds in its pods.
+    /// Creates informers within a node's permissions. Only the ConfigMaps and Secrets that `references` finds in its
+    /// pods are watched.
     pub fn for_node(
         client: Client,
         clock: Clock,
@@ -128,7 +125,7 @@ impl Informers {
             clock,
             step_detector: Mutex::default(),
             clock_offset: watch::Sender::default(),
-            // Who follows single objects counts for one.
+            // The task for individual objects counts as one kind.
             unsynced: AtomicUsize::new(kinds.len() + usize::from(singles.is_some())),
             singles,
             kinds,
@@ -139,10 +136,10 @@ impl Informers {
         })
     }
 
-    /// Calls `listener` after every change from now on, with the world that already holds it, one call at a
-    /// time and in order. What happened before is in [`Informers::world`]: listen first, then look.
+    /// Calls `listener` after every later change, with the updated world, sequentially and in order. Register before
+    /// reading [`Informers::world`], so that no change is missed.
     ///
-    /// Listeners must be quick: they note a key and leave. They must not call back here.
+    /// Listeners must be fast, and must not call back into the informers.
     pub fn on_change(&self, listener: impl Fn(&World, &Change) + Send + Sync + 'static) {
         self.listeners.write().unwrap_or_else(PoisonError::into_inner).push(Box::new(listener));
     }
@@ -154,18 +151,18 @@ impl Informers {
 
     /// Resolves once every kind has been listed.
     pub async fn synced(&self) {
-        // It counts from here on as waiting: what is told while we look is not missed.
+        // Create the future before checking, so that no notification is missed.
         let notified = self.synced.notified();
         if self.unsynced.load(Ordering::Acquire) > 0 {
             notified.await;
         }
     }
 
-    /// Takes the answer to a write into the world, so that nobody plans on something older than it.
+    /// Applies a write response to the world, so that no planner sees older state.
     pub fn observe(&self, object: &RawValue) {
         let head = Head::parse(object);
         let Some(kind) = head.known_kind() else { return };
-        // No watch has come as far with all objects of such a kind.
+        // Individually watched objects have no watch revision for the whole kind.
         let is_single = self.singles.is_some() && ReferencedObjects::has(kind);
         if !is_single && self.world().has_observed(kind, &head.key(), head.revision().unwrap_or(0)) {
             return;
@@ -179,18 +176,18 @@ impl Informers {
         }
     }
 
-    /// Room on a node for a pod that is about to be made ([`planner::scheduler::reserve`]).
+    /// Reserves node capacity for a pod that is about to be created ([`planner::scheduler::reserve`]).
     pub(crate) fn reserve(&self, pod: &Object) -> Option<String> {
         scheduler::reserve(&mut self.write(), pod)
     }
 
-    /// Takes in what was measured for an autoscaler ([`planner::horizontal_pod_autoscaler::record_metrics`]).
+    /// Stores an autoscaler's measurement ([`planner::horizontal_pod_autoscaler::record_metrics`]).
     pub(crate) fn record_measurement(&self, key: &Key, measurement: MetricsResponse) {
         let now = self.clock.now();
         self.change(|world| record_metrics(world, key, measurement, now).into_iter().collect());
     }
 
-    /// Takes in what an autoscaler is to remember.
+    /// Stores an autoscaler's state.
     pub(crate) fn set_autoscaler_state(&self, key: &Key, state: Option<&Arc<AutoscalerState>>) {
         self.write().autoscaling.set(key, state);
     }
@@ -236,7 +233,7 @@ impl Informers {
                 }
                 Err(error) => {
                     tracing::debug!(kind = kind.name.1, "list failed: {error}");
-                    // One that a node may not read (any more) keeps nobody waiting.
+                    // An object that the node may not read must not block the initial sync.
                     let is_refused = matches!(&error, kube::Error::Api(status) if is_permanent(status.code));
                     if is_refused && kind.only.is_some() && std::mem::take(&mut first) && kind.is_awaited {
                         self.count_synced();
@@ -256,12 +253,12 @@ impl Informers {
         }
     }
 
-    /// How many have not been listed yet.
+    /// Returns the number of pending initial lists.
     pub(crate) fn unsynced(&self) -> usize {
         self.unsynced.load(Ordering::Acquire)
     }
 
-    /// So many more are to be listed before the informers count as synced.
+    /// Adds `count` lists that must complete before the informers are synced.
     pub(crate) fn await_more(&self, count: usize) {
         self.unsynced.fetch_add(count, Ordering::AcqRel);
     }
@@ -292,7 +289,7 @@ impl Informers {
         Ok(revision)
     }
 
-    /// Takes in the one object that a list could have.
+    /// Applies the list result of an individually watched object.
     fn apply_single(&self, kind: KindName, key: &Key, items: Vec<Value>, revision: u64) {
         self.change(|world| match items.into_iter().next() {
             None => world.remove(kind, key, revision).into_iter().collect(),
@@ -306,7 +303,7 @@ impl Informers {
         });
     }
 
-    /// Watches, again and again from where the last watch ended in good order, until the place is lost.
+    /// Watches, resuming after each normal end, until an error requires a relist.
     async fn watch_until_expired(
         &self,
         kind: &WatchedKind,
@@ -316,7 +313,7 @@ impl Informers {
         loop {
             let (from, began) = (last_revision, Instant::now());
             let result = self.watch(kind, &mut last_revision).await;
-            // A server that ends watches at once is not well, and is not asked again at once.
+            // Back off if the server keeps closing watches immediately.
             let good = last_revision > from || began.elapsed() >= MAX_BACKOFF;
             if good {
                 backoff.reset();
@@ -336,7 +333,7 @@ impl Informers {
         let [accept, _] = kind.accept_headers();
         let request = kind.request(&query, accept)?;
         let kind = kind.name;
-        // Most watches are of kinds of which there is nothing: such a one holds no buffer.
+        // Most watched kinds have no objects, so avoid allocating a buffer for them.
         let mut lines = Box::pin(Box::pin(self.client.request_stream(request)).await?);
         loop {
             let mut line = Vec::new();
@@ -350,7 +347,7 @@ impl Informers {
                     let head = Head::parse(object);
                     let revision = head.revision();
                     *last_revision = revision.unwrap_or(*last_revision);
-                    // Most of it was an answer to a write of our own.
+                    // Most events repeat the response to one of this client's own writes.
                     if self.write().skip_known_event(kind, &head.key(), revision.unwrap_or(0)) {
                         continue;
                     }
@@ -376,7 +373,7 @@ impl Informers {
         }
     }
 
-    /// Changes the world and tells the listeners.
+    /// Updates the world and notifies the listeners.
     pub(crate) fn change(&self, update: impl FnOnce(&mut World) -> Vec<Change>) {
         let _in_order = self.order.lock().unwrap_or_else(PoisonError::into_inner);
         let changes = {
@@ -402,7 +399,7 @@ impl Informers {
         let listeners = self.listeners.read().unwrap_or_else(PoisonError::into_inner);
         for change in &changes {
             for listener in listeners.iter() {
-                // A listener that fails must not end the watch that all others live on.
+                // A panicking listener must not stop the watch for the others.
                 if catch_unwind(AssertUnwindSafe(|| listener(&world, change))).is_err() {
                     let of = change.new.as_ref().or(change.old.as_ref()).map(planner::Object::reference);
                     tracing::error!(?of, "a listener panicked over a change");
@@ -430,13 +427,13 @@ fn is_definition(object: &Object) -> bool {
 pub(crate) struct WatchedKind {
     pub(crate) name: KindName,
     pub(crate) is_namespaced: bool,
-    /// Whether a definition has added it.
+    /// Whether the kind is a custom resource.
     pub(crate) is_custom: bool,
-    /// Whether the informers are not synced before it has been listed.
+    /// Whether the initial sync waits for this list.
     pub(crate) is_awaited: bool,
-    /// Where all of its objects are, or the one that is followed.
+    /// The path to list and watch.
     pub(crate) path: String,
-    /// The one that is followed, if not all are.
+    /// The key of the only watched object, if not all are watched.
     pub(crate) only: Option<Key>,
 }
 
@@ -451,7 +448,7 @@ impl WatchedKind {
         World::KINDS.contains(&self.name)
     }
 
-    /// In which forms its objects are asked for, alone and in lists.
+    /// Returns the `Accept` headers for an object and for a list.
     fn accept_headers(&self) -> [&'static str; 2] {
         if self.is_fully_cached() { ACCEPT_FULL } else { ACCEPT_METADATA }
     }
@@ -467,17 +464,17 @@ impl WatchedKind {
     }
 }
 
-/// Whether a refusal will be the same the next time.
+/// Returns whether retrying after this HTTP status is pointless.
 fn is_permanent(code: u16) -> bool {
     matches!(code, 403 | 404)
 }
 
-/// Reads an object outside the world, which others wait for.
+/// Decodes an object. Call it without holding the world's lock.
 fn read<'a>(kind: KindName, head: &Head<'a>, object: &'a RawValue) -> Result<Object, serde_json::Error> {
     Object::read(kind, &*head.without_managed_fields(object))
 }
 
-/// Grows with every failure in a row.
+/// An exponential backoff.
 struct Backoff(Duration);
 
 impl Default for Backoff {

@@ -1,9 +1,8 @@
-//! Eyes and hands on a Kubernetes API: [`Informers`] keep a [`planner::Simulation`] current, [`Executor`] carries out a
-//! plan's actions, and [`Recorder`] writes events, counting what repeats. [`Clients`] says as whom.
+//! The API client of controllers and nodes. [`Informers`] keep a [`planner::Simulation`] current, [`Executor`] executes
+//! a plan's actions, [`Recorder`] writes and aggregates events, and [`Clients`] selects each component's identity.
 //!
-//! It decides nothing and knows no kind: paths come from `registry::KINDS`. **Its one rule: everything it does goes
-//! through a [`kube::Client`]**, so that it works the same inside stead (over the handlers, with no socket) and against
-//! somebody else's cluster.
+//! This crate makes no decisions, and derives paths from `registry::KINDS`. **Invariant: every request goes through a
+//! [`kube::Client`]**, so it works both in-process and against a remote cluster.
 
 mod clients;
 mod clock_steps;

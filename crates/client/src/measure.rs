@@ -1,4 +1,4 @@
-//! How many pods an object has, and what they use.
+//! Reads and writes an autoscaler target's scale, and fetches its pods' metrics.
 
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -12,11 +12,11 @@ use serde_json::{Value, json};
 use crate::execute::{ExecuteError, Executor};
 use crate::paths::{Part, collection_path};
 
-/// What pods use, as metrics.k8s.io serves it.
+/// The pod metrics kind of metrics.k8s.io.
 const POD_METRICS: (&str, &str) = ("metrics.k8s.io/v1beta1", "PodMetrics");
 
 impl Executor {
-    /// Asks for an object's scale and for what its pods use, and lets the informers know what came of it.
+    /// Fetches a target's scale and its pods' metrics, and stores them in the informers.
     pub(crate) async fn measure(&self, hpa_key: &Key, target: &ObjectRef) {
         let mut scale = self.scale_of(target).await;
         let (mut usage, mut custom_metrics) = (Ok(Value::Null), Vec::new());
@@ -24,7 +24,7 @@ impl Executor {
             let pods = found["status"]["selector"].as_str().unwrap_or_default();
             usage = self.usage(target, pods).await;
             custom_metrics = self.custom_metrics(hpa_key, target, pods).await;
-            // Measuring can take a second, in which somebody may have scaled the object.
+            // Measuring can take a second, during which the scale may have changed.
             scale = self.scale_of(target).await;
         }
         self.informers.record_measurement(
@@ -50,18 +50,19 @@ impl Executor {
         read(self.request("measure the pods of", target, Method::GET, path, &Value::Null).await)
     }
 
-    /// Sets how many pods an object has.
+    /// Sets an object's replica count.
     pub(crate) async fn scale(&self, target: &ObjectRef, replicas: i32) -> Result<(), ExecuteError> {
         let target = self.served(target).unwrap_or_else(|| target.clone());
         let scale = json!({"apiVersion": "autoscaling/v1", "kind": "Scale",
             "metadata": {"name": target.name, "namespace": target.namespace, "uid": target.uid},
             "spec": {"replicas": replicas}});
-        // The answer is no object of the target's kind: its informer tells of the change.
+        // The response is a Scale, so the target's informer picks up the change.
         let path = self.path(&target, Part::Scale);
         self.request(SCALE_VERB, &target, Method::PUT, path, &scale).await.map(drop)
     }
 
-    /// The object in a version that is served: references outlive versions. Its kind may be one that a definition adds.
+    /// Resolves a reference to a served version, because references can outlive versions. Custom resources are
+    /// supported.
     fn served(&self, target: &ObjectRef) -> Option<ObjectRef> {
         let group = target.api_version.split_once('/').map_or("", |(group, _)| group);
         let built_in = registry::served().find(|kind| kind.kind == target.kind && kind.group == group);

@@ -1,9 +1,9 @@
-//! Where objects live on the API, derived from the table of kinds and from what defines others.
+//! Builds API paths from the registry and from CRDs.
 
 use planner::{ObjectRef, World};
 use registry::{Scope, by_gvk};
 
-/// A part of an object's path after its name.
+/// An object or one of its subresources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     /// The object itself.
@@ -25,7 +25,7 @@ pub fn collection_path(api_version: &str, kind: &str, namespace: &str) -> Option
     Some(collection(api_version, kind.plural, kind.scope == Scope::Namespaced, namespace))
 }
 
-/// The same also of the kinds that the definitions of a world add.
+/// Like [`collection_path`], but also resolves the world's CRDs.
 pub(crate) fn collection_in(world: &World, api_version: &str, kind: &str, namespace: &str) -> Option<String> {
     collection_path(api_version, kind, namespace).or_else(|| {
         let (group, _) = api_version.split_once('/')?;
@@ -45,13 +45,13 @@ fn collection(api_version: &str, plural: &str, is_namespaced: bool, namespace: &
     }
 }
 
-/// The path of one object, or of a part of it. `None` when no such kind is in the table.
+/// Returns the path of an object or subresource, or `None` if its kind is not built in.
 pub fn object_path(object: &ObjectRef, part: Part) -> Option<String> {
     let collection = collection_path(&object.api_version, &object.kind, &object.namespace)?;
     Some(item_path(&collection, object, part))
 }
 
-/// The same also of the kinds that the definitions of a world add.
+/// Like [`object_path`], but also resolves the world's CRDs.
 pub(crate) fn object_in(world: &World, object: &ObjectRef, part: Part) -> Option<String> {
     let collection = collection_in(world, &object.api_version, &object.kind, &object.namespace)?;
     Some(item_path(&collection, object, part))

@@ -1,5 +1,5 @@
-//! Events (`core/v1`): what happened, for people. Equal events of one object are counted in one Event object, and of
-//! very many that are alike the rest is told as one (`k8s.io/client-go/tools/record`, `events_cache.go`).
+//! Records `core/v1` events. Identical events increment one Event's count, and many similar ones are aggregated
+//! (`k8s.io/client-go/tools/record`, `events_cache.go`).
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -19,27 +19,27 @@ use crate::request::send_for;
 
 /// Events waiting to be written; more are dropped, with a warning in the log.
 const QUEUE_CAPACITY: usize = 4096;
-/// How many different events are remembered for counting.
+/// The number of distinct events that are cached for counting.
 const MAX_CACHED_EVENTS: usize = 4096;
 /// The longest name of an object (RFC 1123 subdomain).
 const MAX_NAME_LENGTH: usize = 253;
-/// A count that goes on is written this often.
+/// The minimum interval between updates of an event's count.
 const COUNT_UPDATE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long events that only say that all goes well wait for others. A pod starts sooner when nothing is written of its
-/// steps between them. No longer: who has waited for a pod, and then asks for its events, is to find them.
+/// The time for which Normal events are batched, so that their writes do not slow down pod startup. It is short enough
+/// that a client that waited for a pod then finds its events.
 const BATCH_DELAY: Duration = Duration::from_millis(10);
-/// So many do not wait for more.
+/// A batch of this size is written immediately.
 const MAX_BATCH_SIZE: usize = 64;
-/// Events of one object, type and reason that are told each by itself; upstream tells 10.
+/// The number of events with the same object, type and reason before aggregation starts; upstream uses 10.
 const AGGREGATION_THRESHOLD: u32 = 100;
-/// Those within this time are alike; upstream says the same.
+/// The aggregation window, as upstream.
 const AGGREGATION_PERIOD: SignedDuration = SignedDuration::from_mins(10);
-/// What upstream puts in front of a message that stands for many.
+/// Upstream's prefix for an aggregated message.
 const COMBINED: &str = "(combined from similar events): ";
 
 struct Entry {
     involved_object: ObjectRef,
-    /// Which part of it: `spec.containers{db}`; empty for all of it.
+    /// The field path, such as `spec.containers{db}`; empty for the whole object.
     field_path: String,
     event_type: EventType,
     reason: String,
@@ -63,12 +63,12 @@ impl Recorder {
         Self { queue, clock }
     }
 
-    /// Notes an event. Never waits.
+    /// Queues an event without blocking.
     pub fn record(&self, about: &ObjectRef, event_type: EventType, reason: &str, message: &str) {
         self.record_for_field(about, String::new(), event_type, reason, message);
     }
 
-    /// The same of a part of the object, as events name it in their `fieldPath`.
+    /// Queues an event with a `fieldPath`.
     pub fn record_for_field(
         &self,
         about: &ObjectRef,
@@ -91,27 +91,27 @@ impl Recorder {
     }
 }
 
-/// Writes the events of one recorder, and knows what it has written.
+/// Writes a recorder's events, and caches them for counting.
 struct Writer {
     client: Client,
     source: Value,
-    /// By what they say.
+    /// The written events, by content hash.
     cache: HashMap<u64, CachedEvent>,
-    /// How many were alike, and since when, by what they have in common.
+    /// The count and window start of each group of similar events.
     similar: HashMap<u64, (u32, Timestamp)>,
-    /// Whose counts are to be written, and when.
+    /// The pending count updates and their due times.
     pending: VecDeque<(Instant, u64)>,
-    /// The moment in the name of the last event, in nanoseconds.
+    /// The timestamp in the last event's name, in nanoseconds.
     last: u64,
 }
 
-/// An event that may come again.
+/// A written event that may repeat.
 struct CachedEvent {
     name: String,
     count: u64,
-    /// When its count may be written.
+    /// The earliest time for the next count update.
     next: Instant,
-    /// The last of those that are counted and not written yet.
+    /// The latest occurrence that is not written yet.
     pending: Option<Entry>,
 }
 
@@ -164,7 +164,7 @@ impl Writer {
         }
     }
 
-    /// What the event is known by; one of very many that are alike speaks for all that follow.
+    /// Returns the event's cache key, aggregating it if there were too many similar ones.
     fn aggregate(&mut self, mut entry: Entry) -> (u64, Entry) {
         let id = identity(&entry, &entry.message);
         if self.cache.contains_key(&id) {
@@ -201,7 +201,7 @@ impl Writer {
         let patch = json!({"count": cached.count, "lastTimestamp": time, "message": entry.message});
         let path = format!("{}/{}", collection(&entry.involved_object), cached.name);
         match send_for(&self.client, Method::PATCH, &path, &patch).await {
-            // Somebody removed it: it begins anew.
+            // The event was deleted, so create it again.
             Err(kube::Error::Api(status)) if status.code == 404 => self.create(id, entry).await,
             Err(error) => log_dropped(&entry, &error),
             Ok(IgnoredAny) => {}
@@ -210,7 +210,7 @@ impl Writer {
 
     async fn create(&mut self, id: u64, entry: Entry) {
         let time = apimachinery::time::format_seconds(entry.at);
-        // As upstream names events: the moment in the name is exact, the timestamps are whole seconds.
+        // As upstream, the name has a precise time, while the timestamps have whole seconds.
         let name = event_name(&entry.involved_object.name, self.unique_nanos(entry.at));
         let mut event = json!({
             "apiVersion": "v1", "kind": "Event",
@@ -236,7 +236,7 @@ impl Writer {
         }
     }
 
-    /// The moment that an event is named by: each has its own, also where the clock stands still or goes back.
+    /// Returns a unique timestamp for an event's name, even if the clock stops or steps back.
     fn unique_nanos(&mut self, at: Timestamp) -> u64 {
         let at = u64::try_from(at.as_nanosecond()).unwrap_or_default();
         self.last = at.max(self.last + 1);
@@ -244,7 +244,7 @@ impl Writer {
     }
 }
 
-/// An event and those that follow it, until there is a warning among them or it has waited long enough.
+/// Collects a batch of events, until a warning arrives or the batch delay expires.
 async fn collect_batch(first: Entry, entries: &mut mpsc::Receiver<Entry>) -> Vec<Entry> {
     let is_warning = |entry: &Entry| entry.event_type == EventType::Warning;
     let mut gathered = vec![first];
@@ -256,7 +256,7 @@ async fn collect_batch(first: Entry, entries: &mut mpsc::Receiver<Entry>) -> Vec
             }
         }
     };
-    // Those that have come are written either way.
+    // A timeout only ends the batch.
     let _ = tokio::time::timeout(BATCH_DELAY, more).await;
     gathered
 }
@@ -273,7 +273,7 @@ fn collection(about: &ObjectRef) -> String {
     collection_path("v1", "Event", namespace(about)).unwrap_or_default()
 }
 
-/// Unlike any other event's, also over restarts; an object whose name leaves no room lends the end of it.
+/// Returns an event name that is unique across restarts. A long object name is truncated at the front.
 fn event_name(about: &str, unique: u64) -> String {
     let suffix = format!("{unique:016x}");
     let remaining = MAX_NAME_LENGTH - suffix.len() - 1;

@@ -1,5 +1,5 @@
-//! Informers of single objects. Of Secrets and ConfigMaps a node may read those alone that its pods name: each is
-//! followed from when a pod needs it until none does any more.
+//! Watches individual Secrets and ConfigMaps. A node may read only those that its pods reference, so each is watched
+//! while a pod needs it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,13 +19,13 @@ const KINDS: [KindName; 2] = [("v1", "ConfigMap"), ("v1", "Secret")];
 /// An object that a pod names: its kind, one of `ConfigMap` and `Secret`, and its name in the pod's namespace.
 pub type PodReference = (&'static str, String);
 
-/// What the pods of a node need.
+/// Tracks the objects that a node's pods reference.
 pub(crate) struct ReferencedObjects {
     /// The node's name.
     pub(crate) node: String,
-    /// What a pod names.
+    /// Returns the objects that a pod references.
     pub(crate) references: fn(&Pod) -> Vec<PodReference>,
-    /// Told when it may be something else.
+    /// Notified when the set of references may have changed.
     pub(crate) changed: Notify,
 }
 
@@ -54,11 +54,11 @@ impl ReferencedObjects {
     }
 }
 
-/// Follows what the pods of the node need, until it is dropped. It begins when the pods are known.
+/// Watches the referenced objects until the future is dropped. It starts once the pods are listed.
 pub(crate) async fn follow(informers: Arc<Informers>) {
     let Some(singles) = &informers.singles else { return };
     let (mut tasks, mut followed) = (JoinSet::new(), BTreeMap::<(KindName, Key), AbortHandle>::new());
-    // Whoever waits for the informers waits for the first ones, too.
+    // The initial sync also waits for the first set of objects.
     let mut is_awaited = true;
     loop {
         singles.changed.notified().await;

@@ -1,15 +1,15 @@
-//! One request and its answer, both JSON.
+//! Sends a JSON request and decodes the response.
 
 use http::{Method, Request};
 use kube::Client;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// Sends `body` (nothing when it is null) and returns what the API answers. A PATCH is a JSON merge patch
-/// (RFC 7396).
+/// Sends `body` (none if null) and returns the response. A PATCH is a JSON merge patch (RFC 7396).
 ///
 /// # Errors
-/// When the API refuses, or cannot be reached.
+///
+/// Fails if the server rejects the request or is unreachable.
 pub async fn send_json(
     client: &Client,
     method: Method,
@@ -19,7 +19,7 @@ pub async fn send_json(
     send_for(client, method, path, body).await
 }
 
-/// The same, for an answer that is read as something else.
+/// Like [`send_json`], but decodes the response as `T`.
 pub(crate) async fn send_for<T: DeserializeOwned>(
     client: &Client,
     method: Method,

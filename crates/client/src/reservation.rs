@@ -1,4 +1,4 @@
-//! A node for a pod that is being made.
+//! Reserves node capacity for a pod that is being created.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::informers::Informers;
 
-/// Room on a node, until it is dropped: by then the informers' world holds the pod, or there is none.
+/// Reserved capacity on a node. It is released on drop, when the pod is in the cache or its creation has failed.
 pub(crate) struct Reservation {
     informers: Arc<Informers>,
     pod: Object,
@@ -16,14 +16,14 @@ pub(crate) struct Reservation {
 }
 
 impl Reservation {
-    /// Room for an object that is about to be made, when it is one that needs some and can have it at once.
+    /// Reserves capacity if the object is a pod that can be scheduled immediately.
     pub(crate) fn acquire(object: &Value, informers: &Arc<Informers>) -> Option<Self> {
         let (version, kind) = scheduler::SCHEDULED_KIND;
         let kind = registry::by_gvk(version, kind).filter(|kind| object["kind"] == kind.kind)?;
         if !scheduler::can_reserve(&informers.world()) {
             return None;
         }
-        // As the API will complete it: what a container may use at most, it also asks for.
+        // Apply the server's defaults, which set missing requests to the limits.
         let mut complete = object.clone();
         kind.strategy.set_defaults(&mut complete);
         let pod = Object::read(scheduler::SCHEDULED_KIND, complete).ok()?;

@@ -1,4 +1,4 @@
-//! What becomes of a plan.
+//! Tests of plan execution.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ fn create(name: &str) -> [Action; 2] {
     [Action::Create(pod(name, 0)), event]
 }
 
-/// db-0 is refused with `code`, everything else is taken.
+/// Returns a server that rejects db-0 with `code` and accepts everything else.
 fn refusing(code: u16, reason: &'static str) -> Fake {
     Fake::new(move |request: &RecordedRequest| match request.body["metadata"]["name"] == "db-0" {
         true => refusal(code, reason),
@@ -133,7 +133,7 @@ async fn rejected_write_stops_plan_and_records_event() {
 
 #[tokio::test]
 async fn creates_run_concurrently_after_first_succeeds() {
-    // The first is answered at once, the others only when they all have come.
+    // The first request completes immediately; the others only once all have arrived.
     let barrier = Arc::new((AtomicUsize::new(0), Barrier::new(2)));
     let seen = Arc::clone(&barrier);
     let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
@@ -162,7 +162,7 @@ async fn independent_actions_continue_after_failure() {
     let error = executor(&api).execute(&plan).await.unwrap_err();
     assert!(error.is_stale(), "{error}");
     let all: Vec<String> = api.rest().await.iter().map(brief).collect();
-    // What is only stale is planned again, and not told as a failure.
+    // A stale plan is retried without a failure event.
     assert_eq!(
         all,
         ["POST db-0", "POST db-1", "SuccessfulCreate create Pod db-1 in StatefulSet db successful"]
@@ -282,7 +282,7 @@ async fn pod_is_scheduled_on_creation() {
     let recorder = || Recorder::new(api.client.clone(), "test", "here", clock());
     let executor = Executor::new(api.client.clone(), informers.clone(), recorder());
     let executor = executor.with_scheduler(Some(recorder()));
-    // What it may use at most it also asks for: there is room for one.
+    // Requests default to the limits, so only one pod fits.
     let sent = |name: &str| {
         let mut pod = pod(name, 2);
         let limits = json!({"limits": {"cpu": "1500m"}});

@@ -1,4 +1,4 @@
-//! An API that answers what a test wants, behind a real `kube::Client`.
+//! A scripted API server behind a real `kube::Client`.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -27,19 +27,19 @@ pub(crate) struct RecordedRequest {
     pub(crate) body: Value,
 }
 
-/// How the test answers what is no watch: the status code and the body.
+/// Returns the status code and body for a request that is not a watch.
 type Handler = Arc<dyn Fn(&RecordedRequest) -> (u16, Value) + Send + Sync>;
 type Lines = mpsc::UnboundedReceiver<Result<http_body::Frame<Bytes>, Infallible>>;
 
-/// The API's inside, for the test.
+/// The test's handle to the fake server.
 pub(crate) struct Fake {
     pub(crate) client: Client,
-    /// Everything that was asked of pods, events and metrics, in order.
+    /// All requests for pods, events and metrics, in order.
     pub(crate) requests: queue::UnboundedReceiver<RecordedRequest>,
     watches: Arc<Mutex<VecDeque<Lines>>>,
 }
 
-/// One watch of pods; dropping it ends the watch in good order.
+/// A pod watch, which ends normally on drop.
 pub(crate) struct Watch(mpsc::UnboundedSender<Result<http_body::Frame<Bytes>, Infallible>>);
 
 impl Watch {
@@ -62,14 +62,14 @@ impl Fake {
         Self { client: Client::new(service, "default"), requests, watches }
     }
 
-    /// The next watch of pods that begins is this one. Without any, a watch tells nothing and does not end.
+    /// Returns a handle to the next pod watch. Without a handle, a watch stays open and silent.
     pub(crate) fn next_watch(&self) -> Watch {
         let (sender, lines) = mpsc::unbounded();
         self.watches.lock().expect("no panic").push_back(lines);
         Watch(sender)
     }
 
-    /// All further requests about pods or events, until nobody is left who could ask.
+    /// Returns all further requests for pods or events, until every client is dropped.
     pub(crate) async fn rest(self) -> Vec<RecordedRequest> {
         let Self { client, mut requests, .. } = self;
         drop(client);
@@ -135,7 +135,7 @@ pub(crate) fn list(revision: u64, items: &[Value]) -> Value {
     json!({"kind": "List", "metadata": {"resourceVersion": revision.to_string()}, "items": items})
 }
 
-/// A refusal.
+/// Builds an error response.
 pub(crate) fn refusal(code: u16, reason: &str) -> (u16, Value) {
     let status = json!({
         "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",

@@ -1,4 +1,4 @@
-//! Lists, watches, and what listeners hear of them.
+//! Tests of lists, watches and listeners.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::fake::{Fake, clock, list, pod, raw};
 
-/// Informers that run, and what a listener hears of pods: `+ db-0 7`, `- db-0`.
+/// Starts informers, and returns a listener's pod changes as `+ db-0 7` or `- db-0`.
 fn start(api: &Fake) -> (Arc<Informers>, UnboundedReceiver<String>) {
     let informers = Informers::new(api.client.clone(), clock());
     let (sender, received) = unbounded_channel();

@@ -1,4 +1,4 @@
-//! What the client does over an API, with the API's answers made up.
+//! Tests of the client against a fake API server.
 
 mod execute;
 mod fake;

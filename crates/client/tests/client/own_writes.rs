@@ -1,4 +1,4 @@
-//! Nobody plans on a world that is older than the last answer, however late watches and lists tell.
+//! The cache is never older than the last write response, however late watches and lists arrive.
 
 use std::sync::{Arc, Mutex};
 
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::fake::{Fake, Watch, clock, list, pod, raw};
 
-/// Informers that have listed no pods at revision 5, and watch; `later` is what the next list says.
+/// Starts informers with an empty list at revision 5. `later` is the response to the next list.
 async fn watching(later: Value) -> (Arc<Informers>, Fake, Watch) {
     let lists = Mutex::new(vec![later, list(5, &[])]);
     let api = Fake::new(move |_| (200, lists.lock().unwrap().pop().expect("no third list")));
@@ -23,7 +23,7 @@ fn cached_revision(informers: &Informers, name: &str) -> Option<String> {
     informers.world().pods.get("default", name)?.metadata.resource_version.clone()
 }
 
-/// Resolves when the informers have taken in what the watch has told so far.
+/// Waits until the informers have processed all watch events so far.
 async fn wait_for_watch(informers: &Arc<Informers>, watch: &Watch, revision: u64) {
     let (sender, mut reported) = tokio::sync::mpsc::unbounded_channel();
     informers.on_change(move |world, _| {
@@ -35,7 +35,7 @@ async fn wait_for_watch(informers: &Arc<Informers>, watch: &Watch, revision: u64
     reported.recv().await;
 }
 
-/// Resolves when the informers have lost their place, and listed and watched anew.
+/// Expires the watch, and waits for the relist and the new watch.
 async fn force_relist(api: &mut Fake, lost: &Watch) {
     let gone = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
         "message": "too old resource version", "reason": "Expired", "code": 410});
@@ -63,7 +63,7 @@ async fn stale_list_does_not_remove_created_object() {
     informers.observe(&raw(&pod("db-0", 8)));
     force_relist(&mut api, &watch).await;
     assert_eq!(cached_revision(&informers, "db-0").as_deref(), Some("8"));
-    // The watch goes on from the list, and tells what became of it.
+    // The watch resumes from the list and delivers the pod's events.
     later.send("ADDED", &pod("db-0", 8));
     later.send("DELETED", &pod("db-0", 9));
     wait_for_watch(&informers, &later, 10).await;
@@ -91,7 +91,7 @@ async fn own_deletion_is_cached_before_watch_event() {
         world.pods.get("default", "db-0").is_some_and(|pod| pod.metadata.deletion_timestamp.is_some())
     };
     assert!(is_terminating());
-    // What the pod was before the deletion comes late.
+    // The update from before the deletion arrives late.
     watch.send("MODIFIED", &pod("db-0", 7));
     wait_for_watch(&informers, &watch, 9).await;
     assert!(is_terminating());
@@ -100,12 +100,12 @@ async fn own_deletion_is_cached_before_watch_event() {
 #[tokio::test(start_paused = true)]
 async fn delete_response_does_not_outlive_watch_event() {
     let (informers, _api, watch) = watching(Value::Null).await;
-    // The answer shows the object as it went, with the revision at which it went.
+    // The delete response has the object's final state and revision.
     informers.observe(&raw(&pod("db-0", 8)));
     watch.send("DELETED", &pod("db-0", 8));
     wait_for_watch(&informers, &watch, 9).await;
     assert_eq!(cached_revision(&informers, "db-0"), None);
-    // And when the watch was first.
+    // The result is the same if the watch event arrives first.
     informers.observe(&raw(&pod("db-0", 8)));
     assert_eq!(cached_revision(&informers, "db-0"), None);
 }
