@@ -1,8 +1,7 @@
-//! Typed Kubernetes objects, from JSON and to JSON.
+//! JSON encoding and decoding of typed Kubernetes objects.
 //!
-//! **Its one rule: the code that reads and writes a kind is compiled here, once.** It is much for all kinds together,
-//! and generic functions (`serde_json::from_value`) have it made anew in every crate that calls them. [`Codec`] has
-//! none.
+//! **Each kind's serde code is compiled once, in this crate.** That code is large, and generic functions such as
+//! `serde_json::from_value` would instantiate it again in every calling crate. [`Codec`] has no generic methods.
 //!
 //! ```
 //! use codec::Codec;
@@ -33,17 +32,18 @@ use serde_json::{Error, Value};
 /// JSON, as text or as a value.
 #[derive(Debug)]
 pub enum Json<'a> {
-    /// Not read yet.
+    /// Unparsed text.
     Text(&'a str),
-    /// Read already.
+    /// A parsed value.
     Value(Value),
 }
 
 impl Json<'_> {
-    /// Reads any type. What has a [`Codec`] is better read by that.
+    /// Deserializes any type. Prefer [`Codec`] where it is implemented.
     ///
     /// # Errors
-    /// When it is not of this type.
+    ///
+    /// Fails if the JSON does not match the type.
     pub fn parse<T: DeserializeOwned>(self) -> Result<T, Error> {
         match self {
             Self::Text(text) => serde_json::from_str(text),
@@ -66,20 +66,22 @@ impl From<Value> for Json<'_> {
 
 /// A type that is read and written as JSON. [`codec!`] writes the code.
 pub trait Codec: Sized {
-    /// Reads an object.
+    /// Deserializes an object.
     ///
     /// # Errors
-    /// When it is not of this type.
+    ///
+    /// Fails if the JSON does not match the type.
     fn read(json: Json<'_>) -> Result<Self, Error>;
 
-    /// Writes it, without `apiVersion` and `kind` if its type has none.
+    /// Serializes the object, without `apiVersion` and `kind` if its type has none.
     ///
     /// # Errors
-    /// When JSON cannot have it.
+    ///
+    /// Fails if the object is not representable as JSON.
     fn write(&self) -> Result<Value, Error>;
 }
 
-/// Compiles what reads and writes these types, which are serde's.
+/// Implements [`Codec`] for serde types.
 #[macro_export]
 macro_rules! codec {
     ($($type:ty),* $(,)?) => {
