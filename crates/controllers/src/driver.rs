@@ -21,14 +21,14 @@ use crate::metrics::Metrics;
 use crate::queue::Queue;
 use crate::rate_limit::StatusLimiter;
 
-/// Keys of one planner that are worked on at the same time.
+/// The number of concurrent workers per planner.
 const WORKERS: usize = 8;
-/// The first pause after a failed plan; it doubles with each failure.
+/// The backoff after a failed plan; it doubles with each failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
-/// The longest pause after a failed plan.
+/// The maximum backoff after a failed plan.
 pub const MAX_BACKOFF: Duration = Duration::from_secs(10);
-/// A plan may be a little older than the world. One that is refused as stale this often in a row has another
-/// trouble, for instance somebody else's object under the name that it wants.
+/// A few conflicts are normal, because the cache lags. This many in a row indicate another problem, such as a foreign
+/// object with the desired name.
 const MAX_STALE_RETRIES: u32 = 8;
 
 struct Controller {
@@ -57,7 +57,7 @@ pub async fn run(
     let mut tasks = tokio::task::JoinSet::new();
     let recorder =
         |of: &dyn Planner| Recorder::new(clients.for_user(of.user()), of.name(), host, clock.clone());
-    // Where the scheduler plans on the same world, pods can have their node as they are made.
+    // If the scheduler shares this world, pods can be scheduled on creation.
     let scheduler = planners.iter().find(|planner| planner.name() == SCHEDULER_NAME).map(|of| recorder(*of));
     for planner in planners.iter().copied() {
         let client = clients.for_user(planner.user());
@@ -90,7 +90,7 @@ pub async fn run(
 }
 
 impl Controller {
-    /// Queues what changes concern. Listening begins before looking: what comes twice is planned once.
+    /// Enqueues the keys that changes affect. It subscribes before the initial scan; the queue deduplicates.
     fn listen(self: &Arc<Self>) {
         let listener = Arc::downgrade(self);
         self.informers.on_change(move |world, change| {
@@ -122,7 +122,7 @@ impl Controller {
         }
     }
 
-    /// Plans what has failed in a namespace without waiting for its turn: it may have been refused for want of room.
+    /// Retries a namespace's failed keys immediately, because they may have been rejected by a quota.
     fn retry_namespace(&self, namespace: &str) {
         let failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         let mut keys: Vec<&Key> = failures.keys().filter(|key| key.namespace == namespace).collect();
@@ -131,13 +131,13 @@ impl Controller {
     }
 
     async fn work(&self) {
-        // A world that is not complete yet shows owners and pods as missing that are only not heard of.
+        // An unsynced cache would show existing owners and pods as missing.
         self.informers.synced().await;
         loop {
             let key = self.queue.next().await;
             self.metrics.set_depth(self.planner.name(), self.queue.len());
             let started = Instant::now();
-            // A planner that panics over one key must go on with the others, and with this one later.
+            // After a panic, continue with other keys and retry this one later.
             if AssertUnwindSafe(self.reconcile(&key)).catch_unwind().await.is_err() {
                 tracing::error!(controller = self.planner.name(), ?key, "the planner panicked");
                 self.queue.add_after(key.clone(), self.record_failure(&key).1);
@@ -175,7 +175,7 @@ impl Controller {
         }
     }
 
-    /// Writes what the planner has to say of a refusal. Where that is refused as well, the next one says it again.
+    /// Lets the planner report a rejected write. If that fails too, the next rejection reports it again.
     async fn report_rejection(&self, key: &Key, refusal: &RejectedWrite) {
         let plan = self.planner.plan_after_rejection(refusal, &self.informers.world(), key, self.clock.now());
         if let Err(error) = self.executor.execute(&plan).await {
@@ -196,7 +196,7 @@ impl Controller {
         self.failures.lock().unwrap_or_else(PoisonError::into_inner).remove(key);
     }
 
-    /// Counts a failure; answers how many there were in a row, and how long to wait now.
+    /// Counts a failure, and returns the number of consecutive failures and the backoff.
     fn record_failure(&self, key: &Key) -> (u32, Duration) {
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         let count = failures.entry(key.clone()).or_default();

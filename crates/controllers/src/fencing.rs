@@ -1,4 +1,5 @@
-//! Listens for nodes that cut themselves off when nobody hears them, and marks those that have: [`planner::fencing`].
+//! Tracks the Leases of self-fencing nodes, and marks a node as fenced once its deadline has passed
+//! ([`planner::fencing`]).
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -11,17 +12,17 @@ use planner::fencing::LeaseObservations;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// The pause after a mark was refused: the renewal that is the reason for it is heard of soon.
+/// The delay after a conflicting update. The renewal that caused it arrives soon.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 fn lock(silences: &Mutex<LeaseObservations>) -> MutexGuard<'_, LeaseObservations> {
     silences.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Runs until it is dropped. Where no node has promised to cut itself off, it sleeps.
+/// Runs until the future is dropped. It is idle if no node uses self-fencing.
 pub(crate) async fn run(informers: Arc<Informers>, executor: Executor, clock: Clock) {
     let started = Instant::now();
-    // A clock that nobody sets.
+    // Use the monotonic clock.
     let elapsed = move || SignedDuration::try_from(started.elapsed()).unwrap_or(SignedDuration::MAX);
     let (silences, news) = (Arc::new(Mutex::new(LeaseObservations::default())), Arc::new(Notify::new()));
     let (received, reported) = (Arc::clone(&silences), Arc::clone(&news));
@@ -30,7 +31,7 @@ pub(crate) async fn run(informers: Arc<Informers>, executor: Executor, clock: Cl
             reported.notify_one();
         }
     });
-    // What was heard before anybody listened is as good as heard now: nobody was late for us.
+    // Treat existing Leases as just renewed, so that every node gets its full timeout.
     for lease in informers.world().leases.iter() {
         lock(&silences).observe_lease(lease, elapsed());
     }

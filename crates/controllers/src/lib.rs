@@ -1,9 +1,9 @@
-//! One driver that runs every planner of [`planner::PLANNERS`].
+//! The driver that runs every planner in [`planner::PLANNERS`].
 //!
-//! Informers tell what changed; the planner says which keys that concerns; the queue gives each key to one worker at a
-//! time; the worker plans under the world's read lock and carries the plan out. It is not a controller itself: it knows
-//! no kind and decides nothing. **Its one rule: keys in, plans out, level-triggered; what was missed once is seen the
-//! next time, and nothing is retried blindly for longer than [`MAX_BACKOFF`].**
+//! Informers report a change, the planner maps it to keys, and the work queue gives each key to one worker at a time.
+//! The worker plans under the world's read lock and executes the plan. The driver itself makes no decisions. **It is
+//! level-triggered: a missed change is seen by the next reconcile, and the retry backoff never exceeds
+//! [`MAX_BACKOFF`].**
 
 mod driver;
 mod fencing;

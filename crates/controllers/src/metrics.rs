@@ -1,5 +1,5 @@
-//! What the driver counts: queues and plans by planner, what they wait for, and what the world holds. Names are
-//! upstream's where it has them (`k8s.io/component-base/metrics/prometheus/workqueue`).
+//! The driver's metrics: queues and plans by planner, waiting reasons, and object counts. Names follow upstream where
+//! possible (`k8s.io/component-base/metrics/prometheus/workqueue`).
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -34,14 +34,14 @@ struct Phase {
     phase: String,
 }
 
-/// What the planners of one process do. There are as many labels as planners and reasons.
+/// The controller metrics of one process. Cardinality is bounded by the number of planners and reasons.
 pub struct Metrics {
     registry: Registry,
     depth: Family<NameLabel, Gauge>,
     adds: Family<NameLabel, Counter>,
     retries: Family<NameLabel, Counter>,
     work: Family<NameLabel, Histogram>,
-    /// For what each key waits, as of its last plan; keys that wait for nothing are not in it.
+    /// The waiting reasons from each key's last plan. Keys that are not waiting are omitted.
     waits: Mutex<HashMap<(&'static str, Key), Vec<&'static str>>>,
 }
 
@@ -93,7 +93,7 @@ impl Metrics {
         self.retries.get_or_create(&NameLabel { name }).inc();
     }
 
-    /// Everything, in OpenMetrics text without the end mark; `world` is what the planners see.
+    /// Encodes all metrics as OpenMetrics text, without the `# EOF` marker.
     pub fn encode(&self, world: &World) -> String {
         let mut now = Registry::default();
         let waits = Family::<Waits, Gauge>::default();

@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{Duration, Instant};
 
-/// The longest delay of a key: some of the clock's distances overflow, and nobody plans for a year ahead.
+/// The maximum delay of a key, which prevents `Instant` from overflowing.
 const MAX_DELAY: Duration = Duration::from_secs(365 * 86_400);
 
 /// A queue that is bounded by the number of keys: adding a key that waits already changes nothing, and a key
@@ -23,7 +23,7 @@ struct State<K> {
     waiting: HashSet<K>,
     processing: HashSet<K>,
     dirty: HashSet<K>,
-    /// Keys that come later, by time; `delayed_at` finds a key's time.
+    /// The delayed keys by due time; `delayed_at` is the reverse index.
     delayed: BTreeMap<(Instant, u64), K>,
     delayed_at: HashMap<K, (Instant, u64)>,
     sequence: u64,
@@ -108,7 +108,7 @@ impl<K: Clone + Eq + Hash> Queue<K> {
         }
     }
 
-    /// How many keys wait for a worker.
+    /// Returns the number of keys that are ready for a worker.
     pub(crate) fn len(&self) -> usize {
         self.lock().ready.len()
     }
@@ -185,12 +185,12 @@ mod tests {
             let (queue, sender) = (queue.clone(), sender.clone());
             workers.spawn(async move {
                 sender.send((queue.next().await, start.elapsed())).unwrap();
-                // It is busy with that for ever.
+                // This worker stays busy forever.
                 std::future::pending::<()>().await;
             });
         }
         tokio::task::yield_now().await;
-        // Waiters are woken in their order (tokio's Notify): who waits for the time is the last of them.
+        // tokio's Notify wakes waiters in order, and the one with the timer is last.
         queue.add_after("later", Duration::from_secs(5));
         tokio::task::yield_now().await;
         queue.add("now");

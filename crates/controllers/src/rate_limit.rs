@@ -1,5 +1,4 @@
-//! How often statuses are written: at once, until there are many in a short time. Then each says only what the next
-//! will say better.
+//! Rate-limits status writes per object. A skipped status is superseded by the next one.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -8,18 +7,18 @@ use std::sync::{Mutex, PoisonError};
 use planner::{Action, Plan};
 use tokio::time::{Duration, Instant};
 
-/// Statuses of one object that are written at once, however quickly one follows the other.
+/// The number of status writes that an object may make without delay.
 const BURST: u32 = 40;
-/// How many more are written at once when nothing is waited for any more: no better one will follow.
+/// The additional burst for a final status, which no later one would supersede.
 const FINAL_STATUS_BURST: u32 = 40;
-/// After those, one is written in this time; each such time of rest earns one of them back.
+/// The interval at which one write is added to the budget.
 const REFILL_INTERVAL: Duration = Duration::from_millis(25);
-/// Objects that are remembered before those are forgotten that have rested.
+/// The number of tracked objects above which idle ones are dropped.
 const MAX_TRACKED_KEYS: usize = 1024;
 
-/// Who wrote how much lately.
+/// A token bucket per object.
 pub(crate) struct StatusLimiter<K> {
-    /// When each will have rested from all that it wrote.
+    /// The time at which each object's bucket is full again.
     refilled_at: Mutex<HashMap<K, Instant>>,
 }
 
@@ -28,7 +27,7 @@ impl<K: Clone + Eq + Hash> StatusLimiter<K> {
         Self { refilled_at: Mutex::default() }
     }
 
-    /// Takes the status that a plan ends with out of it when there were too many; answers when to plan again for it.
+    /// Removes a plan's trailing status write if it exceeds the limit, and returns the requeue delay.
     pub(crate) fn defer_status(&self, key: &K, plan: &mut Plan) -> Option<Duration> {
         let last = plan.actions.iter().rposition(|action| !matches!(action, Action::RecordEvent { .. }))?;
         if !matches!(plan.actions[last], Action::ReplaceStatus(_)) {
@@ -41,7 +40,7 @@ impl<K: Clone + Eq + Hash> StatusLimiter<K> {
         Some(wait)
     }
 
-    /// Counts a write, or says after how long it may be made.
+    /// Counts a write, or returns the delay until it is allowed.
     fn write(&self, key: &K, burst: u32, now: Instant) -> Option<Duration> {
         let mut refilled_at = self.refilled_at.lock().unwrap_or_else(PoisonError::into_inner);
         if refilled_at.len() >= MAX_TRACKED_KEYS {

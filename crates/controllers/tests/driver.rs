@@ -18,8 +18,7 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::Instant;
 
-/// An API where there are two pods and nothing ever happens. Every creation is refused, because somebody
-/// else has the name, and told.
+/// Returns a static API with two pods. It rejects every create with AlreadyExists, and reports the time of each.
 fn api() -> (Client, UnboundedReceiver<Instant>) {
     let (sender, creations) = unbounded_channel();
     let service = tower::service_fn(move |request: Request<Body>| {
@@ -98,7 +97,7 @@ fn drive(planner: &'static dyn Planner, client: Client, informers: &Arc<Informer
     });
 }
 
-/// A planner that says which names it was asked to plan.
+/// Returns a planner that reports the names that it reconciles.
 fn reporting_planner(names: UnboundedSender<String>) -> impl Fn(&Key) {
     move |key| {
         let _ = names.send(key.name.clone());
