@@ -14,18 +14,18 @@ use tokio::sync::oneshot;
 
 use crate::zone::{Endpoint, Key, Port, Service, Slice, Target, Zone};
 
-/// The pause before the API server is asked again after a failure; it doubles with each failure in a row.
+/// The backoff after an API error; it doubles with each consecutive failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 
-/// The longest pause.
+/// The maximum backoff.
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
-/// The label that says whose endpoints a slice has (KEP-752).
+/// The label that names an EndpointSlice's Service (KEP-752).
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
 type SharedZone = Arc<RwLock<Zone>>;
 
-/// Follows both kinds for ever, and says when both were listed once and the zone is complete.
+/// Watches both kinds forever, and signals `complete` once both are listed.
 pub(crate) async fn follow(client: Client, zone: SharedZone, complete: oneshot::Sender<()>) {
     let (services_listed, services) = oneshot::channel();
     let (slices_listed, slices) = oneshot::channel();
@@ -42,7 +42,7 @@ pub(crate) async fn follow(client: Client, zone: SharedZone, complete: oneshot::
     );
 }
 
-/// A kind that has a place in the zone.
+/// A kind that the zone stores.
 trait Source: Resource + Clone + Debug + DeserializeOwned {
     fn cached_keys(zone: &Zone) -> Vec<Key>;
     fn set(&self, key: &Key, zone: &mut Zone);
@@ -56,7 +56,7 @@ async fn follow_kind<K: Source>(api: Api<K>, listed: oneshot::Sender<()>, zone: 
         match list(&api, zone).await {
             Ok(version) => {
                 if let Some(listed) = listed.take() {
-                    // Nobody listens when DNS is shut down.
+                    // The receiver is gone after shutdown.
                     let _ = listed.send(());
                 }
                 let error = watch(&api, version, zone, &mut backoff).await;
@@ -73,7 +73,7 @@ async fn pause(backoff: &mut Duration) {
     *backoff = (*backoff * 2).min(MAX_BACKOFF);
 }
 
-/// Sets all there is, and answers the list's resourceVersion.
+/// Replaces all objects of the kind, and returns the list's resourceVersion.
 async fn list<K: Source>(api: &Api<K>, zone: &SharedZone) -> kube::Result<String> {
     let list = api.list(&ListParams::default()).await?;
     let mut zone = zone.write().unwrap_or_else(PoisonError::into_inner);
@@ -90,7 +90,7 @@ async fn list<K: Source>(api: &Api<K>, zone: &SharedZone) -> kube::Result<String
     Ok(list.metadata.resource_version.unwrap_or_default())
 }
 
-/// Watches, again and again where the last watch ended, until that is not possible.
+/// Watches, resuming after each normal end, until an error requires a relist.
 async fn watch<K: Source>(
     api: &Api<K>,
     mut version: String,
@@ -103,7 +103,7 @@ async fn watch<K: Source>(
         if let Err(error) = watch_once(api, &mut version, zone, &mut had_events).await {
             return error;
         }
-        // A server that ends watches at once is not well; one that does so in its time is.
+        // Back off if the server keeps closing watches immediately.
         if had_events || started.elapsed() >= MAX_BACKOFF {
             *backoff = INITIAL_BACKOFF;
         } else {
@@ -194,13 +194,13 @@ fn service(object: &core::Service) -> Service {
     Service { target, ports }
 }
 
-/// `None` for a slice that is nobody's.
+/// Converts an EndpointSlice. Returns `None` if it has no Service label.
 fn slice(object: &discovery::EndpointSlice) -> Option<Slice> {
     let service = object.metadata.labels.as_ref()?.get(SERVICE_NAME)?.clone();
     let endpoints = object.endpoints.iter().flatten().map(|endpoint| Endpoint {
         addresses: endpoint.addresses.iter().filter_map(|address| address.parse().ok()).collect(),
         hostname: endpoint.hostname.clone().filter(|hostname| !hostname.is_empty()),
-        // Unknown is to be taken for ready, says the API.
+        // The API defines a missing condition as ready.
         ready: endpoint.conditions.as_ref().and_then(|conditions| conditions.ready).unwrap_or(true),
     });
     let ports = object.ports.iter().flatten().cloned();

@@ -1,10 +1,9 @@
-//! Cluster DNS: what Services and EndpointSlices say, as DNS, on sockets of this machine.
+//! Cluster DNS for Services and EndpointSlices.
 //!
-//! [`zone`] is a pure answer (Kubernetes DNS-Based Service Discovery 1.1.0, and `CoreDNS` where that is silent);
-//! `feed` keeps it current from an API server; `wire` makes messages of it; `server` has the sockets;
-//! `upstream` asks the host's resolvers for everything else. It is no recursive resolver and caches nothing.
-//! **Its one rule: a name of the cluster is answered from what the API says this instant, and never asked for
-//! outside.**
+//! [`zone`] computes answers without I/O (Kubernetes DNS-Based Service Discovery 1.1.0, and `CoreDNS` where that is
+//! silent). `feed` updates it from the API server, `wire` encodes messages, `server` owns the sockets, and `upstream`
+//! forwards other queries to the host's resolvers. There is no recursion and no cache.
+//! **Invariant: cluster names are answered from the current API state, and never forwarded.**
 //!
 //! ```
 //! use dns::zone::{Key, Service, Target, Zone};
@@ -41,11 +40,11 @@ use server::Server;
 use tokio::sync::oneshot;
 use zone::Zone;
 
-/// How long queries wait unanswered in their sockets for the first list of Services at most. After that,
-/// names of the cluster are refused with SERVFAIL until it is there, and all others are answered.
+/// The maximum time for which queries are held until the first list of Services. After that, cluster names get SERVFAIL
+/// until the list arrives, and other names are forwarded.
 pub const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What to serve, and where.
+/// The configuration of the DNS server.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// Addresses for UDP and TCP. Port 0 picks a free one. Prefer single addresses to unspecified ones: an
@@ -53,7 +52,7 @@ pub struct Config {
     pub listen: Vec<SocketAddr>,
     /// The cluster's domain, for instance `cluster.local`.
     pub cluster_domain: String,
-    /// Who is asked for all other names.
+    /// The resolvers for all other names.
     pub upstreams: Upstreams,
 }
 
@@ -62,19 +61,19 @@ pub struct Config {
 pub enum Upstreams {
     /// The `nameserver` lines of a file as described in resolv.conf(5). Read again whenever it changes.
     ResolvConf(PathBuf),
-    /// These, in this order.
+    /// A fixed list, tried in order.
     Fixed(Vec<SocketAddr>),
 }
 
-/// Why DNS is not served.
+/// An error of the DNS server.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The cluster's domain is not a domain.
     #[error("cluster domain {domain:?} is not a domain name ({reason})")]
     Domain {
-        /// What was given.
+        /// The configured value.
         domain: String,
-        /// What is wrong with it.
+        /// The parse error.
         reason: String,
     },
     /// An address cannot be listened on.
@@ -82,7 +81,7 @@ pub enum Error {
     Listen {
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The operating system's error.
         reason: std::io::Error,
     },
     /// A socket failed while it was served.
@@ -101,7 +100,7 @@ impl Dns {
     ///
     /// # Errors
     ///
-    /// The domain is none, or an address is in use or not this machine's.
+    /// Fails if the domain is invalid, or an address is in use or not local.
     pub async fn bind(config: Config) -> Result<Self, Error> {
         let zone = Arc::new(RwLock::new(Zone::new(&config.cluster_domain)?));
         let server = Server::bind(&config.listen, zone.clone(), config.upstreams).await?;
@@ -113,16 +112,16 @@ impl Dns {
         self.server.addresses()
     }
 
-    /// What it counts, also while it runs.
+    /// Returns the server's metrics.
     pub fn metrics(&self) -> Arc<Metrics> {
         self.server.metrics()
     }
 
-    /// Follows the Services and EndpointSlices of all namespaces, and answers queries until `shutdown`.
+    /// Watches all Services and EndpointSlices, and answers queries until `shutdown`.
     ///
     /// # Errors
     ///
-    /// A socket failed. The API server may fail as it likes: it is asked again.
+    /// Fails if a socket fails. API errors are retried.
     pub async fn run(self, client: kube::Client, shutdown: impl Future<Output = ()>) -> Result<(), Error> {
         tokio::select! {
             () = shutdown => Ok(()),

@@ -1,4 +1,4 @@
-//! What the server counts: queries, by who answers, and answers by their code.
+//! DNS metrics: queries by source of the answer, and responses by code.
 
 use hickory_proto::op::ResponseCode;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -9,7 +9,7 @@ use prometheus_client::registry::Registry;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct SourceLabel {
-    /// `zone`: the cluster's names; `forward`: the host's resolvers; `none`: nobody, it is no query.
+    /// `zone` for cluster names, `forward` for the host's resolvers, `none` for invalid packets.
     by: &'static str,
 }
 
@@ -18,7 +18,7 @@ struct Code {
     rcode: String,
 }
 
-/// What one server has been asked, and has answered. There are as many labels as response codes.
+/// The counters of one DNS server. Cardinality is bounded by the number of response codes.
 pub struct Metrics {
     registry: Registry,
     queries: Family<SourceLabel, Counter>,
@@ -48,7 +48,7 @@ impl Metrics {
         self.answers.get_or_create(&Code { rcode }).inc();
     }
 
-    /// Everything, in OpenMetrics text without the end mark.
+    /// Encodes all metrics as OpenMetrics text, without the `# EOF` marker.
     pub fn encode(&self) -> String {
         let mut text = String::new();
         // Writing to a string does not fail.

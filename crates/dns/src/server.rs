@@ -1,4 +1,4 @@
-//! The sockets.
+//! Serves DNS over UDP and TCP.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,25 +18,25 @@ use crate::wire::{self, Step, Transport};
 use crate::zone::Zone;
 use crate::{Error, Upstreams};
 
-/// How many queries may wait for the host's resolvers; more are refused with SERVFAIL.
+/// The maximum number of concurrent forwarded queries; further ones get SERVFAIL.
 const MAX_FORWARDED: usize = 512;
 
-/// How many TCP connections are served at a time; more wait to be accepted.
+/// The maximum number of concurrent TCP connections; further ones wait in the backlog.
 const MAX_CONNECTIONS: usize = 128;
 
-/// How long a TCP connection may be silent (RFC 7766, section 6.2.3).
+/// The idle timeout of a TCP connection (RFC 7766, section 6.2.3).
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The longest UDP query that is read in full. Queries are one name and little else.
 const MAX_QUERY: usize = 4096;
 
-/// How often another free port is tried, when the one that UDP got is taken for TCP.
+/// The number of attempts to find a port that is free for both UDP and TCP.
 const PORT_ATTEMPTS: usize = 16;
 
-/// How long nothing is accepted after an accept failed for want of something (files, memory).
+/// The delay after `accept` fails for lack of descriptors or memory.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Sockets for UDP and TCP, and what it takes to answer on them.
+/// The UDP and TCP sockets, and their shared state.
 pub(crate) struct Server {
     sockets: Vec<(UdpSocket, TcpListener)>,
     addresses: Vec<SocketAddr>,
@@ -94,7 +94,7 @@ impl Server {
     }
 }
 
-/// Both sockets on one port, also when any will do.
+/// Binds UDP and TCP to the same port, also if the requested port is 0.
 async fn bind_pair(address: SocketAddr) -> io::Result<(UdpSocket, TcpListener)> {
     let mut attempts = PORT_ATTEMPTS;
     loop {
@@ -124,7 +124,7 @@ impl Shared {
         step
     }
 
-    /// Does what the zone cannot do alone. `None`: there is nothing to reply.
+    /// Completes a step that needs the upstream resolvers. Returns `None` if no reply is due.
     async fn finish(&self, step: Step, packet: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let reply = self.finished(step, packet, transport).await;
         reply.iter().for_each(|reply| self.metrics.record_response(reply));
@@ -159,7 +159,7 @@ async fn serve_udp(socket: UdpSocket, shared: Arc<Shared>) -> io::Result<()> {
         while waiting.try_join_next().is_some() {}
         let (length, client) = match socket.recv_from(&mut buffer).await {
             Ok(received) => received,
-            // What came back of an earlier answer, not this socket's failure.
+            // An ICMP error for an earlier reply; the socket itself is fine.
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => continue,
             Err(error) => return Err(error),
         };
@@ -179,7 +179,7 @@ async fn serve_udp(socket: UdpSocket, shared: Arc<Shared>) -> io::Result<()> {
     }
 }
 
-/// A client that cannot be reached is its own trouble.
+/// Sends a reply. A failure affects only that client, and is logged.
 async fn send(socket: &UdpSocket, reply: &[u8], client: SocketAddr) {
     if let Err(error) = socket.send_to(reply, client).await {
         tracing::debug!(%client, %error, "an answer was not sent");

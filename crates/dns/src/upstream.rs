@@ -1,4 +1,4 @@
-//! The host's resolvers.
+//! Forwards queries to the host's resolvers.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
@@ -12,19 +12,19 @@ use tokio::net::{TcpStream, UdpSocket};
 use crate::Upstreams;
 use crate::wire::Transport;
 
-/// How long each resolver has for its answer.
+/// The timeout for each resolver.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How many resolvers are asked, one after the other: as many as the C library reads from resolv.conf.
+/// The maximum number of resolvers to try, as in the C library.
 const MAX_SERVERS: usize = 3;
 
-/// Room for a UDP answer at least, whatever the query allows: some resolvers are generous.
+/// The minimum UDP receive buffer, because some resolvers exceed the query's limit.
 const MIN_DATAGRAM: u16 = 4096;
 
-/// Who is asked, and who never is.
+/// The resolvers to forward to.
 pub(crate) struct Upstream {
     source: Upstreams,
-    /// Our own addresses: asking them would be asking ourselves, for ever.
+    /// This server's own addresses, excluded to prevent a forwarding loop.
     own_addresses: Vec<SocketAddr>,
     read: Mutex<Option<(SystemTime, Vec<SocketAddr>)>>,
 }
@@ -34,8 +34,7 @@ impl Upstream {
         Self { source, own_addresses, read: Mutex::default() }
     }
 
-    /// The answer to a query by the first resolver that gives a good one, as it came; else whatever answer
-    /// there was; `None` when there was none.
+    /// Returns the first definitive response unchanged, otherwise any response, or `None`.
     pub(crate) async fn forward(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let mut answer = None;
         for server in self.servers().into_iter().take(MAX_SERVERS) {
@@ -49,7 +48,7 @@ impl Upstream {
         answer
     }
 
-    /// Like [`Self::forward`], for an answer in full.
+    /// Like [`Self::forward`], but returns a decoded response that is not truncated.
     pub(crate) async fn resolve(&self, query: &Message) -> Option<Message> {
         let query = query.to_vec().ok()?;
         let answer = self.forward(&query, Transport::Udp).await?;
@@ -75,7 +74,7 @@ impl Upstream {
         })
     }
 
-    /// The servers in the file. It is read when it changed: a laptop changes networks.
+    /// Returns the file's servers, reloading it when it changes.
     fn read(&self, path: &Path) -> Vec<SocketAddr> {
         let Ok(changed) = path.metadata().and_then(|file| file.modified()) else {
             return Vec::new();
@@ -143,8 +142,7 @@ async fn exchange_tcp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u
     Ok(answer)
 }
 
-/// Whether this is the response to that query: same number, and the same question if it repeats one. It is
-/// not decoded: its records are between the resolver and the client.
+/// Returns whether a response has the query's ID and, if present, its question. Its records are not decoded.
 fn matches_query(answer: &[u8], query: &[u8]) -> bool {
     let is_response = answer.get(2).is_some_and(|flags| flags & 0x80 != 0);
     let same_question = match (question(answer), question(query)) {
@@ -171,7 +169,7 @@ fn question(message: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// Reads a message behind its length (RFC 1035, section 4.2.2).
+/// Reads a length-prefixed message (RFC 1035, section 4.2.2).
 pub(crate) async fn read_message(stream: &mut TcpStream) -> std::io::Result<Vec<u8>> {
     let length = stream.read_u16().await?;
     let mut message = vec![0; usize::from(length)];
@@ -179,7 +177,7 @@ pub(crate) async fn read_message(stream: &mut TcpStream) -> std::io::Result<Vec<
     Ok(message)
 }
 
-/// Writes a message behind its length, in one segment.
+/// Writes a length-prefixed message in one segment.
 pub(crate) async fn write_message(stream: &mut TcpStream, message: &[u8]) -> std::io::Result<()> {
     let length = u16::try_from(message.len()).map_err(std::io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes(), message].concat()).await

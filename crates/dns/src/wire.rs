@@ -1,4 +1,4 @@
-//! Messages: from bytes to a question for the zone, and from its answer to bytes that fit.
+//! Decodes queries, and encodes responses within the transport's size limit.
 
 use hickory_proto::op::{Edns, Message, Metadata, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Record, RecordType};
@@ -6,11 +6,10 @@ use hickory_proto::serialize::binary::{BinEncodable, BinEncoder};
 
 use crate::zone::{Answer, Zone};
 
-/// The largest UDP answer, whatever the client would take: what crosses common links in one piece
-/// (DNS Flag Day 2020).
+/// The maximum UDP response size, which avoids fragmentation on common links (DNS Flag Day 2020).
 const MAX_UDP: u16 = 1232;
 
-/// The largest UDP answer for a client that says nothing (RFC 1035).
+/// The maximum UDP response size without EDNS (RFC 1035).
 const PLAIN_UDP: u16 = 512;
 
 /// The bytes of the OPT record that EDNS adds (RFC 6891), without options.
@@ -19,20 +18,20 @@ const OPT_BYTES: u16 = 11;
 /// The bytes of a header (RFC 1035, section 4.1.1).
 const HEADER_BYTES: usize = 12;
 
-/// How a query came.
+/// The transport of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Transport {
     Udp,
     Tcp,
 }
 
-/// What to do about a packet.
+/// The action for a received packet.
 #[derive(Debug)]
 pub(crate) enum Step {
-    /// Nothing: it is no query, and to answer it could start a game of ping-pong.
+    /// Drop the packet: it is not a query, and replying could cause a loop.
     Ignore,
     Reply(Vec<u8>),
-    /// Hand it on to the host's resolvers as it is.
+    /// Forward the query unchanged to the host's resolvers.
     Forward,
     /// Ask the host's resolvers for the rest of an answer, then [`Unfinished::finish`] it.
     Complete(Box<Unfinished>),
@@ -43,12 +42,12 @@ pub(crate) enum Step {
 pub(crate) struct Unfinished {
     response: Message,
     limit: u16,
-    /// The query for what is missing.
+    /// The query for the alias target.
     pub(crate) query: Message,
 }
 
 impl Unfinished {
-    /// The answer, with what the resolvers said about the alias.
+    /// Appends the resolvers' records for the alias, and encodes the response.
     pub(crate) fn finish(mut self, found: Option<&Message>) -> Vec<u8> {
         match found {
             Some(found) => {
@@ -64,7 +63,7 @@ impl Unfinished {
     }
 }
 
-/// Decides about a packet.
+/// Returns the action for a packet.
 pub(crate) fn handle(packet: &[u8], transport: Transport, zone: &Zone, rotation: usize) -> Step {
     let is_response = packet.get(2).is_none_or(|flags| flags & 0x80 != 0);
     if packet.len() < HEADER_BYTES || is_response {
@@ -103,7 +102,7 @@ pub(crate) fn handle(packet: &[u8], transport: Transport, zone: &Zone, rotation:
     }
 }
 
-/// An answer that says only what went wrong, to a packet that may be anything that has a header.
+/// Builds an error response for any packet that has a header.
 pub(crate) fn failure(packet: &[u8], code: ResponseCode) -> Vec<u8> {
     let id = match packet {
         [high, low, ..] => u16::from_be_bytes([*high, *low]),
@@ -142,8 +141,8 @@ fn response(request: &Message, answer: Answer) -> Message {
     message
 }
 
-/// Encodes what fits into `limit` bytes. Additional records may be left out silently; if an answer is, the
-/// message says so (RFC 2181, section 9).
+/// Encodes at most `limit` bytes. Additional records may be dropped silently; dropping an answer sets the TC flag (RFC
+/// 2181, section 9).
 fn encode(mut message: Message, limit: u16) -> Vec<u8> {
     let full = emit(&message, u16::MAX);
     if full.len() <= usize::from(limit) && !is_truncated(&full) {

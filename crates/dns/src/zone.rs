@@ -1,7 +1,6 @@
-//! What the cluster's names mean: a data structure, no socket, no clock, no Kubernetes client.
+//! The cluster's DNS records, as a data structure without sockets, clocks or API clients.
 //!
-//! It is updated by key, one Service or EndpointSlice at a time, and every answer is made at the moment of the
-//! question.
+//! It is updated one Service or EndpointSlice at a time, and answers are computed per query.
 
 mod lookup;
 #[cfg(test)]
@@ -16,28 +15,28 @@ pub use lookup::Answer;
 
 use crate::Error;
 
-/// Where an object is.
+/// The namespace and name of an object.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Key {
     /// Its namespace.
     pub namespace: String,
-    /// Its name in there.
+    /// The object's name.
     pub name: String,
 }
 
-/// What DNS needs to know of a Service.
+/// The fields of a Service that DNS needs.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Service {
-    /// What its name stands for.
+    /// The target of the Service's name.
     pub target: Target,
     /// Its ports.
     pub ports: Vec<Port>,
 }
 
-/// What a Service's name stands for.
+/// The target that a Service's name resolves to.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Target {
-    /// Its own addresses; none as long as none are allocated.
+    /// The cluster IPs; empty until they are allocated.
     ClusterIps(Vec<IpAddr>),
     /// Its ready endpoints (`clusterIP: None`).
     Headless,
@@ -56,14 +55,14 @@ pub struct Port {
     pub number: u16,
 }
 
-/// What DNS needs to know of an EndpointSlice.
+/// The fields of an EndpointSlice that DNS needs.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Slice {
     /// The Service that it is part of, in its own namespace.
     pub service: String,
     /// Its endpoints.
     pub endpoints: Vec<Endpoint>,
-    /// The ports of each of them.
+    /// The ports of every endpoint.
     pub ports: Vec<Port>,
 }
 
@@ -74,7 +73,7 @@ pub struct Endpoint {
     pub addresses: Vec<IpAddr>,
     /// The pod's hostname, when it has one of its own in this Service.
     pub hostname: Option<String>,
-    /// It may be connected to. (`publishNotReadyAddresses` makes endpoints ready where slices are made.)
+    /// Whether the endpoint is ready. The EndpointSlice controller already applies `publishNotReadyAddresses`.
     pub ready: bool,
 }
 
@@ -82,7 +81,7 @@ pub struct Endpoint {
 #[derive(Debug)]
 pub struct Zone {
     domain: Name,
-    /// By namespace, then by name. No namespace in here is empty: its presence is the name's existence.
+    /// The entries by namespace and name. Empty namespaces are removed, so presence means that the DNS name exists.
     namespaces: HashMap<String, BTreeMap<String, Entry>>,
     /// Which Service each slice was last part of.
     slices: HashMap<Key, String>,
@@ -97,11 +96,11 @@ struct Entry {
 }
 
 impl Zone {
-    /// A zone that knows nothing yet.
+    /// Creates an empty zone.
     ///
     /// # Errors
     ///
-    /// The domain is not a domain name.
+    /// Fails if the domain is invalid.
     pub fn new(domain: &str) -> Result<Self, Error> {
         let refuse = |reason: String| Error::Domain { domain: domain.to_owned(), reason };
         let mut name = Name::from_ascii(domain).map_err(|error| refuse(error.to_string()))?.to_lowercase();
@@ -112,7 +111,7 @@ impl Zone {
         Ok(Self { domain: name, namespaces: HashMap::new(), slices: HashMap::new(), complete: false })
     }
 
-    /// Says that everything there is was set once. Before that, nothing is said not to exist.
+    /// Marks the initial sync as complete. Until then, no query gets NXDOMAIN.
     pub fn set_complete(&mut self) {
         self.complete = true;
     }

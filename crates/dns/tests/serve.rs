@@ -17,7 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{mpsc, oneshot};
 
-/// An API server whose watches yield what the test says.
+/// A fake API server with scripted watches.
 #[derive(Clone, Default)]
 struct Api(Arc<Mutex<State>>);
 
@@ -25,7 +25,7 @@ struct Api(Arc<Mutex<State>>);
 struct State {
     services: Vec<Value>,
     slices: Vec<Value>,
-    /// Fails so many requests first.
+    /// The number of initial requests that fail.
     failures: usize,
     /// Nothing happens to services; their watch only stays open.
     service_watch: Option<mpsc::UnboundedSender<Value>>,
@@ -112,7 +112,7 @@ fn slice(name: &str, endpoints: &[(&str, &str, bool)]) -> Value {
     })
 }
 
-/// A running server, and how to ask it.
+/// A running DNS server, with query helpers.
 struct Running {
     address: SocketAddr,
     stop: Option<oneshot::Sender<()>>,
@@ -247,7 +247,7 @@ async fn tcp_connection_serves_many_queries() {
     dns.stop().await;
 }
 
-/// A resolver that knows one address by UDP, and by TCP another one, so that one can tell.
+/// Starts a resolver that returns different addresses over UDP and TCP.
 async fn resolver(code: ResponseCode, truncate: bool) -> SocketAddr {
     // A port that is free for UDP may be taken for TCP.
     let (udp, tcp, address) = loop {
@@ -271,7 +271,7 @@ async fn resolver(code: ResponseCode, truncate: bool) -> SocketAddr {
     tokio::spawn(async move {
         let mut buffer = [0; 512];
         while let Ok((length, from)) = udp.recv_from(&mut buffer).await {
-            // Somebody else's answer first: it must not be taken.
+            // Send a forged response first, which must be ignored.
             let forged = answer(&query("forged.example.", RecordType::A).to_vec().unwrap(), [6; 4], false);
             udp.send_to(&forged, from).await.unwrap();
             udp.send_to(&answer(&buffer[..length], [192, 0, 2, 1], truncate), from).await.unwrap();
@@ -302,7 +302,7 @@ async fn other_names_are_forwarded() {
 #[tokio::test]
 async fn next_resolver_is_asked_when_one_fails() {
     let failing = resolver(ResponseCode::ServFail, false).await;
-    // Nobody is there: the socket was closed again.
+    // The socket is closed immediately, so nothing listens on this port.
     let absent = UdpSocket::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     let good = resolver(ResponseCode::NoError, false).await;
     let dns = Running::start(&database(), vec![failing, absent, good]).await;

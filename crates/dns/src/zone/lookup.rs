@@ -1,4 +1,4 @@
-//! Questions to answers.
+//! Resolves queries against the zone.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -8,36 +8,34 @@ use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 
 use super::{Endpoint, Entry, Port, Service, Slice, Target, Zone};
 
-/// Seconds for which an answer may be kept: what `CoreDNS` says by default. Programs that keep answers then keep
-/// them as long as they are used to; the C libraries keep none.
+/// The TTL in seconds: `CoreDNS`'s default, which caching clients expect. C libraries do not cache.
 const TTL: u32 = 5;
 
-/// Seconds for which it may be kept that there is no such name (RFC 2308): not at all. A peer that is not
-/// there yet is there in an instant.
+/// The TTL of negative answers (RFC 2308). It is zero because a missing peer may appear at any moment.
 const NEGATIVE_TTL: u32 = 0;
 
 /// The version of the schema that is served.
 const SCHEMA_VERSION: &str = "1.1.0";
 
-/// How many aliases are followed from one to the next.
+/// The maximum length of a CNAME chain.
 const MAX_ALIASES: usize = 8;
 
-/// An answer for a name that is the cluster's.
+/// The answer for a cluster name.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Answer {
     /// NXDOMAIN when there is no such name; no error and no records when it has none of the type.
     pub code: ResponseCode,
-    /// The records that were asked for, aliases before what they stand for.
+    /// The answer records, with CNAMEs before their targets.
     pub answers: Vec<Record>,
     /// The start of authority, in answers without records.
     pub authorities: Vec<Record>,
     /// Addresses of the names in `answers`.
     pub additionals: Vec<Record>,
-    /// An alias for a name that is not the cluster's, whose records belong at the end of `answers`.
+    /// A CNAME target outside the cluster, whose records must be appended to `answers`.
     pub external_alias: Option<Name>,
 }
 
-/// What is at a name.
+/// The result of looking up a name.
 enum Lookup {
     /// There is no such name, and none below it.
     NoSuchName,
@@ -49,8 +47,8 @@ enum Lookup {
 const NO_RECORDS: Lookup = Lookup::Records(Vec::new());
 
 impl Zone {
-    /// The answer to a query, or `None` when the name is not the cluster's. `rotation` rotates the order of addresses:
-    /// count it up to spread clients that take the first.
+    /// Answers a query, or returns `None` for a name outside the cluster. `rotation` rotates the addresses, for
+    /// round-robin load balancing.
     pub fn answer(&self, query: &Query, rotation: usize) -> Option<Answer> {
         let labels = self.labels_below(query.name());
         if labels.is_none() && query.query_type() != RecordType::PTR {
@@ -112,7 +110,7 @@ impl Zone {
                 }
             }
         }
-        // Aliases in a circle: there is no right answer.
+        // The CNAME chain is a loop.
         *answer = Answer::with_code(ResponseCode::ServFail);
     }
 
@@ -172,8 +170,8 @@ impl Zone {
         }
     }
 
-    /// The names that an address stands for: a Service's for its cluster address, else those of its endpoints that have
-    /// a hostname (upstream: CoreDNS, `plugin/kubernetes/reverse.go`).
+    /// Returns the PTR records of an address: the Service's name for a cluster IP, otherwise those of endpoints with a
+    /// hostname (upstream: CoreDNS, `plugin/kubernetes/reverse.go`).
     fn reverse_names(&self, address: IpAddr) -> Vec<RData> {
         let (mut services, mut hostnames) = (Vec::new(), Vec::new());
         for (namespace, entries) in &self.namespaces {
@@ -227,7 +225,7 @@ impl Zone {
     }
 }
 
-/// A Service, in its place.
+/// A Service with the context needed to build its records.
 struct ServiceRecords<'a> {
     zone: &'a Zone,
     namespace: &'a str,
@@ -244,7 +242,7 @@ impl ServiceRecords<'_> {
             _ => self.entry.ready().flat_map(|(_, endpoint)| endpoint.addresses.iter().copied()).collect(),
         };
         if addresses.is_empty() && self.service.target == Target::Headless {
-            // What the specification asks for, section 2.4.1.
+            // Required by section 2.4.1 of the specification.
             return Lookup::NoSuchName;
         }
         let mut records = addresses_of(addresses, kind);
@@ -295,7 +293,7 @@ impl ServiceRecords<'_> {
         }
     }
 
-    /// The SRV records of the ports that match: the Service's own, or one an endpoint if it is headless.
+    /// Returns the SRV records of matching ports: one for the Service, or one per endpoint if it is headless.
     fn ports(&self, matching: impl Fn(&Port) -> bool) -> Vec<RData> {
         if self.service.target != Target::Headless {
             let ports: Vec<_> = self.service.ports.iter().filter(|port| matching(port)).collect();
@@ -312,7 +310,7 @@ impl ServiceRecords<'_> {
         unique(found.iter().filter_map(|(label, port)| self.srv(Some(label), port, count)))
     }
 
-    /// Priority and weight as `CoreDNS` has them: a hundredth is the least that is divided.
+    /// Builds an SRV record with `CoreDNS`'s priority and weight: 100 divided among the records, at least 1.
     fn srv(&self, hostname: Option<&str>, port: &Port, count: usize) -> Option<RData> {
         let labels: Vec<&str> = hostname.into_iter().chain([self.name, self.namespace, "svc"]).collect();
         let weight = u16::try_from(100 / count.max(1)).unwrap_or(100).max(1);
@@ -382,7 +380,7 @@ fn record(name: &Name, data: RData) -> Record {
     Record::from_rdata(name.clone(), TTL, data)
 }
 
-/// The address in a name below `in-addr.arpa` or `ip6.arpa`, when it is a whole one.
+/// Parses a complete address from a name in `in-addr.arpa` or `ip6.arpa`.
 fn address_of(name: &Name) -> Option<IpAddr> {
     let network = name.parse_arpa_name().ok()?;
     (network.prefix_len() == network.max_prefix_len()).then_some(network.addr())
