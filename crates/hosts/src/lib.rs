@@ -1,7 +1,7 @@
-//! Several hosts on one machine, for tests and measurements: network namespaces on a bridge.
+//! Simulates several hosts on one machine, as network namespaces on a bridge, for tests and benchmarks.
 //!
-//! Each has an address, a name and a `/run/stead` of its own, and the real stead runs in it. Its one rule: **nothing of
-//! them is in the machine's own network, and nothing outlives the process that made them**, however that ends.
+//! Each host has its own address, hostname and `/run/stead`, and runs the real binary. **Invariant: nothing touches the
+//! machine's own network, and nothing outlives the creating process**, however it exits.
 
 use std::io::{self, BufRead, BufReader};
 use std::ops::{Deref, Index};
@@ -10,8 +10,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// What a host does first. Mounts below a folder that others use are let go here: they would be held for as long as
-/// this host lives. One whose folder is removed meanwhile is gone by itself.
+/// The setup script of a host. It detaches other tests' mounts, which this mount namespace would otherwise pin. A mount
+/// whose directory is removed meanwhile disappears by itself.
 const HOST_SETUP: &str = r#"
 echo "$1" > /proc/sys/kernel/hostname
 awk -v below="$2/" '{ at = $5; gsub(/\\040/, " ", at) } index(at, below) == 1 { print at }' /proc/self/mountinfo |
@@ -19,32 +19,32 @@ awk -v below="$2/" '{ at = $5; gsub(/\\040/, " ", at) } index(at, below) == 1 { 
 mkdir -p /run/stead
 mount -t tmpfs run /run/stead
 "#;
-/// The bridge between the hosts. It is also where they send what is for nobody here, and goes no further.
+/// Creates the bridge. It is also the hosts' default gateway, with no route beyond.
 const BRIDGE_SETUP: &str = "echo 1 > /proc/sys/net/ipv4/ip_forward && ip link add hosts type bridge && ip addr add 10.0.0.254/24 dev hosts && ip link set hosts up";
 /// Plugs a host (name, process, address) into the bridge.
 const ADD_VETH: &str =
     r#"ip link add name "$1" type veth peer name eth0 netns "$2" && ip link set dev "$1" master hosts up"#;
-/// A tap device (name) on the bridge: the cable of a machine in an emulator.
+/// Adds a tap device (name) to the bridge, for a virtual machine.
 const TAP: &str = r#"ip tuntap add dev "$1" mode tap && ip link set dev "$1" master hosts up"#;
-/// The host's end of that.
+/// Configures the interface inside a host.
 const CONFIGURE_INTERFACE: &str = r#"ip link set lo up && ip addr add "$1/24" dev eth0 && ip link set eth0 up &&
     ip route add default via 10.0.0.254"#;
-/// Waits until the bridge forwards what comes from a host (name). The kernel notices a cable a moment after it is in,
-/// and what is sent before that is lost (net/core/link_watch.c).
+/// Waits until the bridge port of a host (name) is forwarding. The kernel detects the carrier with a delay, and drops
+/// earlier packets (net/core/link_watch.c).
 const WAIT_FOR_FORWARDING: &str = r#"for _ in $(seq 1000); do
     case $(ip -details link show dev "$1") in *"state forwarding"*) exit ;; esac
     sleep 0.01
 done
 echo "the bridge does not forward what comes from $1" >&2; exit 1"#;
 
-/// Namespaces, for as long as this lives. A process holds them that reads from us, and ends when we do.
+/// A set of namespaces, held by a child process that exits when its stdin closes.
 struct Namespaces {
     kinds: &'static [&'static str],
     holder: Child,
 }
 
 impl Namespaces {
-    /// New ones of these kinds, in which `script` has run with `args`.
+    /// Creates namespaces of these kinds, and runs `script` with `args` in them.
     fn new(kinds: &'static [&'static str], script: &str, args: &[&str]) -> io::Result<Self> {
         let mut holder = Command::new("unshare")
             .args(kinds)
@@ -63,11 +63,11 @@ impl Namespaces {
         }
     }
 
-    /// A program, to be run in here. Its process is the program's own.
+    /// Returns a command that execs a program in these namespaces, without an intermediate process.
     fn command(&self, program: &Path) -> Command {
         let mut command = Command::new("nsenter");
         command.arg("--target").arg(self.holder.id().to_string()).args(self.kinds);
-        // In the folder of whoever runs it.
+        // Keep the caller's working directory.
         command.args(["--wd", "--"]).arg(program);
         command
     }
@@ -88,7 +88,7 @@ impl Drop for Namespaces {
     }
 }
 
-/// Where a machine is among the others.
+/// The name and number of a host.
 pub struct HostIdentity {
     name: String,
     number: u8,
@@ -99,17 +99,17 @@ impl HostIdentity {
         Self { name: char::from(b'a' + number - 1).to_string(), number }
     }
 
-    /// Its name, which its node has, too.
+    /// Returns the hostname, which is also the node name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Where the others reach it, in a network of 24 bits.
+    /// Returns the host's address in the /24 network.
     pub fn address(&self) -> String {
         format!("10.0.0.{}", self.number)
     }
 
-    /// The range of its pods.
+    /// Returns the host's pod CIDR.
     pub fn pod_cidr(&self) -> String {
         format!("10.42.{}.0/24", self.number)
     }
@@ -131,7 +131,7 @@ impl Deref for Host {
 }
 
 impl Host {
-    /// A process in its namespaces, which lives as long as it does.
+    /// Returns the PID of the process that holds the host's namespaces.
     pub fn process(&self) -> u32 {
         self.namespaces.holder.id()
     }
@@ -141,26 +141,27 @@ impl Host {
         self.namespaces.command(program.as_ref())
     }
 
-    /// Lets this host reach the pods of another one.
+    /// Adds a route to another host's pods.
     ///
     /// # Errors
-    /// When there is a way to them already.
+    ///
+    /// Fails if the route exists.
     pub fn add_route_to_pods(&self, other: &Self) -> io::Result<()> {
         self.namespaces.run(r#"ip route add "$1" via "$2""#, &[&other.pod_cidr(), &other.address()])
     }
 
-    /// Pulls its cable, or puts it back.
+    /// Sets the host's link up or down.
     ///
     /// # Errors
-    /// When the kernel refuses that.
+    ///
+    /// Fails if `ip link` fails.
     pub fn set_link_up(&self, is_up: bool) -> io::Result<()> {
         self.switch.run(r#"ip link set dev "$1" "$2""#, &[self.name(), if is_up { "up" } else { "down" }])?;
         if is_up { self.switch.run(WAIT_FOR_FORWARDING, &[self.name()]) } else { Ok(()) }
     }
 }
 
-/// A place at the bridge for a machine with a kernel of its own: the emulator that runs it has a tap
-/// device of its name.
+/// A bridge port for a virtual machine: a tap device with the machine's name.
 pub struct VmPort {
     identity: HostIdentity,
     switch: Arc<Namespaces>,
@@ -184,15 +185,16 @@ impl VmPort {
 /// Hosts that reach each other: `a`, `b`, `c`, … at 10.0.0.1, 10.0.0.2, 10.0.0.3, …
 pub struct Hosts {
     hosts: Vec<Arc<Host>>,
-    /// How many other machines have a place.
+    /// The number of ports allocated to virtual machines.
     vm_ports: AtomicU8,
 }
 
 impl Hosts {
-    /// So many, which have nothing to do with what is mounted below `foreign_mounts`.
+    /// Creates `count` hosts that do not inherit the mounts below `foreign_mounts`.
     ///
     /// # Errors
-    /// Without root, util-linux or iproute2.
+    ///
+    /// Fails without root, util-linux or iproute2.
     pub fn new(count: u8, foreign_mounts: &Path) -> io::Result<Self> {
         let foreign_mounts =
             foreign_mounts.to_str().ok_or_else(|| io::Error::other("a path that is no text"))?;
@@ -214,10 +216,11 @@ impl Hosts {
         Ok(Self { hosts, vm_ports: AtomicU8::new(0) })
     }
 
-    /// A place for one more machine, after all others.
+    /// Adds a port for a virtual machine, with the next address.
     ///
     /// # Errors
-    /// Without `/dev/net/tun`.
+    ///
+    /// Fails without `/dev/net/tun`.
     pub fn add_vm_port(&self) -> io::Result<VmPort> {
         let last = self.hosts.last().ok_or_else(|| io::Error::other("a machine that nobody reaches"))?;
         let number = last.number + 1 + self.vm_ports.fetch_add(1, Ordering::Relaxed);
@@ -226,7 +229,7 @@ impl Hosts {
         Ok(VmPort { identity, switch })
     }
 
-    /// One of them, to be kept by whoever runs something there.
+    /// Returns a shared handle that keeps a host alive.
     pub fn share(&self, host: usize) -> Arc<Host> {
         Arc::clone(&self.hosts[host])
     }
