@@ -1,4 +1,4 @@
-//! Named files inside an archive or a folder.
+//! Reads named files from an archive or a directory.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -14,21 +14,21 @@ use crate::disk::DiskGuard;
 use crate::tree::clean;
 use crate::unpack::{HeaderGuard, LIMITS, MAX_HEADER};
 
-/// The most files in one archive: blobs, not the files of an image.
+/// The maximum number of entries in an archive. These are blobs, not the files inside layers.
 const MAX_MEMBERS: usize = 100_000;
 /// The longest name of such a file or of a link's target, in bytes. Longer ones are ignored.
 const MAX_NAME: usize = 255;
 /// docker's older archives link equal layers to each other.
 const MAX_LINKS: usize = 8;
 
-/// The unit in which tar writes.
+/// The tar block size.
 const BLOCK: u64 = 512;
 
-/// Why there is no archive to look into.
+/// An error while opening an archive.
 #[derive(Debug)]
 pub(crate) enum OpenError {
     Read(io::Error),
-    /// What had to be copied or decompressed does not fit here.
+    /// The temporary, decompressed copy could not be written.
     Spool(io::Error),
     Empty,
     Truncated,
@@ -36,7 +36,7 @@ pub(crate) enum OpenError {
 
 /// An archive (tar; plain, gzip or zstd) or a folder.
 pub(crate) enum Archive {
-    /// Read where it lies, by position: blobs of gigabytes are not copied.
+    /// A tar file that is read in place, so large blobs are not copied.
     Tar { file: File, members: Members },
     /// A folder with the same files.
     Directory(PathBuf),
@@ -46,7 +46,7 @@ pub(crate) enum Archive {
 #[derive(Default)]
 pub(crate) struct Members {
     files: HashMap<PathBuf, Member>,
-    /// It ends before its end.
+    /// Whether the archive is truncated.
     is_truncated: bool,
 }
 
@@ -57,8 +57,8 @@ enum Member {
 }
 
 impl Archive {
-    /// Looks into an archive. One that is compressed, or comes through a pipe, is first written to a nameless file in
-    /// `tmp`; `progress` hears of each piece that was read for that.
+    /// Opens an archive. A compressed or piped one is first spooled to an unnamed file in `tmp`, reporting the bytes
+    /// read to `progress`.
     pub(crate) fn open(mut file: File, tmp: &Path, progress: &dyn Fn(u64)) -> Result<Self, OpenError> {
         let is_file = file.metadata().map_err(OpenError::Read)?.is_file();
         if !(is_file && file.stream_position().is_ok_and(|at| at == 0))
@@ -137,7 +137,7 @@ fn is_compressed(file: &File) -> io::Result<bool> {
     Ok(Compression::detect(&start) != Compression::None)
 }
 
-/// Copies what cannot be read by position, decompressed.
+/// Decompresses a stream into a seekable temporary file.
 fn spool(from: impl Read, tmp: &Path) -> Result<File, OpenError> {
     let mut plain = tempfile::tempfile_in(tmp).map_err(OpenError::Spool)?;
     let disk = DiskGuard::new(tmp, None).map_err(OpenError::Spool)?;
@@ -171,9 +171,9 @@ fn members(file: &File, length: u64) -> io::Result<Members> {
         budget.set(Some(MAX_HEADER));
         let Some(entry) = entries.next() else { break };
         let entry = match entry {
-            // What does not even begin as a tar archive has nothing that an image has.
+            // Treat input that is not tar at all as having no members.
             Err(error) if end == 0 && error.raw_os_error().is_none() => return Ok(members),
-            // It was read up to its end, and wanted more.
+            // The parser hit the end of the file.
             Err(_) if (&*file).stream_position()? >= length => {
                 members.is_truncated = true;
                 return Ok(members);
@@ -223,7 +223,7 @@ fn link_target(path: &Path, kind: EntryType, target: &[u8]) -> Option<PathBuf> {
     Some(directory.join(clean(target)?))
 }
 
-/// Tells how much was read.
+/// A reader that reports the number of bytes read.
 pub(crate) struct ProgressReader<'a, R> {
     pub(crate) inner: R,
     pub(crate) progress: &'a dyn Fn(u64),

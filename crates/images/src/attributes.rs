@@ -13,7 +13,7 @@ use crate::tree::ResolvedPath;
 /// Linux's limit for one extended attribute, and for the list of their names, in bytes.
 const MAX_XATTR: usize = 64 << 10;
 
-/// What an entry says about itself, beside its content.
+/// The metadata of a tar entry.
 pub(crate) struct Attributes {
     uid: u32,
     gid: u32,

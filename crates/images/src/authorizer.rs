@@ -1,7 +1,7 @@
-//! Who stead is to one registry, as far as that wants to know: the header that its requests carry.
+//! Computes the `Authorization` header for one registry.
 //!
-//! As in containerd (`core/remotes/docker`), nothing is said until the registry asks, whatever it asks at: some let
-//! everybody see `/v2/` and want credentials for a manifest or for a blob alone.
+//! As in containerd (`core/remotes/docker`), no credentials are sent until a request is challenged. Some registries
+//! serve `/v2/` anonymously and challenge only for manifests or blobs.
 
 use std::time::Duration;
 
@@ -36,17 +36,17 @@ impl Authorizer {
         Self { scope, retry_budget, state: Mutex::new(AuthState { auth, header: None }) }
     }
 
-    /// What requests carry now. Waits for a token that is on its way.
+    /// Returns the current header, waiting for a token request in progress.
     pub(crate) async fn header(&self) -> Option<HeaderValue> {
         self.state.lock().await.header.clone()
     }
 
-    /// Finds a header that meets one of the challenges, after a request with `refused` was turned away: there was
-    /// none yet, or its token has expired.
+    /// Obtains a header that satisfies a challenge, after a request with the header `refused` (missing or expired) was
+    /// rejected.
     ///
     /// # Errors
     ///
-    /// When there is no answer to any of them.
+    /// Fails if no challenge can be satisfied.
     pub(crate) async fn respond_to(
         &self,
         client: &Client,
@@ -55,12 +55,12 @@ impl Authorizer {
     ) -> Result<(), Fault> {
         let mut held = self.state.lock().await;
         if held.header.as_ref() != refused {
-            // Another layer's request was turned away, too, and has done it.
+            // A concurrent request has already refreshed the header.
             return Ok(());
         }
         let with_scheme = |scheme: &str| challenges.iter().find(|challenge| challenge.scheme == scheme);
         let header = match (with_scheme("bearer"), with_scheme("basic"), &held.auth) {
-            // Somebody has fetched it already.
+            // The token was issued in advance.
             (_, _, Auth::Token { token }) => secret("Bearer", token),
             (Some(bearer), _, _) if bearer.parameter("realm").is_some() => {
                 let got = tokens::fetch(client, bearer, &self.scope, &held.auth, self.retry_budget).await?;
@@ -89,7 +89,7 @@ impl Authorizer {
     }
 }
 
-/// A header that no log shows.
+/// Builds a header that is marked as sensitive.
 fn secret(scheme: &str, value: &str) -> Option<HeaderValue> {
     let mut header = HeaderValue::from_str(&format!("{scheme} {value}")).ok()?;
     header.set_sensitive(true);

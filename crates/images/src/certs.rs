@@ -1,26 +1,26 @@
-//! Certificates for registries, in `certs.d/HOST[:PORT]/`, as docker and containerd have them: `*.crt` for those for
-//! which no public authority vouches, and `*.cert` with `*.key` where they want one of ours.
+//! Loads per-registry certificates from `certs.d/HOST[:PORT]/`, as Docker and containerd do: CAs from `*.crt`, and a
+//! client certificate from `*.cert` and `*.key`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use reqwest::{Certificate, Identity};
 
-/// What is used with one registry besides what the machine has.
+/// A registry's certificates, in addition to the host's trust store.
 #[derive(Default)]
 pub(crate) struct Certificates {
-    /// Authorities to trust.
+    /// The additional trusted CAs.
     pub(crate) ca_certificates: Vec<Certificate>,
-    /// What shows the registry who we are.
+    /// The client certificate and key.
     pub(crate) identity: Option<Identity>,
 }
 
-/// Whether somebody has said which certificates are a registry's own.
+/// Returns whether the registry has a certificate directory.
 pub(crate) fn is_configured(certs: Option<&Path>, authority: &str) -> bool {
     certs.is_some_and(|certs| certs.join(authority).is_dir())
 }
 
-/// The certificates for a registry; the error is a sentence.
+/// Loads a registry's certificates.
 pub(crate) fn load(certs: Option<&Path>, authority: &str) -> Result<Certificates, String> {
     let mut all = Certificates::default();
     let Some(dir) = certs.map(|certs| certs.join(authority)).filter(|dir| dir.is_dir()) else {

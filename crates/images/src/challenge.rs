@@ -1,21 +1,21 @@
-//! How a server wants to be told who asks: the challenges of `WWW-Authenticate` (RFC 9110, 11.6.1). Pure.
+//! Parses the challenges of `WWW-Authenticate` (RFC 9110, 11.6.1).
 
 /// One way to authenticate that a server offers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Challenge {
-    /// `basic`, `bearer`, …, in small letters.
+    /// The scheme in lower case: `basic`, `bearer`, …
     pub(crate) scheme: String,
     parameters: Vec<(String, String)>,
 }
 
 impl Challenge {
-    /// A parameter's value; their names have no case.
+    /// Returns a parameter's value. Names are case-insensitive.
     pub(crate) fn parameter(&self, name: &str) -> Option<&str> {
         self.parameters.iter().find(|(held, _)| held == name).map(|(_, value)| value.as_str())
     }
 }
 
-/// The challenges of all header fields of that name. One field may hold several; what is behind a mistake is left out.
+/// Parses all header values, each of which may hold several challenges. Text after a syntax error is ignored.
 pub(crate) fn challenges<'h>(fields: impl IntoIterator<Item = &'h str>) -> Vec<Challenge> {
     fields.into_iter().flat_map(parse).collect()
 }

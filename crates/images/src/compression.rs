@@ -1,13 +1,13 @@
-//! Compression, told by the first bytes: media types in the wild are wrong too often.
+//! Detects compression by magic bytes, because media types are often wrong.
 
 use std::io::{self, Cursor, Read};
 
 use flate2::read::MultiGzDecoder;
 
-/// zstd's frames may ask for a window; more than this (in powers of two: 128 MiB) is refused.
+/// The base-2 logarithm of the maximum zstd window (128 MiB).
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 
-/// What a layer or an archive may be compressed with.
+/// The compression of a layer or an archive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Compression {
     None,
@@ -16,12 +16,12 @@ pub(crate) enum Compression {
 }
 
 impl Compression {
-    /// Of what starts with these bytes (four are enough).
+    /// Detects the compression from the first four bytes.
     pub(crate) fn detect(start: &[u8]) -> Self {
         match start {
             [0x1f, 0x8b, ..] => Self::Gzip,
             [0x28, 0xb5, 0x2f, 0xfd, ..] => Self::Zstd,
-            // RFC 8878, 3.1.2: a zstd file may start with a frame for somebody else.
+            // RFC 8878, 3.1.2: a zstd file may start with a skippable frame.
             [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Self::Zstd,
             _ => Self::None,
         }

@@ -1,5 +1,5 @@
-//! Credentials as docker writes them down, in its own file and in Secrets: `auths`, by registry
-//! (`pkg/credentialprovider`; docker's `cli/config/types/authconfig.go`). Pure.
+//! Parses the `auths` map of Docker's config file and of pull Secrets (`pkg/credentialprovider`; docker's
+//! `cli/config/types/authconfig.go`).
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 
 use crate::Reference;
 
-/// What Docker calls its own registry in its file of credentials.
+/// The names of Docker Hub in credential files.
 const DOCKER_HUB: [&str; 3] = ["docker.io", "index.docker.io", "registry-1.docker.io"];
 
 /// Some tools leave the padding out, which kubelet takes, too.
@@ -23,7 +23,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 /// Credentials for a registry.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub enum Auth {
-    /// None.
+    /// No credentials.
     #[default]
     Anonymous,
     /// User and password, or user and token.
@@ -58,7 +58,7 @@ impl fmt::Debug for Auth {
     }
 }
 
-/// The credentials for an image among several `auths`, those first whose registry's name says most.
+/// Returns the credentials that match an image, most specific first.
 pub fn credentials(all: impl IntoIterator<Item = Map<String, Value>>, image: &Reference) -> Vec<Auth> {
     let mut found: Vec<(usize, Auth)> = Vec::new();
     for (scope, entry) in all.into_iter().flatten() {
@@ -70,12 +70,12 @@ pub fn credentials(all: impl IntoIterator<Item = Map<String, Value>>, image: &Re
             found.push((scope.len(), auth));
         }
     }
-    // Stable: of two places that say as much, the one that was named first.
+    // The sort is stable, so equally specific entries keep their order.
     found.sort_by_key(|(length, _)| std::cmp::Reverse(*length));
     found.into_iter().map(|(_, auth)| auth).collect()
 }
 
-/// A registry's name with whatever path limits it, as the file has it: `https://index.docker.io/v1/` is the host.
+/// Normalizes an `auths` key to a host and an optional path. `https://index.docker.io/v1/` yields only the host.
 fn normalize_key(key: &str) -> String {
     let bare = key.trim_start_matches("https://").trim_start_matches("http://");
     let (host, path) = bare.split_once('/').unwrap_or((bare, ""));
@@ -83,8 +83,8 @@ fn normalize_key(key: &str) -> String {
     if path.is_empty() || matches!(path, "v1" | "v2") { host.to_owned() } else { format!("{host}/{path}") }
 }
 
-/// Whether the credentials of a place are for an image: the host is the same, part by part, where `*` stands for
-/// anything, and the repository lies below the path.
+/// Returns whether a key matches an image: its host matches label by label, with `*` as a wildcard, and its path is a
+/// prefix of the repository.
 fn applies_to(scope: &str, image: &Reference) -> bool {
     let (host, path) = scope.split_once('/').unwrap_or((scope, ""));
     let is_hub = |host: &str| DOCKER_HUB.contains(&host);
@@ -109,7 +109,7 @@ fn matches(pattern: &str, host: &str) -> bool {
     pattern_port == port && pattern.len() == host.len() && pattern.iter().zip(&host).all(part)
 }
 
-/// What an entry holds, tokens before passwords, as docker has it: beside a token, user and password are made up.
+/// Parses an entry. As in Docker, tokens take precedence, because the user and password next to them are placeholders.
 fn auth(entry: &Value) -> Option<Auth> {
     let text = |field: &str| entry[field].as_str().filter(|text| !text.is_empty()).map(str::to_owned);
     if let Some(token) = text("registrytoken") {

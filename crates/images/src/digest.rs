@@ -17,7 +17,7 @@ pub(crate) struct Digest(String);
 pub(crate) struct DigestError(String);
 
 impl Digest {
-    /// Of some bytes.
+    /// Computes the digest of some bytes.
     pub(crate) fn compute(bytes: &[u8]) -> Self {
         Self::from_hash(Sha256::new_with_prefix(bytes))
     }
@@ -31,7 +31,7 @@ impl Digest {
         &self.0["sha256:".len()..]
     }
 
-    /// With the algorithm.
+    /// Returns the digest with its algorithm prefix.
     pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
@@ -74,7 +74,7 @@ impl<R: Read> HashingReader<R> {
         Self { inner, hash: Sha256::new(), read: 0, limit }
     }
 
-    /// Reads the rest and says what all of it was: the digest and the number of bytes.
+    /// Reads to the end, and returns the digest and the total size.
     pub(crate) fn finish(mut self) -> io::Result<(Digest, u64)> {
         io::copy(&mut self, &mut io::sink())?;
         Ok((Digest::from_hash(self.hash), self.read))

@@ -1,4 +1,4 @@
-//! The bytes of a blob, over as many connections as it takes.
+//! Downloads a blob, resuming after interruptions.
 
 use std::time::Duration;
 
@@ -10,21 +10,21 @@ use crate::fault::Fault;
 use crate::manifest::Descriptor;
 use crate::repository::Repository;
 
-/// How often a blob may be cut off, whatever arrives in between.
+/// The maximum number of interruptions per blob.
 const MAX_INTERRUPTIONS: u32 = 100;
-/// How often in a row nothing may come of going on.
+/// The maximum number of consecutive attempts without progress.
 const MAX_ATTEMPTS_WITHOUT_PROGRESS: u32 = 4;
-/// The pause before the second try in a row that nothing came of; it doubles.
+/// The backoff after an attempt without progress; it doubles each time.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
 
-/// Pieces of a blob, and where they begin.
+/// The body of one blob response.
 pub(crate) struct BlobStream {
-    /// Bytes of the blob that are not wanted again: the registry began at the front.
+    /// The number of bytes to discard because the registry ignored the range.
     pub(crate) skip: u64,
     pub(crate) stream: BoxStream<'static, Result<Bytes, Fault>>,
 }
 
-/// A blob on its way. What was read is not read again when a connection breaks.
+/// A resumable blob download.
 pub(crate) struct Download<'a> {
     repository: &'a Repository,
     blob: &'a Descriptor,
@@ -45,7 +45,7 @@ impl<'a> Download<'a> {
             let Some(piece) = &mut self.current else {
                 match self.repository.blob_from(self.blob.digest.as_str(), self.received).await {
                     Ok(Some(piece)) => self.current = Some(piece),
-                    // The manifest has another size: the digest says what is wrong.
+                    // The blob is shorter than the manifest states; the digest check reports it.
                     Ok(None) => return Ok(None),
                     Err(fault) => self.prepare_retry(fault).await?,
                 }
@@ -63,12 +63,12 @@ impl<'a> Download<'a> {
                     }
                 }
                 Some(Err(fault)) => self.prepare_retry(fault).await?,
-                // Where the end of a connection is the end of the answer, one that breaks looks like this.
+                // Without a Content-Length, a broken connection looks like the end of the body.
                 None if self.received < self.blob.size => self.prepare_retry(self.too_short()).await?,
                 None => return Ok(None),
             }
             if self.current.is_none() && self.received >= self.blob.size {
-                // All is here, whatever came behind it.
+                // The blob is complete, so a later error does not matter.
                 return Ok(None);
             }
         }
@@ -78,7 +78,7 @@ impl<'a> Download<'a> {
         Fault::Unreachable(format!("it sent {} of {} bytes", self.received, self.blob.size))
     }
 
-    /// Gets ready to go on after a fault, unless that makes no sense or was tried often enough.
+    /// Prepares to resume after a fault, unless it is permanent or the retries are used up.
     async fn prepare_retry(&mut self, fault: Fault) -> Result<(), Fault> {
         self.current = None;
         self.interruptions += 1;

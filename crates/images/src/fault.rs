@@ -1,4 +1,4 @@
-//! Why a pull failed, place by place, in words that say what to do.
+//! Pull errors, with each endpoint's failure and advice for the user.
 
 use std::fmt;
 
@@ -6,26 +6,26 @@ use crate::layers::LayerError;
 use crate::manifest::ManifestError;
 use crate::reference::ReferenceError;
 
-/// What was wrong with one place.
+/// The failure of one registry or mirror.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// It does not have the image.
+    /// The endpoint does not have the image.
     NotFound,
-    /// It wants credentials. Some registries say so too when the image does not exist.
+    /// The endpoint requires credentials. Some registries also report a missing image this way.
     Unauthorized,
-    /// It does not accept the credentials that it got, or they are not for this image.
+    /// The endpoint rejected the credentials, or they do not cover this image.
     Denied,
-    /// It, or its token server, asks for a longer pause than a pull waits; which one, and how long.
+    /// The endpoint or its token server requested a longer delay than a pull waits.
     Busy(String),
-    /// No connection, or one that broke; why.
+    /// The connection failed or broke.
     Unreachable(String),
     /// The request failed at or behind a proxy; the proxy and the cause.
     Proxy(String),
-    /// It answered with something else; what.
+    /// The endpoint returned another error.
     Refused(String),
-    /// What it sent is not an image for this machine, or is damaged; why.
+    /// The content is corrupt, or not an image for this platform.
     Bad(String),
-    /// The image is fine, but could not be stored here; why.
+    /// The image could not be stored locally.
     Store(String),
 }
 
@@ -45,27 +45,27 @@ impl fmt::Display for Fault {
     }
 }
 
-/// One place that was asked.
+/// A failed attempt at one endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attempt {
     /// The registry's or mirror's host.
     pub host: String,
-    /// What was wrong.
+    /// The failure.
     pub fault: Fault,
 }
 
-/// Why a pull failed. Several waiters may share one.
+/// The error of a pull, which concurrent callers may share.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PullError {
-    /// The name cannot be understood.
+    /// The image reference is invalid.
     #[error(transparent)]
     InvalidName(#[from] ReferenceError),
-    /// No place gave the image.
+    /// Every endpoint failed.
     #[error("cannot pull {name}: {}{}", joined(.attempts), advice(.attempts))]
     Failed {
-        /// Normalised.
+        /// The normalized reference.
         name: String,
-        /// What each place answered; the registry itself stands last.
+        /// The attempts in order; the registry itself is last.
         attempts: Vec<Attempt>,
     },
 }
@@ -85,7 +85,7 @@ fn joined(attempts: &[Attempt]) -> String {
     each.join("; ")
 }
 
-/// What its reader can do, where that is plain.
+/// Returns advice for the last failure, if there is any.
 fn advice(attempts: &[Attempt]) -> &'static str {
     match attempts.last().map(|attempt| &attempt.fault) {
         Some(Fault::Unauthorized) => "; check the name, or give credentials (imagePullSecrets, --creds)",

@@ -1,4 +1,4 @@
-//! Images out of archives: OCI layouts (image specification, `image-layout.md`) and what `docker save` writes.
+//! Imports images from OCI layouts (image specification, `image-layout.md`) and `docker save` archives.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -22,47 +22,47 @@ use crate::{Image, Progress};
 const FULL_NAME: &str = "io.containerd.image.name";
 /// The OCI's annotation: a full name, or only a tag.
 const REF_NAME: &str = "org.opencontainers.image.ref.name";
-/// Another process may prune a layer just unpacked; it will hardly do so again.
+/// The number of attempts, because another process can prune a layer that was just unpacked.
 const MAX_TRIES: usize = 3;
 
-/// Why an archive could not be imported.
+/// The error of an import.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
-    /// It cannot be read.
+    /// The archive cannot be read.
     #[error("cannot read {path}: {cause}")]
     Read {
         /// The archive.
         path: String,
-        /// What went wrong.
+        /// The I/O error.
         cause: io::Error,
     },
-    /// It has to be copied or decompressed first, and that cannot be stored.
+    /// The temporary, decompressed copy cannot be written.
     #[error("cannot store what {path} holds while it is read: {cause}")]
     Keep {
         /// The archive.
         path: String,
-        /// What went wrong.
+        /// The I/O error.
         cause: io::Error,
     },
-    /// It has no bytes.
+    /// The archive is empty.
     #[error("{path} is empty: see what the command said that should have written it")]
     Empty {
         /// The archive.
         path: String,
     },
-    /// Its end is missing.
+    /// The archive is truncated.
     #[error("{path} is cut short: it ends in the middle; write or copy it again")]
     CutShort {
         /// The archive.
         path: String,
     },
-    /// It is something else.
+    /// The input is not an archive.
     #[error("{path} is neither an OCI layout nor an archive of docker save")]
     NotAnArchive {
         /// The archive.
         path: String,
     },
-    /// It is an archive of something else.
+    /// The archive contains no image.
     #[error(
         "{path} holds files, but no image: write it with docker save (docker export leaves out what makes an image)"
     )]
@@ -70,37 +70,37 @@ pub enum ImportError {
         /// The archive.
         path: String,
     },
-    /// It holds no name for its image, and none was given.
+    /// The image has no name, and none was given.
     #[error("{path} does not say what its image is called: name it with --name")]
     NoName {
         /// The archive.
         path: String,
     },
-    /// Names were given, but for which of the images?
+    /// Names were given for an archive with several images.
     #[error("{path} holds {count} images: --name is for one alone")]
     ManyImages {
         /// The archive.
         path: String,
-        /// How many there are.
+        /// The number of images.
         count: usize,
     },
-    /// A name cannot be understood.
+    /// An image reference is invalid.
     #[error(transparent)]
     Name(#[from] ReferenceError),
-    /// What is in it does not fit together, or a digest is wrong.
+    /// The archive is inconsistent, or a digest does not match.
     #[error("{path}: {cause}")]
     Image {
         /// The archive.
         path: String,
-        /// What is wrong.
+        /// The inconsistency.
         cause: String,
     },
-    /// The store could not take it.
+    /// The image could not be stored.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-/// Where images are imported from.
+/// The source of an import.
 pub enum Source<'a> {
     /// An archive or a folder.
     Path(&'a Path),
@@ -134,7 +134,7 @@ struct DockerImage {
     layers: Vec<String>,
 }
 
-/// Inside, before the archive's path is put to it.
+/// An internal error, before the archive's path is added.
 enum Fault {
     Io(io::Error),
     Manifest(ManifestError),
@@ -159,8 +159,8 @@ impl ImageStore {
         self.import_from(Source::Path(path), names, &|_| {})
     }
 
-    /// As [`ImageStore::import`], from a pipe, too. While an archive is read that must be kept first, `progress` hears
-    /// of bytes alone; then of layers.
+    /// Like [`ImageStore::import`], but also accepts a pipe. `progress` gets only byte counts while the archive is
+    /// spooled, then layers.
     pub fn import_from(
         &self,
         source: Source<'_>,
@@ -252,7 +252,7 @@ impl ImageStore {
                 self.layers
                     .put(&layer.diff_id, layer.expected.as_ref(), reader, None)
                     .map_err(|cause| unusable(display_path, archive, &cause))?;
-                // One that was here already is not read.
+                // An existing layer is not read, but counts as progress.
                 before += size;
                 let now = last_progress.get();
                 last_progress.set(Progress { layers_done: now.layers_done + 1, bytes_done: before, ..now });
@@ -272,7 +272,7 @@ impl ImageStore {
     }
 }
 
-/// What does not fit together, unless that is because the end is missing.
+/// Returns the error for an inconsistent archive, or for a truncated one if that is the cause.
 fn unusable(display_path: &str, archive: &Archive, cause: &dyn std::fmt::Display) -> ImportError {
     let path = display_path.to_owned();
     if archive.is_truncated() {

@@ -14,12 +14,12 @@ use crate::disk::DiskGuard;
 use crate::implicit;
 use crate::unpack::{LIMITS, UnpackError, unpack};
 
-/// Losing a fresh directory to another process's start takes bad luck; twice takes more than that.
+/// The number of attempts to create a scratch directory, which a starting process can remove before it is locked.
 const MAX_SCRATCH_TRIES: usize = 8;
 /// The most bytes after the end of a layer's archive. GNU tar pads to 10 KiB.
 const MAX_PADDING: u64 = 16 << 20;
 
-/// Why a layer could not be stored.
+/// An error while storing a layer.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LayerError {
     #[error(transparent)]
@@ -31,7 +31,7 @@ pub(crate) enum LayerError {
     Io { layer: String, cause: io::Error },
 }
 
-/// What a layer's bytes must be, as they travel.
+/// The expected digest and size of a layer's blob.
 #[derive(Clone, Debug)]
 pub(crate) struct Expected {
     pub(crate) digest: Digest,
@@ -45,7 +45,7 @@ pub(crate) struct Layers {
     tmp: PathBuf,
 }
 
-/// A directory in `tmp/`. Its lock says that somebody works on it; it is gone when this is.
+/// A directory in `tmp/`, locked while in use and removed on drop.
 struct Scratch {
     path: PathBuf,
     _lock: File,
@@ -71,7 +71,7 @@ impl Drop for Scratch {
 }
 
 impl Layers {
-    /// Makes the directories where they are missing.
+    /// Opens the layer store, creating missing directories.
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
         let layers = Self { layers: dir.join("layers/sha256"), tmp: dir.join("tmp") };
         fs::create_dir_all(&layers.layers)?;
@@ -79,7 +79,7 @@ impl Layers {
         Ok(layers)
     }
 
-    /// Where a layer is, or will be.
+    /// Returns the directory of a layer.
     pub(crate) fn path(&self, diff_id: &Digest) -> PathBuf {
         self.layers.join(diff_id.hex())
     }
@@ -164,11 +164,11 @@ impl Layers {
         unique.map(|(_, layer)| layer.clone()).chain(inherited).collect()
     }
 
-    /// Complete and on the disk first, then visible: a crash never leaves half a layer under its name.
+    /// Syncs a layer and then renames it into place, so that a crash never leaves a partial one.
     fn publish(&self, root: &Path, diff_id: &Digest) -> io::Result<()> {
         syncfs(File::open(root)?)?;
         match renameat_with(CWD, root, CWD, self.path(diff_id), RenameFlags::NOREPLACE) {
-            // Somebody else was faster with the same layer.
+            // Another process published the same layer first.
             Err(Errno::EXIST) => Ok(()),
             other => {
                 other?;
@@ -177,7 +177,7 @@ impl Layers {
         }
     }
 
-    /// Takes a layer out of sight; the caller holds the store's lock.
+    /// Moves a layer to `tmp/` for deletion. The caller holds the store's lock.
     pub(crate) fn retire(&self, hex: &str) -> io::Result<Retired> {
         let scratch = self.scratch()?;
         fs::rename(self.layers.join(hex), scratch.path.join("root"))?;
@@ -212,7 +212,7 @@ impl Layers {
     }
 }
 
-/// A layer that is gone when this is dropped: that takes a while, so not under the lock.
+/// A layer that is deleted on drop. That is slow, so drop it after releasing the lock.
 pub(crate) struct Retired {
     _scratch: Scratch,
 }

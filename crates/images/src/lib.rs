@@ -1,9 +1,8 @@
-//! Container images on disk: pulled from registries, imported from archives, unpacked into layers.
+//! Container images on disk: pulled from registries or imported from archives, and unpacked into layers.
 //!
-//! An [`ImageStore`] is one directory. Layers are unpacked once, named by the digest of their content, shared
-//! by all images, and ready to be the lower directories of an overlay. It is not a container runtime and not a
-//! builder: it mounts nothing and runs nothing. **Its one rule: what a name resolves to is complete, verified
-//! and on the disk; anything half done is in `tmp/` and is thrown away.**
+//! An [`ImageStore`] is one directory. Layers are unpacked once, named by their content digest, shared between images,
+//! and usable as overlayfs lower directories. This crate mounts and runs nothing. **Invariant: a name resolves only to
+//! a complete, verified and durable image; incomplete work stays in `tmp/` and is discarded.**
 //!
 //! ```no_run
 //! let store = images::ImageStore::open("/var/lib/stead/images".as_ref())?;
@@ -66,39 +65,39 @@ pub use user::{UserError, UserIds, resolve_user};
 pub struct Image {
     /// The digest of its configuration, `sha256:…`: what docker and CRI call the image's id.
     pub id: String,
-    /// The digest of its manifest, or of the index it was chosen from: what stands after `@` in a name.
+    /// The digest of the manifest, or of the index that it was chosen from, as written after `@` in a reference.
     pub digest: String,
-    /// All the names that lead to it, normalised: `docker.io/library/postgres:14`.
+    /// All normalized references to the image: `docker.io/library/postgres:14`.
     pub names: Vec<String>,
-    /// It was imported by hand: there is no registry that has a newer one under its name.
+    /// Whether the image was imported, in which case no registry is checked for updates.
     pub imported: bool,
-    /// How to run it.
+    /// The runtime configuration.
     pub config: ImageConfig,
     /// The unpacked layers, bottom first.
     pub layers: Vec<PathBuf>,
-    /// Bytes of its layers as they travel (compressed, when they came so), as CRI counts.
+    /// The transfer size of the layers in bytes, as CRI reports it.
     pub size: u64,
 }
 
-/// How an image wants to be run. From the OCI image specification, `config.md`.
+/// The runtime configuration of an image (OCI image specification, `config.md`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImageConfig {
     /// The start of the command line.
     pub entrypoint: Vec<String>,
     /// Its arguments, or the command itself where there is no entrypoint.
     pub cmd: Vec<String>,
-    /// `KEY=value`.
+    /// The environment, as `KEY=value`.
     pub env: Vec<String>,
     /// Absolute, or empty for `/`.
     pub working_dir: String,
     /// `user`, `user:group`, by name or number; empty for root. See [`resolve_user`].
     pub user: String,
-    /// `5432/tcp`.
+    /// The exposed ports, such as `5432/tcp`.
     pub exposed_ports: Vec<String>,
     /// Paths that the image expects to be volumes.
     pub volumes: Vec<String>,
     /// The signal to stop it with, by name or number, when not SIGTERM.
     pub stop_signal: Option<String>,
-    /// Anything.
+    /// The image's labels.
     pub labels: BTreeMap<String, String>,
 }

@@ -21,7 +21,7 @@ pub(crate) const MAX_NESTING: usize = 8;
 /// The most JSON values in one document. A parsed value takes many times the bytes of its text.
 const MAX_VALUES: usize = 100_000;
 
-/// What a registry may send for a name.
+/// The accepted manifest media types.
 pub(crate) const ACCEPTED: [&str; 4] = [
     "application/vnd.oci.image.manifest.v1+json",
     "application/vnd.oci.image.index.v1+json",
@@ -29,7 +29,7 @@ pub(crate) const ACCEPTED: [&str; 4] = [
     "application/vnd.docker.distribution.manifest.list.v2+json",
 ];
 
-/// Why a document cannot be used.
+/// An invalid manifest, index or configuration.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum ManifestError {
     /// Not JSON, or a field of the wrong type.
@@ -38,13 +38,13 @@ pub(crate) enum ManifestError {
     /// An index without an image for this machine.
     #[error("there is no image for linux/{wanted}, only for {found}")]
     NoPlatform { wanted: &'static str, found: String },
-    /// The layers named by manifest and configuration are not as many.
+    /// The manifest and the configuration have different numbers of layers.
     #[error("the manifest has {layers} layers, the configuration {diff_ids}")]
     LayerCount { layers: usize, diff_ids: usize },
     /// More than [`MAX_LAYERS`].
     #[error("it has {0} layers, more than {MAX_LAYERS}")]
     TooManyLayers(usize),
-    /// Something that is not to be run: a chart, a signature.
+    /// An artifact that is not an image, such as a chart or a signature.
     #[error("it is not an image but {0}")]
     NotAnImage(String),
 }
@@ -82,14 +82,14 @@ pub(crate) struct Index {
     pub(crate) manifests: Vec<Descriptor>,
 }
 
-/// Either, as a registry or a layout hands it out.
+/// A manifest or an index.
 pub(crate) enum Document {
     Manifest(Box<Manifest>),
     Index(Index),
 }
 
 impl Document {
-    /// Tells the two apart by what is in them.
+    /// Parses a document, detecting its type from its fields.
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, ManifestError> {
         let fields: BTreeMap<String, IgnoredAny> = json(bytes, "manifest")?;
         if fields.contains_key("manifests") {
@@ -149,12 +149,12 @@ impl Descriptor {
     }
 }
 
-/// BuildKit puts what it attests next to the images, for a platform of its own.
+/// Returns whether an entry is a BuildKit attestation, which has a placeholder platform.
 fn is_attestation(entry: &Descriptor) -> bool {
     entry.annotations.contains_key("vnd.docker.reference.type")
 }
 
-/// This machine's, as Go names it.
+/// Returns the host's architecture, in Go's naming.
 pub(crate) fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// What an image was built for.
+/// The platform that an image was built for.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Platform {
     #[serde(default)]

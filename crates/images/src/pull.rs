@@ -27,19 +27,19 @@ use crate::store::{ImageStore, StoreError};
 
 /// Layers of one image that are downloaded at the same time; docker's number is three.
 const MAX_PARALLEL_LAYERS: usize = 3;
-/// Pieces of a layer that wait to be unpacked; each is some tens of kilobytes.
+/// The number of chunks buffered between download and unpacking; each has tens of kilobytes.
 const MAX_WAITING_CHUNKS: usize = 32;
-/// Another process may prune a layer just unpacked; it will hardly do so again.
+/// The number of attempts, because another process can prune a layer that was just unpacked.
 const MAX_TRIES: usize = 3;
 
-/// How to pull.
+/// Options of a pull.
 #[derive(Clone, Debug, Default)]
 pub struct PullOptions {
-    /// Asked in their order, before the registry itself.
+    /// The mirrors to try, in order, before the registry.
     pub mirrors: Vec<Mirror>,
-    /// For the registry; mirrors have credentials of their own.
+    /// The registry's credentials; mirrors have their own.
     pub auth: Auth,
-    /// The folder with the certificates of registries for which no public authority vouches: `HOST[:PORT]/ca.crt`.
+    /// The directory with private CAs of registries: `HOST[:PORT]/ca.crt`.
     pub certs: Option<PathBuf>,
     /// The UID of the Secret that `auth` is from. Without one, every pod may use the pulled image.
     pub secret_uid: Option<String>,
@@ -47,16 +47,16 @@ pub struct PullOptions {
     pub eviction_threshold: Option<u64>,
 }
 
-/// How far a pull is.
+/// The progress of a pull.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// Layers of the image.
     pub layers: usize,
-    /// Those that are unpacked.
+    /// The number of unpacked layers.
     pub layers_done: usize,
-    /// Bytes of all layers, as they travel; 0 as long as nobody knows.
+    /// The transfer size of all layers; 0 while it is unknown.
     pub bytes: u64,
-    /// Those that have arrived, or need not.
+    /// The bytes that were received or already present.
     pub bytes_done: u64,
 }
 
@@ -65,7 +65,7 @@ type FlightKey = (String, Auth, Option<String>);
 type Listener = Arc<dyn Fn(Progress) + Send + Sync>;
 type Pulling = Shared<BoxFuture<'static, Result<Image, PullError>>>;
 
-/// The pulls under way. Joined only by callers with the same credentials: others must prove theirs.
+/// The pulls in progress. Only callers with the same credentials share one, so that others must authenticate.
 #[derive(Default)]
 pub(crate) struct Flights {
     pulls: Mutex<HashMap<FlightKey, Flight>>,
@@ -97,7 +97,7 @@ impl Flights {
     }
 }
 
-/// Counts, and tells all who listen.
+/// Counts progress and notifies the listeners.
 #[derive(Default)]
 struct Meter {
     layers: AtomicUsize,
@@ -135,9 +135,9 @@ impl Meter {
 }
 
 impl ImageStore {
-    /// Pulls an image, whether or not there is one of that name already; layers that are here are not pulled
-    /// again. Callers that want the same with the same credentials at the same time share one pull. Dropping
-    /// the future ends the pull, once nobody waits for it. The process must have a rustls provider installed.
+    /// Pulls an image even if the name exists locally, reusing existing layers. Concurrent callers with the same
+    /// reference and credentials share one pull, which is cancelled when all of them drop their futures. The process
+    /// must have a rustls provider installed.
     pub async fn pull(
         self: &Arc<Self>,
         name: &str,
@@ -248,7 +248,7 @@ impl Pull {
                 eviction_threshold,
             )
         });
-        // A network fault is the cause of the unpacking's own complaint that the layer ends early.
+        // Prefer a network error to the truncated-layer error that it causes.
         let (fed, unpacked) = tokio::join!(self.feed(Download::new(repository, layer), sender), unpacking);
         let unpacked = unpacked?;
         fed?;
@@ -261,7 +261,7 @@ impl Pull {
         while let Some(chunk) = layer.next().await? {
             let arrived = chunk.len() as u64;
             if sender.send(Some(chunk)).await.is_err() {
-                // The reader has given up, and says why itself.
+                // The reader has failed, and reports its own error.
                 return Ok(());
             }
             self.meter.add(0, arrived);
@@ -271,7 +271,7 @@ impl Pull {
     }
 }
 
-/// Reads the pieces that arrive. Only `None` is the end: a sender that is gone has failed or was dropped.
+/// A blocking reader over downloaded chunks. Only `None` marks the end; a closed channel is an error.
 struct ChunkReader {
     receiver: mpsc::Receiver<Option<Bytes>>,
     chunk: Bytes,

@@ -19,13 +19,13 @@ pub struct Reference {
     digest: Option<String>,
 }
 
-/// The name of an image cannot be understood; Kubernetes' reason for it is `InvalidImageName`.
+/// An invalid image reference. The Kubernetes reason is `InvalidImageName`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("image name {name:?} is not valid: {cause}")]
 pub struct ReferenceError {
     /// The name as it was given.
     pub name: String,
-    /// What is wrong with it.
+    /// The reason why it is invalid.
     pub cause: &'static str,
 }
 
@@ -50,7 +50,7 @@ impl Reference {
         self.tag.as_deref()
     }
 
-    /// The digest, when one was given: then the tag says nothing.
+    /// Returns the digest, which takes precedence over the tag.
     pub fn digest(&self) -> Option<&str> {
         self.digest.as_deref()
     }
@@ -60,7 +60,7 @@ impl Reference {
         format!("{}/{}", self.registry, self.repository)
     }
 
-    /// The form in which the store keeps it: the digest decides, where there is one.
+    /// Returns the store's key for the reference, which uses the digest if there is one.
     pub(crate) fn key(&self) -> String {
         match &self.digest {
             Some(digest) => format!("{}@{digest}", self.without_version()),

@@ -1,4 +1,4 @@
-//! `refs.json`: which name leads to which manifest.
+//! `refs.json`: maps image references to manifests.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
 
-/// What a name leads to.
+/// The target of a reference.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Target {
     /// The manifest, a blob of the store.
     pub(crate) manifest: Digest,
-    /// The index that it was chosen from: what the registry has under the name.
+    /// The index that the manifest was chosen from, which is the registry's digest for the reference.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) index: Option<Digest>,
     /// It came from an archive and not from a registry.
@@ -30,7 +30,7 @@ pub(crate) struct Refs {
     pub(crate) names: BTreeMap<String, Target>,
 }
 
-/// Tells one version of the file from another without reading it: every write makes a new file.
+/// Identifies a version of the file without reading it, because every write creates a new file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
     inode: u64,
@@ -39,7 +39,7 @@ pub(crate) struct Stamp {
 }
 
 impl Refs {
-    /// Reads the file; no file is no names.
+    /// Reads the file; a missing file has no references.
     pub(crate) fn read(path: &Path) -> io::Result<Self> {
         match fs::read(path) {
             Ok(bytes) => Ok(serde_json::from_slice(&bytes)?),
@@ -48,7 +48,7 @@ impl Refs {
         }
     }
 
-    /// Writes the file anew.
+    /// Replaces the file atomically.
     pub(crate) fn write(&self, path: &Path) -> io::Result<()> {
         atomic_file::write(path, &serde_json::to_vec_pretty(self)?, 0o600)
     }

@@ -1,4 +1,4 @@
-//! Where an image may be pulled from: its registry, and the mirrors of that.
+//! The endpoints for pulling an image: its registry and that registry's mirrors.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -15,11 +15,11 @@ use crate::retry::RETRY_TIMEOUT;
 /// Docker Hub's registry, which no image names.
 const DOCKER_HUB: &str = "registry-1.docker.io";
 
-/// Another place to pull a registry's images from: `docker.io=http://127.0.0.1:5000`. What is not there is then
-/// pulled from the registry itself. Where the mirror wants to know who asks: `https://USER:PASSWORD@HOST`.
+/// A registry mirror: `docker.io=http://127.0.0.1:5000`. Images that it lacks are pulled from the registry. Credentials
+/// go into the URL: `https://USER:PASSWORD@HOST`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Mirror {
-    /// The registry as names have it.
+    /// The registry's host, as in image references.
     host: String,
     /// Host and port of the mirror.
     authority: String,
@@ -45,7 +45,7 @@ impl FromStr for Mirror {
         let (user, authority) = authority.rsplit_once('@').unwrap_or(("", authority));
         let path = path.trim_matches('/');
         let prefix = if path.is_empty() { String::new() } else { format!("{path}/") };
-        // A name made of its parts is good exactly when they are.
+        // Validate the parts by parsing a reference that is built from them.
         let probe = |host: &str, prefix: &str| Reference::parse(&format!("{host}/{prefix}x")).ok();
         let registry = |host: &str, prefix: &str| {
             probe(host, prefix).is_some_and(|name| name.registry() == host || host == "index.docker.io")
@@ -64,10 +64,10 @@ impl FromStr for Mirror {
     }
 }
 
-/// Where an image may be pulled from.
+/// A registry or mirror to pull from.
 #[derive(Clone, Debug)]
 pub(crate) struct Endpoint {
-    /// For messages: what the user wrote.
+    /// The name for messages, as the user wrote it.
     pub(crate) display_name: String,
     /// Host and port, as its certificates are filed.
     pub(crate) authority: String,
@@ -75,9 +75,9 @@ pub(crate) struct Endpoint {
     /// Put before the repository.
     pub(crate) prefix: String,
     pub(crate) auth: Auth,
-    /// Where the certificates of registries are.
+    /// The directory with per-registry certificates.
     pub(crate) certs: Option<PathBuf>,
-    /// How long a request waits when it is busy. Nobody waits for a mirror: there is another place to ask.
+    /// The time to wait while the endpoint is busy. It is zero for mirrors, which have a fallback.
     pub(crate) retry_budget: Duration,
 }
 

@@ -21,9 +21,9 @@ use crate::registry::Endpoint;
 use crate::response::{classify, transport_fault};
 use crate::retry;
 
-/// A registry that does not take a connection within this is not reachable.
+/// The connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// A registry that sends nothing for this long is given up.
+/// The timeout for each read.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A repository at an endpoint.
@@ -31,7 +31,7 @@ pub(crate) struct Repository {
     client: Client,
     /// `https://HOST/v2/`.
     root: Url,
-    /// Below it.
+    /// The repository's path below `root`.
     name: String,
     auth: Auth,
     authorizer: Authorizer,
@@ -39,7 +39,7 @@ pub(crate) struct Repository {
 }
 
 impl Repository {
-    /// Makes a client; nothing is asked yet.
+    /// Creates a client without sending a request.
     pub(crate) fn new(endpoint: &Endpoint, name: &Reference) -> Result<Self, Fault> {
         let certs =
             certs::load(endpoint.certs.as_deref(), &endpoint.authority).map_err(Fault::Unreachable)?;
@@ -67,7 +67,7 @@ impl Repository {
         })
     }
 
-    /// The manifest or index that a name's digest or tag leads to.
+    /// Fetches the manifest or index of a digest or tag.
     pub(crate) async fn manifest(&self, tag: Option<&str>, digest: Option<&str>) -> Result<Bytes, Fault> {
         let wanted = digest.or(tag).unwrap_or("latest");
         let response = self.get(&format!("manifests/{wanted}"), &ACCEPTED.join(", "), 0).await?;
@@ -90,7 +90,7 @@ impl Repository {
         Ok(bytes)
     }
 
-    /// A blob from a byte on, as far as this connection brings it; `None` when it ends there. Nobody has checked it.
+    /// Streams an unverified blob from `offset`. Returns `None` if the offset is at its end.
     pub(crate) async fn blob_from(&self, digest: &str, offset: u64) -> Result<Option<BlobStream>, Fault> {
         let response = self.get(&format!("blobs/{digest}"), "*/*", offset).await?;
         let skip = match response.status() {
@@ -101,7 +101,7 @@ impl Repository {
         Ok(Some(BlobStream { skip, stream: body_chunks(response) }))
     }
 
-    /// Asks for something of the repository, and says who asks if the registry wants to know.
+    /// Sends a GET, and authenticates if the registry challenges it.
     async fn get(&self, path: &str, accept: &str, offset: u64) -> Result<Response, Fault> {
         let url = format!("{}{}/{path}", self.root, self.name);
         let mut is_answered = false;
@@ -124,7 +124,7 @@ impl Repository {
             }
             let is_own = self.is_from_registry(&response);
             if !is_own && matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
-                // Nobody's credentials are for a place that the registry sends to.
+                // Credentials are never sent to a redirect target.
                 let host = response.url().authority().to_owned();
                 return Err(Fault::Refused(format!(
                     "{host}, where it sends for the data, answers HTTP status {status}"
@@ -143,14 +143,14 @@ impl Repository {
         }
     }
 
-    /// How the registry wants to know who asks, if that may be why it refuses.
+    /// Returns the registry's challenges, if missing authentication may be the cause of the error.
     async fn challenges(&self, response: &Response, is_authenticated: bool) -> Result<Vec<Challenge>, Fault> {
         let own = challenges_in(response);
         let is_challenged = response.status() == StatusCode::UNAUTHORIZED;
         if is_challenged && !own.is_empty() {
             return Ok(own);
         }
-        // Some have nothing private for those who did not say who they are, and ask at their front alone.
+        // Some registries hide private repositories from anonymous clients, and challenge only at `/v2/`.
         let is_hidden = matches!(response.status(), StatusCode::FORBIDDEN | StatusCode::NOT_FOUND);
         if !is_challenged && (!is_hidden || is_authenticated || self.auth == Auth::Anonymous) {
             return Ok(Vec::new());
@@ -159,7 +159,7 @@ impl Repository {
         Ok(if self.is_from_registry(&front) { challenges_in(&front) } else { Vec::new() })
     }
 
-    /// Whether the registry itself has answered, and not a place that it sends to.
+    /// Returns whether the response came from the registry, not from a redirect target.
     fn is_from_registry(&self, response: &Response) -> bool {
         let host = |url: &Url| (url.host_str().map(str::to_owned), url.port_or_known_default());
         host(response.url()) == host(&self.root)

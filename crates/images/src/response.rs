@@ -1,4 +1,4 @@
-//! What a server answered instead of what was asked for, sorted by what a reader can do about it.
+//! Classifies failed registry responses by what the user can do about them.
 
 use futures::StreamExt;
 use reqwest::{Response, StatusCode, Url};
@@ -7,12 +7,12 @@ use serde_json::Value;
 use crate::credentials::Auth;
 use crate::fault::Fault;
 
-/// How much of a server's own words goes into a message, in characters.
+/// The maximum length of a quoted server message, in characters.
 const MAX_MESSAGE_CHARS: usize = 200;
-/// How much of an answer is searched for them, in bytes.
+/// The maximum number of bytes read from an error body.
 const MAX_BODY_BYTES: usize = 64 << 10;
 
-/// The fault that a registry's answer stands for. `auth` is what it was told.
+/// Classifies an error response. `auth` holds the credentials that were sent.
 pub(crate) async fn classify(response: Response, auth: &Auth) -> Fault {
     let status = response.status();
     let body = read_prefix(response).await;
@@ -34,17 +34,17 @@ pub(crate) async fn classify(response: Response, auth: &Auth) -> Fault {
     )
 }
 
-/// Who was let in nowhere: somebody, or nobody in particular.
+/// Returns the fault for denied access, with or without credentials.
 pub(crate) fn no_access(auth: &Auth) -> Fault {
     if *auth == Auth::Anonymous { Fault::Unauthorized } else { Fault::Denied }
 }
 
-/// What a server says about its refusal.
+/// Returns the error message in a response.
 pub(crate) async fn message(response: Response) -> String {
     parse_message(&read_prefix(response).await)
 }
 
-/// The messages of a registry's or a token server's error, or its text as it is; pages for browsers say nothing here.
+/// Extracts the messages of a JSON error, or returns plain text unchanged. HTML is ignored.
 fn parse_message(body: &[u8]) -> String {
     let Ok(response) = serde_json::from_slice::<Value>(body) else {
         let text = String::from_utf8_lossy(body);
@@ -61,7 +61,7 @@ fn parse_message(body: &[u8]) -> String {
 async fn read_prefix(response: Response) -> Vec<u8> {
     let mut body = Vec::new();
     let mut stream = response.bytes_stream();
-    // What does not arrive is not said.
+    // A read error only truncates the message.
     while let Some(Ok(piece)) = stream.next().await {
         body.extend_from_slice(&piece);
         if body.len() >= MAX_BODY_BYTES {
@@ -71,7 +71,7 @@ async fn read_prefix(response: Response) -> Vec<u8> {
     body
 }
 
-/// Why a request had no answer, or one that broke off.
+/// Classifies a request that got no complete response.
 pub(crate) fn transport_fault(error: &reqwest::Error) -> Fault {
     let cause = if error.is_timeout() {
         "it does not answer".to_owned()
@@ -87,7 +87,7 @@ pub(crate) fn proxy_fault(url: &Url, cause: &str) -> Option<Fault> {
     Some(Fault::Proxy(format!("{proxy}: {cause}")))
 }
 
-/// Somebody else's words, made fit for one line.
+/// Shortens untrusted text to one line.
 pub(crate) fn single_line(text: &str) -> String {
     let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
     line.chars().filter(|letter| !letter.is_control()).take(MAX_MESSAGE_CHARS).collect()

@@ -1,4 +1,4 @@
-//! Servers that ask for a pause: too many requests, or a restart.
+//! Retries requests that a registry rate-limits or cannot serve temporarily.
 
 use std::time::Duration;
 
@@ -10,18 +10,19 @@ use reqwest::{RequestBuilder, Response, StatusCode};
 use crate::fault::Fault;
 use crate::response::{message, proxy_fault, single_line, transport_fault};
 
-/// How long a request waits in all for a registry that asks for pauses.
+/// The maximum total time that a request waits for a busy registry.
 pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often a request is made, whatever pauses are asked for.
+/// The maximum number of attempts.
 const MAX_TRIES: u32 = 5;
-/// The first pause where the server names none; it doubles.
+/// The backoff without a `Retry-After`; it doubles each time.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
 
-/// Sends a request until it gets an answer other than "later", or `retry_budget` is used up.
+/// Sends a request, retrying retryable statuses until `retry_budget` is used up.
 ///
 /// # Errors
 ///
-/// When there is no answer, or none but "later". `server` is named then: "it", "its token server HOST".
+/// Fails if there is no response, or the server stays busy. `server` names it in the message: "it", "its token server
+/// HOST".
 pub(crate) async fn send(
     request: impl Fn() -> RequestBuilder,
     retry_budget: Duration,
@@ -72,7 +73,7 @@ fn parse_retry_after(text: &str, now: Timestamp) -> Option<Duration> {
     Some(Duration::try_from(at.duration_since(now)).unwrap_or_default())
 }
 
-/// What its last answer was, in one sentence.
+/// Describes the last response of a busy server.
 async fn busy(response: Response, requested: Option<Duration>, server: &str) -> Fault {
     let status = response.status();
     let delay = requested.map(|delay| format!(", and asks for a pause of {} s", delay.as_secs()));

@@ -13,7 +13,7 @@ use std::path::{Component, Path, PathBuf};
 /// As many symbolic links as Linux follows in one path.
 pub(crate) const MAX_LINKS: usize = 40;
 
-/// What stands at a path, all layers seen as one.
+/// The entry at a path in the merged layers.
 pub(crate) enum MergedEntry {
     /// A directory, in these layers, top first.
     Directory(Vec<PathBuf>),

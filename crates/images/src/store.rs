@@ -1,7 +1,7 @@
-//! The store: names, documents and layers in one directory.
+//! The image store: names, manifests, configs and layers in one directory.
 //!
-//! Several processes may have it open: what changes names, or removes anything, holds the lock of the file
-//! `lock`; readers notice another process's work by the file `refs.json` being a new one.
+//! Several processes may have the store open. Any operation that changes names or deletes data locks the file `lock`.
+//! Readers detect changes by other processes when `refs.json` is replaced.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs::{self, File};
@@ -22,34 +22,34 @@ use crate::pull::Flights;
 use crate::reference::Reference;
 use crate::refs::{Refs, Stamp, Target};
 
-/// Why the store could not do it.
+/// An image store error.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// There is no image of that name.
     #[error("there is no image {0:?}")]
     NotFound(String),
-    /// A layer went away between its unpacking and the image's completion: another process pruned.
+    /// Another process pruned a layer after it was unpacked but before the image was committed.
     #[error("layer {0} was removed meanwhile; try again")]
     LayerRemoved(String),
-    /// A document in the store cannot be used.
+    /// A manifest or config in the store is corrupt.
     #[error("{path}: {cause}")]
     Corrupt {
         /// The file.
         path: String,
-        /// What is wrong with it.
+        /// A description of the corruption.
         cause: String,
     },
-    /// The disk refused.
+    /// A filesystem operation failed.
     #[error("{path}: {cause}")]
     Io {
         /// The file or directory.
         path: String,
-        /// What went wrong.
+        /// The underlying error.
         cause: io::Error,
     },
 }
 
-/// What [`ImageStore::prune`] removed.
+/// The names and layers removed by [`ImageStore::prune`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pruned {
     /// Normalised names.
@@ -68,33 +68,32 @@ pub struct ImageStore {
     reserve: OnceLock<DiskReserve>,
 }
 
-/// Who gives a full disk a little room, and where.
+/// A callback that releases reserved space on a full disk, and the path to call it with.
 #[derive(Debug)]
 struct DiskReserve {
     release: fn(&Path),
     path: PathBuf,
 }
 
-/// What `refs.json` said when it was last read.
+/// The images in `refs.json` as of the last read.
 #[derive(Debug, Default)]
 struct ImageCache {
     stamp: Option<Stamp>,
-    /// By normalised name.
+    /// Images by normalised name.
     images: BTreeMap<String, Arc<Image>>,
 }
 
-/// The lock between processes; released when dropped. Each use opens the file anew, so it also excludes other
-/// threads.
+/// An inter-process lock, released on drop. Each use reopens the file, so it also excludes other threads.
 pub(crate) struct Lock {
     _file: File,
 }
 
 impl ImageStore {
-    /// Opens a directory of images, making it where needed, and removes what a crash left half done.
+    /// Opens the image directory, creating it if needed, and removes partial files left by a crash.
     pub fn open(dir: &Path) -> Result<Arc<Self>, StoreError> {
         let open = || {
             fs::create_dir_all(dir.join("blobs/sha256"))?;
-            // Images hold setuid programs, which the machine's own users must not reach.
+            // Images contain setuid binaries, which must not be accessible to the host's users.
             fs::set_permissions(dir, fs::Permissions::from_mode(0o700))?;
             let dir = dir.canonicalize()?;
             let layers = Layers::open(&dir)?;
@@ -114,13 +113,13 @@ impl ImageStore {
         Ok(Arc::new(store))
     }
 
-    /// Where the images are. A new file `refs.json` is moved into it whenever names change.
+    /// Returns the store's directory. Its `refs.json` is replaced by a rename whenever names change.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// The image that a name leads to: `postgres:14`, `repository@sha256:…`, or an image's id, `sha256:…`.
-    /// `None` when it is not here, or not complete.
+    /// Resolves an image by tag (`postgres:14`), digest (`repository@sha256:…`) or ID (`sha256:…`). Returns `None` if
+    /// the image is missing or incomplete.
     pub fn resolve(&self, name: &str) -> Option<Image> {
         let cache =
             self.cache().inspect_err(|error| tracing::warn!(%error, "cannot read the images")).ok()?;
@@ -140,7 +139,7 @@ impl ImageStore {
         found.filter(|image| image.layers.iter().all(|layer| layer.is_dir())).map(|image| Image::clone(image))
     }
 
-    /// All images, by name.
+    /// Returns all images in name order.
     pub fn list(&self) -> Result<Vec<Image>, StoreError> {
         let cache = self.cache()?;
         let mut seen = HashSet::new();
@@ -148,8 +147,8 @@ impl ImageStore {
         Ok(images.map(|image| Image::clone(image)).collect())
     }
 
-    /// Removes a name, or all names of an image's id; returns them. Layers go when no other image has them and
-    /// they are not among `in_use` (the [`Image::layers`] of the containers there are). Blocks.
+    /// Removes a name, or all names of an image ID, and returns the removed names. Deletes layers that no other image
+    /// references and that are not in `in_use` (the [`Image::layers`] of existing containers). Blocks.
     pub fn remove(&self, name: &str, in_use: &HashSet<PathBuf>) -> Result<Vec<String>, StoreError> {
         let lock = self.lock()?;
         let refs = self.read_refs()?;
@@ -167,8 +166,8 @@ impl ImageStore {
         self.remove_names(lock, refs, names, in_use)
     }
 
-    /// Removes the names of an image's id that a registry can give again, as [`ImageStore::remove`] does; returns them.
-    /// Blocks.
+    /// Like [`ImageStore::remove`], but removes only those names of an image ID that can be pulled again. Returns the
+    /// removed names. Blocks.
     pub fn remove_pulled(&self, id: &str, in_use: &HashSet<PathBuf>) -> Result<Vec<String>, StoreError> {
         let lock = self.lock()?;
         let refs = self.read_refs()?;
@@ -183,7 +182,7 @@ impl ImageStore {
         self.remove_names(lock, refs, names, in_use)
     }
 
-    /// Takes these names away, and what nothing needs without them; returns the names.
+    /// Removes `names` and any data that becomes unreferenced. Returns the names.
     fn remove_names(
         &self,
         lock: Lock,
@@ -195,14 +194,14 @@ impl ImageStore {
         refs.names.retain(|name, _| !names.contains(name));
         self.write_refs(&refs)?;
         let retired = self.sweep(&refs, in_use)?;
-        // What takes long happens when others may go on.
+        // Release the lock before the slow deletion of layers.
         drop(lock);
         drop(retired);
         Ok(names)
     }
 
-    /// From now on `release` is called with `path` before anything is removed: on a full disk that takes a little room
-    /// first, which somebody must have kept.
+    /// Registers `release` to be called with `path` before each removal. Removal needs some free space, so on a full
+    /// disk reserved space must be released first.
     pub fn set_disk_reserve(&self, release: fn(&Path), path: PathBuf) {
         let _ = self.reserve.set(DiskReserve { release, path });
     }
@@ -213,15 +212,14 @@ impl ImageStore {
         }
     }
 
-    /// When an image came here, by its id.
+    /// Returns the time at which the image with this ID was added to the store.
     pub fn added_at(&self, id: &str) -> Option<SystemTime> {
         let id = Digest::try_from(id.to_owned()).ok()?;
         fs::metadata(self.blob_path(&id)).ok()?.modified().ok()
     }
 
-    /// Removes the images that no container uses, and all layers that no image has. Those that were imported by hand go
-    /// only when that is asked for: no registry has them. An image is in use when all of its layers are among `in_use`.
-    /// Blocks.
+    /// Removes unused images and unreferenced layers. Imported images cannot be pulled again, so they are removed only
+    /// with `also_imported`. An image is in use if all of its layers are in `in_use`. Blocks.
     pub fn prune(&self, in_use: &HashSet<PathBuf>, also_imported: bool) -> Result<Pruned, StoreError> {
         let lock = self.lock()?;
         let mut refs = self.read_refs()?;
@@ -243,7 +241,7 @@ impl ImageStore {
         Ok(Pruned { names, layers: retired.len() })
     }
 
-    /// Makes names lead to a manifest whose layers are on the disk.
+    /// Points `names` at a manifest whose layers are already on disk.
     pub(crate) fn commit(
         &self,
         names: &[Reference],
@@ -297,7 +295,7 @@ impl ImageStore {
         Ok(ids)
     }
 
-    /// Waits for whoever changes the store.
+    /// Acquires the store's exclusive lock, waiting for any other writer.
     fn lock(&self) -> Result<Lock, StoreError> {
         let path = self.dir.join("lock");
         let lock = || {
@@ -308,7 +306,7 @@ impl ImageStore {
         lock().map_err(|cause| io_error(&path, cause))
     }
 
-    /// What the names lead to, read again if they have changed.
+    /// Returns the image cache, reloading it if `refs.json` has changed.
     fn cache(&self) -> Result<MutexGuard<'_, ImageCache>, StoreError> {
         let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         let path = self.refs_path();
@@ -344,7 +342,7 @@ impl ImageStore {
                     let image = Arc::new(image);
                     images.extend(names.into_iter().map(|name| (name, Arc::clone(&image))));
                 }
-                // As good as not there: it can be pulled or imported again.
+                // Treat the image as missing: it can be pulled or imported again.
                 Err(error) => tracing::warn!(%error, names = names.join(", "), "image left out"),
             }
         }
@@ -373,8 +371,8 @@ impl ImageStore {
         })
     }
 
-    /// Takes away every layer and document that no name leads to; the caller holds the lock, and drops what it
-    /// gets after that. A document that cannot be read stops it: it may be the one that needs a layer.
+    /// Garbage-collects unreferenced layers and blobs. The caller must hold the lock and drop the result after
+    /// releasing it. Fails if a manifest or config is unreadable, because it might reference a layer.
     fn sweep(&self, refs: &Refs, in_use: &HashSet<PathBuf>) -> Result<Vec<Retired>, StoreError> {
         let mut layers: BTreeSet<String> = layer_names(in_use);
         let mut blobs = BTreeSet::new();
@@ -399,7 +397,7 @@ impl ImageStore {
         sweep().map_err(|cause| io_error(&self.dir, cause))
     }
 
-    /// The documents of an image, and its layers.
+    /// Returns the digests of an image's manifest and config, and of its layers.
     fn referenced_blobs_and_layers(&self, target: &Target) -> Result<([Digest; 2], Vec<Digest>), StoreError> {
         let path = self.blob_path(&target.manifest);
         let manifest = self.read_blob(&target.manifest)?;
@@ -410,9 +408,9 @@ impl ImageStore {
         Ok(([target.manifest.clone(), manifest.config.digest], self.layers.stack(&diff_ids)))
     }
 
-    /// What a backup must hold of the images that were imported by hand, which no registry gives again: a `refs.json`
-    /// with their names, and the paths of their files and folders in this store, sorted. Where these lie in a new
-    /// store, the images are there.
+    /// Returns the data needed to back up imported images, which cannot be pulled again: a `refs.json` with their
+    /// names, and the sorted paths of their files and directories in this store. Copying these into a new store
+    /// restores the images.
     pub fn imported(&self) -> Result<(Vec<u8>, Vec<PathBuf>), StoreError> {
         let mut refs = self.read_refs()?;
         refs.names.retain(|_, target| target.imported);
@@ -463,12 +461,12 @@ impl ImageStore {
     }
 }
 
-/// Whether a normalised name is of a repository, whatever its tag or digest.
+/// Returns whether a normalised name belongs to `repository`, ignoring its tag or digest.
 fn is_in_repository(name: &str, repository: &str) -> bool {
     name.strip_prefix(repository).is_some_and(|version| version.starts_with([':', '@']))
 }
 
-/// Layers by the last part of their paths: the directory above may have been spelled differently.
+/// Returns the last path component of each layer, because the parent directory may be spelled differently.
 fn layer_names<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> BTreeSet<String> {
     let names = paths.into_iter().filter_map(|path| path.file_name());
     names.map(|name| name.to_string_lossy().into_owned()).collect()

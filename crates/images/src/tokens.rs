@@ -1,4 +1,4 @@
-//! Tokens from the server that a registry names (distribution's `spec/auth/token.md` and `oauth.md`).
+//! Fetches bearer tokens from a registry's token server (distribution's `spec/auth/token.md` and `oauth.md`).
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use crate::repository::read_body;
 use crate::response::{message, no_access, single_line};
 use crate::retry;
 
-/// What stead calls itself where a client must have a name.
+/// The OAuth 2 client ID.
 const CLIENT_ID: &str = "stead";
 
-/// What a server of tokens answers. Old ones say `token`, those of OAuth 2 `access_token`, some both.
+/// A token server's response. Older servers set `token`, OAuth 2 servers set `access_token`, and some set both.
 #[derive(Deserialize)]
 struct TokenResponse {
     #[serde(default)]
@@ -27,17 +27,17 @@ struct TokenResponse {
     refresh_token: Option<String>,
 }
 
-/// A token for requests, and the refresh token that is good from now on if that is another one.
+/// An access token, and the new refresh token if the server rotated it.
 pub(crate) struct Tokens {
     pub(crate) access: String,
     pub(crate) refresh: Option<String>,
 }
 
-/// Asks the server that the challenge names for a token.
+/// Requests a token from the server named in the challenge.
 ///
 /// # Errors
 ///
-/// When it gives none: each fault says that it was the token server's.
+/// Fails if no token is issued. The error identifies the token server as the cause.
 pub(crate) async fn fetch(
     client: &Client,
     challenge: &Challenge,
@@ -58,7 +58,8 @@ pub(crate) async fn fetch(
         Auth::Identity { token } => {
             let post = || refresh_request(client, &realm, &query, token);
             let response = retry::send(post, timeout, &server).await?;
-            // As containerd: some servers know no such request, and take the token for a password.
+            // As in containerd: some servers do not support the POST request and accept the token as a password
+            // instead.
             let is_unsupported = matches!(response.status().as_u16(), 400 | 401 | 404 | 405);
             if is_unsupported {
                 let get = || token_request(client, &realm, &query).basic_auth("", Some(token));
@@ -79,7 +80,8 @@ pub(crate) async fn fetch(
     parse_response(response, auth, &server).await
 }
 
-/// What the token is to be good for. A registry may ask for more than what we want to read (`aws`).
+/// Returns the scope and service parameters of a token request. A registry may require scopes beyond the pull scope
+/// (`aws`).
 fn query(challenge: &Challenge, scope: &str) -> Vec<(&'static str, String)> {
     let requested = challenge.parameter("scope").unwrap_or_default().split_whitespace();
     let mut query = vec![("scope", scope.to_owned())];
@@ -94,7 +96,7 @@ fn token_request(client: &Client, realm: &Url, query: &[(&str, String)]) -> Requ
     client.get(realm.clone()).query(query)
 }
 
-/// The OAuth 2 request that makes an access token of a refresh token.
+/// Builds the OAuth 2 request that exchanges a refresh token for an access token.
 fn refresh_request(client: &Client, realm: &Url, query: &[(&str, String)], token: &str) -> RequestBuilder {
     let scopes: Vec<&str> =
         query.iter().filter(|(name, _)| *name == "scope").map(|(_, scope)| scope.as_str()).collect();

@@ -1,7 +1,7 @@
-//! A directory being filled, from which no path leads out.
+//! A directory tree for unpacking that no path can escape.
 //!
-//! Symbolic links in parents are resolved one component at a time, as after a chroot; the kernel never follows one.
-//! The last component is never followed.
+//! Symbolic links in parents are resolved one component at a time, as after a chroot; the kernel never follows one. The
+//! last component is never followed.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -19,16 +19,16 @@ use crate::rootfs::{MAX_LINKS, push};
 /// The deepest directory of a layer. Removing a tree takes a stack frame and a file descriptor for each level.
 const MAX_DEPTH: usize = 256;
 
-/// A place in the tree: an open parent and a name in it.
+/// A resolved path in the tree: an open parent directory and an entry name.
 pub(crate) struct ResolvedPath {
     parent: Rc<OwnedFd>,
     name: OsString,
 }
 
-/// The tree.
+/// A directory tree that confines all paths to its root.
 pub(crate) struct Tree {
     root: Rc<OwnedFd>,
-    /// The parent found last: archives come directory by directory.
+    /// The most recently resolved parent, cached because archives group entries by directory.
     last_parent: Option<(PathBuf, Rc<OwnedFd>)>,
     implicit_directories: u64,
 }
@@ -44,13 +44,13 @@ impl Tree {
         })
     }
 
-    /// The root itself.
+    /// Returns the root directory.
     pub(crate) fn root(&self) -> ResolvedPath {
         ResolvedPath { parent: Rc::clone(&self.root), name: ".".into() }
     }
 
-    /// The place of a path made of plain names (see [`clean`]). With `create_parents`, missing parents are made, owned
-    /// by root and open to all for reading.
+    /// Resolves a normalised path (see [`clean`]). With `create_parents`, missing parents are created, owned by root
+    /// and world-readable.
     pub(crate) fn resolve_entry(&mut self, path: &Path, create_parents: bool) -> io::Result<ResolvedPath> {
         let Some(name) = path.file_name() else { return Ok(self.root()) };
         let parent = self.directory(path.parent().unwrap_or(Path::new("")), create_parents)?;
@@ -122,7 +122,7 @@ impl Tree {
         self.implicit_directories
     }
 
-    /// Forgets what was resolved: something that may be part of a path was taken away.
+    /// Clears the cached parent. Call this when removing an entry that may be a path component.
     pub(crate) fn invalidate_cache(&mut self) {
         self.last_parent = None;
     }
@@ -135,7 +135,7 @@ impl ResolvedPath {
         fs::openat(&*self.parent, &self.name, flags, Mode::empty()).map(Rc::new)
     }
 
-    /// What is there, links not followed; `None` when nothing is.
+    /// Returns the entry's metadata without following links, or `None` if it does not exist.
     pub(crate) fn stat(&self) -> io::Result<Option<Stat>> {
         match fs::statat(&*self.parent, &self.name, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(stat) => Ok(Some(stat)),
@@ -144,22 +144,22 @@ impl ResolvedPath {
         }
     }
 
-    /// Another name in the same directory.
+    /// Returns the entry `name` in the same directory.
     pub(crate) fn sibling(&self, name: &OsStr) -> Self {
         Self { parent: Rc::clone(&self.parent), name: name.to_owned() }
     }
 
-    /// The directory that it is in.
+    /// Returns the parent directory.
     pub(crate) fn directory(&self) -> Self {
         self.sibling(OsStr::new("."))
     }
 
-    /// Its name.
+    /// Returns the file name.
     pub(crate) fn name(&self) -> &OsStr {
         &self.name
     }
 
-    /// Removes what is there, with all that is below.
+    /// Removes the entry recursively.
     pub(crate) fn remove(&self, stat: &Stat) -> io::Result<()> {
         if is_directory(stat) {
             std::fs::remove_dir_all(self.proc_path())
@@ -168,29 +168,29 @@ impl ResolvedPath {
         }
     }
 
-    /// Makes a directory.
+    /// Creates a directory.
     pub(crate) fn create_directory(&self) -> io::Result<()> {
         Ok(fs::mkdirat(&*self.parent, &self.name, Mode::from_raw_mode(0o700))?)
     }
 
-    /// Makes an empty file and opens it for writing.
+    /// Creates an empty file and opens it for writing.
     pub(crate) fn create_file(&self) -> io::Result<std::fs::File> {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let fd = fs::openat(&*self.parent, &self.name, flags, Mode::from_raw_mode(0o600))?;
         Ok(fd.into())
     }
 
-    /// Makes a symbolic link; where it points is the container's affair.
+    /// Creates a symbolic link. The target is not validated, because it is resolved inside the container.
     pub(crate) fn create_symlink(&self, target: &[u8]) -> io::Result<()> {
         Ok(fs::symlinkat(target, &*self.parent, &self.name)?)
     }
 
-    /// Makes this another name of `other`, which is not followed.
+    /// Creates a hard link to `other` without following symbolic links.
     pub(crate) fn create_hard_link(&self, other: &Self) -> io::Result<()> {
         Ok(fs::linkat(&*other.parent, &other.name, &*self.parent, &self.name, AtFlags::empty())?)
     }
 
-    /// Makes a device or a named pipe.
+    /// Creates a device node or a named pipe.
     pub(crate) fn mknod(&self, kind: FileType, device: fs::Dev) -> io::Result<()> {
         Ok(fs::mknodat(&*self.parent, &self.name, kind, Mode::from_raw_mode(0o600), device)?)
     }
@@ -201,12 +201,12 @@ impl ResolvedPath {
         Ok(fs::chownat(&*self.parent, &self.name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?)
     }
 
-    /// Changes the mode, of anything but a symbolic link.
+    /// Changes the mode. Must not be used on a symbolic link.
     pub(crate) fn chmod(&self, mode: u32) -> io::Result<()> {
         Ok(fs::chmodat(&*self.parent, &self.name, Mode::from_raw_mode(mode), AtFlags::empty())?)
     }
 
-    /// Sets access and change time.
+    /// Sets the access and modification times.
     pub(crate) fn set_times(&self, time: fs::Timespec) -> io::Result<()> {
         let times = fs::Timestamps { last_access: time, last_modification: time };
         Ok(fs::utimensat(&*self.parent, &self.name, &times, AtFlags::SYMLINK_NOFOLLOW)?)
@@ -225,24 +225,23 @@ impl ResolvedPath {
         }
     }
 
-    /// A path for calls that take no directory.
+    /// Returns a `/proc/self/fd` path for calls that do not accept a directory descriptor.
     fn proc_path(&self) -> PathBuf {
         PathBuf::from(format!("/proc/self/fd/{}", self.parent.as_raw_fd())).join(&self.name)
     }
 }
 
-/// Whether it is a directory.
+/// Returns whether `stat` describes a directory.
 pub(crate) fn is_directory(stat: &Stat) -> bool {
     FileType::from_raw_mode(stat.st_mode) == FileType::Directory
 }
 
-/// Whether it is overlayfs' mark that there is nothing here: a character device 0/0.
+/// Returns whether `stat` describes an overlayfs whiteout: a character device 0/0.
 pub(crate) fn is_whiteout(stat: &Stat) -> bool {
     FileType::from_raw_mode(stat.st_mode) == FileType::CharacterDevice && stat.st_rdev == 0
 }
 
-/// A path of plain names from one in an archive: leading `/` and `./` are dropped. `None` if `..` leaves
-/// the root.
+/// Normalises an archive path, dropping leading `/` and `./`. Returns `None` if `..` escapes the root.
 pub(crate) fn clean(path: &[u8]) -> Option<PathBuf> {
     let mut cleaned = PathBuf::new();
     for name in path.split(|b| *b == b'/') {

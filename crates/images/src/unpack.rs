@@ -1,7 +1,7 @@
-//! A layer's tar archive becomes a directory that overlayfs can use as it is.
+//! Unpacks a layer's tar archive into a directory that overlayfs can use directly.
 //!
-//! Whiteouts (`.wh.*`, OCI image specification, `layer.md`) become overlayfs' own marks: a character device 0/0
-//! for something removed, the attribute `trusted.overlay.opaque` for a directory that hides the ones below.
+//! Whiteouts (`.wh.*`, OCI image specification, `layer.md`) are converted to the overlayfs format: a character device
+//! 0/0 for a deleted entry, and the attribute `trusted.overlay.opaque` for a directory that hides lower layers.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use crate::disk::DiskGuard;
 use crate::tree::{ResolvedPath, Tree, clean, is_directory, is_whiteout};
 use crate::{implicit, pax};
 
-/// The most bytes of one tar header with its extensions (long names, attributes): they are kept in memory.
+/// The maximum size in bytes of a tar header and its extensions (long names, attributes), which are held in memory.
 pub(crate) const MAX_HEADER: u64 = 1 << 20;
 
 /// Memory for the modification times of directories, in bytes. Above it they are applied early.
@@ -27,53 +27,52 @@ const MAX_PENDING_TIMES: usize = 16 << 20;
 /// The longest path quoted in an error, in bytes.
 const MAX_DISPLAY_PATH: usize = 512;
 
-/// Bounds on one layer.
+/// Size limits for one layer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
-    /// Bytes, unpacked.
+    /// The maximum unpacked size in bytes.
     pub(crate) bytes: u64,
-    /// Files, directories, links and so on.
+    /// The maximum number of entries (files, directories, links and so on).
     pub(crate) entries: u64,
 }
 
-/// What no honest layer exceeds.
+/// The default limits, which no legitimate layer exceeds.
 pub(crate) const LIMITS: Limits = Limits { bytes: 64 << 30, entries: 4_000_000 };
 
-/// Why a layer could not be unpacked.
+/// An error while unpacking a layer.
 #[derive(Debug, thiserror::Error)]
 pub enum UnpackError {
-    /// The archive is damaged, cut off or too big; the compression's and the connection's faults come this way
-    /// too.
+    /// The archive is corrupt, truncated or too large. Also covers decompression and connection errors.
     #[error("cannot read the layer: {0}")]
     Read(io::Error),
-    /// A path leads out of the image.
+    /// A path escapes the image root.
     #[error("the layer's entry {path:?} leads out of the image")]
     Escape {
-        /// As the archive has it.
+        /// The path as written in the archive.
         path: String,
     },
-    /// A kind of entry that no image has.
+    /// The entry type is not valid in an image.
     #[error("the layer's entry {path:?} is of an unknown kind ({kind:?})")]
     UnknownKind {
-        /// As the archive has it.
+        /// The path as written in the archive.
         path: String,
         /// The archive's type flag.
         kind: u8,
     },
-    /// More than the limits.
+    /// The layer exceeds a limit.
     #[error("the layer has more than {limit} {unit}")]
     TooBig {
         /// `bytes` or `entries`.
         unit: &'static str,
-        /// The bound.
+        /// The limit that was exceeded.
         limit: u64,
     },
-    /// The disk or the kernel refused.
+    /// A filesystem operation failed.
     #[error("cannot unpack {path:?}: {cause}")]
     Write {
-        /// As the archive has it.
+        /// The path as written in the archive.
         path: String,
-        /// What went wrong.
+        /// The underlying error.
         cause: io::Error,
     },
 }
@@ -109,7 +108,7 @@ pub(crate) fn unpack(
         if unpacker.pending_bytes > MAX_PENDING_TIMES {
             unpacker.set_directory_times()?;
         }
-        // What an entry leaves unread would count as the next one's header.
+        // Drain the entry, or its unread bytes would count against the next header's budget.
         if io::copy(&mut entry.take(MAX_HEADER + 1), &mut io::sink()).map_err(UnpackError::Read)? > MAX_HEADER
         {
             return Err(UnpackError::TooBig {
@@ -138,17 +137,17 @@ impl<R: Read> Read for HeaderRecorder<'_, R> {
     }
 }
 
-/// Bounds what is read between two entries' contents: the tar crate reads extensions into memory whole.
+/// Limits the bytes read between the contents of two entries, because the tar crate reads extensions fully into memory.
 pub(crate) struct HeaderGuard<R> {
     inner: R,
     budget: Budget,
 }
 
-/// The bytes that a [`HeaderGuard`] still lets through; `None` is no bound.
+/// The number of bytes that a [`HeaderGuard`] may still read; `None` means unlimited.
 pub(crate) type Budget = Rc<Cell<Option<u64>>>;
 
 impl<R> HeaderGuard<R> {
-    /// A guard, and the budget to set before each header.
+    /// Returns a guard and the budget to set before each header.
     pub(crate) fn new(inner: R) -> (Self, Budget) {
         let budget = Budget::default();
         (Self { inner, budget: Rc::clone(&budget) }, budget)
@@ -177,7 +176,7 @@ impl<R: Seek> Seek for HeaderGuard<R> {
 struct Unpacker<'a> {
     disk: &'a DiskGuard,
     tree: Tree,
-    /// Filling a directory changes its time: set when all is there.
+    /// Directory modification times, applied last because creating entries changes them.
     directory_times: BTreeMap<PathBuf, Timespec>,
     /// An upper bound on the memory of `directory_times`.
     pending_bytes: usize,
@@ -196,7 +195,7 @@ impl Unpacker<'_> {
         let display_path = String::from_utf8_lossy(&raw[..raw.len().min(MAX_DISPLAY_PATH)]).into_owned();
         let path = clean(&raw).ok_or_else(|| UnpackError::Escape { path: display_path.clone() })?;
         let kind = match entry.header().entry_type() {
-            // From before POSIX: a directory was a file whose name ends in a slash.
+            // Pre-POSIX archives store a directory as a file whose name ends in a slash.
             EntryType::Regular if raw.ends_with(b"/") => EntryType::Directory,
             EntryType::XGlobalHeader => return Ok(()),
             kind => kind,
@@ -225,13 +224,13 @@ impl Unpacker<'_> {
     fn whiteout(&mut self, resolved: &ResolvedPath, hidden: &[u8]) -> io::Result<()> {
         match hidden {
             b".wh..opq" => set_opaque(&resolved.directory()),
-            // The rest of that kind is aufs' own book-keeping.
+            // Other `.wh..wh.` entries are aufs metadata.
             hidden if hidden.starts_with(b".wh.") => Ok(()),
             b"" | b"." | b".." => Err(io::Error::other("not the name of anything")),
             hidden => {
                 let resolved = resolved.sibling(OsStr::from_bytes(hidden));
                 match resolved.stat()? {
-                    // Whiteouts are about the layers below, wherever in the archive they stand.
+                    // Whiteouts apply only to lower layers, regardless of their position in the archive.
                     Some(stat) if is_directory(&stat) => set_opaque(&resolved),
                     Some(_) => Ok(()),
                     None => resolved.mknod(FileType::CharacterDevice, 0),
@@ -287,7 +286,7 @@ impl Unpacker<'_> {
             EntryType::Link => {
                 let target = entry.link_name_bytes().ok_or_else(|| io::Error::other("a link to nothing"))?;
                 let target = clean(&target).ok_or(EntryError::Escape)?;
-                // The attributes are those of the file that it is another name of.
+                // A hard link shares the attributes of its target.
                 return Ok(resolved.create_hard_link(&self.tree.resolve_entry(&target, false)?)?);
             }
             EntryType::Char | EntryType::Block | EntryType::Fifo => {
@@ -328,7 +327,7 @@ impl Unpacker<'_> {
 
     fn set_directory_times(&mut self) -> Result<(), UnpackError> {
         self.pending_bytes = 0;
-        // The deepest first: setting a time does not change the parent's, but reads well that way round.
+        // Deepest first. The order is not required: setting a time does not change the parent's.
         for (path, time) in std::mem::take(&mut self.directory_times).into_iter().rev() {
             let result = self.tree.resolve_entry(&path, false).and_then(|resolved| resolved.set_times(time));
             result.map_err(|cause| UnpackError::Write { path: path.display().to_string(), cause })?;
@@ -337,7 +336,7 @@ impl Unpacker<'_> {
     }
 }
 
-/// What can go wrong with one entry, before its path is put to it.
+/// An error for one entry, before its path is attached.
 enum EntryError {
     Io(io::Error),
     Unpack(UnpackError),
@@ -375,7 +374,7 @@ fn create_special_file(
 mod tests {
     use super::*;
 
-    /// What becomes of files of these sizes within limits.
+    /// Unpacks an archive with files of the given sizes under `limits`.
     fn unpack_files(sizes: &[usize], limits: Limits) -> Result<(), String> {
         let mut tar = tar::Builder::new(Vec::new());
         for (index, size) in sizes.iter().enumerate() {

@@ -1,6 +1,6 @@
-//! Who a container runs as: an image's or a pod's user, looked up in the image's own /etc/passwd.
+//! Resolves the user of an image or pod against the image's /etc/passwd.
 //!
-//! The rules are runc's (`GetExecUser` in github.com/moby/sys/user).
+//! Follows runc's rules (`GetExecUser` in github.com/moby/sys/user).
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,21 +10,21 @@ use crate::rootfs::read_file;
 
 /// The largest /etc/passwd or /etc/group, in bytes.
 const MAX_FILE_SIZE: u64 = 4 << 20;
-/// The highest number, from upstream's `maxID`.
+/// The maximum UID or GID, from upstream's `maxID`.
 const MAX_ID: u32 = i32::MAX as u32;
 
-/// Numbers for the kernel.
+/// The numeric user and group IDs of a container process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UserIds {
-    /// The user.
+    /// The user ID.
     pub uid: u32,
-    /// Its group.
+    /// The primary group ID.
     pub gid: u32,
-    /// The groups that name the user as a member; none when the group was given.
+    /// The supplementary groups that list the user as a member.
     pub additional_gids: Vec<u32>,
 }
 
-/// Why a user could not be found.
+/// A user lookup error.
 #[derive(Debug, thiserror::Error)]
 pub enum UserError {
     /// No such name in the image.
@@ -32,20 +32,20 @@ pub enum UserError {
     Unknown {
         /// `user` or `group`.
         kind: &'static str,
-        /// As it was given.
+        /// The name as specified.
         name: String,
-        /// Where it was looked for.
+        /// The file that was searched.
         file: &'static str,
     },
-    /// A number that Linux does not have.
+    /// The ID is out of range.
     #[error("{0} is not a user's or group's number: they go up to {MAX_ID}")]
     Range(String),
     /// The file is unreadable, too large or not a regular file.
     #[error("cannot read {file} of the image: {cause}")]
     Io {
-        /// Which file.
+        /// The path of the file.
         file: &'static str,
-        /// What went wrong.
+        /// The underlying error.
         cause: io::Error,
     },
 }
@@ -59,12 +59,12 @@ struct PasswdEntry {
 struct GroupEntry {
     name: String,
     gid: u32,
-    /// Separated by commas.
+    /// Comma-separated user names.
     members: String,
 }
 
-/// Looks up `user`, `user:group`, `1000`, `1000:1000`; empty is root. A number needs no entry (its group is then
-/// 0), a name does. Blocks for as long as it takes to read two small files.
+/// Resolves `user`, `user:group`, `1000` or `1000:1000`; an empty string means root. A name must have an entry; a
+/// numeric ID without one gets group 0. Blocks while reading two small files.
 pub fn resolve_user(image: &Image, spec: &str) -> Result<UserIds, UserError> {
     let (user, group) = spec.split_once(':').unwrap_or((spec, ""));
     let user = if user.is_empty() { "0" } else { user };
@@ -119,7 +119,7 @@ fn entries<T>(image: &Image, file: &'static str, parse: fn(&str) -> Option<T>) -
     Ok(String::from_utf8_lossy(&bytes).lines().filter_map(parse).collect())
 }
 
-/// `name:password:uid:gid:comment:home:shell`; what is not so is passed over, as upstream does.
+/// Parses `name:password:uid:gid:comment:home:shell`. Malformed lines are skipped, as upstream does.
 fn passwd_entry(line: &str) -> Option<PasswdEntry> {
     let mut fields = line.trim().split(':');
     let name = fields.next()?.to_owned();
@@ -127,7 +127,7 @@ fn passwd_entry(line: &str) -> Option<PasswdEntry> {
     Some(PasswdEntry { name, uid, gid: fields.next()?.parse().ok()? })
 }
 
-/// `name:password:gid:member,member`
+/// Parses `name:password:gid:member,member`.
 fn group_entry(line: &str) -> Option<GroupEntry> {
     let mut fields = line.trim().split(':');
     let name = fields.next()?.to_owned();

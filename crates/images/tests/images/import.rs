@@ -1,4 +1,4 @@
-//! Archives come in, names lead to images, and what nobody needs goes.
+//! Tests of importing, resolving and removing images.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs;
@@ -121,7 +121,7 @@ fn truncation_is_reported_at_any_offset() {
     let store = TestStore::new();
     let image = TestImage::new("a", [Tar::new().file("content", &"long ".repeat(2000))]);
     for archive in [image.layout().tar(), image.docker_archive().tar()] {
-        // What says that it is a layout stands last, and is not missed.
+        // The layout marker is the last entry, and is optional.
         let last = archive.windows(11).position(|name| name == b"oci-layout\0");
         let end = last.unwrap_or(archive.len() - 1024);
         for cut in (512..end).step_by(512).chain((700..end).step_by(777)) {
@@ -170,7 +170,7 @@ fn a_wrong_digest_is_refused() {
     let expected = format!("the digest of layer {layer} is wrong: it is {}", digest(&wrong));
     assert!(error.ends_with(&expected), "{error}");
 
-    // The blob is what the manifest says; its content is not what the configuration says.
+    // The blob matches the manifest, but its content does not match the configuration.
     let mut image = TestImage::small("a", "right");
     image.layers[0].0 = gzip(&wrong);
     let error = import_bytes(&store, &image.layout().tar()).unwrap_err().to_string();
@@ -250,7 +250,7 @@ fn layers_in_use_are_kept() {
     let pruned = store.store.prune(&in_use, true).unwrap();
     assert_eq!(pruned, images::Pruned { names: vec!["docker.io/library/unused:latest".into()], layers: 1 });
     assert!(store.store.resolve("used").is_some());
-    // The name goes, the files stay below the running container, until it is gone too.
+    // The reference is removed, but the layers stay while a container uses them.
     store.store.remove("used", &in_use).unwrap();
     assert_eq!(read(&used.layers[0], "content"), "u");
     assert_eq!(store.store.prune(&HashSet::new(), true).unwrap().layers, 1);
@@ -285,7 +285,7 @@ fn what_a_crash_left_is_removed_at_the_next_start() {
     let images = store.dir.path().join("images");
     fs::create_dir_all(images.join("tmp/half/root/etc")).unwrap();
     fs::write(images.join("tmp/.refs"), "{").unwrap();
-    // Somebody is at work on this one.
+    // This directory is in use by another process.
     let busy = images.join("tmp/busy");
     fs::create_dir(&busy).unwrap();
     let lock = fs::File::open(&busy).unwrap();

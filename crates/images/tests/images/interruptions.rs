@@ -10,10 +10,10 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::registry::Registry;
 use crate::support::{Tar, TestImage, TestStore, read};
 
-/// What a connection lets through before it breaks, in bytes.
+/// The number of bytes that a connection forwards before it breaks.
 const BYTES_PER_CONNECTION: usize = 300_000;
 
-/// A way to a registry on which connections break.
+/// A proxy to a registry that breaks connections.
 struct Proxy {
     host: String,
     /// Bytes that came from the registry.
@@ -62,9 +62,9 @@ impl Proxy {
     }
 }
 
-/// An image whose one layer takes some connections.
+/// Builds an image whose layer needs several connections.
 fn large() -> TestImage {
-    // Nothing that a compressor could make small, and the same each time.
+    // Deterministic, incompressible data.
     let mut state = 1_u32;
     let mut next = || {
         state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);

@@ -1,4 +1,4 @@
-//! How registries want to know who asks, and what becomes of it.
+//! Tests of registry authentication.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -19,7 +19,7 @@ async fn pull(registry: &MockRegistry, auth: Auth) -> Result<Image, PullError> {
     pulled.inspect(|image| assert_eq!(read(&image.layers[0], "content"), "secret"))
 }
 
-/// Why a pull failed, without the image's name, and with `HOST` for the registry's.
+/// Returns the pull error without the image name, and with the registry's host replaced by `HOST`.
 async fn pull_error(registry: &MockRegistry, auth: Auth) -> String {
     let error = pull(registry, auth).await.unwrap_err().to_string().replace(&registry.host, "HOST");
     error.strip_prefix("cannot pull HOST/app:1: ").unwrap().to_owned()
@@ -29,7 +29,7 @@ fn image() -> TestImage {
     TestImage::small("x", "secret")
 }
 
-/// Lets in who has the header, and tells others of the challenge.
+/// Returns a 401 response with `challenge`, unless the request has this authorization header.
 fn require_auth(request: &Request, header: &str, challenge: &str) -> Option<MockResponse> {
     (request.header("authorization") != header)
         .then(|| MockResponse::new(401, "{}").with_header("www-authenticate", challenge))
@@ -37,7 +37,7 @@ fn require_auth(request: &Request, header: &str, challenge: &str) -> Option<Mock
 
 #[tokio::test]
 async fn credentials_are_sent_on_any_challenge() {
-    // Its front is open to everybody, as are manifests or nothing else.
+    // `/v2/` is public, and manifests, blobs or both require credentials.
     for private in ["GET /v2/app/manifests/", "GET /v2/app/blobs/", "GET /v2/app/"] {
         let registry = MockRegistry::with_image(&image(), move |request| match request.line.as_str() {
             "GET /v2/" => Some(MockResponse::new(200, "{}")),
@@ -109,7 +109,7 @@ async fn an_identity_token_is_exchanged_as_often_as_tokens_expire() {
             let is_next = request.body.contains(&format!("refresh_token=r{}&", number - 1));
             Some(if is_next { MockResponse::new(200, tokens) } else { MockResponse::new(400, "{}") })
         }
-        // By then the first one has expired.
+        // The first token has expired by the time blobs are requested.
         line if line.contains("/blobs/") => require_auth(request, "Bearer a2", &request.bearer_challenge()),
         _ => require_auth(request, "Bearer a1", &request.bearer_challenge()),
     })
@@ -206,7 +206,7 @@ async fn redirect_targets_get_no_credentials() {
     assert_eq!(requests.len(), 2);
     assert!(requests.iter().all(|request| request.header("authorization").is_empty()), "{requests:?}");
 
-    // Nor do they when they ask for them.
+    // A redirect target gets no credentials even if it sends a challenge.
     let challenger =
         MockRegistry::start(|request| require_auth(request, BASIC, "Basic realm=\"x\"").unwrap()).await;
     let redirect_url = format!("http://{}/x", challenger.host);

@@ -1,4 +1,4 @@
-//! Registries of a few lines, for answers that a real one gives on bad days alone.
+//! Minimal mock registries, for responses that a real one only sends when it fails.
 
 use std::sync::{Arc, Mutex};
 
@@ -8,7 +8,7 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::registry::install;
 use crate::support::{TestImage, digest};
 
-/// What a client has asked.
+/// A recorded client request.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Request {
     /// `GET /v2/`.
@@ -18,18 +18,18 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    /// A header's value, or nothing.
+    /// Returns a header's value, or an empty string.
     pub(crate) fn header(&self, name: &str) -> &str {
         self.headers.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value)
     }
 
-    /// A challenge for a token that this very server gives at `/token`.
+    /// Returns a Bearer challenge that points to this server's `/token`.
     pub(crate) fn bearer_challenge(&self) -> String {
         format!("Bearer realm=\"http://{}/token\",service=\"small\"", self.header("host"))
     }
 }
 
-/// What it is told.
+/// A response to send to the client.
 pub(crate) struct MockResponse {
     status: u16,
     headers: Vec<(&'static str, String)>,
@@ -73,7 +73,7 @@ impl MockRegistry {
         Self { host, requests }
     }
 
-    /// One that has an image as `app:1`, for those who get past `guard`.
+    /// Starts a registry that serves `image` as `app:1`, unless `guard` returns another response.
     pub(crate) async fn with_image(
         image: &TestImage,
         guard: impl Fn(&Request) -> Option<MockResponse> + Send + Sync + 'static,
@@ -92,7 +92,7 @@ impl MockRegistry {
         .await
     }
 
-    /// The requests so far whose first line begins so.
+    /// Returns the recorded requests whose request line starts with `line`.
     pub(crate) fn requests(&self, line: &str) -> Vec<Request> {
         self.requests
             .lock()
@@ -127,6 +127,6 @@ async fn write(stream: &mut TcpStream, response: MockResponse) {
     let (status, length) = (response.status, response.body.len());
     let head =
         format!("HTTP/1.1 {status} \r\nconnection: close\r\ncontent-length: {length}\r\n{headers}\r\n");
-    // The client may have seen enough before the end.
+    // The client may disconnect early.
     let _ = stream.write_all(&[head.into_bytes(), response.body].concat()).await;
 }

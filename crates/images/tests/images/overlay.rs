@@ -1,4 +1,4 @@
-//! What overlayfs shows of an image's layers.
+//! Tests of an image's layers as merged by overlayfs.
 
 use std::collections::HashSet;
 use std::ffi::CString;

@@ -1,4 +1,4 @@
-//! Layers that arrive side by side.
+//! Tests that layers are downloaded concurrently.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::support::{Tar, TestImage, TestStore, digest, read};
 
 const LAYERS: usize = 3;
 
-/// A way to a registry that lets no request for a layer through before all layers are asked for.
+/// Starts a registry proxy that holds each layer request until all layers have been requested.
 async fn barrier_proxy(registry: &Registry, image: &TestImage) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let host = listener.local_addr().unwrap().to_string();

@@ -22,7 +22,7 @@ fn faults(error: PullError) -> Vec<Fault> {
     }
 }
 
-/// A host on which nobody listens.
+/// Returns an address on which nothing listens.
 fn unused_address() -> String {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.local_addr().unwrap().to_string()
@@ -51,7 +51,7 @@ async fn an_image_is_pulled_from_its_registry() {
         let expected = Progress { layers: 5, layers_done: 5, bytes, bytes_done: bytes };
         assert_eq!(*progress.lock().unwrap(), expected);
         assert_eq!(store.store.resolve(&name).as_ref(), Some(&pulled));
-        // By digest it is known without another pull, and can be pulled too.
+        // The image resolves by digest without another pull, and can also be pulled by digest.
         let pinned = format!("{}/team/app@{}", registry.host, pulled.digest);
         assert_eq!(store.store.resolve(&pinned).unwrap().id, pulled.id);
         let again = store.store.pull(&pinned, &PullOptions::default(), |_| {}).await.unwrap();
@@ -231,7 +231,7 @@ async fn registry_with_private_ca_requires_ca_certificate() {
     let name = format!("{}/app:1", registry.host);
     let certs = store.dir.path().join("certs.d");
     let options = PullOptions { certs: Some(certs.clone()), ..PullOptions::default() };
-    // A folder for its certificates says that it speaks TLS, though it is on this machine.
+    // A certificate directory enables TLS, even for a registry on localhost.
     std::fs::create_dir_all(certs.join(&registry.host)).unwrap();
     let error = store.store.pull(&name, &options, |_| {}).await.unwrap_err().to_string();
     assert!(error.ends_with("into certs.d/HOST/ca.crt of stead's data directory"), "{error}");
@@ -261,7 +261,7 @@ async fn bearer_token_is_fetched_from_realm() {
 
 #[tokio::test]
 async fn error_names_unreachable_registry() {
-    // For the cryptographic provider that every client needs.
+    // This installs the crypto provider that every client needs.
     let _registry = Registry::start();
     let store = TestStore::new();
     let host = unused_address();
@@ -286,7 +286,7 @@ async fn invalid_image_name_is_rejected() {
 
 #[tokio::test]
 async fn a_manifest_that_is_too_large_is_refused() {
-    // For the cryptographic provider that every client needs.
+    // This installs the crypto provider that every client needs.
     let _registry = Registry::start();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let host = listener.local_addr().unwrap();
@@ -301,7 +301,7 @@ async fn a_manifest_that_is_too_large_is_refused() {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut request = [0; 4096];
             let _ = stream.read(&mut request).await;
-            // The client may have seen enough before the end.
+            // The client may disconnect early.
             let _ = stream.write_all(head.as_bytes()).await;
             let _ = stream.write_all(body.as_bytes()).await;
         }
@@ -315,7 +315,7 @@ async fn a_manifest_that_is_too_large_is_refused() {
 
 #[tokio::test]
 async fn cancelled_pull_leaves_no_files() {
-    // A registry that says what an image is made of, and then is silent.
+    // The first pull goes to a listener that accepts the connection and never responds.
     let registry = Registry::start();
     let image = TestImage::small("x", "slow");
     registry.push("app", "1", &image).await;
@@ -331,7 +331,7 @@ async fn cancelled_pull_leaves_no_files() {
         result = &mut pull => panic!("{result:?}"),
     };
     drop(pull);
-    // The next one starts anew, at a registry that answers.
+    // The next pull starts from scratch, against a working registry.
     let options = mirror_options(&host.to_string(), &registry);
     let image = store.store.pull(&name, &options, |_| {}).await.unwrap();
     assert_eq!(read(&image.layers[0], "content"), "slow");

@@ -1,4 +1,4 @@
-//! Pushes what tests pull (distribution's `docs/content/spec/api.md`).
+//! Pushes test images to a registry (distribution's `docs/content/spec/api.md`).
 
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, LOCATION};
 use reqwest::{Certificate, Client, RequestBuilder};
@@ -6,17 +6,17 @@ use serde_json::Value;
 
 use crate::support::digest;
 
-/// How the user `stead` with password `sesame` says who it is.
+/// The authorization header for the user "stead" with the password "sesame".
 pub(crate) const BASIC: &str = "Basic c3RlYWQ6c2VzYW1l";
 
-/// What a registry asks of those who push.
+/// The authentication that a registry requires for pushes.
 #[derive(Clone)]
 pub(crate) enum Login {
-    /// Nothing.
+    /// No authentication.
     Anonymous,
     /// The user `stead` with password `sesame`.
     Password,
-    /// A token that this user gets here.
+    /// A bearer token from this realm.
     Tokens(String),
 }
 
@@ -28,7 +28,7 @@ pub(crate) struct Pusher {
 }
 
 impl Pusher {
-    /// `registry` has the scheme: `http://127.0.0.1:5000`; `ca` is of the authority for its certificate.
+    /// Creates a client. `registry` includes the scheme, as in `http://127.0.0.1:5000`, and `ca` is its CA certificate.
     pub(crate) async fn new(registry: &str, repository: &str, login: &Login, ca: Option<&[u8]>) -> Self {
         let ca = ca.map(|pem| Certificate::from_pem(pem).unwrap());
         let client = Client::builder().tls_certs_merge(ca).build().unwrap();

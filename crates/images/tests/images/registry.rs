@@ -1,4 +1,4 @@
-//! Debian's docker-registry on loopback: a real one.
+//! Runs a real registry, Debian's docker-registry, on loopback.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -13,14 +13,14 @@ use crate::tokens::TokenServer;
 /// `stead:sesame`, as htpasswd writes it.
 const HTPASSWD: &str = "stead:$2y$05$abcdefghijklmnopqrstuuKcS.CYWVYVaLiiCKrrc0A5s3mGesJ9O\n";
 
-/// Ends with its value.
+/// A registry process that is killed on drop.
 pub(crate) struct Registry {
     process: Child,
     /// `127.0.0.1:PORT`.
     pub(crate) host: String,
     pub(crate) dir: tempfile::TempDir,
     login: Login,
-    /// Of the authority for its certificate, if it speaks TLS.
+    /// The CA certificate, if the registry uses TLS.
     ca: Option<Vec<u8>>,
     log: Mutex<mpsc::Receiver<String>>,
 }
@@ -30,12 +30,12 @@ impl Registry {
         Self::start_with("", "", Login::Anonymous, None)
     }
 
-    /// Lets in `stead` with password `sesame` alone.
+    /// Starts a registry that accepts only the user "stead" with the password "sesame".
     pub(crate) fn with_password() -> Self {
         Self::start_with("", "auth: {htpasswd: {realm: test, path: DIR/htpasswd}}\n", Login::Password, None)
     }
 
-    /// Lets in who brings a token that `server` has given.
+    /// Starts a registry that accepts tokens issued by `server`.
     pub(crate) fn with_tokens(server: &TokenServer) -> Self {
         let auth = format!(
             "auth: {{token: {{realm: '{}', service: registry, issuer: test, rootcertbundle: '{}'}}}}\n",
@@ -45,7 +45,7 @@ impl Registry {
         Self::start_with("", &auth, Login::Tokens(server.realm.clone()), None)
     }
 
-    /// Speaks TLS, with a certificate of an authority that nobody knows; its own is the second value.
+    /// Starts a TLS registry with a private CA, and also returns the CA certificate.
     pub(crate) fn with_tls() -> (Self, String) {
         let (ca, certificate, key) = certificates();
         let files = [("tls.crt", &certificate), ("tls.key", &key)];
@@ -53,7 +53,7 @@ impl Registry {
         (Self::start_with(tls, "", Login::Anonymous, Some((&ca, files))), ca)
     }
 
-    /// `http` and `auth` are parts of its configuration, where `DIR` is its folder.
+    /// Starts a registry with the configuration fragments `http` and `auth`, in which `DIR` stands for its directory.
     fn start_with(http: &str, auth: &str, login: Login, tls: Option<(&str, [(&str, &String); 2])>) -> Self {
         install();
         let dir = tempfile::tempdir().unwrap();
@@ -117,14 +117,14 @@ impl Registry {
         Pusher::new(&format!("{scheme}://{}", self.host), repository, &self.login, self.ca.as_deref()).await
     }
 
-    /// Replaces what the registry has stored for a blob.
+    /// Overwrites a blob's stored content.
     pub(crate) fn corrupt(&self, blob: &[u8], other: &[u8]) {
         let hex = digest(blob)["sha256:".len()..].to_owned();
         let blobs = self.dir.path().join("data/docker/registry/v2/blobs/sha256");
         std::fs::write(blobs.join(&hex[..2]).join(hex).join("data"), other).unwrap();
     }
 
-    /// The requests that were answered so far, up to one whose line contains `last`.
+    /// Returns the request log up to the first line that contains `last`.
     pub(crate) fn requests_until(&self, last: &str) -> Vec<String> {
         let log = self.log.lock().unwrap();
         let mut lines = Vec::new();
@@ -139,7 +139,7 @@ impl Registry {
     }
 }
 
-/// An authority's certificate, and one for loopback with its key that it has signed; all in PEM.
+/// Returns a CA certificate, and a loopback server certificate and key, all in PEM.
 fn certificates() -> (String, String, String) {
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::default();
@@ -159,7 +159,7 @@ impl Drop for Registry {
     }
 }
 
-/// The registry program, and a cryptographic provider for the clients.
+/// Installs the registry binary, and a crypto provider for the clients.
 pub(crate) fn install() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {

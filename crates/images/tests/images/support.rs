@@ -1,4 +1,4 @@
-//! Made-up images.
+//! Builders for synthetic images.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tar::{EntryType, Header};
 
-/// A store in a directory of its own, which goes with it.
+/// An image store in a temporary directory.
 pub(crate) struct TestStore {
     pub(crate) store: Arc<ImageStore>,
     pub(crate) dir: tempfile::TempDir,
@@ -22,19 +22,19 @@ impl TestStore {
         Self { store: ImageStore::open(&dir.path().join("images")).unwrap(), dir }
     }
 
-    /// Imports an image by way of a layout folder.
+    /// Imports an image from an OCI layout directory.
     pub(crate) fn import(&self, image: &TestImage) -> Result<Vec<Image>, images::ImportError> {
         let dir = tempfile::tempdir().unwrap();
         image.layout().write_dir(dir.path());
         self.store.import(dir.path(), &[])
     }
 
-    /// The layers on the disk.
+    /// Returns the number of layers on disk.
     pub(crate) fn layer_count(&self) -> usize {
         std::fs::read_dir(self.dir.path().join("images/layers/sha256")).unwrap().count()
     }
 
-    /// What is being worked on, or was left behind.
+    /// Returns the number of temporary entries, in progress or left behind.
     pub(crate) fn temp_entry_count(&self) -> usize {
         std::fs::read_dir(self.dir.path().join("images/tmp")).unwrap().count()
     }
@@ -62,7 +62,7 @@ impl Tar {
         })
     }
 
-    /// Any entry, under any path: what a builder would never write included.
+    /// Appends an arbitrary entry, including ones that no image builder would write.
     pub(crate) fn entry(
         mut self,
         path: &str,
@@ -84,7 +84,7 @@ impl Tar {
         self
     }
 
-    /// Extensions for the entry that follows.
+    /// Appends PAX extensions for the next entry.
     pub(crate) fn pax(mut self, extensions: &[(&str, &[u8])]) -> Self {
         self.0.append_pax_extensions(extensions.iter().copied()).unwrap();
         self
@@ -95,10 +95,10 @@ impl Tar {
     }
 }
 
-/// An image to be.
+/// The definition of a test image.
 pub(crate) struct TestImage {
     pub(crate) name: String,
-    /// As they travel, and uncompressed.
+    /// Each layer's blob and its uncompressed archive.
     pub(crate) layers: Vec<(Vec<u8>, Vec<u8>)>,
     pub(crate) config: Value,
     pub(crate) architecture: &'static str,
@@ -161,7 +161,7 @@ impl TestImage {
         Layout::from_images(&[self])
     }
 
-    /// The older archive of `docker save`: its second and further layers as links, when they are equal.
+    /// Returns the image in the legacy `docker save` format.
     pub(crate) fn docker_archive(&self) -> Layout {
         let config = self.config_file();
         let config_name = format!("{}.json", &digest(&config)["sha256:".len()..]);
@@ -178,7 +178,7 @@ impl TestImage {
     }
 }
 
-/// Files that make an archive.
+/// The files of an image archive.
 pub(crate) struct Layout {
     pub(crate) files: BTreeMap<String, Vec<u8>>,
 }
@@ -244,7 +244,7 @@ pub(crate) fn descriptor(media_type: &str, bytes: &[u8]) -> Value {
     json!({"mediaType": media_type, "digest": digest(bytes), "size": bytes.len()})
 }
 
-/// A file of a layer.
+/// Reads a file from an unpacked layer.
 pub(crate) fn read(layer: &Path, name: &str) -> String {
     let mut content = String::new();
     std::fs::File::open(layer.join(name)).unwrap().read_to_string(&mut content).unwrap();

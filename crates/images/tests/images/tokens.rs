@@ -1,4 +1,4 @@
-//! A server of tokens for a registry (distribution's `spec/auth/token.md`).
+//! A token server for a registry (distribution's `spec/auth/token.md`).
 
 use std::io::Write;
 use std::sync::{Arc, Mutex};
@@ -15,11 +15,11 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::registry::install;
 
-/// Gives tokens to `stead` with password `sesame`, for what is asked.
+/// Issues tokens for any requested scope to the user "stead" with the password "sesame".
 pub(crate) struct TokenServer {
-    /// Where to ask.
+    /// The URL of the token endpoint.
     pub(crate) realm: String,
-    /// What its tokens are signed with, in PEM.
+    /// The token signing certificate, in PEM.
     pub(crate) certificate: tempfile::NamedTempFile,
     /// The first lines of all requests.
     pub(crate) requests: Arc<Mutex<Vec<String>>>,

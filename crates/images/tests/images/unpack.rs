@@ -1,4 +1,4 @@
-//! What becomes of a layer's entries, and of those that mean harm.
+//! Tests of unpacking layer entries, including malicious ones.
 
 use std::ffi::CString;
 use std::fs::{self, Metadata};
@@ -179,7 +179,7 @@ fn paths_cannot_escape_the_image() {
         unpack_error(Tar::new().link(EntryType::Link, "b", "/etc/passwd")),
         "cannot unpack \"b\": No such file or directory (os error 2)"
     );
-    // A file over the root itself.
+    // A file that would replace the root directory.
     assert_eq!(unpack_error(Tar::new().file(".", "x")), "the layer's entry \".\" leads out of the image");
     assert_eq!(
         unpack_error(Tar::new().file("x/.wh...", "")),

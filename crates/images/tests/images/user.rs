@@ -1,4 +1,4 @@
-//! Users are looked up in what overlayfs would show of the layers.
+//! Tests that users are resolved in the merged view of an image's layers.
 
 use images::{UserIds, resolve_user};
 use tar::EntryType;
@@ -52,7 +52,7 @@ fn image_without_passwd_accepts_only_numeric_ids() {
 #[test]
 fn the_topmost_layer_wins() {
     let upper = Tar::new().file("etc/passwd", "postgres:x:70:71::/:/bin/sh\n");
-    // The groups below are still there.
+    // The lower layer's groups still apply.
     assert_eq!(resolve([base(), upper], "postgres"), ids(70, 71, &[4, 101]));
 }
 
@@ -78,7 +78,7 @@ fn links_stay_inside_the_image() {
     assert_eq!(resolve([linked], "app"), ids(7, 8, &[]));
     let looping = Tar::new().link(EntryType::Symlink, "etc/passwd", "passwd");
     assert!(resolve([looping], "app").is_err());
-    // The machine's own /etc/passwd has a root, the image has none.
+    // The host's /etc/passwd has a root user, but the image does not.
     let escaping = Tar::new().link(EntryType::Symlink, "etc/passwd", "../../../../../../etc/passwd");
     assert!(resolve([escaping], "root").is_err());
 }
