@@ -1,6 +1,6 @@
-//! Compiles the copier (`helper/main.rs`) into a program that runs in any image: it needs nothing but Linux.
+//! Compiles the copier (`helper/main.rs`) into a static binary that runs in any Linux image.
 //!
-//! It has no dependencies but `blocks`, which has none, so that the compiler alone makes both, in a second or two.
+//! Its only dependency is `blocks`, which has none, so rustc builds both directly in a second or two.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -19,7 +19,7 @@ fn main() -> io::Result<()> {
         output = compile("helper/main.rs", "copier", &[&blocks], &binary)?;
     }
     if !output.status.success() {
-        // Some systems package the static C library apart. All else of stead needs none.
+        // Some distributions package the static C library separately. The rest of stead does not need it.
         let stderr = String::from_utf8_lossy(&output.stderr);
         let reason = stderr.lines().find(|line| line.contains("error")).unwrap_or("the compiler failed");
         println!(

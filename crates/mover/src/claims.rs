@@ -1,4 +1,4 @@
-//! The PersistentVolumeClaims of a set: whose they are, and what they are to be at another place.
+//! Assigns a StatefulSet's PVCs to its replicas and builds their counterparts for the destination.
 
 use apimachinery::annotations::RESERVE_ORDINALS;
 use apimachinery::meta::ObjectExt;
@@ -6,23 +6,23 @@ use apimachinery::ordinals::ReservedOrdinals;
 use apimachinery::quantity::Quantity;
 use serde_json::{Value, json};
 
-/// What makes a class the one of claims that name none.
+/// The annotation that marks the default StorageClass.
 const DEFAULT_CLASS_ANNOTATION: &str = "storageclass.kubernetes.io/is-default-class";
 
-/// A claim that moves.
+/// A PVC to move.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Claim {
-    /// Its name, at both places.
+    /// The PVC's name in both the source and the destination.
     pub name: String,
-    /// The replica that has it; the first one, if it belongs to all.
+    /// The ordinal of the replica that uses the PVC, or of the first replica if the PVC is shared.
     pub ordinal: i64,
-    /// Its template's name, if it is made from one.
+    /// The name of the PVC's volume claim template, if any.
     pub template: Option<String>,
-    /// The object at the old place.
+    /// The PVC object in the source cluster.
     pub object: Value,
 }
 
-/// The ordinals of the set's pods, were it to have `replicas`. On stead it may leave some out.
+/// Returns the StatefulSet's pod ordinals for `replicas` replicas, skipping reserved ordinals (a stead extension).
 pub fn ordinals(set: &Value, replicas: i64) -> Vec<i64> {
     let start = set["spec"]["ordinals"]["start"].as_i64().unwrap_or(0);
     let reserved =
@@ -30,7 +30,7 @@ pub fn ordinals(set: &Value, replicas: i64) -> Vec<i64> {
     reserved.free_from(start).take(usize::try_from(replicas).unwrap_or(0)).collect()
 }
 
-/// Whether the ordinals of the set's pods are those that any cluster would give them.
+/// Returns whether the pod ordinals are contiguous from the start ordinal, as in upstream Kubernetes.
 pub fn are_ordinals_contiguous(set: &Value, replicas: i64) -> bool {
     let ordinals = ordinals(set, replicas);
     ordinals.windows(2).all(|pair| pair[0] + 1 == pair[1])
@@ -39,10 +39,11 @@ pub fn are_ordinals_contiguous(set: &Value, replicas: i64) -> bool {
             .is_none_or(|first| *first == set["spec"]["ordinals"]["start"].as_i64().unwrap_or(0))
 }
 
-/// The claims of the set's replicas, of all in its namespace.
+/// Returns the PVCs that the StatefulSet's replicas use, among `all` PVCs of its namespace.
 ///
 /// # Errors
-/// A sentence, when one cannot be moved.
+///
+/// Returns a message if a PVC cannot be moved.
 pub fn claims(set: &Value, replicas: i64, all: &[Value]) -> Result<Vec<Claim>, String> {
     let find = |name: &str| all.iter().find(|claim| claim.name() == name);
     let ordinals = ordinals(set, replicas);
@@ -51,7 +52,7 @@ pub fn claims(set: &Value, replicas: i64, all: &[Value]) -> Result<Vec<Claim>, S
     for &ordinal in &ordinals {
         for template in templates {
             let name = format!("{}-{}-{ordinal}", template.name(), set.name());
-            // A replica that never ran has none, and needs none.
+            // A replica that never ran has no PVC to move.
             if let Some(object) = find(&name) {
                 let (template, object) = (Some(template.name().to_owned()), object.clone());
                 claims.push(Claim { name, ordinal, template, object });
@@ -79,7 +80,7 @@ pub fn claims(set: &Value, replicas: i64, all: &[Value]) -> Result<Vec<Claim>, S
     }
 }
 
-/// The names of claims that are of the set's templates, and of none of its replicas: it had more once.
+/// Returns the names of PVCs that match the StatefulSet's templates but were left unused by a scale-down.
 pub fn unused_claims<'c>(set: &Value, used: &[Claim], all: &'c [Value]) -> Vec<&'c str> {
     let templates = set["spec"]["volumeClaimTemplates"].as_array().into_iter().flatten();
     let prefixes: Vec<String> =
@@ -95,10 +96,11 @@ pub fn unused_claims<'c>(set: &Value, used: &[Claim], all: &'c [Value]) -> Vec<&
         .collect()
 }
 
-/// The class that a claim gets: the one that is asked for, the one of the same name, or the default one.
+/// Selects a PVC's destination StorageClass: the requested class, else the class of the same name, else the default.
 ///
 /// # Errors
-/// A sentence that lists the classes that there are.
+///
+/// Returns a message that lists the available classes.
 pub fn select_storage_class(
     claim: &Claim,
     requested: Option<&str>,
@@ -129,7 +131,7 @@ fn describe_classes(classes: &[Value]) -> String {
 }
 
 impl Claim {
-    /// How much it asks for, or has been given if that is more.
+    /// Returns the larger of the PVC's requested size and its capacity.
     pub fn size(&self) -> Quantity {
         let size = |value: &Value| Quantity::from_value(value).ok();
         let requested = size(&self.object["spec"]["resources"]["requests"]["storage"]);
@@ -137,7 +139,7 @@ impl Claim {
         requested.max(capacity).unwrap_or_else(|| Quantity::from_bytes(0))
     }
 
-    /// The claim for a new place.
+    /// Builds the PVC to create in the destination.
     pub fn for_destination(&self, namespace: &str, class: &str, annotation: (&str, &str)) -> Value {
         let modes = self.object["spec"]["accessModes"].clone();
         let mut claim = json!({
@@ -156,7 +158,7 @@ impl Claim {
         claim
     }
 
-    /// A claim with what a snapshot of this one holds, beside it.
+    /// Builds a PVC that restores a snapshot of this PVC in the same namespace.
     pub fn from_snapshot(&self, snapshot: &Value) -> Value {
         let spec = &self.object["spec"];
         let restored = Quantity::from_value(&snapshot["status"]["restoreSize"]).ok();
@@ -178,7 +180,7 @@ impl Claim {
         })
     }
 
-    /// Whether one pod alone may mount it.
+    /// Returns whether the PVC has the `ReadWriteOncePod` access mode.
     pub fn is_read_write_once_pod(&self) -> bool {
         self.object["spec"]["accessModes"]
             .as_array()

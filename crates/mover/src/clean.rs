@@ -1,4 +1,4 @@
-//! Objects without what was true of their old place alone.
+//! Strips fields that are specific to the source cluster from objects.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use apimachinery::annotations::{LAST_APPLIED, PREFIX, STATEFUL_SET_ANNOTATIONS};
 use apimachinery::meta::ObjectExt;
 use serde_json::{Map, Value};
 
-/// Annotations that parts of a cluster have made for themselves.
+/// Prefixes of annotations that cluster components set for their own use.
 const CLUSTER_ANNOTATION_PREFIXES: [&str; 8] = [
     PREFIX,
     LAST_APPLIED,
@@ -23,7 +23,8 @@ fn is_kept(annotation: &str) -> bool {
         || !CLUSTER_ANNOTATION_PREFIXES.iter().any(|prefix| annotation.starts_with(prefix))
 }
 
-/// The object for the namespace of a new place, in which services have `used_node_ports` these ports of nodes.
+/// Returns a copy of `object` for `namespace` in the destination. `used_node_ports` lists the node ports already
+/// allocated there.
 pub fn sanitize(object: &Value, namespace: &str, used_node_ports: &BTreeSet<i64>) -> Value {
     let mut clean = object.clone();
     let source_namespace = object.namespace();
@@ -58,7 +59,7 @@ pub fn sanitize(object: &Value, namespace: &str, used_node_ports: &BTreeSet<i64>
     clean
 }
 
-/// Addresses are given by each cluster itself.
+/// Removes a Service's IP addresses and conflicting node ports, which each cluster allocates itself.
 fn sanitize_service(spec: &mut Value, used_node_ports: &BTreeSet<i64>) {
     let is_headless = spec["clusterIP"] == "None";
     let Some(fields) = spec.as_object_mut() else { return };
@@ -75,7 +76,8 @@ fn sanitize_service(spec: &mut Value, used_node_ports: &BTreeSet<i64>) {
     }
 }
 
-/// Whether all that `desired` says is true of `actual`, which may say more: clusters fill in what is left out.
+/// Returns whether every field of `desired` matches `actual`. Extra fields are ignored, because clusters apply
+/// defaults.
 pub fn is_subset(desired: &Value, actual: &Value) -> bool {
     match (desired, actual) {
         (Value::Object(desired), Value::Object(actual)) => {

@@ -1,4 +1,4 @@
-//! What belongs to a set: found by reference in its pods' template, and by selectors that match its pods.
+//! Finds a StatefulSet's dependencies: objects that its pod template references or whose selectors match its pods.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use apimachinery::labels::Selector;
 use apimachinery::meta::ObjectExt;
 use serde_json::{Map, Value};
 
-/// The kinds that may belong to a set, in the order in which they are to be made.
+/// The resources that can be dependencies of a StatefulSet, in creation order.
 pub const KINDS: &[&str] = &[
     "serviceaccounts",
     "configmaps",
@@ -19,7 +19,7 @@ pub const KINDS: &[&str] = &[
     "horizontalpodautoscalers",
 ];
 
-/// What every cluster makes by itself in each namespace.
+/// Objects that every cluster creates automatically in each namespace.
 const NAMESPACE_DEFAULTS: [(&str, &str); 2] =
     [("ConfigMap", "kube-root-ca.crt"), ("ServiceAccount", "default")];
 
@@ -29,7 +29,7 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// All names that a pod's spec refers to.
+/// Collects the kinds and names of all objects that a pod spec references.
 fn collect_references(value: &Value, names: &mut BTreeSet<KindAndName>) {
     let mut add = |kind, name: &Value| {
         if !text(name).is_empty() {
@@ -43,7 +43,7 @@ fn collect_references(value: &Value, names: &mut BTreeSet<KindAndName>) {
                 match field.as_str() {
                     "configMap" | "configMapRef" | "configMapKeyRef" => add("ConfigMap", &value["name"]),
                     "secretRef" | "secretKeyRef" | "nodePublishSecretRef" => add("Secret", &value["name"]),
-                    // A volume has the one name, a source of a projected one the other.
+                    // A Secret volume uses `secretName`; a projected volume source uses `name`.
                     "secret" => {
                         add("Secret", &value["secretName"]);
                         add("Secret", &value["name"]);
@@ -61,20 +61,20 @@ fn collect_references(value: &Value, names: &mut BTreeSet<KindAndName>) {
     }
 }
 
-/// Labels that each pod of a set has for itself.
+/// Labels whose values differ for each pod of a StatefulSet.
 const PER_POD_LABELS: [&str; 2] = ["statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index"];
 
-/// Whether this is the name of a pod of the set: the set's own and an ordinal.
+/// Returns whether `name` is the StatefulSet's name followed by an ordinal.
 pub(crate) fn is_pod_name_of(name: &Value, set: &str) -> bool {
     parse_ordinal(name, set).is_some()
 }
 
-/// The ordinal in a name, if that is of a pod of the set.
+/// Returns the ordinal if `name` is a pod name of the StatefulSet.
 pub(crate) fn parse_ordinal(name: &Value, set: &str) -> Option<u32> {
     name.as_str()?.strip_prefix(set)?.strip_prefix('-')?.parse().ok()
 }
 
-/// Whether a service leads to one pod of the set, such as the one that takes writes.
+/// Returns whether a Service selects a single pod of the StatefulSet, such as the primary.
 fn selects_single_pod(selector: &Value, set: &str, labels: Option<&Map<String, Value>>) -> bool {
     let Some(fields) = selector.as_object() else { return false };
     fields.get(PER_POD_LABELS[0]).is_some_and(|name| is_pod_name_of(name, set))
@@ -84,7 +84,7 @@ fn selects_single_pod(selector: &Value, set: &str, labels: Option<&Map<String, V
             .all(|(key, value)| labels.and_then(|labels| labels.get(key)) == Some(value))
 }
 
-/// Whether a service, a budget or a policy is about pods with these labels.
+/// Returns whether the selector of a Service, PodDisruptionBudget or NetworkPolicy matches `labels`.
 fn selects(selector: &Value, labels: Option<&Map<String, Value>>) -> bool {
     let Some(fields) = selector.as_object().filter(|fields| !fields.is_empty()) else { return false };
     let is_label_selector = fields.contains_key("matchLabels") || fields.contains_key("matchExpressions");
@@ -96,7 +96,7 @@ fn selects(selector: &Value, labels: Option<&Map<String, Value>>) -> bool {
     selector.is_some_and(|selector| selector.matches(&labels))
 }
 
-/// The objects that belong to `set`, of all of its namespace, in the order of [`KINDS`].
+/// Returns the dependencies of `set` among the objects of its namespace, in the order of [`KINDS`].
 pub fn dependencies<'o>(set: &Value, objects: &'o [Value]) -> Vec<&'o Value> {
     let (template, set_name) = (&set["spec"]["template"], set.name());
     let labels = template.meta_map("labels");

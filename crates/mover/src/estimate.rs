@@ -1,4 +1,4 @@
-//! What a move will take, as far as it can be told before: data, time, and images that no registry has.
+//! Estimates for a move: data size, duration, and images that are in no registry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -6,21 +6,22 @@ use std::time::Duration;
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
-/// What two copiers get through in a second where nothing else holds them up.
+/// The throughput of a pair of copiers when there is no other bottleneck.
 const COPY_BYTES_PER_SECOND: u64 = 50_000_000;
-/// A connection that seems to carry less holds them up. What is measured above says more of the server than of it.
+/// A connection slower than this is the bottleneck. Higher measurements reflect the server more than the connection.
 const SLOW_LINK_BYTES_PER_SECOND: u64 = 10_000_000;
-/// How much of the data is read again in a second while the set is stopped.
+/// The rate at which data is reread while the StatefulSet is stopped.
 const COMPARE_BYTES_PER_SECOND: u64 = 1_000_000_000;
-/// Stopping the old pods and starting the new ones.
+/// The time to stop the old pods and start the new ones.
 const RESTART_DELAY: Duration = Duration::from_secs(3);
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-/// The bytes in each PVC of a namespace, from what kubelets say at `/stats/summary`. What they say of a folder is true
-/// of the whole disk that it lies on: `is_dedicated` says whether a file system of this size can be the PVC's own.
+/// Returns the used bytes of each PVC in a namespace, from the kubelets' `/stats/summary`. For a directory-backed
+/// volume, kubelets report the whole disk, so `is_dedicated` decides whether a file system of the given size can be
+/// dedicated to the PVC.
 pub fn pvc_usage(
     summaries: &[Value],
     namespace: &str,
@@ -40,7 +41,7 @@ pub fn pvc_usage(
     volumes.filter_map(claim_usage).collect()
 }
 
-/// Images of these pods that came from no registry, and that none of the other cluster's `nodes` has either.
+/// Returns the images of `pods` that were not pulled from a registry and are on none of the destination's `nodes`.
 pub fn local_only_images(pods: &[Value], nodes: &[Value]) -> BTreeSet<String> {
     let known: BTreeSet<&str> = nodes
         .iter()
@@ -54,7 +55,7 @@ pub fn local_only_images(pods: &[Value], nodes: &[Value]) -> BTreeSet<String> {
             [("initContainerStatuses", "initContainers"), ("containerStatuses", "containers")]
         {
             for status in items(&pod["status"][statuses]) {
-                // An image of a registry is known by its repository and the digest there: NAME@sha256:…
+                // The ID of a pulled image has the repository and the digest: NAME@sha256:…
                 let is_imported =
                     status["imageID"].as_str().is_some_and(|id| !id.is_empty() && !id.contains('@'));
                 let container =
@@ -71,7 +72,7 @@ pub fn local_only_images(pods: &[Value], nodes: &[Value]) -> BTreeSet<String> {
     images
 }
 
-/// An image's name as nodes list it: `redis` is `docker.io/library/redis:latest`.
+/// Returns the fully qualified image name, as nodes list it: `redis` is `docker.io/library/redis:latest`.
 fn full_name(image: &str) -> String {
     let registry = match image.split_once('/') {
         None => "docker.io/library/",
@@ -82,15 +83,15 @@ fn full_name(image: &str) -> String {
     format!("{registry}{image}{}", if has_tag { "" } else { ":latest" })
 }
 
-/// How long it takes to copy this much while the set runs, and how long the set is away then. `rate` is how much was
-/// seen to cross the connection in a second.
+/// Estimates the time to copy `bytes` while the StatefulSet runs, and the downtime afterwards. `rate` is the measured
+/// throughput of the connection in bytes per second.
 pub fn copy_time_and_downtime(bytes: u64, rate: Option<u64>) -> (Duration, Duration) {
     let copy = bytes
         / rate.filter(|rate| *rate < SLOW_LINK_BYTES_PER_SECOND).unwrap_or(COPY_BYTES_PER_SECOND).max(1);
     (Duration::from_secs(copy), RESTART_DELAY + Duration::from_secs(bytes / COMPARE_BYTES_PER_SECOND))
 }
 
-/// The nodes on which the set's pods run.
+/// Returns the nodes that run the StatefulSet's pods.
 pub fn nodes<'p>(set: &Value, pods: &'p [Value]) -> BTreeSet<&'p str> {
     let owned_pods = pods.iter().filter(|pod| pod.controller_uid() == set.uid());
     owned_pods.filter_map(|pod| pod["spec"]["nodeName"].as_str()).collect()

@@ -1,10 +1,10 @@
-//! What it takes to move a StatefulSet with its data from one cluster to another.
+//! Building blocks for moving a StatefulSet and its data between clusters.
 //!
-//! The one half is pure: what belongs to a set ([`dependencies`]), how objects look at a new place ([`clean`],
-//! [`claims`], [`set`]), how two places share a set ([`ordinal_split`], [`peers`]), what a move will take
-//! ([`estimate`]) and how far it is ([`state`]). The other half is the copier ([`files`]), a small program that is put
-//! into a pod beside the data. **Its one rule: nothing here talks to a cluster.** That is for the command (`cli`),
-//! which joins the streams of two copiers and may break off at any moment.
+//! Most modules are pure: finding a StatefulSet's dependencies ([`dependencies`]), adapting objects to the destination
+//! ([`clean`], [`claims`], [`set`]), splitting a StatefulSet across two clusters ([`ordinal_split`], [`peers`]),
+//! estimating a move ([`estimate`]) and tracking its progress ([`state`]). The copier ([`files`]) is a small binary
+//! that runs in a pod with access to the data. **Invariant: this crate never contacts a cluster.** The command (`cli`)
+//! does that; it connects the streams of two copiers and may be interrupted at any time.
 
 pub mod claims;
 pub mod clean;
@@ -16,5 +16,5 @@ pub mod peers;
 pub mod set;
 pub mod state;
 
-/// The copier as a program that runs in any image. Empty where stead was built without the static C library.
+/// The static copier binary, which runs in any image. Empty if stead was built without the static C library.
 pub static COPIER: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/copier"));

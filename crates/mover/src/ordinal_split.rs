@@ -1,46 +1,46 @@
-//! A set of which each place has a part: the old place the lower ordinals, the new one the upper ones. What `replicas`
-//! and `ordinals.start` are for that is KEP-3335's.
+//! A StatefulSet split between the source (lower ordinals) and the destination (higher ordinals), using `replicas` and
+//! `ordinals.start` as in KEP-3335.
 
 use apimachinery::meta::ObjectExt;
 use serde_json::{Value, json};
 
 use crate::state::{State, annotation_patch, replicas};
 
-/// Where a replica goes.
+/// The direction in which a replica moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// To the new place.
+    /// To the destination.
     Forward,
-    /// To the old one.
+    /// Back to the source.
     Back,
 }
 
-/// How a set's replicas are shared.
+/// The division of a StatefulSet's replicas between source and destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OrdinalSplit {
-    /// The set's first ordinal.
+    /// The StatefulSet's first ordinal.
     pub start: i64,
-    /// The replicas of the whole set.
+    /// The total number of replicas.
     pub total: i64,
-    /// Those at the old place.
+    /// The number of replicas at the source.
     pub old: i64,
-    /// Those at the new one.
+    /// The number of replicas at the destination.
     pub new: i64,
 }
 
 impl OrdinalSplit {
-    /// Reads both sets. One that is not there yet has none.
+    /// Reads the split from both StatefulSets. A missing destination has no replicas.
     pub fn from_sets(old: &Value, new: Option<&Value>, total: i64) -> Self {
         let start = old["spec"]["ordinals"]["start"].as_i64().unwrap_or(0);
         Self { start, total, old: replicas(old), new: new.map_or(0, replicas) }
     }
 
-    /// The replica that has been stopped at one place and not started at the other.
+    /// Returns the ordinal that is stopped on one side and not yet started on the other.
     pub fn in_transit(&self) -> Option<i64> {
         (self.old + self.new < self.total).then_some(self.start + self.old)
     }
 
-    /// The one that goes next, when none is between the places.
+    /// Returns the next ordinal to move, assuming that none is in transit.
     pub fn next(&self, direction: Direction) -> Option<i64> {
         match direction {
             Direction::Forward => (self.old > 0).then(|| self.start + self.old - 1),
@@ -48,18 +48,18 @@ impl OrdinalSplit {
         }
     }
 
-    /// A merge patch for the set at the old place.
+    /// Returns a merge patch for the source StatefulSet.
     pub fn old_patch(&self, state: &State) -> Value {
         let mut patch = annotation_patch(Some(state));
         patch["spec"] = json!({"replicas": self.old, "persistentVolumeClaimRetentionPolicy": crate::set::retain_pvcs_policy()});
         patch
     }
 
-    /// A merge patch for the set at the new one.
+    /// Returns a merge patch for the destination StatefulSet.
     pub fn new_patch(&self, state: &State) -> Value {
         let mut patch = annotation_patch(Some(state));
         let start = self.start + self.total - self.new;
-        // As the old set has it, when all are there.
+        // Once all replicas have moved, `ordinals` matches the source.
         let ordinals = if start == 0 { Value::Null } else { json!({"start": start}) };
         patch["spec"] = json!({"replicas": self.new, "ordinals": ordinals,
             "persistentVolumeClaimRetentionPolicy": crate::set::retain_pvcs_policy()});
@@ -67,8 +67,8 @@ impl OrdinalSplit {
     }
 }
 
-/// Why the replicas of a set cannot move one after the other: a sentence without its subject. `objects` is what belongs
-/// to it.
+/// Returns the reason, as a sentence fragment, why a StatefulSet's replicas cannot move one at a time. `objects` are
+/// its dependencies.
 pub fn rolling_move_blocker(total: i64, has_shared_claim: bool, objects: &[&Value]) -> Option<String> {
     if total < 2 {
         return Some("it has one replica".to_owned());
@@ -86,7 +86,8 @@ pub fn rolling_move_blocker(total: i64, has_shared_claim: bool, objects: &[&Valu
     ))
 }
 
-/// Whether a role is for pods that elect a leader in the API, as Patroni's do: two places would elect two.
+/// Returns whether a Role lets pods elect a leader through the API, as Patroni does. Source and destination would each
+/// elect one.
 fn allows_leader_election(role: &Value) -> bool {
     let has = |rule: &Value, field: &str, wanted: &[&str]| {
         let mut values = rule[field].as_array().into_iter().flatten().filter_map(Value::as_str);

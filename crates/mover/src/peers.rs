@@ -1,5 +1,5 @@
-//! How pods find those of the same set that run at another place: under the same names, by EndpointSlices that a move
-//! adds to the set's Services. Each cluster leaves slices alone that its own controller has not made.
+//! Peer discovery during a move. Extra EndpointSlices on the StatefulSet's Services make the pods on the other side
+//! reachable under their usual names. A cluster does not modify slices that its own controller did not create.
 
 use std::collections::HashSet;
 use std::fmt::Display;
@@ -10,25 +10,25 @@ use serde_json::{Value, json};
 
 use crate::state::ANNOTATION;
 
-/// The label that says whose endpoints a slice has (KEP-752).
+/// The label that names a slice's Service (KEP-752).
 pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 
-/// Whether an endpoint is a pod of this set.
+/// Returns whether an endpoint is a pod of the StatefulSet `set`.
 fn is_member(endpoint: &Value, set: &str) -> bool {
     let target = &endpoint["targetRef"];
     target["kind"] == "Pod" && crate::dependencies::is_pod_name_of(&target["name"], set)
 }
 
-/// The slice that makes a Service lead to the set's pods elsewhere, too; `slice` is that place's own. `None` when it
-/// has none of them.
+/// Mirrors `slice` from the other side, so that the Service also routes to the StatefulSet's pods there. Returns `None`
+/// if it contains none of them.
 pub fn mirror_slice(slice: &Value, set: &str, namespace: &str) -> Option<Value> {
     let service = slice.label(SERVICE_NAME)?;
     if slice.label(ANNOTATION).is_some() {
         return None;
     }
     let members = slice["endpoints"].as_array()?.iter().filter(|endpoint| is_member(endpoint, set));
-    // Nodes, zones and pods of another cluster mean nothing here.
+    // Drop node, zone and pod references, which are meaningless in another cluster.
     let endpoints: Vec<Value> = members
         .map(|member| {
             let mut endpoint = json!({"addresses": member["addresses"], "conditions": member["conditions"]});
@@ -58,20 +58,20 @@ pub fn mirror_slice(slice: &Value, set: &str, namespace: &str) -> Option<Value> 
     Some(mirrored)
 }
 
-/// An address and a port, as connections are asked for.
+/// Formats `host:port`, with brackets around an IPv6 address.
 pub fn host_and_port(address: &str, port: impl Display) -> String {
     if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
 }
 
-/// Whether somebody listens at an endpoint. `ready` alone does not say: a Service that publishes addresses that are not
-/// ready calls all of them that.
+/// Returns whether an endpoint accepts connections. `ready` is not enough: with `publishNotReadyAddresses` it is always
+/// true.
 fn is_serving(endpoint: &Value) -> bool {
     let conditions = &endpoint["conditions"];
     conditions["ready"] != false && conditions["serving"] != false && conditions["terminating"] != true
 }
 
-/// Addresses and ports at which the set's pods of these ordinals can be reached, one port of each pod. Slices still
-/// tell of a pod for a while after the set has given it up.
+/// Returns one `host:port` for each of the StatefulSet's pods in `ordinals`. The range is needed because slices still
+/// list a pod for a while after a scale-down.
 pub fn addresses(slices: &[Value], set: &str, ordinals: &Range<i64>) -> Vec<String> {
     let is_in_range = |endpoint: &Value| {
         let ordinal = crate::dependencies::parse_ordinal(&endpoint["targetRef"]["name"], set);

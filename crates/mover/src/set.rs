@@ -1,4 +1,4 @@
-//! The set at its new place, and the pods that copy its data.
+//! Builds the destination StatefulSet and the pods that copy its data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,20 +9,20 @@ use serde_json::{Map, Value, json};
 use crate::clean::sanitize;
 use crate::state::{ANNOTATION, State};
 
-/// The folder of the copying pods in which volumes are mounted.
+/// The directory under which copier pods mount volumes.
 pub const VOLUMES_DIR: &str = "/move/volumes";
-/// The folder in which the copier is put.
+/// The directory that receives the copier binary.
 pub const TOOLS_DIR: &str = "/move/tools";
-/// What a copying pod runs: nothing, until it is told to end.
+/// The command of a copier pod, which sleeps until SIGTERM.
 const IDLE_SCRIPT: &str = "trap 'exit 0' TERM; while :; do sleep 3600 & wait $!; done";
 const ARCH_LABEL: &str = "kubernetes.io/arch";
 
-/// What keeps the claims of a set that has no pods.
+/// Returns a retention policy that keeps the PVCs of a StatefulSet that is scaled to zero.
 pub fn retain_pvcs_policy() -> Value {
     json!({"whenDeleted": "Retain", "whenScaled": "Retain"})
 }
 
-/// The set for its new place. `classes` has the class of each template.
+/// Builds the destination StatefulSet. `classes` maps each volume claim template to its StorageClass.
 pub fn new_set(set: &Value, namespace: &str, classes: &BTreeMap<String, String>) -> Value {
     let mut new = sanitize(set, namespace, &BTreeSet::new());
     for template in new["spec"]["volumeClaimTemplates"].as_array_mut().into_iter().flatten() {
@@ -36,7 +36,7 @@ pub fn new_set(set: &Value, namespace: &str, classes: &BTreeMap<String, String>)
     new
 }
 
-/// The same, with no pods yet.
+/// Scales the destination StatefulSet to zero and annotates it with the move state.
 pub fn scaled_to_zero(mut new: Value, state: &State) -> Value {
     new["spec"]["replicas"] = 0.into();
     new["spec"]["persistentVolumeClaimRetentionPolicy"] = retain_pvcs_policy();
@@ -44,7 +44,7 @@ pub fn scaled_to_zero(mut new: Value, state: &State) -> Value {
     new
 }
 
-/// A JSON patch that gives a set without pods, which an earlier move has left, what can be changed of one.
+/// Returns a JSON patch that updates the mutable fields of a scaled-down StatefulSet left by an earlier move.
 pub fn mutable_fields_patch(new: &Value) -> Value {
     let fields = ["template", "updateStrategy", "minReadySeconds", "ordinals"];
     let present = fields.iter().filter_map(|field| Some((field, new["spec"].get(field)?)));
@@ -53,19 +53,18 @@ pub fn mutable_fields_patch(new: &Value) -> Value {
         .collect()
 }
 
-/// Where a copying pod is to run.
+/// The scheduling constraint of a copier pod.
 #[derive(Clone, Copy, Debug)]
 pub enum Placement<'a> {
-    /// Beside the pod that has the volumes.
+    /// On the node of the pod that mounts the volumes.
     OnNode(&'a str),
-    /// Where the set's own pod can run: the volumes will be there.
+    /// On a node that can run the StatefulSet's pods, because the volumes are provisioned there.
     LikeStatefulSet,
-    /// Where the volumes are.
+    /// On any node that can access the volumes.
     Anywhere,
 }
 
-/// A pod that has the claims of one replica, and does nothing. Of each comes first the name of its folder, then that of
-/// the claim.
+/// Builds an idle pod that mounts the PVCs of one replica. `claims` holds pairs of directory name and PVC name.
 pub fn copier_pod(
     set: &Value,
     namespace: &str,
@@ -86,7 +85,7 @@ pub fn copier_pod(
             "image": image,
             "command": ["sh", "-c", IDLE_SCRIPT],
             "workingDir": "/",
-            // Owners and modes of files are the superuser's to set.
+            // Setting file owners and modes requires root.
             "securityContext": {"runAsUser": 0, "runAsGroup": 0, "runAsNonRoot": false, "allowPrivilegeEscalation": false},
             "resources": {"requests": {"cpu": "50m", "memory": "64Mi"}},
             "volumeMounts": [{"name": "tools", "mountPath": TOOLS_DIR}],
@@ -127,7 +126,7 @@ pub fn copier_pod(
     })
 }
 
-/// The images of a set's pods, each once.
+/// Returns the distinct images of a StatefulSet's pods.
 pub fn images(set: &Value) -> BTreeSet<&str> {
     containers(set).filter_map(|container| container["image"].as_str()).collect()
 }
@@ -137,12 +136,12 @@ fn containers(set: &Value) -> impl Iterator<Item = &Value> {
     ["initContainers", "containers"].into_iter().flat_map(|list| spec[list].as_array().into_iter().flatten())
 }
 
-/// Whether the set asks a registry for an image that nodes have: it may have been brought to them by hand.
+/// Returns the StatefulSet's pull policy for `image`, which may have been loaded onto the nodes manually.
 fn pull_policy<'s>(set: &'s Value, image: &str) -> Option<&'s Value> {
     containers(set).find(|container| container["image"] == image)?.get("imagePullPolicy")
 }
 
-/// A pod that shows whether the cluster can have these images: it runs nothing that they have, and ends.
+/// Builds a pod that checks whether the cluster can pull `images`. It exits without running anything from them.
 pub fn image_check_pod(set: &Value, namespace: &str, images: &BTreeSet<&str>, run_id: &str) -> Value {
     let containers: Vec<Value> = images
         .iter()
@@ -178,7 +177,7 @@ pub fn image_check_pod(set: &Value, namespace: &str, images: &BTreeSet<&str>, ru
     })
 }
 
-/// As nodes are labelled.
+/// Returns this binary's CPU architecture as it appears in node labels.
 pub fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -193,8 +192,9 @@ fn push(list: &mut Value, item: Value) {
     }
 }
 
-/// Copies what decides about the pod's node. Volumes are made there: replicas that are to be in different zones need
-/// theirs in these. What is said of the set's pods is said of those that copy.
+/// Copies the template's scheduling constraints. Volumes are provisioned where the copier runs, so replicas that must
+/// be in different zones need copiers in different zones. Selectors that match the StatefulSet's pods are rewritten to
+/// match the copier pods.
 fn copy_scheduling_constraints(spec: &mut Value, template: &Value, set: &str) {
     for field in ["affinity", "tolerations", "topologySpreadConstraints", "schedulerName"] {
         if let Some(value) = template["spec"].get(field) {

@@ -1,4 +1,4 @@
-//! How far a move is: written down on both sets, so that any terminal can go on with it.
+//! The progress of a move. It is recorded on both StatefulSets, so that the move can be resumed from any terminal.
 
 use std::fmt;
 
@@ -6,56 +6,57 @@ use apimachinery::meta::ObjectExt;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// The annotation that has it, and the label of the copying pods.
+/// The annotation that holds the state. Also the label key of copier pods.
 pub const ANNOTATION: &str = "stead.dev/move";
 
-/// What a set is in a move.
+/// The phase of a StatefulSet in a move.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
-    /// The old one: it runs while its data is copied.
+    /// Source: running while its data is copied.
     #[default]
     Copying,
-    /// The old one: it has been stopped, and what changed last is copied.
+    /// Source: stopped while the last changes are copied.
     Stopped,
-    /// The old one: the new one has been started, or is about to be.
+    /// Source: the destination has been started or is about to be.
     Moved,
-    /// The new one: it has no pods until all data is there.
+    /// Destination: scaled to zero until all data is copied.
     Receiving,
-    /// The new one: it has been started.
+    /// Destination: started.
     Arrived,
-    /// The old one: its replicas move one after the other, from the highest ordinal down.
+    /// Source: its replicas are moving one at a time, highest ordinal first.
     Leaving,
-    /// The new one: it has the replicas that have moved, and gets the others.
+    /// Destination: runs the replicas that have moved, and receives the rest.
     Joining,
 }
 
-/// What is written down.
+/// The move state stored in the annotation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct State {
-    /// How far it is.
+    /// The current phase.
     pub phase: Phase,
-    /// The other set, for people: `namespace/name at https://server`.
+    /// The other StatefulSet, in human-readable form: `namespace/name at https://server`.
     pub other: String,
-    /// The other set, for programs: the uid of its cluster's namespace `kube-system`, and its namespace.
+    /// The other StatefulSet, in machine-readable form: the UID of its cluster's `kube-system` namespace, and its own
+    /// namespace.
     pub other_id: String,
-    /// The command that works on the move: another one that goes on with it takes its place.
+    /// The ID of the invocation that owns the move. An invocation that resumes the move replaces it.
     #[serde(rename = "run")]
     pub run_id: String,
-    /// The number of replicas that the set is to have when it runs.
+    /// The StatefulSet's desired replica count when it is running.
     pub replicas: i64,
-    /// Its own rule for claims. While it has no pods, they are kept.
+    /// The original PVC retention policy. PVCs are retained while the StatefulSet is scaled to zero.
     #[serde(skip_serializing_if = "Value::is_null")]
     #[serde(rename = "claims")]
     pub pvc_retention_policy: Value,
-    /// Whether its replicas have moved one after the other: so they would go back.
+    /// Whether the replicas moved one at a time. A rollback uses the same mode.
     #[serde(skip_serializing_if = "is_false")]
     pub one_by_one: bool,
-    /// Whether a replica that runs nowhere was stopped at the new place, to go back: its newest data is there.
+    /// Whether the replica in transit was stopped at the destination for a rollback, so its newest data is there.
     #[serde(skip_serializing_if = "is_false")]
     #[serde(rename = "back")]
     pub moving_back: bool,
-    /// What is being done, for people.
+    /// A human-readable description of the current step.
     #[serde(skip_serializing_if = "String::is_empty")]
     #[serde(rename = "doing")]
     pub current_step: String,
@@ -73,23 +74,23 @@ impl fmt::Display for State {
 }
 
 impl State {
-    /// What is written on a set; `None` when it is in no move.
+    /// Parses a StatefulSet's annotation. Returns `None` if it is not part of a move.
     pub fn from_set(set: &Value) -> Option<Self> {
         serde_json::from_str(set.annotation(ANNOTATION)?).ok()
     }
 
-    /// Whether it is the old set's, of which some or all replicas have gone one after the other.
+    /// Returns whether this is the state of a source from which some or all replicas have moved one at a time.
     pub fn is_rolling_move_source(&self) -> bool {
         self.one_by_one && matches!(self.phase, Phase::Leaving | Phase::Moved)
     }
 }
 
-/// How many replicas a set is to have.
+/// Returns a StatefulSet's desired replica count.
 pub fn replicas(set: &Value) -> i64 {
     set["spec"]["replicas"].as_i64().unwrap_or(1)
 }
 
-/// A merge patch that stops a set, keeps its claims, and writes down how it was.
+/// Returns a merge patch that scales a StatefulSet to zero, retains its PVCs and records its previous settings.
 pub fn stop_patch(state: &State) -> Value {
     let mut patch = annotation_patch(Some(state));
     patch["spec"] =
@@ -97,14 +98,14 @@ pub fn stop_patch(state: &State) -> Value {
     patch
 }
 
-/// A merge patch that lets a set run as `state` says, and writes `annotation` down.
+/// Returns a merge patch that restores the settings saved in `state` and records `annotation`.
 pub fn start_patch(state: &State, annotation: Option<&State>) -> Value {
     let mut patch = self::annotation_patch(annotation);
     patch["spec"] = json!({"replicas": state.replicas, "persistentVolumeClaimRetentionPolicy": state.pvc_retention_policy});
     patch
 }
 
-/// A merge patch that only writes down how far a move is, or that there is none.
+/// Returns a merge patch that only sets or removes the move annotation.
 pub fn annotation_patch(state: Option<&State>) -> Value {
     json!({"metadata": {"annotations": {ANNOTATION: state.map(ToString::to_string)}}})
 }

@@ -1,4 +1,4 @@
-//! Makes a tree as another one is, from the stream of changes that `compare::diff` tells.
+//! Synchronises a directory tree by applying the change stream from `compare::diff`.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -17,16 +17,16 @@ use super::scan::{BLOCK_SIZE, path_error, scan};
 use super::sys;
 use super::wire::{FrameWriter, corrupt_stream, read_bytes, read_varint};
 
-/// Where memory and disks have the borders of holes.
+/// The alignment of holes in memory and on disk, in bytes.
 const PAGE_SIZE: usize = 4096;
 
-/// Changes what is below `root`. All that was written is on the disk when this returns.
+/// Applies the changes to the tree under `root` and syncs all writes to disk before returning.
 pub(crate) fn apply(
     root: &Path,
     mut input: impl Read,
     out: &mut FrameWriter<impl Write>,
 ) -> io::Result<Outcome> {
-    // Folders whose contents are being made: what is done in them changes their times.
+    // Directories still being populated. Their times are set last, because creating entries changes them.
     let mut open_dirs: Vec<Entry> = Vec::new();
     let mut written = 0;
     let digest = loop {
@@ -70,7 +70,7 @@ fn is_descendant(path: &[u8], dir: &[u8]) -> bool {
     dir.is_empty() || path.strip_prefix(dir).is_some_and(|rest| rest.first() == Some(&b'/'))
 }
 
-/// Makes what the entry says, and answers how many bytes that took.
+/// Creates or updates `entry` and returns the number of bytes written.
 fn create_entry(
     root: &Path,
     entry: &Entry,
@@ -125,7 +125,7 @@ fn create_entry(
     Ok(0)
 }
 
-/// Removes whatever has this name, if anything has.
+/// Removes the file or directory at `path`, if it exists.
 fn remove(path: &Path) -> io::Result<()> {
     let result = match fs::symlink_metadata(path) {
         Ok(metadata) if metadata.is_dir() => fs::remove_dir_all(path),
@@ -138,7 +138,7 @@ fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Writes the blocks of a file that come, and compares each with its checksum as it is read back.
+/// Writes the incoming blocks of a file, reading each back to verify its checksum.
 fn write_blocks(
     path: &Path,
     size: u64,
@@ -195,7 +195,7 @@ fn write_blocks(
     }
 }
 
-/// Keeps no room for pages without data.
+/// Writes `data`, punching holes for all-zero pages.
 fn write_sparse(file: &File, data: &[u8], offset: u64) -> io::Result<()> {
     for (page, offset) in data.chunks(PAGE_SIZE).zip((offset..).step_by(PAGE_SIZE)) {
         if !is_zero(page) || sys::punch_hole(file, offset, page.len() as u64).is_err() {
@@ -205,7 +205,7 @@ fn write_sparse(file: &File, data: &[u8], offset: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Gives a file its owner, its mode, its attributes and its time, in the order in which one undoes no other.
+/// Sets a file's owner, mode, attributes and time, in an order in which no step undoes an earlier one.
 fn finish_entry(root: &Path, entry: &Entry) -> io::Result<()> {
     let path = full_path(root, &entry.path);
     set_metadata(&path, &entry.meta, matches!(entry.kind, EntryKind::Symlink(_)))

@@ -1,4 +1,5 @@
-//! What a tree has that another one lacks: the other tells the hashes of its blocks, and gets those that differ.
+//! Compares two directory trees: the destination sends its block hashes, and the source responds with the blocks that
+//! differ.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -12,28 +13,28 @@ use super::entry::{Entry, EntryKind, compare_paths, full_path};
 use super::scan::{BLOCK_SIZE, Block, BlockReader, disk_usage, path_error, scan};
 use super::wire::{FrameWriter, corrupt_stream, read_varint, write_bytes, write_varint};
 
-/// Stands for the hash of a block that is a hole.
+/// The placeholder hash of a block that is a hole.
 const HOLE: Hash = [0; 16];
 
-/// What follows in a stream of changes, or in a list of hashes.
+/// Record type tags in a change stream or index.
 pub(crate) mod mark {
-    /// The last one: what the tree is known by.
+    /// The last record. At the end of a change stream, the tree's digest follows.
     pub(crate) const END: u64 = 0;
-    /// An entry; of a file, its blocks.
+    /// An entry, followed by its blocks if it is a file.
     pub(crate) const ENTRY: u64 = 1;
-    /// Nothing: the other side hears that work goes on.
+    /// A heartbeat without payload, which shows the peer that the job is still running.
     pub(crate) const HEARTBEAT: u64 = 2;
-    /// Of a file: data.
+    /// A block of file data.
     pub(crate) const DATA: u64 = 3;
-    /// The same, packed.
+    /// A compressed block of file data.
     pub(crate) const COMPRESSED: u64 = 4;
-    /// Zeros that take room.
+    /// An allocated block of zeros.
     pub(crate) const ZEROS: u64 = 5;
-    /// Zeros that take none.
+    /// A hole in a sparse file.
     pub(crate) const HOLE: u64 = 6;
 }
 
-/// Tells what is below `root`, with a hash of every block.
+/// Writes an index of the tree under `root`, with a hash of every block.
 pub(crate) fn index(root: &Path, out: &mut FrameWriter<impl Write>) -> io::Result<()> {
     out.total_bytes = out.with_keepalive(|| disk_usage(root))?;
     let mut buffer = Vec::new();
@@ -57,11 +58,11 @@ pub(crate) fn index(root: &Path, out: &mut FrameWriter<impl Write>) -> io::Resul
     write_varint(out, mark::END)
 }
 
-/// Reads what [`index`] has told, in step with a scan of another tree.
+/// Reads the output of [`index`] in step with a scan of another tree.
 struct IndexReader<R> {
     input: R,
     next: Option<Entry>,
-    /// Hashes that belong to the last entry and have not been read.
+    /// The number of unread hashes of the last entry.
     remaining_hashes: u64,
     ended: bool,
 }
@@ -71,7 +72,7 @@ impl<R: Read> IndexReader<R> {
         Self { input, next: None, remaining_hashes: 0, ended: false }
     }
 
-    /// The other tree's entry of that name.
+    /// Advances to `path` and returns the remote tree's entry, if any.
     fn find(&mut self, path: &[u8]) -> io::Result<Option<Entry>> {
         loop {
             while self.next.is_none() && self.hash()?.is_some() {}
@@ -97,7 +98,7 @@ impl<R: Read> IndexReader<R> {
         }
     }
 
-    /// The next hash of the entry that was found.
+    /// Reads the next block hash of the current entry.
     fn hash(&mut self) -> io::Result<Option<Hash>> {
         if self.remaining_hashes == 0 {
             return Ok(None);
@@ -109,7 +110,7 @@ impl<R: Read> IndexReader<R> {
     }
 }
 
-/// Tells what another tree, whose index is `input`, needs to be as the one below `root`.
+/// Writes the changes that make the tree indexed in `input` match the tree under `root`.
 pub(crate) fn diff(root: &Path, input: impl Read, out: &mut FrameWriter<impl Write>) -> io::Result<()> {
     out.total_bytes = out.with_keepalive(|| disk_usage(root))?;
     let (mut index, mut digest, mut buffer) = (IndexReader::new(input), Hash::default(), Vec::new());
@@ -117,7 +118,7 @@ pub(crate) fn diff(root: &Path, input: impl Read, out: &mut FrameWriter<impl Wri
         let remote_entry = index.find(&entry.path)?;
         if let EntryKind::File(size) = &mut entry.kind {
             let file = match File::open(full_path(root, &entry.path)) {
-                // It has gone since the scan saw it.
+                // The file was deleted after the scan listed it.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
                 file => file.map_err(|error| path_error(&entry.path, "read", &error))?,
             };
@@ -126,7 +127,7 @@ pub(crate) fn diff(root: &Path, input: impl Read, out: &mut FrameWriter<impl Wri
             return send_changed_blocks(&file, &entry, remote_entry.as_ref(), &mut index, out, &mut buffer);
         }
         digest = entry.chain_digest(digest)?;
-        // Folders are always told: their times change with what is done in them.
+        // Always send directories: changes to their contents alter their times.
         if matches!(entry.kind, EntryKind::Directory(_)) || remote_entry.as_ref() != Some(&entry) {
             write_varint(out, mark::ENTRY)?;
             entry.write(out)?;
@@ -137,7 +138,7 @@ pub(crate) fn diff(root: &Path, input: impl Read, out: &mut FrameWriter<impl Wri
     out.write_all(&digest)
 }
 
-/// Tells of a file what differs; nothing when it is the same.
+/// Sends the changed blocks of a file, or nothing if the file is unchanged.
 fn send_changed_blocks(
     file: &File,
     entry: &Entry,
@@ -166,7 +167,7 @@ fn send_changed_blocks(
         };
         let remote_hash = if is_new { None } else { index.hash()? };
         let (kind, hash) = match block {
-            // A file is made longer with holes.
+            // Extending a file already creates holes.
             Block::Hole if remote_hash.is_none_or(|remote_hash| remote_hash == HOLE) => continue,
             Block::Hole => (mark::HOLE, HOLE),
             Block::Data { .. } => (mark::DATA, block_hash(buffer)),

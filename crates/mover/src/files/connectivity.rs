@@ -1,4 +1,4 @@
-//! Whether pods reach each other: one listens, the other connects.
+//! Checks connectivity between two pods: one listens and the other connects.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 
 use super::wire::FrameWriter;
 
-/// How long one waits for the other.
+/// The time that the listener waits for a connection.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a connection may take.
+/// The timeout for connecting and for reading the greeting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Tells its port, and waits until somebody has connected.
+/// Writes the listening port to `out`, then waits for one connection.
 pub(super) fn listen(out: &mut FrameWriter<impl Write>) -> io::Result<()> {
-    // Both families, where the kernel has both.
+    // Listen on IPv4 and IPv6 if the kernel supports both.
     let listener = TcpListener::bind("[::]:0").or_else(|_| TcpListener::bind("0.0.0.0:0"))?;
     out.write_all(&listener.local_addr()?.port().to_be_bytes())?;
     out.flush()?;
@@ -33,7 +33,7 @@ pub(super) fn listen(out: &mut FrameWriter<impl Write>) -> io::Result<()> {
     })?
 }
 
-/// Connects to `address`. Where the other is a copier, it says something.
+/// Connects to `address`. If the peer is a copier, also waits for its greeting byte.
 pub(super) fn check_reachable(address: &str, is_copier: bool) -> io::Result<()> {
     let address: SocketAddr = address.parse().map_err(io::Error::other)?;
     let mut stream = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)?;

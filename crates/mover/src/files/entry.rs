@@ -1,4 +1,4 @@
-//! What there is in a tree of files, as it goes over the wire.
+//! The entries of a directory tree and their wire format.
 
 use std::cmp::Ordering;
 use std::ffi::{CStr, CString, OsStr};
@@ -13,15 +13,15 @@ use blocks::hash::{Hash, hash};
 use super::sys;
 use super::wire::{corrupt_stream, read_bytes, read_varint, write_bytes, write_varint};
 
-/// The longest path, and value of an attribute, that is taken from a stream.
+/// The maximum length of a path or attribute value read from a stream.
 const MAX_FIELD_LEN: usize = 64 << 10;
-/// Attributes that belong to the data; the others are the machine's (labels of its security, for instance).
+/// Extended attributes that belong to the data. The others, such as security labels, are host-specific.
 const COPIED_XATTR_PREFIXES: [&[u8]; 4] =
     [b"user.", b"security.capability", b"system.posix_acl_access", b"system.posix_acl_default"];
-/// What file systems keep at the top of a volume for themselves.
+/// The directory that file systems reserve at the root of a volume.
 const LOST_AND_FOUND: &[u8] = b"lost+found";
 
-/// Whose a file is, who may what, when it changed, and what else is written down about it.
+/// A file's owner, permissions, modification time and extended attributes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Meta {
     pub(crate) mode: u32,
@@ -31,22 +31,22 @@ pub(crate) struct Meta {
     pub(crate) attributes: Vec<(CString, Vec<u8>)>,
 }
 
-/// What a name leads to.
+/// The file type of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum EntryKind {
-    /// With all the names in it.
+    /// A directory, with the names of its entries.
     Directory(Vec<Vec<u8>>),
-    /// Its size.
+    /// A regular file, with its size.
     File(u64),
-    /// Where it leads.
+    /// A symlink, with its target.
     Symlink(Vec<u8>),
-    /// Another name of a file that came before.
+    /// A hard link to an earlier entry.
     HardLink(Vec<u8>),
-    /// A pipe, a socket or a device: type and number.
+    /// A FIFO, socket or device, with its file type and device number.
     Special(u32, u64),
 }
 
-/// A name in a tree, from its top.
+/// An entry of a directory tree. Its path is relative to the root.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) path: Vec<u8>,
@@ -54,24 +54,24 @@ pub(crate) struct Entry {
     pub(crate) kind: EntryKind,
 }
 
-/// Whether an attribute belongs to the data.
+/// Returns whether an extended attribute belongs to the data and is copied.
 pub(crate) fn is_copied_xattr(name: &CStr) -> bool {
     COPIED_XATTR_PREFIXES.iter().any(|prefix| name.to_bytes().starts_with(prefix))
 }
 
-/// Where a name is on the disk.
+/// Returns the on-disk path of an entry.
 pub(crate) fn full_path(root: &Path, path: &[u8]) -> PathBuf {
     if path.is_empty() { root.to_owned() } else { root.join(OsStr::from_bytes(path)) }
 }
 
-/// The order of a tree: what is in a folder follows it, by name.
+/// Compares paths in traversal order: a directory is followed by its contents, sorted by name.
 pub(crate) fn compare_paths(a: &[u8], b: &[u8]) -> Ordering {
     let key = |byte: &u8| if *byte == b'/' { 0 } else { u16::from(*byte) + 1 };
     a.iter().map(key).cmp(b.iter().map(key))
 }
 
 impl Entry {
-    /// What is on the disk. Of files with several names each is told as if it were the only one.
+    /// Reads an entry from disk. Hard links are not detected: each is returned as a separate file.
     pub(crate) fn read(root: &Path, path: Vec<u8>, metadata: &Metadata) -> io::Result<Self> {
         let (disk_path, kind) = (full_path(root, &path), metadata.file_type());
         let entry_kind = if kind.is_dir() {
@@ -139,7 +139,7 @@ impl Entry {
         }
     }
 
-    /// What [`Entry::write`] has written. Paths that lead out of the tree are refused.
+    /// Decodes the output of [`Entry::write`]. Rejects paths that escape the tree.
     pub(crate) fn decode(input: &mut impl Read) -> io::Result<Self> {
         let path = path(read_bytes(input, MAX_FIELD_LEN)?)?;
         let mut numbers = [0; 5];
@@ -176,8 +176,8 @@ impl Entry {
         Ok(Self { path, meta, kind: entry_kind })
     }
 
-    /// What a tree is known by that has this entry after others. What file systems keep less exactly, and what a
-    /// folder says of its names, is left out.
+    /// Returns the tree's running digest with this entry added. Excludes directory listings, and nanoseconds, which
+    /// some file systems store less precisely.
     pub(crate) fn chain_digest(&self, digest: Hash) -> io::Result<Hash> {
         let mut bytes = digest.to_vec();
         let mut normalized = self.clone();
@@ -199,12 +199,12 @@ fn path(path: Vec<u8>) -> io::Result<Vec<u8>> {
     }
 }
 
-/// What keeps a name from being used as text in C, for messages.
+/// Formats a path for messages.
 pub(crate) fn display_path(path: &[u8]) -> String {
     String::from_utf8_lossy(if path.is_empty() { b"." } else { path }).into_owned()
 }
 
-/// A name of an attribute for messages.
+/// Formats an attribute name for messages.
 pub(crate) fn display_xattr_name(name: &CStr) -> String {
     name.to_string_lossy().into_owned()
 }

@@ -1,7 +1,8 @@
-//! The copier: a program of its own that runs beside the data, in a pod. It speaks through its standard streams alone.
+//! The copier: a standalone binary that runs in a pod with access to the data and communicates only over its standard
+//! streams.
 //!
-//! It is compiled twice: into a small static program that runs in any image (`helper/main.rs`), and into this crate,
-//! for its tests and for what both sides of a stream must know.
+//! This module is compiled twice: into a small static binary that runs in any image (`helper/main.rs`), and into this
+//! crate, for tests and for the shared wire format.
 
 mod apply;
 mod compare;
@@ -19,12 +20,12 @@ use std::path::Path;
 
 use wire::{END, ERROR, FrameWriter};
 
-/// What came of changing a tree.
+/// The result of applying changes to a directory tree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Outcome {
-    /// Bytes of files that were written.
+    /// The number of file bytes written.
     pub written: u64,
-    /// Whether all names, owners, modes, times and attributes are now as on the other side.
+    /// Whether all names, owners, modes, times and attributes now match the source.
     pub metadata_matches: bool,
 }
 
@@ -36,7 +37,7 @@ impl Outcome {
         bytes
     }
 
-    /// Reads the contents of the last frame.
+    /// Parses the payload of the final frame.
     pub fn from_bytes(bytes: &[u8]) -> Self {
         let Some((metadata_matches, written)) = bytes.split_first() else { return Self::default() };
         let written = written.try_into().map(u64::from_be_bytes).unwrap_or_default();
@@ -44,19 +45,20 @@ impl Outcome {
     }
 }
 
-/// Does one of the copier's jobs, and tells how it ended in the last frame. Three are for the tree below `root`:
+/// Runs a copier job and reports its result in the final frame. Three jobs operate on the tree under `root`:
 ///
-/// - `index` tells what is there, with a hash of every block;
-/// - `diff` reads the index of another tree, and tells what that one lacks;
-/// - `apply` reads this, and changes the tree.
+/// - `index` lists the entries, with a hash of every block;
+/// - `diff` reads another tree's index and writes the changes that tree needs;
+/// - `apply` reads those changes and applies them.
 ///
-/// Two find out whether pods reach each other, and take an address in place of a folder:
+/// The others test pod connectivity and take an address instead of a directory:
 ///
-/// - `listen` tells a port, and waits until another copier has connected;
-/// - `meet` connects to that, and `reach` to whoever listens.
+/// - `listen` reports a port and waits for another copier to connect;
+/// - `meet` connects to that copier, and `reach` to any listener.
 ///
 /// # Errors
-/// When nobody reads the answer. All other errors are told there.
+///
+/// Fails if the output cannot be written. All other errors are reported in the output.
 pub fn execute_job(job: &str, root: &Path, input: impl Read, output: impl Write) -> io::Result<()> {
     let mut input = BufReader::with_capacity(wire::MAX_FRAME_LEN, input);
     let mut out = FrameWriter::new(output);
@@ -76,9 +78,11 @@ pub fn execute_job(job: &str, root: &Path, input: impl Read, output: impl Write)
     }
 }
 
-/// The program: `JOB FOLDER`. One works on a folder at a time: a copier whose connection broke may not have ended.
+/// The copier's entry point; the arguments are `JOB DIR`. Takes a lock per directory, because a copier whose connection
+/// was lost may still be running.
 ///
 /// # Errors
+///
 /// See [`execute_job`].
 pub fn main() -> io::Result<()> {
     let args: Vec<String> = std::env::args().collect();

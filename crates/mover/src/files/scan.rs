@@ -1,4 +1,4 @@
-//! Goes through a tree in its order.
+//! Walks a directory tree in traversal order.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -9,10 +9,10 @@ use std::path::Path;
 use super::entry::{Entry, EntryKind, display_path, full_path};
 use super::sys;
 
-/// How much of a file is compared and sent at once.
+/// The unit in which files are compared and sent, in bytes.
 pub(crate) const BLOCK_SIZE: usize = 64 << 10;
 
-/// Hands each entry to `on_entry`, folders before what is in them. What goes meanwhile is left out.
+/// Calls `on_entry` for each entry, directories before their contents. Skips entries that are deleted during the scan.
 pub(crate) fn scan(root: &Path, on_entry: &mut dyn FnMut(Entry) -> io::Result<()>) -> io::Result<()> {
     visit(root, &[], &mut HashMap::new(), on_entry)
 }
@@ -47,7 +47,7 @@ fn visit(
     Ok(())
 }
 
-/// How many bytes the files of a tree have on the disk.
+/// Returns the disk usage of the files in a tree, in bytes.
 pub(crate) fn disk_usage(root: &Path) -> u64 {
     let Ok(metadata) = fs::symlink_metadata(root) else { return 0 };
     if !metadata.is_dir() {
@@ -57,27 +57,27 @@ pub(crate) fn disk_usage(root: &Path) -> u64 {
     entries.map(|entry| disk_usage(&entry.path())).sum()
 }
 
-/// An error with the file that it is about.
+/// Adds the operation and the path to an error.
 pub(crate) fn path_error(path: &[u8], verb: &str, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("cannot {verb} {}: {error}", display_path(path)))
 }
 
-/// What a block of a file is.
+/// The allocation state of a file block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Block {
-    /// Nothing is kept for it.
+    /// The block is not allocated.
     Hole,
-    /// Data, with holes in between or not.
+    /// The block contains data, and possibly holes.
     Data { has_holes: bool },
 }
 
-/// Reads a file block by block, and knows its holes.
+/// Reads a file block by block and detects holes.
 pub(crate) struct BlockReader<'f> {
     file: &'f File,
     size: u64,
-    /// The next block begins here.
+    /// The offset of the next block.
     pub(crate) offset: u64,
-    /// The first data that ends after that.
+    /// The first data extent that ends after `offset`.
     data_extent: (u64, u64),
 }
 
@@ -86,8 +86,8 @@ impl<'f> BlockReader<'f> {
         Self { file, size, offset: 0, data_extent: (0, 0) }
     }
 
-    /// Reads the next block into `buffer`, which gets its length; zeros where it is a hole. A file that has become
-    /// shorter has zeros there, too.
+    /// Reads the next block into `buffer`, resizing it to the block's length. Holes read as zeros, as does the missing
+    /// part of a truncated file.
     pub(crate) fn next(&mut self, buffer: &mut Vec<u8>) -> io::Result<Option<Block>> {
         let (start, end) = (self.offset, self.size.min(self.offset + BLOCK_SIZE as u64));
         if start == end {
@@ -112,7 +112,7 @@ impl<'f> BlockReader<'f> {
         Ok(Some(Block::Data { has_holes: self.data_extent.0 > start || self.data_extent.1 < end }))
     }
 
-    /// The next data. A file system that knows no holes has nothing but data.
+    /// Returns the next data extent. On a file system without sparse files, this is the rest of the file.
     fn extent(&self, from: u64) -> (u64, u64) {
         let remainder = (from, u64::MAX);
         match sys::seek_extent(self.file, from, true) {

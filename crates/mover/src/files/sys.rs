@@ -1,6 +1,6 @@
-//! What the standard library lacks: extended attributes, holes, times of links, special files.
+//! System calls that the standard library lacks: extended attributes, holes, symlink timestamps and special files.
 //!
-//! Safety: every call gets descriptors that are open, strings that end with NUL, and buffers with their own length.
+//! Safety: every call receives open descriptors, NUL-terminated strings, and buffers with their actual length.
 
 #![allow(unsafe_code)]
 
@@ -40,7 +40,7 @@ const PUNCH_HOLE: c_int = 2;
 const ENODATA: i32 = 61;
 const ENXIO: i32 = 6;
 const ENOTSUP: i32 = 95;
-/// The most that Linux keeps in one attribute, and in a list of names.
+/// Linux's size limit for an attribute value and for a list of attribute names.
 const MAX_XATTR_LEN: usize = 64 << 10;
 
 fn c_path(path: &Path) -> io::Result<CString> {
@@ -51,7 +51,7 @@ fn check_errno(result: c_int) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// The names of a file's extended attributes; none where the file system has no such thing.
+/// Returns the names of a file's extended attributes; empty if the file system does not support them.
 pub(crate) fn attributes(path: &Path) -> io::Result<Vec<CString>> {
     let (path, mut list) = (c_path(path)?, vec![0u8; MAX_XATTR_LEN]);
     let length = unsafe { llistxattr(path.as_ptr(), list.as_mut_ptr().cast(), list.len()) };
@@ -66,7 +66,7 @@ pub(crate) fn attributes(path: &Path) -> io::Result<Vec<CString>> {
         .collect())
 }
 
-/// The value of an attribute; `None` when it is gone.
+/// Returns the value of an attribute, or `None` if it does not exist.
 pub(crate) fn attribute(path: &Path, name: &CStr) -> io::Result<Option<Vec<u8>>> {
     let (path, mut value) = (c_path(path)?, vec![0u8; MAX_XATTR_LEN]);
     let length = unsafe { lgetxattr(path.as_ptr(), name.as_ptr(), value.as_mut_ptr().cast(), value.len()) };
@@ -90,7 +90,7 @@ pub(crate) fn remove_attribute(path: &Path, name: &CStr) -> io::Result<()> {
     check_errno(unsafe { lremovexattr(path.as_ptr(), name.as_ptr()) })
 }
 
-/// The first byte from `offset` on that is data, or that is none; `None` when there is no such byte.
+/// Returns the position of the first data byte (if `data`) or hole at or after `offset`, or `None` if there is none.
 pub(crate) fn seek_extent(file: &File, offset: u64, data: bool) -> io::Result<Option<u64>> {
     let whence = if data { SEEK_DATA } else { SEEK_HOLE };
     let position = unsafe { lseek(file.as_raw_fd(), offset.cast_signed(), whence) };
@@ -101,26 +101,26 @@ pub(crate) fn seek_extent(file: &File, offset: u64, data: bool) -> io::Result<Op
     if error.raw_os_error() == Some(ENXIO) { Ok(None) } else { Err(error) }
 }
 
-/// Gives the space of a part of a file back; it reads as zeros.
+/// Deallocates a range of a file, which then reads as zeros.
 pub(crate) fn punch_hole(file: &File, offset: u64, length: u64) -> io::Result<()> {
     let mode = KEEP_SIZE | PUNCH_HOLE;
     check_errno(unsafe { fallocate(file.as_raw_fd(), mode, offset.cast_signed(), length.cast_signed()) })
 }
 
-/// Sets when the contents changed, of a link itself, too.
+/// Sets the modification time, without following symlinks.
 pub(crate) fn set_modified(path: &Path, (seconds, nanoseconds): (i64, i64)) -> io::Result<()> {
     let path = c_path(path)?;
     let times = [Timespec { seconds: 0, nanoseconds: UTIME_OMIT }, Timespec { seconds, nanoseconds }];
     check_errno(unsafe { utimensat(AT_FDCWD, path.as_ptr(), times.as_ptr(), AT_SYMLINK_NOFOLLOW) })
 }
 
-/// Makes a pipe, a socket or a device.
+/// Creates a FIFO, socket or device.
 pub(crate) fn create_special(path: &Path, mode: u32, device: u64) -> io::Result<()> {
     let path = c_path(path)?;
     check_errno(unsafe { mknod(path.as_ptr(), mode, device) })
 }
 
-/// Returns when all of a file system is on its disk.
+/// Flushes the whole file system to disk.
 pub(crate) fn sync(dir: &File) -> io::Result<()> {
     check_errno(unsafe { syncfs(dir.as_raw_fd()) })
 }

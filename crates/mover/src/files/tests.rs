@@ -1,4 +1,4 @@
-//! Trees that are made alike.
+//! Tests for synchronizing directory trees.
 
 use std::ffi::CString;
 use std::fs::{self, File, Permissions};
@@ -13,7 +13,7 @@ use super::{Outcome, execute_job, sys};
 
 const MEGABYTE: usize = 1 << 20;
 
-/// Two folders, of which one is to become as the other.
+/// A source and a destination directory.
 struct DirPair {
     _dir: TempDir,
     from: PathBuf,
@@ -29,7 +29,7 @@ impl DirPair {
         Self { _dir: dir, from, to }
     }
 
-    /// Copies, and answers with the bytes that crossed, and what came of it.
+    /// Runs a copy and returns the number of bytes transferred and the outcome.
     fn copy(&self) -> (usize, Outcome) {
         let (index, _) = run_job("index", &self.to, &[]).expect("an index");
         let (changes, _) = run_job("diff", &self.from, &index).expect("changes");
@@ -42,11 +42,11 @@ impl DirPair {
     }
 }
 
-/// What a job answers: its data, and its outcome or its error.
+/// Runs a job and returns its data and outcome, or its error.
 fn run_job(job: &str, root: &Path, input: &[u8]) -> Result<(Vec<u8>, Outcome), String> {
     let (mut output, mut data, mut end) = (Vec::new(), Vec::new(), Err("no end".to_owned()));
     execute_job(job, root, input, &mut output).expect("somebody reads");
-    // As it arrives over a network.
+    // Feed the output in chunks, as a network would.
     let mut frames = FrameDecoder::default();
     for chunk in output.chunks(1000) {
         let read = frames.feed(chunk, |kind, contents| {
@@ -63,7 +63,7 @@ fn run_job(job: &str, root: &Path, input: &[u8]) -> Result<(Vec<u8>, Outcome), S
     end.map(|outcome| (data, outcome))
 }
 
-/// Bytes without a pattern that a checksum could miss; always the same.
+/// Returns deterministic pseudo-random bytes, with no pattern that a checksum could miss.
 fn random_bytes(length: usize, seed: u64) -> Vec<u8> {
     let mut state = seed | 1;
     let mut bytes = vec![0; length.next_multiple_of(8)];
@@ -134,7 +134,7 @@ fn copy_preserves_metadata_links_and_holes() {
     );
 }
 
-/// Whether files can be given away here.
+/// Returns whether this process can change the owner of a file.
 fn can_chown(dir: &Path) -> bool {
     let file = dir.join("probe");
     File::create(&file).expect("a file");
@@ -168,7 +168,7 @@ fn existing_destination_entries_are_replaced() {
     pair.write("b", b"two");
     fs::create_dir(from.join("c")).expect("a folder");
     pair.write("c/x", &random_bytes(300_000, 4));
-    // There: one file under both names, a folder for a file, a file for a folder, and more.
+    // The destination has an unwanted hard link, entries of the wrong type, and extra entries.
     fs::write(to.join("a"), b"old").expect("a file");
     fs::hard_link(to.join("a"), to.join("b")).expect("a link");
     fs::write(to.join("c"), b"file").expect("a file");
@@ -182,7 +182,7 @@ fn existing_destination_entries_are_replaced() {
     assert_eq!(fs::read(to.join("c/x")).expect("a file"), random_bytes(300_000, 4));
     assert!(!to.join("gone").exists() && to.join("lost+found").exists());
 
-    // Shorter, longer, and a file where a link was.
+    // Shrink one file, grow another, and replace a third with a symlink.
     pair.write("c/x", &random_bytes(100_000, 4));
     pair.write("a", &random_bytes(70_000, 5));
     fs::remove_file(from.join("b")).expect("removed");
@@ -192,7 +192,7 @@ fn existing_destination_entries_are_replaced() {
     assert_eq!(fs::read(to.join("b")).expect("a file"), random_bytes(70_000, 5));
 }
 
-/// From random trees to random trees, and with each stream cut at a random place before.
+/// Copies between random trees, each time after an attempt that is cut off at a random offset.
 #[test]
 fn random_trees_converge_after_interrupted_copy() {
     let mut random = random_bytes(100_000, 6).into_iter();
@@ -206,7 +206,7 @@ fn random_trees_converge_after_interrupted_copy() {
                 if fs::create_dir_all(&dir).is_err() {
                     continue;
                 }
-                // What does not go together is left out: a file of the same name as a folder.
+                // Ignore conflicts, such as a file with the same name as a directory.
                 let length = usize::from(next(200)) * 1000;
                 let _ = match next(4) {
                     0 => symlink("a", &name),
@@ -253,7 +253,7 @@ fn copiers_check_connectivity() {
     assert!(run_job("reach", Path::new(&address), &[]).is_err(), "nobody listens any more");
 }
 
-/// Hands on the port that a listener tells, and keeps how it ended.
+/// Forwards the port that a listener reports, and records the kind of its last frame.
 struct ListenerOutput {
     frames: FrameDecoder,
     port_sender: std::sync::mpsc::Sender<u16>,

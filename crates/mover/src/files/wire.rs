@@ -1,26 +1,26 @@
-//! Numbers and texts as bytes, and the frames in which a copier answers.
+//! The encoding of integers and byte strings, and the framing of a copier's output.
 
 use std::io::{self, Read, Write};
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// A part of the answer, for the other copier.
+/// A frame with data for the other copier.
 pub const DATA: u8 = 1;
-/// How many bytes have been looked at, and of how many.
+/// A frame with the processed and total byte counts.
 pub const PROGRESS: u8 = 2;
-/// What went wrong: the last frame.
+/// The last frame after a failure, with the error message.
 pub const ERROR: u8 = 3;
-/// All went well: the last frame, with an [`crate::files::Outcome`].
+/// The last frame after success, with an [`crate::files::Outcome`].
 pub const END: u8 = 4;
-/// Kind and length stand before a frame's contents.
+/// The length of a frame header, which holds the kind and the payload length.
 pub const HEADER_LEN: usize = 5;
-/// The longest frame.
+/// The maximum payload length of a frame.
 pub const MAX_FRAME_LEN: usize = 256 << 10;
-/// How often progress is told, and that somebody is still there: whoever forwards a connection may end one that rests.
+/// The interval between progress frames. They double as keepalives, because proxies may close idle connections.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A whole number, the short ones in one byte (LEB128).
+/// Writes an integer as a varint (LEB128).
 pub(crate) fn write_varint(out: &mut impl Write, mut number: u64) -> io::Result<()> {
     let (mut bytes, mut count) = ([0u8; 10], 0);
     loop {
@@ -34,7 +34,7 @@ pub(crate) fn write_varint(out: &mut impl Write, mut number: u64) -> io::Result<
     }
 }
 
-/// What [`write_varint`] has written.
+/// Reads an integer written by [`write_varint`].
 pub(crate) fn read_varint(input: &mut impl Read) -> io::Result<u64> {
     let mut number = 0u64;
     for index in 0..10 {
@@ -48,13 +48,13 @@ pub(crate) fn read_varint(input: &mut impl Read) -> io::Result<u64> {
     Err(corrupt_stream("a number has no end"))
 }
 
-/// Bytes with their length.
+/// Writes a length-prefixed byte string.
 pub(crate) fn write_bytes(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
     write_varint(out, bytes.len() as u64)?;
     out.write_all(bytes)
 }
 
-/// What [`write_bytes`] has written, if it is not longer than `max_len`.
+/// Reads a byte string written by [`write_bytes`]. Fails if it is longer than `max_len`.
 pub(crate) fn read_bytes(input: &mut impl Read, max_len: usize) -> io::Result<Vec<u8>> {
     let length = usize::try_from(read_varint(input)?).unwrap_or(usize::MAX);
     if length > max_len {
@@ -65,19 +65,19 @@ pub(crate) fn read_bytes(input: &mut impl Read, max_len: usize) -> io::Result<Ve
     Ok(bytes)
 }
 
-/// What is said of a stream that is not as it should be.
+/// Returns the error for a malformed stream.
 pub(crate) fn corrupt_stream(reason: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("the stream of files is broken: {reason}"))
 }
 
-/// Writes frames. Data is gathered until a frame is full.
+/// Writes frames, buffering data until a frame is full.
 pub(crate) struct FrameWriter<W: Write> {
     out: W,
     buffer: Vec<u8>,
     last_progress: Instant,
-    /// Bytes that have been looked at.
+    /// The number of bytes processed so far.
     pub(crate) processed_bytes: u64,
-    /// And that there are.
+    /// The total number of bytes to process.
     pub(crate) total_bytes: u64,
 }
 
@@ -109,7 +109,7 @@ impl<W: Write> FrameWriter<W> {
         Ok(())
     }
 
-    /// Counts what has been looked at; `true` when it is time to let the other side know that work goes on.
+    /// Records processed bytes. Returns `true` if a keepalive for the other side is due.
     pub(crate) fn add_progress(&mut self, bytes: u64) -> io::Result<bool> {
         self.processed_bytes += bytes;
         if self.last_progress.elapsed() < PROGRESS_INTERVAL {
@@ -119,7 +119,7 @@ impl<W: Write> FrameWriter<W> {
         Ok(true)
     }
 
-    /// Tells how far it is.
+    /// Sends a progress frame.
     pub(crate) fn report_progress(&mut self) -> io::Result<()> {
         self.last_progress = Instant::now();
         self.send()?;
@@ -129,11 +129,11 @@ impl<W: Write> FrameWriter<W> {
         self.out.flush()
     }
 
-    /// Does something that takes long and says nothing, and lets the other side know meanwhile that it goes on.
+    /// Runs a slow operation that produces no output, and sends progress frames as keepalives meanwhile.
     pub(crate) fn with_keepalive<T: Send>(&mut self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
         let (sender, done) = mpsc::channel();
         thread::scope(|scope| {
-            // Whoever waits is there until the end.
+            // The receiver outlives this thread, so the send cannot fail.
             scope.spawn(move || _ = sender.send(work()));
             loop {
                 match done.recv_timeout(PROGRESS_INTERVAL) {
@@ -145,7 +145,7 @@ impl<W: Write> FrameWriter<W> {
         })
     }
 
-    /// The last frame.
+    /// Writes the last frame.
     pub(crate) fn end(&mut self, kind: u8, contents: &[u8]) -> io::Result<()> {
         self.send()?;
         self.frame(kind, contents)?;
@@ -169,17 +169,18 @@ impl<W: Write> Write for FrameWriter<W> {
     }
 }
 
-/// Takes frames out of what arrives piece by piece.
+/// Decodes frames from a stream that arrives in chunks.
 #[derive(Debug, Default)]
 pub struct FrameDecoder {
     buffer: Vec<u8>,
 }
 
 impl FrameDecoder {
-    /// Takes another piece, and hands on each frame that is whole: its kind and its contents.
+    /// Appends a chunk and calls `on_frame` with the kind and payload of each complete frame.
     ///
     /// # Errors
-    /// When it is no frame, and what `on_frame` fails with.
+    ///
+    /// Fails if a frame header is invalid or `on_frame` fails.
     pub fn feed<E: From<io::Error>>(
         &mut self,
         chunk: &[u8],
