@@ -1,49 +1,49 @@
-//! A range of IPv4 addresses, as `10.42.0.0/16`.
+//! IPv4 CIDR ranges, such as `10.42.0.0/16`.
 
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::str::FromStr;
 
-/// A range of IPv4 addresses for pods: a network and the length of its prefix, in bits.
+/// An IPv4 pod CIDR: a network address and a prefix length in bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Ipv4Cidr {
     network: Ipv4Addr,
     prefix_len: u8,
 }
 
-/// Text that is not a usable range of addresses.
+/// An invalid or unusable CIDR.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CidrError {
     /// Not of the form `a.b.c.d/n`.
     #[error("{text:?} is not a range of IPv4 addresses: write it like 10.42.0.0/16")]
     Malformed {
-        /// What was given.
+        /// The input.
         text: String,
     },
-    /// An address within the range instead of its first one.
+    /// The address has host bits set.
     #[error("{text} has bits set after its prefix: write {network}/{prefix_len}")]
     HostBits {
-        /// What was given.
+        /// The input.
         text: String,
-        /// The first address of the range that was meant.
+        /// The address with its host bits cleared.
         network: Ipv4Addr,
-        /// The prefix that was given.
+        /// The prefix length of the input.
         prefix_len: u8,
     },
-    /// No room for a gateway and a pod, or most of the internet.
+    /// The range is too small for a gateway and a pod, or larger than /8.
     #[error("{text} cannot hold pods: the prefix must be between /8 and /30")]
     Size {
-        /// What was given.
+        /// The input.
         text: String,
     },
 }
 
 impl Ipv4Cidr {
-    /// The range that begins at this address.
+    /// Creates the range that starts at `network`.
     ///
     /// # Errors
     ///
-    /// When the address is within the range instead, or the range has no use for pods.
+    /// Fails if `network` has host bits set or the prefix is not between /8 and /30.
     pub fn new(network: Ipv4Addr, prefix_len: u8) -> Result<Ipv4Cidr, CidrError> {
         let text = || format!("{network}/{prefix_len}");
         if !(8..=30).contains(&prefix_len) {
@@ -56,7 +56,7 @@ impl Ipv4Cidr {
         Ok(Ipv4Cidr { network, prefix_len })
     }
 
-    /// The first address, which no machine has.
+    /// Returns the network address, which is never assigned.
     pub fn network(self) -> Ipv4Addr {
         self.network
     }
@@ -71,7 +71,7 @@ impl Ipv4Cidr {
         Ipv4Addr::from_bits(mask(self.prefix_len))
     }
 
-    /// The bridge's own address: the first that a machine may have.
+    /// Returns the bridge's address, which is the first assignable one.
     pub fn gateway(self) -> Ipv4Addr {
         Ipv4Addr::from_bits(self.network.to_bits() + 1)
     }
@@ -97,7 +97,7 @@ impl Ipv4Cidr {
         network.to_bits() & shorter == self.network.to_bits() & shorter
     }
 
-    /// How many pods fit: all but the network, the gateway and the broadcast address.
+    /// Returns the number of pod addresses: all except the network, gateway and broadcast addresses.
     pub fn capacity(self) -> u32 {
         (1u32 << (32 - self.prefix_len)) - 3
     }

@@ -1,4 +1,4 @@
-//! What can go wrong with the network.
+//! Error types for pod networking.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,13 +13,13 @@ use crate::netlink::NetlinkError;
 pub struct Obstacle {
     /// One sentence, without a colon.
     pub cause: String,
-    /// A command for the machine's owner that ends it.
+    /// A command that the administrator can run to fix it.
     pub fix: String,
 }
 
 impl Obstacle {
-    /// `bridge`: pods of this bridge do not get through. `overlay_port`: nor does what other machines send to this UDP
-    /// port.
+    /// Describes a firewall table that blocks traffic from the pods on `bridge`, or from other nodes to the UDP port
+    /// `overlay_port`.
     pub(crate) fn new(table: &str, bridge: Option<&String>, overlay_port: Option<u16>) -> Obstacle {
         let zone = bridge.map(|bridge| format!("--zone=trusted --add-interface={bridge}"));
         let port = overlay_port.map(|port| format!("--add-port={port}/udp"));
@@ -45,36 +45,36 @@ impl Obstacle {
     }
 }
 
-/// Why a network cannot be opened, or a pod cannot be attached.
+/// An error from opening a network or attaching a pod.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
-    /// The range is not free on this machine.
+    /// The pod CIDR is already in use on this host.
     #[error("pod range {cidr} overlaps {what} of interface {interface}: choose another one with --pod-cidr")]
     Collision {
-        /// The range that was asked for.
+        /// The requested CIDR.
         cidr: Ipv4Cidr,
         /// `address 10.42.3.4/24` or `the route to 10.0.0.0/8`.
         what: String,
-        /// Whose it is.
+        /// The interface that has the conflicting address or route.
         interface: String,
     },
-    /// Another instance has the services' range.
+    /// Another instance uses the Service CIDR.
     #[error(
         "service range {cidr} is also that of another stead ({bridge}): choose another one with --service-cidr"
     )]
     ServiceCidrInUse {
-        /// The range that was asked for.
+        /// The requested CIDR.
         cidr: Ipv4Cidr,
-        /// The other's bridge.
+        /// The other instance's bridge.
         bridge: String,
     },
-    /// Something else has the bridge's name.
+    /// An interface of another type has the bridge's name.
     #[error("interface {name} is not a bridge: remove or rename it")]
     NotABridge {
         /// The name that the instance's bridge must have.
         name: String,
     },
-    /// An id that interface names cannot be made from.
+    /// The instance ID cannot be used in interface names.
     #[error("instance id {instance:?} does not begin with six letters or digits")]
     Instance {
         /// The id.
@@ -83,18 +83,18 @@ pub enum NetworkError {
     /// The network namespace of a process cannot be opened: most likely the process is gone.
     #[error("cannot open the network namespace of process {pid}: {error}")]
     Namespace {
-        /// The process.
+        /// The process ID.
         pid: u32,
-        /// Why.
+        /// The underlying error.
         error: io::Error,
     },
     /// The process has no network namespace of its own.
     #[error("process {pid} is in the host's network namespace and gets no link of its own")]
     HostNamespace {
-        /// The process.
+        /// The process ID.
         pid: u32,
     },
-    /// The namespace has a link of that name that was not made here.
+    /// The namespace already has a link of that name that stead did not create.
     #[error("the network namespace of pod {pod} already has a link {link} with another address")]
     ForeignLink {
         /// The link.
@@ -102,44 +102,44 @@ pub enum NetworkError {
         /// The pod.
         pod: String,
     },
-    /// A kernel setting cannot be written.
+    /// A sysctl cannot be written.
     #[error("cannot set {name}: {error}")]
     Sysctl {
-        /// As `sysctl` names it.
+        /// The sysctl name.
         name: String,
-        /// Why.
+        /// The underlying error.
         error: io::Error,
     },
-    /// NetworkPolicies would not hold between the pods of this machine.
+    /// NetworkPolicies cannot be enforced between pods on this node.
     #[error(
         "NetworkPolicies cannot be enforced between pods without the kernel module br_netfilter: modprobe br_netfilter"
     )]
     NoBridgeNetfilter,
-    /// Traffic between machines cannot be encrypted.
+    /// The kernel lacks WireGuard, so traffic between nodes cannot be encrypted.
     #[error(
         "the kernel has no WireGuard, which encrypts what pods of several machines send each other: install its module \
          (Linux 5.6 or newer has it; for slim kernels it is in a package like linux-modules-extra), or start stead with \
          --links vxlan if the network between the machines is trusted"
     )]
     NoWireguard,
-    /// Packets cannot be carried through other networks.
+    /// The kernel lacks VXLAN, so pod traffic cannot be tunneled.
     #[error(
         "the kernel has no VXLAN: install its module (in a package like linux-modules-extra), or start stead with --links \
          routes if all machines are in one network"
     )]
     NoVxlan,
-    /// The machine's key for WireGuard cannot be read or written.
+    /// The node's WireGuard key cannot be read or written.
     #[error("cannot use the machine's key {}: {error}", path.display())]
     Key {
-        /// Its file.
+        /// The key file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         error: io::Error,
     },
-    /// The kernel refused.
+    /// The kernel rejected a netlink request.
     #[error(transparent)]
     Netlink(#[from] NetlinkError),
-    /// No address, or no way to write it down.
+    /// An address cannot be allocated, or its lease cannot be saved.
     #[error(transparent)]
     Lease(#[from] LeaseError),
 }

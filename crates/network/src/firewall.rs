@@ -1,5 +1,5 @@
-//! The instance's own nf_tables table: masquerading and service addresses. Through other people's firewalls leads
-//! [`HostFirewall`].
+//! The instance's own nf_tables table, for masquerading and Service addresses. [`HostFirewall`] handles the host's
+//! other firewalls.
 //!
 //! ```text
 //! table ip stead-abc123 {
@@ -18,10 +18,10 @@
 //! }
 //! ```
 //!
-//! Node ports answer on 127.0.0.1 too, for which the bridge routes loopback addresses (`host::enable_route_localnet`).
-//! That alone would let pods reach what listens on the host's loopback only (CVE-2020-8558), so `guard` drops such
-//! packets before anything else looks at them. It needs no state: answers that pods really give come from and go to
-//! addresses of the bridge, and are translated back later.
+//! NodePorts also work on 127.0.0.1, so the bridge routes loopback addresses (`host::enable_route_localnet`). That
+//! alone would let pods reach services that listen only on the host's loopback (CVE-2020-8558), so the guard chain
+//! drops such packets before any other rule. The check is stateless: legitimate replies from pods have bridge addresses
+//! as source and destination, and are translated back later.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -44,9 +44,9 @@ const PRIORITY_NAT_SRC: i32 = 100;
 
 const DNS_PORT: u16 = 53;
 
-/// The set of addresses of pods of other machines.
+/// The nftables set of the other nodes' pod CIDRs.
 const REMOTE_PODS_SET: &str = "machines";
-/// Unique in the transaction that makes all sets.
+/// A set ID that is unique within the transaction that creates all sets.
 const REMOTE_PODS_SET_ID: u32 = 1000;
 
 /// 127.0.0.0/8.
@@ -72,31 +72,31 @@ pub(crate) struct Firewall {
     remote_nodes: Arc<Mutex<RemoteNodes>>,
 }
 
-/// What the rules must know of other machines.
+/// The information about other nodes that the rules need.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RemoteNodes {
-    /// The addresses of their pods.
+    /// The other nodes' pod CIDRs.
     pub(crate) pod_cidrs: Vec<Ipv4Cidr>,
-    /// The device that their packets come from, if it takes one.
+    /// The tunnel device on which their packets arrive, if any.
     pub(crate) device: Option<String>,
-    /// The UDP port that they send to.
+    /// The UDP port on which this node receives tunnel traffic.
     pub(crate) port: Option<u16>,
 }
 
 impl Table {
-    /// The table bears the bridge's name.
+    /// Returns the main table, which is named after the bridge.
     fn for_bridge(bridge: &str) -> Table {
         Table { family: NFPROTO_IPV4, name: bridge.to_owned() }
     }
 
-    /// The one for NetworkPolicies stands beside it ([`crate::policies`]).
+    /// Returns the separate table for NetworkPolicies ([`crate::policies`]).
     pub(crate) fn for_policies(bridge: &str) -> Table {
         Table { family: NFPROTO_IPV4, name: format!("{bridge}-policies") }
     }
 }
 
 impl Firewall {
-    /// The rules for a bridge; they are made by [`Self::ensure`].
+    /// Describes the rules for a bridge. [`Self::ensure`] installs them.
     pub(crate) fn new(
         bridge: &str,
         cidr: Ipv4Cidr,
@@ -114,7 +114,7 @@ impl Firewall {
         }
     }
 
-    /// With other machines that are known already.
+    /// Sets the remote nodes that are already known.
     pub(crate) fn with_remote_nodes(self, remote_nodes: RemoteNodes) -> Firewall {
         Firewall { remote_nodes: Arc::new(Mutex::new(remote_nodes)), ..self }
     }
@@ -123,14 +123,14 @@ impl Firewall {
         self.remote_nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets pods and those of other machines see each other's own addresses.
+    /// Updates the remote nodes, so that pod-to-pod traffic between nodes keeps its source address.
     pub(crate) fn set_remote_nodes(
         &self,
         socket: &mut Socket,
         new: &RemoteNodes,
     ) -> Result<(), NetlinkError> {
         let previous = std::mem::replace(&mut *self.remote_nodes(), new.clone());
-        // Nobody minds their order.
+        // The order of the CIDRs is irrelevant.
         let sorted = |pods: &[Ipv4Cidr]| -> Vec<_> { ranges(pods).into_iter().map(|end| end.key).collect() };
         let is_same = (&previous.device, previous.port) == (&new.device, new.port);
         if is_same && sorted(&previous.pod_cidrs) == sorted(&new.pod_cidrs) {
@@ -147,7 +147,7 @@ impl Firewall {
         Ok(())
     }
 
-    /// Makes what is missing, in one transaction; elements for services that are there stay.
+    /// Creates missing chains, sets and rules in one transaction. Existing Service elements are kept.
     pub(crate) fn ensure(&self, socket: &mut Socket) -> Result<(), NetlinkError> {
         let blocking_chains = HostFirewall::default_deny_chains(socket)?;
         let shared = services::shared(&self.table, socket)?;
@@ -178,8 +178,8 @@ impl Firewall {
         self.host_firewall.allow_pod_traffic(socket, &blocking_chains, remote_nodes.port)
     }
 
-    /// Removes chains and sets that nothing here needs: another release made them, or services that are gone.
-    /// `shared` is what services have in common.
+    /// Removes unused chains and sets, left by another release or by deleted Services. `shared` lists those that
+    /// Services still share.
     pub(crate) fn remove_unused(
         &self,
         socket: &mut Socket,
@@ -195,12 +195,12 @@ impl Firewall {
         let has_remote_nodes = !self.remote_nodes().pod_cidrs.is_empty();
         unused.retain(|name| !shared.contains_key(name) && !sets.iter().any(|set| set.name == name));
         unused.retain(|name| name != REMOTE_PODS_SET || !has_remote_nodes);
-        // They may lead to each other and look into the sets.
+        // Flush the chains first, because they may reference each other and the sets.
         let mut messages: Vec<Message> = unknown.iter().map(|name| self.table.flush_chain(name)).collect();
         if unused.iter().any(|name| SharedSet::from_set_name(name).is_some()) {
             messages.extend(services::common_chains(&self.table, shared.values()));
         }
-        // Elements of earlier releases lead to chains.
+        // Delete sets before chains: elements written by earlier releases reference chains.
         messages.extend(unused.iter().map(|name| self.table.delete_set(name)));
         messages.extend(unknown.iter().map(|name| self.table.delete_chain(name)));
         commit(socket, messages).map_err(|errno| {
@@ -208,8 +208,8 @@ impl Firewall {
         })
     }
 
-    /// Between machines no address changes. Who claims to be a pod of another machine and does not come by the way that
-    /// those come is nobody.
+    /// Returns the rules that exempt pod traffic between nodes from NAT, and drop packets that have a remote pod's
+    /// source address but did not arrive through the tunnel.
     fn remote_pod_rules(&self, remote_nodes: &RemoteNodes) -> Vec<Message> {
         let (network, mask) = (self.cidr.network(), self.cidr.netmask());
         let mut messages = vec![
@@ -251,9 +251,9 @@ impl Firewall {
         })
     }
 
-    /// A service address without such a port, or of no service, leads nowhere: packets would leave by the default
-    /// route, and a stranger might answer them (upstream: `cluster-ips-check` of kube-proxy's nftables mode). The
-    /// host's own are left alone: it may know real machines in this range.
+    /// Rejects pod traffic to an unknown Service address or port. It would otherwise leave by the default route, where
+    /// an external host might respond (upstream: `cluster-ips-check` of kube-proxy's nftables mode). The host's own
+    /// traffic is exempt, because it may reach real hosts in this range.
     fn reject_unknown_services(&self) -> Option<Message> {
         let services = self.services?;
         Some(self.table.append_rule("forward", "no such port of a service", |rule| {
@@ -263,8 +263,9 @@ impl Firewall {
         }))
     }
 
-    /// While stead is started again, nobody listens for names. A resolver that hears that gives up at once; one that
-    /// hears nothing asks again. Of services that have no endpoints they hear at once.
+    /// Drops ICMP port unreachable messages for DNS, which is down while stead restarts. A resolver that receives one
+    /// fails immediately, whereas one that gets no response retries. Services without endpoints are still rejected
+    /// immediately.
     fn drop_dns_port_unreachable(&self) -> Message {
         self.table.append_rule("output-filter", "names are answered soon", |rule| {
             rule.output_interface(CmpOp::Equal, &self.bridge)
@@ -290,8 +291,8 @@ impl Firewall {
         })
     }
 
-    /// Where the host's firewall drops forwarded traffic, other machines get no new connections to pods
-    /// although that firewall is told to let pods' traffic through.
+    /// If the host's firewall drops forwarded traffic, this rule keeps blocking new external connections to pods, even
+    /// though stead adds exceptions for pod traffic to that firewall.
     fn drop_external_connections(&self) -> Message {
         self.table.append_rule("forward", "as the host's own policy is", |rule| {
             rule.output_interface(CmpOp::Equal, &self.bridge)
@@ -307,8 +308,8 @@ fn remote_pods_set() -> SetSpec<'static> {
     SetSpec { is_interval: true, ..services::set(REMOTE_PODS_SET, ADDRESS, None) }
 }
 
-/// The elements of a set that stand for these ranges: where each begins, and where it has ended. Ranges that touch are
-/// one.
+/// Returns the interval set elements for these CIDRs: a start and an exclusive end for each. Adjacent ranges are
+/// merged.
 fn ranges(pods: &[Ipv4Cidr]) -> Vec<Element> {
     let mut ranges: Vec<(u32, u32)> =
         pods.iter().map(|range| (range.network().to_bits(), range.broadcast().to_bits())).collect();
@@ -327,7 +328,7 @@ fn ranges(pods: &[Ipv4Cidr]) -> Vec<Element> {
     merged.into_iter().flat_map(bounds).collect()
 }
 
-/// Removes the tables of a bridge, and the rules for it in other people's.
+/// Removes a bridge's tables, and its rules in the host's other tables.
 pub(crate) fn remove(bridge: &str, socket: &mut Socket) -> Result<(), NetlinkError> {
     host_firewall::remove_rules(socket, bridge)?;
     // Adding them first makes the deletion succeed when they were not there.
@@ -362,7 +363,7 @@ mod tests {
                 };
                 let (query, other) = (send_to_port(DNS_PORT), send_to_port(DNS_PORT + 1));
                 assert_eq!(other.recv(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionRefused);
-                // A refusal would have come before that one.
+                // A rejection of the DNS query would have arrived before this one.
                 query.set_nonblocking(true).unwrap();
                 assert_eq!(query.recv(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
             });

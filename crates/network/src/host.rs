@@ -1,4 +1,4 @@
-//! The host's side: the bridge, its address, and what the kernel must allow.
+//! Host-side setup: the bridge, its address and the required sysctls.
 
 use std::path::Path;
 
@@ -11,27 +11,26 @@ use crate::overlay::device_name;
 use crate::sysctls;
 
 const DEFAULT_MTU: u32 = 1500;
-/// Routes with shorter prefixes send "everything else" somewhere (default routes, those of VPNs) and give
-/// way to the bridge's.
+/// Routes with a shorter prefix are catch-alls (default and VPN routes). The bridge's route takes precedence over them.
 pub(crate) const MIN_CONFLICTING_PREFIX_LEN: u8 = 8;
 
-/// How the names of all instances' bridges begin.
+/// The name prefix of every instance's bridge.
 pub(crate) const BRIDGE_PREFIX: &str = "stead-";
 
-/// How a bridge's label begins that tells which range the instance's services have.
+/// The prefix of the bridge alias that records the instance's Service CIDR.
 const SERVICE_CIDR_ALIAS_PREFIX: &str = "services ";
 
-/// What the bridge of an instance is called, and its table too.
+/// Returns the name of an instance's bridge, which is also the name of its table.
 pub(crate) fn bridge_name(instance: &str) -> String {
     format!("{BRIDGE_PREFIX}{instance}")
 }
 
-/// How the names of the bridge's ports begin.
+/// Returns the name prefix of the bridge's ports.
 fn port_prefix(instance: &str) -> String {
     format!("v{instance}")
 }
 
-/// Finds or makes the bridge, gives it the gateway's address, and takes up ports that lost their bridge.
+/// Finds or creates the bridge, assigns the gateway address, and reattaches orphaned ports.
 pub(crate) fn ensure_bridge(
     socket: &mut Socket,
     instance: &str,
@@ -54,7 +53,7 @@ pub(crate) fn ensure_bridge(
     sysctls::harden(&name)?;
     let address = Address { ip: cidr.gateway(), prefix_len: cidr.prefix_len(), link: link.index };
     let mut messages = vec![
-        // The kernel forgets it when the last port goes.
+        // The kernel resets the MTU when the last port is removed.
         route::set_mtu(link.index, mtu),
         route::set_up(link.index),
         route::enable_bridge_netfilter(&name),
@@ -76,14 +75,14 @@ fn create_bridge(socket: &mut Socket, name: &str, cidr: Ipv4Cidr, mtu: u32) -> R
     route::link_by_name(socket, name)?.ok_or_else(|| NetworkError::NotABridge { name: name.to_owned() })
 }
 
-/// What leaves the host must fit through there.
+/// Returns the MTU of the default route's interface, which limits outgoing packets.
 fn mtu_of_default_route(routes: &[Route], links: &[Link]) -> Option<u32> {
     let default = routes.iter().find(|route| route.prefix_len == 0)?.link?;
     links.iter().find(|link| link.index == default).map(|link| link.mtu)
 }
 
-/// Notes on the bridge which range its services have, for other instances. Their pods reach their own services in any
-/// case, but the host can have only one instance's at an address.
+/// Records the Service CIDR in the bridge's alias, for other instances to check. Pods always reach their own instance's
+/// Services, but the host can route an address to only one instance.
 pub(crate) fn record_service_cidr(
     socket: &mut Socket,
     bridge: &Bridge,
@@ -93,7 +92,7 @@ pub(crate) fn record_service_cidr(
     Ok(socket.request(&format!("cannot label bridge {}", bridge.name), vec![alias])?)
 }
 
-/// The bridge of another instance whose services have addresses of this range.
+/// Returns the bridge of another instance whose Service CIDR overlaps `services`.
 pub(crate) fn service_cidr_owner(
     socket: &mut Socket,
     instance: &str,
@@ -151,15 +150,14 @@ fn check_cidr_conflicts(
     Ok(())
 }
 
-/// Lets connections from the host's loopback go out over the bridge, and answers come back: node ports answer
-/// on 127.0.0.1. Only the bridge's setting, which goes with the bridge; the firewall's chain `guard` keeps
-/// pods from using it.
+/// Sets `route_localnet` on the bridge, so that NodePorts work on 127.0.0.1. The setting disappears with the bridge.
+/// The firewall's guard chain prevents pods from exploiting it.
 pub(crate) fn enable_route_localnet(bridge: &str) -> Result<(), NetworkError> {
     sysctls::set(&format!("net.ipv4.conf.{bridge}.route_localnet"))
 }
 
-/// Lets the host pass packets on, between pods and elsewhere. That is for the whole machine (or network namespace):
-/// answers come in by whichever interface they like.
+/// Enables IP forwarding. It is enabled for the whole host (or network namespace), because replies can arrive on any
+/// interface.
 pub(crate) fn enable_forwarding(sysctl_state_file: &Path) -> Result<(), NetworkError> {
     if !has_br_netfilter() {
         tracing::warn!(
@@ -170,20 +168,19 @@ pub(crate) fn enable_forwarding(sysctl_state_file: &Path) -> Result<(), NetworkE
     sysctls::enable_and_record("net.ipv4.ip_forward", sysctl_state_file)
 }
 
-/// Whether the kernel can show the firewall what two pods of a bridge send each other (br_netfilter). The bridge asks
-/// for that itself ([`route::enable_bridge_netfilter`]), so that the machine's setting for all bridges may be what it
-/// likes.
+/// Returns whether the kernel can filter traffic between pods on a bridge (br_netfilter). stead enables that per bridge
+/// ([`route::enable_bridge_netfilter`]), so the host-wide setting does not matter.
 pub(crate) fn has_br_netfilter() -> bool {
     Path::new("/proc/sys/net/bridge").exists()
 }
 
-/// Turns off again what [`enable_forwarding`] turned on, when no bridge needs it any more.
+/// Reverts [`enable_forwarding`] once no bridge needs forwarding.
 pub(crate) fn disable_forwarding(socket: &mut Socket, sysctl_state_file: &Path) -> Result<(), NetworkError> {
     sysctls::restore_recorded(sysctl_state_file, &route::links(socket)?)
 }
 
-/// Removes the bridge of an instance, the links on it, and the way to other machines: with the bridge's address go the
-/// routes that send from there.
+/// Removes an instance's bridge, its ports and the tunnel device. The kernel then deletes the routes that use the
+/// bridge's address as their source.
 pub(crate) fn remove_bridge(socket: &mut Socket, instance: &str) -> Result<(), NetworkError> {
     let (name, port_prefix) = (bridge_name(instance), port_prefix(instance));
     let links = route::links(socket)?;

@@ -1,15 +1,16 @@
-//! The addresses of this machine.
+//! The IP addresses of this host.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs, UdpSocket};
 
-/// An address that is nobody's (RFC 5737), by way of the default route.
+/// An unassigned documentation address (RFC 5737), used to select the default route.
 pub(crate) const EXTERNAL_ADDRESS: (Ipv4Addr, u16) = (Ipv4Addr::new(198, 51, 100, 1), 9);
 
-/// All that the machine has now.
+/// Returns all current IP addresses of this host.
 ///
 /// # Errors
-/// When the kernel does not say.
+///
+/// Fails if the addresses cannot be listed.
 pub fn own_addresses() -> io::Result<Vec<IpAddr>> {
     let to_ip = |address: nix::sys::socket::SockaddrStorage| {
         let v4 = address.as_sockaddr_in().map(|address| IpAddr::from(address.ip()));
@@ -29,7 +30,7 @@ pub fn interface_addresses() -> io::Result<Vec<(String, Ipv4Addr)>> {
         .collect())
 }
 
-/// The one on the way to another machine. Connecting a datagram socket sends nothing, and chooses one.
+/// Returns the source address for reaching `destination`. Connecting a UDP socket selects it without sending a packet.
 pub fn address_towards(destination: impl ToSocketAddrs) -> Option<Ipv4Addr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
     socket.connect(destination).ok()?;
@@ -39,7 +40,7 @@ pub fn address_towards(destination: impl ToSocketAddrs) -> Option<Ipv4Addr> {
     }
 }
 
-/// The one that the default route begins with.
+/// Returns the source address of the default route.
 pub fn default_route_address() -> Option<Ipv4Addr> {
     address_towards(EXTERNAL_ADDRESS).filter(|address| !address.is_loopback())
 }

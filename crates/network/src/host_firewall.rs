@@ -1,13 +1,13 @@
-//! A way for pods through other people's firewalls.
+//! Allows pod traffic in the host's other firewalls.
 //!
-//! An `accept` of ours does not count in somebody else's chain: what that one drops is dropped. So chains that let
-//! nothing through but what a rule accepts get rules for pods, at their beginning, as Docker, libvirt and netavark
-//! do: for what is forwarded, and for those few ports of this machine that every pod needs. Everything else on the
-//! machine stays as closed as its owner has it. Only expressions that iptables-nft uses itself, so that it can go on
-//! listing its table. A firewall that is reloaded throws the rules away, and the node puts them back (`watch`).
+//! An `accept` in stead's table does not override a drop in another table. So stead inserts rules at the top of each
+//! default-deny chain, as Docker, libvirt and netavark do. They allow forwarded pod traffic and the few host ports that
+//! every pod needs; everything else stays as the administrator configured it. The rules use only expressions that
+//! iptables-nft uses, so that it can still list its table. A firewall reload discards the rules, and the node restores
+//! them (`watch`).
 //!
-//! Since its version 2.2 firewalld owns its table, and nobody else may write there. Then its owner has to decide, and
-//! is told with which command ([`Obstacle`]).
+//! Since version 2.2, firewalld owns its table, and other programs cannot modify it. In that case stead reports the
+//! command for the administrator to run ([`Obstacle`]).
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -17,13 +17,13 @@ use crate::netlink::nft_expr::CmpOp;
 use crate::netlink::{Message, NetlinkError, Socket};
 use crate::services::Protocol;
 
-/// The way for the pods of one bridge.
+/// The host firewall exceptions for the pods of one bridge.
 #[derive(Clone, Debug)]
 pub(crate) struct HostFirewall {
     bridge: String,
-    /// Ports of this machine that pods need.
+    /// The host ports that pods need.
     ports: Vec<(Protocol, u16)>,
-    /// Firewalls that it does not lead through.
+    /// The firewalls to which the rules could not be added.
     obstacles: Arc<Mutex<Vec<Obstacle>>>,
 }
 
@@ -32,7 +32,7 @@ impl HostFirewall {
         HostFirewall { bridge: bridge.to_owned(), ports: ports.to_vec(), obstacles: Arc::default() }
     }
 
-    /// The chains that would keep pods from something.
+    /// Returns the default-deny chains, which would block pod traffic.
     pub(crate) fn default_deny_chains(socket: &mut Socket) -> Result<Vec<ForeignChain>, NetlinkError> {
         let mut deny_chains = Vec::new();
         for chain in foreign_chains(socket)? {
@@ -43,8 +43,7 @@ impl HostFirewall {
         Ok(deny_chains)
     }
 
-    /// Leads through these chains, where it does not yet; and lets other machines send their pods' packets to
-    /// `overlay_port`, a UDP port.
+    /// Adds any missing rules to these chains, including one for overlay traffic to the UDP port `overlay_port`.
     pub(crate) fn allow_pod_traffic(
         &self,
         socket: &mut Socket,
@@ -56,7 +55,8 @@ impl HostFirewall {
         for chain in deny_chains {
             let Err(error) = self.sync_chain(socket, chain, overlay_port) else { continue };
             let rules = chain.table.all_rules(socket)?;
-            // Whoever owns the table has heard of the bridge and of the port, and has decided.
+            // If the table already mentions the bridge and the port, the administrator has configured them
+            // deliberately.
             let mentions_bridge = rules.iter().any(|rule| rule.matches_interface(&self.bridge));
             let overlay_port = overlay_port.filter(|port| !rules.iter().any(|rule| rule.matches_port(*port)));
             let is_open = mentions_bridge && overlay_port.is_none();
@@ -75,7 +75,7 @@ impl HostFirewall {
         Ok(())
     }
 
-    /// The firewalls that keep pods from something.
+    /// Returns the firewalls that block pod traffic.
     pub(crate) fn obstacles(&self) -> Vec<Obstacle> {
         self.obstacles.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -98,7 +98,7 @@ impl HostFirewall {
             .map_err(|errno| NetlinkError::new(format!("cannot add rules to chain {}", chain.name), errno))
     }
 
-    /// The rules that the chain is to have, by their comments.
+    /// Returns the rules that the chain needs, each with its identifying comment.
     fn desired_rules(&self, chain: &ForeignChain, overlay_port: Option<u16>) -> Vec<(String, Message)> {
         let rule = |suffix: &str, fill: &dyn Fn(Expressions) -> Expressions| {
             let comment = format!("{}{suffix}", comment_prefix(&self.bridge));
@@ -127,7 +127,7 @@ impl HostFirewall {
     }
 }
 
-/// Takes the rules for a bridge out of other people's chains.
+/// Removes a bridge's rules from other programs' chains.
 pub(crate) fn remove_rules(socket: &mut Socket, bridge: &str) -> Result<(), NetlinkError> {
     for chain in foreign_chains(socket)? {
         let rules = own_rules(socket, &chain, bridge)?;
@@ -145,7 +145,7 @@ fn own_rules(socket: &mut Socket, chain: &ForeignChain, bridge: &str) -> Result<
     Ok(rules)
 }
 
-/// What tells the rules for a bridge from others in a foreign chain: how their comments begin.
+/// Returns the comment prefix that identifies a bridge's rules in a foreign chain.
 fn comment_prefix(bridge: &str) -> String {
     format!("pods of {bridge}")
 }
@@ -159,11 +159,11 @@ mod tests {
     use crate::netlink::nft::{BaseChain, NFPROTO_INET, NFPROTO_IPV4, Table, set_owner, set_policy_drop};
     use crate::{Config, Network, PodRef};
 
-    /// A port of the machine that pods need, and one that they do not.
+    /// A host port that pods need, and one that they do not.
     const REQUIRED_PORT: u16 = 53;
     const UNRELATED_PORT: u16 = 22;
 
-    /// What iptables, Docker and ufw make: chains that drop by policy.
+    /// Creates chains with a drop policy, like iptables, Docker and ufw.
     fn create_dropping_firewall(socket: &mut Socket) -> Table {
         let table = Table { family: NFPROTO_IPV4, name: "filter".into() };
         let mut messages = vec![table.add()];
@@ -175,8 +175,8 @@ mod tests {
         table
     }
 
-    /// What firewalld makes: chains whose last rule rejects; and whose table is nobody else's, if `is_owned`, as long
-    /// as the socket is open.
+    /// Creates chains that end in a reject rule, like firewalld. With `is_owned`, only `socket` can modify the table
+    /// while it is open.
     fn create_rejecting_firewall(socket: &mut Socket, is_owned: bool) -> Table {
         let table = Table { family: NFPROTO_INET, name: "firewalld".into() };
         let mut messages = vec![if is_owned { set_owner(table.add()) } else { table.add() }];
@@ -197,7 +197,7 @@ mod tests {
         Network::open(&Config { host_ports, ..config(dir, "10.42.0.0/24") }).unwrap()
     }
 
-    /// How many rules both chains have for the bridge.
+    /// Counts the bridge's rules in both chains.
     fn count_own_rules(socket: &mut Socket, bridge: &str) -> usize {
         let chains = foreign_chains(socket).unwrap();
         chains.iter().map(|chain| own_rules(socket, chain, bridge).unwrap().len()).sum()

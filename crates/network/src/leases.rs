@@ -1,10 +1,9 @@
-//! Which pod has which address, kept in an append-only file.
+//! Pod IP address leases, stored in an append-only file.
 //!
-//! A lease protects a network namespace that is alive, and namespaces outlive stead but not the machine. So
-//! a lease must survive the death of the process, which a plain write does, and needs no fsync: a hundred
-//! pods that start at once cost a hundred short writes. What a power cut tears off is of pods that are gone.
-//! Addresses go round: the one handed out is always the next after the last, so that a released one rests
-//! as long as the range allows, also over restarts.
+//! A lease protects a live network namespace, and namespaces survive a stead restart but not a reboot. So a lease only
+//! has to survive a process crash, which needs a plain write and no fsync: starting a hundred pods costs a hundred
+//! short writes. Records lost in a power failure belong to pods that no longer exist. Addresses are allocated
+//! round-robin, also across restarts, so a released address is reused as late as possible.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs::{File, OpenOptions};
@@ -21,7 +20,7 @@ const LEASE_FILE: &str = "leases";
 /// The file is rewritten when it holds this many more records than there are leases.
 const MAX_STALE_RECORDS: usize = 4096;
 
-/// The pod that an address belongs to. Only the uid counts; the names are for people.
+/// The pod that owns an address. The UID identifies it; the names are informational.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodRef {
     /// `metadata.uid`.
@@ -35,14 +34,14 @@ pub struct PodRef {
 /// An address in use.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
-    /// Whose it is.
+    /// The pod that holds the lease.
     #[serde(flatten)]
     pub pod: PodRef,
     /// The address.
     pub ip: Ipv4Addr,
 }
 
-/// Leases that cannot be read, written or given.
+/// An error from reading, writing or allocating leases.
 #[derive(Debug, thiserror::Error)]
 pub enum LeaseError {
     /// Every address is in use.
@@ -52,35 +51,35 @@ pub enum LeaseError {
     Exhausted {
         /// The range.
         cidr: Ipv4Cidr,
-        /// Leases, or addresses that namespaces still hold.
+        /// The number of addresses that are leased or still used by a namespace.
         in_use: usize,
     },
-    /// The address that a pod's namespace has is another pod's.
+    /// The address in a pod's network namespace is leased to another pod.
     #[error("address {ip} of pod {namespace}/{name} is leased to pod {owner}")]
     Taken {
         /// The address.
         ip: Ipv4Addr,
-        /// The pod that has it in its namespace.
+        /// The namespace of the pod that uses the address.
         namespace: String,
-        /// The pod that has it in its namespace.
+        /// The name of the pod that uses the address.
         name: String,
         /// The uid of the pod that has the lease.
         owner: String,
     },
-    /// Another process has the folder open.
+    /// Another process has locked the directory.
     #[error("address leases in {} are in use by another stead", path.display())]
     Locked {
-        /// The folder.
+        /// The lease directory.
         path: PathBuf,
     },
-    /// The file system said no.
+    /// A file system operation failed.
     #[error("cannot {doing} address leases in {}: {error}", path.display())]
     Io {
         /// `read`, `write`, …
         doing: &'static str,
-        /// The folder.
+        /// The lease directory.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         error: io::Error,
     },
 }
@@ -97,18 +96,18 @@ enum Record {
 pub(crate) struct Leases {
     cidr: Ipv4Cidr,
     path: PathBuf,
-    /// Holds the lock on the folder.
+    /// Holds the lock on the directory.
     dir_lock: File,
     file: File,
     records: usize,
     by_uid: BTreeMap<String, Lease>,
     in_use: HashSet<Ipv4Addr>,
-    /// The address handed out last.
+    /// The most recently allocated address.
     cursor: Ipv4Addr,
 }
 
 impl Leases {
-    /// Opens or makes the folder, locks it and reads what is there.
+    /// Opens or creates the directory, locks it and loads the leases.
     pub(crate) fn open(path: &Path, cidr: Ipv4Cidr) -> Result<Leases, LeaseError> {
         let io_error =
             |operation| move |error| LeaseError::Io { doing: operation, path: path.to_owned(), error };
@@ -161,7 +160,7 @@ impl Leases {
             Record::Lease(lease) => {
                 self.cursor = lease.ip;
                 if !self.in_use.insert(lease.ip) {
-                    // Whoever had it has released it, which a full disk did not take.
+                    // The previous owner released the address, but a full disk prevented recording that.
                     self.by_uid.retain(|uid, existing| existing.ip != lease.ip || *uid == lease.pod.uid);
                 }
                 if let Some(previous) = self.by_uid.insert(lease.pod.uid.clone(), lease.clone())
@@ -187,8 +186,7 @@ impl Leases {
         self.by_uid.values()
     }
 
-    /// The pod's address, or the next free one. A lease from another range (an earlier `--pod-cidr`) is
-    /// given up.
+    /// Returns the pod's address, or allocates the next free one. A lease from an earlier `--pod-cidr` is replaced.
     pub(crate) fn allocate(&mut self, pod: &PodRef) -> Result<Ipv4Addr, LeaseError> {
         match self.find(&pod.uid) {
             Some(lease) if self.cidr.contains(lease.ip) => Ok(lease.ip),
@@ -196,7 +194,7 @@ impl Leases {
         }
     }
 
-    /// Another address for the pod than the one it may have: the next free one.
+    /// Allocates the next free address, replacing any lease that the pod has.
     pub(crate) fn allocate_next(&mut self, pod: &PodRef) -> Result<Ipv4Addr, LeaseError> {
         let ip = self
             .free_after(self.cursor)
@@ -205,7 +203,7 @@ impl Leases {
         Ok(ip)
     }
 
-    /// Writes down the address that a pod was found to have.
+    /// Records a lease for an address that the pod already uses.
     pub(crate) fn adopt(&mut self, pod: &PodRef, ip: Ipv4Addr) -> Result<(), LeaseError> {
         match self.by_uid.values().find(|lease| lease.ip == ip) {
             Some(lease) if lease.pod.uid == pod.uid => Ok(()),
@@ -219,8 +217,8 @@ impl Leases {
         }
     }
 
-    /// Gives a pod's address back. On a full disk that is not written down, and holds all the same: a pod that ends is
-    /// what makes room. The next start gives back what no pod has.
+    /// Releases a pod's address. This takes effect even if a full disk prevents recording it, because terminating pods
+    /// is how space is freed. Orphaned leases are released at the next start.
     pub(crate) fn release(&mut self, uid: &str) {
         if !self.by_uid.contains_key(uid) {
             return;
@@ -250,7 +248,7 @@ impl Leases {
         Ok(())
     }
 
-    /// What was written holds, and the file stays short.
+    /// Applies a record in memory, and compacts the file if it has too many stale records.
     fn apply_and_compact(&mut self, record: Record) {
         self.apply(record);
         if self.records > self.by_uid.len() + MAX_STALE_RECORDS {
@@ -264,14 +262,14 @@ impl Leases {
         Ok(())
     }
 
-    /// Makes the file shorter. Where that is not possible, as on a full disk, the long one says the same.
+    /// Compacts the file. A failure, for example on a full disk, is harmless because the existing file remains valid.
     fn compact(&mut self) {
         if let Err(error) = self.rewrite() {
             tracing::warn!(%error, path = %self.path.display(), "cannot rewrite the address leases");
         }
     }
 
-    /// Rewrites the file with what holds now, durably.
+    /// Durably rewrites the file with the current leases.
     fn rewrite(&mut self) -> io::Result<()> {
         let path = self.path.join(LEASE_FILE);
         let mut text = Vec::new();
@@ -293,7 +291,7 @@ impl Leases {
 }
 
 impl Drop for Leases {
-    /// Closing the file would not do while a child that was just forked shares it.
+    /// Unlocks explicitly. Closing the file is not enough while a newly forked child shares it.
     fn drop(&mut self) {
         if let Err(error) = flock(&self.dir_lock, FlockOperation::Unlock) {
             tracing::warn!(%error, "cannot unlock the address leases");
@@ -301,7 +299,7 @@ impl Drop for Leases {
     }
 }
 
-/// A record begins its own line, so that a torn one before it spoils only itself.
+/// Encodes a record with a leading newline, so that a torn record before it cannot corrupt it.
 fn encode_line(record: &Record) -> io::Result<Vec<u8>> {
     let mut line = vec![b'\n'];
     serde_json::to_writer(&mut line, record)?;
@@ -420,7 +418,7 @@ mod tests {
     fn failed_compaction_keeps_leases() {
         let dir = tempfile::tempdir().unwrap();
         allocate(&mut open(&dir, "10.42.0.0/24"), "a");
-        // As a full disk would be, in the way of the new file.
+        // Prevent creation of the new file, as a full disk would.
         std::fs::create_dir(dir.path().join("leases.new")).unwrap();
         let mut leases = open(&dir, "10.42.0.0/24");
         assert_eq!(allocate(&mut leases, "b"), "10.42.0.3");

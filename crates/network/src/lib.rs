@@ -1,12 +1,12 @@
-//! Every pod its own address: a bridge, a link for each pod, leases of addresses, NAT, service addresses, and who may
-//! connect to whom.
+//! Pod networking: a bridge, a veth pair per pod, IP address leases, NAT, Service addresses and network policies.
 //!
-//! Pods reach each other and the host over the bridge, the host reaches pods, those of other machines are reached by
-//! `links`, and what goes elsewhere is masqueraded. Bridge, links and rules live in the kernel, so they outlast stead;
-//! opening a network again finds them. It runs no other program, and talks netlink itself: one message must carry name,
-//! master, up, peer and MAC of a veth, which nlink 0.33 cannot say, and service maps need register-based dnat. It is
-//! not a CNI plugin, and knows nothing of Kubernetes' objects: it is told uids and namespaces. **Its one rule: an
-//! address is never two pods' at once; the kernel vouches for it, because links are named after their addresses.**
+//! Pods and the host reach each other over the bridge. Pods on other nodes are reached through the overlay, and all
+//! other traffic is masqueraded. The bridge, links and rules are kernel state, so they outlive stead and are adopted
+//! when the network is reopened. This crate runs no external binaries and implements netlink itself: one message must
+//! set a veth's name, master, state, peer and MAC, which nlink 0.33 cannot express, and Service maps need
+//! register-based DNAT. It is not a CNI plugin and does not use Kubernetes objects: callers pass UIDs and namespaces.
+//! **Invariant: no two pods have the same address at once. The kernel enforces this, because links are named after
+//! their addresses.**
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {

@@ -1,8 +1,8 @@
-//! Waiting until the kernel has noticed a new link.
+//! Waits until a new link carries traffic.
 //!
-//! A link's carrier comes by the kernel's own work queue, some tenths of a millisecond after the link is up
-//! (net/core/link_watch.c). What is sent before is lost, and sent again only a second later: a pod's first
-//! look-up or connection would now and then take that second. So attaching ends when the bridge forwards.
+//! A kernel work queue sets the carrier a few tenths of a millisecond after the link is up (net/core/link_watch.c).
+//! Earlier packets are lost and only retransmitted a second later, which would occasionally delay a pod's first DNS
+//! lookup or connection. So attaching waits until the bridge port is forwarding.
 
 use std::time::{Duration, Instant};
 
@@ -11,12 +11,12 @@ use rustix::io::Errno;
 use crate::netlink::route;
 use crate::netlink::{NetlinkError, Socket};
 
-/// Longer than the kernel ever takes; after that the pod may as well try for itself.
+/// Far longer than the kernel needs. After this timeout, the pod starts anyway.
 const FORWARDING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Tells when ports of a bridge have begun to forward.
+/// Waits for bridge ports to start forwarding.
 pub(crate) struct LinkWaiter {
-    /// Wakes at any change of any link. What it misses does not matter: the state is asked for.
+    /// Wakes on any link change. Lost events are harmless, because the state is queried afterwards.
     events: Socket,
     queries: Socket,
 }
@@ -37,7 +37,7 @@ impl LinkWaiter {
                 return Ok(());
             }
             match self.events.wait_for_any() {
-                // Too many events for the buffer are events too.
+                // A buffer overflow also means that something changed.
                 Ok(()) | Err(Errno::NOBUFS) => {}
                 Err(Errno::AGAIN) => break,
                 Err(errno) => return Err(NetlinkError::new("cannot watch links", errno)),

@@ -20,7 +20,7 @@ pub(crate) fn within<T>(netns: BorrowedFd<'_>, work: impl FnOnce() -> T) -> Resu
     enter(netns).map_err(to_error)?;
     let result = work();
     if enter(original.as_fd()).is_err() {
-        // Whatever this thread is given next would be done in the pod's network. Pods run on without stead.
+        // Any later work on this thread would run in the pod's network namespace. Pods keep running without stead.
         std::process::abort();
     }
     Ok(result)

@@ -1,4 +1,4 @@
-//! The network of one instance: opening it, and a link for each pod.
+//! The pod network of one instance: setup, and a veth pair for each pod.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::File;
@@ -31,35 +31,35 @@ use crate::services::{Frontend, Protocol, ServiceRule};
 use crate::sysctls;
 use crate::watch::RuleWatch;
 
-/// What the pod's end of its link is called.
+/// The interface name inside a pod.
 const POD_INTERFACE: &str = "eth0";
-/// How many addresses may be passed over because dying namespaces still hold them.
+/// The maximum number of addresses to skip because terminating namespaces still hold them.
 const MAX_ALLOCATION_ATTEMPTS: usize = 1024;
 
-/// What a network needs to know.
+/// The configuration of a pod network.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// A folder for the leases; made if it is missing.
+    /// The lease directory, created if missing.
     pub dir: PathBuf,
     /// The range that pods get addresses from. Its first address is the host's on the bridge.
     pub pod_cidr: Ipv4Cidr,
-    /// The range of service addresses: what pods send there, and no service takes, is refused.
+    /// The Service CIDR. Pod traffic to this range that matches no Service is rejected.
     pub service_cidr: Option<Ipv4Cidr>,
-    /// Whether another instance on the machine may have the same one, as one made from a backup of this one does.
+    /// Whether another instance on this host may use the same Service CIDR, as one restored from this instance's backup
+    /// does.
     pub shares_service_cidr: bool,
-    /// Tells instances on one machine apart: at least six letters or digits, of which the first six count.
+    /// Distinguishes instances on one host. At least six letters or digits, of which the first six are used.
     pub instance: String,
-    /// The largest packet, in bytes; `None`: that of the interface with the default route.
+    /// The MTU in bytes. `None` uses that of the default route's interface.
     pub mtu: Option<u32>,
-    /// A file for all instances of the machine, gone after a reboot: which of the machine's settings were off
-    /// before one of them turned them on.
+    /// The file that records which sysctls were off before stead enabled them. It is shared by all instances on the
+    /// host and does not survive a reboot.
     pub sysctl_state_file: PathBuf,
-    /// Ports of this machine that every pod needs (names, the API): other people's firewalls are told to let pods
-    /// reach them.
+    /// The host ports that every pod needs (DNS, the API). They are opened for pods in the host's other firewalls.
     pub host_ports: Vec<(Protocol, u16)>,
 }
 
-/// What a pod got.
+/// The network settings assigned to a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodNetwork {
     /// The pod's address.
@@ -68,7 +68,7 @@ pub struct PodNetwork {
     pub gateway: Ipv4Addr,
     /// The length of the range's prefix, in bits.
     pub prefix_len: u8,
-    /// What the link is called inside the pod.
+    /// The interface name inside the pod.
     pub interface: String,
 }
 
@@ -87,7 +87,7 @@ pub struct Network {
     firewall: Firewall,
     state: Mutex<State>,
     services: Mutex<ServiceRules>,
-    /// Whoever holds this may ask for the state, and not the other way round.
+    /// Lock order: acquire this before `state`, never after.
     policies: Mutex<Policies>,
     policy_errors: watch::Receiver<PolicyErrors>,
     diagnosis: Diagnosis,
@@ -96,32 +96,32 @@ pub struct Network {
     link_waiter: Mutex<LinkWaiter>,
 }
 
-/// The bridge that all pods of the instance hang off.
+/// The bridge to which all pods of the instance are attached.
 #[derive(Clone, Debug)]
 pub(crate) struct Bridge {
     pub(crate) name: String,
     pub(crate) index: u32,
     pub(crate) mtu: u32,
-    /// How the names of its ports begin.
+    /// The name prefix of the bridge's ports.
     pub(crate) port_prefix: String,
 }
 
-/// Links are made one at a time: the kernel does so in any case.
+/// The state for creating links. One lock suffices, because the kernel serializes link creation anyway.
 struct State {
     leases: Leases,
     route: Socket,
-    /// The largest packet that pods may send to elsewhere, where that is less than their links take.
+    /// The MTU of the pods' default route, if it is smaller than their link MTU.
     mtu: Option<u32>,
 }
 
 impl Network {
-    /// Makes what is missing of bridge, address, routes and rules, and leaves alone what is there: pods that
-    /// run do not notice. Turns IPv4 forwarding on. Blocks for some milliseconds.
+    /// Creates any missing bridge, address, routes and rules, without disturbing running pods. Enables IPv4 forwarding.
+    /// Blocks for a few milliseconds.
     ///
     /// # Errors
     ///
-    /// When the range overlaps an address or route of the host, the folder is in use or unreadable, or the
-    /// kernel refuses (not root, nf_tables missing).
+    /// Fails if the pod CIDR overlaps a host address or route, the directory is locked or unreadable, or the kernel
+    /// rejects a request (not root, nf_tables missing).
     pub fn open(config: &Config) -> Result<Arc<Network>, NetworkError> {
         let instance = instance_tag(&config.instance)?;
         let leases = Leases::open(&config.dir, config.pod_cidr)?;
@@ -176,7 +176,7 @@ impl Network {
         }))
     }
 
-    /// The firewalls that keep pods from what they need, until the machine's owner changes that.
+    /// Returns the firewalls that block pod traffic and that the administrator must reconfigure.
     pub fn obstacles(&self) -> Vec<Obstacle> {
         self.firewall.host_firewall.obstacles()
     }
@@ -191,8 +191,8 @@ impl Network {
         self.policy_errors.clone()
     }
 
-    /// Whether a service address is of this instance's range. Others may be another's on this machine: those of a
-    /// backup, which was started with a range of its own, are the first one's.
+    /// Returns whether an address is in this instance's Service CIDR. Other addresses may belong to another instance on
+    /// this host: a backup restored with a new CIDR still has the original instance's Service addresses.
     pub fn is_own_service(&self, address: Ipv4Addr) -> bool {
         self.firewall.services.is_none_or(|range| range.contains(address))
     }
@@ -212,27 +212,27 @@ impl Network {
         &self.bridge.name
     }
 
-    /// Gives the network namespace of process `netns_pid` a link with the pod's address and a default route.
-    /// When it is done, packets pass.
+    /// Adds a link with the pod's address and a default route to the network namespace of process `netns_pid`. Returns
+    /// once the link carries traffic.
     ///
-    /// The address is the one that the pod's uid already has, or a new one. Doing it again changes nothing.
-    /// A namespace of its own is expected: the host's is refused.
+    /// Reuses the address leased to the pod's UID, or allocates one. Idempotent. The host's network namespace is
+    /// rejected.
     ///
     /// # Errors
     ///
-    /// When no address is left, the process is gone, or the kernel refuses.
+    /// Fails if no address is free, the process has exited, or the kernel rejects a request.
     pub async fn attach(self: &Arc<Self>, pod: PodRef, netns_pid: u32) -> Result<PodNetwork, NetworkError> {
         self.blocking(move |network| network.attach_blocking(&pod, netns_pid)).await
     }
 
-    /// Gives the pod's address back; nothing happens if it has none. The link goes with the namespace, so
-    /// this is for after the pod's processes have ended.
+    /// Releases the pod's address, if any. The link is deleted with the namespace, so call this after the pod's
+    /// processes have exited.
     pub async fn detach(self: &Arc<Self>, uid: &str) {
         let uid = uid.to_owned();
         self.blocking(move |network| network.release(&uid)).await;
     }
 
-    /// Gives back the addresses of all pods but these, and lists what was given back.
+    /// Releases the addresses of all pods except `uids`, and returns the released leases.
     pub async fn retain(self: &Arc<Self>, uids: HashSet<String>) -> Vec<Lease> {
         self.blocking(move |network| {
             let mut released = network.leases();
@@ -248,21 +248,20 @@ impl Network {
         self.state().leases.iter().cloned().collect()
     }
 
-    /// Makes service addresses lead to these endpoints and no others. Only what is different from before is
-    /// sent, all of it at once.
+    /// Replaces all Service rules. Only the difference is sent, in one transaction.
     ///
     /// # Errors
     ///
-    /// When the kernel refuses; then everything is as it was before.
+    /// Fails, changing nothing, if the kernel rejects the transaction.
     pub async fn set_services(self: &Arc<Self>, rules: Vec<ServiceRule>) -> Result<(), NetworkError> {
         self.blocking(move |network| Ok(network.services().set(&network.firewall, rules)?)).await
     }
 
-    /// Makes some service addresses lead elsewhere, or (`None`) nowhere; the others are not looked at.
+    /// Updates or removes (`None`) the rules of the given frontends, without examining the others.
     ///
     /// # Errors
     ///
-    /// When the kernel refuses; then everything is as it was before.
+    /// Fails, changing nothing, if the kernel rejects the transaction.
     pub async fn change_services(
         self: &Arc<Self>,
         changes: BTreeMap<Frontend, Option<ServiceRule>>,
@@ -270,15 +269,15 @@ impl Network {
         self.blocking(move |network| Ok(network.services().change(&network.firewall, &changes)?)).await
     }
 
-    /// Changes what some pods, by uid, may receive and send; `None`: the pod's object is gone. A pod that is attached
-    /// later has its rules before it can send anything. The first call takes the place of all that an earlier process
-    /// said, which holds until then.
+    /// Updates the policy rules of the given pods, by UID; `None` means that the Pod was deleted. A pod that is
+    /// attached later gets its rules before it can send. Rules left by a previous process apply until the first call
+    /// replaces them.
     ///
-    /// Only new connections are judged. What a pod and this machine send each other always passes.
+    /// Only new connections are filtered. Traffic between a pod and its host is always allowed.
     ///
     /// # Errors
     ///
-    /// When no rules can be programmed at all; isolated pods are then disconnected. A single policy that the kernel
+    /// Fails if no rules can be programmed at all; isolated pods are then disconnected. A single policy that the kernel
     /// rejects allows nothing, and only appears in [`Network::policy_errors`]. A call without changes retries both.
     pub async fn change_policies(
         self: &Arc<Self>,
@@ -288,12 +287,11 @@ impl Network {
         self.blocking(move |network| network.policies().change(changes, |uid| ip_of(network, uid))).await
     }
 
-    /// Puts back what is missing of the firewall, of the services that were set last, and of the policies: see
-    /// [`Network::watch_rules`].
+    /// Restores missing firewall, Service and policy rules; see [`Network::watch_rules`].
     ///
     /// # Errors
     ///
-    /// When the kernel refuses.
+    /// Fails if the kernel rejects a request.
     pub async fn restore_rules(self: &Arc<Self>) -> Result<(), NetworkError> {
         let restore = |network: &Network| {
             let policies = network.policies().restore();
@@ -303,19 +301,19 @@ impl Network {
         self.blocking(restore).await
     }
 
-    /// Tells when others change the firewall, from now on.
+    /// Starts watching for firewall changes by other programs.
     ///
     /// # Errors
     ///
-    /// When the kernel does not tell.
+    /// Fails if the netlink subscription cannot be created.
     pub fn watch_rules(&self) -> Result<RuleWatch, NetworkError> {
         let own_ports = [self.services().socket.port()?, self.policies().socket.port()?];
         let tables = [self.firewall.table.name.clone(), Table::for_policies(self.bridge()).name];
         Ok(RuleWatch::open(tables, own_ports)?)
     }
 
-    /// Holds more ports of the host, so that nobody else can listen there, and lets go of others. Answers with those
-    /// that somebody has already, each with what the kernel said.
+    /// Reserves the host ports in `requested`, so that no other process can bind them, and releases `released`. Returns
+    /// the bind error of each port that is already in use.
     pub async fn reserve_ports(
         self: &Arc<Self>,
         released: Vec<Frontend>,
@@ -333,11 +331,12 @@ impl Network {
         self.blocking(reserve).await
     }
 
-    /// Leads to the pods of these machines, and of no others. While there are none, nothing of this is on the machine.
+    /// Configures the overlay for exactly these nodes. An empty list removes the overlay.
     ///
     /// # Errors
     ///
-    /// When the kernel refuses, or cannot carry packets that way. What concerns single machines is in the answer.
+    /// Fails if the kernel rejects a request or does not support the transport. Problems with individual nodes are
+    /// reported in the result.
     pub async fn sync_overlay(
         self: &Arc<Self>,
         transport: Transport,
@@ -346,21 +345,21 @@ impl Network {
         self.blocking(move |network| network.sync_overlay_blocking(transport, &nodes)).await
     }
 
-    /// When WireGuard and each of the other machines have agreed on a key for the last time, in seconds since 1970; 0:
-    /// never. Two that reach each other do so every two or three minutes.
+    /// Returns the time of the last WireGuard handshake with each node, in Unix seconds; 0 means never. Connected nodes
+    /// handshake every two to three minutes.
     ///
     /// # Errors
     ///
-    /// When there is no WireGuard here.
+    /// Fails if WireGuard is not in use.
     pub async fn last_handshakes(self: &Arc<Self>) -> Result<HashMap<PublicKey, u64>, NetworkError> {
         self.blocking(|network| network.overlay().last_handshakes()).await
     }
 
-    /// Tells pods that are attached already, by a process of each, how large their packets to elsewhere may be now.
+    /// Updates the default route MTU of already attached pods, each identified by one of its PIDs.
     pub async fn update_pod_mtus(self: &Arc<Self>, pids: Vec<u32>) {
         let update = move |network: &Network| {
             for pid in pids {
-                // One that has ended sends nothing.
+                // A pod that has exited needs no update.
                 if let Err(error) = network.update_pod_mtu(pid) {
                     tracing::debug!(pid, "{error}");
                 }
@@ -369,11 +368,11 @@ impl Network {
         self.blocking(update).await;
     }
 
-    /// [`Network::remove`] for this one. Leases stay.
+    /// Runs [`Network::remove`] for this network. Leases are kept.
     ///
     /// # Errors
     ///
-    /// When the kernel refuses.
+    /// Fails if the kernel rejects a request.
     pub fn teardown(&self) -> Result<(), NetworkError> {
         remove_from(
             &mut self.state().route,
@@ -383,15 +382,13 @@ impl Network {
         )
     }
 
-    /// Removes the bridge of an instance that does not run, the links on it, and the rules; what is not
-    /// there needs no removing. The machine's settings that are in the notes ([`Config::sysctl_state_file`]) go back to
-    /// off
-    /// with the last bridge. Makes nothing, so it works where [`Network::open`] fails. Blocks for some
-    /// milliseconds a link.
+    /// Removes the bridge, links and rules of a stopped instance, ignoring any that are missing. Removing the last
+    /// bridge also disables the sysctls recorded in [`Config::sysctl_state_file`]. Creates nothing, so it works even if
+    /// [`Network::open`] fails. Blocks for a few milliseconds per link.
     ///
     /// # Errors
     ///
-    /// When the id is none, or the kernel refuses (not root).
+    /// Fails if the instance ID is invalid or the kernel rejects a request (not root).
     pub fn remove(instance: &str, sysctl_state_file: &Path) -> Result<(), NetworkError> {
         remove_from(
             &mut Socket::route()?,
@@ -416,29 +413,30 @@ impl Network {
         }
     }
 
-    /// What was sent is known only after the kernel took it, so a panic elsewhere does not spoil it.
+    /// Locks the Service rules. Poisoning is ignored, because the state only changes after the kernel accepts an
+    /// update.
     fn services(&self) -> MutexGuard<'_, ServiceRules> {
         self.services.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    /// The same holds here.
+    /// Locks the policies, ignoring poisoning for the same reason as the Service rules.
     fn policies(&self) -> MutexGuard<'_, Policies> {
         self.policies.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    /// And here.
+    /// Locks the overlay, ignoring poisoning for the same reason as the Service rules.
     fn overlay(&self) -> MutexGuard<'_, Overlay> {
         self.overlay.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    /// The address is free for another pod, whose rules are others.
+    /// Removes the pod's policy rules and frees its address for another pod.
     fn release(&self, uid: &str) {
         let mut policies = self.policies();
         policies.detach(uid);
         self.state().leases.release(uid);
     }
 
-    /// The leases are consistent between any two writes, so a panic elsewhere does not spoil them.
+    /// Locks the state. Poisoning is ignored, because the leases are consistent between any two writes.
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
@@ -499,10 +497,10 @@ impl Network {
         })
     }
 
-    /// A new link under a new or kept address.
+    /// Creates the pod's link with a new or previously leased address.
     ///
-    /// Links are named after their addresses, and a namespace takes a while to die with its link: so the
-    /// kernel itself says whether an address is still somebody's, whatever the leases say.
+    /// Links are named after their addresses, and a namespace and its link take a while to be destroyed. So the kernel
+    /// reports an address that is still in use, regardless of the leases.
     fn create_link(&self, state: &mut State, pod: &PodRef, netns: &File) -> Result<Ipv4Addr, NetworkError> {
         let mut ip = state.leases.allocate(pod)?;
         for _ in 0..MAX_ALLOCATION_ATTEMPTS {
@@ -537,7 +535,7 @@ impl Network {
         Err(LeaseError::Exhausted { cidr: self.cidr, in_use: MAX_ALLOCATION_ATTEMPTS }.into())
     }
 
-    /// The link is there already: if its lease was lost, its hardware address says what it was made for.
+    /// Adopts an existing link. If its lease was lost, the IP address is recovered from the MAC address.
     fn adopt_link(&self, state: &mut State, pod: &PodRef, link: &Link) -> Result<Ipv4Addr, NetworkError> {
         if let Some(lease) = state.leases.find(&pod.uid).filter(|lease| self.cidr.contains(lease.ip)) {
             return Ok(lease.ip);
@@ -554,8 +552,7 @@ impl Network {
         let link = route::link_by_name(pod_socket, POD_INTERFACE)?
             .ok_or_else(|| NetlinkError::new(format!("cannot find link {POD_INTERFACE}"), Errno::NODEV))?;
         let address = Address { ip, prefix_len: self.cidr.prefix_len(), link: link.index };
-        // By an IPv6 address pods could reach each other, whatever the rules for IPv4 say. A kernel without IPv6
-        // refuses, and need not be asked.
+        // IPv6 would let pods bypass the IPv4 rules. This request fails harmlessly on a kernel without IPv6.
         let _ = pod_socket.request_each(vec![route::disable_ipv6_autoconf(link.index)]);
         let messages = vec![
             route::set_up(link.index),
@@ -567,7 +564,7 @@ impl Network {
 }
 
 impl Bridge {
-    /// What the host's end of the link with this address is called: 15 bytes, the longest name there is.
+    /// Returns the name of the host end of the veth pair for `ip`. It uses the maximum length of 15 bytes.
     pub(crate) fn port_name(&self, ip: Ipv4Addr) -> String {
         format!("{}{:08x}", self.port_prefix, ip.to_bits())
     }
@@ -584,7 +581,7 @@ fn remove_from(
     host::disable_forwarding(route, sysctl_state_file)
 }
 
-/// The first six characters of the instance's id, which interface names have room for.
+/// Returns the first six characters of the instance ID, which is all that fits into interface names.
 fn instance_tag(instance: &str) -> Result<String, NetworkError> {
     match instance.get(..6) {
         Some(tag) if tag.bytes().all(|byte| byte.is_ascii_alphanumeric()) => Ok(tag.to_owned()),
@@ -596,8 +593,8 @@ fn instance_tag(instance: &str) -> Result<String, NetworkError> {
 const POD_MAC: [u8; 2] = [0x0a, 0x58];
 const HOST_MAC: [u8; 2] = [0x0e, 0x58];
 
-/// A hardware address made from an IP address: so neighbours' tables stay right when one is reused, and
-/// nothing (udev) sees a random one to replace.
+/// Derives a MAC address from an IP address. ARP caches then stay valid when the IP is reused, and udev sees no random
+/// MAC to replace.
 fn mac(prefix: [u8; 2], ip: Ipv4Addr) -> Mac {
     let [a, b, c, d] = ip.octets();
     [prefix[0], prefix[1], a, b, c, d]

@@ -1,8 +1,8 @@
-//! Ports of the host that services ask for, held by sockets.
+//! Reserves the host ports of Services by binding sockets.
 //!
-//! A rule that leads a port of the host to pods would silently take it from whoever listens there, another
-//! stead among them. So a port is bound before the rule is made, as kube-proxy used to do, and stays bound
-//! while the rule is there: whoever comes later is told that the address is in use. The sockets never listen.
+//! A rule that forwards a host port to pods would silently take it from any process that listens on it, including
+//! another stead. So the port is bound before the rule is created, as kube-proxy used to do, and stays bound while the
+//! rule exists. Later binds fail with `EADDRINUSE`. The sockets never listen.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -14,14 +14,14 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::services::{Frontend, Protocol};
 
-/// The ports that are held.
+/// The reserved ports.
 #[derive(Default)]
 pub(crate) struct PortReservations {
     sockets: BTreeMap<Frontend, OwnedFd>,
 }
 
 impl PortReservations {
-    /// Lets go of some ports and holds others; answers with those that cannot be had, and why.
+    /// Releases `released` and reserves `requested`. Returns the error for each port that cannot be reserved.
     pub(crate) fn update(
         &mut self,
         released: &[Frontend],
@@ -52,7 +52,7 @@ fn reserve_port(frontend: Frontend) -> Result<Option<OwnedFd>, Errno> {
     let kind = match frontend.protocol {
         Protocol::Tcp => SocketType::STREAM,
         Protocol::Udp => SocketType::DGRAM,
-        // Many kernels have no SCTP of their own, and forward it all the same.
+        // Many kernels do not support SCTP sockets but still forward SCTP.
         Protocol::Sctp => return Ok(None),
     };
     let socket = socket_with(AddressFamily::INET, kind, SocketFlags::CLOEXEC, None)?;

@@ -1,5 +1,4 @@
-//! The services that the kernel has been told of: what is there, what is to be there, and what leads from one
-//! to the other.
+//! Tracks the Service rules programmed in the kernel, and applies changes incrementally.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -12,31 +11,31 @@ use crate::services::{
     self, Difference, Elements, Frontend, FrontendSets, Protocol, RefCounts, ServiceRule, SetName, SharedSet,
 };
 
-/// What is known of the kernel's side. It is known only after the kernel took it.
+/// A mirror of the kernel's Service rules, updated only after the kernel accepts a change.
 pub(crate) struct ServiceRules {
     pub(crate) socket: Socket,
     kernel: KernelElements,
-    /// The names of what services share and the kernel has.
+    /// The names of the shared sets and chains that exist in the kernel.
     shared: BTreeSet<String>,
-    /// With more than so many of them, those that no service needs any more are removed: new connections are looked up
-    /// in one set after the other.
+    /// The number of shared sets and chains above which unused ones are removed. Each set adds a lookup for new
+    /// connections.
     cleanup_threshold: usize,
     set: BTreeMap<Frontend, ServiceRule>,
 }
 
-/// Where some frontends are to lead from now on; `None`: nowhere.
+/// The new rules of some frontends; `None` removes the frontend.
 pub(crate) type Changes = BTreeMap<Frontend, Option<ServiceRule>>;
 
 /// The elements that the kernel has.
 enum KernelElements {
-    /// Those of services from before, or of who knows whom.
+    /// Elements read from the kernel, written by a previous process or another program.
     Loaded(Elements),
-    /// Those of the services that were set last.
+    /// Reference counts for the elements of the current Service rules.
     Counted(RefCounts),
 }
 
 impl ServiceRules {
-    /// With what the kernel has already.
+    /// Initializes the state from the kernel's existing rules.
     pub(crate) fn open(socket: Socket, firewall: &Firewall) -> Result<ServiceRules, NetlinkError> {
         let kernel = KernelElements::Loaded(Elements::new());
         let mut rules = ServiceRules {
@@ -57,29 +56,29 @@ impl ServiceRules {
         Ok(())
     }
 
-    /// Makes the kernel's services these and no others.
+    /// Replaces all Service rules.
     pub(crate) fn set(&mut self, firewall: &Firewall, rules: Vec<ServiceRule>) -> Result<(), NetlinkError> {
         let mut changes: Changes = self.set.keys().map(|frontend| (*frontend, None)).collect();
         changes.extend(rules.into_iter().map(|rule| (rule.frontend, Some(rule))));
         self.change(firewall, &changes)
     }
 
-    /// Changes some of the kernel's services. What is sent, and what is looked at, grows with the changes alone.
+    /// Updates some Service rules, at a cost proportional to the number of changes.
     pub(crate) fn change(&mut self, firewall: &Firewall, changes: &Changes) -> Result<(), NetlinkError> {
         if self.apply(firewall, changes).is_ok() {
             return Ok(());
         }
-        // Somebody changed the table under us (a firewall was reloaded): put it right and compare anew.
+        // The table was changed externally, for example by a firewall reload. Repair it and recompute the difference.
         self.resync(firewall, changes)
     }
 
-    /// Makes what is missing of the firewall and of the services that were set last.
+    /// Restores missing firewall and Service rules.
     pub(crate) fn restore(&mut self, firewall: &Firewall) -> Result<(), NetlinkError> {
         self.resync(firewall, &Changes::new())
     }
 
     fn resync(&mut self, firewall: &Firewall, changes: &Changes) -> Result<(), NetlinkError> {
-        // Should this fail half-way, nothing of what was known holds.
+        // Reset the cached state first, because a partial failure invalidates it.
         self.kernel = KernelElements::Loaded(Elements::new());
         self.shared.clear();
         firewall.ensure(&mut self.socket)?;
@@ -145,13 +144,13 @@ impl ServiceRules {
     }
 }
 
-/// So many sets and chains may be left over.
+/// The number of additional unused sets and chains that are tolerated.
 const CLEANUP_SLACK: usize = 16;
-/// How often clients are looked through again when one of them went by itself meanwhile.
+/// The number of attempts to delete affinity entries, which can expire concurrently.
 const MAX_DELETE_ATTEMPTS: usize = 5;
 
-/// Makes clients forget endpoints that are no longer their service's. By now nobody is brought to one in another way,
-/// so that no client learns of it again.
+/// Deletes session affinity entries for removed endpoints. No other rule selects those endpoints any more, so no new
+/// entries can appear.
 fn clear_stale_affinity(
     socket: &mut Socket,
     table: &Table,
@@ -162,7 +161,7 @@ fn clear_stale_affinity(
             let sets = elements_by_set.iter().filter(|(name, _)| name.starts_with(sets.affinity_set_prefix));
             sets.flat_map(|(_, elements)| elements).map(|element| element.key.clone()).collect()
         };
-        // Those that are remembered for another time are not gone.
+        // An endpoint whose affinity timeout changed has not been removed.
         let removed = &affinity_keys(&difference.removed) - &affinity_keys(&difference.added);
         if removed.is_empty() {
             continue;
@@ -170,7 +169,7 @@ fn clear_stale_affinity(
         for attempt in 1.. {
             let mut clients = table.list_elements(socket, sets.clients)?;
             clients.retain(|client| {
-                // The service and the client's address lead to the endpoint.
+                // The key is the Service and the client address; the value is the endpoint.
                 let service = &client.key[..client.key.len().saturating_sub(4)];
                 let Some(ElementData::Value(endpoint)) = &client.data else { return false };
                 removed.contains(&[service, endpoint].concat()[..])
@@ -188,9 +187,9 @@ fn clear_stale_affinity(
     Ok(())
 }
 
-/// UDP has no connections that would end: a client that goes on sending from one port goes on reaching the
-/// endpoint that it had, or nobody where there was none. So those flows of changed services that lead
-/// elsewhere than they would now are forgotten, and go on as new ones.
+/// Deletes stale UDP conntrack entries of changed Services. UDP flows never close, so a client that keeps its source
+/// port would stay with its old endpoint, or with none if there was none. After the deletion, the flow is balanced as a
+/// new one.
 fn clear_stale_udp_conntrack(socket: &mut Socket, changed: &[&ServiceRule]) -> Result<(), NetlinkError> {
     let udp = changed.iter().filter(|rule| rule.frontend.protocol == Protocol::Udp);
     let changed: HashMap<_, &[_]> =
@@ -203,7 +202,7 @@ fn clear_stale_udp_conntrack(socket: &mut Socket, changed: &[&ServiceRule]) -> R
         let (address, port) = flow.destination;
         let translated = flow.endpoint != flow.destination;
         let exact = changed.get(&(Some(address), port));
-        // On the host's addresses, a flow that was not translated is some process's own.
+        // An untranslated flow to a host address belongs to a host process.
         let endpoints = exact.or_else(|| changed.get(&(None, port)).filter(|_| translated));
         flow.protocol == Protocol::Udp as u8
             && endpoints.is_some_and(|current_endpoints| !current_endpoints.contains(&flow.endpoint))

@@ -1,9 +1,7 @@
-//! Settings of the whole machine (or network namespace) that networks turn on, and off again when nobody may
-//! need them any more.
+//! Sysctls of the host (or network namespace) that stead enables, and restores when they are no longer needed.
 //!
-//! Which ones were off before is noted in a file that all instances share: the last of them to go turns them
-//! off. That is seen by the bridges: as long as there is one, stead's or another program's, packets may be
-//! passed on for it.
+//! A file shared by all instances records which ones were off, and the last instance to be removed disables them. They
+//! stay enabled while any bridge exists, whether stead's or another program's, because it may need forwarding.
 
 use std::fs;
 use std::io::{self, ErrorKind, Write};
@@ -43,13 +41,13 @@ pub(crate) fn harden(interface: &str) -> Result<(), NetworkError> {
     with_sysctl(&format!("net.ipv4.conf.{interface}.accept_redirects"), |path| fs::write(path, "0"))
 }
 
-/// Sets `name` to 1, and notes that it was not.
+/// Sets `name` to 1, recording it in `state_file` if it was off.
 pub(crate) fn enable_and_record(name: &str, state_file: &Path) -> Result<(), NetworkError> {
     with_sysctl(name, |path| if is_on(path)? { Ok(()) } else { record(name, state_file) })?;
     set(name)
 }
 
-/// Turns off what is noted, unless one of the machine's links is a bridge.
+/// Disables the recorded sysctls, unless the host still has a bridge.
 pub(crate) fn restore_recorded(state_file: &Path, links: &[Link]) -> Result<(), NetworkError> {
     if links.iter().any(|link| link.kind == "bridge") {
         return Ok(());
@@ -58,12 +56,12 @@ pub(crate) fn restore_recorded(state_file: &Path, links: &[Link]) -> Result<(), 
     for name in recorded.lines().filter(|name| !name.is_empty()) {
         match with_sysctl(name, |path| fs::write(path, "0")) {
             Ok(()) => tracing::info!("set {name}=0, as it was"),
-            // Whatever it is, nobody can turn it off: that holds nobody up.
+            // An unknown sysctl cannot be disabled, and must not block teardown.
             Err(error) if is_missing(&error) => tracing::warn!(%error, "{} is damaged", state_file.display()),
             Err(error) => return Err(error),
         }
     }
-    // Turning off twice does no harm.
+    // If the file remains, disabling them again is harmless.
     let _ = fs::remove_file(state_file);
     Ok(())
 }
@@ -72,7 +70,7 @@ fn record(name: &str, state_file: &Path) -> io::Result<()> {
     if let Some(dir) = state_file.parent() {
         fs::create_dir_all(dir)?;
     }
-    // In one piece: several instances may begin at once.
+    // Use a single write, because several instances may start concurrently.
     fs::File::options().create(true).append(true).open(state_file)?.write_all(format!("{name}\n").as_bytes())
 }
 

@@ -1,5 +1,4 @@
-//! Notices when somebody else changes the firewall (a reload throws away what is not its own), or the machine's
-//! addresses.
+//! Detects changes to the host's addresses, and external firewall changes such as a reload that discards stead's rules.
 
 use std::os::fd::{AsFd, BorrowedFd};
 
@@ -9,14 +8,14 @@ use crate::error::NetworkError;
 use crate::netlink::nft::NotificationFilter;
 use crate::netlink::{NetlinkError, Socket};
 
-/// Tells when rules of the network may be gone. Its descriptor is readable when there is news.
+/// Detects that the network's rules may have been removed. Its descriptor is readable when notifications are queued.
 pub struct RuleWatch {
     socket: Socket,
     filter: NotificationFilter,
 }
 
 impl RuleWatch {
-    /// For the tables of these names, which the sockets of those ports change themselves.
+    /// Watches `tables`, ignoring changes from the sockets with `own_ports`.
     pub(crate) fn open(tables: [String; 2], own_ports: [u32; 2]) -> Result<RuleWatch, NetlinkError> {
         Ok(RuleWatch {
             socket: Socket::netfilter_events()?,
@@ -24,18 +23,18 @@ impl RuleWatch {
         })
     }
 
-    /// Reads the news; does not wait for any. Answers whether somebody else has removed or changed something
-    /// that the network's rules depend on.
+    /// Reads the queued notifications without blocking. Returns whether another program changed something that the
+    /// network's rules depend on.
     ///
     /// # Errors
     ///
-    /// When the kernel's news cannot be read any more.
+    /// Fails if the notifications cannot be read.
     pub fn changed_by_others(&mut self) -> Result<bool, NetlinkError> {
         let mut changed = false;
         loop {
             match self.filter.read(&mut self.socket) {
                 Ok(is_relevant) => changed |= is_relevant,
-                // What was lost may have been about us.
+                // The lost notifications may have been relevant.
                 Err(Errno::NOBUFS) => changed = true,
                 Err(Errno::AGAIN) => return Ok(changed),
                 Err(errno) => return Err(NetlinkError::new("cannot read news of nf_tables", errno)),
@@ -50,23 +49,22 @@ impl AsFd for RuleWatch {
     }
 }
 
-/// Tells when the machine's IPv4 addresses or routes may be others than before: listing them takes long where there
-/// are many pods.
+/// Detects changes to the host's IPv4 addresses and routes, which are slow to list on a node with many pods.
 pub struct AddressWatch {
     socket: Socket,
 }
 
 impl AddressWatch {
-    /// For the caller's network namespace, from now on.
+    /// Starts watching the caller's network namespace.
     ///
     /// # Errors
     ///
-    /// When the kernel does not tell.
+    /// Fails if the netlink subscription cannot be created.
     pub fn open() -> Result<AddressWatch, NetworkError> {
         Ok(AddressWatch { socket: Socket::address_events()? })
     }
 
-    /// Whether there was a change since this was asked last. Does not wait for any.
+    /// Returns whether anything changed since the last call. Does not block.
     pub fn poll_changed(&mut self) -> bool {
         let mut changed = false;
         loop {

@@ -1,4 +1,4 @@
-//! Pods of several machines: hosts made of network namespaces, with a router between them, or in one network.
+//! Overlay tests. Nodes are network namespaces, connected by a router or on one subnet.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
@@ -12,7 +12,7 @@ use network::{
 mod common;
 use common::{Namespace, config, ip, read_banner};
 
-/// A machine with pods.
+/// A simulated node.
 struct Host {
     number: u8,
     address: Ipv4Addr,
@@ -21,14 +21,14 @@ struct Host {
     _dir: tempfile::TempDir,
 }
 
-/// What is between the hosts.
+/// The network between the nodes.
 struct Lan {
     namespace: Namespace,
     is_routed: bool,
 }
 
 impl Lan {
-    /// With a router each host has a network of its own.
+    /// Creates the network. If `is_routed`, each node gets its own subnet.
     fn new(is_routed: bool) -> Lan {
         let namespace = Namespace::new();
         namespace.run(|| {
@@ -61,7 +61,7 @@ impl Lan {
         });
     }
 
-    /// A host with a range of pods of its own.
+    /// Creates a node with its own pod CIDR.
     fn host(&self, number: u8) -> Host {
         let namespace = Namespace::new();
         let address = Ipv4Addr::new(192, 168, if self.is_routed { number } else { 0 }, number);
@@ -74,7 +74,7 @@ impl Lan {
 }
 
 impl Host {
-    /// How the others know this one.
+    /// Returns this node's description for the other nodes.
     fn remote_node(&self) -> RemoteNode {
         RemoteNode {
             name: format!("host{}", self.number),
@@ -116,7 +116,7 @@ impl Host {
     }
 }
 
-/// Tells hosts of each other: first who there is, and then, where there are any, the keys.
+/// Configures the overlay on all nodes in two rounds. The second distributes any WireGuard keys.
 fn sync_all_overlays(transport: Transport, hosts: &[&Host]) {
     let mut nodes: Vec<RemoteNode> = hosts.iter().map(|host| host.remote_node()).collect();
     for _ in 0..2 {
@@ -168,7 +168,7 @@ fn stream(from: &Namespace, to: &Namespace, ip: Ipv4Addr) {
     assert_eq!(reader.join().unwrap(), LEN);
 }
 
-/// Sends one packet that is as large as the pod believes it may be, and answers with its size.
+/// Sends one packet of the pod's route MTU, and returns the size that arrived.
 fn largest_packet(from: &Namespace, to: &Namespace, destination: Ipv4Addr) -> usize {
     const HEADERS: usize = 28;
     let receiver = to.run(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 9001)).unwrap());
@@ -256,7 +256,7 @@ fn link_follows_address_change(is_routed: bool, transport: Transport) {
     a.read_banner(b_net.ip, 80).unwrap();
 }
 
-/// What there is on a host for pods of others.
+/// Returns a node's overlay rules, devices and routes.
 fn overlay_state(host: &Host) -> String {
     host.namespace.run(|| {
         let rules = std::process::Command::new("nft").args(["list", "ruleset"]).output().unwrap();
@@ -289,7 +289,7 @@ fn removing_nodes_removes_their_overlay_state() {
         assert_eq!(overlay_state(&one), "");
         assert!(!one.sync_overlay(transport, &[]).unwrap().mtu_changed, "again, and nothing is different");
 
-        // A stead that is removed leaves nothing either.
+        // Teardown also leaves nothing behind.
         three.network.teardown().unwrap();
         assert_eq!(overlay_state(&three), "");
     }

@@ -1,4 +1,4 @@
-//! Pods with addresses, in real network namespaces.
+//! Tests of pod attachment and address allocation, in real network namespaces.
 
 use std::collections::HashSet;
 use std::net::Ipv4Addr;
@@ -13,7 +13,7 @@ fn pod(uid: &str) -> PodRef {
     PodRef { uid: uid.into(), namespace: "default".into(), name: format!("db-{uid}") }
 }
 
-/// The links of the calling thread's namespace, without what changes by itself (carrier).
+/// Lists the links in the calling thread's namespace, without volatile state such as the carrier.
 fn links() -> Vec<String> {
     let stable = |line: &str| line.split(' ').take(2).collect::<String>();
     ip("-o link show").lines().map(stable).collect()
@@ -314,7 +314,7 @@ fn forwarding_is_restored_when_last_bridge_is_removed() {
         two.teardown().unwrap();
         assert_eq!(forwarding(), "0\n");
 
-        // What somebody else turned on stays.
+        // Forwarding that was already enabled stays enabled.
         std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").unwrap();
         drop(two);
         let two = Network::open(&other).unwrap();
@@ -330,7 +330,7 @@ fn an_instance_is_removed_without_being_opened() {
         let dir = tempfile::tempdir().unwrap();
         let network = Network::open(&config(dir.path(), "10.42.0.0/24")).unwrap();
         let (_a, _) = attach(&network, "a").await;
-        // Opening it again would be refused: its folder is in use, and somebody else has its range.
+        // Opening the instance would fail, because its directory is locked and its CIDR is in use.
         Network::remove("fedcba", &dir.path().join("sysctls")).unwrap();
         assert_ne!(links(), before, "another one's is left alone");
         Network::remove("0123456789", &dir.path().join("sysctls")).unwrap();

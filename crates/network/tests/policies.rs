@@ -1,4 +1,4 @@
-//! Who may connect to whom, in real network namespaces.
+//! Tests of NetworkPolicy enforcement, in real network namespaces.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -21,7 +21,7 @@ const SERVICE: Ipv4Addr = Ipv4Addr::new(10, 43, 0, 10);
 const TCP_80: Port = Port::Range { protocol: Protocol::Tcp, first: 80, last: 80 };
 
 fn open(dir: &Path) -> Arc<Network> {
-    // Something must lead to service addresses before they are rewritten, as a default route does.
+    // Service addresses must be routable before DNAT, for example by a default route.
     if !ip("route show").contains("default") {
         ip("link add lan0 type veth peer name lan1");
         ip("link set lan1 up");
@@ -33,7 +33,7 @@ fn open(dir: &Path) -> Arc<Network> {
     Network::open(&Config { service_cidr, ..config(dir, "10.42.0.0/24") }).unwrap()
 }
 
-/// A pod that says its name on ports 80 and 81.
+/// Starts a pod that responds with its name on ports 80 and 81.
 async fn pod(network: &Arc<Network>, name: &str) -> (Namespace, Ipv4Addr) {
     let namespace = Namespace::new();
     let pod = PodRef { uid: name.into(), namespace: "default".into(), name: name.into() };
@@ -67,7 +67,7 @@ async fn apply_rules(network: &Arc<Network>, rules: &[(&str, PodRules)]) {
     network.change_policies(rules.collect()).await.unwrap();
 }
 
-/// Runs `nft` in the calling thread's namespace; answers with what it printed.
+/// Runs `nft` in the calling thread's namespace and returns its output.
 fn nft(args: &[&str]) -> String {
     let output = std::process::Command::new("nft").args(args).output().expect("tests need nftables");
     assert!(output.status.success(), "nft {args:?}: {}", String::from_utf8_lossy(&output.stderr));
@@ -95,7 +95,7 @@ fn ingress_allows_selected_peers_and_the_node() {
         assert_eq!(read_banner(db_ip, 81).unwrap(), "db", "probes always arrive");
         assert_eq!(other.read_banner(web_ip, 80).unwrap(), "web", "nothing is said of this one");
 
-        // Who is no client any more is kept out, and who is no longer closed is open to all.
+        // A pod that leaves the client group is denied, and a pod that is no longer isolated accepts all.
         apply_rules(&network, &[("web", PodRules::default())]).await;
         assert_denied(web.read_banner(db_ip, 80));
         apply_rules(&network, &[("db", PodRules::default())]).await;
@@ -150,7 +150,7 @@ fn ip_blocks_named_ports_and_port_ranges_are_matched() {
         for (index, (peer, port, expected)) in cases.into_iter().enumerate() {
             let case = format!("{peer:?} {port:?}");
             let rules = PodRules { egress: allow(&[(peer, port)]), ..PodRules::default() };
-            // The kernel soon tires of telling one address that it is refused.
+            // Use a new client each time, because the kernel rate-limits ICMP errors per address.
             let client = format!("client-{index}");
             apply_rules(&network, &[(&client, rules)]).await;
             let (client, _) = pod(&network, &client).await;
@@ -241,7 +241,7 @@ fn rules_apply_to_first_packet() {
             let namespace = Namespace::new();
             let (refusals, should_stop) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
             let (refused, stop) = (Arc::clone(&refusals), Arc::clone(&should_stop));
-            // It tries from before it has a link.
+            // Start connecting before the pod has a link.
             let trying = namespace.run(move || {
                 std::thread::spawn(move || {
                     while !stop.load(Ordering::SeqCst) {
@@ -361,7 +361,7 @@ fn restore_rebuilds_only_a_damaged_table() {
         let pod_rules =
             PodRules { ingress: allow(&[(clients(), named)]), egress: allow(&[]), ports, ..client() };
         apply_rules(&network, &[("db", pod_rules)]).await;
-        // What is made anew gets another handle.
+        // A recreated table gets a new handle.
         let handles = || nft(&["-a", "list", "tables"]);
         let before = handles();
         network.restore_rules().await.unwrap();
@@ -388,7 +388,7 @@ fn incremental_updates_equal_full_rebuild() {
             pods.push(pod(&network, uid).await);
         }
         let variants = [None, allow(&[]), allow(&[(clients(), TCP_80)]), allow(&[(clients(), Port::Any)])];
-        // Each pod goes through all pairs of gates, in another order than the others.
+        // Each pod cycles through combinations of ingress and egress rules, in its own order.
         for step in 0..48_usize {
             let uid = step % 4;
             let index = (step / 4 * 7 + uid * 5) % 16;
@@ -400,14 +400,14 @@ fn incremental_updates_equal_full_rebuild() {
                 ..PodRules::default()
             };
             apply_rules(&network, &[(&uid.to_string(), rules)]).await;
-            // To list takes long, and what was left over stays.
+            // Check only every fifth step. Listing is slow, and leftovers persist until the next check.
             if step % 5 != 4 {
                 continue;
             }
             let stepwise = nft(&["list", "ruleset"]);
             nft(&["flush", "ruleset"]);
             network.restore_rules().await.unwrap();
-            // Chains and sets are listed in the order in which they were made.
+            // Chains and sets are listed in creation order.
             let sorted = |text: &str| {
                 let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
                 lines.sort();

@@ -17,7 +17,7 @@ fn open(dir: &Path) -> Arc<Network> {
 }
 
 fn open_instance(dir: &Path, instance: &str, pod_cidr: &str) -> Arc<Network> {
-    // Something must lead to service addresses before they are rewritten, as a default route does.
+    // Service addresses must be routable before DNAT, for example by a default route.
     if !ip("route show").contains("default") {
         ip("link add lan0 type veth peer name lan1");
         ip("link set lan1 up");
@@ -34,7 +34,7 @@ fn open_instance(dir: &Path, instance: &str, pod_cidr: &str) -> Arc<Network> {
     .unwrap()
 }
 
-/// A pod that says its name on port 8080.
+/// Starts a pod that responds with its name on port 8080.
 async fn server(network: &Arc<Network>, name: &str) -> (Namespace, Ipv4Addr) {
     let namespace = Namespace::new();
     let pod = PodRef { uid: name.into(), namespace: "default".into(), name: name.into() };
@@ -47,7 +47,7 @@ fn service(endpoints: &[Ipv4Addr]) -> ServiceRule {
     service_at(Some(SERVICE), 80, endpoints)
 }
 
-/// The same at an address, or as a port of the host.
+/// Returns a TCP rule for `address`, or for all host addresses if it is `None`.
 fn service_at(address: Option<Ipv4Addr>, port: u16, endpoints: &[Ipv4Addr]) -> ServiceRule {
     ServiceRule {
         frontend: Frontend { address, port, protocol: Protocol::Tcp },
@@ -81,7 +81,7 @@ fn connections_are_balanced_across_endpoints() {
         let (a, a_ip) = server(&network, "a").await;
         let (_b, b_ip) = server(&network, "b").await;
         network.set_services(vec![service(&[a_ip, b_ip])]).await.unwrap();
-        // One in 2^63 that one of two is never drawn in 64 turns.
+        // The probability that 64 connections all go to one of two endpoints is 1 in 2^63.
         let responders: std::collections::BTreeSet<String> =
             (0..64).map(|_| a.read_banner(SERVICE, 80).unwrap()).collect();
         assert_eq!(responders.into_iter().collect::<Vec<_>>(), ["a", "b"]);
@@ -158,7 +158,7 @@ fn services_survive_restart_and_can_be_updated() {
     });
 }
 
-/// A machine beyond the host's default route, and its address.
+/// Creates an external host, and returns it with its address.
 fn outside() -> (Namespace, Ipv4Addr) {
     let outside = Namespace::new();
     ip(&format!("link add up0 type veth peer name eth0 netns {}", outside.tid));
@@ -296,13 +296,13 @@ fn pods_cannot_reach_host_loopback() {
         let open = std::net::UdpSocket::bind((gateway, 5354)).unwrap();
         open.set_read_timeout(Some(std::time::Duration::from_secs(20))).unwrap();
         a.run(move || {
-            // A pod that is root in its namespace sends whatever it likes.
+            // A pod that is root in its namespace can send arbitrary packets.
             std::fs::write("/proc/sys/net/ipv4/conf/all/route_localnet", "1").unwrap();
             ip("route flush table local");
             ip(&format!("route add 127.0.0.1 via {gateway} dev eth0 onlink"));
             let socket = std::net::UdpSocket::bind("0.0.0.0:0").unwrap();
             socket.send_to(b"let me in", "127.0.0.1:5353").unwrap();
-            // This one passes; when it is there, the one before it has been looked at too.
+            // This packet is allowed. Once it arrives, the previous one has been processed too.
             socket.send_to(b"hello", (gateway, 5354)).unwrap();
         });
         let mut buffer = [0; 64];
@@ -335,7 +335,7 @@ fn session_affinity_lasts_until_endpoint_is_removed() {
             (0..32).map(|_| client.read_banner(network.gateway(), 30080).unwrap()).collect();
         assert_eq!(via_node_port.len(), 1, "{via_node_port:?}");
 
-        // Its endpoint is gone: another one, and that one from now on.
+        // After its endpoint is removed, the client gets another one and keeps that.
         let removed = ["a", "b", "c"].iter().position(|name| *name == before).unwrap();
         let remaining: Vec<Ipv4Addr> = all.iter().filter(|ip| **ip != all[removed]).copied().collect();
         network.set_services(sticky(&remaining)).await.unwrap();
@@ -376,7 +376,7 @@ fn session_affinity_expires() {
         let (_b, b_ip) = server(&network, "b").await;
         let sticky = ServiceRule { affinity: Some(1), ..service(&[a_ip, b_ip]) };
         network.set_services(vec![sticky]).await.unwrap();
-        // Each connection makes it last a second longer, so only who pauses for longer is drawn anew.
+        // Each connection resets the one-second timeout, so wait longer than that between connections.
         let first = a.read_banner(SERVICE, 80).unwrap();
         let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
         let mut interval = tokio::time::interval(std::time::Duration::from_millis(1100));
@@ -423,7 +423,7 @@ fn remote_endpoint_is_masqueraded() {
             .unwrap();
         assert_eq!(a.read_banner(SERVICE, 80).unwrap(), "far");
         assert_eq!(read_banner(SERVICE, 80).unwrap(), "far");
-        // Without a translated source it would answer itself, and be refused by its own kernel.
+        // Without SNAT, the endpoint would reply directly to itself, and its kernel would reject that.
         assert_eq!(outside.read_banner(Ipv4Addr::new(203, 0, 113, 1), 30080).unwrap(), "far");
     });
 }
@@ -499,7 +499,7 @@ fn port_in_use_is_not_reserved() {
         let late = std::net::TcpListener::bind("0.0.0.0:30080").unwrap_err();
         assert_eq!(late.kind(), std::io::ErrorKind::AddrInUse, "whoever comes later");
         drop(other);
-        // A program that another test is about to start has the descriptor until it runs.
+        // A child that another test has just forked holds the descriptor until it calls exec.
         let late = std::time::Instant::now() + std::time::Duration::from_secs(20);
         while !network.reserve_ports(Vec::new(), requested.clone()).await.is_empty() {
             assert!(std::time::Instant::now() < late, "it is free by now");

@@ -49,7 +49,7 @@ impl Diagnosis {
             }),
         }
         for (_, range) in self.peers().nodes {
-            // `links` reports a route to another node that it could not create.
+            // The overlay itself reports a route to another node that it could not create.
             let is_own =
                 |route: &&Route| is_main_route_to(route, range) && route.overlay_source == Some(gateway);
             if let Some(own) = routes.iter().find(is_own) {

@@ -1,4 +1,4 @@
-//! The kernel's table of connections (include/uapi/linux/netfilter/nfnetlink_conntrack.h).
+//! The kernel's conntrack table (include/uapi/linux/netfilter/nfnetlink_conntrack.h).
 
 use std::net::Ipv4Addr;
 
@@ -22,26 +22,26 @@ const CTA_PROTO_DST_PORT: u16 = 3;
 const NLA_F_NESTED: u16 = 0x8000;
 const AF_INET: u8 = 2;
 
-/// A connection of one protocol, as far as it matters where it was sent and where it went.
+/// A conntrack entry, with its original and translated destinations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Connection {
     pub(crate) protocol: u8,
-    /// Where the client sent its packets.
+    /// The destination that the client addressed.
     pub(crate) destination: (Ipv4Addr, u16),
-    /// Who answers.
+    /// The source of the replies.
     pub(crate) endpoint: (Ipv4Addr, u16),
-    /// What the kernel calls it.
+    /// The raw original tuple, which identifies the entry to the kernel.
     original: Vec<u8>,
     id: Vec<u8>,
 }
 
-/// All IPv4 connections that the kernel knows.
+/// Lists all IPv4 conntrack entries.
 pub(crate) fn connections(socket: &mut Socket) -> Result<Vec<Connection>, NetlinkError> {
     let bodies = socket.dump("cannot list connections", &message(IPCTNL_MSG_CT_GET))?;
     Ok(bodies.iter().filter_map(|body| Connection::parse(Attributes(body.get(4..)?))).collect())
 }
 
-/// Makes the kernel forget these: the next packet of each is that of a new one.
+/// Deletes conntrack entries, so that the next packet of each flow starts a new connection.
 pub(crate) fn delete_entries(socket: &mut Socket, connections: &[Connection]) -> Result<(), NetlinkError> {
     // Each deletion is acknowledged, and too many acknowledgements overflow the socket's queue.
     const MAX_DELETIONS_PER_REQUEST: usize = 64;
@@ -57,7 +57,7 @@ fn delete_chunk(socket: &mut Socket, connections: &[Connection]) -> Result<(), N
     });
     let to_error = |errno| NetlinkError::new(context, errno);
     for result in socket.request_each(deletions.collect()).map_err(to_error)? {
-        // It ended by itself meanwhile.
+        // The entry may have expired in the meantime.
         result.or_else(|errno| if errno == Errno::NOENT { Ok(()) } else { Err(to_error(errno)) })?;
     }
     Ok(())

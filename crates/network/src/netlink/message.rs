@@ -1,4 +1,4 @@
-//! Netlink messages as bytes: building requests, reading answers (RFC 3549, include/uapi/linux/netlink.h).
+//! Encodes netlink requests and parses responses (RFC 3549, include/uapi/linux/netlink.h).
 
 /// `struct nlmsghdr`'s length in bytes.
 pub(crate) const HEADER_LEN: usize = 16;
@@ -14,7 +14,7 @@ pub(crate) const NLM_F_APPEND: u16 = 0x800;
 const NLA_F_NESTED: u16 = 0x8000;
 const NLA_TYPE_MASK: u16 = 0x3fff;
 
-/// A request being put together. Values are in the host's byte order unless a method says otherwise.
+/// A request builder. Values are in host byte order unless a method documents otherwise.
 #[derive(Clone, Debug)]
 pub(crate) struct Message {
     bytes: Vec<u8>,
@@ -41,7 +41,7 @@ impl Message {
         self
     }
 
-    /// A string with its closing NUL.
+    /// Appends a NUL-terminated string attribute.
     pub(crate) fn string(self, kind: u16, value: &str) -> Message {
         let mut bytes = value.as_bytes().to_vec();
         bytes.push(0);
@@ -60,17 +60,17 @@ impl Message {
         self.attr(kind, &value.to_ne_bytes())
     }
 
-    /// In network byte order, as all of nf_tables' numbers are.
+    /// Appends a `u32` in network byte order, which nf_tables uses for all numbers.
     pub(crate) fn be32(self, kind: u16, value: u32) -> Message {
         self.attr(kind, &value.to_be_bytes())
     }
 
-    /// In network byte order.
+    /// Appends a `u64` in network byte order.
     pub(crate) fn be64(self, kind: u16, value: u64) -> Message {
         self.attr(kind, &value.to_be_bytes())
     }
 
-    /// Attributes (after an optional fixed part, as `VETH_INFO_PEER` has) inside an attribute.
+    /// Appends a nested attribute. It may start with a fixed part, as `VETH_INFO_PEER` does.
     pub(crate) fn nest(mut self, kind: u16, fill: impl FnOnce(Message) -> Message) -> Message {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(&[0; 2]);
@@ -81,7 +81,7 @@ impl Message {
         filled
     }
 
-    /// Bytes without an attribute's header: the fixed part inside a nest.
+    /// Appends bytes without an attribute header, for the fixed part of a nested attribute.
     pub(crate) fn raw(mut self, bytes: &[u8]) -> Message {
         self.bytes.extend_from_slice(bytes);
         self.pad();
@@ -92,7 +92,7 @@ impl Message {
         self.bytes.resize(self.bytes.len().next_multiple_of(4), 0);
     }
 
-    /// Adds flags and the sequence number, and closes the header.
+    /// Completes the header with the length, flags and sequence number, and returns the encoded message.
     pub(crate) fn finish(mut self, more_flags: u16, sequence: u32) -> Vec<u8> {
         let len = u32::try_from(self.bytes.len()).expect("a netlink message is shorter than 4 GiB");
         let flags = u16::from_ne_bytes([self.bytes[6], self.bytes[7]]) | more_flags;
@@ -103,7 +103,7 @@ impl Message {
     }
 }
 
-/// The attributes of an answer, as `(kind, value)`.
+/// An iterator over the attributes of a response, as `(kind, value)`.
 #[derive(Clone, Copy)]
 pub(crate) struct Attributes<'a>(pub(crate) &'a [u8]);
 
@@ -127,7 +127,7 @@ impl<'a> Attributes<'a> {
         attributes.find_map(|(attr_kind, value)| (attr_kind == kind).then_some(value))
     }
 
-    /// The attributes inside this one; none if it is missing.
+    /// Returns the attributes nested in the attribute `kind`; empty if it is missing.
     pub(crate) fn nested(self, kind: u16) -> Attributes<'a> {
         Attributes(self.find(kind).unwrap_or_default())
     }

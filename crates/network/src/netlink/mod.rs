@@ -1,8 +1,7 @@
-//! The one place that talks to netlink: messages as bytes, sockets, and the families that pods need.
+//! All netlink access: message encoding, sockets, and the families that pod networking needs.
 //!
-//! An encoder of our own, because the few messages needed fit on some pages, go out several at a time in
-//! one system call, and block nothing but the calling thread. Names of constants are the kernel's
-//! (include/uapi/linux).
+//! The encoder is handwritten because only a few messages are needed. They are batched into one system call and block
+//! only the calling thread. Constants have the kernel's names (include/uapi/linux).
 
 pub(crate) mod conntrack;
 pub(crate) mod message;

@@ -75,13 +75,13 @@ const NF_DROP: u32 = 0;
 const UDATA_RULE_COMMENT: u8 = 0;
 /// Elements per message: an attribute is shorter than 64 KiB.
 const ELEMENTS_PER_MESSAGE: usize = 400;
-/// How the names of the tables of all instances begin: they leave each other alone.
+/// The name prefix of every stead instance's tables. Instances do not modify each other's tables.
 const STEAD_TABLE_PREFIX: &str = "stead-";
 
 pub(crate) use super::nft_expr::{Expressions, Verdict};
 use super::nft_expr::{NFT_JUMP, NFTA_EXPR_DATA, NFTA_EXPR_NAME};
 
-/// Where a base chain is called from.
+/// The netfilter hook of a base chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub(crate) enum Hook {
@@ -92,7 +92,7 @@ pub(crate) enum Hook {
     Postrouting = 4,
 }
 
-/// A base chain: its name, what it may do, and where and when it is called.
+/// A base chain's name, type, hook and priority.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BaseChain<'a> {
     pub(crate) name: &'a str,
@@ -109,15 +109,15 @@ pub(crate) struct SetSpec<'a> {
     /// The type as the `nft` tool shows it, and the length in bytes.
     pub(crate) key: (u32, u32),
     pub(crate) data: Option<DataSpec>,
-    /// The most elements that packets themselves may add, each for a while; `None`: they add none.
+    /// The maximum number of expiring elements that rules may add from the packet path; `None` for a static set.
     pub(crate) dynamic_size: Option<u32>,
-    /// Whether its elements are where ranges begin and end.
+    /// Whether the elements are interval boundaries.
     pub(crate) is_interval: bool,
-    /// What the `nft` tool notes beside it; see [`super::type_of`].
+    /// Metadata for the `nft` tool; see [`super::type_of`].
     pub(crate) user_data: Option<Vec<u8>>,
 }
 
-/// What a map's elements lead to.
+/// The value type of a map.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum DataSpec {
     Verdict,
@@ -135,17 +135,17 @@ pub(crate) struct Element {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ElementData {
     Value(Vec<u8>),
-    /// Go on in this chain, and do not come back.
+    /// Continues in this chain without returning.
     Goto(String),
-    /// Go through this chain, and come back.
+    /// Evaluates this chain, then returns.
     Jump(String),
-    /// The packet is nobody's.
+    /// Drops the packet.
     Drop,
-    /// The first key that is not in a range any more.
+    /// Marks the exclusive end of an interval.
     IntervalEnd,
 }
 
-/// A table of one family; what it makes are messages for [`commit`].
+/// A table of one address family. Its methods build messages for [`commit`].
 #[derive(Clone, Debug)]
 pub(crate) struct Table {
     pub(crate) family: u8,
@@ -185,12 +185,12 @@ impl Table {
         self.message(NFT_MSG_DELRULE, 0).string(NFTA_RULE_TABLE, &self.name).string(NFTA_RULE_CHAIN, chain)
     }
 
-    /// Removes the chain, which nothing may lead to any more.
+    /// Deletes a chain, which must no longer be referenced.
     pub(crate) fn delete_chain(&self, name: &str) -> Message {
         self.message(NFT_MSG_DELCHAIN, 0).string(NFTA_CHAIN_TABLE, &self.name).string(NFTA_CHAIN_NAME, name)
     }
 
-    /// Removes the set, which no rule may look into any more.
+    /// Deletes a set, which must no longer be referenced.
     pub(crate) fn delete_set(&self, name: &str) -> Message {
         self.message(NFT_MSG_DELSET, 0).string(NFTA_SET_TABLE, &self.name).string(NFTA_SET_NAME, name)
     }
@@ -204,7 +204,7 @@ impl Table {
 
     /// The names of the table's sets and maps.
     pub(crate) fn sets(&self, socket: &mut Socket) -> Result<Vec<String>, NetlinkError> {
-        // Of all tables: this one need not be there yet.
+        // List the sets of all tables, because this table may not exist yet.
         let request = self.message(NFT_MSG_GETSET, 0);
         let bodies = socket.dump("cannot list nf_tables sets", &request)?;
         Ok(self.names(&bodies, NFTA_SET_TABLE, NFTA_SET_NAME))
@@ -254,7 +254,7 @@ impl Table {
             .attr(NFTA_RULE_USERDATA, &comment_data(comment))
     }
 
-    /// Makes a set; `id` is unique among the sets that one transaction makes.
+    /// Creates a set. `id` must be unique among the sets created in one transaction.
     pub(crate) fn add_set(&self, set: &SetSpec<'_>, id: u32) -> Message {
         let kind = if set.data.is_some() { NFT_SET_MAP } else { 0 };
         let ranges = if set.is_interval { NFT_SET_INTERVAL } else { 0 };
@@ -352,15 +352,15 @@ impl Table {
     }
 }
 
-/// Somebody's rule, as far as it matters here.
+/// The relevant fields of an existing rule.
 #[derive(Clone, Debug)]
 pub(crate) struct Rule {
     pub(crate) handle: u64,
     chain: String,
     pub(crate) comment: String,
-    /// Whether it drops or rejects whatever comes as far as this.
+    /// Whether the rule unconditionally drops or rejects.
     pub(crate) denies_all: bool,
-    /// As the kernel has it.
+    /// The expressions in the kernel's encoding.
     expressions: Vec<u8>,
 }
 
@@ -378,7 +378,7 @@ impl Rule {
         })
     }
 
-    /// Whether it is about packets from or to this interface.
+    /// Returns whether the rule matches on this input or output interface.
     pub(crate) fn matches_interface(&self, interface: &str) -> bool {
         self.expressions
             .windows(interface.len() + 1)
@@ -387,7 +387,7 @@ impl Rule {
 }
 
 impl Rule {
-    /// Whether it is about packets to this port.
+    /// Returns whether the rule matches on this destination port.
     pub(crate) fn matches_port(&self, port: u16) -> bool {
         // An attribute with two bytes.
         let value = [6_u16.to_ne_bytes(), NFTA_DATA_VALUE.to_ne_bytes(), port.to_be_bytes()].concat();
@@ -400,7 +400,7 @@ impl Rule {
 enum ExpressionKind {
     /// Drops or rejects.
     Deny,
-    /// Counts or writes down.
+    /// Counts or logs.
     CounterOrLog,
     Other,
 }
@@ -408,8 +408,7 @@ enum ExpressionKind {
 impl ExpressionKind {
     fn classify(expression: Attributes<'_>) -> ExpressionKind {
         let data = expression.nested(NFTA_EXPR_DATA);
-        // Of `immediate` it is the second attribute that has the verdict; of iptables' `target` the first is its
-        // name.
+        // The verdict is attribute 2 of `immediate`. The name of an iptables `target` is attribute 1.
         let verdict = || data.nested(2).nested(NFTA_DATA_VERDICT).be32(NFTA_VERDICT_CODE);
         match expression.string(NFTA_EXPR_NAME).as_deref() {
             Some("reject") => ExpressionKind::Deny,
@@ -453,30 +452,30 @@ impl Element {
     }
 }
 
-/// Somebody's base chain that filters what comes in or is forwarded.
+/// Another program's base chain on the input or forward hook.
 #[derive(Clone, Debug)]
 pub(crate) struct ForeignChain {
     pub(crate) table: Table,
     pub(crate) name: String,
     pub(crate) hook: Hook,
-    /// Whether it drops what no rule accepts, as Docker's and ufw's do.
+    /// Whether the chain's policy is drop, as with Docker and ufw.
     has_drop_policy: bool,
 }
 
 impl ForeignChain {
-    /// Whether it lets nothing through but what a rule accepts: by its policy, or by a rule for all, as firewalld's.
+    /// Returns whether the chain denies by default, through its policy or through a catch-all rule like firewalld's.
     pub(crate) fn is_default_deny(&self, socket: &mut Socket) -> Result<bool, NetlinkError> {
         Ok(self.has_drop_policy || self.table.rules(socket, &self.name)?.iter().any(|rule| rule.denies_all))
     }
 }
 
-/// Makes the base chain drop what no rule accepts.
+/// Sets a base chain's policy to drop.
 #[cfg(test)]
 pub(crate) fn set_policy_drop(chain: Message) -> Message {
     chain.be32(NFTA_CHAIN_POLICY, NF_DROP)
 }
 
-/// Makes the table that of the socket that sends this: nobody else may change it.
+/// Makes the sending socket the table's owner, so that no other socket can change it.
 #[cfg(test)]
 pub(crate) fn set_owner(table: Message) -> Message {
     const NFTA_TABLE_FLAGS: u16 = 2;
@@ -484,7 +483,7 @@ pub(crate) fn set_owner(table: Message) -> Message {
     table.be32(NFTA_TABLE_FLAGS, NFT_TABLE_F_OWNER)
 }
 
-/// The chains of others that IPv4 traffic to this machine, or through it, passes.
+/// Lists other programs' chains that filter incoming or forwarded IPv4 traffic.
 pub(crate) fn foreign_chains(socket: &mut Socket) -> Result<Vec<ForeignChain>, NetlinkError> {
     let request = message(NFT_MSG_GETCHAIN, 0, NFPROTO_UNSPEC);
     let bodies = socket.dump("cannot list nf_tables chains", &request)?;
@@ -505,7 +504,7 @@ pub(crate) fn foreign_chains(socket: &mut Socket) -> Result<Vec<ForeignChain>, N
     Ok(bodies.iter().filter_map(parse).collect())
 }
 
-/// Carries the messages out together, or none of them.
+/// Applies the messages in one atomic transaction.
 pub(crate) fn commit(socket: &mut Socket, messages: Vec<Message>) -> Result<(), Errno> {
     if messages.is_empty() {
         return Ok(());
@@ -527,12 +526,12 @@ fn header(family: u8, resource: u16) -> [u8; 4] {
 /// The longest comment that the `nft` tool takes (`NFTNL_UDATA_COMMENT_MAXLEN`).
 const MAX_COMMENT_LEN: usize = 128;
 
-/// As much of the text as a comment can hold.
+/// Truncates `text` to the maximum comment length.
 pub(crate) fn truncate_comment(text: &str) -> &str {
     &text[..text.floor_char_boundary(MAX_COMMENT_LEN)]
 }
 
-/// The comment within a rule's user data: type, length, text and a zero.
+/// Parses the comment in a rule's user data: type, length, text and a NUL.
 fn parse_comment(data: &[u8]) -> Option<String> {
     let (&[UDATA_RULE_COMMENT, len], text) = data.split_first_chunk()? else { return None };
     let text = text.get(..usize::from(len).checked_sub(1)?)?;
@@ -547,20 +546,20 @@ fn comment_data(comment: &str) -> Vec<u8> {
     data
 }
 
-/// Reads what the kernel tells of changes, and says which concern some tables.
+/// Filters nf_tables change notifications for those that affect the given tables.
 pub(crate) struct NotificationFilter {
     tables: [String; 2],
     own_ports: [u32; 2],
 }
 
 impl NotificationFilter {
-    /// About these tables, but not what the sockets of those ports do.
+    /// Creates a filter for `tables` that ignores changes from the sockets with `own_ports`.
     pub(crate) fn new(tables: [String; 2], own_ports: [u32; 2]) -> NotificationFilter {
         NotificationFilter { tables, own_ports }
     }
 
-    /// Whether the next datagram tells of a change that others made and that concerns the tables: one of their
-    /// own, or of somebody's chains and rules, which may drop what is forwarded.
+    /// Reads the next datagram and returns whether it reports a relevant external change: to one of the tables, or to
+    /// another program's chains and rules, which may drop forwarded traffic.
     pub(crate) fn read(&self, socket: &mut Socket) -> Result<bool, Errno> {
         let mut is_relevant = false;
         socket.read_notifications(|notification| {

@@ -1,4 +1,4 @@
-//! What rules are made of: nf_tables' expressions, one after the other over 16 registers of four bytes.
+//! The nf_tables expressions that make up a rule. They run in order and use 16 four-byte registers.
 
 use std::net::Ipv4Addr;
 
@@ -40,7 +40,7 @@ const ICMP_PORT_UNREACH: u8 = 3;
 const ICMP_PKT_FILTERED: u8 = 13;
 const NF_DROP: u32 = 0;
 const NF_ACCEPT: u32 = 1;
-/// -3 and -4.
+/// `NFT_JUMP` is -3 and `NFT_GOTO` is -4.
 pub(super) const NFT_JUMP: u32 = 0xffff_fffd;
 const NFT_GOTO: u32 = 0xffff_fffc;
 const IFNAMSIZ: usize = 16;
@@ -52,7 +52,7 @@ pub(crate) const CT_STATE_NEW: u32 = 8;
 /// `IPS_DST_NAT`.
 pub(crate) const CT_STATUS_DNAT: u32 = 1 << 5;
 
-/// A field of the IPv4 header: where it begins.
+/// The offset of a field in the IPv4 header.
 #[derive(Clone, Copy, Debug)]
 #[repr(u32)]
 pub(crate) enum Ipv4Field {
@@ -60,7 +60,7 @@ pub(crate) enum Ipv4Field {
     Destination = 16,
 }
 
-/// Whether a comparison must or must not hold.
+/// A comparison operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub(crate) enum CmpOp {
@@ -68,7 +68,7 @@ pub(crate) enum CmpOp {
     NotEqual = NFT_CMP_NEQ,
 }
 
-/// What a rule or a map's element decides.
+/// The verdict of a rule or map element.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Verdict<'a> {
     Accept,
@@ -134,22 +134,22 @@ impl Expressions {
         })
     }
 
-    /// Goes on only for packets from (or not from) this interface.
+    /// Matches on the input interface name.
     pub(crate) fn input_interface(self, op: CmpOp, name: &str) -> Expressions {
         self.meta(NFT_META_IIFNAME, 0).cmp(0, op, &interface_name(name))
     }
 
-    /// Goes on only for packets from interfaces whose names begin (or do not begin) so.
+    /// Matches on a prefix of the input interface name.
     pub(crate) fn input_interfaces(self, op: CmpOp, prefix: &str) -> Expressions {
         self.meta(NFT_META_IIFNAME, 0).cmp(0, op, prefix.as_bytes())
     }
 
-    /// Goes on only for packets to (or not to) this interface.
+    /// Matches on the output interface name.
     pub(crate) fn output_interface(self, op: CmpOp, name: &str) -> Expressions {
         self.meta(NFT_META_OIFNAME, 0).cmp(0, op, &interface_name(name))
     }
 
-    /// Goes on only when the address is (or is not) in the range.
+    /// Matches if the address is (or is not) in the range.
     pub(crate) fn ipv4_in(
         self,
         field: Ipv4Field,
@@ -160,12 +160,12 @@ impl Expressions {
         self.load_ipv4(field, 0).and(0, mask.octets()).cmp(0, op, &network.octets())
     }
 
-    /// Goes on only when the connection has (or has none of) these state bits.
+    /// Matches if the connection has any (or none) of these state bits.
     pub(crate) fn ct_state(self, op: CmpOp, bits: u32) -> Expressions {
         self.ct(NFT_CT_STATE, op, bits)
     }
 
-    /// Goes on only when the connection has (or has none of) these status bits.
+    /// Matches if the connection has any (or none) of these status bits.
     pub(crate) fn ct_status(self, op: CmpOp, bits: u32) -> Expressions {
         self.ct(NFT_CT_STATUS, op, bits)
     }
@@ -184,22 +184,22 @@ impl Expressions {
         self.expr("ct", |data| data.be32(1, NFT_REG32_00 + register).be32(2, key).u8(3, direction))
     }
 
-    /// Puts the address that a connection was made to into a register.
+    /// Loads the connection's original destination address into a register.
     pub(crate) fn load_original_destination(self, register: u32) -> Expressions {
         self.load_ct(NFT_CT_DST_IP, IP_CT_DIR_ORIGINAL, register)
     }
 
-    /// Puts the port that a connection was made to into a register.
+    /// Loads the connection's original destination port into a register.
     pub(crate) fn load_original_port(self, register: u32) -> Expressions {
         self.load_ct(NFT_CT_PROTO_DST, IP_CT_DIR_ORIGINAL, register)
     }
 
-    /// Puts the address of who made a connection into a register.
+    /// Loads the connection's original source address into a register.
     pub(crate) fn load_client(self, register: u32) -> Expressions {
         self.load_ct(NFT_CT_SRC_IP, IP_CT_DIR_ORIGINAL, register)
     }
 
-    /// Puts the address and port of who answers a connection into two registers.
+    /// Loads the source address and port of the connection's replies into two registers.
     pub(crate) fn load_endpoint(self, register: u32) -> Expressions {
         self.load_ct(NFT_CT_SRC_IP, IP_CT_DIR_REPLY, register).load_ct(
             NFT_CT_PROTO_SRC,
@@ -208,7 +208,7 @@ impl Expressions {
         )
     }
 
-    /// Goes on only for packets of this transport protocol.
+    /// Matches packets of this transport protocol.
     pub(crate) fn protocol(self, number: u8) -> Expressions {
         self.load_protocol(0).cmp(0, CmpOp::Equal, &[number])
     }
@@ -223,12 +223,12 @@ impl Expressions {
         self.meta(NFT_META_L4PROTO, register)
     }
 
-    /// Goes on only for packets to this port.
+    /// Matches packets with this destination port.
     pub(crate) fn destination_port(self, port: u16) -> Expressions {
         self.load_destination_port(0).cmp(0, CmpOp::Equal, &port.to_be_bytes())
     }
 
-    /// Goes on only for packets to a port from `first` to `last`.
+    /// Matches packets with a destination port from `first` to `last`.
     pub(crate) fn destination_ports(self, first: u16, last: u16) -> Expressions {
         if first == last {
             return self.destination_port(first);
@@ -246,8 +246,7 @@ impl Expressions {
         self.payload(NFT_PAYLOAD_TRANSPORT_HEADER, 2, 2, register)
     }
 
-    /// Goes on only for the news that nobody listens at this port of this address: ICMP, with the head of the packet
-    /// in it.
+    /// Matches ICMP port unreachable messages whose embedded packet was sent to this address and port.
     pub(crate) fn port_unreachable_for(self, address: Ipv4Addr, port: u16) -> Expressions {
         const ICMP: u8 = 1;
         const ICMP_HEADER: u32 = 8;
@@ -269,22 +268,22 @@ impl Expressions {
         })
     }
 
-    /// Goes on only when the key that begins at register 0 is in the set.
+    /// Matches if the key that starts at register 0 is in the set.
     pub(crate) fn in_set(self, set: &str) -> Expressions {
         self.expr("lookup", |data| data.string(1, set).be32(2, NFT_REG32_00))
     }
 
-    /// Replaces the registers from `register` on by what the map has for the key that begins at register 0.
+    /// Looks up the key that starts at register 0, and loads its value into the registers starting at `register`.
     pub(crate) fn map_to_register(self, map: &str, register: u32) -> Expressions {
         self.expr("lookup", |data| data.string(1, map).be32(2, NFT_REG32_00).be32(3, NFT_REG32_00 + register))
     }
 
-    /// Does what the map has for the key that begins at register 0.
+    /// Looks up the key that starts at register 0 in a verdict map, and applies the verdict.
     pub(crate) fn map_to_verdict(self, map: &str) -> Expressions {
         self.expr("lookup", |data| data.string(1, map).be32(2, NFT_REG32_00).be32(3, NFT_REG_VERDICT))
     }
 
-    /// Goes on only for packets to an address of this host.
+    /// Matches packets addressed to this host.
     pub(crate) fn destined_for_this_host(self) -> Expressions {
         self.expr("fib", |data| {
             data.be32(1, NFT_REG32_00).be32(2, NFT_FIB_RESULT_ADDRTYPE).be32(3, NFTA_FIB_F_DADDR)
@@ -292,8 +291,8 @@ impl Expressions {
         .cmp(0, CmpOp::Equal, &RTN_LOCAL.to_ne_bytes())
     }
 
-    /// Notes in a map, for so many seconds from now on, that the key that begins at register 0 leads to what
-    /// is in the registers from `data` on. A key that is there keeps its value.
+    /// Adds or refreshes a map element that expires after `seconds`. Its key starts at register 0 and its value at
+    /// register `data`. An existing key keeps its value.
     pub(crate) fn update_map(self, map: &str, data: u32, seconds: u32) -> Expressions {
         self.expr("dynset", |expr| {
             expr.string(1, map)
@@ -304,7 +303,7 @@ impl Expressions {
         })
     }
 
-    /// Sends the connection to the address and port in two registers.
+    /// Applies DNAT to the address and port in two registers.
     pub(crate) fn dnat(self, address: u32, port: u32) -> Expressions {
         self.expr("nat", |data| {
             data.be32(1, NFT_NAT_DNAT)
@@ -314,17 +313,17 @@ impl Expressions {
         })
     }
 
-    /// Gives the connection the source address of the interface that it leaves by.
+    /// Rewrites the source address to that of the output interface.
     pub(crate) fn masquerade(self) -> Expressions {
         self.expr("masq", |data| data)
     }
 
-    /// Answers that nobody listens: a connect sees `connection refused`.
+    /// Rejects with ICMP port unreachable, so `connect` fails with `connection refused`.
     pub(crate) fn reject(self) -> Expressions {
         self.reject_with(ICMP_PORT_UNREACH)
     }
 
-    /// Answers that a firewall is in the way: a connect sees `no route to host`.
+    /// Rejects with ICMP administratively prohibited, so `connect` fails with `no route to host`.
     pub(crate) fn prohibit(self) -> Expressions {
         self.reject_with(ICMP_PKT_FILTERED)
     }

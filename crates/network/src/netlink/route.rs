@@ -65,10 +65,10 @@ const RTPROT_BOOT: u8 = 3;
 const RTN_UNICAST: u8 = 1;
 const RT_SCOPE_UNIVERSE: u8 = 0;
 const RT_SCOPE_LINK: u8 = 253;
-/// Of whatever scope, where a route is removed.
+/// Matches any scope when deleting a route.
 const RT_SCOPE_NOWHERE: u8 = 255;
 const RTNH_F_ONLINK: u32 = 4;
-/// Who made the routes to other machines' pods, as `ip route` shows it (`proto 83`): no routing daemon has this number.
+/// The protocol number that marks routes to remote pods (`proto 83` in `ip route`). No routing daemon uses it.
 const RTPROT_STEAD: u8 = 83;
 
 /// The longest alias that a link may have, in bytes (`IFALIASZ` less the NUL).
@@ -77,23 +77,23 @@ const MAX_ALIAS_LEN: usize = 255;
 /// A hardware address.
 pub(crate) type Mac = [u8; 6];
 
-/// What is known of a link.
+/// A network interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Link {
     pub(crate) index: u32,
     pub(crate) name: String,
     /// `bridge`, `veth`, …; empty for hardware.
     pub(crate) kind: String,
-    /// The bridge that it is a port of.
+    /// The index of the bridge that the link is a port of.
     pub(crate) master: Option<u32>,
     pub(crate) mtu: u32,
-    /// It has a carrier, and the kernel acts on it.
+    /// Whether the link's operational state is up.
     pub(crate) operational: bool,
-    /// It is a port of a bridge that passes frames.
+    /// Whether the link is a bridge port in the forwarding state.
     pub(crate) forwarding: bool,
-    /// Its hardware address, when it has one of six bytes.
+    /// The hardware address, if it is six bytes long.
     pub(crate) mac: Option<Mac>,
-    /// Its label.
+    /// The interface alias.
     pub(crate) alias: String,
 }
 
@@ -112,34 +112,34 @@ pub(crate) struct Route {
     pub(crate) destination: Ipv4Addr,
     pub(crate) prefix_len: u8,
     pub(crate) link: Option<u32>,
-    /// The next machine on the way, if it is no neighbour.
+    /// The next hop, unless the destination is directly connected.
     pub(crate) gateway: Option<Ipv4Addr>,
-    /// The address that this machine sends from, if one was made for the pods of another machine ([`OverlayRoute`]).
+    /// The preferred source address, if stead created this route for remote pods ([`OverlayRoute`]).
     pub(crate) overlay_source: Option<Ipv4Addr>,
 }
 
-/// A route to pods of another machine.
+/// A route to another node's pods.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OverlayRoute {
     pub(crate) destination: Ipv4Cidr,
-    /// The address that this machine itself sends from: others know the way back to it. It also tells whose the route
-    /// is, where several instances have some.
+    /// The source address for this node's own traffic, to which other nodes have a return route. It also identifies the
+    /// instance that owns the route.
     pub(crate) source: Ipv4Addr,
     pub(crate) next_hop: NextHop,
 }
 
-/// Which way a route leads.
+/// The next hop of a route.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum NextHop {
-    /// Through a device that knows who is where.
+    /// A device that selects the peer itself.
     Device(u32),
-    /// Through a device, to a neighbour there.
+    /// An on-link neighbour behind a device.
     Neighbour(u32, Ipv4Addr),
-    /// By a machine of a network that this one is in.
+    /// A node on a directly connected network.
     Gateway(Ipv4Addr),
 }
 
-/// A pod's link to be: both ends.
+/// The parameters of a pod's veth pair.
 pub(crate) struct Veth<'a> {
     pub(crate) host_name: &'a str,
     pub(crate) host_mac: Mac,
@@ -159,7 +159,7 @@ fn link_header(index: u32, flags: u32) -> [u8; 16] {
     header
 }
 
-/// Makes a bridge that is up, with a hardware address that does not follow its ports'.
+/// Creates a bridge that is up and has a fixed MAC address, independent of its ports.
 pub(crate) fn add_bridge(name: &str, mac: Mac, mtu: u32) -> Message {
     Message::new(RTM_NEWLINK, NLM_F_CREATE | NLM_F_EXCL, &link_header(0, IFF_UP))
         .string(IFLA_IFNAME, name)
@@ -171,11 +171,11 @@ pub(crate) fn add_bridge(name: &str, mac: Mac, mtu: u32) -> Message {
         })
 }
 
-/// Makes both ends of a pod's link: the host's end is up and a port of the bridge, the pod's end is in the
-/// pod's namespace and still down.
+/// Creates a pod's veth pair. The host end is up and attached to the bridge; the pod end is in the pod's namespace and
+/// still down.
 ///
-/// Each end has one queue, as it has in any case: not told so, the kernel makes one for each processor, takes all but
-/// one out of use, and waits for all processors to notice, for each end.
+/// One queue per end is requested explicitly. Otherwise, for each end, the kernel allocates a queue per CPU, disables
+/// all but one, and waits for all CPUs to synchronize.
 pub(crate) fn add_veth(veth: &Veth<'_>) -> Message {
     // A descriptor is never negative; the kernel reads it as u32.
     let netns = veth.netns.as_raw_fd().unsigned_abs();
@@ -205,7 +205,7 @@ pub(crate) fn set_master(index: u32, bridge: u32) -> Message {
     Message::new(RTM_NEWLINK, 0, &link_header(index, IFF_UP)).u32(IFLA_MASTER, bridge)
 }
 
-/// Lets frames leave the port they came in by: a pod that reaches itself through a service address.
+/// Enables hairpin mode on a bridge port, so that a pod can reach itself through a Service address.
 pub(crate) fn set_hairpin(name: &str) -> Message {
     Message::new(RTM_NEWLINK, 0, &link_header(0, 0)).string(IFLA_IFNAME, name).nest(IFLA_LINKINFO, |info| {
         info.string(IFLA_INFO_SLAVE_KIND, "bridge")
@@ -213,7 +213,7 @@ pub(crate) fn set_hairpin(name: &str) -> Message {
     })
 }
 
-/// Shows the firewall what two ports of the bridge send each other, whatever the machine does with other bridges.
+/// Passes traffic between the bridge's ports through netfilter, regardless of the host-wide setting.
 pub(crate) fn enable_bridge_netfilter(name: &str) -> Message {
     Message::new(RTM_NEWLINK, 0, &link_header(0, 0)).string(IFLA_IFNAME, name).nest(IFLA_LINKINFO, |info| {
         info.string(IFLA_INFO_KIND, "bridge")
@@ -221,14 +221,14 @@ pub(crate) fn enable_bridge_netfilter(name: &str) -> Message {
     })
 }
 
-/// Keeps the kernel from giving the link an IPv6 address of its own.
+/// Disables automatic IPv6 address generation on the link.
 pub(crate) fn disable_ipv6_autoconf(index: u32) -> Message {
     Message::new(RTM_NEWLINK, 0, &link_header(index, 0)).nest(IFLA_AF_SPEC, |families| {
         families.nest(AF_INET6, |ipv6| ipv6.u8(IFLA_INET6_ADDR_GEN_MODE, IN6_ADDR_GEN_MODE_NONE))
     })
 }
 
-/// Labels the link for people.
+/// Sets the link's human-readable alias.
 pub(crate) fn set_alias(name: &str, alias: &str) -> Message {
     let mut end = alias.len().min(MAX_ALIAS_LEN);
     while !alias.is_char_boundary(end) {
@@ -260,7 +260,7 @@ pub(crate) fn delete_link(index: u32) -> Message {
     Message::new(RTM_DELLINK, 0, &link_header(index, 0))
 }
 
-/// Adds the address, or leaves it as it is.
+/// Adds the address if it is missing.
 pub(crate) fn add_address(address: Address, broadcast: Ipv4Addr) -> Message {
     let mut header = [0; 8];
     header[0] = AF_INET;
@@ -272,8 +272,7 @@ pub(crate) fn add_address(address: Address, broadcast: Ipv4Addr) -> Message {
         .attr(IFA_BROADCAST, &broadcast.octets())
 }
 
-/// Sends everything that has no nearer route to the gateway, in packets of at most `mtu` bytes where that is less than
-/// the link takes.
+/// Sets the default route through `gateway`. `mtu` limits the packet size below the link's MTU.
 pub(crate) fn add_default_route(gateway: Ipv4Addr, link: u32, mtu: Option<u32>) -> Message {
     let header = [AF_INET, 0, 0, 0, RT_TABLE_MAIN, RTPROT_BOOT, 0, RTN_UNICAST, 0, 0, 0, 0];
     let route = Message::new(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, &header)
@@ -286,7 +285,7 @@ pub(crate) fn add_default_route(gateway: Ipv4Addr, link: u32, mtu: Option<u32>) 
 }
 
 impl OverlayRoute {
-    /// Whether this route is it.
+    /// Returns whether `route` is equivalent to this route.
     pub(crate) fn matches(&self, route: &Route) -> bool {
         let same_next_hop = match self.next_hop {
             NextHop::Device(link) => (route.link, route.gateway) == (Some(link), None),
@@ -299,7 +298,7 @@ impl OverlayRoute {
             && route.overlay_source == Some(self.source)
     }
 
-    /// Makes the route, in the place of one to the same range.
+    /// Creates the route, replacing any route to the same CIDR.
     pub(crate) fn add(&self) -> Message {
         let (scope, flags) = match self.next_hop {
             NextHop::Device(_) => (RT_SCOPE_LINK, 0),
@@ -327,7 +326,7 @@ impl Route {
         self.table == u32::from(RT_TABLE_MAIN)
     }
 
-    /// Removes a route to pods of another machine.
+    /// Deletes a route to another node's pods.
     pub(crate) fn delete(&self) -> Message {
         let header =
             [AF_INET, self.prefix_len, 0, 0, RT_TABLE_MAIN, RTPROT_STEAD, RT_SCOPE_NOWHERE, 0, 0, 0, 0, 0];

@@ -1,4 +1,4 @@
-//! A netlink socket: several requests in one system call, each with its answer.
+//! A netlink socket that sends several requests in one system call and collects their responses.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
@@ -22,24 +22,24 @@ const RTMGRP_IPV4_RULE: u32 = 0x80;
 const NFNLGRP_NFTABLES: u32 = 1 << 6;
 const NLM_F_DUMP_INTR: u16 = 0x10;
 
-/// The kernel answers at once; a longer silence is a fault and not a reason to hang.
+/// The kernel responds immediately, so this timeout only turns a hang into an error.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A batch of nf_tables goes out as one datagram, however many services it is about.
+/// An nf_tables batch is sent as one datagram, regardless of the number of Services.
 const SEND_BUFFER: usize = 8 << 20;
 /// The send buffer grows for larger transactions, up to this many bytes.
 const MAX_TRANSACTION: usize = 1 << 30;
 /// The kernel's largest part of a dump is 32 KiB.
 const RECEIVE_BUFFER: usize = 64 << 10;
-/// How often a dump that a change ran across is begun again.
+/// The number of attempts for a dump that concurrent changes interrupt.
 const MAX_DUMP_ATTEMPTS: usize = 16;
 
-/// A request that the kernel refused, or a socket that failed.
+/// A request that the kernel rejected, or a socket failure.
 #[derive(Debug, thiserror::Error)]
 #[error("{context}: {errno}")]
 pub struct NetlinkError {
-    /// What was being done, as words for a person.
+    /// A human-readable description of the failed operation.
     pub context: String,
-    /// What the kernel said.
+    /// The kernel's error code.
     pub errno: Errno,
 }
 
@@ -55,24 +55,24 @@ pub(crate) struct Socket {
     sequence: u32,
     /// A larger transaction fails with `EMSGSIZE`.
     pub(crate) max_transaction: usize,
-    /// Room for a datagram. Of most datagrams it holds little: the rest of it is never touched.
+    /// The receive buffer. Most datagrams are small, so most of its pages are never touched.
     buffer: Vec<u8>,
 }
 
-/// One message of an answer, without its header.
+/// One message of a response, with its header parsed.
 struct Response<'a> {
     kind: u16,
     flags: u16,
     sequence: u32,
-    /// The socket that asked for what this tells of.
+    /// The port ID of the socket whose request caused this message.
     port: u32,
     body: &'a [u8],
 }
 
-/// What the kernel tells of a change that somebody made.
+/// A change notification from the kernel.
 pub(crate) struct Notification<'a> {
     pub(crate) kind: u16,
-    /// The socket that made it.
+    /// The port ID of the socket that made the change.
     pub(crate) port: u32,
     pub(crate) body: &'a [u8],
 }
@@ -84,29 +84,29 @@ impl AsFd for Socket {
 }
 
 impl Socket {
-    /// Links, addresses and routes of the caller's network namespace.
+    /// Opens an rtnetlink socket in the caller's network namespace.
     pub(crate) fn route() -> Result<Socket, NetlinkError> {
         Socket::open(None)
     }
 
-    /// Links, addresses and routes of another network namespace.
+    /// Opens an rtnetlink socket in another network namespace.
     ///
-    /// This thread enters it for as long as opening a socket takes.
+    /// The calling thread enters that namespace only to open the socket.
     pub(crate) fn route_in(netns: BorrowedFd<'_>) -> Result<Socket, NetlinkError> {
         crate::netns::within(netns, Socket::route)?
     }
 
-    /// nf_tables of the caller's network namespace.
+    /// Opens a netfilter socket in the caller's network namespace.
     pub(crate) fn netfilter() -> Result<Socket, NetlinkError> {
         Socket::open(Some(netlink::NETFILTER))
     }
 
-    /// What has no family of its own: WireGuard, in the caller's network namespace.
+    /// Opens a generic netlink socket, used for WireGuard, in the caller's network namespace.
     pub(crate) fn generic() -> Result<Socket, NetlinkError> {
         Socket::open(Some(netlink::GENERIC))
     }
 
-    /// Every change of nf_tables in the caller's network namespace; see [`Socket::read_notifications`].
+    /// Subscribes to nf_tables changes in the caller's network namespace; see [`Socket::read_notifications`].
     pub(crate) fn netfilter_events() -> Result<Socket, NetlinkError> {
         let to_error = |errno| NetlinkError::new("cannot watch nf_tables", errno);
         let socket = Socket::open(Some(netlink::NETFILTER))?;
@@ -115,7 +115,8 @@ impl Socket {
         Ok(socket)
     }
 
-    /// Every change of IPv4 addresses and routes in the caller's network namespace; see [`Socket::read_notifications`].
+    /// Subscribes to IPv4 address and route changes in the caller's network namespace; see
+    /// [`Socket::read_notifications`].
     pub(crate) fn address_events() -> Result<Socket, NetlinkError> {
         let to_error = |errno| NetlinkError::new("cannot watch addresses", errno);
         let socket = Socket::open(None)?;
@@ -125,7 +126,7 @@ impl Socket {
         Ok(socket)
     }
 
-    /// The number that the kernel knows this socket by; it gets one here, or with its first message.
+    /// Returns the socket's port ID, binding the socket first if it has not sent anything yet.
     pub(crate) fn port(&self) -> Result<u32, NetlinkError> {
         let local_address = || getsockname(&self.fd).and_then(netlink::SocketAddrNetlink::try_from);
         let port = local_address().and_then(|name| match name.pid() {
@@ -136,7 +137,8 @@ impl Socket {
         port.map_err(|errno| NetlinkError::new("cannot ask for a socket's name", errno))
     }
 
-    /// Shows what one datagram tells; `Errno::AGAIN` when there is none, `Errno::NOBUFS` when some were lost.
+    /// Calls `on_message` for the notifications in one datagram. Fails with `Errno::AGAIN` if none is queued, and with
+    /// `Errno::NOBUFS` if some were lost.
     pub(crate) fn read_notifications(
         &mut self,
         mut on_message: impl FnMut(Notification<'_>),
@@ -146,8 +148,8 @@ impl Socket {
         })
     }
 
-    /// Wakes when any link of the caller's network namespace changes: see [`Socket::wait_for_any`], which answers
-    /// `Errno::AGAIN` after `timeout`.
+    /// Subscribes to link changes in the caller's network namespace. [`Socket::wait_for_any`] returns `Errno::AGAIN`
+    /// after `timeout`.
     pub(crate) fn link_events(timeout: Duration) -> Result<Socket, NetlinkError> {
         let to_error = |errno| NetlinkError::new("cannot watch links", errno);
         let socket = Socket::open(None)?;
@@ -156,7 +158,7 @@ impl Socket {
         Ok(socket)
     }
 
-    /// Throws away what has come so far.
+    /// Discards all queued datagrams.
     pub(crate) fn drain(&mut self) {
         let mut receive = || {
             self.buffer.clear();
@@ -165,7 +167,7 @@ impl Socket {
         while matches!(receive(), Ok(_) | Err(Errno::NOBUFS | Errno::INTR)) {}
     }
 
-    /// Waits for a datagram, whatever it says.
+    /// Waits for a datagram and discards it.
     pub(crate) fn wait_for_any(&mut self) -> Result<(), Errno> {
         self.receive(|_| {})
     }
@@ -191,10 +193,10 @@ impl Socket {
         self.sequence
     }
 
-    /// Sends the messages in one system call; the kernel takes them in order, each on its own. Answers with
-    /// one result for each.
+    /// Sends the messages in one system call and returns one result for each. The kernel processes them in order and
+    /// independently.
     pub(crate) fn request_each(&mut self, messages: Vec<Message>) -> Result<Vec<Result<(), Errno>>, Errno> {
-        // The kernel refuses to be sent nothing.
+        // The kernel rejects an empty datagram.
         if messages.is_empty() {
             return Ok(Vec::new());
         }
@@ -217,13 +219,13 @@ impl Socket {
         Ok(results.into_iter().flatten().collect())
     }
 
-    /// Sends the messages; an error of any of them is the answer.
+    /// Sends the messages and returns the first error, if any.
     pub(crate) fn request(&mut self, context: &str, messages: Vec<Message>) -> Result<(), NetlinkError> {
         let results = self.request_each(messages).map_err(|errno| NetlinkError::new(context, errno))?;
         results.into_iter().collect::<Result<(), Errno>>().map_err(|errno| NetlinkError::new(context, errno))
     }
 
-    /// Sends messages that hold or fail together: `begin`, the messages, `end` (nf_tables' transactions).
+    /// Sends an atomic nf_tables batch: `begin`, the messages, then `end`.
     pub(crate) fn transaction(
         &mut self,
         begin: Message,
@@ -260,8 +262,8 @@ impl Socket {
                 if outcome.is_ok() {
                     outcome = error_code(response.body);
                 }
-                // The last one is acknowledged in any case; the first one answers for the whole batch when
-                // it was not even looked at.
+                // The last message is always acknowledged, unless the whole batch is rejected unprocessed. That error
+                // refers to the first message.
                 done |= response.sequence == last || response.sequence == first;
             });
             if received == Err(Errno::NOBUFS) {
@@ -275,7 +277,7 @@ impl Socket {
         outcome
     }
 
-    /// Everything that the request lists, one body each.
+    /// Runs a dump request and returns the body of each message.
     pub(crate) fn dump(&mut self, context: &str, message: &Message) -> Result<Vec<Vec<u8>>, NetlinkError> {
         for _ in 0..MAX_DUMP_ATTEMPTS {
             match self.dump_once(message) {
@@ -287,7 +289,7 @@ impl Socket {
         Err(NetlinkError::new(context, Errno::AGAIN))
     }
 
-    /// `None` if something changed while the kernel was listing.
+    /// Returns `None` if a concurrent change interrupted the dump.
     fn dump_once(&mut self, message: &Message) -> Result<Option<Vec<Vec<u8>>>, Errno> {
         let sequence = self.next_sequence();
         self.send(&message.clone().finish(NLM_F_DUMP, sequence))?;
@@ -313,7 +315,7 @@ impl Socket {
         }
     }
 
-    /// The one thing that the request names.
+    /// Requests a single object and returns the response body.
     pub(crate) fn get(&mut self, message: Message) -> Result<Vec<u8>, Errno> {
         let sequence = self.next_sequence();
         self.send(&message.finish(0, sequence))?;
@@ -335,7 +337,7 @@ impl Socket {
         rustix::io::retry_on_intr(|| send(&self.fd, datagram, SendFlags::empty())).map(|_| ())
     }
 
-    /// Reads one datagram and shows each message in it.
+    /// Reads one datagram and calls `on_message` for every message in it.
     fn receive(&mut self, mut on_message: impl FnMut(Response<'_>)) -> Result<(), Errno> {
         self.buffer.clear();
         let (read, len) =
@@ -363,7 +365,7 @@ impl Socket {
     }
 }
 
-/// What `struct nlmsgerr` says: zero is an acknowledgement, anything else a negated errno.
+/// Parses `struct nlmsgerr`: zero is an acknowledgement, anything else a negated errno.
 fn error_code(body: &[u8]) -> Result<(), Errno> {
     let code = body.get(..4).and_then(|code| code.try_into().ok()).map_or(0, i32::from_ne_bytes);
     if code == 0 { Ok(()) } else { Err(Errno::from_raw_os_error(code.saturating_neg())) }

@@ -1,4 +1,4 @@
-//! Devices that carry packets to other machines, and who is behind them (include/uapi/linux/{if_link,neighbour}.h).
+//! Tunnel devices and their neighbour entries (include/uapi/linux/{if_link,neighbour}.h).
 
 use std::net::Ipv4Addr;
 
@@ -27,12 +27,12 @@ const NTF_SELF: u8 = 0x02;
 const AF_INET: u8 = 2;
 const AF_BRIDGE: u8 = 7;
 
-/// Makes a WireGuard device, which is still down.
+/// Creates a WireGuard device, initially down.
 pub(crate) fn add_wireguard(name: &str, mtu: u32) -> Message {
     add_device(name, mtu).nest(IFLA_LINKINFO, |info| info.string(IFLA_INFO_KIND, "wireguard"))
 }
 
-/// Makes a VXLAN device that is still down, and learns nothing from what it receives.
+/// Creates a VXLAN device, initially down, with address learning disabled.
 pub(crate) fn add_vxlan(name: &str, mtu: u32, mac: Mac, (vni, port): (u32, u16)) -> Message {
     add_device(name, mtu).attr(IFLA_ADDRESS, &mac).nest(IFLA_LINKINFO, |info| {
         info.string(IFLA_INFO_KIND, "vxlan").nest(IFLA_INFO_DATA, |data| {
@@ -47,29 +47,29 @@ fn add_device(name: &str, mtu: u32) -> Message {
         .u32(IFLA_MTU, mtu)
 }
 
-/// Somebody behind a VXLAN device.
+/// A remote VXLAN tunnel endpoint.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Neighbour {
     pub(crate) device: u32,
-    /// The address that routes lead to.
+    /// The gateway address that routes use.
     pub(crate) ip: Ipv4Addr,
     pub(crate) mac: Mac,
 }
 
 impl Neighbour {
-    /// Says which hardware address the neighbour has, and which machine that is.
+    /// Maps the neighbour's IP to its MAC, and its MAC to the node's address.
     pub(crate) fn add(&self, node_ip: Ipv4Addr) -> [Message; 2] {
         let flags = NLM_F_CREATE | NLM_F_REPLACE;
         let [by_ip, by_mac] = self.entries(RTM_NEWNEIGH, flags);
         [by_ip.attr(NDA_LLADDR, &self.mac), by_mac.attr(NDA_DST, &node_ip.octets())]
     }
 
-    /// Forgets the neighbour.
+    /// Deletes the neighbour's entries.
     pub(crate) fn delete(&self) -> [Message; 2] {
         self.entries(RTM_DELNEIGH, 0)
     }
 
-    /// Its entry in the table of neighbours, and the one in the device's own.
+    /// Returns the messages for the neighbour table entry and the device's FDB entry.
     fn entries(&self, kind: u16, message_flags: u16) -> [Message; 2] {
         let header = |family: u8, flags: u8| {
             let mut header = [0; 12];

@@ -1,7 +1,8 @@
-//! What the `nft` tool notes beside a set whose keys are of a type without a name: the expressions that they come
-//! from (`typeof` in its language; `include/expression.h` and `src/netlink.c` there). The kernel only keeps it.
+//! Set user data for the `nft` tool. For keys of an unnamed type, it records the expressions that produce them
+//! (`typeof` in nft's syntax; see its `include/expression.h` and `src/netlink.c`). The kernel stores it without
+//! interpreting it.
 
-/// The number of the expression; what there is to know of it.
+/// The tags of an expression's type and of its parameters.
 const EXPRESSION: u8 = 0;
 const DETAILS: u8 = 1;
 
@@ -42,13 +43,13 @@ pub(crate) fn random() -> Vec<u8> {
     expression(NUMGEN, &numbers(&[RANDOM, 1 << 16, 0]))
 }
 
-/// What people read beside a set: a type, the length, the text and a zero.
+/// Encodes a set's comment: type, length, text and a NUL.
 pub(crate) fn comment(text: &str) -> Vec<u8> {
     const COMMENT: u8 = 7;
     field(COMMENT, format!("{}\0", super::nft::truncate_comment(text)).as_bytes())
 }
 
-/// A map from keys that are made of these expressions to values that are made of those.
+/// Encodes the type of a map whose keys and values are concatenations of these expressions.
 pub(crate) fn map(key: &[Vec<u8>], data: &[Vec<u8>]) -> Vec<u8> {
     let concat = |parts: &[Vec<u8>]| {
         let parts = (0..).zip(parts).flat_map(|(index, part)| field(index, part));
@@ -72,7 +73,7 @@ fn numbers(numbers: &[u32]) -> Vec<u8> {
     (0..).zip(numbers).flat_map(|(index, number)| field(index, &number.to_ne_bytes())).collect()
 }
 
-/// Type, length, value.
+/// Encodes a type-length-value field.
 fn field(kind: u8, value: &[u8]) -> Vec<u8> {
     let len = u8::try_from(value.len()).expect("a few expressions, or a comment");
     [&[kind, len], value].concat()

@@ -37,50 +37,50 @@ const PEERS_PER_MESSAGE: usize = 200;
 /// A private or a public key.
 pub(crate) type Key = [u8; 32];
 
-/// A device, as the kernel has it.
+/// The kernel's state of a WireGuard device.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Device {
     pub(crate) public_key: Key,
-    /// The UDP port that it listens at.
+    /// The UDP listen port.
     pub(crate) port: u16,
     pub(crate) peers: Vec<Peer>,
 }
 
-/// A machine at the other end, as the kernel has it.
+/// The kernel's state of a WireGuard peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Peer {
     pub(crate) key: Key,
-    /// Where it was heard last, or where it is said to be.
+    /// The peer's last observed or configured endpoint.
     pub(crate) endpoint: Option<SocketAddrV4>,
-    /// Whose packets it may send, and gets.
+    /// The CIDRs that are routed to the peer and accepted from it.
     pub(crate) allowed_ips: Vec<Ipv4Cidr>,
-    /// When both last agreed on a key, in seconds since 1970; 0: never.
+    /// The time of the last handshake in Unix seconds; 0 means never.
     pub(crate) last_handshake: u64,
 }
 
-/// What to change about a peer.
+/// A change to one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PeerChange {
     Remove(Key),
-    /// Makes it what this says, if it is there or not.
+    /// Creates or updates the peer.
     Set {
         key: Key,
         pods: Ipv4Cidr,
-        /// `None`: stays what it is.
+        /// `None` keeps the current endpoint.
         endpoint: Option<SocketAddrV4>,
-        /// After how many silent seconds something is sent all the same.
+        /// The persistent keepalive interval in seconds.
         keepalive: u16,
     },
 }
 
-/// The kernel's WireGuard.
+/// A netlink client for the kernel's WireGuard module.
 pub(crate) struct Wireguard {
     socket: Socket,
     family: u16,
 }
 
 impl Wireguard {
-    /// Finds it; there is a device already, or the kernel need not have loaded it.
+    /// Resolves the netlink family. Create a device first, or the module may not be loaded.
     pub(crate) fn open() -> Result<Wireguard, NetlinkError> {
         let to_error = |errno| NetlinkError::new("cannot talk to the kernel's WireGuard", errno);
         let mut socket = Socket::generic()?;
@@ -91,7 +91,7 @@ impl Wireguard {
         Ok(Wireguard { socket, family: family.ok_or(to_error(Errno::PROTO))? })
     }
 
-    /// Gives a device its key and its port; 0: any.
+    /// Sets a device's private key and listen port; 0 selects any free port.
     pub(crate) fn set_device(&mut self, name: &str, private: &Key, port: u16) -> Result<(), NetlinkError> {
         let request = message(self.family, WG_CMD_SET_DEVICE)
             .string(WGDEVICE_A_IFNAME, name)
@@ -124,7 +124,7 @@ impl Wireguard {
 }
 
 impl Device {
-    /// Adds what one message tells. A peer whose ranges do not fit into one goes on in the next.
+    /// Merges one dump message. A peer whose allowed IPs do not fit into one message continues in the next.
     fn read(&mut self, message: Attributes<'_>) {
         if let Some(key) = message.find(WGDEVICE_A_PUBLIC_KEY).and_then(|key| key.try_into().ok()) {
             self.public_key = key;
@@ -203,7 +203,7 @@ fn socket_address(address: SocketAddrV4) -> [u8; 16] {
     bytes
 }
 
-/// The same, read. An IPv6 address is none that this knows.
+/// Parses a `struct sockaddr_in`. Returns `None` for IPv6.
 fn endpoint(bytes: &[u8]) -> Option<SocketAddrV4> {
     let (&[a, b, port_high, port_low, ip @ ..], _) = bytes.split_first_chunk::<8>()?;
     let port = u16::from_be_bytes([port_high, port_low]);

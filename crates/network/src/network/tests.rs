@@ -1,4 +1,4 @@
-//! What the kernel has is what was set, whatever happens in between.
+//! Tests that the kernel's rules match the desired rules, even after external changes.
 
 use super::*;
 use crate::common::{config, in_host_namespace};
@@ -24,7 +24,7 @@ fn set(network: &Network, rules: &[ServiceRule]) {
     network.services().set(&network.firewall, rules.to_vec()).unwrap();
 }
 
-/// What the kernel says.
+/// Reads the Service elements from the kernel.
 fn kernel_elements(network: &Network) -> services::Elements {
     services::load(&network.firewall.table, &mut Socket::netfilter().unwrap()).unwrap()
 }
@@ -73,7 +73,7 @@ fn rule_watch_reports_only_external_changes() {
         assert_eq!(kernel_elements(&network), desired_elements(&[service(2)]));
         assert!(!watch.changed_by_others().unwrap(), "putting it back is no news either");
 
-        // Another stead's table is none of this one's business.
+        // Changes to another instance's table are ignored.
         let other = Firewall::new(
             "stead-fedcba",
             "10.42.1.0/24".parse().unwrap(),

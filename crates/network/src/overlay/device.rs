@@ -1,4 +1,4 @@
-//! The device that carries packets to other machines.
+//! The tunnel device for pod traffic between nodes.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
@@ -17,32 +17,33 @@ use crate::netlink::tunnel::{add_vxlan, add_wireguard};
 use crate::netlink::wireguard::{Key, Wireguard};
 use crate::netlink::{NetlinkError, Socket};
 
-/// The UDP port of WireGuard. Not its usual one, which a VPN of the machine may have. Where this one is taken, too, the
-/// kernel chooses another.
+/// The WireGuard UDP port. It differs from the default, which a VPN on the host may use. If it is in use too, the
+/// kernel picks another.
 const WIREGUARD_PORT: u16 = 51_842;
-/// The UDP port of VXLAN, the same on all machines: Linux' own.
+/// The VXLAN UDP port on all nodes: the Linux default.
 pub(super) const VXLAN_PORT: u16 = 8472;
-/// The number of the network within VXLAN.
+/// The VXLAN network identifier.
 const VXLAN_VNI: u32 = 51_842;
 
-/// What the device of an instance is called.
+/// Returns the name of an instance's tunnel device.
 pub(crate) fn device_name(instance: &str) -> String {
     format!("links-{instance}")
 }
 
-/// Where routes to other machines lead.
+/// The kind of next hop for routes to other nodes.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum RouteMode {
-    /// Through this device, which knows by itself who is where.
+    /// This WireGuard device, which selects the peer itself.
     Wireguard(u32),
-    /// Through this device, which is told of each machine.
+    /// This VXLAN device, which needs entries for each node.
     Vxlan(u32),
-    /// To the machine itself.
+    /// The node's own address.
     Direct,
 }
 
 impl Overlay {
-    /// Finds or makes the device, if this takes one. Answers with this machine's key and port, if it has any.
+    /// Finds or creates the tunnel device, if the transport needs one. For WireGuard, also returns this node's key and
+    /// port.
     pub(super) fn ensure_transport(
         &mut self,
         socket: &mut Socket,
@@ -73,7 +74,7 @@ impl Overlay {
         Ok(socket.request(&context, vec![route::delete_link(link.index)])?)
     }
 
-    /// A device of the right kind and size, with an address. It may be off still.
+    /// Ensures that the device exists with the right kind, MTU and address. It may still be down.
     fn ensure_device(&self, socket: &mut Socket, transport: Transport) -> Result<u32, NetworkError> {
         let mtu = self.mtu - transport.overhead();
         let (kind, message) = match transport {
@@ -95,7 +96,7 @@ impl Overlay {
                     (Errno::OPNOTSUPP, _) => NetworkError::NoVxlan,
                     _ => error.into(),
                 })?;
-                // A kernel without IPv6 refuses, and need not be asked.
+                // Disabling IPv6 fails harmlessly on a kernel without IPv6.
                 let created =
                     find(socket)?.ok_or_else(|| NetlinkError::new("a new link is gone", Errno::NODEV))?;
                 let _ = socket.request_each(vec![route::disable_ipv6_autoconf(created.index)]);
@@ -104,12 +105,13 @@ impl Overlay {
         };
         let address = Address { ip: self.pod_cidr.gateway(), prefix_len: 32, link: device };
         let mut messages = vec![route::set_mtu(device, mtu)];
-        // To add it once more would be news for whoever watches addresses.
+        // Adding the address again would notify address watchers.
         if !route::addresses(socket)?.contains(&address) {
             messages.push(route::add_address(address, Ipv4Addr::BROADCAST));
         }
         socket.request(&format!("cannot set up link {}", self.device), messages)?;
-        // Node ports of the loopback lead to pods of other machines, too; `guard` keeps those from using it.
+        // NodePorts on loopback can also route to remote pods. The guard chain prevents those pods from exploiting
+        // this.
         host::enable_route_localnet(&self.device)?;
         crate::sysctls::harden(&self.device)?;
         Ok(device)
@@ -119,7 +121,7 @@ impl Overlay {
         socket.request(&format!("cannot turn on link {}", self.device), vec![route::set_up(device)])
     }
 
-    /// Gives the device its key, its port and its peers, and turns it on.
+    /// Configures the device's key, port and peers, and brings it up.
     fn ensure_wireguard(
         &mut self,
         socket: &mut Socket,
@@ -143,7 +145,7 @@ impl Overlay {
     }
 }
 
-/// The machine's own key, which never leaves it. The kernel makes the bits of it right that must have a certain value.
+/// Loads or generates the node's private key, which never leaves the node. The kernel clamps it.
 fn private_key(path: &Path) -> io::Result<Key> {
     let mut key = Key::default();
     match File::open(path) {

@@ -1,17 +1,16 @@
-//! The way to pods of other machines: a route for each machine, and a device that carries packets there where they need
-//! that.
+//! The overlay to pods on other nodes: one route per node, and a tunnel device if the transport needs one.
 //!
-//! | [`Transport`] | device | who is where |
+//! | [`Transport`] | device | node lookup |
 //! |---|---|---|
-//! | WireGuard | `links-…` | peers: each has a key, and sends from its own range; the kernel follows those that move |
-//! | VXLAN | `links-…` | entries for each machine in the tables of neighbours and of the device |
-//! | plain routes | none | each route leads to the machine itself |
+//! | WireGuard | `links-…` | one peer per node, with its key and pod CIDR; the kernel tracks roaming peers |
+//! | VXLAN | `links-…` | one neighbour entry and one FDB entry per node |
+//! | plain routes | none | the node is the route's next hop |
 //!
-//! Device and routes send from the address that pods know as their gateway: so what this machine itself sends comes
-//! from where the others know the way back to, whatever reverse path filters they have.
+//! The device and the routes use the pod gateway as their source address. Other nodes have a route back to it, so this
+//! node's own traffic passes any reverse path filter.
 //!
-//! [`Overlay::sync`] is told who the others are, and makes exactly that so. It remembers next to nothing: what is there
-//! is read from the kernel, where an earlier stead or somebody else may have changed it. **While there are no others
+//! [`Overlay::sync`] reconciles the kernel with a list of nodes. It keeps almost no state and reads the current
+//! configuration from the kernel, where an earlier stead or another tool may have changed it. **Without other nodes,
 //! there is no device and no route.**
 
 mod device;
@@ -36,15 +35,15 @@ use crate::firewall::RemoteNodes;
 use crate::netlink::wireguard::{Key, Wireguard};
 use crate::netlink::{Socket, route};
 
-/// How packets reach pods of other machines. All machines must have the same.
+/// The transport for pod traffic between nodes. All nodes must use the same one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Transport {
-    /// Encrypted, through any network.
+    /// An encrypted tunnel that works across any network.
     #[default]
     Wireguard,
-    /// Not encrypted, through any network in which machines reach each other.
+    /// An unencrypted tunnel that works wherever nodes can reach each other.
     Vxlan,
-    /// As they are, where all machines are neighbours in one network.
+    /// Direct routing, which requires all nodes to be on the same subnet.
     Routes,
 }
 
@@ -52,10 +51,10 @@ const TRANSPORTS: [(Transport, &str); 3] =
     [(Transport::Wireguard, "wireguard"), (Transport::Vxlan, "vxlan"), (Transport::Routes, "routes")];
 
 impl Transport {
-    /// By how many bytes packets grow on the way.
+    /// Returns the encapsulation overhead per packet, in bytes.
     fn overhead(self) -> u32 {
         match self {
-            // With IPv6 around them, as `wg-quick` reckons.
+            // Assumes an outer IPv6 header, as `wg-quick` does.
             Transport::Wireguard => 80,
             Transport::Vxlan => 50,
             Transport::Routes => 0,
@@ -79,7 +78,7 @@ impl FromStr for Transport {
     }
 }
 
-/// By what other machines know this one, and let in what it sends. As text it is what the `wg` tool shows.
+/// A node's WireGuard public key, which authenticates it to other nodes. Formatted as by the `wg` tool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PublicKey(Key);
 
@@ -98,40 +97,40 @@ impl FromStr for PublicKey {
     }
 }
 
-/// Another machine whose pods are to be reached.
+/// Another node whose pods must be reachable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteNode {
-    /// Its name, for messages.
+    /// The node name, for messages.
     pub name: String,
-    /// The addresses of its pods.
+    /// The node's pod CIDR.
     pub pod_cidr: Ipv4Cidr,
-    /// Where this machine reaches it.
+    /// The address at which this node reaches it.
     pub address: Ipv4Addr,
-    /// Its key, when it has told it. Only WireGuard needs that.
+    /// The node's WireGuard key, once published.
     pub key: Option<PublicKey>,
-    /// Where its WireGuard listens, as far as it knows.
+    /// The WireGuard endpoint that the node advertises.
     pub endpoint: Option<SocketAddrV4>,
 }
 
-/// What came of it.
+/// The result of configuring the overlay.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OverlayStatus {
-    /// This machine's key, and the port that it listens at: the others need them.
+    /// This node's WireGuard key and listen port, to be published to the other nodes.
     pub wireguard: Option<(PublicKey, u16)>,
-    /// One sentence for each machine whose pods cannot be reached: its name, what is wrong, `: `, and what to do.
+    /// One message per node whose pods are unreachable: the node name, the cause, `: `, and the fix.
     pub problems: Vec<String>,
-    /// Whether pods that are attached already send larger packets than get through, or smaller ones than they may:
+    /// Whether the MTU of already attached pods must be updated with
     /// [`Network::update_pod_mtus`](crate::Network::update_pod_mtus).
     pub mtu_changed: bool,
 }
 
-/// The way to the others.
+/// The overlay to the other nodes.
 pub(crate) struct Overlay {
     device: String,
-    /// The addresses of this machine's pods.
+    /// This node's pod CIDR.
     pod_cidr: Ipv4Cidr,
     key_file: PathBuf,
-    /// The largest packet that leaves this machine, in bytes.
+    /// The MTU of this node's uplink, in bytes.
     mtu: u32,
     advertised_endpoints: AdvertisedEndpoints,
 }
@@ -148,13 +147,13 @@ impl Overlay {
         }
     }
 
-    /// When WireGuard has heard of each machine for the last time, in seconds since 1970; 0: never.
+    /// Returns the time of the last WireGuard handshake with each node, in Unix seconds; 0 means never.
     pub(crate) fn last_handshakes(&self) -> Result<HashMap<PublicKey, u64>, NetworkError> {
         let device = Wireguard::open()?.device(&self.device)?;
         Ok(device.peers.iter().map(|peer| (PublicKey(peer.key), peer.last_handshake)).collect())
     }
 
-    /// What the firewall is to know.
+    /// Returns the overlay settings that the firewall needs.
     pub(crate) fn remote_nodes(
         &self,
         transport: Transport,
@@ -172,13 +171,13 @@ impl Overlay {
         }
     }
 
-    /// The largest packet that gets to pods of other machines, where that is less than leaves this one.
+    /// Returns the MTU towards remote pods, if it is smaller than the uplink's.
     pub(crate) fn mtu(&self, transport: Transport) -> Option<u32> {
         Some(self.mtu - transport.overhead()).filter(|mtu| *mtu < self.mtu)
     }
 
-    /// What an earlier stead has left: what the firewall is to know, and the largest packet as [`Overlay::mtu`] has it.
-    /// It holds until somebody says who the others are now.
+    /// Reads the overlay that an earlier run left in the kernel. Returns the firewall settings and the MTU as in
+    /// [`Overlay::mtu`]. They apply until the node list is next set.
     pub(crate) fn read_existing(
         &self,
         socket: &mut Socket,
@@ -197,7 +196,7 @@ impl Overlay {
         Ok((RemoteNodes { pod_cidrs, device: Some(device.name), port: Some(port) }, mtu))
     }
 
-    /// Leads to the pods of these machines, and to nobody else's.
+    /// Configures routes to the pods of exactly these nodes.
     pub(crate) fn sync(
         &mut self,
         socket: &mut Socket,

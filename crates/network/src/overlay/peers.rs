@@ -1,4 +1,4 @@
-//! Which peers WireGuard is to have, and what of that the kernel has not got yet.
+//! Computes the changes between the kernel's WireGuard peers and the desired ones.
 
 use std::collections::HashMap;
 use std::net::SocketAddrV4;
@@ -7,22 +7,22 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use super::RemoteNode;
 use crate::netlink::wireguard::{Key, Peer, PeerChange};
 
-/// After how many silent seconds something is sent all the same: machines behind NAT stay reachable (`wg(8)` recommends
-/// this), and those that move are heard at their new address.
+/// The persistent keepalive interval in seconds, as `wg(8)` recommends. It keeps nodes behind NAT reachable, and
+/// reveals the new address of a roaming node.
 const KEEPALIVE_INTERVAL: u16 = 25;
-/// A peer that is there agrees on a new key every two minutes, and its keys are worth nothing after three (WireGuard's
-/// `REJECT_AFTER_TIME`).
+/// The handshake age in seconds at which a peer is stale. A live peer rekeys every two minutes, and keys expire after
+/// three (WireGuard's `REJECT_AFTER_TIME`).
 const HANDSHAKE_TTL: u64 = 180;
 
-/// Where each peer was said to be the last time.
+/// The endpoint that each peer advertised at the previous sync.
 #[derive(Debug, Default)]
 pub(super) struct AdvertisedEndpoints(HashMap<Key, SocketAddrV4>);
 
 impl AdvertisedEndpoints {
-    /// What leads from the peers that there are to those that are to be.
+    /// Returns the changes from the current peers to the desired ones.
     ///
-    /// A peer that answers is known best by the kernel: it may be behind NAT, or have moved. So where it is said to be
-    /// counts only when that is news, or when nothing has been heard of it for long.
+    /// The kernel has the most accurate endpoint of a live peer, which may be behind NAT or have roamed. So the
+    /// advertised endpoint is applied only if it has changed or the peer's handshake is stale.
     pub(super) fn changes(&mut self, current: &[Peer], nodes: &[RemoteNode]) -> Vec<PeerChange> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let desired: HashMap<Key, &RemoteNode> =

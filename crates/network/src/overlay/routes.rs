@@ -1,4 +1,4 @@
-//! A route for each other machine.
+//! Maintains one route per remote node.
 
 use std::net::Ipv4Addr;
 
@@ -12,15 +12,15 @@ use crate::netlink::route::{self, Mac, NextHop, OverlayRoute, Route};
 use crate::netlink::tunnel::Neighbour;
 use crate::netlink::{Message, NetlinkError, Socket};
 
-/// The hardware address of a machine behind VXLAN, made from the first address of its range: so nobody has to ask.
+/// Derives a node's VXLAN MAC address from its pod network address, so that no ARP is needed.
 pub(super) fn vtep_mac(network: Ipv4Addr) -> Mac {
     let [a, b, c, d] = network.octets();
     [0x0a, 0x59, a, b, c, d]
 }
 
 impl Overlay {
-    /// Makes the routes to these machines' pods, and removes those to others. Answers with what is wrong with single
-    /// ones.
+    /// Creates routes to these nodes' pods and removes stale ones. Returns a message for each node that cannot be
+    /// routed.
     pub(super) fn set_routes(
         &self,
         socket: &mut Socket,
@@ -41,7 +41,7 @@ impl Overlay {
             .request_each(deletions)
             .map_err(|errno| NetlinkError::new("cannot remove routes to other machines", errno))?;
         for errno in results.into_iter().filter_map(Result::err) {
-            // It went by itself meanwhile, or somebody has removed it.
+            // The route has already been removed.
             if ![Errno::SRCH, Errno::NOENT, Errno::NODEV].contains(&errno) {
                 return Err(NetlinkError::new("cannot remove a route to another machine", errno).into());
             }
@@ -83,8 +83,8 @@ impl Overlay {
         Ok(problems)
     }
 
-    /// What it takes to lead to a machine. A route that is there is left alone: each change of one is news for whoever
-    /// watches them.
+    /// Returns the messages that route to a node. An existing route is not rewritten, because each change notifies
+    /// route watchers.
     fn add_route_messages(&self, mode: RouteMode, node: &RemoteNode, own_routes: &[Route]) -> Vec<Message> {
         let network = node.pod_cidr.network();
         let (mut messages, next_hop) = match mode {
@@ -103,10 +103,10 @@ impl Overlay {
     }
 }
 
-/// Removes a route, and what the device knows of the machine.
+/// Returns the messages that delete a route and the node's VXLAN entries.
 fn delete_route_messages(route: &Route) -> Vec<Message> {
     let mut messages = vec![route.delete()];
-    // Only behind VXLAN a range's first address is somebody.
+    // Only VXLAN routes use the network address as their gateway.
     if let (Some(device), Some(ip)) = (route.link, route.gateway.filter(|ip| *ip == route.destination)) {
         messages.extend(Neighbour { device, ip, mac: vtep_mac(ip) }.delete());
     }

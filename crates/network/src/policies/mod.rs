@@ -1,4 +1,4 @@
-//! Who may connect to whom: what NetworkPolicies come to, in nf_tables.
+//! NetworkPolicy enforcement with nf_tables.
 //!
 //! ```text
 //! table ip stead-abc123-policies {
@@ -14,13 +14,13 @@
 //! }
 //! ```
 //!
-//! Gates and sets are named after what they say, and never change: a pod whose policies change gets another gate, in
-//! one transaction with everything that this needs. So a pod that comes or goes is a few elements, and a gate exists
-//! once, however many pods have it. The table is there only while policies speak of a pod.
+//! Chains and sets are immutable and named after a hash of their content. When a pod's policies change, it is switched
+//! to another chain in one transaction with all dependencies. Adding or removing a pod therefore changes only a few
+//! elements, and pods with the same policies share a chain. The table exists only while a policy refers to a pod.
 //!
-//! **Only what is forwarded is judged**: what this machine itself sends to a pod, or hears from it, never comes by.
-//! There the destination is a pod already and no service, and the source is still the pod that asks. Between two pods
-//! of the bridge that takes br_netfilter (`host::has_br_netfilter`).
+//! **Only forwarded traffic is filtered**, so traffic between a pod and its host is exempt. At the forward hook, a
+//! Service address has already been translated to a pod, and the source is still the client pod. Filtering between two
+//! pods on the bridge requires br_netfilter (`host::has_br_netfilter`).
 
 mod intervals;
 mod parts;
@@ -42,22 +42,22 @@ use crate::services::Protocol;
 /// The error of each policy that is not programmed, by [`Policy`] name.
 pub type PolicyErrors = BTreeMap<String, String>;
 
-/// What one pod may receive and send, and what it is to the gates of others.
+/// A pod's ingress and egress rules, and the attributes by which other pods' rules select it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodRules {
-    /// Who may connect to it; `None`: everybody.
+    /// The ingress rules; `None` allows all.
     pub ingress: Option<Arc<DirectionRules>>,
-    /// To whom it may connect; `None`: to everybody.
+    /// The egress rules; `None` allows all.
     pub egress: Option<Arc<DirectionRules>>,
-    /// The groups that it is in, as far as gates speak of them.
+    /// The peer groups that contain the pod and that some rule refers to.
     pub groups: BTreeSet<Arc<str>>,
-    /// Its ports that gates know by a name.
+    /// The pod's ports that some rule refers to by name.
     pub ports: BTreeSet<NamedPort>,
-    /// Its address, if it is a pod of another machine.
+    /// The pod's address, if it runs on another node.
     pub remote_ip: Option<Ipv4Addr>,
 }
 
-/// A port of a pod that has a name.
+/// A named container port.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NamedPort {
     /// The name that policies use for it.
@@ -68,45 +68,45 @@ pub struct NamedPort {
     pub number: u16,
 }
 
-/// What may pass in one direction; everything else is refused.
+/// The policies of a pod for one direction. Traffic that none of them allows is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirectionRules {
     policies: Vec<Arc<Policy>>,
-    /// Of all that it says.
+    /// The combined hash of the policies.
     hash: String,
 }
 
 /// Allows connections with any of the peers on any of the ports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AllowRule {
-    /// Who is at the other end.
+    /// The allowed peers.
     pub peers: Vec<Peer>,
-    /// What is connected to.
+    /// The allowed destination ports.
     pub ports: Vec<Port>,
 }
 
-/// Who is at the other end of a connection.
+/// Selects the other end of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Peer {
-    /// Whoever it is.
+    /// Any peer.
     Any,
     /// A pod of this group.
     Group(Arc<str>),
-    /// Whoever has an address of this range and of none of the others, each with the length of its prefix.
+    /// An `ipBlock`: a CIDR with exceptions, each given as address and prefix length.
     Range {
         /// The range.
         range: (Ipv4Addr, u8),
-        /// What is left out of it.
+        /// The excluded CIDRs.
         except: Vec<(Ipv4Addr, u8)>,
     },
 }
 
-/// What is connected to.
+/// Selects the destination port of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Port {
-    /// Any port of any protocol, and what has no ports.
+    /// Any port of any protocol, including protocols without ports.
     Any,
-    /// These ports; from 0 on to the last one there is: all of the protocol.
+    /// An inclusive port range; 0 to 65535 matches the whole protocol.
     Range {
         /// The protocol.
         protocol: Protocol,
@@ -115,7 +115,7 @@ pub enum Port {
         /// The last port.
         last: u16,
     },
-    /// What the pod that is connected to calls so.
+    /// A named port of the destination pod.
     Named {
         /// The protocol.
         protocol: Protocol,
@@ -125,15 +125,15 @@ pub enum Port {
 }
 
 impl DirectionRules {
-    /// Returns a gate that allows what any of the policies allows.
+    /// Returns rules that allow the union of `policies`.
     pub fn new(policies: Vec<Arc<Policy>>) -> DirectionRules {
         let hash = hash(&policies.iter().map(|policy| policy.hash.as_str()).collect::<String>());
         DirectionRules { policies, hash }
     }
 }
 
-/// A short name for what somebody's policy says. Whoever may write policies in one namespace must not be able to find
-/// words that lead to a set or a chain of another, so that it takes a cryptographic hash.
+/// Returns a short hash for naming chains and sets. It is cryptographic, so that a user who can write policies in one
+/// namespace cannot cause a collision with another namespace's.
 fn hash(text: &str) -> String {
     Sha256::digest(text)[..10].iter().map(|byte| format!("{byte:02x}")).collect()
 }

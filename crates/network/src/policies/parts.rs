@@ -1,4 +1,4 @@
-//! The chains and sets of the table, each named after what it says.
+//! The chains and sets of the policy table, each named after its content.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const BASE_CHAINS: [(Direction, &str); 2] =
 /// `NF_IP_PRI_FILTER`.
 const PRIORITY_FILTER: i32 = 0;
 
-/// Which way a connection goes, seen from the pod that has the gate.
+/// The direction of a connection, relative to the isolated pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Direction {
     Ingress,
@@ -27,7 +27,7 @@ pub(super) enum Direction {
 }
 
 impl Direction {
-    /// What the map of gates is called, and how the names of the gates begin.
+    /// Returns the name of this direction's verdict map, which also prefixes its chain names.
     fn name(self) -> &'static str {
         match self {
             Direction::Ingress => INGRESS,
@@ -35,7 +35,7 @@ impl Direction {
         }
     }
 
-    /// Where the pod's own address stands in a packet, and where that of the other end.
+    /// Returns the header fields that hold the pod's address and the peer's address.
     pub(super) fn fields(self) -> (Ipv4Field, Ipv4Field) {
         match self {
             Direction::Ingress => (Ipv4Field::Destination, Ipv4Field::Source),
@@ -63,7 +63,7 @@ impl Part {
         }
     }
 
-    /// Makes the set, or the chain without its rules. `id` is unique in the transaction.
+    /// Creates the set or the empty chain. `id` must be unique in the transaction.
     pub(super) fn add(&self, table: &Table, id: u32) -> Message {
         let name = self.name();
         match self {
@@ -123,7 +123,7 @@ impl Part {
         }
     }
 
-    /// Removes it, which nothing leads to any more.
+    /// Deletes the chain or set, which must no longer be referenced.
     pub(super) fn delete(&self, table: &Table) -> Message {
         match self {
             Part::Dispatch(..) | Part::Policy(..) => table.delete_chain(&self.name()),
@@ -150,10 +150,10 @@ pub(super) fn ports_name(name: &str) -> String {
     if is_port_name { format!("port-{name}") } else { format!("ports-{}", hash(name)) }
 }
 
-/// The sets and maps that are always there.
+/// The sets and maps that the table always contains.
 pub(super) const BASE_SETS: [&str; 3] = [HAIRPIN_SET, EGRESS, INGRESS];
 
-/// The table with what is always in it.
+/// Returns the messages that create the table with its fixed sets, chains and rules.
 pub(super) fn base(table: &Table) -> Vec<Message> {
     let verdict_map = |name| set(name, ADDRESS, Some(DataSpec::Verdict));
     let mut messages = vec![
@@ -174,7 +174,7 @@ pub(super) fn base(table: &Table) -> Vec<Message> {
     messages
 }
 
-/// The rules that lead new connections to the gates.
+/// Returns the base chain rules, which dispatch new connections to the pod's chain.
 pub(super) fn base_rules(table: &Table) -> Vec<Message> {
     let rules = |(direction, chain): (Direction, &str)| {
         [
@@ -193,7 +193,7 @@ pub(super) fn base_rules(table: &Table) -> Vec<Message> {
     BASE_CHAINS.into_iter().flat_map(rules).collect()
 }
 
-/// The first number for a set that is not always there.
+/// The first set ID after those of the fixed sets.
 pub(super) const FIRST_DYNAMIC_SET_ID: u32 = 4;
 
 impl PodRules {
@@ -217,7 +217,7 @@ impl PodRules {
         parts
     }
 
-    /// The elements that stand for a pod with these rules at this address.
+    /// Returns the set elements for a pod with these rules and address `ip`.
     pub(super) fn elements(&self, ip: Ipv4Addr) -> Elements {
         let address = ip.octets().to_vec();
         let mut elements = Elements::new();

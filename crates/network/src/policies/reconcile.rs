@@ -1,4 +1,4 @@
-//! What the kernel has been told of pods' rules, and what leads from there to what it shall know.
+//! Tracks the policy rules programmed in the kernel, and applies changes incrementally.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::Ipv4Addr;
@@ -18,9 +18,9 @@ use crate::services::Elements;
 pub(crate) struct Policies {
     pub(crate) socket: Socket,
     table: Table,
-    /// Pods that rules are about, by uid.
+    /// The pods that have rules or that rules refer to, by UID.
     pods: HashMap<String, Pod>,
-    /// The chains and sets that pods with an address need, and how often.
+    /// The reference-counted chains and sets needed by pods that have an address.
     parts: Parts,
     unfilled: Unfilled,
     kernel: KernelState,
@@ -37,20 +37,20 @@ type Unfilled = BTreeMap<String, Option<Errno>>;
 #[derive(Clone, Debug)]
 struct Pod {
     rules: PodRules,
-    /// Its address, while it has one.
+    /// The pod's address, if assigned.
     ip: Option<Ipv4Addr>,
-    /// Its object is gone. The rules hold as long as its processes may still send something.
+    /// Whether the Pod object was deleted. Its rules remain while its processes can still send.
     is_deleted: bool,
 }
 
-/// What the kernel has.
+/// The state of the kernel's policy table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum KernelState {
-    /// What an earlier stead left there; it holds until somebody says what holds now.
+    /// Left by a previous process. It stays in effect until the first update.
     Inherited,
-    /// Nobody knows: all of it is made anew the next time.
+    /// Unknown. The next update rebuilds the table.
     Unknown,
-    /// What is known here.
+    /// Matches the in-memory state.
     InSync,
 }
 
@@ -61,7 +61,7 @@ impl Policies {
         Policies { socket, table, pods, parts, unfilled, kernel: KernelState::Inherited, quarantine, errors }
     }
 
-    /// Changes the rules of some pods; `None`: the pod's object is gone. `ip_of` says what address a pod has.
+    /// Updates the rules of the given pods; `None` means that the Pod was deleted. `ip_of` returns a pod's address.
     pub(crate) fn change(
         &mut self,
         changes: BTreeMap<String, Option<PodRules>>,
@@ -86,7 +86,8 @@ impl Policies {
         self.apply(updates)
     }
 
-    /// The pod is about to send and receive from this address. It fails where the pod would be more open than allowed.
+    /// Applies the pod's rules to `ip` before the pod uses it. Fails only if the pod would otherwise be less isolated
+    /// than required.
     pub(crate) fn attach(&mut self, uid: &str, ip: Ipv4Addr) -> Result<(), NetworkError> {
         let previous_owners = self.pods.iter().filter(|(other, pod)| pod.ip == Some(ip) && *other != uid);
         let mut updates: Vec<(String, Option<Pod>)> =
@@ -94,14 +95,14 @@ impl Policies {
         let attached = self.pods.get(uid).map(|pod| Pod { ip: Some(ip), ..pod.clone() });
         let is_isolated = attached.as_ref().is_some_and(|pod| pod.rules.is_isolated());
         updates.extend(attached.map(|pod| (uid.to_owned(), Some(pod))));
-        // Nothing is known of any pod before the first word on policies.
+        // No pods are tracked before the first policy update.
         if updates.is_empty() {
             return Ok(());
         }
         self.apply(updates).or_else(|error| if is_isolated { Err(error) } else { Ok(()) })
     }
 
-    /// Nobody uses the pod's address any more.
+    /// Removes the pod's address from the rules once it is no longer in use.
     pub(crate) fn detach(&mut self, uid: &str) {
         let Some(pod) = self.pods.get(uid).cloned() else { return };
         if let Err(error) = self.apply(vec![(uid.to_owned(), Some(Pod { ip: None, ..pod }))]) {
@@ -109,7 +110,7 @@ impl Policies {
         }
     }
 
-    /// Makes everything anew if something is missing, after others changed the firewall.
+    /// Rebuilds the table if an external firewall change removed part of it.
     pub(crate) fn restore(&mut self) -> Result<(), NetworkError> {
         if self.kernel == KernelState::Inherited || (self.kernel == KernelState::InSync && self.is_intact()) {
             return Ok(());
@@ -118,11 +119,11 @@ impl Policies {
         self.apply(Vec::new())
     }
 
-    /// Puts pods in the place of those that are known, and tells the kernel.
+    /// Replaces the tracked state of the given pods and programs the kernel.
     fn apply(&mut self, updates: Vec<(String, Option<Pod>)>) -> Result<(), NetworkError> {
         let mut delta = Delta { was_empty: self.parts.is_empty(), ..Delta::default() };
         for (uid, new) in updates {
-            // Of a pod that nothing is said about, or that is gone for good, nothing is kept.
+            // Stop tracking a pod that has no rules, or that is both deleted and detached.
             let new =
                 new.filter(|pod| pod.rules != PodRules::default() && (pod.ip.is_some() || !pod.is_deleted));
             let old = match new.clone() {
@@ -166,7 +167,7 @@ impl Policies {
                 }
             }
         }
-        // Should this fail, nothing of what was known holds.
+        // If the rebuild fails, the kernel's state is unknown.
         self.kernel = KernelState::Unknown;
         if !self.parts.is_empty() && !host::has_br_netfilter() {
             return Err(NetworkError::NoBridgeNetfilter);
@@ -206,7 +207,7 @@ impl Policies {
         errors.collect()
     }
 
-    /// Removes the table, and makes it with all that is known, if that is anything.
+    /// Returns the messages that delete the table and, if any rules exist, recreate it.
     fn rebuild_messages(&self) -> Vec<Message> {
         // Adding it first makes the deletion succeed when it was not there.
         let mut messages = vec![self.table.add(), self.table.delete()];
@@ -223,14 +224,14 @@ impl Policies {
         messages
     }
 
-    /// What all pods that have an address need.
+    /// Returns the set elements of all pods that have an address.
     fn elements(&self) -> Elements {
         let pod_elements = self.pods.values().filter_map(|pod| Some(pod.rules.elements(pod.ip?)));
         pod_elements.flatten().collect()
     }
 
-    /// Whether the kernel has every element, and as many rules as it was given. Looking is cheaper than making all
-    /// anew, which would also be news for whoever watches the firewall.
+    /// Returns whether the kernel has every element and the expected number of rules. Checking is cheaper than a
+    /// rebuild, which would also notify firewall watchers.
     fn is_intact(&mut self) -> bool {
         self.parts.is_empty() || self.matches_kernel().unwrap_or(false)
     }
@@ -271,7 +272,7 @@ fn defer<'p>(unfilled: &mut Unfilled, parts: impl IntoIterator<Item = &'p Part>)
     unfilled.extend(policies.map(|part| (part.name(), None)));
 }
 
-/// What changes at once.
+/// The changes of one transaction.
 #[derive(Default)]
 struct Delta {
     was_empty: bool,
@@ -297,7 +298,7 @@ impl Delta {
         }
     }
 
-    /// Counts anew how often parts are needed, and leaves out what stays as it is.
+    /// Updates the reference counts, and drops elements that are unchanged.
     fn update_ref_counts(&mut self, parts: &mut Parts) {
         while let Some(part) = self.acquired.pop() {
             let (part, count) = parts.entry(part.name()).or_insert((part, 0));
@@ -327,7 +328,8 @@ impl Delta {
         });
     }
 
-    /// Chains and sets first, then what goes, then what comes, and last what nobody needs any more.
+    /// Returns the messages in dependency order: new chains and sets, removed elements, added elements, then deletion
+    /// of unused chains and sets.
     fn messages(&self, table: &Table, unfilled: &Unfilled) -> Vec<Message> {
         let is_filled = |part: &&Part| !unfilled.contains_key(&part.name());
         let mut messages: Vec<Message> =
@@ -367,7 +369,7 @@ mod tests {
     const PODS: u32 = 1000;
     const POLICIES: u32 = 100;
 
-    /// A pod of one of a hundred sets, each with a gate for two groups.
+    /// Returns the rules of a pod in one of a hundred groups, each of which allows two groups.
     fn rules(pod: u32) -> PodRules {
         let group = |set: u32| -> Arc<str> { format!("pods with app={}", set % POLICIES).into() };
         let allow_rule = |set| AllowRule {

@@ -1,10 +1,9 @@
-//! What services have in common, made for the first that needs it and known by the name of its set: services of as many
-//! endpoints share a set and a rule that chooses one of them; so do those with the same sources, and those whose
-//! clients stay as long. A service more is an element more in each of its sets, and no rule.
+//! Sets and rules that Services share, created on first use and identified by the set name. Services with the same
+//! endpoint count share a set and the rule that picks an endpoint. So do Services with the same source ranges or
+//! affinity timeout. A new Service adds one element to each of its sets, and no rule.
 //!
-//! A client stays with its endpoint in two steps: a rule that looks where it has been, and one that notes, when a new
-//! connection is on its way to an endpoint, that it is there now. Whoever takes an endpoint away makes its clients
-//! forget it (`service_rules`).
+//! Session affinity uses two rules: one looks up the client's previous endpoint, and one records the endpoint of a new
+//! connection. Removing an endpoint deletes its affinity entries (`service_rules`).
 
 use std::fmt::Write;
 use std::net::Ipv4Addr;
@@ -16,20 +15,20 @@ use crate::netlink::nft::{Table, Verdict};
 use crate::netlink::nft_expr::{CmpOp, Ipv4Field};
 use crate::netlink::{Message, Socket};
 
-/// A set that several services are in, and the rules that look into it.
+/// A set shared by several Services, and the rules that match on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum SharedSet {
-    /// Services that have so many endpoints, and the choice of one of them.
+    /// Services with this number of endpoints, and the rule that picks one.
     Balance { sets: &'static FrontendSets, endpoints: usize },
-    /// Services that only sources in these ranges may connect to. The name follows from the ranges; where it was read
-    /// from the kernel, these are not known.
+    /// Services restricted to these source ranges. The name is a hash of the ranges, which are unknown if the set was
+    /// read from the kernel.
     SourceRanges { sets: &'static FrontendSets, name: String, ranges: Vec<(Ipv4Addr, u8)> },
-    /// Endpoints whose clients are remembered for so many seconds. The time runs anew with each connection.
+    /// Endpoints with this session affinity timeout. Each new connection resets the timer.
     Affinity { sets: &'static FrontendSets, seconds: u32 },
 }
 
 impl SharedSet {
-    /// The choice among a service's endpoints.
+    /// Returns the load balancing set for a Service.
     pub(super) fn balance(service: &ServiceRule) -> SharedSet {
         SharedSet::Balance {
             sets: FrontendSets::select(service.frontend.address.is_none()),
@@ -37,7 +36,7 @@ impl SharedSet {
         }
     }
 
-    /// Who may connect to a service.
+    /// Returns the set for Services restricted to `ranges`.
     pub(super) fn source_ranges(sets: &'static FrontendSets, ranges: &[(Ipv4Addr, u8)]) -> SharedSet {
         let text: String = ranges.iter().fold(String::new(), |mut text, (network, len)| {
             let _ = write!(text, "{network}/{len} ");
@@ -47,7 +46,7 @@ impl SharedSet {
         SharedSet::SourceRanges { sets, name, ranges: ranges.to_vec() }
     }
 
-    /// What has a set of this name.
+    /// Parses the name of a shared set.
     pub(crate) fn from_set_name(name: &str) -> Option<SharedSet> {
         let parse = |sets: &'static FrontendSets| {
             let number = |prefix| name.strip_prefix(prefix)?.parse::<u32>().ok();
@@ -76,7 +75,7 @@ impl SharedSet {
         }
     }
 
-    /// Makes the set, and the chain of the same name where there is one. `id` is unique in the transaction.
+    /// Creates the set and, if needed, the chain of the same name. `id` must be unique in the transaction.
     pub(super) fn add(&self, table: &Table, id: u32) -> Vec<Message> {
         let name = self.name();
         match self {
@@ -94,7 +93,7 @@ impl SharedSet {
         !table.rules(socket, name).is_ok_and(|rules| rules.len() == ranges.len())
     }
 
-    /// Makes the chain of its own, where there is one, as it shall be.
+    /// Creates or rewrites the set's own chain, if it has one.
     pub(crate) fn chain(&self, table: &Table) -> Vec<Message> {
         let SharedSet::SourceRanges { sets, name, ranges } = self else { return Vec::new() };
         let allow = |(network, len): &(Ipv4Addr, u8)| {
@@ -109,15 +108,15 @@ impl SharedSet {
         empty.into_iter().chain(ranges.iter().map(allow)).collect()
     }
 
-    /// Adds the rules that look into the set, to chains that all services share.
+    /// Appends the rules that match on the set to the common chains.
     pub(crate) fn rules(&self, table: &Table) -> Vec<Message> {
         let name = self.name();
         match self {
-            // Where the connection goes is in registers 8 and 9 when a rule ends.
+            // The rule loads the chosen endpoint into registers 8 and 9.
             SharedSet::Balance { sets, endpoints } => {
                 let modulus = u32::try_from(*endpoints).unwrap_or(u32::MAX);
                 vec![table.append_rule(sets.balance, "one of them", |rule| {
-                    // `nft` reads each key by itself.
+                    // Load the key again, because `nft` parses each lookup's key separately.
                     let rule = sets.load(sets.load(rule).in_set(&name));
                     rule.load_random(modulus, sets.registers()).map_to_register(sets.endpoints, 8).dnat(8, 9)
                 })]
@@ -128,7 +127,7 @@ impl SharedSet {
                         sets.load(rule).in_set(&name).verdict(verdict)
                     })
                 };
-                // Who comes back was not let in, also where somebody has emptied the chain.
+                // Drop packets that return from the chain. This also fails closed if the chain was flushed.
                 vec![table.add_chain(&name), verdict_rule(Verdict::Jump(&name)), verdict_rule(Verdict::Drop)]
             }
             SharedSet::Affinity { sets, seconds } => PROTOCOLS
@@ -137,7 +136,7 @@ impl SharedSet {
                         let key = sets.registers();
                         let rule = sets.load_original(rule.protocol(protocol as u8));
                         let rule = rule.load_endpoint(key).in_set(&name);
-                        // Values begin at a register of 16 bytes.
+                        // Values must start at a 16-byte register boundary.
                         sets.load_original(rule).load_client(key).load_endpoint(4).update_map(
                             sets.clients,
                             4,
@@ -150,7 +149,7 @@ impl SharedSet {
     }
 }
 
-/// The chains that all services share, with what holds for all, and the rules that look into these sets.
+/// Rebuilds the chains common to all Services, with their fixed rules and the rules for `shared`.
 pub(crate) fn common_chains<'s>(
     table: &Table,
     shared: impl IntoIterator<Item = &'s SharedSet>,
@@ -165,7 +164,7 @@ pub(crate) fn common_chains<'s>(
                 sets.load(rule).map_to_verdict(sets.services)
             }),
         );
-        // A client that stays with its endpoint comes to the same as before.
+        // A client with session affinity goes to its previous endpoint.
         messages.push(table.append_rule(sets.balance, "the same as before", |rule| {
             let client = sets.load(rule).load_ipv4(Ipv4Field::Source, sets.registers());
             client.map_to_register(sets.clients, 8).dnat(8, 9)

@@ -1,4 +1,4 @@
-//! What leads from one list of services to another.
+//! Computes the difference between two lists of Services.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -8,16 +8,16 @@ use crate::cidr::Ipv4Cidr;
 use crate::netlink::Message;
 use crate::netlink::nft::{Element, ElementData, Table};
 
-/// What leads from one state to another.
+/// The changes from one state to another.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Difference {
-    /// What services share and is not there yet.
+    /// The shared sets to create.
     pub(crate) shared: BTreeMap<String, SharedSet>,
     pub(crate) removed: BTreeMap<SetName, Vec<Element>>,
     pub(crate) added: BTreeMap<SetName, Vec<Element>>,
 }
 
-/// How many services each element stands for; endpoints may be several services'.
+/// The number of Services that use each element. An endpoint can belong to several Services.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct RefCounts(HashMap<(SetName, Vec<u8>), usize>);
 
@@ -31,7 +31,7 @@ impl RefCounts {
         counts
     }
 
-    /// After these services went and those came.
+    /// Updates the counts for removed and added Services.
     pub(crate) fn change(&mut self, removed: &[&ServiceRule], added: &[&ServiceRule], pod_cidr: Ipv4Cidr) {
         for element_id in added.iter().flat_map(|rule| elements_of(rule, pod_cidr).into_keys()) {
             *self.0.entry(element_id).or_default() += 1;
@@ -61,8 +61,8 @@ struct ElementChange {
 }
 
 impl Difference {
-    /// What it takes when these services go and those come, given how many there are for each element. The
-    /// same as [`Difference::between`] all before and all after, without looking at those that stay.
+    /// Computes the difference for removed and added Services from the reference counts. Equivalent to
+    /// [`Difference::between`] on the full states, but skips unchanged Services.
     pub(crate) fn incremental(
         removed: &[&ServiceRule],
         added: &[&ServiceRule],
@@ -103,7 +103,7 @@ impl Difference {
         difference
     }
 
-    /// The difference between what is and what shall be, given the names of what is there to share.
+    /// Computes the difference between the current and desired state. `shared` names the existing shared sets.
     pub(crate) fn between(
         current: &Elements,
         desired: &DesiredState,
@@ -131,7 +131,7 @@ impl Difference {
         difference
     }
 
-    /// The messages of one transaction: sets first, then what goes, then what comes.
+    /// Returns the messages of one transaction: new sets, then removed elements, then added elements.
     pub(crate) fn messages(&self, table: &Table) -> Vec<Message> {
         let shared = (1..).zip(self.shared.values());
         let mut messages: Vec<Message> = shared.flat_map(|(id, shared)| shared.add(table, id)).collect();
@@ -206,7 +206,7 @@ mod tests {
         Difference::between(&current.elements, desired, &current.shared.keys().cloned().collect())
     }
 
-    /// How many elements go from and come into each set.
+    /// Returns the number of removed and added elements per set.
     fn counts(difference: &Difference) -> Vec<(&str, usize, usize)> {
         let count = |side: &BTreeMap<SetName, Vec<Element>>, set| side.get(set).map_or(0, Vec::len);
         let sets: BTreeSet<&SetName> = difference.removed.keys().chain(difference.added.keys()).collect();
@@ -312,7 +312,7 @@ mod tests {
             };
             let new_sets = difference.shared.len();
             names.extend(difference.shared.into_keys());
-            // For each element that leads to a chain the kernel looks at all others that do.
+            // For each element that references a chain, the kernel walks all other such elements.
             (new_sets, elements.len(), elements.iter().filter(references_chain).count())
         });
         assert_eq!(

@@ -1,18 +1,19 @@
-//! Service addresses in nf_tables: cluster IPs, node ports, addresses of load balancers, pods' host ports.
+//! Service addresses in nf_tables: cluster IPs, node ports, load balancer addresses and pods' host ports.
 //!
-//! Services with the same *number* of endpoints are in one set, for which a rule draws a random number below that; a
-//! map leads from address, protocol, port and the number to the endpoint. So services and endpoints are elements, and a
-//! change is the difference between two sets of elements, in one transaction: no rule is ever made for a service, and
-//! nothing is flushed and filled again, which would lose packets. What kube-proxy's nftables mode does with a chain per
-//! service and endpoint (KEP-3866).
+//! Services with the same *number* of endpoints share a set and a rule that picks a random index. A map translates
+//! address, protocol, port and index to the endpoint. Services and endpoints are therefore set elements, and an update
+//! applies their difference in one transaction. There are no per-Service rules, and nothing is flushed and refilled,
+//! which would drop packets. kube-proxy's nftables mode does the same job with a chain per Service and endpoint
+//! (KEP-3866).
 //!
-//! **No element leads to a chain**: for each such element that comes, the kernel walks through all elements of the
-//! table that do (`nft_table_validate`), and every service would cost more than the one before. So services that let
-//! only some sources in, and those whose clients stay with their endpoint, are in sets of their own, too ([`chains`]).
+//! **No element references a chain.** For each such element added, the kernel walks all others in the table
+//! (`nft_table_validate`), so every Service would cost more than the last. Services with source ranges or session
+//! affinity therefore use shared sets too ([`chains`]).
 //!
-//! Ports at every address of the host have maps of their own ([`sets`]).
+//! Ports on all host addresses have separate maps ([`sets`]).
 //!
-//! All of it is said as the `nft` tool would say it: people list the machine's firewall, save it, and load it again.
+//! Everything is encoded as the `nft` tool would encode it, so that administrators can list, save and reload the
+//! ruleset.
 
 mod chains;
 mod difference;
@@ -49,10 +50,10 @@ pub enum Protocol {
 
 pub(crate) const PROTOCOLS: [Protocol; 3] = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
 
-/// Where a port is reached.
+/// The address, protocol and port that clients connect to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Frontend {
-    /// The address; `None`: every address of the host, the loopback's too.
+    /// The address; `None` means all host addresses, including loopback.
     pub address: Option<Ipv4Addr>,
     /// The protocol.
     pub protocol: Protocol,
@@ -60,43 +61,43 @@ pub struct Frontend {
     pub port: u16,
 }
 
-/// One port of a service at one of its addresses, and where it leads.
+/// One Service port on one address, with its endpoints.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceRule {
-    /// Where it is reached.
+    /// The address and port that clients connect to.
     pub frontend: Frontend,
     /// The endpoints' addresses and target ports; without any, connections are refused.
     pub endpoints: Vec<(Ipv4Addr, u16)>,
-    /// Without endpoints, packets get no answer instead of a refusal: there are endpoints, but not for who
-    /// comes this way (traffic policy `Local`).
+    /// Whether to drop instead of reject when `endpoints` is empty. Used when traffic policy `Local` excludes all
+    /// existing endpoints.
     pub drops_when_empty: bool,
-    /// For how many seconds after its last connection a client stays with its endpoint; `None`: it does not.
+    /// The session affinity timeout in seconds since a client's last connection; `None` disables affinity.
     pub affinity: Option<u32>,
-    /// The ranges that may connect, as addresses and lengths of prefixes; none: everybody may.
+    /// The allowed source ranges, as address and prefix length. Empty allows all sources.
     pub sources: Vec<(Ipv4Addr, u8)>,
-    /// Whether this is only the way for the instance's own pods: to the machine and to others, the address is
-    /// somebody else's (see [`Network::is_own_service`](crate::Network::is_own_service)).
+    /// Whether the rule applies only to this instance's pods. For the host and other clients, the address belongs to
+    /// another instance (see [`Network::is_own_service`](crate::Network::is_own_service)).
     pub pods_only: bool,
 }
 
-/// Elements by the set that they are in and their key.
+/// Set elements, by set name and key.
 pub(crate) type Elements = BTreeMap<(SetName, Vec<u8>), Option<ElementData>>;
 
-/// Some sets are always there; others are [shared](Shared) by services that have something in common.
+/// The name of a fixed set, or of a set [shared](Shared) by Services with a common property.
 pub(crate) type SetName = Cow<'static, str>;
 
-/// What stands for a list of services.
+/// The elements and shared sets that implement a list of Services.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DesiredState {
     pub(crate) elements: Elements,
-    /// What the services share, by name.
+    /// The shared sets, by name.
     pub(crate) shared: BTreeMap<String, SharedSet>,
 }
 
-/// The chain that remembers which client is with which endpoint.
+/// The chain that records each client's endpoint for session affinity.
 pub(crate) const AFFINITY_CHAIN: &str = "remember";
 
-/// The rules that remember where a new connection went, when it has been decided and before its source may change.
+/// Returns the rules that record a new connection's endpoint, after DNAT and before SNAT.
 pub(crate) fn affinity_rules(table: &Table) -> Vec<Message> {
     let comment = "clients that stay with their endpoint";
     vec![
@@ -111,11 +112,11 @@ pub(crate) fn affinity_rules(table: &Table) -> Vec<Message> {
     ]
 }
 
-/// The rules that all services share, for an instance with this bridge.
+/// Returns the rules common to all Services of the instance with this bridge.
 ///
-/// Another instance on the machine may have the same service addresses, for instance one made from a backup of this
-/// one. Its pods reach only those services here that are at an address of the host. And whoever is no pod of this one
-/// is not led to addresses here that are outside this one's range.
+/// Another instance on the host, such as one restored from a backup, may have the same Service addresses. Its pods can
+/// reach this instance's Services only on host addresses. Service addresses outside this instance's CIDR are translated
+/// only for its own pods.
 pub(crate) fn rules(table: &Table, bridge: &str) -> Vec<Message> {
     let skip_pods_only = |chain, except_bridge: bool| {
         table.append_rule(chain, "addresses that only pods know", |rule| {
@@ -180,7 +181,7 @@ pub(crate) fn rules(table: &Table, bridge: &str) -> Vec<Message> {
     messages
 }
 
-/// The elements and sets that stand for these services, where pods have these addresses.
+/// Returns the elements and sets that implement `services`, given this node's pod CIDR.
 pub(crate) fn desired_state<'s>(
     services: impl IntoIterator<Item = &'s ServiceRule>,
     pod_cidr: Ipv4Cidr,
@@ -243,12 +244,12 @@ impl Frontend {
     }
 }
 
-/// What services share and the kernel has, for instance from before a restart.
+/// Lists the shared sets that exist in the kernel, for example from before a restart.
 pub(crate) fn shared(table: &Table, socket: &mut Socket) -> Result<Vec<SharedSet>, NetlinkError> {
     Ok(table.sets(socket)?.iter().filter_map(|name| SharedSet::from_set_name(name)).collect())
 }
 
-/// The elements that the kernel has.
+/// Reads all Service elements from the kernel.
 pub(crate) fn load(table: &Table, socket: &mut Socket) -> Result<Elements, NetlinkError> {
     let mut elements = Elements::new();
     let shared = shared(table, socket)?;

@@ -1,17 +1,17 @@
-//! The sets and maps that rules look into. There are two of most: for frontends at one address, and for ports of the
-//! host at all of its addresses, whose keys have no address. A key is made only of what the `nft` tool can name, so
-//! that it can show the table, and load again what it has shown.
+//! The sets and maps that the Service rules use. Most exist twice: for frontends with one address, and for ports on all
+//! host addresses, whose keys have no address. Keys use only types that the `nft` tool can name, so that it can list
+//! the table and reload its output.
 
 use crate::netlink::nft::{DataSpec, SetSpec};
 use crate::netlink::nft_expr::{Expressions, Ipv4Field};
 use crate::netlink::type_of;
 
 pub(super) const HAIRPIN: &str = "hairpin";
-/// Endpoints that are no pods of this node: their answers must find the way back.
+/// Endpoints that are not pods of this node. Traffic to them is masqueraded, so that replies return through this node.
 pub(super) const REMOTE: &str = "remote-endpoints";
 /// Service addresses outside the instance's own range.
 pub(super) const PODS_ONLY: &str = "pods-only";
-/// Clients whose endpoint is remembered, over all services of one kind; others are balanced as if they were new.
+/// The maximum number of session affinity entries per kind of frontend. Further clients are balanced without affinity.
 const MAX_AFFINITY_CLIENTS: u32 = 65_535;
 
 /// Types as the `nft` tool numbers and concatenates them, so that it can show our sets.
@@ -26,7 +26,7 @@ const TYPE_ENDPOINT: u32 = concat(&[TYPE_IPV4_ADDR, TYPE_INET_SERVICE]);
 pub(crate) const ADDRESS: (u32, u32) = (TYPE_IPV4_ADDR, 4);
 pub(crate) const ADDRESS_PAIR: (u32, u32) = (concat(&[TYPE_IPV4_ADDR, TYPE_IPV4_ADDR]), 8);
 pub(crate) const ADDRESS_AND_PORT: (u32, u32) = (TYPE_IPV4_ADDR << 12 | TYPE_PORT, 12);
-/// The same for a port number.
+/// The type and length of a port number key.
 pub(crate) const PORT: (u32, u32) = (TYPE_INET_SERVICE, 2);
 
 const fn concat(types: &[u32]) -> u32 {
@@ -42,25 +42,23 @@ const fn concat(types: &[u32]) -> u32 {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct FrontendSets {
     is_host: bool,
-    /// Frontends whose packets get no answer.
+    /// The map of frontends whose packets are dropped.
     pub(crate) services: &'static str,
-    /// The chain that packets pass before an endpoint is chosen: some frontends are not for everybody.
+    /// The chain that enforces source restrictions before an endpoint is chosen.
     pub(crate) admission: &'static str,
-    /// How the names of the sets begin in which frontends are by who may connect to them, and of the chains that let
-    /// those in.
+    /// The name prefix of the sets that group frontends by source ranges, and of the chains that allow those ranges.
     pub(crate) source_set_prefix: &'static str,
-    /// How the names of the sets begin in which frontends are by how many endpoints they have. (Chains of earlier
-    /// releases are called `one-of-3`.)
+    /// The name prefix of the sets that group frontends by endpoint count. (Earlier releases used chains named like
+    /// `one-of-3`.)
     pub(crate) balance_set_prefix: &'static str,
-    /// The endpoints of a frontend, by number.
+    /// The map from frontend and index to endpoint.
     pub(crate) endpoints: &'static str,
     /// The chain in which an endpoint is chosen.
     pub(crate) balance: &'static str,
     pub(crate) no_endpoints: &'static str,
-    /// How the names of the sets begin in which are the endpoints of frontends whose clients stay with theirs, by for
-    /// how many seconds.
+    /// The name prefix of the sets that group endpoints by session affinity timeout.
     pub(crate) affinity_set_prefix: &'static str,
-    /// Which client is with which endpoint; packets fill it, so it is no part of the differences.
+    /// The map from client to endpoint. It is filled from the packet path, so it is excluded from diffs.
     pub(crate) clients: &'static str,
 }
 
@@ -92,18 +90,18 @@ pub(crate) static HOST_PORT_SETS: FrontendSets = FrontendSets {
     clients: "host-clients",
 };
 
-/// The sets that are always there and whose elements follow from the services.
+/// Returns the names of the fixed sets whose elements are derived from the Services.
 pub(crate) fn managed_set_names() -> impl Iterator<Item = &'static str> {
     let names = |sets: &'static FrontendSets| [sets.services, sets.endpoints, sets.no_endpoints];
     [&ADDRESS_SETS, &HOST_PORT_SETS].into_iter().flat_map(names).chain([HAIRPIN, REMOTE, PODS_ONLY])
 }
 
-/// A set, or a map when it has data, that packets do not change.
+/// Describes a static set, or a map if it has `data`.
 pub(crate) fn set(name: &str, key: (u32, u32), data: Option<DataSpec>) -> SetSpec<'_> {
     SetSpec { name, key, data, dynamic_size: None, is_interval: false, user_data: None }
 }
 
-/// All sets and maps that are always there.
+/// Describes all fixed sets and maps.
 pub(crate) fn all() -> Vec<SetSpec<'static>> {
     let mut specs = vec![
         set(HAIRPIN, ADDRESS_PAIR, None),
@@ -134,7 +132,7 @@ impl FrontendSets {
         if is_host { &HOST_PORT_SETS } else { &ADDRESS_SETS }
     }
 
-    /// For frontends at one address, and for those of the host.
+    /// Returns the sets for single-address frontends and for host ports.
     pub(crate) fn both() -> [&'static FrontendSets; 2] {
         [&ADDRESS_SETS, &HOST_PORT_SETS]
     }
@@ -155,12 +153,13 @@ impl FrontendSets {
         if self.is_host { (TYPE_PORT, 8) } else { ADDRESS_AND_PORT }
     }
 
-    /// How many registers a frontend's key takes.
+    /// Returns the number of registers that a frontend's key occupies.
     pub(super) fn registers(&self) -> u32 {
         self.key().1 / 4
     }
 
-    /// There is no name for the type of a random number: a set of such keys says what they are like.
+    /// Returns the `typeof` metadata of the endpoints map. It is needed because `nft` has no type name for a random
+    /// number.
     fn type_of_endpoints(&self) -> Vec<u8> {
         let port = [type_of::protocol(), type_of::destination_port(), type_of::random()];
         let address = (!self.is_host).then(type_of::destination);
@@ -168,16 +167,15 @@ impl FrontendSets {
         type_of::map(&key, &[type_of::destination(), type_of::destination_port()])
     }
 
-    /// Puts the frontend that a packet is sent to into the first registers.
+    /// Loads the packet's destination frontend into the first registers.
     pub(crate) fn load(&self, rule: Expressions) -> Expressions {
         let (rule, next) =
             if self.is_host { (rule, 0) } else { (rule.load_ipv4(Ipv4Field::Destination, 0), 1) };
         rule.load_protocol(next).load_destination_port(next + 1)
     }
 
-    /// Puts the frontend that a connection was made to into the first registers, also when its packets are already on
-    /// the way to an endpoint. (Where the rule does not say before which protocol it is for, `nft` does not know what a
-    /// port is.)
+    /// Loads the connection's original frontend into the first registers, even after DNAT. The rule must match on the
+    /// protocol first, or `nft` cannot interpret the port.
     pub(super) fn load_original(&self, rule: Expressions) -> Expressions {
         let (rule, next) = if self.is_host { (rule, 0) } else { (rule.load_original_destination(0), 1) };
         rule.load_protocol(next).load_original_port(next + 1)

@@ -1,5 +1,5 @@
-//! Hosts and pods made of real network namespaces, one thread each: nothing of the machine's own network is
-//! touched, and what a test leaves behind goes with its threads.
+//! Simulates hosts and pods with real network namespaces, one thread each. The real host's network is untouched, and
+//! all test state disappears with the threads.
 
 #![allow(dead_code, reason = "each test file uses some of it")]
 
@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use nix::sched::{CloneFlags, unshare};
 
-/// Long enough for a busy machine; nothing waits this long unless it fails.
+/// Long enough for a loaded host. Only a failing test waits this long.
 const IO_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A network that keeps what it knows below a folder.
+/// Returns a network configuration that stores its state under `dir`.
 pub(crate) fn config(dir: &Path, pod_cidr: &str) -> super::Config {
     super::Config {
         dir: dir.join("network"),
@@ -53,7 +53,7 @@ impl Namespace {
         Namespace { tid: tid.recv().unwrap(), jobs: Some(jobs), thread: Some(thread) }
     }
 
-    /// Runs something inside and waits for it; a panic inside is a panic here.
+    /// Runs `work` inside the namespace and waits for it. Panics are propagated.
     pub(crate) fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let (sender, result) = mpsc::channel();
         let job = Box::new(move || {
@@ -63,7 +63,7 @@ impl Namespace {
         result.recv().unwrap().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 
-    /// Answers each connection with the address that it came from, or with `banner`.
+    /// Starts a server that responds to each connection with `banner`, or else with the client's address.
     pub(crate) fn serve(&self, port: u16, banner: Option<String>) {
         self.run(move || {
             let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).unwrap();
@@ -77,7 +77,7 @@ impl Namespace {
         });
     }
 
-    /// What the server at this address says.
+    /// Connects to a server from this namespace and returns its response.
     pub(crate) fn read_banner(&self, ip: Ipv4Addr, port: u16) -> std::io::Result<String> {
         self.run(move || read_banner(ip, port))
     }
@@ -90,7 +90,7 @@ impl Drop for Namespace {
     }
 }
 
-/// What the server at this address says to the calling thread's namespace.
+/// Connects to a server from the calling thread's namespace and returns its response.
 pub(crate) fn read_banner(ip: Ipv4Addr, port: u16) -> std::io::Result<String> {
     let mut stream = TcpStream::connect_timeout(&SocketAddr::from((ip, port)), IO_TIMEOUT)?;
     stream.set_read_timeout(Some(IO_TIMEOUT))?;
@@ -99,14 +99,14 @@ pub(crate) fn read_banner(ip: Ipv4Addr, port: u16) -> std::io::Result<String> {
     Ok(response)
 }
 
-/// Runs `ip` in the calling thread's namespace; answers with what it printed.
+/// Runs `ip` in the calling thread's namespace and returns its output.
 pub(crate) fn ip(args: &str) -> String {
     let output = Command::new("ip").args(args.split(' ')).output().expect("tests need iproute2");
     assert!(output.status.success(), "ip {args}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Runs a test on a host of its own.
+/// Runs a test in a new network namespace that acts as the host.
 pub(crate) fn in_host_namespace<F: Future<Output = ()>>(test: impl FnOnce() -> F + Send + 'static) {
     let host = Namespace::new();
     host.run(move || {

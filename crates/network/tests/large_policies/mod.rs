@@ -26,7 +26,7 @@ fn blocks(allowed: Ipv4Addr, count: u32) -> impl Iterator<Item = Peer> {
 
 #[test]
 fn large_policies_are_enforced_exactly() {
-    // From an allowed and a denied client, to rules that open port 80 and not port 81.
+    // Each case takes an allowed and a denied client, and returns rules that allow port 80 but not 81.
     let cases: [fn(Ipv4Addr, Ipv4Addr) -> Vec<AllowRule>; 4] = [
         |_, denied| vec![AllowRule { peers: vec![all_except(denied, 43)], ports: vec![TCP_80] }],
         |_, denied| vec![AllowRule { peers: vec![all_except(denied, 20_000)], ports: ports(9) }],

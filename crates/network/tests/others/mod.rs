@@ -1,4 +1,5 @@
-//! Services on a machine where there are others: another stead, and people who look after its firewall and addresses.
+//! Tests of Services on a host that is shared with another stead instance, or whose administrator changes the firewall
+//! and addresses.
 
 mod large;
 mod obstacles;
@@ -36,7 +37,7 @@ fn restored_instance_serves_original_addresses_only_to_its_own_pods() {
     });
 }
 
-/// Runs `nft` in the calling thread's namespace; answers with what it printed.
+/// Runs `nft` in the calling thread's namespace and returns its output.
 fn nft(args: &[&str]) -> String {
     let output = std::process::Command::new("nft").args(args).output().expect("tests need nftables");
     assert!(output.status.success(), "nft {args:?}: {}", String::from_utf8_lossy(&output.stderr));
@@ -71,7 +72,7 @@ fn service_ruleset_survives_nft_save_and_reload() {
         std::fs::write(&file, &listing).unwrap();
         nft(&["flush", "ruleset"]);
         nft(&["-f", file.to_str().unwrap()]);
-        // Of clients, it is also told how long they are remembered from now on.
+        // Affinity entries are listed with their remaining lifetime, which varies.
         let without_times = |listing: &str| {
             let words = listing.split_whitespace().collect::<Vec<_>>();
             let is_time =
@@ -95,7 +96,7 @@ fn service_ruleset_survives_nft_save_and_reload() {
         let refused = a.read_banner(SERVICE, 83).unwrap_err();
         assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused);
 
-        // What nobody needs any more does not stay for ever.
+        // Unused shared sets are eventually removed.
         network.set_services(Vec::new()).await.unwrap();
         network.restore_rules().await.unwrap();
         let listing = nft(&["list", "ruleset"]);
