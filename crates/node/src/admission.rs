@@ -1,9 +1,9 @@
-//! Which pods the node takes: its own check of what was bound to it, by whomever
+//! Kubelet admission: the node's own check of each pod that is bound to it, by any scheduler
 //! (`pkg/kubelet/lifecycle/predicate.go`).
 //!
-//! A pod that is not taken fails, and who made it makes it again. Upstream's kubelet lets the two go round as
-//! fast as they can; here a name that was refused lately waits a little before it is refused again, and is
-//! taken at once when what it wants becomes free meanwhile.
+//! A rejected pod fails, and its controller recreates it. Upstream's kubelet lets that loop run at full speed. Here,
+//! repeated rejections of the same name back off, and the pod is admitted immediately if its resources become free
+//! during the backoff.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -16,44 +16,44 @@ use tokio::sync::Notify;
 
 use crate::worker::Handle;
 
-/// The pause before the second refusal of a name; it doubles with each refusal in a row.
+/// The delay before the second rejection of a name. It doubles with each consecutive rejection.
 const INITIAL_BACKOFF: SignedDuration = SignedDuration::from_millis(50);
-/// The longest pause before a refusal.
+/// The maximum delay before a rejection.
 const MAX_BACKOFF: SignedDuration = SignedDuration::from_secs(10);
-/// A refusal this long ago is forgotten.
+/// The age at which a rejection no longer counts towards the backoff.
 const REJECTION_TTL: SignedDuration = SignedDuration::from_mins(1);
-/// Refused names that are remembered at most.
+/// The maximum number of rejected names to track.
 const MAX_TRACKED_REJECTIONS: usize = 1000;
 
-/// What the node says to a pod.
+/// The admission decision for a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It runs here.
+    /// The pod can run on this node.
     Admitted,
-    /// It fails.
+    /// The pod is rejected and fails.
     Rejected(Rejection),
-    /// It would be refused now; ask again after this long, or when woken.
+    /// The pod does not fit, but its rejection is in backoff. Retry after this delay or when woken.
     RetryAfter(SignedDuration),
-    /// What it asks for is free as the API has it, but its former owners have not ended yet.
-    /// It is woken when they have.
+    /// The pod's resources are free according to the API, but their previous users are still terminating. The worker is
+    /// woken when they have exited.
     AwaitingTermination(Rejection),
 }
 
-/// The pods that the node has taken, and the names that it has refused lately.
+/// Tracks admitted pods and recently rejected names.
 #[derive(Default)]
 pub(crate) struct Admission {
     /// Kernel parameters that pods may set besides the safe ones.
     sysctls: Vec<SysctlPattern>,
     state: Mutex<State>,
-    /// Pods have come, have gone, or ask for something else.
+    /// Notified when pods are admitted, released or resized.
     changed: Notify,
 }
 
 #[derive(Default)]
 struct State {
-    /// By uid, until nothing of them runs.
+    /// Admitted pods by UID, until all their processes have exited.
     admitted: HashMap<String, Arc<Handle>>,
-    /// Those that ask again later, by uid.
+    /// Pods that will retry admission, by UID.
     waiting: HashMap<String, Arc<Handle>>,
     rejections: HashMap<Key, RejectionHistory>,
 }
@@ -64,28 +64,28 @@ struct RejectionHistory {
 }
 
 impl Admission {
-    /// Of a node that allows these kernel parameters besides the safe ones.
+    /// Creates the state for a node that allows `sysctls` in addition to the safe ones.
     pub(crate) fn new(sysctls: Vec<SysctlPattern>) -> Self {
         Self { sysctls, ..Self::default() }
     }
 
-    /// Takes a pod without a question: it runs here already.
+    /// Admits an already running pod without checks.
     pub(crate) fn admit_running(&self, handle: &Arc<Handle>) {
         self.lock().admitted.insert(handle.uid.clone(), Arc::clone(handle));
         self.changed.notify_one();
     }
 
-    /// The pods that are here and have not ended.
+    /// Returns the admitted pods that have not terminated.
     pub(crate) fn pods(&self) -> Vec<Arc<Pod>> {
         self.lock().pods(|_| true)
     }
 
-    /// Resolves when the answer of [`Self::pods`] may be another one than when this has resolved last.
+    /// Resolves when the result of [`Self::pods`] may have changed since the last call.
     pub(crate) async fn changed(&self) {
         self.changed.notified().await;
     }
 
-    /// Decides on the pod of a worker. A node of which nothing is known takes all.
+    /// Decides whether to admit a worker's pod. The node checks are skipped if `node` is unknown.
     pub(crate) fn decide(&self, handle: &Arc<Handle>, node: Option<&Node>, now: Timestamp) -> Verdict {
         let pod = handle.pod();
         let mut state = self.lock();
@@ -106,7 +106,7 @@ impl Admission {
             self.changed.notify_one();
             return Verdict::Admitted;
         };
-        // Who was deleted by force is gone for the scheduler, while its processes still end.
+        // The scheduler ignores a force-deleted pod, although its processes may still be terminating.
         let active = state.pods(|other| !other.is_removed_or_terminal());
         if active.len() < others.len() && fits_beside(&active).is_ok() {
             state.waiting.insert(handle.uid.clone(), Arc::clone(handle));
@@ -122,8 +122,8 @@ impl Admission {
         Verdict::Rejected(rejection)
     }
 
-    /// Whether the pod, which is here, may have the resources that its spec asks for now. When it may not, it is woken
-    /// as soon as that may be different.
+    /// Decides whether an admitted pod can be resized to its current spec. If not, its worker is woken when that may
+    /// have changed.
     pub(crate) fn decide_on_resize(
         &self,
         handle: &Arc<Handle>,
@@ -141,13 +141,13 @@ impl Admission {
         result
     }
 
-    /// Somebody has let go of something: who waits may ask again.
+    /// Wakes waiting pods after resources were freed.
     pub(crate) fn wake(&self) {
         self.changed.notify_one();
         self.lock().wake();
     }
 
-    /// Nothing of the pod runs any more, and what it had is free: who waits may ask again.
+    /// Frees the resources of a pod whose processes have exited, and wakes waiting pods.
     pub(crate) fn release(&self, uid: &str) {
         let mut state = self.lock();
         state.waiting.remove(uid);
@@ -173,7 +173,7 @@ fn backoff_key(pod: &Pod) -> Key {
 }
 
 impl State {
-    /// The pods that have not ended, of such workers.
+    /// Returns the non-terminated pods whose workers match `filter`.
     fn pods(&self, filter: impl Fn(&Handle) -> bool) -> Vec<Arc<Pod>> {
         let handles = self.admitted.values().filter(|handle| !handle.has_terminated() && filter(handle));
         handles.map(|handle| handle.pod()).collect()
@@ -183,7 +183,7 @@ impl State {
         self.waiting.values().for_each(|handle| handle.wake());
     }
 
-    /// How much longer a name is not refused again.
+    /// Returns the time until a name can be rejected again.
     fn remaining_backoff(&self, key: &Key, now: Timestamp) -> SignedDuration {
         let Some(history) = self.rejections.get(key) else { return SignedDuration::ZERO };
         let doubled = INITIAL_BACKOFF.saturating_mul(1 << (history.consecutive.max(1) - 1).min(10));

@@ -1,4 +1,4 @@
-//! Descriptors that the async runtime watches.
+//! Registers file descriptors with the async runtime.
 #![allow(unsafe_code)]
 
 use std::io;
@@ -6,10 +6,10 @@ use std::os::fd::OwnedFd;
 
 use tokio::io::unix::AsyncFd;
 
-/// Watches a descriptor that does not block.
+/// Registers a non-blocking descriptor.
 pub(crate) fn watch(fd: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
-    // SAFETY: an OwnedFd always gives the same open descriptor, and closes it only when it is dropped: the
-    // AsyncFd owns it and takes it off the runtime's list before that.
+    // SAFETY: an OwnedFd always returns the same open descriptor and closes it only on drop. The AsyncFd owns it and
+    // deregisters it before that.
     let watched = unsafe { AsyncFd::register(fd) };
     watched.map_err(Into::into)
 }

@@ -1,5 +1,5 @@
-//! Who has claims mounted, by what runs on this node and not by what the API says: a pod that was deleted by force, or
-//! has Failed, may have processes yet, and they write.
+//! Finds the users of a PVC from the running sandboxes instead of the API. A force-deleted or Failed pod may still have
+//! processes that write to it.
 
 use k8s_openapi::api::core::v1::Pod;
 use planner::claimed_volumes;
@@ -11,13 +11,13 @@ use crate::container_config::annotation_keys;
 use crate::host::Host;
 use crate::volume_plan::VolumeNotReady;
 
-/// The volume that a claim is bound to.
+/// Returns the name of the PersistentVolume that a PVC is bound to.
 pub(crate) fn volume(host: &Host, namespace: &str, claim: &str) -> Option<String> {
     let world = host.informers.world();
     volume_of(&world, world.claims.get(namespace, claim)?)?.metadata.name.clone()
 }
 
-/// The names of the pod's claims, as they are kept with its sandbox. None has a comma in it.
+/// Returns the pod's PVC names as stored in the sandbox annotation, separated by commas. Names cannot contain commas.
 pub(crate) fn names(pod: &Pod) -> String {
     claimed_volumes(pod).map(|(_, claim)| claim).collect::<Vec<_>>().join(",")
 }
@@ -32,7 +32,7 @@ async fn running_sandboxes(runtime: &dyn Runtime) -> Result<Vec<SandboxConfig>, 
     Ok(sandboxes.into_iter().filter(|sandbox| sandbox.pid.is_some()).map(|sandbox| sandbox.config).collect())
 }
 
-/// The uids of the pods that run here with the claim.
+/// Returns the UIDs of the running pods on this node that mount the PVC.
 pub(crate) async fn users(runtime: &dyn Runtime, namespace: &str, claim: &str) -> Result<Vec<String>, Error> {
     let running = running_sandboxes(runtime).await?;
     Ok(running
@@ -42,8 +42,8 @@ pub(crate) async fn users(runtime: &dyn Runtime, namespace: &str, claim: &str) -
         .collect())
 }
 
-/// That no claim of the pod is in use by a pod that nobody reckons with any more. The name alone does not tell: a
-/// Deployment's pods have names of their own, and two servers over one folder are the end of what is in it.
+/// Checks that no deleted or terminal pod still uses one of this pod's PVCs. Comparing pod names is not enough, because
+/// a Deployment's pods have unique names, and two servers on one directory corrupt its data.
 pub(crate) async fn check_not_in_use(host: &Host, pod: &Pod) -> Result<(), VolumeNotReady> {
     let Some((volume, _)) = claimed_volumes(pod).next() else { return Ok(()) };
     let to_missing =

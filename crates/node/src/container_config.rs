@@ -1,5 +1,5 @@
-//! From a container's spec and its image to what the runtime starts
-//! (`pkg/kubelet/kuberuntime/kuberuntime_container.go` `generateContainerConfig`). Pure.
+//! Builds the runtime configuration from a container's spec and image
+//! (`pkg/kubelet/kuberuntime/kuberuntime_container.go` `generateContainerConfig`). Performs no I/O.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,13 +12,13 @@ use runtime::{ContainerConfig, Device, Mount, Resources, Security};
 use crate::env::Budget;
 use crate::{offline_termination, probes, resources};
 
-/// The search path of a container whose image names none.
+/// The `PATH` of a container whose image sets none.
 const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// What a pod gets to end that does not say (`core/v1.DefaultTerminationGracePeriodSeconds`).
+/// The default termination grace period (`core/v1.DefaultTerminationGracePeriodSeconds`).
 pub(crate) const DEFAULT_GRACE_SECONDS: u64 = 30;
 
-/// Annotations with which the runtime keeps what the node must know again after a restart.
+/// The keys of runtime annotations that store the state that the node needs after a restart.
 pub(crate) mod annotation_keys {
     pub(crate) const NAME: &str = "name";
     pub(crate) const ATTEMPT: &str = "attempt";
@@ -30,21 +30,21 @@ pub(crate) mod annotation_keys {
     pub(crate) const STOP_SIGNAL: &str = "stop-signal";
     pub(crate) const TERMINATION_MESSAGE: &str = "termination-message";
     pub(crate) const RESOURCES: &str = "resources";
-    /// How it is ended when no node looks after it.
+    /// Instructions for terminating the container when the node agent is not running.
     pub(crate) const OFFLINE_TERMINATION: &str = "farewell";
-    /// Of the sandbox.
+    /// Sandbox annotation: the termination grace period.
     pub(crate) const GRACE_SECONDS: &str = "termination-grace-period-seconds";
-    /// Of the sandbox: the names of the pod's claims, with commas between them.
+    /// Sandbox annotation: the pod's PVC names, separated by commas.
     pub(crate) const CLAIMS: &str = "claims";
 
-    /// The resources of a container's spec, as they are kept.
+    /// Serializes a container's resources for the annotation.
     pub(crate) fn resources(container: &k8s_openapi::api::core::v1::Container) -> String {
         // Strings as keys and values: this cannot fail.
         serde_json::to_string(&container.resources).unwrap_or_default()
     }
 }
 
-/// What the image says about running it.
+/// The image properties that are needed to run a container.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ImageInfo {
     pub(crate) name: String,
@@ -58,7 +58,7 @@ pub(crate) struct ImageInfo {
     pub(crate) volumes: Vec<String>,
 }
 
-/// Everything that a run of a container is made of.
+/// The inputs for one run of a container.
 pub(crate) struct ContainerInputs<'a> {
     pub(crate) pod: &'a Pod,
     pub(crate) container: &'a Container,
@@ -67,18 +67,18 @@ pub(crate) struct ContainerInputs<'a> {
     pub(crate) image: ImageInfo,
     /// The pod's address.
     pub(crate) ip: Option<IpAddr>,
-    /// What the pod is called.
+    /// The pod's hostname.
     pub(crate) hostname: String,
-    /// The container's own environment, after the image's.
+    /// The container's own environment, which overrides the image's.
     pub(crate) env: Vec<(String, String)>,
     pub(crate) mounts: Vec<Mount>,
     pub(crate) devices: Vec<Device>,
     pub(crate) security: Security,
     pub(crate) resources: Resources,
-    /// The runtime's id of the container whose processes it sees, and which see it.
+    /// The runtime ID of the container whose PID namespace this one joins.
     pub(crate) pid_namespace_target: Option<String>,
     pub(crate) log_path: PathBuf,
-    /// Where the container may leave its last words, on the host.
+    /// The host path of the termination message file.
     pub(crate) termination_message: &'a Path,
 }
 
@@ -87,12 +87,12 @@ pub(crate) fn runtime_id(id: &ContainerId) -> String {
     format!("{}.{}", id.name, id.attempt)
 }
 
-/// The configuration for the runtime, or what is wrong with it.
+/// Builds the runtime configuration, or returns an error message.
 pub(crate) fn container_config(inputs: ContainerInputs<'_>) -> Result<ContainerConfig, String> {
     let ContainerInputs { pod, container, id, image, .. } = inputs;
     resources::check_cpu_limit(pod, container)?;
     let [command, args] = expand_commands(pod, container, &inputs.env)?;
-    // A command of the manifest takes the place of the image's entrypoint and of its arguments.
+    // `command` replaces both the image's entrypoint and its arguments.
     let argv: Vec<String> = match (command.is_empty(), args.is_empty()) {
         (false, _) => command.into_iter().chain(args).collect(),
         (true, false) => image.entrypoint.iter().cloned().chain(args).collect(),
@@ -172,8 +172,7 @@ fn expand_commands(
     Ok(expanded)
 }
 
-/// The image's environment under the container's, with a PATH and a HOSTNAME in any case, and a TERM where
-/// there is a terminal.
+/// Merges the container's environment over the image's. Always sets PATH and HOSTNAME, and TERM if there is a terminal.
 fn environment(
     container: &Container,
     image: &[String],

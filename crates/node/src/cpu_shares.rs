@@ -1,11 +1,11 @@
-//! Shares the processors out among the classes of pods, as they come and go.
+//! Updates the CPU shares of the QoS cgroups as pods are added and removed.
 
 use std::sync::Arc;
 
 use crate::host::Host;
 use crate::resources;
 
-/// Goes on for ever. Pods that come or go together are counted once.
+/// Recomputes the shares after each batch of changes. Never returns.
 pub(crate) async fn run(host: Arc<Host>) {
     loop {
         let pods = host.admission.pods();

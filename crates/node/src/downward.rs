@@ -1,4 +1,4 @@
-//! The downward API: what a pod may learn about itself (`pkg/fieldpath`, `pkg/api/v1/resource`). Pure.
+//! The downward API, which exposes a pod's own fields to it (`pkg/fieldpath`, `pkg/api/v1/resource`). Performs no I/O.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -9,8 +9,8 @@ use k8s_openapi::api::core::v1::{Container, Pod, ResourceFieldSelector};
 use crate::env::DownwardContext;
 use crate::resources;
 
-/// The value of a field path such as `metadata.name` or `metadata.labels['app']`; `None` for paths that are
-/// not offered.
+/// Returns the value of a field path such as `metadata.name` or `metadata.labels['app']`, or `None` if the path is
+/// unsupported.
 pub(crate) fn field(pod: &Pod, path: &str, context: DownwardContext<'_>) -> Option<String> {
     let meta = &pod.metadata;
     let spec = pod.spec.as_ref()?;
@@ -37,14 +37,14 @@ pub(crate) fn field(pod: &Pod, path: &str, context: DownwardContext<'_>) -> Opti
     }
 }
 
-/// `key="value"` lines, as the downward API's files show maps.
+/// Formats a map as `key="value"` lines for a downward API file.
 fn format_map(map: Option<&BTreeMap<String, String>>) -> String {
     let lines: Vec<String> = map.into_iter().flatten().map(|(k, v)| format!("{k}={v:?}")).collect();
     lines.join("\n")
 }
 
-/// The value of a resource such as `limits.memory`, divided by the divisor and rounded up. A container
-/// without a limit may use what its pod may, or the whole node (`MergeContainerResourceLimits`).
+/// Returns the value of a resource such as `limits.memory`, divided by the divisor and rounded up. A missing limit
+/// defaults to the pod's limit, then to the node's capacity (`MergeContainerResourceLimits`).
 pub(crate) fn resource(
     pod: &Pod,
     container: &Container,

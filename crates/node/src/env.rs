@@ -1,5 +1,5 @@
-//! A container's environment: values, references, expansion (`pkg/kubelet/kubelet_pods.go`
-//! `makeEnvironmentVariables`). Pure.
+//! Builds a container's environment from values, references and expansion (`pkg/kubelet/kubelet_pods.go`
+//! `makeEnvironmentVariables`). Performs no I/O.
 
 mod expansion;
 
@@ -16,7 +16,7 @@ use crate::downward;
 /// The bytes that execve counts for a variable besides its name and value: `=`, NUL and a pointer.
 const ENTRY_OVERHEAD: usize = 10;
 
-/// Why an environment cannot be made; the text is the container's `CreateContainerConfigError`.
+/// An error from building the environment. Its text is the container's `CreateContainerConfigError` message.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum EnvError {
     /// A Secret or ConfigMap that the container needs does not exist.
@@ -24,22 +24,22 @@ pub(crate) enum EnvError {
     Missing {
         /// `secret` or `configmap`.
         kind: &'static str,
-        /// Its name.
+        /// The object's name.
         name: String,
     },
-    /// It exists and has no such key.
+    /// The Secret or ConfigMap lacks the key.
     #[error("couldn't find key {key} in {kind} {namespace}/{name}")]
     MissingKey {
         /// `Secret` or `ConfigMap`.
         kind: &'static str,
-        /// Its namespace.
+        /// The object's namespace.
         namespace: String,
-        /// Its name.
+        /// The object's name.
         name: String,
         /// The key.
         key: String,
     },
-    /// A fieldRef or resourceFieldRef that names nothing.
+    /// A fieldRef or resourceFieldRef with an unsupported path.
     #[error("env {variable}: {path} is not a field that a container can be told")]
     UnknownField {
         /// The variable.
@@ -47,7 +47,7 @@ pub(crate) enum EnvError {
         /// The path.
         path: String,
     },
-    /// A file that a variable is to come from does not have it.
+    /// A `fileKeyRef` cannot be resolved.
     #[error("{0}")]
     File(String),
     /// The environment is larger than a process can receive.
@@ -60,25 +60,25 @@ pub(crate) enum EnvError {
     },
 }
 
-/// Finds what a `fileKeyRef` names; `None` for an optional value that is not there.
+/// Resolves a `fileKeyRef`. Returns `None` for a missing optional value.
 pub(crate) type FileKeyResolver<'a> = &'a dyn Fn(&FileKeySelector) -> Result<Option<String>, String>;
 
-/// What of the pod's surroundings its environment may tell.
+/// The pod and node properties that the downward API exposes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DownwardContext<'a> {
     /// The pod's address.
     pub(crate) pod_ip: &'a str,
     /// The node's address.
     pub(crate) host_ip: &'a str,
-    /// Bytes of memory of the node: the limit of a container that has none.
+    /// The node's memory in bytes, used as the default memory limit.
     pub(crate) node_memory: i64,
-    /// Thousandths of processors of the node, for the same.
+    /// The node's CPU in millicores, used as the default CPU limit.
     pub(crate) node_cpu_millis: i64,
-    /// Bytes of the disk that the node's data is on, for the same.
+    /// The size of the node's data disk in bytes, used as the default ephemeral storage limit.
     pub(crate) node_disk: i64,
 }
 
-/// The environment of `container`, in order, as `KEY=value`; later entries win over the image's.
+/// Returns the environment of `container` as ordered name-value pairs, which override the image's.
 pub(crate) fn environment(
     pod: &Pod,
     container: &Container,
@@ -121,8 +121,8 @@ pub(crate) fn environment(
     Ok(order.into_iter().filter_map(|key| values.remove(&key).map(|value| (key, value))).collect())
 }
 
-/// Whether a pod is told of the service: those of its namespace, if it wants to, and always the API's (upstream:
-/// `getServiceEnvVarMap`).
+/// Returns whether a pod gets variables for the Service: those in its namespace if `enableServiceLinks` is set, and
+/// always the API's (upstream: `getServiceEnvVarMap`).
 fn is_linked(service: &Service, namespace: &str, links: bool) -> bool {
     let meta = &service.metadata;
     let (service_namespace, name) = (meta.namespace.as_deref(), meta.name.as_deref());
@@ -130,8 +130,7 @@ fn is_linked(service: &Service, namespace: &str, links: bool) -> bool {
         || (service_namespace == Some("default") && name == Some("kubernetes"))
 }
 
-/// `DB_SERVICE_HOST` and so on, for every service of the namespace that has an address
-/// (`pkg/kubelet/envvars`).
+/// Returns variables such as `DB_SERVICE_HOST` for each Service that has a cluster IP (`pkg/kubelet/envvars`).
 fn service_links<'a>(services: impl Iterator<Item = &'a Arc<Service>>) -> BTreeMap<String, String> {
     let mut out = BTreeMap::new();
     for service in services {
@@ -194,7 +193,7 @@ fn env_from_source(
     Ok(out)
 }
 
-/// The value that `valueFrom` names; `None` for an optional one that is not there.
+/// Resolves `valueFrom`. Returns `None` for a missing optional value.
 fn resolve_value_from(
     pod: &Pod,
     container: &Container,

@@ -1,5 +1,5 @@
-//! Variables that a container takes from a file, which another one has written into an emptyDir: `fileKeyRef`
-//! (KEP-3721, `pkg/kubelet/util/env`).
+//! `fileKeyRef`: environment variables from a file that another container wrote to an emptyDir (KEP-3721,
+//! `pkg/kubelet/util/env`).
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -11,12 +11,12 @@ use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
 
 use crate::pod_volumes::PodMounts;
 
-/// Longer files are not read: a Secret cannot be longer either.
+/// The maximum file size, equal to the limit for a Secret.
 const MAX_FILE_SIZE: u64 = 1 << 20;
 
 const BLANKS: [char; 2] = [' ', '\t'];
 
-/// The value that is named; `None` for an optional one that is not there.
+/// Returns the selected value, or `None` if it is optional and missing.
 pub(crate) fn value(volumes: &PodMounts, selector: &FileKeySelector) -> Result<Option<String>, String> {
     let FileKeySelector { volume_name, path, key, optional } = selector;
     let is_optional = *optional == Some(true);
@@ -38,7 +38,7 @@ pub(crate) fn value(volumes: &PodMounts, selector: &FileKeySelector) -> Result<O
     }
 }
 
-/// A file of a volume. Containers may put links there: none leads out of it.
+/// Reads a file in a volume. Symlinks created by containers cannot escape the volume.
 fn read(volume: &Path, path: &Path) -> io::Result<String> {
     let dir = openat2(CWD, volume, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::empty())?;
     // A container can create FIFOs and device nodes here. Opening one would block, or act on a device of the host.
@@ -59,7 +59,7 @@ fn read(volume: &Path, path: &Path) -> io::Result<String> {
     Ok(text)
 }
 
-/// The first value of `key`. Each is set as `KEY='value'`, on one line or more.
+/// Returns the first value of `key`. Assignments have the form `KEY='value'` and can span lines.
 fn find(text: &str, key: &str) -> Result<Option<String>, String> {
     let text = text.replace("\r\n", "\n");
     let mut rest = text.as_str();
@@ -82,7 +82,7 @@ fn find(text: &str, key: &str) -> Result<Option<String>, String> {
             return syntax_error("whitespace before '=' is not allowed");
         }
         if value.starts_with(BLANKS) {
-            // A shell would set nothing here, and take what follows for a command.
+            // A shell would assign nothing here and run the rest as a command.
             if name == key {
                 return Ok(None);
             }

@@ -1,4 +1,4 @@
-//! The names that a pod gets from its node: hosts and hostname (`pkg/kubelet/kubelet_pods.go`). Pure.
+//! Generates a pod's hostname and `/etc/hosts` (`pkg/kubelet/kubelet_pods.go`). Performs no I/O.
 
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 
@@ -6,11 +6,10 @@ pub(crate) fn is_on_host_network(pod: &Pod) -> bool {
     pod.spec.as_ref().and_then(|spec| spec.host_network).unwrap_or(false)
 }
 
-/// The longest hostname that the kernel takes (`fqdnMaxLen`).
+/// The kernel's maximum hostname length (`fqdnMaxLen`).
 const MAX_FQDN_LEN: usize = 64;
 
-/// What `hostname` says in the pod: its own name, with its domain where it asks for that (`setHostnameAsFQDN`). One on
-/// the machine's network is called as the `node_hostname` is.
+/// Returns the pod's hostname, fully qualified if `setHostnameAsFQDN` is set. A host network pod uses `node_hostname`.
 pub(crate) fn hostname(pod: &Pod, node_hostname: &str, cluster_domain: &str) -> Result<String, String> {
     if is_on_host_network(pod) {
         return Ok(node_hostname.to_owned());
@@ -29,8 +28,8 @@ pub(crate) fn hostname(pod: &Pod, node_hostname: &str, cluster_domain: &str) -> 
     Ok(fqdn)
 }
 
-/// The pod's name, cut to 63 bytes, and its domain, where it has one: `spec.hostnameOverride`, which has none,
-/// `spec.hostname`, or else its name in the API (`GeneratePodHostNameAndDomain`).
+/// Returns the pod's hostname, truncated to 63 bytes, and its domain if any. Uses `spec.hostnameOverride` (without a
+/// domain), then `spec.hostname`, then the pod name (`GeneratePodHostNameAndDomain`).
 fn hostname_and_domain(pod: &Pod, cluster_domain: &str) -> (String, Option<String>) {
     let spec = pod.spec.as_ref();
     let spec_field = |name: fn(&PodSpec) -> &Option<String>| {
@@ -47,10 +46,10 @@ fn hostname_and_domain(pod: &Pod, cluster_domain: &str) -> (String, Option<Strin
     (name.trim_end_matches(['-', '.']).to_owned(), domain)
 }
 
-/// `/etc/hosts`: the pod's own names, or those that the `node_hosts` knows where it is on that one's network, and
+/// Generates `/etc/hosts`: the pod's own entries, or the node's (`node_hosts`) for a host network pod, followed by
 /// `hostAliases`.
 pub(crate) fn hosts(pod: &Pod, ip: &str, cluster_domain: &str, node_hosts: &str) -> String {
-    // Programs tell by these words that they are in a pod.
+    // Some programs use this header to detect that they run in a pod.
     let mut out = String::from("# Kubernetes-managed hosts file");
     if is_on_host_network(pod) {
         out += " (host network).\n";

@@ -22,39 +22,39 @@ use crate::Error;
 use crate::sessions::Permit;
 use crate::tty::TtyStream;
 
-/// Which streams a client wants.
+/// The streams that a client requests.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Streams {
     /// Whether the client sends input.
     pub stdin: bool,
     /// Whether the client wants output.
     pub stdout: bool,
-    /// Whether the client wants errors; they come with the output in a terminal.
+    /// Whether the client requests stderr. A terminal merges it into stdout.
     pub stderr: bool,
-    /// In a terminal.
+    /// Whether to allocate a terminal.
     pub tty: bool,
 }
 
-/// Bytes to a command.
+/// A command's input stream.
 pub type Input = Box<dyn tokio::io::AsyncWrite + Send + Unpin>;
-/// Bytes from a command.
+/// A command's output stream.
 pub type Output = Box<dyn tokio::io::AsyncRead + Send + Unpin>;
 
-/// How many changes of a terminal's size may wait.
+/// The maximum number of queued terminal resize events.
 const RESIZE_QUEUE_LEN: usize = 8;
-/// How long a container that runs on is heard after the end of somebody's input.
+/// The time for which a running container's output is still forwarded after the client closes stdin.
 const OUTPUT_DRAIN_PERIOD: Duration = Duration::from_millis(500);
 /// How long a command may keep processing piped input after its client has disconnected. Before protocol v5,
 /// disconnecting is the only way to end the input, and client libraries upload files like that.
 const INPUT_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
-/// The client's ends of a running command, or of the container's own.
+/// The client side of an exec or attach session.
 pub struct Exec {
-    /// Where input goes.
+    /// The standard input stream.
     pub stdin: Option<Input>,
-    /// Where output comes from.
+    /// The standard output stream.
     pub stdout: Option<Output>,
-    /// Where errors come from.
+    /// The standard error stream.
     pub stderr: Option<Output>,
     /// Changes of the terminal's size: columns and rows.
     pub resize: Option<mpsc::Sender<(u16, u16)>>,
@@ -77,7 +77,7 @@ pub(crate) async fn start(
         .map_err(|source| Error::Io { doing: "exec", source })
 }
 
-/// Joins pipes, or the terminal, to a new command.
+/// Starts the command, connected to pipes or to the terminal.
 fn spawn_command(
     runtime: Arc<dyn Runtime>,
     (sandbox, container): (String, String),
@@ -118,7 +118,7 @@ fn spawn_command(
     Ok(exec)
 }
 
-/// A pipe for output, if it is wanted: the client's end, and the other.
+/// Creates an output pipe if requested. Returns the client's end and the command's end.
 fn output_pipe(requested: bool) -> io::Result<(Option<Output>, Option<OwnedFd>)> {
     if !requested {
         return Ok((None, None));
@@ -127,7 +127,7 @@ fn output_pipe(requested: bool) -> io::Result<(Option<Output>, Option<OwnedFd>)>
     Ok((Some(Box::new(pipe::Receiver::from_owned_fd(nonblocking(reader)?)?)), Some(writer)))
 }
 
-/// How a container was made, which cannot be changed.
+/// The stdio settings with which a container was created. They are immutable.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ContainerStdio {
     /// `tty`.
@@ -138,10 +138,10 @@ pub(crate) struct ContainerStdio {
     pub(crate) stdin_once: bool,
 }
 
-/// Joins a container that runs.
+/// Attaches to a running container.
 ///
-/// Who has sent all input leaves with that, unless the container's input ends too: then it is waited for
-/// (`ContainerIO.Attach` of containerd's `internal/cri/io`).
+/// Closing stdin detaches the client, unless it also closes the container's stdin. In that case the session waits for
+/// the container (`ContainerIO.Attach` of containerd's `internal/cri/io`).
 pub(crate) async fn attach(
     runtime: Arc<dyn Runtime>,
     (sandbox, container): (&str, &str),
@@ -180,7 +180,7 @@ pub(crate) async fn attach(
     exec.exit = Box::pin(async move {
         tokio::select! {
             () = &mut ended => {}
-            // The container is left when `ended` is dropped: what it says to the last words is still heard.
+            // Dropping `ended` detaches. Delay that, so that the response to the last input is still forwarded.
             () = input_closed => drop(tokio::spawn(tokio::time::timeout(OUTPUT_DRAIN_PERIOD, ended))),
         }
         Ok(0)
@@ -188,14 +188,14 @@ pub(crate) async fn attach(
     Ok(exec)
 }
 
-/// Input that tells when its writer has let go of it.
+/// An input stream that signals when it is dropped.
 struct DropNotifyingInput {
     input: Input,
     _writer: oneshot::Sender<()>,
 }
 
 impl DropNotifyingInput {
-    /// The same input, and what resolves when nobody has it any more.
+    /// Wraps `input`, and returns a future that resolves when the wrapper is dropped.
     fn new(input: Input) -> (Self, impl Future<Output = ()>) {
         let (_writer, dropped) = oneshot::channel();
         (Self { input, _writer }, dropped.map(drop))
@@ -225,7 +225,7 @@ fn nonblocking(fd: OwnedFd) -> io::Result<OwnedFd> {
     Ok(fd)
 }
 
-/// Gives a terminal the sizes that come.
+/// Spawns a task that applies resize events to a terminal.
 fn resizer(terminal: OwnedFd) -> mpsc::Sender<(u16, u16)> {
     let (resize, mut sizes) = mpsc::channel::<(u16, u16)>(RESIZE_QUEUE_LEN);
     tokio::spawn(async move {
@@ -239,7 +239,7 @@ fn resizer(terminal: OwnedFd) -> mpsc::Sender<(u16, u16)> {
     resize
 }
 
-/// Makes a terminal among the container's own, where programs look for its name.
+/// Allocates a terminal in the container's own devpts, where programs look up its name.
 async fn open_terminal(runtime: &dyn Runtime, sandbox: &str, container: &str) -> Result<OwnedFd, Error> {
     let containers = runtime.containers(sandbox).await.map_err(Error::Runtime)?;
     let pid =
@@ -253,7 +253,7 @@ async fn open_terminal(runtime: &dyn Runtime, sandbox: &str, container: &str) ->
         let root = format!("/proc/{}/root", pid.ok_or(io::ErrorKind::NotFound)?);
         let root = rustix::fs::open(root, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
         let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
-        // The container says what is there, and may not lead out of itself.
+        // The container controls this path, so it must not resolve outside the container's root.
         let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
         let master = openat2(root, "dev/pts/ptmx", flags, Mode::empty(), resolve)?;
         unlockpt(&master)?;
@@ -262,7 +262,7 @@ async fn open_terminal(runtime: &dyn Runtime, sandbox: &str, container: &str) ->
     open().map_err(|source| Error::Io { doing: "making a terminal in the container", source })
 }
 
-/// The command gets the far side of the terminal, the client the near one.
+/// Connects the command to the terminal's slave side and the client to its master side.
 fn attach_terminal(
     master: OwnedFd,
     config: &mut ExecConfig,

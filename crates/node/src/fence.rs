@@ -1,5 +1,5 @@
-//! A node that cuts itself off when the API does not hear it (`--fence-after`), so that its pods can run elsewhere:
-//! [`planner::fencing`] has what is promised, and [`runtime::fence`] what ends the pods.
+//! Self-fencing (`--fence-after`): a node that loses contact with the API stops its pods, so that they can run
+//! elsewhere. [`planner::fencing`] defines the guarantee, and [`runtime::fence`] stops the pods.
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -21,28 +21,28 @@ use crate::manager::Manager;
 use crate::registration;
 use crate::worker::{Footprint, Handle};
 
-/// The pause before what the API refused is tried again.
+/// The delay before retrying a failed API request.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the node has promised, and what became of it.
+/// The node's fencing configuration and state.
 #[derive(Default)]
 pub(crate) struct Fence {
-    /// What the shims look at.
+    /// The deadline file that the shims read.
     file: PathBuf,
     timeout: Option<Duration>,
-    /// All pods would end in time: the lease may say so.
+    /// Whether all pods would stop by the deadline, so that the lease can advertise fencing.
     is_armed: AtomicBool,
-    /// Others have given up the node's pods.
+    /// Whether the control plane has declared the node fenced and released its pods.
     is_fenced: AtomicBool,
     fenced: Notify,
     fenced_pods: Mutex<Option<FencedPods>>,
 }
 
-/// The pods that were given up.
+/// The pods that were released when the node was fenced.
 struct FencedPods {
-    /// Those that the API still had when that was over.
+    /// The pods still bound to the node when the fenced mark was cleared.
     uids: HashSet<String>,
-    /// Its revision then. What is not known to be newer may be gone.
+    /// The API revision at that time. Any pod not known to be newer may have been deleted.
     revision: u64,
 }
 
@@ -51,23 +51,23 @@ impl Fence {
         Self { file, timeout, ..Self::default() }
     }
 
-    /// How often the lease must be renewed, so that a renewal or two may fail.
+    /// Returns a lease renewal interval that tolerates one or two failed renewals.
     pub(crate) fn renewal_interval(&self, default_interval: Duration) -> Duration {
         self.timeout.map_or(default_interval, |timeout| default_interval.min(timeout / 4))
     }
 
-    /// What the lease says of the node: nothing, as long as a pod might run on.
+    /// Returns the fencing annotation for the lease; null while any pod could outlive the deadline.
     pub(crate) fn lease_annotation(&self) -> Value {
         let armed_timeout = self.timeout.filter(|_| self.is_armed.load(Ordering::Acquire));
         armed_timeout.map_or(Value::Null, |timeout| timeout.as_secs().to_string().into())
     }
 
-    /// Whether others have given up the node's pods, and not all of them have ended.
+    /// Returns whether the node was declared fenced and some of its pods have not terminated yet.
     pub(crate) fn is_fenced(&self) -> bool {
         self.is_fenced.load(Ordering::Acquire)
     }
 
-    /// Whether the pod was given up with the node: nothing of it may run here again.
+    /// Returns whether the pod was released by fencing, and so must never run on this node again.
     pub(crate) fn is_pod_fenced(&self, pod: &Pod) -> bool {
         let revision = pod.metadata.resource_version.as_deref().and_then(|version| version.parse().ok());
         lock(&self.fenced_pods).as_ref().is_some_and(|fenced_pods| {
@@ -77,20 +77,20 @@ impl Fence {
     }
 }
 
-/// Why a pod is not run any longer.
+/// Returns the eviction reason for the pods of a fenced node.
 pub(crate) fn eviction(host: &Host) -> Eviction {
     let message = format!("Node {} had cut itself off, and its pods were given up.", host.config.name);
     Eviction { message, is_disruption: true }
 }
 
-/// The lease was renewed, as `lease` has it, by a request that was sent so long after the machine's boot.
+/// Handles a successful renewal of `lease`. `sent` is the time since boot at which the request was sent.
 pub(crate) async fn on_lease_renewed(host: &Host, sent: Duration, lease: &Value) {
     let fence = &host.fence;
     if !lease["metadata"]["annotations"][FENCED_ANNOTATION].is_null() {
         fence.is_fenced.store(true, Ordering::Release);
         fence.fenced.notify_one();
     }
-    // No time is won before all that was given up has ended, even when the mark has just been taken away.
+    // Do not extend the deadline until all fenced pods have terminated, even if the mark was just cleared.
     if fence.is_fenced() {
         return;
     }
@@ -104,7 +104,7 @@ pub(crate) async fn on_lease_renewed(host: &Host, sent: Duration, lease: &Value)
     match host.runtime.enforce_fence_deadline().await {
         Ok(unfenced_pods) if unfenced_pods.is_empty() => {
             fence.is_armed.store(true, Ordering::Release);
-            // The lease is to say so.
+            // Advertise fencing in the lease.
             host.status_changed.notify_one();
         }
         Ok(unfenced_pods) => tracing::warn!(
@@ -115,7 +115,7 @@ pub(crate) async fn on_lease_renewed(host: &Host, sent: Duration, lease: &Value)
     }
 }
 
-/// Lets pods run for ever, if an earlier start had promised otherwise. The lease does not say so any more.
+/// Removes a deadline left by an earlier run with fencing enabled. The lease no longer advertises fencing.
 async fn disarm(host: &Host) {
     if !host.fence.file.exists() {
         return;
@@ -126,7 +126,7 @@ async fn disarm(host: &Host) {
     }
 }
 
-/// Begins anew whenever the node's pods were given up, for ever.
+/// Rejoins the cluster each time the node is declared fenced. Never returns.
 pub(crate) async fn run(host: Arc<Host>, manager: Arc<Manager>) {
     loop {
         host.fence.fenced.notified().await;
@@ -134,8 +134,8 @@ pub(crate) async fn run(host: Arc<Host>, manager: Arc<Manager>) {
     }
 }
 
-/// Ends what is left of the pods that were given up, and takes others from then on. Before that nothing can begin here,
-/// since the time of all pods is over.
+/// Terminates the remaining fenced pods, then accepts new ones. No pod can start before that, because the fence
+/// deadline has passed.
 pub(crate) async fn rejoin(host: &Host, manager: Option<&Manager>) {
     if !host.fence.is_fenced() {
         return;
@@ -147,7 +147,7 @@ pub(crate) async fn rejoin(host: &Host, manager: Option<&Manager>) {
         tracing::warn!("this node cannot begin anew yet: {error}");
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
-    // Those that were heard of meanwhile. Later ones are judged when they are.
+    // Also evict fenced pods that were observed in the meantime. Later ones are checked on arrival.
     evict_and_wait(
         host,
         all_pods().into_iter().filter(|handle| host.fence.is_pod_fenced(&handle.pod())).collect(),
@@ -160,17 +160,17 @@ pub(crate) async fn rejoin(host: &Host, manager: Option<&Manager>) {
     }
 }
 
-/// Ends pods, and waits until nothing of them runs.
+/// Evicts pods and waits until all their processes have exited.
 async fn evict_and_wait(host: &Host, pods: Vec<Arc<Handle>>) {
     for handle in &pods {
         handle.evict(eviction(host));
     }
-    // Whoever was about to begin something has seen that by then.
+    // By then, any worker that was about to start a container has seen the eviction.
     futures::future::join_all(pods.iter().map(|handle| handle.wait_for_cleanup(Footprint::Files))).await;
 }
 
-/// Takes the mark off the lease, then looks which pods were bound here in that moment: those that are bound later are
-/// nobody else's.
+/// Clears the fenced mark on the lease, and records the pods bound to this node at that revision. Pods bound later
+/// cannot be running elsewhere.
 async fn clear_fenced_mark(host: &Host) -> Result<(), kube::Error> {
     let name = &host.config.name;
     let lease = format!("/apis/coordination.k8s.io/v1/namespaces/{LEASE_NAMESPACE}/leases/{name}");
@@ -180,7 +180,7 @@ async fn clear_fenced_mark(host: &Host) -> Result<(), kube::Error> {
     let current_url = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{name}");
     let snapshot_url = format!("{current_url}&resourceVersion={resource_version}&resourceVersionMatch=Exact");
     let bound = match send_json(&host.client, Method::GET, &snapshot_url, &Value::Null).await {
-        // That is forgotten: a try before this one took the mark off, long ago.
+        // The revision was compacted, because a much earlier attempt cleared the mark.
         Err(kube::Error::Api(status)) if status.code == 410 => {
             send_json(&host.client, Method::GET, &current_url, &Value::Null).await?
         }

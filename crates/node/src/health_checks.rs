@@ -1,5 +1,5 @@
-//! Answers balancers elsewhere on the `healthCheckNodePort`s of services (`pkg/proxy/healthcheck`): 200 while this node
-//! has ready endpoints of the service and its kernel knows of them, 503 otherwise.
+//! Serves each Service's `healthCheckNodePort` for external load balancers (`pkg/proxy/healthcheck`). Responds 200 if
+//! this node has ready endpoints that are programmed in the kernel, and 503 otherwise.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -21,11 +21,11 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-/// Questions under way on one port; more of them wait in the kernel.
+/// The maximum number of concurrent connections per port. Others wait in the listen backlog.
 const MAX_CONNECTIONS: usize = 32;
-/// How long a question and its answer may take together.
+/// The timeout for a request and its response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause after the kernel gave no connection, for instance because there are too many open files.
+/// The delay after a failed accept, for example because of too many open files.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The ports that are open; dropping it closes them.
@@ -42,12 +42,12 @@ struct Port {
 #[derive(Clone)]
 struct HealthStatus {
     check: HealthCheck,
-    /// Whether the kernel knows of the service's endpoints as they are now.
+    /// Whether the Service's current endpoints are programmed in the kernel.
     proxy_is_healthy: bool,
 }
 
 impl HealthChecks {
-    /// Answers on these ports from now on, and on no others. What it answers are the ports that could not be opened.
+    /// Serves exactly these ports. Returns the error for each port that cannot be bound.
     pub(crate) async fn set(
         &mut self,
         checks: &BTreeMap<u16, HealthCheck>,
@@ -95,7 +95,7 @@ async fn serve(listener: TcpListener, statuses: watch::Receiver<HealthStatus>) {
     }
 }
 
-/// Who hangs up in the middle does not want to know.
+/// Serves one connection, ignoring errors such as an early disconnect.
 async fn handle_connection(stream: TcpStream, statuses: watch::Receiver<HealthStatus>) {
     let service = service_fn(|_: Request<Incoming>| std::future::ready(statuses.borrow().response()));
     let _ = http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service).await;
@@ -174,7 +174,7 @@ mod tests {
         assert!(server.set(&checks(port, 1), true).await.is_empty());
         assert!(get_healthz(port).await.is_ok());
         assert!(server.set(&BTreeMap::new(), true).await.is_empty());
-        // Its task ends a moment later.
+        // The listener task exits asynchronously.
         while get_healthz(port).await.is_ok() {
             tokio::task::yield_now().await;
         }

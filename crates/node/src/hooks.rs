@@ -1,4 +1,4 @@
-//! Commands inside containers on the node's own behalf: exec probes and lifecycle hooks.
+//! Commands that the node runs inside containers: exec probes and lifecycle hooks.
 
 use std::collections::HashMap;
 use std::os::fd::OwnedFd;
@@ -12,10 +12,10 @@ use tokio::net::unix::pipe;
 
 use crate::probes::{Target, http_hook};
 
-/// How much of a command's output is kept, in bytes (upstream: 10 KiB).
+/// The maximum captured output of a command, in bytes (upstream: 10 KiB).
 const MAX_OUTPUT_BYTES: usize = 10 * 1024;
 
-/// What a command said and how it ended.
+/// A command's exit code and output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Output {
     pub(crate) exit_code: i32,
@@ -26,7 +26,7 @@ pub(crate) struct Output {
 /// Runs commands in one container.
 #[async_trait]
 pub(crate) trait ExecInContainer: Send + Sync {
-    /// Runs `argv` to its end.
+    /// Runs `argv` to completion.
     async fn exec(&self, argv: Vec<String>) -> Result<Output, String>;
 
     /// Whether the container has not ended.
@@ -58,7 +58,7 @@ impl ExecInContainer for RuntimeExec {
             }
         };
         let exit_code = result.map_err(|e| e.to_string())?;
-        // What the command left behind may hold the pipe for ever: what is in it now is all that counts.
+        // Background processes may keep the pipe open indefinitely, so read only the data that is already buffered.
         output.read_rest();
         Ok(Output { exit_code, text: String::from_utf8_lossy(&output.captured).into_owned() })
     }
@@ -91,7 +91,7 @@ impl OutputCapture {
         }
     }
 
-    /// Asks the kernel: `try_read` finds nothing in a pipe that tokio has not heard of yet.
+    /// Reads the descriptor directly, because `try_read` returns nothing until tokio has seen a readiness event.
     fn read_rest(&mut self) {
         self.read_with(|pipe, buffer| Ok(rustix::io::read(pipe, buffer)?));
     }
@@ -124,7 +124,7 @@ pub(crate) async fn run_hook(
         return match output.exit_code {
             0 => Ok(()),
             code => {
-                // Events are read by many, and what a hook says may be secret.
+                // Hook output may contain secrets, so keep it out of widely readable events.
                 tracing::warn!(
                     container = container.name,
                     "a hook exited with {code}: {}",

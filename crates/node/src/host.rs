@@ -1,4 +1,4 @@
-//! What all pod workers share: the node's settings and its hands.
+//! The state that all pod workers share: the node's configuration and its dependencies.
 
 use std::collections::HashSet;
 use std::io::Read;
@@ -39,58 +39,60 @@ use crate::work::PodTasks;
 pub struct Config {
     /// The node's name on the API.
     pub name: String,
-    /// Where pods' files are kept: `DIR/pods`.
+    /// The directory for pods' files: `DIR/pods`.
     pub pods_dir: PathBuf,
-    /// Where stead's own volumes are kept: `DIR/volumes`.
+    /// The directory for stead's own volumes: `DIR/volumes`.
     pub volumes_dir: PathBuf,
     /// The node's address at startup.
     pub host_ip: Ipv4Addr,
-    /// Whether this node writes where services are reached: one does it for all, and it may become another one.
+    /// Whether this node writes the load balancer status of Services. One node does so for the cluster, and that role
+    /// can move.
     pub is_service_status_writer: watch::Receiver<bool>,
-    /// Where pods ask for names.
+    /// The address of the cluster DNS server.
     pub cluster_dns: Ipv4Addr,
     /// `cluster.local`.
     pub cluster_domain: String,
-    /// Where else to look for a registry's images.
+    /// The registry mirrors.
     pub mirrors: Vec<Mirror>,
-    /// Where the certificates of registries are: `DIR/certs.d`.
+    /// The directory for registry certificates: `DIR/certs.d`.
     pub registry_certs: PathBuf,
-    /// The most pods that this node takes.
+    /// The maximum number of pods on this node.
     pub max_pods: u32,
-    /// When memory and disk are short.
+    /// The memory and disk pressure thresholds.
     pub pressure: PressureConfig,
     /// Kernel parameters that pods may set besides the safe ones.
     pub allowed_unsafe_sysctls: Vec<SysctlPattern>,
-    /// How pods of several machines reach each other; `None`: as the others say. See [`planner::overlay::TRANSPORT`].
+    /// The overlay transport; `None` follows the other nodes. See [`planner::overlay::TRANSPORT`].
     pub overlay_transport: Option<Transport>,
-    /// After which time without being heard the node ends its pods, so that they can run elsewhere. `None`: never.
+    /// The time out of contact after which the node stops its pods, so that they can run elsewhere. `None` disables
+    /// fencing.
     pub fence_after: Option<Duration>,
-    /// What its shims look at for that: [`runtime::fence::FILE`] beside their sockets.
+    /// The fence deadline file that the shims read: [`runtime::fence::FILE`], next to their sockets.
     pub fence_file: PathBuf,
 }
 
-/// What the node works with.
+/// The components that the node depends on.
 pub struct Dependencies {
-    /// The API.
+    /// The API clients.
     pub clients: Clients,
-    /// The world, kept current by somebody.
+    /// The informer caches, which the caller runs.
     pub informers: Arc<Informers>,
-    /// Containers.
+    /// The container runtime.
     pub runtime: Arc<dyn Runtime>,
-    /// Addresses.
+    /// The pod network.
     pub network: Arc<Network>,
-    /// Claims' data.
+    /// The storage for PVCs.
     pub volumes: Arc<Volumes>,
-    /// Images.
+    /// The image store.
     pub images: Arc<ImageStore>,
 }
 
-/// Who makes local volumes: upstream, a provisioner outside of it.
+/// The user that provisions local volumes. Upstream leaves this to an external provisioner.
 const PROVISIONER: &str = "system:serviceaccount:kube-system:stead-provisioner";
-/// Who says where services are reached.
+/// The user that writes the load balancer status of Services.
 const SERVICE_CONTROLLER: &str = "system:serviceaccount:kube-system:service-controller";
 
-/// What writes as one user.
+/// Writes objects and events to the API as one user.
 pub(crate) struct ApiWriter {
     pub(crate) executor: Executor,
     pub(crate) recorder: Recorder,
@@ -103,56 +105,57 @@ impl ApiWriter {
     }
 }
 
-/// The most of a seccomp profile that is read, in bytes.
+/// The maximum number of bytes read from a seccomp profile.
 const MAX_SECCOMP_PROFILE_SIZE: u64 = 1 << 20;
 
-/// Containers that are made at the same time on this node; more wait.
+/// The maximum number of containers that are created concurrently on this node.
 const MAX_CONCURRENT_STARTS: usize = 8;
 
-/// The node's settings and hands, shared by all workers.
+/// The node's configuration and dependencies, shared by all workers.
 pub(crate) struct Host {
     pub(crate) config: Config,
     pub(crate) client: Client,
     pub(crate) informers: Arc<Informers>,
     pub(crate) executor: Executor,
     pub(crate) recorder: Recorder,
-    /// Those of who makes and deletes volumes, which is no node's right.
+    /// The writer for creating and deleting volumes, which nodes are not authorized to do.
     pub(crate) provisioner: ApiWriter,
-    /// Those of who writes where services are reached.
+    /// The writer for the load balancer status of Services.
     pub(crate) service_controller: ApiWriter,
     pub(crate) runtime: Arc<dyn Runtime>,
-    /// How long it takes for what.
+    /// Latency metrics of runtime operations.
     pub(crate) operations: Operations,
     pub(crate) network: Arc<Network>,
     pub(crate) volumes: Arc<Volumes>,
-    /// The uids of volumes whose data went to the trash, as long as their objects are still seen.
+    /// The UIDs of volumes whose data was moved to the trash, while their objects are still in the cache.
     pub(crate) trashed: Mutex<HashSet<String>>,
-    /// Held by the copy whose pods were told of it: a pod that hears of the end of one may write while another goes on.
+    /// Serializes volume copies that run pod hooks. Otherwise a pod could resume writing after one copy while another
+    /// is still running.
     pub(crate) quiesce_lock: Arc<tokio::sync::Mutex<()>>,
     pub(crate) images: Arc<ImageStore>,
     pub(crate) start_permits: Semaphore,
     pub(crate) admission: Admission,
-    /// Services, as far as the kernel knows them.
+    /// The progress of programming Services into the kernel.
     pub(crate) services: ProxySyncState,
-    /// Who may connect to whom.
+    /// NetworkPolicy enforcement.
     pub(crate) policies: Policies,
-    /// The way to pods of other machines.
+    /// The overlay to pods on other nodes.
     pub(crate) overlay: OverlayHandle,
-    /// Until when pods may run.
+    /// The self-fencing state.
     pub(crate) fence: Fence,
-    /// What the machine is short of.
+    /// The node's resource pressure.
     pub(crate) pressure: PressureMonitor,
-    /// Of the pods' service accounts.
+    /// The pods' service account tokens.
     pub(crate) tokens: Tokens,
-    /// The workers of pods, and what they do beside their loops.
+    /// The pod workers and their background tasks.
     pub(crate) work: PodTasks,
-    /// The API is to hear anew how the node is.
+    /// Triggers a node status update.
     pub(crate) status_changed: Arc<Notify>,
     /// The host's current addresses, and what blocks pod traffic.
     pub(crate) host_network: HostNetwork,
-    /// Bytes of memory of the machine.
+    /// The host's memory in bytes.
     pub(crate) memory: i64,
-    /// Thousandths of the machine's processors.
+    /// The host's CPU capacity in millicores.
     pub(crate) cpu_millis: i64,
 }
 
@@ -200,18 +203,18 @@ impl Host {
         apimachinery::interner::intern(&self.host_network.node_address().to_string())
     }
 
-    /// The folder that has all that stead keeps.
+    /// Returns stead's data directory.
     pub(crate) fn data_dir(&self) -> &Path {
         self.config.pods_dir.parent().unwrap_or(&self.config.pods_dir)
     }
 
-    /// The folder of one pod's files.
+    /// Returns the directory for one pod's files.
     pub(crate) fn pod_dir(&self, uid: &str) -> PathBuf {
         self.config.pods_dir.join(uid)
     }
 
-    /// A seccomp profile of this machine, by its path below the folder of them. What leads out of that folder is no
-    /// such path.
+    /// Reads a localhost seccomp profile by its path relative to the profile directory. Rejects paths that escape that
+    /// directory.
     pub(crate) fn seccomp_profile(&self, file: &str) -> Result<String, String> {
         let (dir, path) = (self.data_dir().join("seccomp"), Path::new(file));
         let load_error =
@@ -225,19 +228,19 @@ impl Host {
         read.map(|_| text).map_err(|e| load_error(e.to_string()))
     }
 
-    /// What a pod with this address may be told of where it is.
+    /// Returns the downward API values for a pod with this address.
     pub(crate) fn downward_context<'a>(&'a self, pod_ip: &'a str) -> DownwardContext<'a> {
         let (node_memory, node_cpu_millis) = (self.memory, self.cpu_millis);
         let node_disk = i64::try_from(crate::registration::disk_bytes(self)).unwrap_or(i64::MAX);
         DownwardContext { pod_ip, host_ip: self.host_ip(), node_memory, node_cpu_millis, node_disk }
     }
 
-    /// Tells people what happened to a pod.
+    /// Records an event for a pod.
     pub(crate) fn event(&self, pod: &Pod, event_type: EventType, reason: &str, message: &str) {
         self.recorder.record(&object_ref(pod), event_type, reason, message);
     }
 
-    /// Tells people what happened to a container of a pod.
+    /// Records an event for one of a pod's containers.
     pub(crate) fn container_event(
         &self,
         pod: &Pod,
@@ -255,28 +258,28 @@ impl Host {
         );
     }
 
-    /// Tells people what happened to the node.
+    /// Records an event for the node.
     pub(crate) fn node_event(&self, event_type: EventType, reason: &str, message: &str) {
         self.recorder.record(&event_ref(&self.config.name), event_type, reason, message);
     }
 
-    /// Tells people what the node says of itself from now on: `NodeReady`.
+    /// Records a node status transition, such as `NodeReady`.
     pub(crate) fn node_status_event(&self, reason: &str) {
         self.node_event(EventType::Normal, reason, &status_change_message(&self.config.name, reason));
     }
 }
 
-/// What a mutex holds, also after somebody panicked with it.
+/// Locks a mutex, ignoring poisoning.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What the machine is called.
+/// Returns the host's hostname.
 pub(crate) fn host_name() -> String {
     nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// Now.
+/// Returns the current time.
 pub(crate) fn now() -> Timestamp {
     Timestamp::try_from(SystemTime::now()).unwrap_or_default()
 }

@@ -16,7 +16,7 @@ use crate::async_fd;
 use crate::host::{Host, lock};
 use crate::manager::Manager;
 
-/// How often iptables-legacy and sysctls are checked; the kernel sends no notifications for the former.
+/// The polling interval for iptables-legacy and sysctls. The kernel sends no notifications for the former.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// An address change consists of several steps. This delay avoids publishing the states between them.
 const DEBOUNCE: Duration = Duration::from_millis(200);

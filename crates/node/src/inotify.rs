@@ -1,4 +1,4 @@
-//! Hears of changes of a file or folder.
+//! Watches a file or directory for changes.
 
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -11,14 +11,14 @@ use tokio::io::unix::AsyncFd;
 pub(crate) struct Watch(AsyncFd<OwnedFd>);
 
 impl Watch {
-    /// Begins to listen.
+    /// Starts watching `path`.
     pub(crate) fn open(path: &Path, events: WatchFlags) -> std::io::Result<Self> {
         let inotify = inotify::init(inotify::CreateFlags::NONBLOCK | inotify::CreateFlags::CLOEXEC)?;
         inotify::add_watch(&inotify, path, events)?;
         Ok(Self(crate::async_fd::watch(inotify)?))
     }
 
-    /// Resolves when something has happened since it was asked last.
+    /// Resolves when an event has occurred since the last call.
     pub(crate) async fn changed(&self) -> std::io::Result<()> {
         loop {
             let mut ready = self.0.readable().await?;

@@ -1,9 +1,9 @@
-//! The kubelet's job: runs the pods that are bound to this node.
+//! The kubelet equivalent: runs the pods that are bound to this node.
 //!
-//! One worker for each pod looks at the pod, the runtime, the volumes and the probes, asks
-//! `planner::pod_actions` what to do, writes the status and does it. It is not a scheduler and decides
-//! nothing about sets. **Its one rule: a name is free for a successor only when the runtime has proved that
-//! the former pod's processes are gone; claims' data is never removed with a pod.**
+//! Each pod has a worker that observes the pod, runtime, volumes and probes, gets its next actions from
+//! `planner::pod_actions`, writes the status and performs the actions. This crate does not schedule pods or manage
+//! StatefulSets. **Invariant: a pod name is reused only after the runtime has confirmed that the previous pod's
+//! processes have exited, and PVC data is never deleted with a pod.**
 
 mod admission;
 mod async_fd;
@@ -88,18 +88,18 @@ pub struct ContainerName {
     pub container: String,
 }
 
-/// Why the node cannot do what was asked; one sentence.
+/// A node error, displayed as one sentence.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The API refused the node.
+    /// The API server rejected the node's registration.
     #[error("node {name} cannot register: {source}")]
     Register {
         /// The node's name.
         name: String,
-        /// What came back.
+        /// The API error.
         source: kube::Error,
     },
-    /// The server has given its pods no addresses.
+    /// The server did not assign a pod CIDR to the node.
     #[error(
         "the server gives the pods of node {name} no range of addresses: name a free one with --pod-cidr"
     )]
@@ -107,18 +107,18 @@ pub enum Error {
         /// The node's name.
         name: String,
     },
-    /// What ran before cannot be looked at.
+    /// The pods from before the restart cannot be listed.
     #[error("pods that ran before cannot be found: {0}")]
     Recover(#[source] runtime::Error),
-    /// No such pod here.
+    /// The pod is not on this node.
     #[error("pod {namespace}/{name} is not on this node")]
     NoSuchPod {
-        /// Its namespace.
+        /// The pod's namespace.
         namespace: String,
-        /// Its name.
+        /// The pod's name.
         name: String,
     },
-    /// The container has not run (as often as asked).
+    /// The requested run of the container does not exist.
     #[error("{0}")]
     NotStarted(String),
     /// No more exec or attach sessions are admitted.
@@ -128,18 +128,18 @@ pub enum Error {
     TooManySessions {
         /// The pod or the node.
         scope: String,
-        /// Its limit.
+        /// The session limit.
         limit: usize,
     },
-    /// The runtime refused; its sentence says what.
+    /// The container runtime failed.
     #[error("{0}")]
     Runtime(runtime::Error),
-    /// The machine refused.
+    /// An I/O operation failed.
     #[error("{doing}: {source}")]
     Io {
-        /// What was being done.
+        /// The failed operation.
         doing: &'static str,
-        /// What came back.
+        /// The underlying error.
         source: std::io::Error,
     },
 }
@@ -155,11 +155,12 @@ pub struct Node {
 }
 
 impl Node {
-    /// Registers the node and takes over what ran before. When this returns the node is Ready, and the API
-    /// knows of each pod how it is now.
+    /// Registers the node and adopts its existing pods. On return, the node is Ready and each pod's status is up to
+    /// date.
     ///
     /// # Errors
-    /// When the API refuses the node or the runtime cannot be asked.
+    ///
+    /// Fails if the API server rejects the node or the runtime cannot be queried.
     pub fn start(config: Config, parts: Dependencies) -> BoxFuture<'static, Result<Self, Error>> {
         Self::launch(config, parts, false)
     }
@@ -186,7 +187,7 @@ impl Node {
                 host.work.shut_down().await;
             }
             host.informers.synced().await;
-            // It is told from the first word on.
+            // Check for pressure now, so that the first node status includes it.
             host.pressure.observe(&host);
             host.node_event(EventType::Normal, "Starting", "Starting kubelet.");
             let registered = registration::register(&host).await;
@@ -205,8 +206,7 @@ impl Node {
         })
     }
 
-    /// Runs until `shutdown` resolves. Pods run on after that; nobody here touches them any more when this
-    /// returns.
+    /// Runs until `shutdown` resolves. Pods keep running, and this node no longer modifies them after it returns.
     pub async fn run(self, shutdown: impl Future<Output = ()>) {
         let mut tasks = self.tasks();
         shutdown.await;
@@ -230,10 +230,11 @@ impl Node {
         tasks
     }
 
-    /// The log of a container: of its last run, or of the one before with `previous`.
+    /// Streams the log of a container's latest run, or of the run before it if `previous` is set.
     ///
     /// # Errors
-    /// When the pod is not here or the container has not run.
+    ///
+    /// Fails if the pod is not on this node or the container has not run.
     pub async fn logs(
         &self,
         name: &ContainerName,
@@ -248,7 +249,7 @@ impl Node {
         let id = ContainerId { name: name.container.clone(), attempt };
         let path = pod_volumes::log_path(&self.host, &handle.uid, &id);
         let ended = async move {
-            // Without a worker there is no run either.
+            // If the worker has exited, the container has too.
             let _ = records.wait_for(|current| !current.iter().any(|r| r.id == id && r.is_alive())).await;
         };
         Ok(logs::read(path, query, ended))
@@ -257,7 +258,8 @@ impl Node {
     /// Runs a command in a container.
     ///
     /// # Errors
-    /// When the pod is not here or the container does not run.
+    ///
+    /// Fails if the pod is not on this node or the container is not running.
     pub async fn exec(
         &self,
         name: &ContainerName,
@@ -272,10 +274,11 @@ impl Node {
             .await
     }
 
-    /// Joins a container: its output from now on, and its input and terminal if it has them.
+    /// Attaches to a container's future output, and to its stdin and terminal if it has them.
     ///
     /// # Errors
-    /// When the pod is not here or the container does not run.
+    ///
+    /// Fails if the pod is not on this node or the container is not running.
     pub async fn attach(&self, name: &ContainerName, streams: Streams) -> Result<Exec, Error> {
         let handle = self.find(name)?;
         let run = running_container(&handle, name)?;
@@ -300,10 +303,11 @@ impl Node {
         .await
     }
 
-    /// Connects to a port on a pod's loopback (the container's name means nothing here).
+    /// Connects to a port on a pod's loopback interface. The container name is ignored.
     ///
     /// # Errors
-    /// When the pod is not here or nobody listens there.
+    ///
+    /// Fails if the pod is not on this node or nothing listens on the port.
     pub async fn port_forward(
         &self,
         name: &ContainerName,
@@ -317,28 +321,29 @@ impl Node {
         tokio::net::TcpStream::from_std(connection).map_err(io)
     }
 
-    /// Its name.
+    /// Returns the node's name.
     pub fn name(&self) -> &str {
         &self.host.config.name
     }
 
-    /// What the machine uses now; that takes a second when nobody has asked lately.
+    /// Returns the node's current resource usage. Takes a second if there is no recent sample.
     pub async fn usage(&self) -> UsageMetrics {
         metrics::node(&self.samples, &self.host, &self.manager).await
     }
 
-    /// What its pods use now, by namespace and name; that takes a second when nobody has asked lately.
+    /// Returns the current resource usage of each pod, by namespace and name. Takes a second if there is no recent
+    /// sample.
     pub async fn pods_usage(&self) -> BTreeMap<(String, String), UsageMetrics> {
         metrics::pods(&self.samples, &self.host, &self.manager).await
     }
 
-    /// What it and its pods use, as upstream's kubelet says it at `/stats/summary`: with what they have on disk, when
-    /// that is asked for.
+    /// Returns node and pod usage in the format of the kubelet's `/stats/summary`. Includes disk usage if `with_disk`
+    /// is set.
     pub async fn summary(&self, with_disk: bool) -> serde_json::Value {
         metrics::summary(&self.samples, &self.sizes, &self.host, &self.manager, with_disk).await
     }
 
-    /// All that it counts, in OpenMetrics text without the end mark.
+    /// Returns all metrics as OpenMetrics text, without the EOF marker.
     pub async fn metrics(&self) -> String {
         metrics::encode_text(&self.host, &self.manager).await
     }
@@ -350,13 +355,13 @@ impl Node {
     }
 }
 
-/// The run of a container that runs.
+/// Returns the ID of the container's running instance.
 fn running_container(handle: &worker::Handle, name: &ContainerName) -> Result<ContainerId, Error> {
     let records = handle.records();
     let records = records.borrow();
     let running = records.iter().find(|r| r.id.name == name.container && is_running(r));
     running.map(|r| r.id.clone()).ok_or_else(|| {
-        // Clients look for these words.
+        // Clients match on this text.
         Error::NotStarted(format!("container not found (\"{}\")", name.container))
     })
 }
@@ -365,7 +370,7 @@ fn is_running(record: &Record) -> bool {
     matches!(record.state, RecordState::Running { .. })
 }
 
-/// Which run's log is asked for. The runs of a lost sandbox have no records any more, but they have logs.
+/// Selects the run whose log is requested. The runs of a lost sandbox still have logs, but no records.
 fn pick_attempt(
     records: &[Record],
     logged: &[u32],
@@ -377,7 +382,8 @@ fn pick_attempt(
     let current = recorded.max().or_else(|| logged.iter().copied().max());
     let (container, pod) = (&name.container, &name.pod);
     if previous {
-        // While it waits to be started again, the run that has just ended is the previous one, as `lastState` has it.
+        // While the container is waiting to restart, the run that just ended counts as the previous one, as in
+        // `lastState`.
         let is_before = |attempt: u32| {
             current.is_some_and(|last| attempt < last || (attempt == last && waiting.is_some()))
         };
@@ -403,7 +409,8 @@ fn pick_attempt(
     }
 }
 
-/// What to add about a container that waits (upstream: `validateContainerLogStatus`); `None` when it does not.
+/// Returns the message suffix for a waiting container (upstream: `validateContainerLogStatus`), or `None` if it is not
+/// waiting.
 fn waiting_reason(pod: &Pod, container: &str) -> Option<String> {
     let mut matching = pod.status.iter().flat_map(statuses).filter(|status| status.name == container);
     let waiting = matching.find_map(waiting_state)?;

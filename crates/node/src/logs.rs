@@ -12,28 +12,28 @@ use tokio::sync::mpsc;
 
 use crate::inotify::{Watch, WatchFlags};
 
-/// How much is read from the file at a time, in bytes.
+/// The read size in bytes.
 const CHUNK_SIZE: usize = 64 * 1024;
-/// Chunks that wait for a slow client; reading stops while they do.
+/// The number of chunks queued for a slow client before reading pauses.
 const MAX_QUEUED_CHUNKS: usize = 8;
 
-/// What a reader wakes for: more text, and that the file has lost its name to a new one because it is full.
+/// The events that wake a reader: new data and rotation.
 const WATCH_EVENTS: WatchFlags = WatchFlags::MODIFY.union(WatchFlags::ATTRIB);
 
-/// Which lines, and how (`core/v1.PodLogOptions`).
+/// The options of a log request (`core/v1.PodLogOptions`).
 #[derive(Clone, Debug, Default)]
 pub struct LogQuery {
-    /// Stay for lines yet to come, until the container has ended.
+    /// Stream new lines until the container exits.
     pub follow: bool,
-    /// Only lines since then.
+    /// Return only lines from this time onward.
     pub since: Option<Timestamp>,
     /// Begin each line with its time.
     pub timestamps: bool,
-    /// Only the last so many lines.
+    /// Return only this many lines from the end.
     pub tail_lines: Option<u64>,
-    /// Stop after so many bytes.
+    /// Stop after this many bytes.
     pub limit_bytes: Option<u64>,
-    /// Only what went to this stream.
+    /// Return only this stream.
     pub stream: Option<LogStream>,
 }
 
@@ -47,7 +47,7 @@ pub enum LogStream {
 }
 
 impl LogStream {
-    /// As the file names it.
+    /// Returns the stream's name in the log file.
     fn name(self) -> &'static [u8] {
         match self {
             Self::Stdout => b"stdout",
@@ -56,7 +56,7 @@ impl LogStream {
     }
 }
 
-/// The lines of the log at `path`. `ended` resolves when the container writes no more.
+/// Streams the log at `path`. `ended` resolves when the container has stopped writing.
 pub(crate) fn read(
     path: PathBuf,
     query: LogQuery,
@@ -65,7 +65,7 @@ pub(crate) fn read(
     let (sender, mut receiver) = mpsc::channel(MAX_QUEUED_CHUNKS);
     tokio::spawn(async move {
         if let Err(error) = pump(&path, &query, ended, &sender).await {
-            // A client that has gone is no error.
+            // Ignore a disconnected client.
             let _ = sender.send(Err(error)).await;
         }
     });
@@ -107,12 +107,12 @@ async fn pump(
         if watch.is_some() {
             next = successor(path, &file).await?;
             if next.is_some() {
-                // To the end once more: from now on nothing is added to it.
+                // Read the rotated file to its end once more. Nothing is appended to it after this.
                 continue;
             }
         }
         match &watch {
-            // Everything is in the file when the end is told: one more round finds it.
+            // The log is complete by the time the exit is reported, so one more pass reads the rest.
             Some(watch) if !last_round => tokio::select! {
                 changed = watch.changed() => changed?,
                 () = &mut ended => last_round = true,
@@ -123,7 +123,7 @@ async fn pump(
     }
 }
 
-/// Passes on what is left in a file; answers whether more is wanted.
+/// Sends the rest of a file to the client. Returns whether to continue.
 async fn forward_to_eof(
     file: &mut tokio::fs::File,
     decoder: &mut LogDecoder<'_>,
@@ -133,7 +133,7 @@ async fn forward_to_eof(
     loop {
         let count = file.read(&mut buffer).await?;
         if count == 0 {
-            // Of an entry that a full disk has cut off the shim takes the half back: it is read again.
+            // The shim truncates an entry that a full disk cut short, so reread from the start of a partial entry.
             let partial_len = decoder.discard_partial();
             if partial_len > 0 {
                 file.seek(std::io::SeekFrom::Current(-partial_len)).await?;
@@ -148,7 +148,7 @@ async fn forward_to_eof(
     }
 }
 
-/// The files that were full and moved aside before `file` was begun, and written since then, the oldest first.
+/// Returns the rotated files that precede `file` and were modified at or after `since`, oldest first.
 async fn rotated_since(
     path: &Path,
     file: &tokio::fs::File,
@@ -167,8 +167,8 @@ async fn rotated_since(
     Ok(opened)
 }
 
-/// The files that were moved aside before `file` was begun and have its last `wanted` lines, the oldest first, each
-/// from where these begin.
+/// Returns the rotated files that hold the last `wanted` lines before `file`, oldest first, each positioned at the
+/// first such line.
 async fn tail_of_rotated(
     path: &Path,
     file: &tokio::fs::File,
@@ -186,8 +186,8 @@ async fn tail_of_rotated(
     Ok(opened)
 }
 
-/// All files of a log, each once, the youngest first. Meanwhile each may be moved on, to where we look next; so none is
-/// missed, and a place may be empty.
+/// Opens each file of a log once, newest first. A concurrent rotation moves files in the direction of the scan, so none
+/// is missed, but a name may be absent.
 async fn open_all(path: &Path) -> std::io::Result<Vec<(tokio::fs::File, Metadata)>> {
     let mut opened: Vec<(_, Metadata)> = Vec::new();
     for path in std::iter::once(path.to_owned()).chain(runtime::shim::rotated_paths(path)) {
@@ -203,7 +203,7 @@ async fn open_all(path: &Path) -> std::io::Result<Vec<(tokio::fs::File, Metadata
     Ok(opened)
 }
 
-/// Where `file` stands among them, if it is still there.
+/// Returns the index of `file` in `files`, if it still exists.
 async fn position_of(
     files: &[(tokio::fs::File, Metadata)],
     file: &tokio::fs::File,
@@ -212,26 +212,25 @@ async fn position_of(
     Ok(files.iter().position(|(_, meta)| identity(meta) == current))
 }
 
-/// What tells a file from another that had its name.
+/// Returns the device and inode, which identify a file across renames.
 fn identity(meta: &Metadata) -> (u64, u64) {
     (meta.dev(), meta.ino())
 }
 
-/// A file, and what tells of changes of it when somebody waits for them.
+/// A log file, with a watch if the client follows it.
 type Source = (tokio::fs::File, Option<Watch>);
 
-/// Opens a file, and then watches it. What is added in between is read all the same. When it is moved aside in
-/// between, the watch is of its successor, which is found at its end; a watch that came first would be of a file
-/// to which nothing is added any more.
+/// Opens a file, then watches its path. Data appended in between is still read. If the file is rotated in between, the
+/// watch is on its successor, which is found at EOF. In the opposite order, the watch could be on a file that never
+/// changes again.
 async fn open(path: &Path, watched: bool) -> std::io::Result<Source> {
     let file = tokio::fs::File::open(path).await?;
     let watch = if watched { Some(Watch::open(path, WATCH_EVENTS)?) } else { None };
     Ok((file, watch))
 }
 
-/// The file that was begun after `file`, which was read to its end, was full and moved aside. Others may have followed
-/// while a slow client kept us here: it is not always the last one. If `file` itself is gone, so are those right after
-/// it, and the oldest that is left comes next.
+/// Returns the next file if `file` has been rotated. With a slow client, several rotations may have happened, so this
+/// is not always the current file. If `file` has been deleted, returns the oldest remaining one.
 async fn successor(path: &Path, file: &tokio::fs::File) -> std::io::Result<Option<Source>> {
     match tokio::fs::metadata(path).await {
         Ok(now) if identity(&now) != identity(&file.metadata().await?) => {}
@@ -249,7 +248,7 @@ async fn successor(path: &Path, file: &tokio::fs::File) -> std::io::Result<Optio
     })
 }
 
-/// Puts the file's position where its last `tail` whole entries begin. Answers how many of them it does not have.
+/// Seeks to the start of the last `tail` complete entries. Returns the number of entries by which the file falls short.
 async fn skip_to_tail(file: &mut tokio::fs::File, tail: u64) -> std::io::Result<u64> {
     let mut end = file.seek(std::io::SeekFrom::End(0)).await?;
     if tail == 0 {
@@ -277,7 +276,7 @@ async fn skip_to_tail(file: &mut tokio::fs::File, tail: u64) -> std::io::Result<
     Ok(tail - newlines)
 }
 
-/// Turns the file's bytes into what a client sees.
+/// Converts CRI log entries to client output.
 struct LogDecoder<'a> {
     query: &'a LogQuery,
     partial: Vec<u8>,
@@ -295,7 +294,7 @@ impl<'a> LogDecoder<'a> {
         self.remaining_bytes == Some(0)
     }
 
-    /// Forgets the entry that has no end yet. Answers with how many bytes of it there were.
+    /// Discards the incomplete last entry and returns its length in bytes.
     fn discard_partial(&mut self) -> i64 {
         i64::try_from(std::mem::take(&mut self.partial).len()).unwrap_or(i64::MAX)
     }
@@ -442,7 +441,7 @@ mod tests {
         assert!(stream.try_next().await.unwrap().is_none());
     }
 
-    /// As the shim does it: the full file gets another name, and a new one, with one line, its own.
+    /// Rotates the log as the shim does, and writes one line to the new file.
     fn rotate(path: &Path, text: &str) {
         let (rotated, new) = (runtime::shim::rotated_paths(path), path.with_extension("new"));
         for pair in rotated.windows(2).rev().filter(|pair| pair[0].exists()) {
@@ -455,7 +454,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_slow_client_misses_no_file_that_is_still_there() {
-        // More than may wait for a client, so that the reader is held in this file.
+        // More data than the queue holds, so that the reader blocks in this file.
         let long = format!("{LOG}{}", "2026-01-01T00:00:04Z stdout F x\n".repeat(CHUNK_SIZE));
         for (files, expected) in [(2, "1\n2\n"), (6, "2\n3\n4\n5\n6\n")] {
             let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! Which pods this node runs: starts a worker for each, and passes on what changes.
+//! Tracks the pods of this node, starts a worker for each, and forwards changes to it.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
@@ -16,7 +16,7 @@ use crate::inotify::{Watch, WatchFlags};
 use crate::worker::{self, Handle, WorkerExit};
 use crate::{Error, fence, pod_volumes, references};
 
-/// How long the first look at all pods may take.
+/// The timeout for the first sync of all pods.
 const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The workers by pod uid.
@@ -25,7 +25,7 @@ pub(crate) struct Manager {
     workers: Mutex<HashMap<String, Arc<Handle>>>,
     /// Finished pods, which have no worker until they are deleted. Locked after `workers`.
     retired: Mutex<HashMap<Key, Arc<Handle>>>,
-    /// Sandboxes that ran before this stead did, and wait for the workers of their pods.
+    /// Sandboxes from before the restart that no worker has adopted yet.
     recovered: Mutex<HashMap<String, SandboxStatus>>,
 }
 
@@ -50,27 +50,26 @@ impl Manager {
         workers.values().find(|handle| uid.is_empty() && handle.key == key).cloned().or_else(retired)
     }
 
-    /// Takes over what ran before, begins with the pods that the API has for this node, and follows changes.
-    /// The informers must be synced: a pod that is only not heard of yet would be taken for a deleted one.
-    /// When this returns, the API knows of each of them how it is now: nobody takes what it was told before
-    /// stead ended for the present.
+    /// Adopts existing sandboxes, starts workers for this node's pods, and watches for changes. The informers must be
+    /// synced, or a pod that is not cached yet would be treated as deleted. On return, each pod's status is up to date,
+    /// so that no client mistakes a status from before the restart for a current one.
     pub(crate) async fn start(self: &Arc<Self>) -> Result<(), Error> {
         let sandboxes = self.host.runtime.list_pod_sandboxes().await.map_err(Error::Recover)?;
         let recovered = sandboxes.into_iter().map(|sandbox| (sandbox.config.id.clone(), sandbox));
         *lock(&self.recovered) = recovered.collect();
         self.clean_up_orphans().await?;
-        // Former pods come first: a successor of the same name must know of them before it begins.
+        // Handle orphaned pods first, so that a replacement with the same name waits for them.
         let assigned: HashSet<String> =
             self.assigned_pods().iter().map(|pod| uid_of(pod).to_owned()).collect();
         self.terminate_orphans(|uid| !assigned.contains(uid));
         let listener = Arc::downgrade(self);
-        // Listening begins before looking: what comes twice is taken once.
+        // Subscribe before listing. Duplicates are handled idempotently.
         self.host.informers.on_change(move |world, change| {
             if let Some(manager) = listener.upgrade() {
                 manager.on_change(world, change);
             }
         });
-        // Those that ran before come first: what they have is theirs.
+        // Start with the pods that were already running, so that they keep their resources.
         let mut pods = self.assigned_pods();
         pods.sort_by_key(|pod| !has_started(pod));
         for pod in pods {
@@ -91,8 +90,8 @@ impl Manager {
         world.pods.iter().filter(|pod| self.is_assigned(pod)).cloned().collect()
     }
 
-    /// Gives back the addresses, and removes the files, of pods of which there is neither an object nor a
-    /// sandbox: stead died between the end of their processes and the end of the rest.
+    /// Releases the addresses and deletes the files of pods that have neither an object nor a sandbox. They remain if
+    /// stead crashes after a pod's processes exit and before its cleanup.
     async fn clean_up_orphans(&self) -> Result<(), Error> {
         let mut known: HashSet<String> = lock(&self.recovered).keys().cloned().collect();
         known.extend(self.assigned_pods().iter().map(|pod| uid_of(pod).to_owned()));
@@ -104,7 +103,7 @@ impl Manager {
         Ok(())
     }
 
-    /// Ends the sandboxes found whose pods are gone from the API.
+    /// Terminates recovered sandboxes whose pods no longer exist in the API.
     fn terminate_orphans(self: &Arc<Self>, is_orphan: impl Fn(&str) -> bool) {
         let stale: Vec<SandboxStatus> =
             lock(&self.recovered).values().filter(|sandbox| is_orphan(&sandbox.config.id)).cloned().collect();
@@ -115,10 +114,10 @@ impl Manager {
         }
     }
 
-    /// Hands on what the runtime tells, for ever.
+    /// Forwards runtime events to the workers until the event stream closes.
     pub(crate) async fn follow_runtime(self: Arc<Self>) {
         let mut events = self.host.runtime.events();
-        // What happened before anybody listened.
+        // Catch up on events from before the subscription.
         for handle in self.all() {
             handle.runtime_changed();
         }
@@ -134,9 +133,10 @@ impl Manager {
         }
     }
 
-    /// Wakes the pods whenever the images have changed: one of them may wait for one. And tells of them.
+    /// Wakes all pods when the image store changes, since they may be waiting for an image. Also triggers a node status
+    /// update.
     pub(crate) async fn follow_images(self: Arc<Self>) {
-        // Names change by a new file in the place of the old one, whichever process did it.
+        // Every process updates image names by renaming a new file over the old one.
         let watch = match Watch::open(self.host.images.dir(), WatchFlags::MOVED_TO) {
             Ok(watch) => watch,
             Err(error) => return tracing::warn!("images cannot be watched: {error}"),
@@ -164,7 +164,7 @@ impl Manager {
         node == Some(self.host.config.name.as_str())
     }
 
-    /// Changes may be told in another order than they came: what counts is what the world has now.
+    /// Handles an informer change. Notifications can be out of order, so this uses the cache's current state.
     fn on_change(self: &Arc<Self>, world: &World, change: &Change) {
         let Some(object) = change.new.as_ref().or(change.old.as_ref()) else { return };
         let Object::Pod(pod) = object else { return self.wake_dependents(object) };
@@ -186,8 +186,8 @@ impl Manager {
         }
     }
 
-    /// Secrets, maps, claims and their volumes are what pods wait for. A node's labels and taints are what they are
-    /// refused for.
+    /// Wakes the pods that depend on a Secret, ConfigMap, PVC or volume. A Node change retries admission, which depends
+    /// on labels and taints.
     fn wake_dependents(&self, object: &Object) {
         let object_key = (&object.metadata().namespace, &object.metadata().name);
         let (kind, key) = match object {
@@ -282,7 +282,7 @@ impl Manager {
         }
     }
 
-    /// A pod has ended for good: its name is free for a successor, and so are its claims.
+    /// Removes a fully terminated pod, which frees its name and PVCs for a replacement.
     fn on_pod_finished(&self, handle: &Handle) {
         let mut workers = lock(&self.workers);
         workers.remove(&handle.uid);
@@ -300,12 +300,12 @@ fn uid_of(pod: &Pod) -> &str {
     pod.metadata.uid.as_deref().unwrap_or_default()
 }
 
-/// Whether a node has taken the pod, and has not ended it.
+/// Returns whether the pod has been started and is not terminal.
 fn has_started(pod: &Pod) -> bool {
     pod.status.as_ref().is_some_and(|status| status.start_time.is_some()) && !is_terminal(pod)
 }
 
-/// What is known of a pod whose object is gone but whose sandbox is not.
+/// Builds a minimal Pod for a sandbox whose object has been deleted.
 fn pod_from_sandbox(host: &Host, sandbox: &SandboxStatus) -> Pod {
     let config = &sandbox.config;
     let pod = json!({

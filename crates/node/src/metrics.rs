@@ -1,5 +1,4 @@
-//! What the node and its pods use, from cgroups and /proc: for metrics.k8s.io, and as `/metrics/resource` of upstream's
-//! kubelet has it.
+//! Node and pod resource usage from cgroups and /proc, for metrics.k8s.io and the kubelet's `/metrics/resource`.
 
 mod operations;
 mod sizes;
@@ -31,28 +30,27 @@ pub(crate) use operations::Operations;
 pub(crate) use sizes::DiskUsageCache;
 pub(crate) use summary::summary;
 
-/// How long processor time is counted at the least.
+/// The shortest window over which CPU usage is measured.
 const MIN_WINDOW: Duration = Duration::from_secs(1);
-/// A count this long ago says little of now.
+/// The age at which a sample is too old to compute current usage.
 const MAX_WINDOW: Duration = Duration::from_secs(60);
-/// Who asks again this soon gets the same answer.
+/// The time for which a result is reused.
 const CACHE_TTL: Duration = Duration::from_secs(5);
-/// How many parts of a second /proc/stat counts in (`USER_HZ`, the same on all of Linux).
+/// The clock ticks per second in /proc/stat (`USER_HZ`, the same on all Linux systems).
 const TICKS_PER_SECOND: u64 = 100;
 
-/// What the node, or the containers of a pod, used in a window of time.
+/// The resource usage of the node, or of a pod's containers, over a time window.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UsageMetrics {
-    /// When the window ended.
+    /// The end of the window.
     pub timestamp: Timestamp,
-    /// How long it was.
+    /// The length of the window.
     pub window: Duration,
-    /// Processor time per second in nanoseconds, and bytes of memory: by container; of the node there is one, without
-    /// a name.
+    /// CPU in nanocores and memory in bytes, by container name. The node has one entry with an empty name.
     pub usage: BTreeMap<String, (u64, u64)>,
 }
 
-/// What was counted at one moment.
+/// The usage counters at one point in time.
 #[derive(Clone)]
 struct Sample {
     taken_at: Instant,
@@ -66,7 +64,7 @@ struct Sample {
 pub(crate) struct Samples(Mutex<Option<(Sample, Sample)>>);
 
 impl Samples {
-    /// What was used between two samples, the second of which is of now or nearly so. Askers wait for each other.
+    /// Returns two samples, of which the second is current or recent. Concurrent callers are serialized.
     async fn latest_pair(&self, host: &Arc<Host>, manager: &Manager) -> (Sample, Sample) {
         let mut cached = self.0.lock().await;
         let before = match cached.as_ref() {
@@ -87,7 +85,7 @@ impl Samples {
 async fn sample(host: &Arc<Host>, manager: &Manager) -> Sample {
     let mut pods = BTreeMap::new();
     for handle in manager.all() {
-        // One that has no sandbox uses nothing.
+        // A pod without a sandbox has no usage.
         if let Ok(usage) = host.runtime.pod_sandbox_stats(&handle.uid).await {
             pods.insert(handle.uid.clone(), (handle.key.clone(), by_name(host, &handle.uid, usage).await));
         }
@@ -95,7 +93,7 @@ async fn sample(host: &Arc<Host>, manager: &Manager) -> Sample {
     Sample { taken_at: Instant::now(), timestamp: now(), node: host_usage(), pods }
 }
 
-/// Containers by their names in the pod's spec, in place of the runtime's.
+/// Rekeys container usage from runtime IDs to the names in the pod spec.
 async fn by_name(host: &Arc<Host>, uid: &str, usage: PodUsage) -> PodUsage {
     let statuses = host.runtime.containers(uid).await.unwrap_or_default();
     let name = |id: &str| {
@@ -106,18 +104,19 @@ async fn by_name(host: &Arc<Host>, uid: &str, usage: PodUsage) -> PodUsage {
     PodUsage { pod: usage.pod, containers: containers.collect() }
 }
 
-/// What all processes of the machine use.
+/// Returns the total usage of all processes on the host.
 fn host_usage() -> Usage {
     let stat = fs::read_to_string("/proc/stat").unwrap_or_default();
     Usage { cpu_nanoseconds: busy_nanoseconds(&stat), ..host_memory() }
 }
 
-/// What memory the machine uses; nothing else is counted.
+/// Returns the host's memory usage. The other fields are zero.
 pub(crate) fn host_memory() -> Usage {
     memory_used(&fs::read_to_string("/proc/meminfo").unwrap_or_default())
 }
 
-/// The first line of /proc/stat: user, nice, system, idle, iowait, irq, softirq, steal (proc_stat(5)).
+/// Returns the non-idle CPU time from the first line of /proc/stat: user, nice, system, idle, iowait, irq, softirq,
+/// steal (proc_stat(5)).
 fn busy_nanoseconds(stat: &str) -> u64 {
     let line = stat.lines().find_map(|line| line.strip_prefix("cpu ")).unwrap_or_default();
     let ticks: Vec<u64> = line.split_whitespace().filter_map(|word| word.parse().ok()).collect();
@@ -143,7 +142,7 @@ fn rate(before: Usage, after: Usage, window: Duration) -> (u64, u64) {
     (u64::try_from(cores).unwrap_or(u64::MAX), after.memory_working_set)
 }
 
-/// What the node uses.
+/// Returns the node's usage.
 pub(crate) async fn node(samples: &Samples, host: &Arc<Host>, manager: &Manager) -> UsageMetrics {
     let (before, after) = samples.latest_pair(host, manager).await;
     let window = after.taken_at.duration_since(before.taken_at);
@@ -154,7 +153,7 @@ pub(crate) async fn node(samples: &Samples, host: &Arc<Host>, manager: &Manager)
     }
 }
 
-/// What its pods use, by namespace and name. A container that is younger than the window is not among them yet.
+/// Returns each pod's usage, by namespace and name. Omits containers that started during the window.
 pub(crate) async fn pods(
     samples: &Samples,
     host: &Arc<Host>,
@@ -166,7 +165,7 @@ pub(crate) async fn pods(
         let (_, previous) = before.pods.get(uid)?;
         let usage = current.containers.iter().filter_map(|(name, current)| {
             let previous = previous.containers.get(name)?;
-            // One that was started again counts from nothing.
+            // A restarted container's counter starts at zero.
             let previous =
                 if previous.cpu_nanoseconds > current.cpu_nanoseconds { Usage::default() } else { *previous };
             Some((name.clone(), rate(previous, *current, window)))
@@ -191,7 +190,7 @@ struct ContainerLabels {
     pod: String,
 }
 
-/// All that is counted, as of now, in OpenMetrics text without the end mark.
+/// Returns all current metrics as OpenMetrics text, without the EOF marker.
 pub(crate) async fn encode_text(host: &Arc<Host>, manager: &Manager) -> String {
     let sample = sample(host, manager).await;
     let mut registry = Registry::default();

@@ -1,7 +1,7 @@
-//! Ends the containers of a pod while no node looks after it, as a node would: all `preStop` hooks begin at once, and
-//! sidecars get their signal last.
+//! Terminates a pod's containers when the node agent is not running, in the agent's order: all `preStop` hooks start
+//! together, and sidecars are signaled last.
 //!
-//! What that takes is kept with each run ([`TerminationSpec`]): nobody else can be asked then.
+//! The API is unavailable then, so the necessary data is stored with each run ([`TerminationSpec`]).
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -17,25 +17,25 @@ use crate::hooks::{RuntimeExec, run_hook};
 use crate::probes::Target;
 use crate::worker::{MIN_GRACE_PERIOD, stop_signal, termination_grace_period};
 
-/// How a run is to be ended.
+/// The data needed to terminate one run of a container.
 #[derive(Default, Serialize, Deserialize)]
 struct TerminationSpec {
-    /// The place among the init containers, of one that goes on beside the others: the last of them ends first.
+    /// A sidecar's index among the init containers. Sidecars stop in reverse order.
     #[serde(rename = "sidecar")]
     sidecar_index: Option<usize>,
-    /// With its `preStop` hook, if it has one, and the ports that this may name.
+    /// The container, reduced to its `preStop` hook and the ports that the hook may refer to.
     container: Container,
     ip: Option<IpAddr>,
 }
 
 impl TerminationSpec {
-    /// Whether the other one gets its signal when this has ended: sidecars come last, and of them the first.
+    /// Returns whether this container must exit before `other` is signaled. Sidecars stop last, in reverse order.
     fn ends_before(&self, other: &TerminationSpec) -> bool {
         other.sidecar_index.is_some_and(|other| self.sidecar_index.is_none_or(|index| index > other))
     }
 }
 
-/// What is kept of a container of the pod.
+/// Returns the annotation value that stores a container's termination data.
 pub(crate) fn annotation(pod: &Pod, container: &Container, ip: Option<IpAddr>) -> String {
     let init = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
     let is_this_sidecar =
@@ -64,8 +64,8 @@ pub(crate) async fn has_pre_stop_hook(runtime: &Arc<dyn Runtime>, sandbox: &str)
         .any(|run| termination_spec(run).container.lifecycle.is_some_and(|hooks| hooks.pre_stop.is_some()))
 }
 
-/// Asks the containers of a pod to end, and waits until they have, for the pod's grace period. Those that have not been
-/// asked by then are asked once more, and have a moment. `before_signal` runs once, before the first stop signal.
+/// Stops a pod's containers and waits for up to its grace period. Containers that are still running then get another
+/// stop signal and a short extra period. `before_signal` runs once, before the first stop signal.
 pub(crate) async fn stop_containers(
     runtime: &Arc<dyn Runtime>,
     pod: &SandboxConfig,
@@ -104,7 +104,7 @@ async fn running_containers(runtime: &Arc<dyn Runtime>, sandbox: &str) -> Vec<Co
     runs
 }
 
-/// Runs the hook of one run, if it has one.
+/// Runs the container's `preStop` hook, if any.
 async fn run_pre_stop_hook(
     runtime: &Arc<dyn Runtime>,
     sandbox: &str,
@@ -125,7 +125,7 @@ async fn run_pre_stop_hook(
     }
 }
 
-/// Sends a run its stop signal, and waits until it is gone.
+/// Sends a container its stop signal and waits for it to exit.
 async fn signal_and_wait(runtime: &Arc<dyn Runtime>, sandbox: &str, run: &ContainerStatus) {
     if let Err(error) = runtime.signal_container(sandbox, &run.config.id, stop_signal(&run.config)).await {
         tracing::debug!(container = %run.config.id, "{error}");
@@ -133,11 +133,11 @@ async fn signal_and_wait(runtime: &Arc<dyn Runtime>, sandbox: &str, run: &Contai
     wait_for_exit(runtime, sandbox, vec![&run.config.id]).await;
 }
 
-/// Waits until these runs are gone.
+/// Waits until these containers have exited.
 async fn wait_for_exit(runtime: &Arc<dyn Runtime>, sandbox: &str, runs: Vec<&str>) {
     let mut events = runtime.events();
     while running_containers(runtime, sandbox).await.iter().any(|run| runs.contains(&&*run.config.id)) {
-        // A lagged receiver looks again as well.
+        // A lag error also triggers a recheck.
         let _ = events.recv().await;
     }
 }

@@ -1,7 +1,7 @@
-//! The way to pods of other machines: what `planner::overlay` says of the nodes, as links of the pods' network.
+//! Applies the overlay that `planner::overlay` computes from the Nodes to the pod network.
 //!
-//! One loop wakes when a Node changes. While there is no other machine, that is all. It also tells the others what they
-//! need to know of this one, as annotations of its own Node.
+//! One loop wakes when a Node changes, and does nothing more on a single-node cluster. It also publishes this node's
+//! WireGuard key and endpoint as Node annotations.
 
 use std::net::SocketAddrV4;
 use std::sync::{Arc, Mutex};
@@ -20,26 +20,26 @@ use tokio::time::sleep;
 
 use crate::host::{Host, lock, now};
 
-/// The pause after the kernel or the API refused; it doubles up to [`MAX_BACKOFF`].
+/// The backoff after a kernel or API error. It doubles up to [`MAX_BACKOFF`].
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
-/// How often WireGuard is asked whom it has heard of, which it tells nobody by itself.
+/// The interval for polling WireGuard's handshake times, for which there are no notifications.
 const HANDSHAKE_POLL_INTERVAL: Duration = Duration::from_mins(1);
-/// After how many seconds without a new key two machines do not reach each other: they agree on one every two minutes.
+/// The number of seconds without a handshake after which a node is unreachable. Peers rekey every two minutes.
 const HANDSHAKE_TIMEOUT: u64 = 240;
 
-/// What the rest of the node may know of the others.
+/// The overlay state that is shared with the rest of the node.
 #[derive(Default)]
 pub(crate) struct OverlayHandle {
     wake: Arc<Notify>,
-    /// Why pods of some machines cannot be reached.
+    /// The reasons why pods on some nodes are unreachable.
     problems: Mutex<Vec<String>>,
     routes_changed: Notify,
 }
 
 impl OverlayHandle {
-    /// The same, as [`planner::nodes::OVERLAY_CONDITION`] says it.
+    /// Returns the message of [`planner::nodes::OVERLAY_CONDITION`], if there are problems.
     pub(crate) fn problems(&self) -> Option<String> {
         let problems = lock(&self.problems).join("\n");
         Some(problems).filter(|problems| !problems.is_empty())
@@ -51,7 +51,7 @@ impl OverlayHandle {
     }
 }
 
-/// Keeps the links current, for ever.
+/// Keeps the overlay up to date. Never returns.
 pub(crate) async fn run(host: Arc<Host>) {
     let waker = Arc::clone(&host.overlay.wake);
     host.informers.on_change(move |_, change| {
@@ -83,16 +83,16 @@ pub(crate) async fn run(host: Arc<Host>) {
 
 struct Reconciler {
     host: Arc<Host>,
-    /// What the network has been told.
+    /// The configuration last applied to the network.
     applied: Option<OverlayConfig>,
-    /// And what came of it.
+    /// The result of applying that configuration.
     status: OverlayStatus,
-    /// When there were links for the first time, in seconds since 1970.
+    /// The time at which the overlay was first configured, in Unix seconds.
     configured_at: Option<u64>,
 }
 
 impl Reconciler {
-    /// Waits until something may be different.
+    /// Waits until a reconcile may be needed.
     async fn wait_for_change(&mut self) {
         let handle = &self.host.overlay;
         let has_peers = self.applied.as_ref().is_some_and(|desired| !desired.peers.is_empty());
@@ -103,7 +103,7 @@ impl Reconciler {
         }
     }
 
-    /// Makes the links what the nodes say now, and says what this one has to say.
+    /// Syncs the overlay with the current Nodes, and publishes this node's problems and endpoint.
     async fn reconcile(&mut self) -> Result<(), String> {
         let desired = overlay::overlay_config(&self.host.informers.world(), &self.host.config.name);
         if self.applied.as_ref() != Some(&desired) {
@@ -116,7 +116,7 @@ impl Reconciler {
         self.publish_endpoint().await.map_err(|error| error.to_string())
     }
 
-    /// What is wrong with single machines.
+    /// Returns the problems with individual nodes.
     async fn problems(&self) -> Vec<String> {
         let Some(desired) = &self.applied else { return Vec::new() };
         let unreachable = self.status.problems.iter().map(|problems| format!("node {problems}"));
@@ -154,7 +154,7 @@ impl Reconciler {
         Ok(status)
     }
 
-    /// The node's status says what is wrong.
+    /// Reports the problems in the node's status.
     fn report_problems(&self, problems: Vec<String>) {
         let mut reported = lock(&self.host.overlay.problems);
         if *reported != problems {
@@ -163,7 +163,7 @@ impl Reconciler {
         }
     }
 
-    /// Writes down where this machine's WireGuard is, where that is news.
+    /// Publishes this node's WireGuard key and endpoint if they have changed.
     async fn publish_endpoint(&self) -> Result<(), kube::Error> {
         let Some((key, port)) = self.status.wireguard else { return Ok(()) };
         let endpoint = SocketAddrV4::new(self.host.host_network.node_address(), port);
@@ -185,7 +185,7 @@ impl Reconciler {
     }
 }
 
-/// What the network is to know of another machine.
+/// Converts the planner's description of a node to the network's.
 fn to_remote_node(node: &overlay::PeerNode) -> Option<RemoteNode> {
     Some(RemoteNode {
         name: node.name.clone(),

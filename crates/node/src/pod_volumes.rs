@@ -1,7 +1,7 @@
-//! Makes a pod's volumes and files on the host, and takes them away again.
+//! Sets up and tears down a pod's volumes and files on the host.
 //!
-//! Everything lives below the pod's folder: `volumes/<name>`, `etc/`, `logs/<container>/<attempt>.log` and
-//! `messages/`. A claim's data lives elsewhere and is only mounted into containers.
+//! They are all in the pod's directory: `volumes/<name>`, `etc/`, `logs/<container>/<attempt>.log` and `messages/`. PVC
+//! data is stored elsewhere and only mounted into containers.
 
 mod projected_size;
 
@@ -22,34 +22,34 @@ use crate::sub_path;
 use crate::tokens::PodTokens;
 use crate::volume_plan::{Source, VolumeNotReady, source};
 
-/// Where the host says whom it asks for names, and where systemd-resolved says whom that one asks.
+/// The host's resolver configuration, and systemd-resolved's list of upstream servers.
 const HOST_RESOLV_CONF: &str = "/etc/resolv.conf";
 const RESOLVED_RESOLV_CONF: &str = "/run/systemd/resolve/resolv.conf";
-/// Where it keeps the names that it knows by itself.
+/// The host's static hostname table.
 const HOST_HOSTS: &str = "/etc/hosts";
 
-/// Why a pod's volumes are not ready.
+/// An error from setting up a pod's volumes.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SetUpError {
-    /// Something is not there yet.
+    /// A dependency does not exist yet.
     #[error(transparent)]
     Missing(#[from] VolumeNotReady),
-    /// The disk refused.
+    /// A file system operation failed.
     #[error("MountVolume.SetUp failed for volume \"{volume}\": {source}")]
     Disk {
         /// The volume's name in the pod.
         volume: String,
-        /// What went wrong.
+        /// The underlying error.
         source: VolumeError,
     },
-    /// A host path is not what the manifest says.
+    /// A hostPath does not match its declared type.
     #[error("MountVolume.SetUp failed for volume \"{volume}\": hostPath {} {why}", path.display())]
     HostPath {
         /// The volume's name in the pod.
         volume: String,
         /// The path.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the mismatch.
         why: String,
     },
 }
@@ -65,27 +65,27 @@ pub(crate) fn volumes_dir(host: &Host, uid: &str) -> PathBuf {
     host.pod_dir(uid).join("volumes")
 }
 
-/// Where the pod's volumes are, by name.
+/// The pod's volumes on the host, by name.
 pub(crate) type PodMounts = HashMap<String, PodMount>;
 
 /// A volume on the host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PodMount {
     pub(crate) path: PathBuf,
-    /// No container may write it: what the node keeps current is not theirs.
+    /// Whether all containers must mount it read-only, as for content that the node keeps up to date.
     pub(crate) read_only: bool,
-    /// It is a block device, for `volumeDevices`.
+    /// Whether it is a block device, for `volumeDevices`.
     pub(crate) is_device: bool,
-    /// It shows Secrets, ConfigMaps or the pod itself, and nothing else can be made there.
+    /// Whether it holds Secret, ConfigMap or downward API data. No other files can be created in it.
     pub(crate) is_projected: bool,
-    /// The [`digest`] of the files that it shows, where it is known what those are.
+    /// The [`digest`] of the projected files, if their content is known.
     pub(crate) content_digest: Option<u64>,
-    /// The image that it shows. It has no path then: it is mounted for each container.
+    /// The image of an image volume. Such a volume has no path and is mounted separately for each container.
     pub(crate) image: Option<String>,
 }
 
-/// Makes all volumes of the pod; doing it again changes nothing. `in_use`: its containers ran before, and
-/// what they have made of the owners of their files is left alone. Answers where each volume is on the host.
+/// Sets up all of the pod's volumes and returns their host locations. Idempotent. If `in_use`, containers have already
+/// run, and file ownership is left unchanged.
 pub(crate) async fn prepare(host: &Arc<Host>, pod: &Arc<Pod>, in_use: bool) -> Result<PodMounts, SetUpError> {
     let tokens = host.tokens.for_pod(&host.client, pod).await?;
     let planned = plan(host, pod, pod_volumes(pod), &tokens, in_use).into_iter().collect::<Result<_, _>>()?;
@@ -102,7 +102,7 @@ fn pod_volumes(pod: &Pod) -> impl Iterator<Item = &Volume> {
     pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten())
 }
 
-/// What each of these volumes of the pod is made of, or why that cannot be said.
+/// Resolves the source of each volume, or reports its missing dependency.
 fn plan<'p>(
     host: &Host,
     pod: &'p Pod,
@@ -153,7 +153,7 @@ fn set_up_all(
                 mounts.insert(name, PodMount { read_only: true, image, ..PodMount::default() });
                 continue;
             }
-            // Its owners are the host's affair, also behind a claim.
+            // fsGroup is never applied to a hostPath, even through a PVC.
             Source::HostPath { path, kind, read_only } => {
                 check_host_path(&name, &path, &kind)?;
                 (path, read_only)
@@ -202,7 +202,7 @@ fn medium(pod: &Pod, name: &str) -> Result<Medium, VolumeNotReady> {
         .map_err(|reason| VolumeNotReady { volume: name.to_owned(), reason })
 }
 
-/// What tells one set of files from another, where a volume is made of files.
+/// Returns a hash of a projected volume's files, or `None` for other volumes.
 fn digest(source: &Source) -> Option<u64> {
     static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     match source {
@@ -216,7 +216,7 @@ fn fs_group(pod: &Pod) -> Option<u32> {
     u32::try_from(context.fs_group?).ok()
 }
 
-/// Gives a volume to the pod's `fsGroup`, when it has one.
+/// Applies the pod's `fsGroup`, if any, to a volume.
 fn set_ownership(pod: &Pod, path: &Path) -> Result<(), VolumeError> {
     let Some(gid) = fs_group(pod) else { return Ok(()) };
     let context = pod.spec.as_ref().and_then(|s| s.security_context.as_ref());
@@ -227,8 +227,8 @@ fn set_ownership(pod: &Pod, path: &Path) -> Result<(), VolumeError> {
     volumes::apply_fs_group(path, gid, policy, false)
 }
 
-/// Checks a path of the host by its `type`. Without one a missing path becomes a folder, as container
-/// runtimes make it (containerd's `WithMounts`).
+/// Checks a hostPath against its `type`. Without a type, a missing path is created as a directory, as container
+/// runtimes do (containerd's `WithMounts`).
 fn check_host_path(volume: &str, path: &Path, kind: &str) -> Result<(), SetUpError> {
     use std::os::unix::fs::FileTypeExt;
     let path_error = |reason: String| SetUpError::HostPath {
@@ -255,11 +255,12 @@ fn check_host_path(volume: &str, path: &Path, kind: &str) -> Result<(), SetUpErr
     if is_expected_type { Ok(()) } else { Err(path_error(format!("is not a {type_name}"))) }
 }
 
-/// Writes the files that show Secrets, ConfigMaps and the pod itself again, where they have changed. What keeps one
-/// volume from that does not keep the others. `mounts` is told what was written.
+/// Rewrites the Secret, ConfigMap and downward API volumes that have changed, and updates `mounts`. A failure in one
+/// volume does not block the others.
 ///
 /// # Errors
-/// The first failure. That a claim is going is none: the pod has it still.
+///
+/// Returns the first failure. A terminating PVC is not an error, because the pod still has it mounted.
 pub(crate) async fn refresh_files(
     host: &Arc<Host>,
     pod: &Arc<Pod>,
@@ -278,7 +279,7 @@ pub(crate) async fn refresh_files(
                 if mount.content_digest == digest(&source) {
                     continue;
                 }
-                // Should writing fail, nobody knows what is there.
+                // If the write fails, the content is unknown.
                 mount.content_digest = None;
                 let (host, pod) = (Arc::clone(host), Arc::clone(pod));
                 let written = blocking(move || set_up_all(&host, &pod, vec![(name, source)], true));
@@ -292,7 +293,7 @@ pub(crate) async fn refresh_files(
     failure.map_or(Ok(()), Err)
 }
 
-/// Removes the pod's volumes; claims' data stays where it is.
+/// Removes the pod's volumes. PVC data is kept.
 pub(crate) async fn teardown(host: &Arc<Host>, uid: &str) -> Result<(), VolumeError> {
     host.tokens.remove_pod(uid);
     remove(volumes_dir(host, uid)).await
@@ -309,7 +310,7 @@ pub(crate) async fn remove_logs(host: &Host, uid: &str) -> Result<(), VolumeErro
     remove(host.pod_dir(uid).join("logs")).await
 }
 
-/// Removes everything of the pod, its logs too.
+/// Removes the pod's directory, including its logs.
 pub(crate) async fn remove_pod_dir(host: &Arc<Host>, uid: &str) -> Result<(), VolumeError> {
     host.tokens.remove_pod(uid);
     remove(host.pod_dir(uid)).await
@@ -319,8 +320,7 @@ async fn remove(path: PathBuf) -> Result<(), VolumeError> {
     blocking(move || volumes::tear_down(&path)).await
 }
 
-/// Removes what was left behind by pods that nobody knows any more: a crash fell between their end and the
-/// removal of their folder.
+/// Removes the directories of unknown pods, left by a crash between their termination and their cleanup.
 pub(crate) async fn remove_orphaned_dirs(host: &Arc<Host>, known: &HashSet<String>) {
     let Ok(entries) = std::fs::read_dir(&host.config.pods_dir) else { return };
     let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
@@ -332,7 +332,7 @@ pub(crate) async fn remove_orphaned_dirs(host: &Arc<Host>, known: &HashSet<Strin
     }
 }
 
-/// Removes the log and the last words of a run that nobody asks for any more.
+/// Removes the log and termination message of a run that is no longer needed.
 pub(crate) async fn remove_run_files(host: &Host, uid: &str, id: &ContainerId) -> std::io::Result<()> {
     let log = log_path(host, uid, id);
     let rotated = runtime::shim::rotated_paths(&log);
@@ -355,15 +355,15 @@ pub(crate) async fn remove_older_logs(host: &Host, uid: &str, id: &ContainerId) 
     Ok(())
 }
 
-/// Which runs of a container have a log, in any order.
+/// Returns the attempts of a container that have a log, in any order.
 pub(crate) fn logged_attempts(host: &Host, uid: &str, container: &str) -> Vec<u32> {
     let entries = std::fs::read_dir(log_dir(host, uid, container));
     let names = entries.into_iter().flatten().flatten().map(|entry| entry.file_name());
     names.filter_map(|name| name.to_str()?.strip_suffix(".log")?.parse().ok()).collect()
 }
 
-/// Writes hosts, hostname and resolv.conf for the pod, each of them whole or not at all. Those that are there
-/// stay: the sandbox's containers use them, and may have changed them.
+/// Writes the pod's hosts, hostname and resolv.conf files, each atomically. Existing files are kept, because the
+/// sandbox's containers use them and may have changed them.
 pub(crate) async fn write_etc_files(host: &Arc<Host>, pod: &Arc<Pod>, ip: &str) -> std::io::Result<()> {
     let (host, pod, ip) = (Arc::clone(host), Arc::clone(pod), ip.to_owned());
     blocking(move || write_etc_files_blocking(&host, &pod, &ip)).await
@@ -394,7 +394,7 @@ fn write_etc_files_blocking(host: &Host, pod: &Pod, ip: &str) -> std::io::Result
     Ok(())
 }
 
-/// Removes what [`write_etc_files`] made, with the sandbox that it was for.
+/// Removes the files created by [`write_etc_files`] when their sandbox is removed.
 pub(crate) async fn remove_etc_files(host: &Host, uid: &str) -> std::io::Result<()> {
     match tokio::fs::remove_dir_all(host.pod_dir(uid).join("etc")).await {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
@@ -402,7 +402,7 @@ pub(crate) async fn remove_etc_files(host: &Host, uid: &str) -> std::io::Result<
     }
 }
 
-/// The mounts of the files under /etc, where the container mounts nothing of its own there.
+/// Returns the mounts for the /etc files, except those that the container mounts itself.
 pub(crate) fn etc_mounts(host: &Host, pod: &Pod, container: &Container) -> Vec<Mount> {
     let dir = host.pod_dir(pod.metadata.uid.as_deref().unwrap_or_default()).join("etc");
     let is_mounted = |path: &Path| {
@@ -419,8 +419,8 @@ pub(crate) fn etc_mounts(host: &Host, pod: &Pod, container: &Container) -> Vec<M
         .collect()
 }
 
-/// The mounts that the container asks for. Those of a part of a volume (`subPath`) are bound below the pod's
-/// volumes first, anew for each run; `env` is for `subPathExpr`.
+/// Returns the container's volume mounts. Each `subPath` is first bind-mounted under the pod's volume directory, again
+/// for every run. `env` is used to expand `subPathExpr`.
 pub(crate) fn container_mounts(
     host: &Host,
     uid: &str,
@@ -447,7 +447,7 @@ pub(crate) fn container_mounts(
             }
             (None, None) => volume.path.clone(),
             (None, Some(relative_path)) => {
-                // No volume is named like this.
+                // This is not a valid volume name, so it cannot collide.
                 let target = volumes_dir(host, uid).join(".subpaths").join(&container.name);
                 bind_sub_path(volume, &relative_path, &target.join(index.to_string())).map_err(|error| {
                     format!(
@@ -491,8 +491,8 @@ fn bind_sub_path(volume: &PodMount, relative_path: &str, target: &Path) -> std::
     }
 }
 
-/// What the container mounts of its Secrets and ConfigMaps that they do not have, a sentence each. It gets an empty
-/// folder there, as with upstream's kubelet, and rarely wants that.
+/// Returns a message for each `subPath` that is missing from its Secret or ConfigMap. As with upstream's kubelet, the
+/// container gets an empty directory, which is rarely intended.
 pub(crate) fn missing_sub_paths(container: &Container, volumes: &PodMounts) -> Vec<String> {
     let requested = container.volume_mounts.iter().flatten();
     let missing = requested.filter_map(|mount| {
@@ -514,7 +514,7 @@ pub(crate) fn missing_sub_paths(container: &Container, volumes: &PodMounts) -> V
     missing.collect()
 }
 
-/// The block devices that the container asks for.
+/// Returns the container's block devices.
 pub(crate) fn container_devices(container: &Container, volumes: &PodMounts) -> Result<Vec<Device>, String> {
     let requested = container.volume_devices.iter().flatten();
     let devices = requested.map(|device| {
@@ -533,12 +533,12 @@ pub(crate) fn container_devices(container: &Container, volumes: &PodMounts) -> R
     devices.collect()
 }
 
-/// Where the logs of a container's runs are.
+/// Returns the log directory of a container.
 pub(crate) fn log_dir(host: &Host, uid: &str, container: &str) -> PathBuf {
     host.pod_dir(uid).join("logs").join(container)
 }
 
-/// Where a run's log is.
+/// Returns the log file of one run.
 pub(crate) fn log_path(host: &Host, uid: &str, id: &ContainerId) -> PathBuf {
     log_dir(host, uid, &id.name).join(format!("{}.log", id.attempt))
 }
@@ -547,13 +547,13 @@ fn message_path(host: &Host, uid: &str, id: &ContainerId) -> PathBuf {
     host.pod_dir(uid).join("messages").join(format!("{}.{}", id.name, id.attempt))
 }
 
-/// Makes the file into which a run may write its last words.
+/// Creates the termination message file for a run.
 pub(crate) fn termination_message(host: &Host, uid: &str, id: &ContainerId) -> std::io::Result<PathBuf> {
     use std::os::unix::fs::PermissionsExt;
     let path = message_path(host, uid, id);
     std::fs::create_dir_all(host.pod_dir(uid).join("messages"))?;
     std::fs::File::create(&path)?;
-    // Whatever user the container runs as may write it (upstream: 0666 too); the folder above is private.
+    // Writable by any container user (0666, as upstream). The parent directory is private.
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o666))?;
     Ok(path)
 }

@@ -1,8 +1,7 @@
-//! NetworkPolicies: what `planner::network_policy` says, as rules of the pods' network.
+//! Applies the rules that `planner::network_policy` computes to the pod network.
 //!
-//! A pod's worker asks for its rules before it gives the pod an address, so that they are there before its first
-//! packet; everything else is brought up to date by a loop that wakes when something changes that matters. The rules
-//! lie in the kernel and hold while stead is down.
+//! A pod's worker syncs its rules before assigning an address, so that they apply to its first packet. A loop handles
+//! all other relevant changes. The rules are kernel state and stay in effect while stead is down.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
@@ -20,7 +19,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::host::{Host, lock};
 
-/// The pause after the kernel refused; it doubles up to [`MAX_BACKOFF`].
+/// The backoff after a kernel error. It doubles up to [`MAX_BACKOFF`].
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
 
@@ -28,25 +27,25 @@ const MAX_BACKOFF: Duration = Duration::from_secs(10);
 pub(crate) struct Policies {
     wake: Arc<Notify>,
     changed: Arc<Mutex<PendingChanges>>,
-    /// Held until the kernel knows what it said: changes arrive there in their order.
+    /// Held until the kernel is updated, so that changes are applied in order.
     rules: tokio::sync::Mutex<Rules>,
 }
 
 struct Rules {
     enforcer: Enforcer,
-    /// Whether the kernel has taken all that the enforcer said.
+    /// Whether the kernel has accepted all of the enforcer's changes.
     is_synced: bool,
 }
 
 impl Policies {
-    /// For the node of this name.
+    /// Creates the state for the node named `node`.
     pub(crate) fn new(node: &str) -> Self {
         let rules = Rules { enforcer: Enforcer::for_node(node), is_synced: false };
         Self { wake: Arc::default(), changed: Arc::default(), rules: tokio::sync::Mutex::new(rules) }
     }
 }
 
-/// Tells the kernel of all policies, and listens from now on. No pod may get an address before.
+/// Programs all policies and subscribes to changes. Must finish before any pod gets an address.
 pub(crate) async fn start(host: &Host) {
     let (waker, changed) = (Arc::clone(&host.policies.wake), Arc::clone(&host.policies.changed));
     let node = host.config.name.clone();
@@ -61,7 +60,7 @@ pub(crate) async fn start(host: &Host) {
     }
 }
 
-/// Keeps the rules current, for ever.
+/// Keeps the rules up to date. Never returns.
 pub(crate) async fn run(host: Arc<Host>) {
     let mut errors = host.network.policy_errors();
     let mut reported = PolicyErrors::new();
@@ -113,8 +112,8 @@ fn report(host: &Host, previous: &PolicyErrors, current: &PolicyErrors) {
     }
 }
 
-/// Returns when the kernel knows what follows from the world as it is now, for this pod in any case. It fails for a pod
-/// that rules are about and that they would not hold for.
+/// Programs the rules for the current cache state, including those of `pod` if given. For a pod, fails only if policies
+/// apply to it and could not be enforced.
 pub(crate) async fn sync(host: &Host, pod: Option<Key>) -> Result<(), NetworkError> {
     let mut rules = host.policies.rules.lock().await;
     let mut changed = std::mem::take(&mut *lock(&host.policies.changed));
@@ -144,12 +143,12 @@ pub(crate) async fn sync(host: &Host, pod: Option<Key>) -> Result<(), NetworkErr
 type Changes<R> = BTreeMap<String, Option<R>>;
 
 fn convert_changes(changes: Changes<compiled::PodRules>) -> Changes<PodRules> {
-    // What is the same for many pods is said once.
+    // Compile rules that several pods share only once.
     let mut cache = CompileCache::default();
     changes.into_iter().map(|(uid, new)| (uid, new.map(|new| pod_rules(&new, &mut cache)))).collect()
 }
 
-/// Compiles each gate and each policy once.
+/// Compiles each policy and each combination of policies once.
 #[derive(Default)]
 struct CompileCache {
     direction_rules: HashMap<*const compiled::DirectionRules, Arc<DirectionRules>>,

@@ -1,6 +1,6 @@
-//! What the node does when its memory or its disk run short: it looks at itself every ten seconds, says so, frees what
-//! nobody uses, and at last evicts pods, one at a time (`pkg/kubelet/eviction/eviction_manager.go`). What has to go is
-//! [`planner::node_pressure`]'s to say.
+//! Node-pressure eviction. Every ten seconds the node checks memory and disk, reports its conditions, reclaims unused
+//! resources, and finally evicts pods one at a time (`pkg/kubelet/eviction/eviction_manager.go`).
+//! [`planner::node_pressure`] chooses what to remove.
 
 mod images;
 mod measure;
@@ -26,23 +26,23 @@ use crate::manager::Manager;
 use crate::registration;
 use crate::worker::{Footprint, Handle};
 
-/// How often the node looks at itself (`evictionMonitoringPeriod`).
+/// The interval between pressure checks (`evictionMonitoringPeriod`).
 const MONITORING_INTERVAL: Duration = Duration::from_secs(10);
-/// How long the end of an evicted pod is waited for before the node looks again (`podCleanupTimeout`).
+/// The time to wait for an evicted pod's cleanup before the next check (`podCleanupTimeout`).
 const POD_CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
-/// Counting what pods have written takes no more than this part of the time,
+/// The interval between disk usage scans, as a multiple of the last scan's duration.
 const SCAN_INTERVAL_FACTOR: u32 = 1000;
-/// unless it would be done more seldom than this.
+/// The maximum interval between disk usage scans.
 const MAX_SCAN_INTERVAL: Duration = Duration::from_secs(300);
 
-/// When memory and disk count as short, and what is done before that.
+/// The eviction thresholds and the image garbage collection policy.
 #[derive(Clone, Debug)]
 pub struct PressureConfig {
-    /// From when on pods are evicted (`--eviction-hard`).
+    /// The thresholds at which pods are evicted (`--eviction-hard`).
     pub thresholds: Thresholds,
-    /// How long the node says that something is short after it was last so.
+    /// The time for which a pressure condition persists after its threshold was last met.
     pub transition_period: SignedDuration,
-    /// How full the disk may be before images go that nobody uses.
+    /// The disk usage thresholds for deleting unused images.
     pub image_gc: ImageGcPolicy,
 }
 
@@ -53,12 +53,12 @@ impl Default for PressureConfig {
     }
 }
 
-/// What the node knows of its own shortages.
+/// The node's pressure state.
 #[derive(Default)]
 pub(crate) struct PressureMonitor(Mutex<Pressure>);
 
 impl PressureMonitor {
-    /// Looks at the machine; answers what is short.
+    /// Measures the host, and returns the observations and the thresholds that are met.
     pub(crate) fn observe(&self, host: &Host) -> (Observations, Vec<ThresholdMet>) {
         let observed = measure::observe(host);
         let thresholds_met = host.config.pressure.thresholds.met(&observed);
@@ -66,19 +66,19 @@ impl PressureMonitor {
         (observed, thresholds_met)
     }
 
-    /// What the node says of itself.
+    /// Returns the node's active pressure conditions.
     pub(crate) fn conditions(&self, host: &Host) -> BTreeSet<Condition> {
         let pressure = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         pressure.conditions(host.config.pressure.transition_period, now()).into_iter().collect()
     }
 }
 
-/// What a pod has on disk besides its claims, for which every file of it is looked at.
+/// Returns a pod's disk usage, excluding PVCs. Visits every file.
 pub(crate) async fn disk_use(host: &Arc<Host>, pod: &Arc<Pod>) -> PodUsage {
     measure::pod_use(host, pod, Resource::EphemeralStorage).await
 }
 
-/// How long to let what pods have on disk alone when counting it took so long.
+/// Returns the delay before the next disk usage scan, given the duration of the last one.
 pub(crate) fn scan_interval(scan_duration: Duration) -> Duration {
     (scan_duration * SCAN_INTERVAL_FACTOR).min(MAX_SCAN_INTERVAL)
 }
@@ -87,19 +87,19 @@ struct EvictionManager {
     host: Arc<Host>,
     manager: Arc<Manager>,
     images: ImageCollector,
-    /// What the API was told.
+    /// The conditions last reported to the API.
     reported: BTreeSet<Condition>,
-    /// When to count again what pods with limits have written.
+    /// The time of the next disk usage scan of pods with limits.
     next_scan: Instant,
 }
 
-/// Keeps the node from running full, for ever.
+/// Runs the eviction loop. Never returns.
 pub(crate) async fn run(host: Arc<Host>, manager: Arc<Manager>) {
     let reported = host.pressure.conditions(&host);
     let images = ImageCollector::new(Arc::clone(&host));
     let mut eviction_manager = EvictionManager { host, manager, images, reported, next_scan: Instant::now() };
     loop {
-        // Who went may have been enough, or not: that is seen at once.
+        // After an eviction, check immediately whether it freed enough.
         if !eviction_manager.synchronize().await {
             tokio::time::sleep(MONITORING_INTERVAL).await;
         }
@@ -107,7 +107,7 @@ pub(crate) async fn run(host: Arc<Host>, manager: Arc<Manager>) {
 }
 
 impl EvictionManager {
-    /// Looks once, and does what is needed; answers whether pods were evicted.
+    /// Runs one check and acts on it. Returns whether any pod was evicted.
     async fn synchronize(&mut self) -> bool {
         let (observed, thresholds_met) = self.host.pressure.observe(&self.host);
         self.report_conditions().await;
@@ -126,14 +126,14 @@ impl EvictionManager {
         !evicted.is_empty()
     }
 
-    /// Tells the API what the node says of itself, when that is news.
+    /// Updates the node status if the pressure conditions have changed.
     async fn report_conditions(&mut self) {
         let conditions = self.host.pressure.conditions(&self.host);
         if conditions == self.reported {
             return;
         }
         if let Err(error) = registration::update_status(&self.host).await {
-            // The next look tries again.
+            // The next check retries.
             return tracing::warn!("node {}: {error}", self.host.config.name);
         }
         for condition in conditions.symmetric_difference(&self.reported) {
@@ -143,7 +143,7 @@ impl EvictionManager {
         self.reported = conditions;
     }
 
-    /// Evicts the pods that have written more than they said they would.
+    /// Evicts pods that exceed their ephemeral storage limits.
     async fn evict_over_limits(&mut self) -> Vec<Arc<Handle>> {
         let limited: Vec<_> = self.active().into_iter().filter(|(_, pod)| has_limits(pod)).collect();
         if limited.is_empty() || Instant::now() < self.next_scan {
@@ -161,7 +161,7 @@ impl EvictionManager {
         evicted
     }
 
-    /// Frees what nobody uses, and evicts a pod where that is not enough.
+    /// Reclaims unused resources, and evicts a pod if that is not enough.
     async fn reclaim(&mut self, threshold: &ThresholdMet) -> Option<Arc<Handle>> {
         let message = format!("Attempting to reclaim {}", threshold.resource.name());
         self.host.node_event(EventType::Warning, reasons::EVICTION_THRESHOLD_MET, &message);
@@ -189,14 +189,14 @@ impl EvictionManager {
         Some(Arc::clone(handle))
     }
 
-    /// Removes what is left of pods that have ended (`DeleteAllUnusedContainers`).
+    /// Removes the containers and logs of terminated pods (`DeleteAllUnusedContainers`).
     async fn clean_up_terminated(&self) {
         let terminated: Vec<_> =
             self.manager.all().into_iter().filter(|handle| handle.has_terminated()).collect();
         let cleanup = futures::future::join_all(
             terminated.iter().map(|handle| handle.wait_for_cleanup(Footprint::Nothing)),
         );
-        // What takes longer is seen at the next look.
+        // The next check accounts for any cleanup that takes longer.
         let _ = timeout(POD_CLEANUP_TIMEOUT, cleanup).await;
         for handle in terminated.into_iter().chain(self.manager.retired()) {
             if let Err(error) = crate::pod_volumes::remove_logs(&self.host, &handle.uid).await {
@@ -205,7 +205,7 @@ impl EvictionManager {
         }
     }
 
-    /// The pods of which something runs, and that nobody has ended yet.
+    /// Returns the pods that have a running container and are not terminating or evicted.
     fn active(&self) -> Vec<(Arc<Handle>, Arc<Pod>)> {
         let all = self.manager.all().into_iter().map(|handle| (Arc::clone(&handle), handle.pod()));
         let is_active = |(handle, pod): &(Arc<Handle>, Arc<Pod>)| {

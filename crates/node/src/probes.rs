@@ -1,7 +1,7 @@
 //! Startup, readiness and liveness probes (`pkg/kubelet/prober`).
 //!
-//! A probe that has not succeeded yet is tried again within milliseconds, growing to its period, so that a
-//! pod is Ready when it is ready; failures count by the period, as upstream's do.
+//! A probe that has not succeeded yet is retried with a backoff that grows from milliseconds to its period, so a pod
+//! becomes Ready without delay. As upstream, at most one failure counts per period.
 
 mod attempt;
 mod grpc;
@@ -24,10 +24,10 @@ use crate::env::{Budget, CONTAINER_LIMIT, TooLarge};
 use crate::hooks::ExecInContainer;
 use crate::host::lock;
 
-/// The first pause before a probe that has not succeeded yet is tried again; it doubles up to the period.
+/// The first retry delay of a probe that has not succeeded yet. It doubles up to the period.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
 
-/// What probes need to reach a container.
+/// The means by which probes reach a container.
 #[derive(Clone)]
 pub(crate) struct Target {
     /// The pod's address.
@@ -36,7 +36,7 @@ pub(crate) struct Target {
     pub(crate) exec: Arc<dyn ExecInContainer>,
 }
 
-/// Warns people of what a probe has found: the event's reason and its message.
+/// Records a probe's warning event, given its reason and message.
 pub(crate) type WarningRecorder = Arc<dyn Fn(&'static str, String) + Send + Sync>;
 
 /// The probes of one run of a container. Dropping it ends them.
@@ -71,8 +71,8 @@ impl ProbeType {
 }
 
 impl Prober {
-    /// Starts the probes of a run that was started `age` ago. `recovered` is what was known before a restart of stead:
-    /// it holds until a probe says otherwise. `changed` is notified of each change.
+    /// Starts the probes of a run that started `age` ago. `recovered` is the state from before a stead restart, which
+    /// applies until a probe changes it. `changed` is notified of each change.
     pub(crate) fn start(
         container: &Container,
         target: &Target,
@@ -117,7 +117,7 @@ impl Prober {
         Self { state, tasks }
     }
 
-    /// The container is being ended: whether it lives is no question any more, whether it is Ready is
+    /// Stops the liveness and startup probes of a terminating container. The readiness probe continues
     /// (`StopLivenessAndStartup`).
     pub(crate) fn stop_liveness(&self) {
         for (_, task) in self.tasks.iter().filter(|(probe_type, _)| *probe_type != ProbeType::Readiness) {
@@ -125,7 +125,7 @@ impl Prober {
         }
     }
 
-    /// What the probes say now.
+    /// Returns the current probe results.
     pub(crate) fn state(&self) -> ProbeState {
         lock(&self.state).clone()
     }
@@ -177,7 +177,7 @@ impl Worker {
 
         let (mut successes, mut failures, mut warned) = (0, 0, None);
         let mut retry = INITIAL_BACKOFF;
-        // The first period is the container's: only what fails after that counts against it.
+        // Startup and liveness failures do not count during the first period.
         let mut counted_at = (self.probe_type != ProbeType::Readiness).then_some(begin);
         loop {
             let outcome = attempt::attempt(&self.probe, &self.ports, &self.target, timeout).await;
@@ -200,11 +200,11 @@ impl Worker {
                         }
                     }
                 }
-                // There is nothing to find out about a container that has ended.
+                // Stop probing a container that has exited.
                 Err(_) if !self.target.exec.is_running().await => return,
                 Err(reason) => {
                     successes = 0;
-                    // Tries between two periods do not count: a threshold means periods.
+                    // Retries within a period do not count, because thresholds are in periods.
                     if counted_at.is_none_or(|at| at.elapsed() >= period.mul_f32(0.9)) {
                         counted_at = Some(Instant::now());
                         failures += 1;
@@ -219,7 +219,7 @@ impl Worker {
                     }
                 }
             }
-            // A success on the way to its threshold counts by the period, too.
+            // Successes towards the success threshold are also a full period apart.
             let waiting = !was_passing
                 && self.probe_type != ProbeType::Liveness
                 && !self.is_passing()
@@ -348,7 +348,7 @@ mod tests {
             Self { container: timed, prober, changed, warnings }
         }
 
-        /// Waits until the probes say so; answers with the time since the start, in milliseconds.
+        /// Waits until the probe state matches, and returns the milliseconds since the start.
         async fn wait_until(&self, predicate: impl Fn(&ProbeState) -> bool) -> u128 {
             while !predicate(&self.prober.state()) {
                 self.changed.notified().await;

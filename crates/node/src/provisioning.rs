@@ -1,5 +1,5 @@
-//! Makes and deletes local volumes as `planner::volume_binder::provisioner` says: what an external
-//! provisioner does upstream.
+//! Creates and deletes local volumes as planned by `planner::volume_binder::provisioner`. Upstream leaves this to an
+//! external provisioner.
 
 mod copies;
 mod writers;
@@ -27,15 +27,15 @@ use crate::host::{Host, lock, now};
 use copies::Copies;
 use writers::{PodWriters, QuiesceState};
 
-/// The pause after a failure; it doubles up to [`MAX_BACKOFF`].
+/// The backoff after a failure. It doubles up to [`MAX_BACKOFF`].
 const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
-/// Deleted volumes rest in the trash for this long.
+/// The time for which deleted volumes stay in the trash.
 pub const TRASH_TTL: Duration = Duration::from_secs(24 * 60 * 60);
-/// How often the trash is looked at.
+/// The interval between checks for expired trash.
 const TRASH_CHECK_INTERVAL: Duration = Duration::from_secs(45);
 
-/// Follows claims and volumes for ever.
+/// Reconciles PVCs and volumes. Never returns.
 pub(crate) async fn run(host: Arc<Host>) {
     let changed = Arc::new(Notify::new());
     let waker = Arc::clone(&changed);
@@ -67,7 +67,7 @@ async fn provision(host: &Arc<Host>, changed: &Notify) {
     let mut backoff = INITIAL_BACKOFF;
     let mut copies = Copies::new();
     let mut reporter = FailureReporter::default();
-    // Who is told of a copy has heard of the end of the one before it.
+    // Run the `after-snapshot` hooks of interrupted copies before starting new ones.
     let (resuming, mut has_resumed) = (writers::resume_interrupted(host), false);
     tokio::pin!(resuming);
     loop {
@@ -95,7 +95,7 @@ async fn provision(host: &Arc<Host>, changed: &Notify) {
             failed |= result.is_err();
             reporter.report(host, &object, result);
         }
-        // Somebody may make room meanwhile: what is on the disk cannot be watched.
+        // Retry on a timer, because there is no notification when disk space is freed.
         let retry_delay = if failed { backoff } else { Duration::MAX };
         backoff = if failed { (backoff * 2).min(MAX_BACKOFF) } else { INITIAL_BACKOFF };
         let retry = copies.next_retry(started);
@@ -109,7 +109,7 @@ async fn provision(host: &Arc<Host>, changed: &Notify) {
     }
 }
 
-/// What was told of each object last, so that the same failure is not told again and again.
+/// The last failure reported for each object, to avoid duplicate events.
 #[derive(Default)]
 struct FailureReporter(HashMap<ObjectRef, String>);
 
@@ -128,7 +128,7 @@ impl FailureReporter {
     }
 }
 
-/// The object that something is done about.
+/// Returns the object that an action applies to.
 fn involved_object(action: &VolumeAction) -> ObjectRef {
     match action {
         VolumeAction::ProvisionVolume { claim, .. } => claim.clone(),
@@ -138,7 +138,7 @@ fn involved_object(action: &VolumeAction) -> ObjectRef {
     }
 }
 
-/// Whether that may take as long as the disk needs for all that is in a volume.
+/// Returns whether the action copies a whole volume, which can be slow.
 fn copies_data(action: &VolumeAction) -> bool {
     match action {
         VolumeAction::ProvisionVolume { source, .. } => source.is_some(),
@@ -152,8 +152,8 @@ struct Failure {
     message: String,
 }
 
-/// Moves a volume's data to the trash, and then deletes its object. That may still be seen for a while, and somebody
-/// may take the data out again as soon as it is gone: it is moved once.
+/// Moves a volume's data to the trash, then deletes its object. The data is moved only once: the object may stay in the
+/// cache for a while, during which a user may already have restored the data.
 async fn delete(host: &Host, volume: ObjectRef) -> Result<(), Failure> {
     let failed = |message: String| Failure { reason: "VolumeFailedDelete", message };
     if !lock(&host.trashed).contains(&volume.uid) {
@@ -169,7 +169,7 @@ async fn delete(host: &Host, volume: ObjectRef) -> Result<(), Failure> {
     }
 }
 
-/// Carries out what is planned; a copy ends soon when it is not wanted any more.
+/// Executes a planned action. A copy stops soon after `cancellation` is cancelled.
 async fn execute(
     host: &Arc<Host>,
     action: VolumeAction,
@@ -219,7 +219,7 @@ async fn discard(host: &Host, volume: &PersistentVolume) -> Result<(), String> {
         .map_err(|error| error.to_string())
 }
 
-/// One step of a claim's growth: the disk first, then what is said of it.
+/// Performs one step of a PVC expansion: first on disk, then in the API.
 async fn expand(host: &Arc<Host>, expansion: ExpansionStep) -> Result<(), Failure> {
     let reason = if expansion.operation == ResizeOperation::FileSystem {
         "FileSystemResizeFailed"
@@ -239,7 +239,7 @@ async fn expand(host: &Arc<Host>, expansion: ExpansionStep) -> Result<(), Failur
     }
     for action in &expansion.on_success {
         match host.provisioner.executor.execute_action(action).await {
-            // Somebody has changed it meanwhile: the step is planned anew.
+            // The object changed concurrently, so the step will be replanned.
             Err(error) if error.is_stale() => return Ok(()),
             Err(error) => return Err(failed(error.to_string())),
             Ok(_) => {}
@@ -248,7 +248,8 @@ async fn expand(host: &Arc<Host>, expansion: ExpansionStep) -> Result<(), Failur
     Ok(())
 }
 
-/// Says on the claim when its volume is larger than the disk. That can only be a folder, whose size nobody enforces.
+/// Records a warning on the PVC if its volume is larger than the disk. This can only happen for a directory volume,
+/// whose size is not enforced.
 fn warn_if_larger_than_disk(host: &Host, claim: &ObjectRef, bytes: u64) {
     let Some(space) = host.volumes.space().ok().filter(|space| bytes > space.total) else { return };
     let [requested, total, available] = [bytes, space.total, space.available].map(volumes::format_gib);
@@ -259,14 +260,14 @@ fn warn_if_larger_than_disk(host: &Host, claim: &ObjectRef, bytes: u64) {
     host.provisioner.recorder.record(claim, EventType::Warning, "VolumeLargerThanDisk", &message);
 }
 
-/// What the volume is to hold, in bytes.
+/// Returns the volume's capacity in bytes.
 fn capacity(volume: &PersistentVolume) -> u64 {
     let capacity = volume.spec.as_ref().and_then(|spec| spec.capacity.as_ref()?.get("storage"));
     let bytes = capacity.and_then(|q| Quantity::parse(&q.0).ok()).map_or(0, Quantity::value);
     u64::try_from(bytes).unwrap_or(0)
 }
 
-/// Makes the volume's folder; the message of a failure names what to do.
+/// Creates the volume's storage and returns its path. Error messages include the fix.
 async fn create_volume(
     host: &Arc<Host>,
     claim: &ObjectRef,
@@ -301,7 +302,7 @@ async fn create_volume(
     created.map_err(|e| format!("failed to provision volume for claim {}: {e}", claim.name))
 }
 
-/// Those who write to a volume of this node; nobody, when it is a snapshot.
+/// Returns the pods that write to a volume on this node. A snapshot has none.
 fn writers_to(
     host: &Arc<Host>,
     volume: &str,
@@ -319,14 +320,14 @@ fn writers_to(
     PodWriters { host, handle, claim, event_target: object.clone(), cancellation, state }
 }
 
-/// Makes, finds or deletes the data of a snapshot, and says on its object what has become of it.
+/// Creates, finds or deletes a snapshot's data, and records the result on its object.
 async fn snapshot(
     host: &Arc<Host>,
     work: SnapshotWork,
     cancellation: CancellationToken,
 ) -> Result<(), Failure> {
     let content = host.informers.world().snapshot_contents.get("", &work.content.name).cloned();
-    // It is gone: so is the work.
+    // The content was deleted, so there is nothing to do.
     let Some(content) = content else { return Ok(()) };
     let (volumes, handle) = (Arc::clone(&host.volumes), work.handle.clone());
     let result = match work.step {
@@ -388,7 +389,7 @@ fn snapshot_ref(content: &VolumeSnapshotContent) -> ObjectRef {
     }
 }
 
-/// What is written down about a snapshot: whose volume it is of, and what that was.
+/// Returns the metadata to store with a snapshot: its source volume and that volume's properties.
 fn snapshot_spec(host: &Host, content: &VolumeSnapshotContent, name: String, volume: &str) -> VolumeSpec {
     let source_spec = host.volumes.describe(volume).unwrap_or_default();
     let is_device = content.spec.source_volume_mode.as_deref() == Some("Block");

@@ -1,11 +1,10 @@
-//! With which credentials an image is asked for: those of the pod's `imagePullSecrets`
-//! (`pkg/credentialprovider`). Pure.
+//! Selects image pull credentials from the pod's `imagePullSecrets` (`pkg/credentialprovider`). Performs no I/O.
 
 use images::{Auth, PullSecret, Reference};
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use serde_json::{Map, Value};
 
-/// The names of the Secrets that the pod names.
+/// Returns the names of the pod's image pull Secrets.
 pub(crate) fn names(pod: &Pod) -> impl Iterator<Item = &str> {
     let secrets = pod.spec.iter().flat_map(|spec| spec.image_pull_secrets.iter().flatten());
     secrets.map(|secret| secret.name.as_str()).filter(|name| !name.is_empty())
@@ -21,12 +20,12 @@ pub(crate) fn for_image(secrets: &[&Secret], image: &Reference) -> Vec<PullSecre
     credentials(secrets.iter().copied(), image).into_iter().filter_map(with_source).collect()
 }
 
-/// The credentials for an image among these Secrets, those first whose registry's name says most.
+/// Returns the credentials in these Secrets that match an image, most specific first.
 fn credentials<'s>(secrets: impl IntoIterator<Item = &'s Secret>, image: &Reference) -> Vec<Auth> {
     images::credentials(secrets.into_iter().map(entries), image)
 }
 
-/// What a Secret of one of the two types says, by registry.
+/// Returns the entries of a `dockerconfigjson` or `dockercfg` Secret, by registry.
 fn entries(secret: &Secret) -> Map<String, Value> {
     let data =
         |key: &str| -> Option<Value> { serde_json::from_slice(&secret.data.as_ref()?.get(key)?.0).ok() };

@@ -1,4 +1,4 @@
-//! From what the runtime says of containers to the planner's records.
+//! Converts the runtime's container statuses to the planner's records.
 
 use std::borrow::Cow;
 use std::io::{Read, Seek, SeekFrom};
@@ -10,16 +10,16 @@ use runtime::{ContainerState, ContainerStatus};
 
 use crate::container_config::annotation_keys;
 
-/// The most that a container may leave as its last words, in bytes (upstream's `MaxContainerTerminationMessageLength`).
+/// The maximum length of a termination message, in bytes (upstream's `MaxContainerTerminationMessageLength`).
 const MAX_MESSAGE: u64 = 4096;
-/// The most that is taken from the log instead (`MaxContainerTerminationMessageLogLength`).
+/// The maximum length of a termination message taken from the log (`MaxContainerTerminationMessageLogLength`).
 const MAX_MESSAGE_FROM_LOG: usize = 2048;
-/// How many lines at the most, whichever is less (`MaxContainerTerminationMessageLogLines`).
+/// The maximum number of log lines in a termination message (`MaxContainerTerminationMessageLogLines`).
 const MAX_LINES_FROM_LOG: usize = 80;
-/// So much of a log has a whole message, also where its lines are short.
+/// The number of bytes read from the end of a log, enough for a full message even if the lines are short.
 const LOG_TAIL_BYTES: u64 = 64 << 10;
 
-/// The record of one run; `None` for containers that the node did not make.
+/// Returns the record of one run, or `None` if the node did not create the container.
 pub(crate) fn record(pod: &Pod, status: &ContainerStatus) -> Option<Record> {
     let annotation = |key: &str| status.config.annotations.get(key).cloned();
     let id = id(status)?;
@@ -33,7 +33,7 @@ pub(crate) fn record(pod: &Pod, status: &ContainerStatus) -> Option<Record> {
         spec_image: annotation(annotation_keys::SPEC_IMAGE).unwrap_or_default(),
         resources: match annotation(annotation_keys::RESOURCES) {
             Some(text) => serde_json::from_str::<Option<_>>(&text).ok().flatten().unwrap_or_default(),
-            // An older stead made it, which never changed any.
+            // An older stead, which never resized containers, created this one.
             None => find(pod, &id.name).and_then(|c| c.resources.clone()).unwrap_or_default(),
         },
         id,
@@ -76,7 +76,7 @@ fn state(pod: &Pod, id: &ContainerId, status: &ContainerStatus) -> RecordState {
     }
 }
 
-/// What the container left in its termination message file, or the end of its log where it asked for that.
+/// Returns the content of the termination message file, or the log tail if the container's policy requests it.
 fn termination_message(pod: &Pod, id: &ContainerId, status: &ContainerStatus, exit_code: i32) -> String {
     let path = status.config.annotations.get(annotation_keys::TERMINATION_MESSAGE);
     let message = path.map(|path| read_head(Path::new(path))).unwrap_or_default();
@@ -103,7 +103,7 @@ fn read_head(path: &Path) -> String {
     }
 }
 
-/// The last lines of a log: enough for a message, also where each says but one word.
+/// Reads the last entries of a log, enough for a message even if each is very short.
 fn read_tail(path: &Path) -> std::io::Result<Vec<u8>> {
     let mut file = std::fs::File::open(path)?;
     let from = file.metadata()?.len().saturating_sub(LOG_TAIL_BYTES);
@@ -111,13 +111,14 @@ fn read_tail(path: &Path) -> std::io::Result<Vec<u8>> {
     file.seek(SeekFrom::Start(from.saturating_sub(1)))?;
     file.read_to_end(&mut text)?;
     if from > 0 {
-        // The line in whose middle that begins.
+        // Drop the partial first line.
         text.drain(..=text.iter().position(|byte| *byte == b'\n').unwrap_or(text.len() - 1));
     }
     Ok(text)
 }
 
-/// What an entry of a log stands for, `<time> <stream> <F|P> <text>`: only a full line has ended with a newline.
+/// Returns the text and line ending of a log entry, `<time> <stream> <F|P> <text>`. Only a full line ends with a
+/// newline.
 fn entry_text(entry: &str) -> Option<[&str; 2]> {
     let mut fields = entry.splitn(4, ' ').skip(2);
     let (tag, text) = (fields.next()?, fields.next()?);

@@ -1,4 +1,4 @@
-//! What a pod refers to by name, and whether the node knows all of it. Pure.
+//! Lists the objects that a pod refers to, and those that the node's cache lacks. Performs no I/O.
 
 use std::collections::BTreeSet;
 
@@ -10,9 +10,8 @@ use crate::pull_secrets;
 /// A ConfigMap or a Secret, by name.
 type Reference<'p> = (&'static str, &'p str);
 
-/// The objects that the pod refers to and that the node should ask for before it says how they are: those that it does
-/// not know, or knows from a time when they were not complete. With `include_cached`, also ConfigMaps and Secrets that
-/// it does know: they may have changed since it last heard of them.
+/// Returns the referenced objects to fetch from the API before reporting on them: those that are not cached, or cached
+/// in an incomplete state. With `include_cached`, also includes cached ConfigMaps and Secrets, which may be stale.
 pub(crate) fn objects_to_refetch(world: &World, pod: &Pod, include_cached: bool) -> Vec<ObjectRef> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let is_cached = |(kind, name): &Reference<'_>| match *kind {
@@ -37,7 +36,7 @@ pub(crate) fn objects_to_refetch(world: &World, pod: &Pod, include_cached: bool)
     config_objects.chain(claims).chain(class).collect()
 }
 
-/// The volumes of the pod's claims that the node does not know, or does not know to be theirs.
+/// Returns the PersistentVolumes of the pod's PVCs that are not cached, or not cached as bound to those PVCs.
 pub(crate) fn volumes_to_refetch(world: &World, pod: &Pod) -> Vec<ObjectRef> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let claims = claimed_volumes(pod).filter_map(|(_, claim)| world.claims.get(namespace, &claim));
@@ -51,7 +50,7 @@ pub(crate) fn volumes_to_refetch(world: &World, pod: &Pod) -> Vec<ObjectRef> {
     volumes.collect()
 }
 
-/// The ConfigMaps and Secrets that a pod names: what a node may read of them.
+/// Returns the ConfigMaps and Secrets that a pod refers to, which are the ones that its node may read.
 pub fn referenced_config_objects(pod: &Pod) -> Vec<client::PodReference> {
     pod_references(pod).into_iter().map(|(kind, name)| (kind, name.to_owned())).collect()
 }
@@ -78,12 +77,12 @@ fn object(kind: &str, namespace: &str, name: &str) -> ObjectRef {
     }
 }
 
-/// What every pod refers to without having asked for it: it is the same from the namespace's first day on.
+/// Returns whether this is the root CA ConfigMap, which every pod references implicitly and which does not change.
 fn is_root_ca(reference: &Reference<'_>) -> bool {
     *reference == ("ConfigMap", "kube-root-ca.crt")
 }
 
-/// The ConfigMaps and Secrets that the pod names, each once.
+/// Returns the distinct ConfigMaps and Secrets that the pod refers to.
 fn pod_references(pod: &Pod) -> BTreeSet<Reference<'_>> {
     let spec = pod.spec.iter();
     let containers = spec.clone().flat_map(|spec| {

@@ -1,4 +1,4 @@
-//! The node's own object: what the machine has, and that it is alive (`pkg/kubelet/kubelet_node_status.go`).
+//! Node registration, status and heartbeats (`pkg/kubelet/kubelet_node_status.go`).
 
 mod capacity;
 
@@ -28,24 +28,24 @@ use crate::host::{Host, now};
 use crate::host_network::{firewall_message, routing_message};
 use crate::{Error, fence};
 
-/// Where nodes renew their leases.
+/// The API path of the node Leases.
 const LEASES_PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
-/// How often the lease is renewed (upstream: a quarter of its duration).
+/// The lease renewal interval (upstream: a quarter of the lease duration).
 const LEASE_RENEW_INTERVAL: Duration = Duration::from_secs(10);
-/// How often the node says how it is when nothing has changed (upstream: `nodeStatusReportFrequency`).
+/// The interval between status updates when nothing has changed (upstream: `nodeStatusReportFrequency`).
 const STATUS_REPORT_INTERVAL: Duration = Duration::from_mins(5);
-/// The pause before a node that could not be registered anew is tried again.
+/// The delay before retrying a failed registration.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a node waits for a range of addresses. It takes milliseconds, if the server is well.
+/// The time to wait for a pod CIDR. A healthy server assigns one within milliseconds.
 const POD_CIDR_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a lease lasts, in seconds.
+/// The lease duration in seconds.
 const LEASE_SECONDS: u32 = 40;
-/// Of how many images the node tells (`nodeStatusMaxImages`).
+/// The maximum number of images in the node status (`nodeStatusMaxImages`).
 const MAX_IMAGES: usize = 50;
-/// With how many names each (`MaxNamesPerImageInNodeStatus`).
+/// The maximum number of names per image (`MaxNamesPerImageInNodeStatus`).
 const MAX_IMAGE_NAMES: usize = 5;
 
-/// Bytes of memory of the machine; 0 when the kernel does not say.
+/// Returns the host's memory in bytes, or 0 if it is unknown.
 pub(crate) fn total_memory() -> i64 {
     let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"));
@@ -53,7 +53,7 @@ pub(crate) fn total_memory() -> i64 {
     kib.unwrap_or(0) * 1024
 }
 
-/// The processors that this process may use.
+/// Returns the number of CPUs available to this process.
 pub(crate) fn cpu_count() -> i64 {
     let count = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     i64::try_from(count).unwrap_or(1)
@@ -71,7 +71,7 @@ fn architecture() -> &'static str {
     }
 }
 
-/// What pods choose a node by; many older charts do by the names that begin with `beta`.
+/// Returns the well-known node labels. Many older charts still select by the `beta` ones.
 fn labels(name: &str) -> Value {
     json!({
         "kubernetes.io/hostname": name, "kubernetes.io/os": "linux", "kubernetes.io/arch": architecture(),
@@ -80,7 +80,7 @@ fn labels(name: &str) -> Value {
     })
 }
 
-/// The images that are here, the largest first.
+/// Returns the node's images, largest first.
 fn images(host: &Host) -> Vec<Value> {
     let mut images =
         host.images.list().inspect_err(|error| tracing::warn!("images: {error}")).unwrap_or_default();
@@ -89,7 +89,7 @@ fn images(host: &Host) -> Vec<Value> {
     reported.map(|image| json!({"names": image_names(image), "sizeBytes": image.size})).collect()
 }
 
-/// What leads to an image: first by its digest, then as it is called.
+/// Returns an image's references: by digest first, then by tag.
 fn image_names(image: &Image) -> Vec<String> {
     let references = image.names.iter().filter_map(|name| Reference::parse(name).ok());
     let mut names: Vec<String> = references
@@ -102,13 +102,13 @@ fn image_names(image: &Image) -> Vec<String> {
     names
 }
 
-/// What pods may have of the node: all of its own, and all that somebody else has written down as its capacity, such as
-/// devices ("extended resources").
+/// Returns the allocatable resources: the node's own, plus extended resources, such as devices, that clients added to
+/// its capacity.
 fn allocatable(base: &Value, current: Option<&Value>) -> Value {
     let mut all = base.clone();
     let entries =
         |list: &str| current.and_then(|node| node["status"][list].as_object()).into_iter().flatten();
-    // What has no capacity any more is taken back.
+    // Remove resources that are no longer in the capacity.
     let others = entries("allocatable").map(|(name, _)| (name, &Value::Null)).chain(entries("capacity"));
     for (name, amount) in others.filter(|(name, _)| base.get(name).is_none()) {
         all[name] = amount.clone();
@@ -173,7 +173,7 @@ fn status(host: &Host, current: Option<&Value>) -> Value {
     })
 }
 
-/// What keeps pods from others. Who has had no such trouble does not hear of it.
+/// Returns the pod network conditions. A condition is omitted until it has been true once.
 fn network_conditions(
     host: &Host,
     current: Option<&Value>,
@@ -230,11 +230,11 @@ fn is_conflict(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.code == 409)
 }
 
-/// The range of addresses that the server gives the pods of a node that has none of its own: the node's object has it,
-/// which is made if it is missing.
+/// Creates the Node if necessary, and waits for the server to assign its pod CIDR. Used when none is configured.
 ///
 /// # Errors
-/// When the API refuses, or there is no range after a while.
+///
+/// Fails if the API server rejects a request or assigns no CIDR in time.
 pub async fn wait_for_pod_cidr(client: &Client, name: &str) -> Result<Ipv4Cidr, Error> {
     let register_error = |source| Error::Register { name: name.to_owned(), source };
     let meta = json!({"name": name, "labels": labels(name)});
@@ -254,7 +254,7 @@ pub async fn wait_for_pod_cidr(client: &Client, name: &str) -> Result<Ipv4Cidr, 
     first.ok().flatten().ok_or_else(|| Error::NoPodCidr { name: name.to_owned() })
 }
 
-/// Makes the node's object, or brings it up to date; it is Ready when this returns.
+/// Creates or updates the Node. It is Ready when this returns.
 pub(crate) async fn register(host: &Host) -> Result<(), kube::Error> {
     let (name, labels) = (&host.config.name, labels(&host.config.name));
     let range = host.network.pod_cidr().to_string();
@@ -267,7 +267,7 @@ pub(crate) async fn register(host: &Host) -> Result<(), kube::Error> {
     let registered = match send_json(&host.client, Method::POST, "/api/v1/nodes", &node).await {
         Ok(created) => created,
         Err(error) if is_conflict(&error) => {
-            // The range of an earlier start stays in the node's `spec`, which nobody can change.
+            // `spec.podCIDR` is immutable, so it keeps the CIDR of an earlier start.
             let current = host.informers.world().nodes.get("", name).cloned();
             let previous_cidr = current.and_then(|node| node.spec.as_ref()?.pod_cidr.clone());
             let cidr_override =
@@ -285,7 +285,7 @@ pub(crate) async fn register(host: &Host) -> Result<(), kube::Error> {
     renew_lease(host, registered["metadata"]["uid"].as_str().map(str::to_owned)).await
 }
 
-/// Says how the node is; that it is Ready, when it was not, also to people.
+/// Updates the node status, and records a `NodeReady` event if it was not Ready.
 pub(crate) async fn update_status(host: &Host) -> Result<(), kube::Error> {
     let path = format!("/api/v1/nodes/{}", host.config.name);
     let current = send_json(&host.client, Method::GET, &path, &Value::Null).await?;
@@ -320,7 +320,7 @@ async fn renew_lease(host: &Host, node_uid: Option<String>) -> Result<(), kube::
     let renewed = match send_json(&host.client, Method::PATCH, &format!("{LEASES_PATH}/{name}"), &lease).await
     {
         Err(error) if is_not_found(&error) => {
-            // It is promised with the next one.
+            // Fencing is advertised with the next renewal.
             lease["metadata"]["annotations"] = Value::Null;
             send_json(&host.client, Method::POST, LEASES_PATH, &lease).await?
         }
@@ -330,9 +330,8 @@ async fn renew_lease(host: &Host, node_uid: Option<String>) -> Result<(), kube::
     Ok(())
 }
 
-/// Keeps the node alive for the API, for ever: renews its lease, and says anew how it is now and then, and as soon as
-/// there is news: its object is gone, somebody doubts that it is well or says that it has more, or there are other
-/// images.
+/// Renews the Lease and periodically updates the node status. Updates it immediately if the Node is deleted or marked
+/// unhealthy, or if its capacity or images change. Never returns.
 pub(crate) async fn heartbeat(host: Arc<Host>) {
     let (status_changed, name) = (Arc::clone(&host.status_changed), host.config.name.clone());
     host.informers.on_change(move |_, change| {
@@ -349,7 +348,7 @@ pub(crate) async fn heartbeat(host: Arc<Host>) {
             status_changed.notify_one();
         }
     });
-    // What happened before anybody listened.
+    // Catch up on changes from before the subscription.
     let is_healthy = |node: &Arc<_>| !planner::nodes::is_marked_not_ready(node);
     let mut registered = host.informers.world().nodes.get("", &host.config.name).is_some_and(is_healthy);
     let mut reported = Instant::now();
@@ -363,7 +362,7 @@ pub(crate) async fn heartbeat(host: Arc<Host>) {
         }
         let before = std::mem::replace(&mut huge_pages, runtime::huge_page_pools());
         registered &= before == huge_pages;
-        // A node whose pods were given up is not well before they have ended.
+        // A fenced node must not report Ready until its pods have terminated.
         let is_due = (!registered || reported.elapsed() >= STATUS_REPORT_INTERVAL) && !host.fence.is_fenced();
         let outcome = if is_due {
             register(&host).await
@@ -372,7 +371,7 @@ pub(crate) async fn heartbeat(host: Arc<Host>) {
         {
             renewed
         } else {
-            // A connection that was cut may hang for minutes after the way is free again.
+            // A broken connection can hang for minutes after the network has recovered.
             tracing::warn!("node {}: the API does not answer", host.config.name);
             continue;
         };
@@ -381,7 +380,7 @@ pub(crate) async fn heartbeat(host: Arc<Host>) {
             Ok(()) => {}
             Err(error) => {
                 tracing::warn!("node {}: {error}", host.config.name);
-                // Somebody removed the node, or the namespace of its lease.
+                // The Node or the namespace of its Lease was deleted.
                 registered &= !is_not_found(&error);
             }
         }

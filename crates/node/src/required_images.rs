@@ -1,15 +1,15 @@
-//! Which images a pod needs: those of its containers, and those that are volumes. Pure.
+//! Lists the images that a pod needs for its containers and image volumes. Performs no I/O.
 
 use k8s_openapi::api::core::v1::{Container, ImageVolumeSource, Pod, Volume};
 
 use crate::records::all_containers;
 
-/// Whose image it is.
+/// The container or volume that uses an image.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ImageConsumer {
-    /// A container of this name is made from it.
+    /// The container with this name.
     Container(String),
-    /// The volume of this name shows it.
+    /// The image volume with this name.
     Volume(String),
 }
 
@@ -17,7 +17,7 @@ pub(crate) enum ImageConsumer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RequiredImage {
     pub(crate) consumer: ImageConsumer,
-    /// As the spec has it.
+    /// The image reference from the spec.
     pub(crate) image: String,
     /// `Always`, `IfNotPresent`, `Never`.
     pub(crate) policy: String,
@@ -34,7 +34,7 @@ impl RequiredImage {
         Self::new(consumer, container.image.as_ref(), container.image_pull_policy.as_ref())
     }
 
-    /// The field in which the policy stands.
+    /// Returns the name of the pull policy field.
     pub(crate) fn policy_field(&self) -> &'static str {
         match self.consumer {
             ImageConsumer::Container(_) => "imagePullPolicy",
@@ -51,14 +51,14 @@ fn for_volumes(pod: &Pod) -> impl Iterator<Item = RequiredImage> {
     })
 }
 
-/// All that the pod needs.
+/// Returns all images that the pod needs.
 pub(crate) fn for_pod(pod: &Pod) -> Vec<RequiredImage> {
     let containers =
         all_containers(pod).into_iter().map(|container| RequiredImage::for_container(&container));
     containers.chain(for_volumes(pod)).collect()
 }
 
-/// What one container of the pod needs: its own image, then those that it mounts.
+/// Returns the images that one container needs: its own, then those that it mounts.
 pub(crate) fn for_container(pod: &Pod, container: &Container) -> Vec<RequiredImage> {
     let is_mounted = |required: &RequiredImage| {
         let mut mounts = container.volume_mounts.iter().flatten();

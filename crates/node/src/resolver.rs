@@ -1,4 +1,4 @@
-//! Whom a pod asks for names: its `/etc/resolv.conf` (`pkg/kubelet/network/dns`). Pure.
+//! Generates a pod's `/etc/resolv.conf` (`pkg/kubelet/network/dns`). Performs no I/O.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -7,13 +7,13 @@ use k8s_openapi::api::core::v1::Pod;
 
 use crate::etc_files::is_on_host_network;
 
-/// How many search domains and nameservers a resolver takes (`MaxDNSSearchPaths`, `MaxDNSNameservers`).
+/// The limits on search domains and nameservers (`MaxDNSSearchPaths`, `MaxDNSNameservers`).
 const MAX_SEARCHES: usize = 32;
 const MAX_NAMESERVERS: usize = 3;
-/// Where systemd-resolved answers the machine's own processes, and nobody else.
+/// systemd-resolved's stub addresses, which only host processes can reach.
 const RESOLVED_STUB_ADDRESSES: [&str; 2] = ["127.0.0.53", "127.0.0.54"];
 
-/// What a resolv.conf(5) says.
+/// The contents of a resolv.conf(5).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Resolver {
     nameservers: Vec<String>,
@@ -22,7 +22,8 @@ pub(crate) struct Resolver {
 }
 
 impl Resolver {
-    /// As kubelet reads it (`parseResolvConf`): the last list of domains counts, and the root is none.
+    /// Parses the file like the kubelet (`parseResolvConf`): the last `search` line wins, and the root domain is
+    /// ignored.
     fn parse(text: &str) -> Self {
         let mut parsed = Self::default();
         for line in text.lines() {
@@ -41,8 +42,8 @@ impl Resolver {
         parsed
     }
 
-    /// The host's, by its `/etc/resolv.conf`. Where that leads to systemd-resolved, it is the one that `resolved`
-    /// itself keeps for others, as kubeadm has it (`componentconfigs/kubelet.go`).
+    /// Returns the host's configuration from its `/etc/resolv.conf`. If that points to the systemd-resolved stub, uses
+    /// the upstream configuration in `resolved`, as kubeadm does (`componentconfigs/kubelet.go`).
     pub(crate) fn for_host(resolv_conf: &str, resolved: &str) -> Self {
         let (resolv_conf, resolved) = (Self::parse(resolv_conf), Self::parse(resolved));
         let is_stub =
@@ -50,8 +51,8 @@ impl Resolver {
         if is_stub && !resolved.nameservers.is_empty() { resolved } else { resolv_conf }
     }
 
-    /// The pod's, by its `dnsPolicy` and `dnsConfig`. `cluster_dns` answers for names in the cluster, and asks the
-    /// host's resolvers for others.
+    /// Returns a pod's configuration from its `dnsPolicy` and `dnsConfig`. `cluster_dns` resolves cluster names and
+    /// forwards other queries to the host's resolvers.
     pub(crate) fn for_pod(pod: &Pod, cluster_dns: &str, cluster_domain: &str, host: Self) -> Self {
         let spec = pod.spec.as_ref();
         let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
@@ -87,8 +88,8 @@ impl Resolver {
         resolv_conf
     }
 
-    /// The same for who has a loopback of its own, where none of the host's servers listens: `forwarder` asks them. A
-    /// host that names no server means its own loopback, too.
+    /// Replaces loopback nameservers, which a pod cannot reach, with `forwarder`, which forwards to them. An empty list
+    /// also means loopback.
     fn replace_loopback(mut self, forwarder: &str) -> Self {
         let is_loopback = |server: &String| server.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
         let before = self.nameservers.len();
@@ -99,7 +100,7 @@ impl Resolver {
         self
     }
 
-    /// The last word on an option counts.
+    /// Sets an option, replacing any earlier value.
     fn set_option(&mut self, option: &str) {
         let name = |option: &str| option.split(':').next().unwrap_or_default().to_owned();
         self.options.retain(|existing| name(existing) != name(option));
@@ -121,7 +122,7 @@ impl fmt::Display for Resolver {
         for server in self.nameservers.iter().take(MAX_NAMESERVERS) {
             writeln!(f, "nameserver {server}")?;
         }
-        // One line, whatever a name or a value holds: what follows a line break would be a word of its own.
+        // Keep the options on one line, so that a newline in a name or value cannot inject a directive.
         let options = self.options.join(" ");
         let options: Vec<&str> = options.split_whitespace().collect();
         if options.is_empty() { Ok(()) } else { writeln!(f, "options {}", options.join(" ")) }
@@ -175,7 +176,7 @@ mod tests {
         assert_eq!(conf(default(), stub, upstream), expected);
         let on_host = json!({"containers": [], "dnsPolicy": "Default", "hostNetwork": true});
         assert_eq!(conf(on_host, stub, upstream), expected);
-        // A file from before, of a resolver that is no longer asked.
+        // A stale systemd-resolved file is ignored if the host does not use the stub.
         assert_eq!(conf(default(), "nameserver 9.9.9.9\n", upstream), "nameserver 9.9.9.9\n");
     }
 

@@ -1,5 +1,5 @@
-//! From a pod's resources to cgroups: quality of service, shares, quotas (`pkg/kubelet/cm/helpers_linux.go`,
-//! `pkg/kubelet/qos`). Pure.
+//! Maps a pod's resources to cgroup settings: QoS class, shares and quotas (`pkg/kubelet/cm/helpers_linux.go`,
+//! `pkg/kubelet/qos`). Performs no I/O.
 
 pub(crate) mod huge_pages;
 
@@ -18,21 +18,21 @@ const MIN_SHARES: u64 = 2;
 const MAX_SHARES: u64 = 262_144;
 /// Upstream's `QuotaPeriod`, in microseconds.
 const QUOTA_PERIOD: u64 = 100_000;
-/// The least quota the kernel takes, in microseconds.
+/// The smallest quota that the kernel accepts, in microseconds.
 const MIN_QUOTA: i64 = 1000;
 /// The highest CPU limit whose quota the kernel accepts (`max_cfs_runtime`: 2^44 - 1 microseconds).
 const MAX_CPUS: i64 = ((1 << 44) - 1) / QUOTA_PERIOD.cast_signed();
-/// Processes and threads that a pod may have: a quarter of what the machine can, and no more than this.
+/// The cap on a pod's PID limit, which is otherwise a quarter of the host's.
 const MAX_PIDS: i64 = 32_768;
 
-/// How much a pod may count on (`core/v1.PodQOSClass`).
+/// A pod's quality of service class (`core/v1.PodQOSClass`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Qos {
     /// Limits equal to requests, for cpu and memory of every container.
     Guaranteed,
     /// Some requests or limits.
     Burstable,
-    /// None at all.
+    /// No requests or limits.
     BestEffort,
 }
 
@@ -53,7 +53,7 @@ fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
     spec.flat_map(|s| s.init_containers.iter().flatten().chain(&s.containers))
 }
 
-/// What the pod's containers have together, where the pod says so itself (KEP-2837).
+/// Returns the pod-level resources, if set (KEP-2837).
 fn pod_level_resources(pod: &Pod) -> Option<&ResourceRequirements> {
     pod.spec.as_ref()?.resources.as_ref()
 }
@@ -62,7 +62,7 @@ fn pod_level_request(pod: &Pod, name: &str) -> Option<Quantity> {
     amount(pod_level_resources(pod)?.requests.as_ref(), name)
 }
 
-/// What the pod's containers may use together of a resource, where the pod says so itself.
+/// Returns the pod-level limit of a resource, if set.
 pub(crate) fn pod_level_limit(pod: &Pod, name: &str) -> Option<Quantity> {
     amount(pod_level_resources(pod)?.limits.as_ref(), name)
 }
@@ -107,9 +107,9 @@ pub(crate) fn cgroup_parent(pod: &Pod) -> String {
     }
 }
 
-/// What the cgroups above the pods' weigh while these `pods` are here. All Burstable pods together have what they ask
-/// for, and all BestEffort pods next to nothing (`setCPUCgroupConfig` of `pkg/kubelet/cm`); beside the rest of the
-/// machine they all have its processors (`getCgroupConfig` there).
+/// Returns the CPU shares of the QoS cgroups for `pods`. Burstable gets the sum of its pods' requests, and BestEffort
+/// the minimum (`setCPUCgroupConfig` of `pkg/kubelet/cm`). Their parent gets the node's CPU capacity
+/// (`getCgroupConfig`).
 pub(crate) fn qos_cpu_shares<'p>(
     pods: impl IntoIterator<Item = &'p Pod>,
     node_cpu_millis: i64,
@@ -143,7 +143,7 @@ pub(crate) fn check_cpu_limit(pod: &Pod, container: &Container) -> Result<(), St
     }
 }
 
-/// A container's limits: its own, or else those that it shares with the others.
+/// Returns a container's cgroup settings. Missing limits default to the pod-level ones.
 pub(crate) fn container_resources(pod: &Pod, container: &Container, node_memory: i64) -> Resources {
     let limit = |name| amount(limits(container), name).or_else(|| pod_level_limit(pod, name));
     let (limit, memory) = (limit("cpu"), limit("memory").map(Quantity::value));
@@ -164,7 +164,7 @@ fn requested_memory(container: &Container) -> i64 {
     amount(requests(container), "memory").map_or(0, Quantity::value)
 }
 
-/// A container's part of the memory that the pod asks for as a whole and no container for itself
+/// Returns each container's share of the pod-level memory request that no container requests itself
 /// (`remainingPodMemReqPerContainer`).
 fn unclaimed_memory(pod: &Pod) -> i64 {
     let Some(pod_level) = pod_level_request(pod, "memory") else { return 0 };
@@ -173,7 +173,7 @@ fn unclaimed_memory(pod: &Pod) -> i64 {
     (pod_level.value() - claimed).max(0) / count
 }
 
-/// Whom the kernel kills first when the machine is out of memory (`pkg/kubelet/qos/policy.go`).
+/// Returns the OOM score adjustment, which decides what the kernel kills first (`pkg/kubelet/qos/policy.go`).
 fn oom_score(qos: Qos, requested: i64, node_memory: i64) -> i32 {
     match qos {
         Qos::Guaranteed => -997,
@@ -185,9 +185,9 @@ fn oom_score(qos: Qos, requested: i64, node_memory: i64) -> i32 {
     }
 }
 
-/// What the pod needs at most: its containers run side by side, its init containers one after another and
-/// beside the sidecars before them (`AggregateContainerRequests` of `k8s.io/component-helpers/resource`).
-/// `None` when one of them has no such number.
+/// Returns the pod's peak demand. Containers run concurrently; init containers run one at a time, alongside earlier
+/// sidecars (`AggregateContainerRequests` of `k8s.io/component-helpers/resource`). Returns `None` if any container
+/// lacks a value.
 fn peak(pod: &Pod, query: impl Fn(&Container) -> Option<i64>) -> Option<i64> {
     let spec = pod.spec.as_ref()?;
     let (mut sidecars, mut highest) = (0_i64, 0_i64);
@@ -208,7 +208,7 @@ fn peak(pod: &Pod, query: impl Fn(&Container) -> Option<i64>) -> Option<i64> {
     Some(highest.max(total))
 }
 
-/// Thousandths of a processor that the pod asks for.
+/// Returns the pod's CPU request in millicores.
 fn requested_cpu(pod: &Pod) -> i64 {
     if let Some(pod_level) = pod_level_request(pod, "cpu") {
         return pod_level.milli_value();
@@ -218,12 +218,12 @@ fn requested_cpu(pod: &Pod) -> i64 {
     peak_request.saturating_add(overhead(pod, "cpu").map_or(0, Quantity::milli_value))
 }
 
-/// What running the pod costs besides its containers, as its RuntimeClass has it.
+/// Returns the pod overhead from its RuntimeClass.
 fn overhead(pod: &Pod, resource: &str) -> Option<Quantity> {
     amount(pod.spec.as_ref().and_then(|spec| spec.overhead.as_ref()), resource)
 }
 
-/// The pod's limits: its own, or else those of all its containers, where each of them has one.
+/// Returns the pod's cgroup settings. Each limit is the pod-level one, or the containers' total if all of them set it.
 pub(crate) fn pod_resources(pod: &Pod) -> Resources {
     let limit = |name, value: fn(Quantity) -> i64| match pod_level_limit(pod, name) {
         Some(pod_level) => Some(value(pod_level)),
@@ -245,7 +245,7 @@ pub(crate) fn pod_resources(pod: &Pod) -> Resources {
     }
 }
 
-/// Limits that are kept by whoever keeps one of the two. What one of them does not limit stays as it is.
+/// Returns the larger of each limit. A limit that either side lacks is `None`, which leaves it unchanged.
 pub(crate) fn max_limits(a: &Resources, b: &Resources) -> Resources {
     fn peak<T: Ord + Copy>(a: Option<T>, b: Option<T>) -> Option<T> {
         a.zip(b).map(|(a, b)| a.max(b))
@@ -325,7 +325,7 @@ mod tests {
             .map(|index| container_resources(&pod, &pod.spec.as_ref().unwrap().containers[index], 1 << 30));
         assert_eq!((own.cpu_quota, own.memory_limit), (Some(100_000), Some(1 << 30)));
         assert_eq!((unconstrained.cpu_quota, unconstrained.memory_limit), (Some(200_000), Some(1 << 30)));
-        // Half of the 512 MiB that nobody asks for, beside its own.
+        // Each container counts its own request plus half of the unclaimed 512 MiB.
         assert_eq!((own.oom_score_adj, unconstrained.oom_score_adj), (Some(688), Some(750)));
     }
 

@@ -1,12 +1,12 @@
-//! From security contexts and the image's user to what a container may do (`pkg/securitycontext`). Pure but
-//! for the image's user, which the caller resolves, and the host's SELinux mode.
+//! Derives a container's privileges from its security contexts and the image's user (`pkg/securitycontext`). The caller
+//! resolves the user; the only I/O here reads the host's SELinux mode.
 
 pub(crate) mod isolation;
 
 use k8s_openapi::api::core::v1::{Container, Pod, SeccompProfile};
 use runtime::Security;
 
-/// What containerd and Docker grant by default.
+/// The default capabilities of containerd and Docker.
 const DEFAULT_CAPABILITIES: [&str; 14] = [
     "CAP_AUDIT_WRITE",
     "CAP_CHOWN",
@@ -24,7 +24,7 @@ const DEFAULT_CAPABILITIES: [&str; 14] = [
     "CAP_SYS_CHROOT",
 ];
 
-/// Everything that Linux knows, for privileged containers and `add: [ALL]`.
+/// All Linux capabilities, for privileged containers and `add: [ALL]`.
 const ALL_CAPABILITIES: [&str; 41] = [
     "CAP_CHOWN",
     "CAP_DAC_OVERRIDE",
@@ -77,7 +77,7 @@ pub(crate) struct ImageUser {
     pub(crate) additional_gids: Vec<u32>,
 }
 
-/// The user to look up in the image: `runAsUser`, with `runAsGroup`, else what the image says.
+/// Returns the user to look up in the image: `runAsUser` and `runAsGroup`, defaulting to the image's user.
 pub(crate) fn user_to_resolve(pod: &Pod, container: &Container, image_user: &str) -> String {
     let pod_context = pod.spec.as_ref().and_then(|s| s.security_context.as_ref());
     let context = container.security_context.as_ref();
@@ -92,7 +92,7 @@ pub(crate) fn user_to_resolve(pod: &Pod, container: &Container, image_user: &str
     }
 }
 
-/// What the container may do, or why it may not run at all (`runAsNonRoot`).
+/// Returns the container's security settings, or an error if it must not run (`runAsNonRoot`).
 pub(crate) fn security(pod: &Pod, container: &Container, user: ImageUser) -> Result<Security, String> {
     isolation::check_container(pod, container)?;
     let pod_context = pod.spec.as_ref().and_then(|s| s.security_context.as_ref());
@@ -113,14 +113,15 @@ pub(crate) fn security(pod: &Pod, container: &Container, user: ImageUser) -> Res
             i32::MAX
         ));
     }
-    // Of the groups that the image gives the user, `Strict` takes none.
+    // `Strict` ignores the user's groups from the image.
     let is_strict = pod_context.and_then(|c| c.supplemental_groups_policy.as_deref()) == Some("Strict");
     let mut additional_gids = if is_strict { Vec::new() } else { user.additional_gids };
     if let Some(pod_context) = pod_context {
         let groups = pod_context.supplemental_groups.iter().flatten().chain(&pod_context.fs_group);
         additional_gids.extend(groups.filter_map(|gid| u32::try_from(*gid).ok()));
     }
-    // A process that gives up its other groups must not lose what its own is kept from (CVE-2023-25173).
+    // Include the primary group, so that a process cannot drop it to bypass negative group permissions
+    // (CVE-2023-25173).
     additional_gids.push(user.gid);
     additional_gids.sort_unstable();
     additional_gids.dedup();
@@ -138,7 +139,7 @@ pub(crate) fn security(pod: &Pod, container: &Container, user: ImageUser) -> Res
     })
 }
 
-/// Upstream's sentences (`verifyRunAsNonRoot`).
+/// Returns upstream's error message (`verifyRunAsNonRoot`).
 fn non_root_error(pod: &Pod, container: &Container, is_explicit: bool) -> String {
     let meta = &pod.metadata;
     let text = |field: &Option<String>| field.clone().unwrap_or_default();
@@ -151,7 +152,7 @@ fn non_root_error(pod: &Pod, container: &Container, is_explicit: bool) -> String
     format!("{reason} (pod: {pod_name:?}, container: {})", container.name)
 }
 
-/// The file of the container's seccomp profile, below the node's folder of them, when it names one.
+/// Returns the container's `Localhost` seccomp profile, if any, as a path relative to the node's profile directory.
 pub(crate) fn localhost_profile<'a>(pod: &'a Pod, container: &'a Container) -> Option<&'a str> {
     let profile = seccomp_profile(pod, container).filter(|p| p.type_ == "Localhost")?;
     profile.localhost_profile.as_deref()

@@ -1,9 +1,8 @@
-//! Service addresses: what `planner::service_proxy` says, as rules of the pods' network (kube-proxy's job).
+//! The kube-proxy equivalent: applies the rules that `planner::service_proxy` computes to the pod network.
 //!
-//! One loop asks what follows from the changes since the last time, claims the host's ports, tells the kernel, and
-//! writes what came of it into the services' statuses. It wakes when something changes that matters, when others
-//! change the firewall, and while a port is taken. Services that no change concerns are not looked at, however many
-//! there are.
+//! One loop processes the changes since its last run, reserves host ports, programs the kernel and updates Service
+//! statuses. It wakes on relevant API changes, on external firewall changes, and periodically while a port is in use.
+//! Unaffected Services are skipped, regardless of their number.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -25,16 +24,16 @@ use crate::async_fd;
 use crate::health_checks::HealthChecks;
 use crate::host::{Host, now};
 
-/// The pause after the kernel or the API refused; it doubles up to [`MAX_BACKOFF`].
+/// The backoff after a kernel or API error. It doubles up to [`MAX_BACKOFF`].
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
-/// How soon a port that somebody has is asked for again: nobody tells when it is free.
+/// The interval for retrying a port that is in use. There is no notification when it becomes free.
 const PORT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a container's end waits until no new connection is led to its pod. It takes a millisecond; a node
-/// that cannot reach its kernel must still be able to end pods.
+/// The time that stopping a container waits for its pod to stop receiving new connections. This normally takes a
+/// millisecond, but a node that cannot program its rules must still be able to stop pods.
 const ENDPOINT_REMOVAL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How others learn what the kernel has been told, and say what it is to hear of.
+/// Lets other tasks request a sync of the Service rules and wait for it.
 pub(crate) struct ProxySyncState {
     wake: Arc<Notify>,
     changed: Arc<Mutex<PendingChanges>>,
@@ -62,10 +61,10 @@ impl ProxySyncState {
         self.wake.notify_one();
     }
 
-    /// Waits until the kernel knows what the world is like now for this pod: one that is terminating by now gets no
-    /// new connections when this returns.
+    /// Waits until the kernel's rules reflect this pod's current state. On return, a terminating pod gets no new
+    /// connections.
     pub(crate) async fn wait_for_sync(&self, pod: Key) {
-        // Whoever waits may have seen the change before the loop was told of it.
+        // The caller may have seen the change before the loop was notified.
         lock(&self.changed).record_pod(pod);
         let generation = self.requested_generation.fetch_add(1, Ordering::AcqRel) + 1;
         let mut synced = self.synced_generation.subscribe();
@@ -80,7 +79,7 @@ fn lock(changed: &Mutex<PendingChanges>) -> MutexGuard<'_, PendingChanges> {
     changed.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Keeps the rules current, for ever.
+/// Keeps the rules up to date. Never returns.
 pub(crate) async fn run(host: Arc<Host>) {
     let (waker, changed) = (Arc::clone(&host.services.wake), Arc::clone(&host.services.changed));
     host.informers.on_change(move |_, change| {
@@ -122,22 +121,22 @@ pub(crate) async fn run(host: Arc<Host>) {
     }
 }
 
-/// What is so as far as the loop knows.
+/// The state of the sync loop.
 struct ProxyLoop {
     host: Arc<Host>,
     proxy: Proxy,
     addresses: HostAddresses,
-    /// Whether the kernel has what the proxy said so far.
+    /// Whether the kernel has all of the proxy's rules so far.
     is_synced: bool,
     health_checks: HealthChecks,
-    /// Ports of health checks that somebody else had when they were tried last.
+    /// The health check ports that were in use at the last attempt.
     unbound_ports: BTreeSet<u16>,
-    /// Before the next try, should this one fail.
+    /// The delay before the next attempt if this one fails.
     backoff: Duration,
 }
 
 impl ProxyLoop {
-    /// Brings everything up to date once. Answers with when to try again, if nothing wakes the loop before.
+    /// Runs one sync. Returns the retry delay, if a retry is needed.
     async fn sync(&mut self) -> Option<Duration> {
         let generation = self.host.services.requested_generation.load(Ordering::Acquire);
         let changed = std::mem::take(&mut *lock(&self.host.services.changed));
@@ -170,7 +169,7 @@ impl ProxyLoop {
         }
     }
 
-    /// Holds the host's ports, and finds out which ones somebody has.
+    /// Reserves host ports, and records those that are already in use.
     async fn reserve_ports(&mut self) {
         let reservations = self.proxy.take_reservations();
         if reservations.to_release.is_empty() && reservations.to_reserve.is_empty() {
@@ -208,7 +207,7 @@ impl ProxyLoop {
         Ok(())
     }
 
-    /// Opens and closes the ports of health checks. Of one that somebody has, an event tells, once.
+    /// Opens and closes health check ports. Records one event for each port that is in use.
     async fn sync_health_checks(&mut self, is_healthy: bool) {
         let checks = self.proxy.health_checks();
         let bind_errors = self.health_checks.set(checks, is_healthy).await;
@@ -226,7 +225,7 @@ impl ProxyLoop {
         self.unbound_ports = bind_errors.into_keys().collect();
     }
 
-    /// Writes the services' statuses. Of a pod whose host port is taken, an event tells.
+    /// Updates Service statuses, and records an event for each pod whose host port is in use.
     async fn report_status(&mut self, failures: &[PortError]) -> Result<(), String> {
         for failure in failures {
             let (owner, message) = (&failure.owner, &failure.message);
@@ -239,34 +238,34 @@ impl ProxyLoop {
         let plan = self.proxy.statuses(&self.host.informers.world(), now());
         match self.host.service_controller.executor.execute(&plan).await {
             Ok(()) => self.proxy.mark_statuses_written(),
-            // The change that it is stale by wakes the loop, which then looks at the same services again.
+            // The conflicting change wakes the loop, which then retries the same Services.
             Err(error) if error.is_stale() => {}
             Err(error) => return Err(error.to_string()),
         }
         Ok(())
     }
 
-    /// Puts everything back after somebody changed the firewall.
+    /// Restores all rules after an external firewall change.
     async fn restore(&mut self) {
         tracing::info!("others changed the firewall: putting the network's rules back");
         let obstacles = self.host.network.obstacles();
         match self.host.network.restore_rules().await {
-            // The node's status tells of firewalls that keep pods from something.
+            // Blocking firewalls are reported in the node status.
             Ok(()) if self.host.network.obstacles() != obstacles => self.host.status_changed.notify_one(),
             Ok(()) => {}
             Err(error) => {
                 tracing::warn!("rules of the network: {error}");
-                // The next turn sets everything, and begins with what is missing.
+                // The next sync recreates anything missing and reprograms all rules.
                 self.is_synced = false;
             }
         }
     }
 }
 
-/// News of the firewall.
+/// Notifications about external firewall changes.
 struct FirewallChanges {
     watch: Option<(RuleWatch, AsyncFd<OwnedFd>)>,
-    /// When the change that was read last is to be told.
+    /// The time at which to deliver the pending change.
     due: Option<Instant>,
     last: Option<Instant>,
     backoff: Duration,
@@ -283,8 +282,8 @@ impl FirewallChanges {
         Self { watch: watch.ok(), due: None, last: None, backoff: Duration::ZERO }
     }
 
-    /// Waits until others have changed something that the rules depend on. Changes soon after each other are
-    /// told ever later: who flushes again and again is not raced. May be dropped and called again.
+    /// Waits for an external change that affects the rules. Backs off on repeated changes, to avoid fighting a program
+    /// that keeps flushing them. Cancel-safe.
     async fn next(&mut self) {
         let due = match self.due {
             Some(due) => due,
@@ -343,7 +342,7 @@ fn service_rule(network: &Network, rule: &Rule) -> ServiceRule {
     }
 }
 
-/// The host's addresses as they are now; others know it by the one that its default route begins with.
+/// Returns the host's current addresses. The main one is the source address of the default route.
 fn host_addresses(host: &Host) -> HostAddresses {
     let v4 = |address| if let IpAddr::V4(address) = address { Some(address) } else { None };
     let all = network::own_addresses().into_iter().flatten().filter_map(v4).collect();

@@ -20,13 +20,13 @@ use crate::Node;
 use crate::host::{Host, now};
 use crate::offline_termination::{has_pre_stop_hook, stop_containers};
 
-/// How long an unreachable API server can delay the stop signal of a pod.
+/// The maximum time by which an unreachable API server can delay a pod's stop signal.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Receives each pod as `namespace/name`, with the result of stopping it.
 pub type Report<'a> = &'a (dyn Fn(&str, Result<(), runtime::Error>) + Sync);
 
-/// How the pods are stopped when no node agent runs.
+/// The order in which pods are stopped when no node agent runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
     /// In the order of this module. Without the API, a name that ends in `-NUMBER` identifies a StatefulSet's pod.

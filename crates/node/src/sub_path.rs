@@ -1,8 +1,8 @@
-//! Parts of volumes: `volumeMounts[].subPath` and `subPathExpr` (`pkg/volume/util/subpath`).
+//! `volumeMounts[].subPath` and `subPathExpr` (`pkg/volume/util/subpath`).
 //!
-//! A container may put symbolic links into its volumes, also while this looks. So the way down is the
-//! kernel's (`RESOLVE_BENEATH`: links are followed, and never out of the volume), and what was found is bound
-//! by its descriptor, whatever stands at its path by then.
+//! A container can create symlinks in its volumes, even during resolution. So the kernel resolves the path
+//! (`RESOLVE_BENEATH` follows symlinks, but never out of the volume), and the result is bind-mounted by descriptor,
+//! regardless of later changes to the path.
 
 use std::fs::File;
 use std::io;
@@ -19,7 +19,7 @@ use crate::env::Budget;
 /// `PATH_MAX`.
 const MAX_PATH: usize = 4096;
 
-/// Which part of its volume a mount asks for; `None` for all of it.
+/// Returns a mount's expanded subpath, or `None` if it mounts the whole volume.
 pub(crate) fn resolve_sub_path(
     mount: &VolumeMount,
     env: &[(String, String)],
@@ -56,8 +56,8 @@ pub(crate) fn resolve_sub_path(
     }
 }
 
-/// Binds `sub_path` of the volume to `target`, instead of what was bound there for the run before. Folders that are
-/// missing are made. Answers with `target`.
+/// Bind-mounts `sub_path` of the volume on `target`, replacing the previous run's mount. Creates missing directories.
+/// Returns `target`.
 pub(crate) fn bind(volume: &Path, sub_path: &str, target: &Path) -> io::Result<PathBuf> {
     let root = open(CWD, volume, ResolveFlags::empty())?;
     let source = open_or_create(&root, Path::new(sub_path))?;
@@ -79,14 +79,14 @@ pub(crate) fn bind(volume: &Path, sub_path: &str, target: &Path) -> io::Result<P
     Ok(target.to_owned())
 }
 
-/// Makes an empty folder of `target`, instead of what was bound there for the run before.
+/// Replaces the previous run's mount at `target` with an empty directory.
 pub(crate) fn create_empty_dir(target: &Path) -> io::Result<PathBuf> {
     clear(target)?;
     std::fs::create_dir_all(target)?;
     Ok(target.to_owned())
 }
 
-/// Unmounts and removes the place of a former run.
+/// Unmounts and removes the previous run's mount point.
 fn clear(target: &Path) -> io::Result<()> {
     loop {
         match unmount(target, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW) {
@@ -95,7 +95,7 @@ fn clear(target: &Path) -> io::Result<()> {
             Err(errno) => return Err(errno.into()),
         }
     }
-    // Not a mount any more: it is ours, and empty.
+    // After unmounting, this is stead's own empty mount point.
     match std::fs::symlink_metadata(target) {
         Ok(metadata) if metadata.is_dir() => std::fs::remove_dir(target),
         Ok(_) => std::fs::remove_file(target),
@@ -108,14 +108,13 @@ fn open(dir: impl std::os::fd::AsFd, path: &Path, resolve: ResolveFlags) -> Resu
     openat2(dir, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), resolve)
 }
 
-/// Opens a folder that was just made, so that its mode can be changed: never what somebody has put in its place that
-/// leads elsewhere.
+/// Opens a newly created directory to change its mode. Rejects a symlink that has replaced it.
 fn open_created_dir(parent: &OwnedFd, name: &Path) -> Result<OwnedFd, Errno> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     openat2(parent, name, flags, Mode::empty(), ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS)
 }
 
-/// Opens what is at `sub_path` of the volume; makes the folders that are missing, with the mode of the volume.
+/// Opens `sub_path` of the volume, creating missing directories with the volume's mode.
 fn open_or_create(root: &OwnedFd, sub_path: &Path) -> io::Result<OwnedFd> {
     let beneath = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
     let mode = Mode::from_raw_mode(fstat(root)?.st_mode & 0o7777);
@@ -123,11 +122,11 @@ fn open_or_create(root: &OwnedFd, sub_path: &Path) -> io::Result<OwnedFd> {
     let mut prefix = PathBuf::new();
     for name in sub_path.components().filter(|c| matches!(c, Component::Normal(_))) {
         prefix.push(name);
-        // From the top each time: a link may lead anywhere within the volume.
+        // Resolve from the root each time, because a symlink may point anywhere within the volume.
         current = match open(root, &prefix, beneath) {
             Err(Errno::NOENT) => {
                 match mkdirat(&current, name.as_os_str(), mode) {
-                    // Less what stead's own mask takes away: a user in the volume's group is to write here too.
+                    // Restore the bits that stead's umask removed, so that the volume's group can write here too.
                     Ok(()) => fchmod(open_created_dir(&current, name.as_ref())?, mode)?,
                     Err(Errno::EXIST) => {}
                     Err(errno) => return Err(errno.into()),
@@ -172,7 +171,7 @@ mod tests {
         }
     }
 
-    /// Binds, and takes the mount away when the test is over.
+    /// A test volume whose bind mounts are removed on drop.
     struct BindFixture(tempfile::TempDir);
 
     impl BindFixture {

@@ -1,5 +1,5 @@
-//! TLS to what pods serve. Nothing is verified: a probe asks whether somebody answers, not who, and the API's proxy
-//! goes to an address, which no certificate names (`pkg/probe/http` and `CreateProxyTransport` set
+//! TLS connections to pods, without certificate verification. A probe checks availability and not identity, and the API
+//! proxy connects to an IP that no certificate names (`pkg/probe/http` and `CreateProxyTransport` set
 //! `InsecureSkipVerify`).
 
 use std::io;
@@ -26,10 +26,11 @@ static CONFIG: LazyLock<Result<Arc<ClientConfig>, String>> = LazyLock::new(|| {
     Ok(Arc::new(config))
 });
 
-/// Speaks TLS over a connection.
+/// Starts TLS on a connection.
 ///
 /// # Errors
-/// When the other side does not.
+///
+/// Fails if the handshake fails.
 pub async fn connect(stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
     let peer = stream.peer_addr()?.ip();
     connect_over(stream, peer).await
@@ -48,7 +49,7 @@ pub async fn connect_over<S: AsyncRead + AsyncWrite + Unpin>(
     TlsConnector::from(Arc::clone(config)).connect(name, stream).await
 }
 
-/// Takes any certificate; the signatures of the handshake must still be right.
+/// Accepts any certificate, but still verifies the handshake signatures.
 #[derive(Debug)]
 struct SkipServerVerification(Arc<CryptoProvider>);
 

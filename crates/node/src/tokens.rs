@@ -1,5 +1,4 @@
-//! Tokens of service accounts for pods: asked for, kept, and asked for anew in good time (upstream:
-//! `pkg/kubelet/token/token_manager.go`).
+//! Requests, caches and refreshes the service account tokens of pods (upstream: `pkg/kubelet/token/token_manager.go`).
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,17 +13,17 @@ use serde_json::json;
 use crate::host::now;
 use crate::volume_plan::VolumeNotReady;
 
-/// The oldest that a token gets, however long it is good for.
+/// The age at which a token is refreshed regardless of its lifetime.
 const MAX_AGE: SignedDuration = SignedDuration::from_hours(24);
-/// The share of its life that is left when a token is replaced, in percent.
+/// The percentage of its lifetime that remains when a token is refreshed.
 const REFRESH_REMAINING_PERCENT: i64 = 20;
-/// How long a token that could not be replaced is used before that is tried again.
+/// The delay before retrying a failed refresh. The old token stays in use meanwhile.
 const RETRY_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
 
-/// What a volume asks of a token: its audience (empty for the API) and its life in seconds.
+/// A token's audience (empty for the API server) and lifetime in seconds.
 pub(crate) type TokenSpec = (String, i64);
 
-/// The tokens of one pod, by what was asked of them.
+/// The tokens of one pod, by audience and lifetime.
 pub(crate) type PodTokens = BTreeMap<TokenSpec, String>;
 
 struct CachedToken {
@@ -33,7 +32,7 @@ struct CachedToken {
     refresh_at: Timestamp,
 }
 
-/// The tokens of all pods here, by uid: as many for each as its volumes ask for.
+/// The cached tokens of all pods on this node, by pod UID.
 #[derive(Default)]
 pub(crate) struct Tokens(Mutex<HashMap<String, BTreeMap<TokenSpec, CachedToken>>>);
 
@@ -42,7 +41,7 @@ impl Tokens {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// All tokens that the pod's volumes ask for, new ones where there are none or the old ones are due.
+    /// Returns all tokens that the pod's volumes need, requesting those that are missing or due for refresh.
     pub(crate) async fn for_pod(&self, client: &Client, pod: &Pod) -> Result<PodTokens, VolumeNotReady> {
         let uid = pod.metadata.uid.clone().unwrap_or_default();
         let mut tokens = PodTokens::new();
@@ -86,14 +85,14 @@ impl Tokens {
         }
     }
 
-    /// In how long a token of the pod is to be replaced; zero when that is due.
+    /// Returns the time until the pod's next token refresh; zero if it is due.
     pub(crate) fn due_in(&self, uid: &str) -> Option<Duration> {
         let cache = self.lock();
         let first = cache.get(uid)?.values().map(|cached| cached.refresh_at).min()?;
         Some(Duration::try_from(first.duration_since(now())).unwrap_or_default())
     }
 
-    /// The pod is gone.
+    /// Drops the tokens of a removed pod.
     pub(crate) fn remove_pod(&self, uid: &str) {
         self.lock().remove(uid);
     }
@@ -107,7 +106,7 @@ fn fetch_error(volume: &str, error: &kube::Error) -> VolumeNotReady {
     VolumeNotReady { volume: volume.to_owned(), reason: format!("failed to fetch token: {reason}") }
 }
 
-/// What the pod's volumes ask for, each with the volume's name.
+/// Returns the tokens that the pod's volumes request, each with the volume's name.
 fn requested_tokens(pod: &Pod) -> impl Iterator<Item = (String, TokenSpec)> {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     volumes.flat_map(|volume| {
@@ -119,7 +118,7 @@ fn requested_tokens(pod: &Pod) -> impl Iterator<Item = (String, TokenSpec)> {
     })
 }
 
-/// What a projection asks for.
+/// Returns a projection's audience and lifetime, with defaults applied.
 pub(crate) fn token_spec(audience: Option<&str>, seconds: Option<i64>) -> TokenSpec {
     (audience.unwrap_or_default().to_owned(), seconds.unwrap_or(3600))
 }
@@ -148,7 +147,7 @@ async fn request(
     Ok(CachedToken { token: status_field("token"), expires, refresh_at })
 }
 
-/// When a token that was asked for at `issued_at` and is good until `expires` is replaced.
+/// Returns the refresh time of a token issued at `issued_at` that is valid until `expires`.
 fn refresh_at(issued_at: Timestamp, expires: Timestamp) -> Timestamp {
     let lifetime = expires.duration_since(issued_at).as_secs();
     let margin = SignedDuration::from_secs(lifetime.saturating_mul(REFRESH_REMAINING_PERCENT) / 100);

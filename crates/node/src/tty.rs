@@ -1,4 +1,4 @@
-//! The near side of a terminal as an async stream.
+//! The master side of a pseudoterminal as an async stream.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -9,7 +9,7 @@ use rustix::io::Errno;
 use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// A pty's near side. Reading ends when the far side has been closed by everybody.
+/// A pty master. Reads return EOF once all slave descriptors are closed.
 pub(crate) struct TtyStream(AsyncFd<OwnedFd>);
 
 impl TtyStream {
@@ -29,7 +29,7 @@ impl AsyncRead for TtyStream {
             let mut guard = ready!(self.0.poll_read_ready(context))?;
             let unfilled = buffer.initialize_unfilled();
             let result = guard.try_io(|fd| match rustix::io::read(fd.get_ref(), &mut *unfilled) {
-                // Linux says EIO, not end of file, once the last far side is closed.
+                // Linux returns EIO instead of EOF once the last slave descriptor is closed.
                 Err(Errno::IO) => Ok(0),
                 other => Ok(other?),
             });

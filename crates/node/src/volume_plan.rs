@@ -1,4 +1,4 @@
-//! What each volume of a pod is made of, or what it waits for. Pure: from the pod and the world.
+//! Resolves each volume of a pod to its source, or to the dependency that it is waiting for. Performs no I/O.
 
 use std::path::PathBuf;
 
@@ -17,14 +17,14 @@ use crate::records;
 use crate::resources;
 use crate::tokens::{self, PodTokens};
 
-/// What a volume is made of.
+/// The resolved source of a volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// An empty folder that lives as long as the pod.
+    /// An empty directory with the lifetime of the pod.
     EmptyDir {
         /// In memory instead of on disk.
         memory: bool,
-        /// Bytes; none for no limit.
+        /// The size limit in bytes, if any.
         size_limit: Option<u64>,
     },
     /// A path of the host.
@@ -40,25 +40,25 @@ pub(crate) enum Source {
         /// Keep them in memory only.
         secret: bool,
     },
-    /// What an image has.
+    /// The contents of an image.
     Image {
-        /// Its name.
+        /// The image reference.
         image: String,
     },
-    /// A claim's data.
+    /// The data of a PVC.
     Claim {
         /// The PersistentVolume's name.
         volume: String,
-        /// Where it is on this node, when it is a path that somebody gave; `None` for stead's own volumes.
+        /// The host path of a statically provisioned volume; `None` for stead's own volumes.
         path: Option<PathBuf>,
-        /// The pod wants it read-only.
+        /// Whether the pod mounts it read-only.
         read_only: bool,
-        /// It is a block device.
+        /// Whether it is a block device.
         is_device: bool,
     },
 }
 
-/// Why a volume is not there yet; one sentence.
+/// The reason why a volume cannot be set up yet.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("MountVolume.SetUp failed for volume \"{volume}\": {reason}")]
 pub(crate) struct VolumeNotReady {
@@ -66,15 +66,16 @@ pub(crate) struct VolumeNotReady {
     pub(crate) reason: String,
 }
 
-/// How much memory an emptyDir may take: no more than the pod may, and than there is (`calculateEmptyDirMemorySize`).
+/// Returns the size of a memory-backed emptyDir, capped by the pod's limit and the node's memory
+/// (`calculateEmptyDirMemorySize`).
 fn memory_size_limit(pod: &Pod, requested_limit: Option<u64>, context: DownwardContext<'_>) -> Option<u64> {
     let caps = [resources::pod_resources(pod).memory_limit, Some(context.node_memory)];
     let caps = caps.into_iter().flatten().filter_map(|bytes| u64::try_from(bytes).ok());
     requested_limit.into_iter().chain(caps.filter(|bytes| *bytes > 0)).min()
 }
 
-/// What `volume` of `pod` is made of. `in_use`: its containers have it already, and a claim that is going stays for
-/// them.
+/// Resolves the source of `volume`. If `in_use`, the pod's containers already mount it, so a terminating PVC is still
+/// accepted.
 pub(crate) fn source(
     pod: &Pod,
     volume: &Volume,
@@ -199,8 +200,8 @@ fn pvc_source(world: &World, pod: &Pod, name: &str, read_only: bool, in_use: boo
     Ok(Source::Claim { volume: volume.to_owned(), path: static_volume_path(pv), read_only, is_device })
 }
 
-/// The pod that has a claim for one pod alone, when this one came after it: the scheduler sees to that, but pods may
-/// name their node themselves.
+/// Returns an older pod that already uses this ReadWriteOncePod PVC. The scheduler prevents that, but a pod can set
+/// `nodeName` itself.
 fn earlier_user(world: &World, claim: &PersistentVolumeClaim, pod: &Pod) -> Option<String> {
     if !planner::scheduler::is_read_write_once_pod(claim) {
         return None;
@@ -230,7 +231,7 @@ fn unsupported_source(volume: &PersistentVolume) -> Option<String> {
         .cloned()
 }
 
-/// The path of a volume that was written by hand (`local` or `hostPath`).
+/// Returns the path of a statically provisioned `local` or `hostPath` volume.
 fn static_volume_path(volume: &PersistentVolume) -> Option<PathBuf> {
     if is_provisioned_by_stead(volume) {
         return None;
@@ -244,7 +245,7 @@ fn mode_bits(mode: i32) -> u32 {
     u32::try_from(mode).unwrap_or(0o644) & 0o7777
 }
 
-/// The entries of a map as files: all of them, or those that `items` names.
+/// Converts entries to files: those listed in `items`, or all of them.
 fn select_files(
     entries: Vec<(String, Vec<u8>)>,
     items: Option<&[KeyToPath]>,
@@ -359,8 +360,8 @@ fn downward_files(
     Ok(files)
 }
 
-/// The token of the pod's account. Where all containers run as one user, or the pod has an `fsGroup`, it is theirs
-/// alone (`pkg/volume/projected`).
+/// Returns the service account token file. Its mode is 0600 if all containers run as one user or the pod has an
+/// `fsGroup` (`pkg/volume/projected`).
 fn token_file(
     pod: &Pod,
     tokens: &PodTokens,
@@ -376,7 +377,7 @@ fn token_file(
     Ok(vec![ProjectedFile { path, bytes, mode, owner: user.unwrap_or(0) }])
 }
 
-/// The user whom all containers name (`FsUserFrom`).
+/// Returns the `runAsUser` that all containers share, if any (`FsUserFrom`).
 fn common_user(pod: &Pod) -> Option<u32> {
     let pod_user = pod.spec.as_ref()?.security_context.as_ref().and_then(|context| context.run_as_user);
     let mut users = records::all_containers(pod).into_iter().map(|container| {

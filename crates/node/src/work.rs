@@ -1,4 +1,4 @@
-//! What the node does for pods at the same time, and its end in good order.
+//! Tracks the node's concurrent pod tasks and shuts them down gracefully.
 
 use std::future::Future;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How long the steps that are under way may take when the node ends. What they do survives a crash, too.
+/// The time that running steps get to finish at shutdown. They are also crash-safe.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The tasks of all pods.
@@ -22,7 +22,7 @@ impl PodTasks {
         self.tasks.spawn(task);
     }
 
-    /// Runs a task that may be dropped wherever it waits, when the node ends.
+    /// Runs a task that is dropped at any await point when the node shuts down.
     pub(crate) fn spawn_until_stop(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop.clone();
         self.tasks.spawn(async move {
@@ -30,7 +30,7 @@ impl PodTasks {
         });
     }
 
-    /// Resolves when the node ends.
+    /// Resolves when the node shuts down.
     pub(crate) async fn stopped(&self) {
         self.stop.cancelled().await;
     }
@@ -40,7 +40,7 @@ impl PodTasks {
         self.stop.is_cancelled()
     }
 
-    /// Tells all tasks to end, and waits until they have.
+    /// Cancels all tasks and waits for them to finish.
     pub(crate) async fn shut_down(&self) {
         self.stop.cancel();
         self.tasks.close();

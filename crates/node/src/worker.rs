@@ -1,4 +1,4 @@
-//! One task for each pod: look, plan, write the status, act, wait for the next change.
+//! One task per pod, which loops: observe, plan, write the status, act, and wait for the next change.
 
 mod actions;
 mod admit;
@@ -45,14 +45,14 @@ pub(crate) use kill::{MIN_GRACE_PERIOD, stop_signal, termination_grace_period};
 use setup::is_initial_setup;
 pub(crate) use waiting_events::{statuses, waiting_state};
 
-/// The shortest wait for a token that is due.
+/// The minimum delay before retrying a token refresh that is due.
 const MIN_TOKEN_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The first pause after a failed step; it doubles with each failure in a row.
+/// The backoff after a failed step. It doubles with each consecutive failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
-/// The longest pause after a failed step.
+/// The maximum backoff after a failed step.
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
 
-/// The sandbox as the worker found or made it.
+/// The state of the pod's sandbox, as the worker recovered or created it.
 #[derive(Clone, Debug)]
 enum SandboxPhase {
     Absent,
@@ -61,44 +61,44 @@ enum SandboxPhase {
     Dead,
 }
 
-/// Something that failed and is tried again then, or when something has changed.
+/// A failure that is retried at `retry_at`, or earlier if something changes.
 #[derive(Clone, Debug)]
 struct RetryableError {
     message: String,
     retry_at: Timestamp,
 }
 
-/// What the worker knows besides the pod and the runtime's records. Background tasks write to it.
+/// The worker's state besides the pod and the runtime's records. Background tasks also update it.
 struct State {
     sandbox: SandboxPhase,
     volumes: Volumes,
     mounts: PodMounts,
-    /// What was told of the volumes last, so that it is not told twice, and when to try again.
+    /// The last reported mount failure, kept to avoid duplicate events and to schedule the retry.
     mount_failure: Option<RetryableError>,
-    /// Runs that could not be started: the runtime has nothing to say of them.
+    /// Runs that failed to start, which the runtime has no record of.
     unstarted: BTreeMap<ContainerId, Record>,
-    /// What the pod refers to was asked for once.
+    /// Whether the pod's referenced objects have been fetched once.
     has_fetched_references: bool,
-    /// Containers whose spec cannot be turned into a run, by name.
+    /// Containers whose runtime configuration cannot be built, by name.
     config_failures: BTreeMap<String, RetryableError>,
-    /// Runs that are being stopped, and when they are killed.
+    /// Runs that are being stopped, with their SIGKILL deadlines.
     killing: HashMap<ContainerId, watch::Sender<Instant>>,
     /// Runs whose postStart hook has not ended yet: they are not ready.
     post_start: BTreeSet<ContainerId>,
     images: BTreeMap<ImageConsumer, ImageState>,
-    /// Which image that is said of.
+    /// The image reference that each image state applies to.
     image_names: BTreeMap<ImageConsumer, String>,
-    /// Whose image was pulled for the start to come.
+    /// The containers and volumes whose image was pulled for the next start.
     pulled: BTreeSet<ImageConsumer>,
     failed_pulls: BTreeMap<ImageConsumer, u32>,
     probers: HashMap<ContainerId, Prober>,
-    /// Why the pod keeps the resources that it has, when its spec asks for others.
+    /// The reason why a requested resize was not admitted.
     resize_rejection: Option<ResizeRejection>,
     /// Containers whose resources could not be changed, by name.
     resize_errors: BTreeMap<String, RetryableError>,
-    /// What the node says to the pod, once it has decided.
+    /// The admission decision, once it is final.
     admission: Option<Verdict>,
-    /// People were told that it waits for others to end.
+    /// Whether the event about waiting for terminating pods has been recorded.
     reported_waiting: bool,
     /// The `startTime` of the first plan.
     start_time: Option<Option<Time>>,
@@ -130,39 +130,39 @@ impl Default for State {
     }
 }
 
-/// One pod on this node.
+/// The worker for one pod on this node.
 pub(crate) struct Worker {
     host: Arc<Host>,
     handle: Arc<Handle>,
     state: Mutex<State>,
 }
 
-/// Why a worker has ended.
+/// The reason why a worker exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WorkerExit {
-    /// The pod is gone for good.
+    /// The pod has been removed completely.
     Removed,
     /// The pod has finished, and only its object and logs are left.
     Retired,
-    /// The node ends; the pod runs on.
+    /// The node is shutting down, and the pod keeps running.
     Stopped,
 }
 
-/// What came of a step.
+/// The outcome of a sync step.
 enum Step {
-    /// Look again after this long, or when something has changed.
+    /// Sync again after this delay, or when something changes.
     Wait(Option<Duration>),
-    /// The pod is gone for good.
+    /// The pod has been removed completely.
     Finished,
     /// See [`WorkerExit::Retired`].
     Retired,
 }
 
-/// Why a step was not done; the next one tries again.
+/// A failed sync step. The next step retries.
 enum StepError {
     /// The API has a newer version of the pod than the plan was made from.
     Stale,
-    /// One sentence.
+    /// Any other failure, with its message.
     Failed(String),
 }
 
@@ -172,8 +172,8 @@ impl From<String> for StepError {
     }
 }
 
-/// Runs a pod from its first sight to its end. `recovered` is the pid that holds its sandbox when the sandbox was there
-/// already: `Some(None)` when the sandbox is dead. When the node ends, the step that is under way is the last one.
+/// Runs a pod's worker for the pod's whole lifetime. `recovered` is the PID of an existing sandbox, or `Some(None)` if
+/// that sandbox is dead. On node shutdown, the worker exits after its current step.
 pub(crate) async fn run(host: Arc<Host>, handle: Arc<Handle>, recovered: Option<Option<u32>>) -> WorkerExit {
     let worker = Arc::new(Worker { host, handle, state: Mutex::default() });
     if let Some(pid) = recovered {
@@ -229,15 +229,15 @@ impl Worker {
         let woken = self.handle.woken();
         match delay {
             Some(delay) => {
-                // Waking early or late is the same: the loop looks at everything again.
+                // A wakeup and a timeout are equivalent, because the loop rechecks everything.
                 let _ = tokio::time::timeout(delay, woken).await;
             }
             None => woken.await,
         }
     }
 
-    /// Looks, plans and acts once. Nothing is planned on records that could not be read: what runs unseen
-    /// would be started a second time.
+    /// Observes, plans and acts once. Fails if the records cannot be read, because planning without them could start a
+    /// running container twice.
     async fn step(self: &Arc<Self>) -> Result<Step, StepError> {
         self.refresh_records().await?;
         self.fetch_references().await;
@@ -260,8 +260,8 @@ impl Worker {
         }
         self.preserve_start_time(&mut plan.status);
         let written = self.write_status(&pod, &plan.status).await;
-        // The status is where a run's end is remembered: nothing is removed or begun that it does not tell
-        // of. The end of a pod does not wait for that.
+        // Only the status records that a run has ended, so nothing is removed or started until it is written. A
+        // terminating pod does not wait for that.
         match written {
             Err(StepError::Failed(message)) if self.is_terminating(&pod) => {
                 tracing::warn!(pod = %self.handle.key.name, "{message}");
@@ -278,13 +278,13 @@ impl Worker {
             return Ok(Step::Retired);
         }
         let planned = plan.requeue_after.map(SignedDuration::unsigned_abs);
-        // What is due and was not replaced is tried again soon, and not at once.
+        // Retry a failed token refresh after a short delay instead of immediately.
         let renewal =
             self.host.tokens.due_in(&self.handle.uid).map(|remaining| remaining.max(MIN_TOKEN_RETRY_DELAY));
         Ok(Step::Wait(planned.into_iter().chain(self.next_retry()).chain(renewal).min()))
     }
 
-    /// The pod has begun when the node saw it first, whenever that is told.
+    /// Keeps `startTime` at the time when the node first saw the pod, even if the status is written later.
     fn preserve_start_time(&self, status: &mut PodStatus) {
         let start_time =
             lock(&self.state).start_time.get_or_insert_with(|| status.start_time.clone()).clone();
@@ -294,12 +294,12 @@ impl Worker {
         }
     }
 
-    /// Whether the pod, as seen, is being deleted, or has gone from the API since.
+    /// Returns whether the pod is being deleted or has already been removed from the API.
     fn is_terminating(&self, pod: &Pod) -> bool {
         self.handle.is_removed() || pod.metadata.deletion_timestamp.is_some()
     }
 
-    /// When something that failed is due to be tried again.
+    /// Returns the time until the next retry of a failed operation.
     fn next_retry(&self) -> Option<Duration> {
         let state = lock(&self.state);
         let sandbox = match &state.sandbox {
@@ -309,7 +309,7 @@ impl Worker {
         let mounts = state.mount_failure.as_ref().map(|f| f.retry_at);
         let container_retries =
             state.config_failures.values().chain(state.resize_errors.values()).map(|r| r.retry_at);
-        // What is due and was not tried waits for something else, which wakes us.
+        // An overdue retry is blocked by something else, which will wake the worker.
         let remaining = |at: Timestamp| Duration::try_from(at.duration_since(now())).ok();
         sandbox.into_iter().chain(mounts).chain(container_retries).filter_map(remaining).min()
     }
@@ -327,7 +327,7 @@ impl Worker {
         }
     }
 
-    /// Carries out actions in order; answers whether the pod is finished.
+    /// Executes actions in order. Returns whether the pod is finished.
     async fn execute_actions(self: &Arc<Self>, actions: &[PodAction]) -> Result<bool, String> {
         for action in actions {
             if *action == PodAction::Finish {
@@ -336,21 +336,22 @@ impl Worker {
             self.execute_action(action).await?;
         }
         if !actions.is_empty() {
-            // What was done shows at once; nobody else may wake us for it.
+            // Sync again immediately, because no other event may report these changes.
             self.handle.runtime_changed();
         }
         Ok(false)
     }
 
-    /// Nothing of the pod runs or is mounted any more: forgets it here, then frees its name on the API.
+    /// Finishes a pod that has no processes or mounts left: removes its local state, then deletes its object to free
+    /// the name.
     async fn finish(&self) -> Result<bool, String> {
         if self.sandbox_exists().await? {
-            // One of which the worker did not know (it could not be cleared away): it goes first.
+            // An earlier cleanup failed and left an untracked sandbox. Remove it first.
             lock(&self.state).sandbox = SandboxPhase::Dead;
             return Err("its sandbox is still there".to_owned());
         }
         pod_volumes::remove_pod_dir(&self.host, &self.handle.uid).await.map_err(|e| e.to_string())?;
-        // Before the API tells others that there is room.
+        // Release the resources before the API shows them as free.
         self.host.admission.release(&self.handle.uid);
         self.linger().await;
         if self.handle.is_removed() {
@@ -360,7 +361,7 @@ impl Worker {
         let target = object_ref(&*pod);
         let delete = Action::Delete { target, resource_version: None, grace_period: Some(0) };
         match self.host.executor.execute_action(&delete).await {
-            // A conflict does not say that it is gone: it is asked again, or its removal is heard of.
+            // A conflict does not prove that the pod is gone. Retry until the deletion succeeds or is observed.
             Err(error) if !error.is_not_found() => Err(error.to_string()),
             _ => Ok(true),
         }

@@ -1,5 +1,4 @@
-//! How long the runtime takes for what it is asked, by the names that upstream's kubelet gives the figures
-//! (`pkg/kubelet/metrics/metrics.go`).
+//! Runtime operation latency, with the kubelet's metric names (`pkg/kubelet/metrics/metrics.go`).
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
@@ -12,7 +11,7 @@ struct Operation {
     operation_type: &'static str,
 }
 
-/// What the runtime has done since the node began.
+/// Latency histograms of runtime operations since the node started.
 pub(crate) struct Operations(Family<Operation, Histogram>);
 
 impl Default for Operations {
@@ -22,7 +21,7 @@ impl Default for Operations {
 }
 
 impl Operations {
-    /// Does some work, and notes how long it takes, whatever comes of it.
+    /// Runs `work` and records its duration, whether or not it succeeds.
     pub(crate) async fn time<T>(&self, operation_type: &'static str, work: impl Future<Output = T>) -> T {
         let start = Instant::now();
         let result = work.await;

@@ -1,5 +1,5 @@
-//! What pods have written to disk. To know it, every file is looked at: so it is counted when somebody asks, the more
-//! seldom the longer it takes, and who asks gets what is known.
+//! Pod disk usage. Measuring it visits every file, so it is scanned on demand, less often the longer a scan takes, and
+//! callers get cached values.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,15 +15,15 @@ use crate::claims;
 use crate::host::Host;
 use crate::pressure::{disk_use, scan_interval};
 
-/// How long somebody who asks waits for what is being counted.
+/// The time that a caller waits for a running scan.
 const SCAN_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a pod has on disk.
+/// The disk usage of one pod.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PodDiskUsage {
-    /// What goes with the pod.
+    /// The pod's ephemeral storage.
     pub(super) pod: PodUsage,
-    /// Bytes in the volumes of its claims, by the volumes' names in the pod.
+    /// The bytes used in the pod's PVCs, by volume name in the pod spec.
     pub(super) claims: BTreeMap<String, u64>,
 }
 
@@ -32,16 +32,16 @@ struct CachedUsage {
     expires_at: Instant,
 }
 
-/// What was counted last, by the pods' uids.
+/// The latest scan results, by pod UID.
 #[derive(Default)]
 pub(crate) struct DiskUsageCache {
     entries: Mutex<BTreeMap<String, CachedUsage>>,
-    /// Held by the one who counts.
+    /// Held while a scan runs.
     scan_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl DiskUsageCache {
-    /// What these pods have written, as far as that is known within [`SCAN_WAIT_TIMEOUT`].
+    /// Returns the disk usage of `pods`, waiting at most [`SCAN_WAIT_TIMEOUT`] for fresh values.
     pub(super) async fn get(
         self: &Arc<Self>,
         host: &Arc<Host>,
@@ -50,7 +50,7 @@ impl DiskUsageCache {
         match Arc::clone(&self.scan_lock).try_lock_owned() {
             Ok(guard) => {
                 let (this, host, pods) = (Arc::clone(self), Arc::clone(host), pods.to_vec());
-                // It goes on when nobody waits any more: the next one who asks has it.
+                // The scan continues after the timeout, so that the next caller gets its result.
                 let scan_task = tokio::spawn(async move {
                     this.scan(&host, &pods).await;
                     drop(guard);

@@ -1,5 +1,4 @@
-//! What upstream's kubelet answers at `/stats/summary`: what the node, its pods and their volumes use, by its names
-//! (`k8s.io/kubelet/pkg/apis/stats/v1alpha1`).
+//! The kubelet's `/stats/summary` response, with node, pod and volume usage (`k8s.io/kubelet/pkg/apis/stats/v1alpha1`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +19,7 @@ use crate::claims;
 use crate::host::Host;
 use crate::manager::Manager;
 
-/// The summary; what is on disk only when that is asked for, too.
+/// Builds the summary. Includes disk usage if `with_disk` is set.
 pub(crate) async fn summary(
     samples: &Samples,
     sizes: &Arc<DiskUsageCache>,
@@ -53,7 +52,7 @@ pub(crate) async fn summary(
     json!({"node": node, "pods": stats.collect::<Vec<_>>()})
 }
 
-/// The time in which processor time was counted.
+/// The time window over which CPU usage was measured.
 struct Window {
     timestamp: Timestamp,
     length: Duration,
@@ -77,7 +76,7 @@ impl Window {
             "inodesUsed": filesystem.inodes.saturating_sub(filesystem.inodes_free)})
     }
 
-    /// What somebody has written to a file system that others write to as well.
+    /// Returns the stats of one consumer's usage on a shared file system.
     fn shared_fs_stats(&self, filesystem: &FsStats, used: DiskUsage) -> Value {
         let mut stats = self.fs_stats(filesystem);
         (stats["usedBytes"], stats["inodesUsed"]) = (used.bytes.into(), used.inodes.into());
@@ -93,7 +92,7 @@ fn pod_stats(window: &Window, pod: &Pod, before: &PodUsage, after: &PodUsage) ->
     let key = Key::from_meta(&pod.metadata);
     let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
     let containers = after.containers.iter().map(|(name, used)| {
-        // One that was started again counts from nothing.
+        // A restarted container's counter starts at zero.
         let before =
             before.containers.get(name).filter(|before| before.cpu_nanoseconds <= used.cpu_nanoseconds);
         let before = before.copied().unwrap_or_default();
@@ -108,7 +107,7 @@ fn pod_stats(window: &Window, pod: &Pod, before: &PodUsage, after: &PodUsage) ->
     })
 }
 
-/// Adds the volumes, and all that goes with the pod.
+/// Adds the volume and ephemeral storage stats.
 fn add_disk(
     stats: &mut Value,
     window: &Window,
@@ -128,7 +127,7 @@ fn add_disk(
         let mut volume = window.fs_stats(&filesystem);
         volume["name"] = mounted.name.as_str().into();
         volume["pvcRef"] = json!({"name": claim, "namespace": namespace});
-        // A folder's room is the machine's: what is in the folder counts, once that is known.
+        // A directory volume reports the host's file system, so use the scanned size once it is available.
         volume["usedBytes"] =
             disk_usage.and_then(|disk_usage| disk_usage.claims.get(&mounted.name)).copied().into();
         Some(volume)
@@ -142,7 +141,7 @@ fn add_disk(
     }
 }
 
-/// The machine's disk, on which all of it lies.
+/// Returns the stats of the file system that holds the data directory.
 fn disk(host: &Host) -> Option<FsStats> {
     FsStats::for_path(host.data_dir())
 }

@@ -1,5 +1,4 @@
-//! The room in the volumes of claims, by the names that upstream's kubelet gives the figures
-//! (`pkg/kubelet/metrics/collectors/volume_stats.go`).
+//! PVC capacity and usage, with the kubelet's metric names (`pkg/kubelet/metrics/collectors/volume_stats.go`).
 
 use std::sync::Arc;
 
@@ -34,7 +33,7 @@ const METRICS: [VolumeMetric; 6] = [
     }),
 ];
 
-/// Adds the figures of all claims whose volumes are here.
+/// Registers the metrics of all PVCs whose volumes are on this node.
 pub(super) async fn register(registry: &mut Registry, host: &Arc<Host>) {
     let claims: Vec<(PvcLabels, String)> = {
         let world = host.informers.world();

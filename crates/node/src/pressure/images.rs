@@ -1,4 +1,4 @@
-//! Removes images that nobody uses, and that a registry has (`pkg/kubelet/images/image_gc_manager.go`).
+//! Image garbage collection. Deletes unused images that can be pulled again (`pkg/kubelet/images/image_gc_manager.go`).
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ use super::measure;
 use crate::host::{Host, now};
 use crate::required_images;
 
-/// How often images are looked at (`ImageGCPeriod`).
+/// The interval between garbage collection runs (`ImageGCPeriod`).
 const GC_PERIOD: Duration = Duration::from_secs(300);
 
 pub(super) struct ImageCollector {
@@ -30,7 +30,7 @@ impl ImageCollector {
         Self { host, uses: ImageRecords::default(), next_run: Instant::now(), has_failed: false }
     }
 
-    /// Notes now and then which images are used, and removes others when the disk is fuller than it should be.
+    /// Periodically records which images are in use, and deletes unused ones if disk usage exceeds the threshold.
     pub(super) async fn garbage_collect(&mut self, disk: Capacity) {
         if Instant::now() < self.next_run {
             return;
@@ -62,14 +62,14 @@ impl ImageCollector {
         }
     }
 
-    /// Removes all that nobody uses.
+    /// Deletes all unused images.
     pub(super) async fn remove_unused(&mut self) {
         self.remove_until(|_| false).await;
     }
 
     async fn remove_until(&mut self, is_enough: impl Fn(Capacity) -> bool) {
         let mut tried = HashSet::new();
-        // Each time anew: while one was removed, a pod may have come that needs the next.
+        // Recheck before each deletion, because a new pod may need the next image.
         while let Some((in_use, observed_at)) = self.detect_images().await {
             let Some(id) = self.uses.unused(observed_at).into_iter().find(|id| tried.insert(id.clone()))
             else {
@@ -88,9 +88,9 @@ impl ImageCollector {
         }
     }
 
-    /// Notes which images there are and whether they are used: by a container, also one that has ended, or by a pod
-    /// that may be about to make one. Answers the layers of containers, and as of when that is; nothing when that
-    /// cannot be seen: then no image is known to be free.
+    /// Records all images and whether each is used by a container, even an exited one, or by a pod that may create one.
+    /// Returns the layers in use and the time of the observation. Returns `None` on failure, in which case no image is
+    /// safe to delete.
     async fn detect_images(&mut self) -> Option<(HashSet<PathBuf>, Timestamp)> {
         let layers =
             self.layers_in_use().await.inspect_err(|error| tracing::warn!("images in use: {error}")).ok()?;
@@ -111,7 +111,7 @@ impl ImageCollector {
         Some((layers, observed_at))
     }
 
-    /// What containers are made from, and what is mounted into them.
+    /// Returns the layers of all containers' root file systems and image volumes.
     async fn layers_in_use(&self) -> Result<HashSet<PathBuf>, runtime::Error> {
         let mut layers = HashSet::new();
         for sandbox in self.host.runtime.list_pod_sandboxes().await? {
@@ -128,7 +128,7 @@ impl ImageCollector {
         Ok(layers)
     }
 
-    /// The ids of the images that the pods of this node name, as long as they have not ended.
+    /// Returns the IDs of the images that this node's non-terminal pods refer to.
     fn referenced_images(&self) -> HashSet<String> {
         let world = self.host.informers.world();
         let node_name = Some(self.host.config.name.as_str());
@@ -142,7 +142,7 @@ impl ImageCollector {
     }
 }
 
-/// Bytes as people read them (`formatSize`).
+/// Formats a byte count for humans (`formatSize`).
 fn format_size(bytes: u64) -> String {
     let units = ["KiB", "MiB", "GiB", "TiB"];
     let Some(power) = (1..=units.len()).rev().find(|power| bytes >> (10 * power) > 0) else {

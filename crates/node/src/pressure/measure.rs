@@ -1,4 +1,4 @@
-//! What the machine has left, and what pods take of it.
+//! Measures the host's free resources and each pod's usage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -11,7 +11,8 @@ use crate::container_config::annotation_keys;
 use crate::host::Host;
 use crate::{metrics, pod_volumes};
 
-/// What the machine has left. Images, pods and volumes lie on one disk; what is allocated for volumes is no part of it.
+/// Returns the host's free memory, disk and inodes. Images, pods and volumes share one disk, whose capacity excludes
+/// the space allocated to volumes.
 pub(super) fn observe(host: &Host) -> Observations {
     let capacity = u64::try_from(host.memory).unwrap_or_default();
     let used = metrics::host_memory().memory_working_set;
@@ -27,10 +28,10 @@ pub(super) fn observe(host: &Host) -> Observations {
     }
 }
 
-/// What a pod uses of this: of memory, or of the disk, for which every file of it is looked at.
+/// Returns a pod's memory or disk usage. Measuring disk usage visits every file.
 pub(super) async fn pod_use(host: &Arc<Host>, pod: &Arc<Pod>, resource: Resource) -> PodUsage {
     let uid = pod.metadata.uid.clone().unwrap_or_default();
-    // One that has ended a moment ago uses nothing.
+    // A pod that has just terminated has no usage.
     let containers = host.runtime.containers(&uid).await.unwrap_or_default();
     let named = containers.into_iter().filter_map(|container| {
         let name = container.config.annotations.get(annotation_keys::NAME).cloned()?;
@@ -44,7 +45,7 @@ pub(super) async fn pod_use(host: &Arc<Host>, pod: &Arc<Pod>, resource: Resource
     }
 }
 
-/// `names` are those of the containers, by the runtime's ids.
+/// Returns a pod's memory usage. `names` maps runtime IDs to container names.
 async fn memory(host: &Host, uid: &str, names: &BTreeMap<String, String>) -> PodUsage {
     let stats = host.runtime.pod_sandbox_stats(uid).await.unwrap_or_default();
     let containers = stats.containers.iter().filter_map(|(id, used)| {
@@ -91,7 +92,7 @@ fn size(dir: &Path) -> DiskUsage {
     DiskUsage { bytes: size.bytes, inodes: size.files }
 }
 
-/// Whether the volume is on the node's disk and goes with the pod (`IsLocalEphemeralVolume`).
+/// Returns whether the volume is on the node's disk and is deleted with the pod (`IsLocalEphemeralVolume`).
 fn is_local(volume: &Volume) -> bool {
     let on_disk =
         volume.empty_dir.as_ref().is_some_and(|empty| empty.medium.as_deref().is_none_or(str::is_empty));

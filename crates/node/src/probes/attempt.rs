@@ -1,4 +1,4 @@
-//! One try of a probe: exec, httpGet, tcpSocket or grpc (`pkg/probe`).
+//! A single probe attempt: exec, httpGet, tcpSocket or grpc (`pkg/probe`).
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use tokio::net::TcpStream;
 
 use super::Target;
 
-/// So often a command is tried that cannot be begun (upstream: `maxProbeRetries`).
+/// The number of attempts for a command that fails to start (upstream: `maxProbeRetries`).
 const MAX_TRIES: usize = 3;
 
-/// Tries once. The error is one sentence, and so is what people should know of a success.
+/// Runs the probe once. Returns an optional warning on success, or an error message.
 pub(super) async fn attempt(
     probe: &Probe,
     ports: &HashMap<String, u16>,
@@ -74,13 +74,13 @@ pub(super) async fn connect(host: Option<&str>, port: u16, target: &Target) -> R
     stream.map_err(|(host, error)| format!("tcp {host}:{port}: {}", error_text(&error)))
 }
 
-/// The kernel's words without the number behind them.
+/// Formats an I/O error without the errno suffix.
 fn error_text(error: &std::io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or(&text).to_lowercase()
 }
 
-/// A task that ends with the try it belongs to, also when that takes too long.
+/// Aborts a task when its probe attempt finishes or times out.
 pub(super) struct AbortOnDrop<T>(pub(super) tokio::task::JoinHandle<T>);
 
 impl<T> Drop for AbortOnDrop<T> {
@@ -113,7 +113,7 @@ pub(super) mod tests {
         }
     }
 
-    /// Answers one request with a status, over TLS with a certificate that nobody vouches for, or without.
+    /// Serves one request with `status`, optionally over TLS with a self-signed certificate.
     async fn server(status: u16, tls: bool) -> u16 {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();

@@ -10,17 +10,17 @@ use k8s_openapi::api::core::v1::GRPCAction;
 use super::Target;
 use super::attempt::{AbortOnDrop, connect};
 
-/// The longest answer, in bytes: a status is a handful.
+/// The maximum response size in bytes. A status needs only a few.
 const MAX_RESPONSE_SIZE: usize = 4096;
 
 /// `HealthCheckResponse.ServingStatus`, by number.
 const STATUSES: [&str; 4] = ["UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN"];
 const SERVING: u8 = 1;
 
-/// What a server says that has no such service (`codes.Unimplemented`).
+/// The status code of a server without the health service (`codes.Unimplemented`).
 const UNIMPLEMENTED: &str = "12";
 
-/// Asks once whether the service serves.
+/// Performs one health check.
 pub(super) async fn check(action: &GRPCAction, target: &Target) -> Result<(), String> {
     let port = u16::try_from(action.port).map_err(|_| format!("port {} is no port", action.port))?;
     let stream = connect(None, port, target).await?;
@@ -39,7 +39,7 @@ pub(super) async fn check(action: &GRPCAction, target: &Target) -> Result<(), St
         return Err(probe_error(&format!("the server answered {}", head.status.as_u16())));
     }
     let collected = Limited::new(body, MAX_RESPONSE_SIZE).collect().await.map_err(|e| probe_error(&e))?;
-    // An answer without a message has its trailers among the headers.
+    // A response without a message carries its trailers in the headers.
     let trailers = collected.trailers().cloned().unwrap_or(head.headers);
     check_grpc_status(&trailers)?;
     match serving_status(&collected.to_bytes()) {
@@ -65,7 +65,7 @@ fn check_grpc_status(trailers: &HeaderMap) -> Result<(), String> {
     }
 }
 
-/// `HealthCheckRequest`, whose one field is the service's name, as a message of gRPC: not compressed, and its length.
+/// Encodes a `HealthCheckRequest` for `service` as an uncompressed, length-prefixed gRPC message.
 fn encode_request(service: &str) -> Bytes {
     let mut message = Vec::new();
     if !service.is_empty() {
@@ -82,7 +82,7 @@ fn encode_request(service: &str) -> Bytes {
     [&[0], &length.to_be_bytes()[..], &message].concat().into()
 }
 
-/// The status in a `HealthCheckResponse`: its first field, an enumeration; not there means 0.
+/// Decodes the status enum in the first field of a `HealthCheckResponse`. An absent field means 0.
 fn serving_status(response: &[u8]) -> Option<u8> {
     let [0, length @ ..] = response.first_chunk::<5>()? else { return None };
     let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
@@ -109,7 +109,7 @@ mod tests {
     use crate::probes::attempt::attempt;
     use crate::probes::attempt::tests::NoExec;
 
-    /// A server that says how the service `db` is, and that of others it knows nothing.
+    /// Starts a server that reports `status` for the service `db` and an error for any other.
     async fn server(status: u8) -> u16 {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();

@@ -1,4 +1,4 @@
-//! httpGet: of probes, where the status counts (`pkg/probe/http`), and of hooks, where any answer will do.
+//! httpGet for probes, which check the status (`pkg/probe/http`), and for hooks, which accept any response.
 
 use std::collections::HashMap;
 
@@ -14,10 +14,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::Target;
 use super::attempt::{AbortOnDrop, connect, port};
 
-/// So often a probe is sent on to another page, as Go's client is.
+/// The maximum number of redirects, as in Go's client.
 const MAX_REDIRECTS: usize = 10;
 
-/// Any status from 200 to 399 is a success. Where other hosts are to answer, people should know.
+/// Runs an HTTP probe. Any status from 200 to 399 succeeds; a redirect to another host adds a warning.
 pub(super) async fn check(
     action: &HTTPGetAction,
     ports: &HashMap<String, u16>,
@@ -35,7 +35,7 @@ pub(super) async fn check(
     }
 }
 
-/// Asks for a page, and answers with the status and where it came from: other pages of the same host are gone to.
+/// Sends the request, following redirects on the same host. Returns the final URL and status.
 pub(crate) async fn get(
     action: &HTTPGetAction,
     ports: &HashMap<String, u16>,
@@ -58,7 +58,7 @@ pub(crate) async fn get(
     Err(format!("stopped after {MAX_REDIRECTS} redirects"))
 }
 
-/// Something that a container serves.
+/// The scheme, port and path of a request to a container.
 #[derive(Debug, PartialEq)]
 pub(crate) struct ProbeUrl {
     is_https: bool,
@@ -77,7 +77,7 @@ impl ProbeUrl {
         self.send(tls_stream, action, target).await
     }
 
-    /// Asks over a connection.
+    /// Sends the request over an open connection.
     async fn send(
         &self,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -92,7 +92,7 @@ impl ProbeUrl {
         let mut request = Request::get(path).header(CONNECTION, "close");
         let host = format!("{}:{port}", host(action, target));
         let headers = action.http_headers.as_deref().unwrap_or_default();
-        // Whoever writes a header down means theirs alone (`newProbeRequest` in pkg/probe/http).
+        // A custom header replaces the default of the same name (`newProbeRequest` in pkg/probe/http).
         for (name, default_value) in [(HOST, &*host), (USER_AGENT, "kube-probe/1.36"), (ACCEPT, "*/*")] {
             if !headers.iter().any(|header| header.name.eq_ignore_ascii_case(name.as_str())) {
                 request = request.header(name, default_value);
@@ -105,7 +105,7 @@ impl ProbeUrl {
         sender.send_request(request).await.map_err(probe_error)
     }
 
-    /// Where the answer sends the client, when that is on the same host.
+    /// Returns the redirect target, if it is on the same host.
     fn redirect_target<B>(
         &self,
         response: &Response<B>,
@@ -122,7 +122,7 @@ impl ProbeUrl {
     }
 }
 
-/// Who is asked: the pod, unless the probe names somebody else.
+/// Returns the probe's `host`, which defaults to the pod IP.
 fn host(action: &HTTPGetAction, target: &Target) -> String {
     action.host.clone().filter(|host| !host.is_empty()).unwrap_or_else(|| target.ip.to_string())
 }

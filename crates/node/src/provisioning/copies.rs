@@ -1,5 +1,5 @@
-//! Copies of volumes that are under way: snapshots, and volumes that are filled from something. They take as long as
-//! the disk does, and nobody else waits for them.
+//! Volume copies in progress: snapshots, and volumes populated from a data source. They run in the background, so that
+//! they do not block other provisioning.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,19 +14,20 @@ use tokio_util::sync::CancellationToken;
 use super::{Failure, involved_object};
 use crate::host::Host;
 
-/// So many at a time: they share one disk.
+/// The number of concurrent copies, which share one disk.
 const MAX_CONCURRENT_COPIES: usize = 2;
-/// The pause after a failure; it doubles up to [`MAX_BACKOFF`]: a copy that fails may have taken long.
+/// The backoff after a failure. It doubles up to [`MAX_BACKOFF`], which is long because a failing copy can be
+/// expensive.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(300);
 
-/// What became of a copy.
+/// The object and outcome of a finished copy.
 pub(super) type CopyResult = (ObjectRef, Result<(), Failure>);
 
-/// The copies that are under way, by what they are for.
+/// The copies in progress, by target object.
 pub(super) struct Copies {
     running: HashMap<ObjectRef, CancellationToken>,
-    /// Those that failed: when they are tried again, and after which pause.
+    /// The retry time and current backoff of each failed copy.
     failed: HashMap<ObjectRef, (Instant, Duration)>,
     result_sender: mpsc::Sender<CopyResult>,
     results: mpsc::Receiver<CopyResult>,
@@ -38,7 +39,7 @@ impl Copies {
         Self { running: HashMap::new(), failed: HashMap::new(), result_sender, results }
     }
 
-    /// Gives up those that nobody wants any more.
+    /// Cancels copies that are no longer planned.
     pub(super) fn cancel_unplanned(&mut self, actions: &[VolumeAction]) {
         let is_planned = |object: &ObjectRef| {
             actions.iter().any(|a| super::copies_data(a) && involved_object(a) == *object)
@@ -49,12 +50,12 @@ impl Copies {
         self.failed.retain(|object, _| is_planned(object));
     }
 
-    /// Whether something is under way for this object: then nothing else is done about it.
+    /// Returns whether a copy is running for this object, which blocks other actions on it.
     pub(super) fn is_running(&self, object: &ObjectRef) -> bool {
         self.running.contains_key(object)
     }
 
-    /// Begins a copy, unless there are enough of them or, as of `now`, it has failed a moment ago.
+    /// Starts a copy, unless the concurrency limit is reached or it is still in backoff at `now`.
     pub(super) fn start(&mut self, host: &Arc<Host>, action: VolumeAction, now: Instant) {
         let object = involved_object(&action);
         let is_in_backoff = self.failed.get(&object).is_some_and(|(retry_at, _)| *retry_at > now);
@@ -72,7 +73,7 @@ impl Copies {
                 let result = tokio::select! {
                     result = &mut copying => result,
                     () = host.work.stopped() => {
-                        // It ends in good order, with the pods going on.
+                        // Let the copy stop cleanly, so that its pods are resumed.
                         cancellation.cancel();
                         copying.await
                     }
@@ -83,7 +84,7 @@ impl Copies {
         host.work.spawn(task);
     }
 
-    /// The next that ends.
+    /// Waits for the next copy to finish.
     pub(super) async fn next(&mut self) -> CopyResult {
         let Some((object, result)) = self.results.recv().await else { return std::future::pending().await };
         self.running.remove(&object);
@@ -97,13 +98,13 @@ impl Copies {
         (object, result)
     }
 
-    /// When a copy is tried again that had failed a moment ago, as of `now`.
+    /// Returns the earliest retry time after `now`.
     pub(super) fn next_retry(&self, now: Instant) -> Option<Instant> {
         self.failed.values().map(|(retry_at, _)| *retry_at).filter(|retry_at| *retry_at > now).min()
     }
 }
 
-/// Resolves at this moment; never, when there is none.
+/// Sleeps until `deadline`, or forever if it is `None`.
 pub(super) async fn sleep_until_opt(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline).await,

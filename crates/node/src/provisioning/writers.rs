@@ -1,4 +1,4 @@
-//! The pods that write to a volume, held still while the last of it is copied.
+//! Quiesces the pods that write to a volume during the final pass of a copy.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -21,31 +21,31 @@ use crate::claims;
 use crate::hooks::{ExecInContainer, RuntimeExec};
 use crate::host::Host;
 
-/// Pods may come while others are frozen; so often is looked again.
+/// The number of rounds for freezing pods, since new ones may start while others are being frozen.
 const MAX_FREEZE_ROUNDS: usize = 5;
 
 /// The pods that mount a claim.
 pub(super) struct PodWriters {
     pub(super) host: Arc<Host>,
-    /// Where to wait for the runtime: copies are made by threads that may block.
+    /// The tokio handle for async calls, because copies run on blocking threads.
     pub(super) handle: Handle,
-    /// The claim whose volume is copied; nobody writes to a snapshot.
+    /// The PVC whose volume is copied; `None` for a snapshot, which has no writers.
     pub(super) claim: Option<(String, String)>,
-    /// Whom to tell about commands that fail after the copy.
+    /// The object that gets events about failed `after-snapshot` hooks.
     pub(super) event_target: ObjectRef,
-    /// Cancelled when nobody wants the copy any more.
+    /// Cancelled when the copy is no longer needed.
     pub(super) cancellation: CancellationToken,
     pub(super) state: Mutex<QuiesceState>,
 }
 
-/// What was done to the pods.
+/// The quiescing that must be undone after the copy.
 #[derive(Default)]
 pub(super) struct QuiesceState {
-    /// Those whose commands were begun.
+    /// The pods whose hooks were started.
     hooked_pods: Vec<Pod>,
-    /// Other copies whose pods have commands wait for this.
+    /// Blocks other copies whose pods have hooks.
     guard: Option<OwnedMutexGuard<()>>,
-    /// By uid.
+    /// The frozen pods, by UID.
     frozen: Vec<(String, FreezeGuard)>,
 }
 
@@ -61,7 +61,7 @@ impl PodWriters {
         users.filter(is_local).cloned().collect()
     }
 
-    /// All that may write there, by uid: also what runs of pods of which the API knows nothing any more.
+    /// Returns the UIDs of all possible writers, including running sandboxes whose pods were deleted from the API.
     async fn running(&self) -> Result<BTreeSet<String>, String> {
         let Some((namespace, claim)) = &self.claim else { return Ok(BTreeSet::new()) };
         let sandbox_users =
@@ -81,7 +81,7 @@ impl PodWriters {
             if SnapshotHooks::parse(&pod).is_ok_and(|commands| !commands.after.is_empty()) {
                 let marker = marker_path(&self.host, &pod);
                 match std::fs::write(&marker, "") {
-                    // Nothing of the pod has begun.
+                    // The pod has not started.
                     Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
                     written => written.map_err(|error| format!("{}: {error}", marker.display()))?,
                 }
@@ -104,7 +104,7 @@ impl PodWriters {
                         froze_any = true;
                         self.lock().frozen.push((uid, freeze_guard));
                     }
-                    // It has not begun yet, or has ended.
+                    // The pod has not started yet or has terminated.
                     Err(runtime::Error::NotFound { .. }) => {}
                     Err(error) => return Err(error.to_string()),
                 }
@@ -116,7 +116,7 @@ impl PodWriters {
         Err("pods that mount the volume come faster than they can be held still".to_owned())
     }
 
-    /// Whether all pods were held all the time, and no other has come.
+    /// Returns whether all pods stayed frozen and no other pod started.
     async fn stayed_frozen(&self) -> bool {
         let frozen_uids: BTreeSet<String> = {
             let mut state = self.lock();
@@ -154,7 +154,7 @@ impl Writers for PodWriters {
 
     fn thaw(&self) -> Result<(), String> {
         let stayed_frozen = self.handle.block_on(self.stayed_frozen());
-        // First of all they go on.
+        // Thaw the pods before anything else.
         let QuiesceState { hooked_pods, frozen, guard } = std::mem::take(&mut *self.lock());
         drop(frozen);
         self.handle.block_on(async {
@@ -172,7 +172,7 @@ impl Writers for PodWriters {
     }
 }
 
-/// Lets the pods go on whose `before-snapshot` was begun by a stead that has been killed since.
+/// Runs `after-snapshot` in pods whose `before-snapshot` was started by a stead process that was then killed.
 pub(super) async fn resume_interrupted(host: &Host) {
     let pods: Vec<Pod> = {
         let world = host.informers.world();
@@ -181,7 +181,7 @@ pub(super) async fn resume_interrupted(host: &Host) {
     join_all(pods.iter().map(|pod| async move { run_after_hook(host, pod, &object_ref(pod)).await })).await;
 }
 
-/// Runs `after-snapshot`; that it has failed is told about the object `event_target`.
+/// Runs `after-snapshot`, and records a failure as an event on `event_target`.
 async fn run_after_hook(host: &Host, pod: &Pod, event_target: &ObjectRef) {
     if let Err(reason) = run_hook(host, pod, |commands| commands.after).await {
         host.provisioner.recorder.record(event_target, EventType::Warning, "AfterSnapshotFailed", &reason);
@@ -194,12 +194,12 @@ async fn run_after_hook(host: &Host, pod: &Pod, event_target: &ObjectRef) {
     }
 }
 
-/// The file that is there from before `before-snapshot` until `after-snapshot` has run.
+/// Returns the marker file that exists from before `before-snapshot` until `after-snapshot` has run.
 fn marker_path(host: &Host, pod: &Pod) -> PathBuf {
     host.pod_dir(pod.metadata.uid.as_deref().unwrap_or_default()).join("in-snapshot")
 }
 
-/// Runs one of the pod's commands, if it has that.
+/// Runs one of the pod's snapshot hooks, if it is defined.
 async fn run_hook(host: &Host, pod: &Pod, select: fn(SnapshotHooks) -> Vec<String>) -> Result<(), String> {
     let pod_name = format!("pod/{}", pod.metadata.name.as_deref().unwrap_or_default());
     let commands = SnapshotHooks::parse(pod).map_err(|reason| format!("{pod_name}: {reason}"))?;
@@ -216,7 +216,7 @@ async fn run_hook(host: &Host, pod: &Pod, select: fn(SnapshotHooks) -> Vec<Strin
     let running =
         containers.into_iter().find(|status| is_target(&status.config.id) && is_running(&status.state));
     let Some(running) = running else {
-        // Nothing of it is in memory that would be missing on the disk.
+        // A stopped container has nothing in memory to flush.
         return Ok(());
     };
     let runtime = Arc::clone(&host.runtime);

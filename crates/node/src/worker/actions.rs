@@ -1,4 +1,4 @@
-//! Carries out what the pod's plan asks for.
+//! Executes the actions of a pod's plan.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,10 +19,9 @@ use crate::pod_volumes::{self, PodMounts, SetUpError};
 use crate::required_images::ImageConsumer;
 use crate::{claims, etc_files, policies, resources, security};
 
-/// How long to wait before a sandbox that could not be made is tried again, by tries: 1 s, 2 s, … 10 s.
+/// The cap on the backoff after a failed sandbox creation, which grows linearly: 1 s, 2 s, … 10 s.
 const MAX_SANDBOX_BACKOFF_SECONDS: i64 = 10;
-/// How long to wait before what failed for a reason that cannot be watched (a path of the host, a user of an
-/// image) is tried again.
+/// The retry interval for failures whose cause cannot be watched, such as a host path or an image's user.
 pub(super) const RETRY_INTERVAL: SignedDuration = SignedDuration::from_secs(5);
 
 impl Worker {
@@ -46,7 +45,7 @@ impl Worker {
 
     async fn prepare_volumes(&self) {
         let pod = self.handle.pod();
-        // What containers do with the owners of their files is theirs, once one of them has run.
+        // Once a container has run, file ownership is no longer changed.
         let in_use = self.handle.has_run();
         let pvc_check = if in_use { Ok(()) } else { claims::check_not_in_use(&self.host, &pod).await };
         let outcome = match pvc_check {
@@ -70,7 +69,7 @@ impl Worker {
         self.handle.wake();
     }
 
-    /// Tells of a failure, unless it is the one `previous` it, and says when to try again.
+    /// Records an event for a mount failure unless it repeats `previous`, and schedules the retry.
     fn report_mount_failure(&self, error: &SetUpError, previous: Option<&RetryableError>) -> RetryableError {
         let message = error.to_string();
         if previous.is_none_or(|previous| previous.message != message) {
@@ -79,8 +78,7 @@ impl Worker {
         RetryableError { message, retry_at: time_after(RETRY_INTERVAL) }
     }
 
-    /// Looks again at volumes whose objects have changed, or whose failure is some time ago: what they wait
-    /// for may be there now. Files that show Secrets and ConfigMaps are kept current.
+    /// Retries volumes whose objects have changed or whose retry is due, and updates Secret and ConfigMap files.
     pub(super) async fn refresh_volumes(&self) {
         let due = self.host.tokens.due_in(&self.handle.uid).is_some_and(|remaining| remaining.is_zero());
         let stale = self.handle.stale_volumes.swap(false, Ordering::AcqRel) || due;
@@ -168,7 +166,7 @@ impl Worker {
         self.complete_sandbox(pid).await
     }
 
-    /// Gives a sandbox that is there its address and the files that tell of it, or finds that it has them.
+    /// Sets up an existing sandbox's network and /etc files. Idempotent.
     pub(super) async fn complete_sandbox(&self, pid: u32) -> Result<IpAddr, String> {
         let ip = self.attach(pid).await?;
         let pod = self.handle.pod();
@@ -177,7 +175,7 @@ impl Worker {
         Ok(ip)
     }
 
-    /// Gives the sandbox its address, or finds the one that it has.
+    /// Assigns the sandbox's IP address, or returns its existing one.
     async fn attach(&self, pid: u32) -> Result<IpAddr, String> {
         let pod = self.handle.pod();
         if etc_files::is_on_host_network(&pod) {
@@ -188,7 +186,7 @@ impl Worker {
             namespace: self.handle.key.namespace.clone(),
             name: self.handle.key.name.clone(),
         };
-        // They must be there before the pod can send anything.
+        // The policy rules must be in place before the pod can send anything.
         let policies = policies::sync(&self.host, Some(self.handle.key.clone())).await;
         policies.map_err(|e| format!("network: {e}"))?;
         let attached = self.host.network.attach(reference, pid).await;
@@ -205,14 +203,14 @@ impl Worker {
         pod_volumes::remove_run_files(&self.host, &self.handle.uid, id).await.map_err(|e| e.to_string())
     }
 
-    /// Takes away all of a sandbox, so that the next one begins anew.
+    /// Stops and removes a sandbox completely, so that the next one starts clean.
     async fn clear_sandbox(&self) -> Result<(), String> {
         self.stop_and_detach_sandbox().await?;
         self.discard_sandbox().await
     }
 
     async fn discard_sandbox(&self) -> Result<(), String> {
-        // They tell of an address that is no longer the pod's.
+        // The /etc files contain an address that the pod no longer has.
         let removed = pod_volumes::remove_etc_files(&self.host, &self.handle.uid).await;
         removed.map_err(|e| format!("files under /etc: {e}"))?;
         ignore_missing(self.host.runtime.remove_pod_sandbox(&self.handle.uid).await)
@@ -220,7 +218,7 @@ impl Worker {
 
     async fn stop_and_detach_sandbox(&self) -> Result<(), String> {
         ignore_missing(self.host.runtime.stop_pod_sandbox(&self.handle.uid).await)?;
-        // The processes are gone: nobody uses the address any more.
+        // The processes have exited, so the address can be released.
         self.host.network.detach(&self.handle.uid).await;
         Ok(())
     }
@@ -253,7 +251,7 @@ impl Worker {
     }
 }
 
-/// Whose processes the pod's containers see.
+/// Returns the PID namespace mode of the pod's containers.
 fn pid_namespace_mode(spec: Option<&PodSpec>) -> PidNamespaceMode {
     let is_set = |flag: fn(&PodSpec) -> Option<bool>| spec.and_then(flag).unwrap_or(false);
     match (is_set(|s| s.host_pid), is_set(|s| s.share_process_namespace)) {
@@ -263,7 +261,7 @@ fn pid_namespace_mode(spec: Option<&PodSpec>) -> PidNamespaceMode {
     }
 }
 
-/// So long from now.
+/// Returns the current time plus `delay`.
 pub(super) fn time_after(delay: SignedDuration) -> Timestamp {
     now().saturating_add(delay).unwrap_or(Timestamp::MAX)
 }

@@ -1,4 +1,4 @@
-//! Whether the node takes the pod: asked once, before anything is done for it.
+//! Pod admission, decided once before any work is done for the pod.
 
 use k8s_openapi::api::core::v1::Pod;
 use planner::EventType;
@@ -8,8 +8,8 @@ use crate::admission::Verdict;
 use crate::host::now;
 
 impl Worker {
-    /// What the node says to the pod. One that is going, has ended or has to wait for a former pod of its name
-    /// is not asked about: nothing of it is begun.
+    /// Returns the admission decision. The check is skipped for a pod that is terminating, has terminated or is waiting
+    /// for its predecessor, because nothing of it is started.
     pub(super) fn admit(&self, pod: &Pod) -> Verdict {
         let has_terminated = self.handle.has_terminated();
         if has_terminated {

@@ -1,4 +1,4 @@
-//! What others may ask of, and tell, a pod's worker.
+//! The interface through which other tasks query and notify a pod's worker.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -11,24 +11,24 @@ use tokio::sync::{Notify, watch};
 
 use super::lock;
 
-/// What there is of a pod on this node.
+/// The resources that a pod still has on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Footprint {
     /// Nothing but its logs.
     Nothing,
-    /// What its containers wrote beside their volumes.
+    /// The files that its containers wrote outside their volumes.
     Files,
     /// Processes, or volumes.
     Alive,
 }
 
-/// The outside of a worker. Whatever it is told, the worker looks at everything again.
+/// A handle to a pod's worker. Every notification triggers a full sync.
 pub(crate) struct Handle {
     pub(crate) uid: String,
     pub(crate) key: Key,
     pod: Mutex<Arc<Pod>>,
     removed: AtomicBool,
-    /// Why it has to leave.
+    /// The reason for the pod's eviction, if any.
     evicted: Mutex<Option<Eviction>>,
     footprint: watch::Sender<Footprint>,
     predecessor: AtomicBool,
@@ -36,7 +36,7 @@ pub(crate) struct Handle {
     pub(super) stale_volumes: AtomicBool,
     pub(super) wake: Arc<Notify>,
     synced: watch::Sender<bool>,
-    /// The runs as last seen; readers wait for changes of it.
+    /// The last observed container runs. Readers can wait for changes.
     pub(super) records: watch::Sender<Vec<Record>>,
 }
 
@@ -58,12 +58,12 @@ impl Handle {
         })
     }
 
-    /// The pod as the API has it.
+    /// Returns the latest version of the pod from the API.
     pub(crate) fn pod(&self) -> Arc<Pod> {
         Arc::clone(&lock(&self.pod))
     }
 
-    /// The API has a newer version.
+    /// Stores a newer version of the pod and wakes the worker.
     pub(crate) fn update(&self, pod: Arc<Pod>) {
         let mut current = lock(&self.pod);
         let (old, new) = (&current.metadata, &pod.metadata);
@@ -76,7 +76,7 @@ impl Handle {
         self.wake();
     }
 
-    /// The API no longer has the pod.
+    /// Marks the pod as removed from the API.
     pub(crate) fn remove(&self) {
         self.removed.store(true, Ordering::Release);
         self.wake();
@@ -87,13 +87,13 @@ impl Handle {
         self.removed.load(Ordering::Acquire)
     }
 
-    /// The node has decided that the pod has to leave.
+    /// Evicts the pod from this node.
     pub(crate) fn evict(&self, eviction: Eviction) {
         *lock(&self.evicted) = Some(eviction);
         self.wake();
     }
 
-    /// Why the pod has to leave, if it has to.
+    /// Returns the reason for the pod's eviction, if any.
     pub(crate) fn evicted(&self) -> Option<Eviction> {
         lock(&self.evicted).clone()
     }
@@ -107,7 +107,7 @@ impl Handle {
         self.footprint.send_if_modified(|current| std::mem::replace(current, footprint) != footprint);
     }
 
-    /// Resolves when no more than this is left of the pod.
+    /// Resolves when the pod's footprint is at most `max_footprint`.
     pub(crate) async fn wait_for_cleanup(&self, max_footprint: Footprint) {
         // The sender lives as long as self: this cannot fail while we are borrowed.
         let _ = self.footprint.subscribe().wait_for(|footprint| *footprint <= max_footprint).await;
@@ -118,12 +118,12 @@ impl Handle {
         is_terminal(&self.pod()) && !self.records.borrow().iter().any(Record::is_alive)
     }
 
-    /// Whether the API counts nothing of the pod any more: it is gone there, or has ended.
+    /// Returns whether the pod is deleted or terminal, so that the API no longer counts its resources.
     pub(crate) fn is_removed_or_terminal(&self) -> bool {
         self.is_removed() || is_terminal(&self.pod())
     }
 
-    /// Whether a former pod of the same name still has processes.
+    /// Sets whether a previous pod of the same name still has processes.
     pub(crate) fn set_predecessor(&self, present: bool) {
         self.predecessor.store(present, Ordering::Release);
         self.wake();
@@ -133,45 +133,45 @@ impl Handle {
         self.predecessor.load(Ordering::Acquire)
     }
 
-    /// The runtime says that something happened.
+    /// Notifies the worker of a runtime event.
     pub(crate) fn runtime_changed(&self) {
         self.stale_records.store(true, Ordering::Release);
         self.wake();
     }
 
-    /// An object that the pod may wait for or show (a Secret, a claim, …) has changed.
+    /// Notifies the worker that an object that the pod depends on, such as a Secret or PVC, has changed.
     pub(crate) fn dependency_changed(&self) {
         self.stale_volumes.store(true, Ordering::Release);
         self.wake();
     }
 
-    /// Makes the worker look at everything again.
+    /// Triggers a full sync.
     pub(crate) fn wake(&self) {
         self.wake.notify_one();
     }
 
-    /// Resolves when somebody has called [`Handle::wake`], or has since it resolved last.
+    /// Resolves on the next [`Handle::wake`], or immediately if one is pending.
     pub(crate) async fn woken(&self) {
         self.wake.notified().await;
     }
 
-    /// The worker has looked at the pod, and has told the API what it saw where it could.
+    /// Records that the worker has observed the pod and attempted to write its status.
     pub(super) fn mark_synced(&self) {
         self.synced.send_replace(true);
     }
 
-    /// Resolves when the worker has looked at the pod once.
+    /// Resolves after the worker's first sync.
     pub(crate) async fn synced(&self) {
         // The sender lives as long as self: this cannot fail while we are borrowed.
         let _ = self.synced.subscribe().wait_for(|synced| *synced).await;
     }
 
-    /// Whether any container of the pod was begun.
+    /// Returns whether any of the pod's containers has been started.
     pub(crate) fn has_run(&self) -> bool {
         !self.records.borrow().is_empty()
     }
 
-    /// The runs of the pod's containers, with changes.
+    /// Subscribes to the runs of the pod's containers.
     pub(crate) fn records(&self) -> watch::Receiver<Vec<Record>> {
         self.records.subscribe()
     }

@@ -19,16 +19,16 @@ use crate::hooks::run_hook;
 use crate::host::now;
 use crate::records::find;
 
-/// What a container gets after its stop signal at the least, even when its preStop hook used the grace
-/// period up (`minimumGracePeriodInSeconds`).
+/// The minimum time between the stop signal and SIGKILL, even if the preStop hook used up the grace period
+/// (`minimumGracePeriodInSeconds`).
 pub(crate) const MIN_GRACE_PERIOD: Duration = Duration::from_secs(2);
-/// How long the end of a killed container is waited for before it is killed again.
+/// The time to wait for a killed container to exit before sending SIGKILL again.
 const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// Upstream's reason for it (`pkg/kubelet/events`).
+/// Upstream's event reason for a failed kill (`pkg/kubelet/events`).
 const FAILED_TO_KILL: &str = "FailedKillPod";
 
 impl Worker {
-    /// Begins to stop a container in the background. It gets its signal when those that it comes `after` have ended.
+    /// Starts stopping a container in the background. It is signaled once the containers in `after` have exited.
     pub(super) fn kill(self: &Arc<Self>, id: &ContainerId, grace: i64, message: &str, after: &[String]) {
         let (deadline, changes) = watch::channel(Instant::now() + seconds(grace));
         match lock(&self.state).killing.entry(id.clone()) {
@@ -53,7 +53,7 @@ impl Worker {
         });
     }
 
-    /// A pod that is deleted again, with less grace or by force, has less time: its kills under way, too.
+    /// Shortens the deadlines of running kills when the pod is deleted again with a shorter grace period or by force.
     pub(super) fn shorten_kills(&self, pod: &Pod) {
         let removed = self.handle.is_removed();
         if !removed && pod.metadata.deletion_timestamp.is_none() {
@@ -62,7 +62,7 @@ impl Worker {
         let new_deadline = Instant::now() + seconds(remaining_grace_period(pod, removed, now()));
         for deadline in lock(&self.state).killing.values() {
             deadline.send_if_modified(|current| {
-                // Deletion timestamps have whole seconds: less than one is no news.
+                // Deletion timestamps have one-second precision, so ignore smaller differences.
                 let sooner = new_deadline + Duration::from_secs(1) < *current;
                 if sooner {
                     *current = new_deadline;
@@ -81,7 +81,7 @@ impl Worker {
             }
         }
         if self.is_terminating(&self.handle.pod()) {
-            // Who connects from now on finds another pod.
+            // Wait until new connections go to other pods.
             self.host.services.wait_for_sync(self.handle.key.clone()).await;
         }
         if !has_zero_grace_period(pod) {
@@ -103,8 +103,8 @@ impl Worker {
         }
     }
 
-    /// Says that a container has survived SIGKILL, and why, on the pod that now has the name: often that is the next
-    /// one, which waits for this. `reported_uid` is the uid of the one that has heard of it.
+    /// Records an event that a container survived SIGKILL. The event goes to the pod that now has the name, often a
+    /// replacement that is waiting for this one. `reported_uid` is the UID of the pod that already has the event.
     async fn report_unkillable(&self, id: &ContainerId, reported_uid: &mut String) {
         let (key, container) = (&self.handle.key, &id.name);
         let Some(pod) = self.host.informers.world().pods.get(&key.namespace, &key.name).cloned() else {
@@ -141,7 +141,7 @@ impl Worker {
                 Ok(()) => return,
                 Err(error) => error,
             },
-            // It has ended by itself meanwhile.
+            // The container exited on its own.
             () = self.wait_for_exit(id) => return,
             () = deadline.expired(Instant::now()) => "it took longer than the grace period".to_owned(),
         };
@@ -153,7 +153,7 @@ impl Worker {
         self.container(id).await.map_or(Signal::SIGTERM as i32, |status| stop_signal(&status.config))
     }
 
-    /// The run, as the runtime has it.
+    /// Returns the runtime's status of a run.
     async fn container(&self, id: &ContainerId) -> Option<ContainerStatus> {
         let containers = self.host.runtime.containers(&self.handle.uid).await.unwrap_or_default();
         let container_id = runtime_id(id);
@@ -163,19 +163,19 @@ impl Worker {
     async fn signal(&self, id: &ContainerId, signal: i32) {
         let sent = self.host.runtime.signal_container(&self.handle.uid, &runtime_id(id), signal).await;
         match sent {
-            // It has ended meanwhile: its exit is on the way to us.
+            // The container has already exited, and its exit event is pending.
             Ok(()) | Err(runtime::Error::NotFound { .. } | runtime::Error::WrongState { .. }) => {}
             Err(error) => tracing::warn!(container = %id.name, "signal {signal}: {error}"),
         }
         self.handle.runtime_changed();
     }
 
-    /// Resolves when the runtime says that the run has ended.
+    /// Resolves when the runtime reports that the run has exited.
     async fn wait_for_exit(&self, id: &ContainerId) {
         self.wait_for_all_exits(|run| run == id).await;
     }
 
-    /// The same of all these runs.
+    /// Resolves when all runs that match `filter` have exited.
     async fn wait_for_all_exits(&self, filter: impl Fn(&ContainerId) -> bool) {
         let mut records = self.handle.records();
         let have_exited =
@@ -184,7 +184,7 @@ impl Worker {
         let _ = records.wait_for(have_exited).await;
     }
 
-    /// How to reach a container of this pod.
+    /// Returns the probe and hook target for one of the pod's containers.
     pub(super) fn target(&self, id: &ContainerId) -> Option<crate::probes::Target> {
         let SandboxPhase::Alive { ip } = lock(&self.state).sandbox else { return None };
         let exec = crate::hooks::RuntimeExec {
@@ -196,11 +196,11 @@ impl Worker {
     }
 }
 
-/// When a container is killed; it may come nearer.
+/// A container's SIGKILL deadline, which can be moved earlier.
 struct Deadline(watch::Receiver<Instant>);
 
 impl Deadline {
-    /// Resolves when it has passed, and `not_before` too.
+    /// Resolves when both the deadline and `not_before` have passed.
     async fn expired(&mut self, not_before: Instant) {
         loop {
             let at = (*self.0.borrow_and_update()).max(not_before);
@@ -214,7 +214,7 @@ impl Deadline {
     }
 }
 
-/// What the kernel says of a process that should be dead (proc_pid_status(5)).
+/// Describes the state of a process that survived SIGKILL (proc_pid_status(5)).
 fn describe_stuck_process(pid: u32) -> String {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let field = |name| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
@@ -233,24 +233,23 @@ fn seconds(grace: i64) -> Duration {
     Duration::from_secs(apimachinery::resource_list::bounded_grace_seconds(grace).unsigned_abs())
 }
 
-/// The number of the signal that asks a container to end: its own, or its image's, SIGTERM when neither names one.
+/// Returns a container's stop signal: from its spec, then its image, then SIGTERM.
 pub(crate) fn stop_signal(config: &ContainerConfig) -> i32 {
     let signal_name = config.annotations.get(annotation_keys::STOP_SIGNAL);
     signal_name.and_then(|name| parse_signal(name)).unwrap_or(Signal::SIGTERM as i32)
 }
 
-/// How long the containers of a sandbox may take to end when they are asked to, without a pod that says
-/// otherwise.
+/// Returns the grace period stored with a sandbox, for use when the Pod object is unavailable.
 pub(crate) fn termination_grace_period(config: &SandboxConfig) -> Duration {
     let stored =
         config.annotations.get(annotation_keys::GRACE_SECONDS).and_then(|seconds| seconds.parse().ok());
     seconds(stored.unwrap_or(DEFAULT_GRACE_SECONDS).try_into().unwrap_or(i64::MAX))
 }
 
-/// The first and the last of the signals without a meaning of their own, as the C library has them.
+/// `SIGRTMIN` and `SIGRTMAX`, as the C library defines them.
 const REAL_TIME_SIGNALS: (i32, i32) = (34, 64);
 
-/// `SIGINT`, `INT`, `2` or `SIGRTMIN+3`.
+/// Parses a signal such as `SIGINT`, `INT`, `2` or `SIGRTMIN+3`.
 fn parse_signal(name: &str) -> Option<i32> {
     let (first, last) = REAL_TIME_SIGNALS;
     if let Ok(number) = name.parse::<i32>() {

@@ -1,4 +1,4 @@
-//! What the worker sees: the runtime's records, the sandbox, and the snapshot that is planned from.
+//! Observes the runtime's records and the sandbox, and builds the snapshot for the planner.
 
 mod full_volumes;
 
@@ -15,11 +15,11 @@ use crate::records;
 use crate::required_images::ImageConsumer;
 
 impl Worker {
-    /// Takes over a sandbox that was there before: after a restart of stead, or of the machine.
+    /// Adopts an existing sandbox after a restart of stead or the host.
     pub(super) async fn recover(&self, pid: Option<u32>) {
         let sandbox = match pid {
             None => SandboxPhase::Dead,
-            // stead may have been killed before it was complete.
+            // stead may have been killed before the sandbox was fully set up.
             Some(pid) => match self.complete_sandbox(pid).await {
                 Ok(ip) => SandboxPhase::Alive { ip },
                 Err(error) => self.sandbox_after_attach_failure(&error),
@@ -28,8 +28,8 @@ impl Worker {
         lock(&self.state).sandbox = sandbox;
     }
 
-    /// A living sandbox whose link could not be looked at keeps the address that it was told to have: what
-    /// runs in it is not ended for that. One that never had an address has no containers yet.
+    /// Handles a live sandbox whose link could not be inspected. It keeps the IP from the pod's status, so that its
+    /// containers keep running. A sandbox that never had an IP has no containers and is treated as dead.
     fn sandbox_after_attach_failure(&self, error: &str) -> SandboxPhase {
         tracing::warn!(pod = %self.handle.key.name, "{error}");
         let pod = self.handle.pod();
@@ -37,7 +37,7 @@ impl Worker {
         reported_ip.map_or(SandboxPhase::Dead, |ip| SandboxPhase::Alive { ip })
     }
 
-    /// Asks the runtime for the runs, where something has changed.
+    /// Rereads the container runs from the runtime if they are stale.
     pub(super) async fn refresh_records(&self) -> Result<(), String> {
         if !self.handle.stale_records.swap(false, Ordering::AcqRel) {
             return Ok(());
@@ -52,7 +52,7 @@ impl Worker {
     async fn read_records(&self) -> Result<(), String> {
         let alive = matches!(lock(&self.state).sandbox, SandboxPhase::Alive { .. });
         if alive && !self.is_sandbox_alive().await? {
-            // Its holder died under a pod that should live.
+            // The sandbox process died unexpectedly.
             lock(&self.state).sandbox = SandboxPhase::Dead;
         }
         let pod = self.handle.pod();
@@ -80,7 +80,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Whether the sandbox has a holder.
+    /// Returns whether the sandbox process is running.
     pub(super) async fn is_sandbox_alive(&self) -> Result<bool, String> {
         Ok(self.sandbox().await?.is_some_and(|sandbox| sandbox.pid.is_some()))
     }
@@ -116,7 +116,7 @@ impl Worker {
         }
         let sandbox = match &state.sandbox {
             SandboxPhase::Absent => Sandbox::Absent,
-            // What there may be of it is cleared away.
+            // Clean up anything that the failed attempt left.
             SandboxPhase::Failed { .. } if is_terminating || self.handle.has_terminated() => Sandbox::Dead,
             SandboxPhase::Failed { retry_at, .. } if now() >= *retry_at => Sandbox::Absent,
             SandboxPhase::Failed { error, .. } => Sandbox::Starting { error: Some(error.clone()) },
@@ -152,10 +152,10 @@ impl Worker {
         }
     }
 
-    /// What is wrong with the configuration of containers that are yet to be started.
+    /// Returns the configuration errors of containers that are not running.
     fn config_errors(&self, pod: &Pod, records: &[Record], state: &State) -> BTreeMap<String, String> {
         let context = self.host.downward_context("0.0.0.0");
-        // Other containers may be about to write them.
+        // Skip env files, which other containers may not have written yet.
         let files = |_: &FileKeySelector| Ok(None);
         let world = self.host.informers.world();
         let containers = records::all_containers(pod);

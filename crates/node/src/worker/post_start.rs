@@ -1,5 +1,5 @@
-//! `postStart` hooks: a container is not ready before its own has succeeded, and who ends meanwhile has the next stead
-//! send it again ("at least once", as the documentation of container lifecycle hooks has it).
+//! `postStart` hooks. A container is not ready until its hook has succeeded. If stead exits before that, the next
+//! process reruns the hook ("at least once", as documented for container lifecycle hooks).
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub(super) fn hook(container: &Container) -> Option<&LifecycleHandler> {
 }
 
 impl Worker {
-    /// Notes that a run which is about to start waits for its hook.
+    /// Records that a run that is about to start has a pending hook.
     pub(super) fn expect_post_start(&self, id: &ContainerId) -> Result<(), String> {
         let marker = self.post_start_marker(&id.name);
         std::fs::write(&marker, id.attempt.to_string()).map_err(|e| format!("{}: {e}", marker.display()))?;
@@ -26,10 +26,10 @@ impl Worker {
         Ok(())
     }
 
-    /// The run waits for nothing any more.
+    /// Clears a run's pending hook.
     pub(super) fn clear_post_start(&self, id: &ContainerId) {
         lock(&self.state).post_start.remove(id);
-        // A later run may wait for its own by now.
+        // The marker may already belong to a later run.
         if self.has_post_start_marker(id)
             && let Err(error) = std::fs::remove_file(self.post_start_marker(&id.name))
         {
@@ -37,18 +37,18 @@ impl Worker {
         }
     }
 
-    /// Whether the run's hook has not succeeded yet, as far as an earlier stead knew.
+    /// Returns whether the marker file lists this run's hook as pending.
     fn has_post_start_marker(&self, id: &ContainerId) -> bool {
         let attempt = std::fs::read_to_string(self.post_start_marker(&id.name));
         attempt.is_ok_and(|attempt| attempt == id.attempt.to_string())
     }
 
-    /// Holds the number of the run whose hook has not succeeded yet.
+    /// Returns the marker file, which holds the attempt number of the run whose hook is pending.
     fn post_start_marker(&self, container: &str) -> PathBuf {
         self.host.pod_dir(&self.handle.uid).join(format!("post-start-{container}"))
     }
 
-    /// Sends the hooks again that an earlier stead did not see the end of.
+    /// Reruns hooks that a stead restart interrupted.
     pub(super) async fn resume_post_start(self: &Arc<Self>) {
         if let Err(error) = self.refresh_records().await {
             tracing::warn!(pod = %self.handle.key.name, "hooks that were cut off stay so: {error}");

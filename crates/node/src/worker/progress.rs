@@ -1,24 +1,24 @@
-//! What people hear of an image that takes its time.
+//! Progress events for slow image pulls.
 
 use std::time::Duration;
 
 use images::Progress;
 
-/// How often is looked: what is pulled sooner is told of when it is there.
+/// The interval between progress checks. A faster pull only gets a completion event.
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Parts of an image that are told of: a pull has so many events at the most.
+/// The number of progress steps, which bounds the events per pull.
 const PROGRESS_STEPS: u64 = 4;
 
-/// Bytes that are called a megabyte, as `stead image` counts.
+/// The bytes per megabyte, as in `stead image`.
 const MEGABYTE: f64 = 1e6;
 
-/// What was told of a pull.
+/// The last reported progress step of a pull.
 #[derive(Default)]
 pub(super) struct ProgressReporter(u64);
 
 impl ProgressReporter {
-    /// The sentence for a quarter of the image that was not told of yet.
+    /// Returns a progress message if the pull has reached a new quarter.
     pub(super) fn next_message(&mut self, image: &str, progress: Progress) -> Option<String> {
         let Progress { layers, layers_done, bytes, bytes_done } = progress;
         let step = (bytes_done * PROGRESS_STEPS).checked_div(bytes).unwrap_or(0);

@@ -1,4 +1,4 @@
-//! Which images must be fetched, and fetching them (`pkg/kubelet/images/image_manager.go`).
+//! Decides which images to pull, and pulls them (`pkg/kubelet/images/image_manager.go`).
 
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
@@ -16,13 +16,13 @@ use crate::host::now;
 use crate::pull_secrets;
 use crate::required_images::{self, ImageConsumer, RequiredImage};
 
-/// The first pause after a failed pull; it doubles up to [`MAX_BACKOFF`] (upstream's image back-off).
+/// The backoff after a failed pull. It doubles up to [`MAX_BACKOFF`] (upstream's image back-off).
 const INITIAL_BACKOFF: SignedDuration = SignedDuration::from_secs(10);
 const MAX_BACKOFF: SignedDuration = SignedDuration::from_mins(5);
 
 impl Worker {
-    /// Settles what the images of the pod's volumes and of each container to be started need, where that is not settled
-    /// yet. Every start has its own answer; a volume has one for as long as the pod lives.
+    /// Decides whether each image volume, and each container that is not running, needs a pull. The decision is made
+    /// once per container start, and once per pod for a volume.
     pub(super) fn update_image_states(&self, pod: &Pod, records: &[Record], state: &mut State) {
         for required in required_images::for_pod(pod) {
             let consumer = &required.consumer;
@@ -31,7 +31,7 @@ impl Worker {
                 state.images.remove(consumer);
                 continue;
             }
-            // Another name begins anew, and does not wait for what was wrong with the old one.
+            // A changed image reference resets the state and the backoff.
             if state.image_names.get(consumer) != Some(&required.image) {
                 state.image_names.insert(consumer.clone(), required.image.clone());
                 state.images.remove(consumer);
@@ -100,7 +100,7 @@ impl Worker {
         self.host.work.spawn_until_stop(async move {
             let outcome = this.fetch(&consumer, &image).await;
             let mut state = lock(&this.state);
-            // It may have been seen, or have come another way, or another one may be wanted, meanwhile.
+            // Discard the result if the image was already found present, or the reference changed during the pull.
             let is_wanted = state.image_names.get(&consumer) == Some(&image);
             if is_wanted && state.images.get(&consumer) == Some(&ImageState::Pulling) {
                 if outcome == ImageState::Present {
@@ -113,7 +113,7 @@ impl Worker {
         });
     }
 
-    /// Tells people what becomes of an image. That of a volume is the whole pod's.
+    /// Records an image event on the container, or on the pod for an image volume.
     fn record_image_event(
         &self,
         pod: &Pod,
@@ -156,7 +156,7 @@ impl Worker {
         }
     }
 
-    /// Fetches an image, and tells now and then how much of it is here.
+    /// Pulls an image and periodically records progress events.
     async fn fetch_with_progress(
         &self,
         pod: &Pod,
@@ -179,7 +179,7 @@ impl Worker {
         }
     }
 
-    /// Asks with one of the credentials after the other, or as nobody when there are none.
+    /// Tries each credential in turn, or pulls anonymously if there are none.
     async fn fetch_with_credentials(
         &self,
         name: &str,
@@ -206,7 +206,8 @@ impl Worker {
         }
     }
 
-    /// The credentials of the pod for an image. What it names and is not there is told: it may do without.
+    /// Returns the pod's credentials for an image. Missing Secrets only cause a warning event, because the pull may
+    /// work without them.
     fn credentials(&self, pod: &Pod, name: &str) -> Vec<PullSecret> {
         let Ok(image) = Reference::parse(name) else { return Vec::new() };
         let world = self.host.informers.world();
@@ -234,7 +235,7 @@ impl Worker {
         let tries = state.failed_pulls.entry(consumer.clone()).or_default();
         let backoff = INITIAL_BACKOFF.saturating_mul(1 << (*tries).min(10)).min(MAX_BACKOFF);
         *tries += 1;
-        // The first failure is told as such; after that the back-off is the news.
+        // The first failure reports the error, and later ones report the backoff.
         let (reason, message, retry_at) = match (error, *tries) {
             (PullError::InvalidName(_), _) => (error.reason(), message, None),
             (_, 1) => (error.reason(), message, Some(time_after(backoff))),
@@ -247,7 +248,7 @@ impl Worker {
         ImageState::Failed { reason: reason.to_owned(), message, retry_at }
     }
 
-    /// Tells which of a container's images were there: all that were not pulled for this very start.
+    /// Records an "already present" event for each of a container's images that was not pulled for this start.
     pub(super) fn report_present_images(&self, pod: &Pod, container: &Container) {
         for RequiredImage { consumer, image, .. } in required_images::for_container(pod, container) {
             if !lock(&self.state).pulled.remove(&consumer) {

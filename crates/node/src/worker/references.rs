@@ -1,5 +1,5 @@
-//! Asks the API for what a pod refers to, before anybody is told that it is missing. Watches of several kinds are not
-//! in step: the node may hear of a pod before it hears of a claim that was made long before it.
+//! Fetches a pod's referenced objects from the API before reporting them as missing. Watches of different kinds are not
+//! synchronized, so a pod can arrive before a much older PVC.
 
 use futures::future::join_all;
 use planner::ObjectRef;
@@ -8,8 +8,8 @@ use super::{Worker, lock};
 use crate::references;
 
 impl Worker {
-    /// Lets the node know what the pod refers to as the API has it: at first all of it, since containers keep the
-    /// values that they begin with, and until they run what the node does not know.
+    /// Refreshes the cache for a pending pod's references. The first call fetches all of them, because containers keep
+    /// their initial values. Later calls fetch only missing ones.
     pub(super) async fn fetch_references(&self) {
         let pod = self.handle.pod();
         let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or("Pending");
@@ -20,12 +20,12 @@ impl Worker {
         let include_cached = !has_fetched && !self.handle.has_run();
         let stale = references::objects_to_refetch(&self.host.informers.world(), &pod, include_cached);
         self.refetch(&stale).await;
-        // Only the claims say which these are.
+        // The volumes are only known once the PVCs have been fetched.
         let stale = references::volumes_to_refetch(&self.host.informers.world(), &pod);
         self.refetch(&stale).await;
     }
 
-    /// What the API does not tell is as the node has heard.
+    /// Fetches objects into the cache. On failure, the cached state is used.
     async fn refetch(&self, objects: &[ObjectRef]) {
         for result in join_all(objects.iter().map(|object| self.host.executor.refresh(object))).await {
             if let Err(error) = result {

@@ -1,4 +1,4 @@
-//! Gives running containers other resources, within what the node has (`pkg/kubelet/allocation`).
+//! In-place resize of running containers, within the node's capacity (`pkg/kubelet/allocation`).
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -16,14 +16,13 @@ use crate::container_config::{annotation_keys, runtime_id};
 use crate::records::find;
 use crate::resources;
 
-/// Upstream's events.
+/// Upstream's event reasons.
 const STARTED: &str = "ResizeStarted";
 const COMPLETED: &str = "ResizeCompleted";
 const FAILED: &str = "ResizeError";
 
 impl Worker {
-    /// Why the pod does not get now what its spec asks for, when it has something else. Tells people when that is
-    /// news.
+    /// Returns the reason why a pending resize cannot be admitted, and records an event when it changes.
     pub(super) fn check_resize(&self, pod: &Pod, records: &[Record]) -> Option<ResizeRejection> {
         if !is_resizing(pod, records) || self.is_terminating(pod) {
             lock(&self.state).resize_rejection = None;
@@ -40,8 +39,7 @@ impl Worker {
         rejection
     }
 
-    /// The container as the next run of it is to be: with the resources that it had, while the node does not give it
-    /// others.
+    /// Returns the container spec for its next run. While a resize is not admitted, it keeps its previous resources.
     pub(super) fn as_allocated<'a>(&self, container: Cow<'a, Container>) -> Cow<'a, Container> {
         if lock(&self.state).resize_rejection.is_none() {
             return container;
@@ -57,7 +55,7 @@ impl Worker {
         }
     }
 
-    /// Changes the cgroups of a run and of its pod. What the kernel refuses is told and tried again.
+    /// Updates the cgroups of a run and its pod. A kernel error is recorded as an event and retried.
     pub(super) async fn resize(self: &Arc<Self>, id: &ContainerId) {
         let pod = self.handle.pod();
         let Some(container) = find(&pod, &id.name) else { return };
@@ -66,7 +64,7 @@ impl Worker {
             Ok(()) => {
                 lock(&self.state).resize_errors.remove(&id.name);
                 self.host.event(&pod, EventType::Normal, COMPLETED, &resize_message("completed", &pod, None));
-                // Others may have what this one has let go of.
+                // Other pods may be waiting for the freed resources.
                 self.host.admission.wake();
             }
             Err(message) => {
@@ -91,7 +89,7 @@ impl Worker {
     ) -> Result<(), String> {
         self.host.event(pod, EventType::Normal, STARTED, &resize_message("started", pod, None));
         let (runtime, sandbox) = (&self.host.runtime, &self.handle.uid);
-        // The pod's own limits hold for the sum of its containers: they grow first and shrink last.
+        // The pod's limits bound the sum of its containers, so raise them first and lower them last.
         let (before, after) =
             (resources::pod_resources(&self.with_current_resources(pod, "")), resources::pod_resources(pod));
         let interim = resources::max_limits(&before, &after);
@@ -104,8 +102,7 @@ impl Worker {
         runtime.update_pod_sandbox_resources(sandbox, after).await.map_err(|e| e.to_string())
     }
 
-    /// Makes and starts a run that has other resources than the last one of its container had, where that is so: the
-    /// pod's own limits change with it.
+    /// Creates and starts a run. If its resources differ from the previous run's, also updates the pod's limits.
     pub(super) async fn launch_as_resized(
         &self,
         pod: &Pod,
@@ -127,14 +124,15 @@ impl Worker {
         self.launch(pod, id, config).await?;
         match runtime.update_pod_sandbox_resources(sandbox, after).await {
             Ok(()) => record_event(COMPLETED, "completed"),
-            // It runs, and the pod may use more than it should.
+            // The container is running, but the pod's limits remain too high.
             Err(error) => self.host.event(pod, EventType::Warning, FAILED, &error.to_string()),
         }
         self.host.admission.wake();
         Ok(())
     }
 
-    /// The pod with the resources that its containers have; the one called `resized` has what its spec says.
+    /// Returns the pod with its containers' current resources, except for the container `resized`, which keeps those of
+    /// its spec.
     fn with_current_resources(&self, pod: &Pod, resized: &str) -> Pod {
         let records = self.handle.records.borrow();
         let current = |name: &str| -> Option<ResourceRequirements> {
@@ -152,7 +150,7 @@ impl Worker {
     }
 }
 
-/// What upstream's events say (`podResizeMessage`).
+/// Formats upstream's event message (`podResizeMessage`).
 fn resize_message(stage: &str, pod: &Pod, error: Option<&str>) -> String {
     let mut details = Map::new();
     let spec = pod.spec.as_ref();

@@ -1,4 +1,4 @@
-//! The first step of a pod: what its containers find around them.
+//! A pod's first step, which sets up its volumes and sandbox.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -9,11 +9,11 @@ use planner::pod_actions::{PodAction, PodPlan, Record};
 use super::{Handle, StepError, Worker};
 use crate::host::Host;
 
-/// How long making a pod's surroundings may take before the API hears of the pod.
+/// The time that the setup may take before the first status is written.
 const STATUS_DELAY: Duration = Duration::from_secs(1);
 
-/// Whether a plan only makes the surroundings of a pod of which nothing has run yet. Before its containers begin,
-/// others learn its address: they may let it in by that, or it may look for itself by name.
+/// Returns whether a plan only sets up the volumes and sandbox of a pod that has not run yet. Its IP is still published
+/// before its containers start, because peers may allow it by address and it may resolve its own name.
 pub(super) fn is_initial_setup(pod: &Pod, records: &[Record], plan: &PodPlan) -> bool {
     let is_pending = |status: &PodStatus| matches!(status.phase.as_deref(), None | Some("Pending"));
     let is_setup = |action: &PodAction| matches!(action, PodAction::PrepareVolumes | PodAction::RunSandbox);
@@ -37,8 +37,8 @@ impl Worker {
         worker.handle.mark_synced();
     }
 
-    /// Makes a pod's surroundings. What the API would be told of it is old a moment later, so it is told only when that
-    /// moment takes long, or the step fails.
+    /// Sets up a pod's volumes and sandbox. The intermediate status would be outdated immediately, so it is written
+    /// only if the setup is slow or fails.
     pub(super) async fn run_initial_setup(
         self: &Arc<Self>,
         pod: &Pod,
@@ -53,9 +53,9 @@ impl Worker {
     }
 }
 
-/// Does `work` to its end, and `report`s of it when it takes long or fails.
+/// Runs `work` to completion, and calls `report` if it is slow or fails.
 ///
-/// The work goes on while that is told: it may hold what the API needs to listen.
+/// `work` keeps running during that call, because it may hold a resource that the API request needs.
 async fn report_if_slow<T, E, W, F: Future<Output = W>>(
     work: impl Future<Output = Result<T, E>>,
     report: impl FnOnce() -> F,

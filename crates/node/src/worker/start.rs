@@ -1,4 +1,4 @@
-//! Makes and starts containers, and the probes of those that run.
+//! Creates and starts containers and their probes.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use crate::{env_file, etc_files, pod_volumes, resources, security};
 const CANNOT_RUN: i32 = 128;
 
 impl Worker {
-    /// Makes and starts one run. A run that cannot be started counts as one that has failed; what cannot
-    /// even be configured is no run, and is tried again.
+    /// Creates and starts one run. A start error counts as a failed run. A configuration error does not, and is
+    /// retried.
     pub(super) async fn start(self: &Arc<Self>, id: &ContainerId, backoff_step: u32) -> Result<(), String> {
         let pod = self.handle.pod();
         let Some(container) = find(&pod, &id.name) else { return Ok(()) };
@@ -67,11 +67,12 @@ impl Worker {
     ) -> Result<(), String> {
         self.clear_post_start(id);
         if !self.is_sandbox_alive().await? {
-            // It is not the container that failed.
+            // The sandbox failed, not the container.
             self.handle.runtime_changed();
             return Err(error);
         }
-        // What was made of it goes: the record stands for the run. One that cannot go may run after all.
+        // Remove the partly created container, which a synthetic record replaces. Fail if it cannot be removed, because
+        // it may be running.
         ignore_missing(self.host.runtime.remove_container(&self.handle.uid, &runtime_id(id)).await)?;
         let missing =
             find(pod, &id.name).map(|container| self.missing_sub_paths(&container)).unwrap_or_default();
@@ -200,8 +201,8 @@ impl Worker {
         })
     }
 
-    /// Starts the probes of containers that run and have none yet. Of a pod that is to end, also of the sidecars
-    /// that end last, nobody asks whether it lives.
+    /// Starts probes for running containers that have none. Stops all liveness probes of a terminating pod, including
+    /// those of sidecars.
     pub(super) fn start_probers(&self, pod: &Arc<Pod>) {
         self.start_missing_probers(pod);
         if self.is_terminating(pod) {
@@ -242,7 +243,7 @@ impl Worker {
     }
 }
 
-/// What the API was told of this very run before stead was restarted.
+/// Returns the probe state that was reported for this run before stead restarted.
 fn recovered_probe_state(pod: &Pod, container: &Container, container_id: &str) -> Option<ProbeState> {
     let status = pod.status.as_ref()?;
     let reported = status.container_statuses.iter().chain(&status.init_container_statuses).flatten();

@@ -1,5 +1,5 @@
-//! Tells people what keeps a container from running, when that is news
-//! (`pkg/kubelet/kuberuntime` `doBackOff`, `pkg/kubelet/images`).
+//! Records events when the reason why a container is waiting changes (`pkg/kubelet/kuberuntime` `doBackOff`,
+//! `pkg/kubelet/images`).
 
 use k8s_openapi::api::core::v1::{ContainerStateWaiting, ContainerStatus, Pod, PodStatus};
 use planner::EventType::{Normal, Warning};
@@ -8,8 +8,8 @@ use planner::pod_actions::DEADLINE_EXCEEDED;
 use super::Worker;
 
 impl Worker {
-    /// Compares what is about to be told with what the API was told before: the difference is news, also
-    /// after a restart of stead.
+    /// Records events for differences between the new status and the one in the API, which avoids duplicates even after
+    /// a stead restart.
     pub(super) fn record_waiting_events(&self, pod: &Pod, status: &PodStatus) {
         let reported = pod.status.as_ref();
         if status.reason.as_deref() == Some(DEADLINE_EXCEEDED)
@@ -45,7 +45,7 @@ impl Worker {
             }
             "CreateContainerConfigError" => event(Warning, "Failed", &format!("Error: {message}")),
             "ImagePullBackOff" => {
-                // What went wrong is told already.
+                // The pull error already has its own event.
                 event(Normal, "BackOff", message.split(": ").next().unwrap_or(message));
                 event(Warning, "Failed", "Error: ImagePullBackOff");
             }
@@ -56,7 +56,7 @@ impl Worker {
     }
 }
 
-/// Of all containers, also of ephemeral ones.
+/// Returns the statuses of all containers, including init and ephemeral ones.
 pub(crate) fn statuses(status: &PodStatus) -> impl Iterator<Item = &ContainerStatus> {
     let (init, regular) = (&status.init_container_statuses, &status.container_statuses);
     [init, regular, &status.ephemeral_container_statuses].into_iter().flatten().flatten()

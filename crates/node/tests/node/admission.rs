@@ -1,4 +1,4 @@
-//! What the node does not take, and that the API always has the node.
+//! Tests of pod admission and node registration.
 
 use k8s_openapi::api::core::v1::Pod;
 use runtime::fake::Script;

@@ -1,4 +1,4 @@
-//! A node that ends its pods when it is not heard, and what it does when it is heard again.
+//! Tests of self-fencing and of rejoining afterwards.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::fixture::TestNode;
 
-/// Longer than anything here takes on a busy machine: what ends pods is what the lease says.
+/// Longer than the test takes on a loaded host, so that only the Lease annotation stops pods.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(100);
 
 fn has_failed(pod: &Pod) -> bool {
@@ -31,21 +31,21 @@ fn fenced_pods_terminate_before_node_accepts_new_ones() {
     fixture.create("db-1", &json!({}));
     fixture.wait_ready("db-1");
     fixture.wait_for_lease_annotation(FENCE_AFTER, Some("100"));
-    // It is heard again, and shims are told a moment after the lease.
+    // The node is back in contact. The shims' deadline is extended just after the lease renewal.
     let started = Instant::now();
     while fixture.fence_deadline().expect("a promise") <= deadline {
         assert!(started.elapsed() < FENCE_TIMEOUT, "pods may run on");
         std::thread::yield_now();
     }
 
-    // The same, heard of by a stead that has just been started.
+    // Repeat with a stead that finds the fenced mark at startup.
     fixture.crash();
     fixture.mark_fenced();
     fixture.up();
     fixture.pod_until("db-1", has_failed);
     fixture.wait_for_lease_annotation(FENCED_ANNOTATION, None);
 
-    // Nobody promises anything any more: the lease says so first.
+    // With fencing disabled, the Lease annotation is removed before the deadline.
     fixture.crash();
     fixture.fence_after = None;
     fixture.up();

@@ -1,10 +1,10 @@
-//! Files that the node keeps current.
+//! Helpers for projected files that the node keeps up to date.
 
 use std::path::Path;
 
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 
-/// Reads a file that the node keeps current, until it says what it should.
+/// Rereads a projected file until its content satisfies `predicate`.
 pub(crate) fn read_until(path: &Path, predicate: impl Fn(&str) -> bool) -> String {
     let changes = inotify::init(CreateFlags::CLOEXEC).unwrap();
     inotify::add_watch(&changes, path.parent().unwrap(), WatchFlags::MOVED_TO).unwrap();

@@ -1,4 +1,4 @@
-//! A machine whose stead can end and begin again.
+//! A test node whose stead process can be stopped and restarted.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,15 +29,15 @@ use volumes::Volumes;
 use crate::flaky::FlakyRuntime;
 use crate::setup::{client_with_stalled_watches, import_app, isolated_network};
 
-/// A machine: what outlives a stead, and one stead at a time.
+/// A test node: the state that survives restarts, and the current stead instance.
 pub(crate) struct TestNode {
     pub(crate) runtime: Arc<FlakyRuntime>,
     api: ApiServer,
     network: Arc<Network>,
     dir: tempfile::TempDir,
-    /// The kinds of which the next stead hears nothing new, by their plural names.
+    /// The plural names of the kinds whose watches deliver no events.
     stalled_kinds: &'static [&'static str],
-    /// What the next stead promises.
+    /// The fencing timeout for the next start.
     pub(crate) fence_after: Option<Duration>,
     stead: Option<tokio::runtime::Runtime>,
     node: Option<(oneshot::Sender<()>, tokio::task::JoinHandle<()>)>,
@@ -45,17 +45,17 @@ pub(crate) struct TestNode {
 }
 
 impl TestNode {
-    /// A machine with stead running, and an image named `app`.
+    /// Starts a node with stead running and an image named `app`.
     pub(crate) fn start() -> Self {
         Self::start_with(Clock::new(Timestamp::now))
     }
 
-    /// The same with an API that has a clock of its own.
+    /// Starts a node whose API server uses `clock`.
     pub(crate) fn start_with(clock: Clock) -> Self {
         Self::start_with_stalled_watches(clock, &[])
     }
 
-    /// The same with a node whose watches of some kinds never tell anything, as those of a machine that is very busy.
+    /// Starts a node whose watches of some kinds deliver no events, as on an overloaded host.
     pub(crate) fn start_with_stalled_watches(clock: Clock, stalled_kinds: &'static [&'static str]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let test = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -88,7 +88,7 @@ impl TestNode {
         this
     }
 
-    /// Makes what the namespace controller makes in `default`: what pods reach the API by.
+    /// Creates the ServiceAccount and root CA ConfigMap that the namespace controller would create in `default`.
     fn populate_default_namespace(&self) {
         let account = json!({"metadata": {"name": "default"}});
         let root_ca = json!({"metadata": {"name": "kube-root-ca.crt"}, "data": {"ca.crt": "a certificate"}});
@@ -100,7 +100,7 @@ impl TestNode {
         }
     }
 
-    /// Starts stead's node.
+    /// Starts the node agent.
     pub(crate) fn up(&mut self) {
         let stead =
             tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
@@ -113,7 +113,7 @@ impl TestNode {
             cluster_dns: self.network.gateway(),
             cluster_domain: "cluster.local".to_owned(),
             mirrors: Vec::new(),
-            // What this machine has left is no matter here.
+            // Disable eviction, so that the real host's free resources do not matter.
             pressure: node::PressureConfig { thresholds: "".parse().unwrap(), ..Default::default() },
             max_pods: 110,
             registry_certs: self.dir.path().join("certs.d"),
@@ -140,7 +140,7 @@ impl TestNode {
             let node = Node::start(config, dependencies).await.unwrap();
             let (stop_sender, stopped) = oneshot::channel::<()>();
             let running = tokio::spawn(node.run(async move {
-                // A crash drops the other side, and this with it.
+                // A crash drops both the sender and this task.
                 let _ = stopped.await;
             }));
             self.node = Some((stop_sender, running));
@@ -148,14 +148,14 @@ impl TestNode {
         self.stead = Some(stead);
     }
 
-    /// Tells the node to end; call what is answered to wait until it has.
+    /// Signals the node to stop, and returns a function that waits for it.
     pub(crate) fn stop(&mut self) -> impl FnOnce(&Self) + use<> {
         let (stop_sender, running) = self.node.take().expect("stead runs");
         stop_sender.send(()).unwrap();
         move |this| this.test.block_on(running).unwrap()
     }
 
-    /// Ends it, wherever it is: all its tasks are dropped.
+    /// Simulates a crash by dropping all of the node's tasks.
     pub(crate) fn crash(&mut self) {
         self.stead.take().expect("stead runs").shutdown_timeout(Duration::from_secs(5));
         self.node = None;
@@ -174,7 +174,7 @@ impl TestNode {
         Api::default_namespaced(self.client("test"))
     }
 
-    /// Makes a pod with one container, `main`, on this node; answers with its uid.
+    /// Creates a pod with one container, `main`, on this node, and returns its UID.
     pub(crate) fn create(&self, name: &str, spec: &Value) -> String {
         let mut pod = json!({
             "metadata": {"name": name},
@@ -200,7 +200,7 @@ impl TestNode {
         self.test.block_on(async { Api::all(self.client("test")).get("n").await.unwrap() })
     }
 
-    /// Deletes the node's object, and waits until there is another that is Ready; answers with both uids.
+    /// Deletes the Node and waits for a Ready replacement. Returns both UIDs.
     pub(crate) fn delete_node(&self) -> [Option<String>; 2] {
         self.test.block_on(async {
             let nodes: Api<NodeObject> = Api::all(self.client("test"));
@@ -214,7 +214,7 @@ impl TestNode {
         })
     }
 
-    /// Somebody writes that the node is not heard of any more; waits until it is well again.
+    /// Sets the node's Ready condition to Unknown, and waits until it is True again.
     pub(crate) fn mark_unknown_and_wait_ready(&self) {
         self.test.block_on(async {
             let nodes: Api<NodeObject> = Api::all(self.client("test"));
@@ -239,7 +239,7 @@ impl TestNode {
         });
     }
 
-    /// Waits until an annotation of the node's lease is as it should be.
+    /// Waits until an annotation of the node's Lease has this value.
     pub(crate) fn wait_for_lease_annotation(&self, key: &str, value: Option<&str>) {
         let annotation =
             |lease: &Lease| lease.metadata.annotations.as_ref().and_then(|all| all.get(key).cloned());
@@ -250,7 +250,7 @@ impl TestNode {
         });
     }
 
-    /// Marks the node's lease, as the controllers do when nobody has heard the node for too long.
+    /// Marks the node's Lease as fenced, as the controllers do when the node is out of contact for too long.
     pub(crate) fn mark_fenced(&self) {
         let mark =
             Patch::Merge(json!({"metadata": {"annotations": {FENCED_ANNOTATION: "2026-01-01T00:00:00Z"}}}));
@@ -260,7 +260,7 @@ impl TestNode {
         });
     }
 
-    /// Until when the machine's shims would let pods run, in the time since its boot.
+    /// Returns the fence deadline that the shims would enforce, as time since boot.
     pub(crate) fn fence_deadline(&self) -> Option<Duration> {
         runtime::fence::read(&self.dir.path().join("fence"))
     }
@@ -269,7 +269,7 @@ impl TestNode {
         self.test.block_on(self.namespaced_api::<Pod>().get(name)).unwrap()
     }
 
-    /// Waits until a pod is as it should be.
+    /// Waits until a pod satisfies `predicate`.
     pub(crate) fn pod_until(&self, name: &str, predicate: impl Fn(&Pod) -> bool) -> Pod {
         self.wait_until(name, |pod: Option<&Pod>| pod.is_some_and(&predicate)).unwrap()
     }
@@ -284,7 +284,7 @@ impl TestNode {
         self.wait_until::<Pod>(name, is_deleted);
     }
 
-    /// Waits for an event of a pod, and answers with what it says.
+    /// Waits for a pod's event with this reason, and returns its message.
     pub(crate) fn event(&self, pod: &str, reason: &str) -> String {
         let is_match = |event: &Event| {
             event.involved_object.name.as_deref() == Some(pod) && event.reason.as_deref() == Some(reason)
@@ -294,7 +294,7 @@ impl TestNode {
         found.message.unwrap_or_default()
     }
 
-    /// What the events of a pod with this reason say that there are now.
+    /// Returns the messages of a pod's existing events with this reason.
     pub(crate) fn events(&self, pod: &str, reason: &str) -> Vec<String> {
         let all = self.test.block_on(self.namespaced_api::<Event>().list(&ListParams::default())).unwrap();
         let matching = all.items.into_iter().filter(|event| {
@@ -322,7 +322,7 @@ impl TestNode {
         })
     }
 
-    /// Waits until the runtime is as it should be.
+    /// Waits until the runtime satisfies `predicate`.
     pub(crate) fn runtime_until(&self, predicate: impl Fn(&FlakyRuntime) -> bool) {
         self.test.block_on(async {
             let (mut events, mut failures) = (self.runtime.events(), self.runtime.failed.subscribe());
@@ -337,13 +337,13 @@ impl TestNode {
         });
     }
 
-    /// The runs of a sandbox's containers, by the runtime's names.
+    /// Returns the runtime IDs of a sandbox's containers.
     pub(crate) fn containers(&self, sandbox: &str) -> Vec<String> {
         let all = self.test.block_on(self.runtime.fake.containers(sandbox)).unwrap_or_default();
         all.into_iter().map(|container| container.config.id).collect()
     }
 
-    /// What is mounted at a path of the first run of `main`.
+    /// Returns the mount at `path` in the first run of `main`.
     pub(crate) fn mount(&self, sandbox: &str, path: &str) -> Mount {
         let all = self.test.block_on(self.runtime.fake.containers(sandbox)).unwrap();
         let run = all.into_iter().find(|container| container.config.id == "main.0").expect("a run");
@@ -351,7 +351,7 @@ impl TestNode {
         mounts.find(|mount| mount.destination.to_str() == Some(path)).expect("a mount")
     }
 
-    /// Takes away a sandbox with its records, as `stead down` does.
+    /// Removes a sandbox and its records, as `stead down` does.
     pub(crate) fn remove_sandbox(&self, uid: &str) {
         self.test.block_on(async {
             self.runtime.fake.stop_pod_sandbox(uid).await.unwrap();
@@ -359,35 +359,35 @@ impl TestNode {
         });
     }
 
-    /// The uids of the sandboxes there are.
+    /// Returns the UIDs of all sandboxes.
     pub(crate) fn sandboxes(&self) -> Vec<String> {
         let all = self.test.block_on(self.runtime.fake.list_pod_sandboxes()).unwrap();
         all.into_iter().map(|sandbox| sandbox.config.id).collect()
     }
 
-    /// Whether there is something at a path of a pod's folder; with an empty path, whether there is one.
+    /// Returns whether `path` exists in a pod's directory. An empty path checks the directory itself.
     pub(crate) fn has_files(&self, uid: &str, path: &str) -> bool {
         self.dir.path().join("pods").join(uid).join(path).exists()
     }
 
-    /// Where a pod's volumes are on the host.
+    /// Returns the host directory of a pod's volumes.
     pub(crate) fn volumes_of(&self, uid: &str) -> PathBuf {
         self.dir.path().join("pods").join(uid).join("volumes")
     }
 
-    /// Where a pod finds the token of its account, on the host.
+    /// Returns the host path of a pod's service account token.
     pub(crate) fn token(&self, uid: &str) -> PathBuf {
         let volumes = std::fs::read_dir(self.volumes_of(uid)).unwrap();
         let mut paths = volumes.map(|entry| entry.unwrap().path().join("token"));
         paths.find(|path| path.exists()).expect("a token")
     }
 
-    /// The disk's volumes, as somebody sees them who works on them by hand.
+    /// Opens the volume store directly, as an administrator's command would.
     pub(crate) fn volumes(&self) -> Volumes {
         Volumes::open(&self.dir.path().join("volumes")).unwrap()
     }
 
-    /// Makes a volume with a claim that is bound to it; both have the same name.
+    /// Creates a PersistentVolume and a bound PVC, both with this name.
     pub(crate) fn bind_volume(&self, name: &str, source: &Value) {
         let hosts = json!([{"key": "kubernetes.io/hostname", "operator": "In", "values": ["n"]}]);
         let capacity = json!({"storage": "1"});
@@ -411,21 +411,20 @@ impl TestNode {
         });
     }
 
-    /// Deletes a claim; while a pod has it, it stays and is being deleted.
+    /// Deletes a PVC. It stays Terminating while a pod uses it.
     pub(crate) fn delete_claim(&self, name: &str) {
         let claims = self.namespaced_api::<PersistentVolumeClaim>();
         self.test.block_on(claims.delete(name, &DeleteParams::default())).unwrap();
     }
 
-    /// Makes the ConfigMap of this name, or changes it: its `value`.
+    /// Creates or updates a ConfigMap with the single key `value`.
     pub(crate) fn set_config_map(&self, name: &str, value: &str) {
         let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"value": value}});
         let (maps, params) = (self.namespaced_api::<ConfigMap>(), PatchParams::apply("test"));
         self.test.block_on(maps.patch(name, &params, &Patch::Apply(map))).unwrap();
     }
 
-    /// Makes a volume on this node, whose claim is gone and which is to go, too, and holds its object. Waits until it
-    /// is being deleted.
+    /// Creates a Released local volume with the Delete policy and a finalizer, and waits until it is being deleted.
     pub(crate) fn release_volume(&self, claim: &str) -> String {
         let name = format!("pvc-{claim}");
         let spec = volumes::VolumeSpec { name: name.clone(), capacity_bytes: 1, ..Default::default() };
@@ -451,7 +450,7 @@ impl TestNode {
         name
     }
 
-    /// Leaves a folder as a crash between the end of a pod and the end of its files would.
+    /// Creates a pod directory like one left by a crash before cleanup.
     pub(crate) fn create_orphaned_pod_dir(&self, uid: &str) {
         std::fs::create_dir_all(self.dir.path().join("pods").join(uid).join("logs")).unwrap();
     }
@@ -462,13 +461,13 @@ impl Drop for TestNode {
         if let Some(stead) = self.stead.take() {
             stead.shutdown_timeout(Duration::from_secs(5));
         }
-        // In the namespace of its own nothing else is, but volumes may be mounted in ours.
+        // The network namespace needs no cleanup, but volumes may still be mounted on the host.
         let result = volumes::tear_down(&self.dir.path().join("pods"));
         assert!(result.is_ok() || std::thread::panicking(), "{result:?}");
     }
 }
 
-/// Watches from the beginning until an object is as it should be; `true` stands for its deletion.
+/// Lists and watches until an object satisfies `predicate`, whose second argument is whether it was deleted.
 async fn watch_until<K>(api: &Api<K>, predicate: impl Fn(&K, bool) -> bool) -> K
 where
     K: Resource<DynamicType = ()> + Clone + DeserializeOwned + std::fmt::Debug + Send + 'static,

@@ -1,4 +1,4 @@
-//! A runtime that can fail.
+//! A runtime with failure injection.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,25 +11,25 @@ use runtime::{
 };
 use tokio::sync::{broadcast, watch};
 
-/// The runtime's verbs that a test makes fail.
+/// The runtime operations at which a test can inject a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FailPoint {
     RunPodSandbox,
-    /// It takes until something else is asked for.
+    /// Sandbox creation blocks until the fail point is changed.
     SlowRunPodSandbox,
-    /// Stead dies when the sandbox is there and it has not been told yet.
+    /// Simulates a crash after the sandbox is created and before the call returns.
     AfterRunPodSandbox,
-    /// Stead dies when the container is made and not started yet.
+    /// Simulates a crash between creating and starting a container.
     StartContainer,
     Containers,
 }
 
-/// The fake runtime, with failures that a test asks for.
+/// The fake runtime, with injectable failures.
 pub(crate) struct FlakyRuntime {
     pub(crate) fake: Arc<Fake>,
     failing: watch::Sender<Option<FailPoint>>,
     pub(crate) failed: watch::Sender<u32>,
-    /// How often the processors were shared out.
+    /// The number of CPU share updates.
     pub(crate) cpu_share_updates: watch::Sender<u32>,
 }
 
@@ -40,12 +40,12 @@ impl FlakyRuntime {
         Self { fake: Fake::new(), failing, failed, cpu_share_updates }
     }
 
-    /// Makes a verb fail until this is called again.
+    /// Activates a fail point until the next call.
     pub(crate) fn fail(&self, fail_point: Option<FailPoint>) {
         self.failing.send_replace(fail_point);
     }
 
-    /// How often a verb was made to fail.
+    /// Returns the number of injected failures.
     pub(crate) fn failures(&self) -> u32 {
         *self.failed.borrow()
     }

@@ -1,6 +1,5 @@
-//! The node agent over a real API in memory and containers that only pretend: what becomes of pods when
-//! things go wrong at the worst moment. The network is a real one in a namespace of its own, so this needs
-//! root.
+//! Failure-injection tests of the node agent, with a real in-memory API server and a fake container runtime. The pod
+//! network is real and in its own namespace, so the tests need root.
 
 mod admission;
 mod fencing;

@@ -1,4 +1,4 @@
-//! stead ends at the worst moment and begins again.
+//! Tests of crashing and restarting stead at critical moments.
 
 use serde_json::json;
 
@@ -12,7 +12,7 @@ fn running_pods_are_adopted_unchanged() {
     let before = fixture.wait_ready("db-0");
     fixture.crash();
     fixture.up();
-    // A pod that comes after it has been seen to.
+    // Once a later pod is Ready, the first one has been synced too.
     fixture.create("later", &json!({}));
     fixture.wait_ready("later");
     assert_eq!(fixture.pod("db-0").status, before.status);

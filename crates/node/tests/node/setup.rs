@@ -1,4 +1,4 @@
-//! What a machine is made with.
+//! Helpers that build a test node's dependencies.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,8 +11,7 @@ use network::Network;
 use serde_json::json;
 use tower::Service;
 
-/// The API as a node hears of changes. Watches of the kinds `stalled_kinds`, by their plural names, never tell
-/// anything, as those of a machine that is very busy.
+/// Returns an API client whose watches of `stalled_kinds` (plural names) deliver no events, as on an overloaded host.
 pub(crate) fn client_with_stalled_watches(api: &ApiServer, stalled_kinds: &'static [&'static str]) -> Client {
     let api = api.service(UserInfo::component("system:kube-controller-manager"));
     let service = tower::service_fn(move |request: http::Request<Body>| {
@@ -30,7 +29,7 @@ pub(crate) fn client_with_stalled_watches(api: &ApiServer, stalled_kinds: &'stat
     Client::new(service, "default")
 }
 
-/// A network in a namespace of its own: it ends with its sockets.
+/// Opens a pod network in a new namespace, which is destroyed when its sockets close.
 pub(crate) fn isolated_network(dir: &Path) -> Arc<Network> {
     let config = network::Config {
         dir: dir.join("network"),

@@ -1,4 +1,4 @@
-//! Pods end, and sandboxes fail.
+//! Tests of pod termination and sandbox failures.
 
 use nix::sys::signal::Signal;
 use runtime::fake::Script;
@@ -78,7 +78,7 @@ fn failed_sandbox_is_reported_cleaned_up_and_retried() {
     );
     fixture.runtime.fail(None);
     fixture.wait_ready("db-0");
-    // One that never had a sandbox can be deleted, too.
+    // A pod that never had a sandbox can also be deleted.
     fixture.runtime.fail(Some(FailPoint::RunPodSandbox));
     let uid = fixture.create("db-1", &json!({}));
     fixture.event("db-1", "FailedCreatePodSandBox");
@@ -92,7 +92,7 @@ fn a_container_is_ready_only_after_its_post_start_hook() {
     let (finish_hook, hook_finished) = std::sync::mpsc::channel::<()>();
     let hook_finished = std::sync::Mutex::new(hook_finished);
     fixture.runtime.fake.on_exec(move |_, _| {
-        // The test ends the hook, by ending its side or by saying so.
+        // The hook blocks until the test sends on the channel or drops it.
         i32::from(hook_finished.lock().unwrap().recv().is_err())
     });
     let hook = json!({"postStart": {"exec": {"command": ["prepare"]}}});

@@ -1,4 +1,4 @@
-//! The tokens by which pods are known to the API.
+//! Tests of the service account tokens of pods.
 
 use apimachinery::inject::Clock;
 use jiff::{SignedDuration, Timestamp};
@@ -9,7 +9,7 @@ use crate::fixture::TestNode;
 
 #[test]
 fn token_file_is_refreshed_before_expiry() {
-    // The API is late by nearly the hour that a token is good for: it is due soon after it comes.
+    // The API server's clock is behind by almost the token's lifetime, so a new token is soon due for refresh.
     let clock_skew = SignedDuration::from_secs(3605);
     let fixture = TestNode::start_with(Clock::new(move || Timestamp::now() - clock_skew));
     let uid = fixture.create("db-0", &json!({}));

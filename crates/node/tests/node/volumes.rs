@@ -1,4 +1,4 @@
-//! Volumes of this node.
+//! Tests of volume setup on the node.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::files::read_until;
 use crate::fixture::TestNode;
 
-/// A pod whose files belong to a group, with a claim.
+/// Returns a pod spec with an `fsGroup` and a PVC.
 fn pod_with(claim: &str) -> Value {
     json!({"securityContext": {"fsGroup": 3000},
         "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": claim}}]})
@@ -23,7 +23,7 @@ fn undeleted_volume_is_not_trashed_again() {
     let volumes = fixture.volumes();
     assert_eq!(volumes.trash().unwrap().len(), 1);
     volumes.undelete(&first).unwrap();
-    // The node looks at all volumes again, and still sees the first one's object.
+    // The node reconciles all volumes again while the first one's object still exists.
     fixture.release_volume("b");
     fixture.release_volume("c");
     assert!(volumes.path(&first).is_ok(), "it stays where it was put");
@@ -109,7 +109,7 @@ fn references_are_fetched_when_watches_lag() {
     fixture.wait_ready("first");
     assert_eq!(fs::read_to_string(fixture.volumes_of(&first).join("settings/value")).unwrap(), "old");
     assert_eq!(fixture.events("first", "FailedMount"), Vec::<String>::new());
-    // Nor does a pod begin with what there was before.
+    // A new pod does not start with a stale cached value either.
     fixture.set_config_map("settings", "new");
     let second =
         fixture.create("second", &spec(json!([{"name": "settings", "configMap": {"name": "settings"}}])));
