@@ -1,13 +1,13 @@
-//! Who acts on which kind: the one place that says so. The API's warnings, `why`, `describe` and the tests of the docs
-//! ask here.
+//! The single source of truth for which kinds stead acts on. Used by API warnings, `stead why`, `describe` and the
+//! documentation tests.
 //!
-//! Controllers say it of themselves ([`Planner::acts_on`](crate::Planner::acts_on)); what the node and the API server
-//! do stands below.
+//! Controllers declare their own kinds ([`Planner::acts_on`](crate::Planner::acts_on)). Those of the node and the API
+//! server are listed here.
 
 use crate::PLANNERS;
 use crate::world::KindName;
 
-/// What the node's agent runs, or hands to what runs.
+/// The kinds that the node agent runs or provides to pods.
 const NODE_KINDS: &[KindName] = &[
     ("v1", "ConfigMap"),
     ("v1", "Pod"),
@@ -19,7 +19,7 @@ const NODE_KINDS: &[KindName] = &[
     ("snapshot.storage.k8s.io/v1", "VolumeSnapshotContent"),
 ];
 
-/// By what the API server decides about requests or completes other objects, and what it keeps for people.
+/// The kinds that the API server uses to authorize, admit or default requests, or stores for users to read.
 const API_SERVER_KINDS: &[KindName] = &[
     ("v1", "Event"),
     ("v1", "LimitRange"),
@@ -39,7 +39,8 @@ const API_SERVER_KINDS: &[KindName] = &[
     ("scheduling.k8s.io/v1", "PriorityClass"),
 ];
 
-/// Whether anybody acts on objects of this kind (`apps/v1`, `StatefulSet`); nobody does on those that are only stored.
+/// Returns whether any component acts on this kind, such as (`apps/v1`, `StatefulSet`). False for kinds that are only
+/// stored.
 pub fn is_acted_on(api_version: &str, kind: &str) -> bool {
     let mut acting = PLANNERS.iter().map(|planner| planner.acts_on()).chain([NODE_KINDS, API_SERVER_KINDS]);
     acting.any(|kinds| kinds.contains(&(api_version, kind)))

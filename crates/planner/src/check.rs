@@ -1,11 +1,11 @@
-//! An independent judge of StatefulSet plans: it knows the rules that must never break, and nothing of how the
-//! planner comes to its plans. Tests run it after every step, debug builds at every plan.
+//! An independent invariant checker for StatefulSet plans, which shares no decision logic with the planner. Tests run
+//! it after every step, and debug builds on every plan.
 //!
-//! The rules: one pod per identity, ever; no replica before its predecessors and none taken down out of order
-//! (OrderedReady); no deletion beyond `maxUnavailable`, below the partition, while paused, or against OnDelete; below
-//! the partition nothing new; no claim is deleted or changed but for its owners, and those by its policy, and its size,
-//! which only grows, the highest ordinal first; no pod on a claim that goes; nothing is made for what is being deleted;
-//! nothing is done when nothing is left to do.
+//! The invariants: at most one pod per identity; with OrderedReady, replicas are created and removed in order; no
+//! update deletes pods beyond `maxUnavailable`, below the partition, while paused, or under OnDelete; pods below the
+//! partition keep the current revision; PVCs are never deleted, and only their owners (by the retention policy) and
+//! size (only upwards, highest ordinal first) change; no pod uses a PVC that is being deleted; nothing is created for a
+//! StatefulSet that is being deleted; a converged StatefulSet causes no actions.
 
 pub mod daemon_sets;
 pub mod jobs;
@@ -31,7 +31,7 @@ use crate::stateful_set::{
 };
 use crate::world::{Key, World};
 
-/// What the plan for the set `key` would break, in plain words; empty when it may be carried out.
+/// Returns the invariants that the plan for the StatefulSet `key` would violate; empty if it is safe to execute.
 pub fn violations(world: &World, key: &Key, plan: &Plan, now: Timestamp) -> Vec<String> {
     let Some(set) = world.stateful_sets.get(&key.namespace, &key.name) else {
         return if plan.actions.is_empty() {
@@ -69,7 +69,7 @@ fn deletions<'p>(plan: &'p Plan, kind: &'p str) -> impl Iterator<Item = &'p Obje
     })
 }
 
-/// Whether the action changes whose the claim is.
+/// Returns whether the action changes the PVC's owner references.
 fn changes_owners(action: &Action, claim: &str) -> bool {
     matches!(action, Action::Patch { target, patch } if target.kind == "PersistentVolumeClaim" && target.name == claim
         && !patch["metadata"]["ownerReferences"].is_null())
@@ -99,12 +99,12 @@ impl<'w> Checker<'w> {
         desired.min(self.reserved().free_count(self.start()))
     }
 
-    /// How many wanted ordinals come before this one; `None` when nobody wants it.
+    /// Returns the number of desired ordinals below this one, or `None` if it is not desired.
     fn rank(&self, ordinal: i64) -> Option<i64> {
         self.reserved().rank(self.start(), ordinal).filter(|rank| *rank < self.replica_count())
     }
 
-    /// The lowest wanted ordinal whose pod is not available.
+    /// Returns the lowest desired ordinal whose pod is not available.
     fn first_unavailable(&self) -> Option<i64> {
         let reserved = self.reserved();
         let mut desired =
@@ -112,7 +112,7 @@ impl<'w> Checker<'w> {
         desired.find(|ordinal| !self.pod(*ordinal).is_some_and(|pod| self.available(pod)))
     }
 
-    /// The set's pods; one whose labels are no longer the set's is on its way out of it.
+    /// Returns the StatefulSet's pods, except those that no longer match its selector and are about to be released.
     fn owned(&self) -> impl Iterator<Item = (i64, &'w Pod)> {
         let selects = selector(self.set.spec.as_ref().map(|spec| &spec.selector));
         let pods = self.world.pods.in_namespace(self.namespace()).map(|pod| &**pod);
@@ -177,7 +177,7 @@ impl<'w> Checker<'w> {
         }
     }
 
-    /// A claim only grows, to what its template says, after every claim of a higher ordinal.
+    /// Checks that a PVC only expands, and only after all PVCs of higher ordinals have reached the template's size.
     fn check_expansion(&mut self, name: &str, storage: Option<&str>) {
         let amount = |text: Option<&str>| text.and_then(|text| Quantity::parse(text).ok());
         let size = |claim: &PersistentVolumeClaim| {
@@ -206,7 +206,8 @@ impl<'w> Checker<'w> {
         }
     }
 
-    /// A claim goes with the set, or with a pod that is scaled away, only by the retention policy.
+    /// Checks that a PVC is owned by the StatefulSet, or by a scaled-down pod, only if the retention policy requires
+    /// it.
     fn check_pvc_owners(&mut self, claim: &str, owners: &Value) {
         let policy = self.set.spec.as_ref().and_then(|s| s.persistent_volume_claim_retention_policy.as_ref());
         let delete_with_set = policy.and_then(|p| p.when_deleted.as_deref()) == Some("Delete");
@@ -223,7 +224,7 @@ impl<'w> Checker<'w> {
         }
     }
 
-    /// Whether the claim goes, or is about to go, with the pod of this name.
+    /// Returns whether the PVC would be garbage collected with the pod of this name.
     fn is_owned_by_pod(&self, claim: &str, pod: &str) -> bool {
         let claim = self.world.claims.get(self.namespace(), claim);
         let live_claim = claim.filter(|claim| claim.metadata.deletion_timestamp.is_none());
@@ -261,7 +262,7 @@ impl<'w> Checker<'w> {
         self.check_partition_revisions(plan);
     }
 
-    /// Below the partition pods are made again of what they were of.
+    /// Checks that pods below the partition are recreated at the current revision.
     fn check_partition_revisions(&mut self, plan: &Plan) {
         let Some(current) = self.set.status.as_ref().and_then(|status| status.current_revision.as_deref())
         else {
@@ -374,7 +375,7 @@ impl<'w> Checker<'w> {
         claim_names(self.set, ordinal).all(|claim| mounted.contains(&claim.into()))
     }
 
-    /// How many replicas, from below, an update must not replace; `None` when it may not replace any.
+    /// Returns the number of lowest replicas that an update must not replace, or `None` if it must not replace any.
     fn first_updatable_rank(&self) -> Option<i64> {
         if self.annotation(PAUSED) == "true" {
             return None;
@@ -386,7 +387,7 @@ impl<'w> Checker<'w> {
         Some(self.partition().unwrap_or(0))
     }
 
-    /// `None` where the set says nothing of it.
+    /// Returns the rolling update partition, if set.
     fn partition(&self) -> Option<i64> {
         let strategy = self.set.spec.as_ref()?.update_strategy.as_ref()?;
         strategy.rolling_update.as_ref()?.partition.map(i64::from)
@@ -405,7 +406,7 @@ impl<'w> Checker<'w> {
         count.max(1)
     }
 
-    /// The update revision as the plan writes it into the status, or as it stands there.
+    /// Returns the update revision from the plan's status write, or else from the current status.
     fn update_revision(&self, plan: &Plan) -> String {
         let written = plan.actions.iter().find_map(|action| match action {
             Action::ReplaceStatus(set) => set["status"]["updateRevision"].as_str().map(str::to_owned),
@@ -428,7 +429,7 @@ impl<'w> Checker<'w> {
     }
 }
 
-/// Whether every replica is there, available and of the set's own revision, and nothing else is.
+/// Returns whether exactly the desired replicas exist, all available and at the update revision.
 fn is_converged(checker: &Checker<'_>) -> bool {
     let Some(status) = checker.set.status.as_ref() else { return false };
     let update = status.update_revision.as_deref().unwrap_or_default();
@@ -443,7 +444,7 @@ fn is_converged(checker: &Checker<'_>) -> bool {
         && checker.owned().all(is_up_to_date)
 }
 
-/// Whether others may use the pod, be it available already or not.
+/// Returns whether the pod is Ready and not terminating, even if it is not yet available.
 fn is_serving(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_none() && is_running_and_ready(pod)
 }

@@ -1,4 +1,4 @@
-//! ClusterRoles that gather the rules of others (upstream: `pkg/controller/clusterroleaggregation`).
+//! Aggregates the rules of other ClusterRoles into a ClusterRole (upstream: `pkg/controller/clusterroleaggregation`).
 
 use jiff::Timestamp;
 use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
@@ -21,7 +21,7 @@ impl Planner for ClusterRoleAggregation {
         "system:serviceaccount:kube-system:clusterrole-aggregation-controller"
     }
 
-    /// Any ClusterRole may be among those that another one gathers, or has been.
+    /// Any ClusterRole may be, or may have been, aggregated into another.
     fn acts_on(&self) -> &'static [KindName] {
         &[("rbac.authorization.k8s.io/v1", "ClusterRole")]
     }
@@ -48,7 +48,7 @@ impl Planner for ClusterRoleAggregation {
     }
 }
 
-/// The rules of all roles that the role's selectors choose, by selector and name, each once.
+/// Returns the rules of all roles that `role` selects, deduplicated and ordered by selector and role name.
 fn aggregated_rules(world: &World, role: &ClusterRole) -> Vec<PolicyRule> {
     let selectors =
         role.aggregation_rule.iter().flat_map(|rule| rule.cluster_role_selectors.iter().flatten());

@@ -1,9 +1,9 @@
-//! What StatefulSets and DaemonSets say of themselves in conditions, made from what their plans do and wait for:
-//! `kubectl wait` can watch them.
+//! Status conditions of StatefulSets and DaemonSets, derived from the actions and waits in their plans, for use with
+//! `kubectl wait`.
 //!
-//! Upstream has none on them. Theirs follow a Deployment's in name (`pkg/controller/deployment/util`), and `Stalled`
-//! follows kstatus (`sigs.k8s.io/cli-utils`): Helm and Flux give up what has it, so that it is for what does not go by
-//! itself, or has not for long.
+//! Upstream sets no conditions on these kinds. The names follow a Deployment's (`pkg/controller/deployment/util`), and
+//! `Stalled` follows kstatus (`sigs.k8s.io/cli-utils`). Helm and Flux give up on a stalled object, so `Stalled` is
+//! reserved for problems that cannot resolve on their own or have lasted a long time.
 
 use std::collections::BTreeSet;
 
@@ -18,55 +18,55 @@ pub use crate::pods::is_stuck_reason;
 use crate::pods::{has_failed_before, is_ready, stuck_reason};
 use crate::stateful_set::reasons::{BEING_DELETED, ON_DELETE, PARTITION_HOLDS, PAUSED};
 
-/// Every wanted replica is available.
+/// All desired replicas are available.
 pub const AVAILABLE: &str = "Available";
-/// Something is still to be done, and goes on by itself, or may yet.
+/// Work remains, and it is proceeding or may still proceed without intervention.
 pub const PROGRESSING: &str = "Progressing";
-/// Something is still to be done, and somebody has to help.
+/// Work remains, and it needs manual intervention.
 pub const STALLED: &str = "Stalled";
 
-/// How long a set may wait for one thing before that counts as stalled (a Deployment's default
+/// The longest a single wait may last before the workload counts as stalled (a Deployment's default
 /// `progressDeadlineSeconds`).
 pub const PROGRESS_DEADLINE: SignedDuration = SignedDuration::from_mins(10);
 
-/// The reasons of conditions. `Progressing`, and after [`PROGRESS_DEADLINE`] `Stalled`, have besides the reasons for
-/// which containers wait (`ImagePullBackOff`, `CrashLoopBackOff` and so on) and `Unschedulable`, word for word.
+/// Condition reasons. `Progressing`, and `Stalled` after [`PROGRESS_DEADLINE`], may also carry a container's waiting
+/// reason (`ImagePullBackOff`, `CrashLoopBackOff` and so on) or `Unschedulable`.
 pub mod reasons {
-    /// `Available`: all are.
+    /// `Available`: all replicas are available.
     pub const ALL_REPLICAS_AVAILABLE: &str = "AllReplicasAvailable";
-    /// `Available`: some are not.
+    /// `Available`: some replicas are unavailable.
     pub const REPLICAS_UNAVAILABLE: &str = "ReplicasUnavailable";
-    /// `Progressing`: replicas are being made.
+    /// `Progressing`: replicas are being created.
     pub const SCALING_UP: &str = "ScalingUp";
     /// `Progressing`: replicas are being removed.
     pub const SCALING_DOWN: &str = "ScalingDown";
     /// `Progressing`: pods of another revision are being replaced.
     pub const ROLLING_OUT: &str = "RollingOut";
-    /// `Progressing`: all pods are there, and not all of them available.
+    /// `Progressing`: all pods exist, but some are unavailable.
     pub const WAITING_FOR_PODS: &str = "WaitingForPods";
-    /// `Progressing`: claims grow to what their templates say.
+    /// `Progressing`: PVCs are being expanded to the size in their templates.
     pub const GROWING_CLAIMS: &str = "GrowingClaims";
-    /// `Progressing`: the API refuses a pod or a claim; the message is what it says.
+    /// `Progressing`: the API server rejected a pod or PVC. The message is the API error.
     pub const FAILED_CREATE: &str = "FailedCreate";
     /// `Progressing`: nothing is left to do.
     pub const COMPLETE: &str = "Complete";
     /// `Progressing`: see the condition `Stalled`.
     pub const STALLED: &str = "Stalled";
-    /// `Stalled`: nothing is in the way that would not go by itself.
+    /// `Stalled`: no problem needs manual intervention.
     pub const NOT_STALLED: &str = "NotStalled";
-    /// `Stalled`: one thing has been waited for longer than [`super::PROGRESS_DEADLINE`].
+    /// `Stalled`: a single wait has lasted longer than [`super::PROGRESS_DEADLINE`].
     pub const PROGRESS_DEADLINE_EXCEEDED: &str = "ProgressDeadlineExceeded";
 }
 
-/// What nothing but a change of the set itself ends.
+/// Reasons for waits that only a change to the workload itself can end.
 const HOLD_REASONS: [&str; 4] = [PAUSED, PARTITION_HOLDS, ON_DELETE, BEING_DELETED];
 
-/// Whether the set is kept so on purpose.
+/// Returns whether the wait is intentional, such as a paused rollout.
 pub(crate) fn is_hold(waiting: &Waiting) -> bool {
     HOLD_REASONS.contains(&waiting.reason)
 }
 
-/// What a condition says.
+/// The status, reason and message of a condition.
 pub(crate) struct ConditionState {
     is_true: bool,
     reason: String,
@@ -78,13 +78,13 @@ impl ConditionState {
         Self { is_true, reason: reason.to_owned(), message: message.into() }
     }
 
-    /// `Progressing`, with the first thing that the plan waits for.
+    /// Returns `Progressing=True` with the message of the plan's first unintentional wait.
     pub(crate) fn in_progress(reason: &str, plan: &Plan) -> Self {
         let first = plan.waiting_on.iter().find(|waiting| !is_hold(waiting));
         Self::new(true, reason, first.map_or("", |waiting| &waiting.message))
     }
 
-    /// `Progressing`, where nothing is left to do, or nothing is done on purpose.
+    /// Returns `Progressing=False` for a workload that is complete or intentionally on hold.
     pub(crate) fn idle(plan: &Plan) -> Self {
         match plan.waiting_on.iter().find(|waiting| is_hold(waiting)) {
             Some(hold) => Self::new(false, hold.reason, hold.message.clone()),
@@ -92,7 +92,7 @@ impl ConditionState {
         }
     }
 
-    /// `Available`: `suffix` goes on after the numbers.
+    /// Returns the `Available` state. `suffix` follows the counts in the message.
     pub(crate) fn availability(desired: i64, available: i64, suffix: &str) -> Self {
         let (all, reason) = match available >= desired {
             true => (true, reasons::ALL_REPLICAS_AVAILABLE),
@@ -102,22 +102,22 @@ impl ConditionState {
     }
 }
 
-/// A set, as its conditions see it.
+/// The workload state from which conditions are computed.
 pub(crate) struct ConditionInputs<'a> {
-    /// The conditions as they stand.
+    /// The current conditions.
     pub(crate) current: &'a [StatefulSetCondition],
-    /// Whether these speak of the spec as it is now.
+    /// Whether the current conditions reflect the current generation.
     pub(crate) is_observed: bool,
-    /// The wanted pods that are not Ready; none for a set that is being deleted.
+    /// The desired pods that are not Ready. Empty if the workload is being deleted.
     pub(crate) unready: Vec<&'a Pod>,
-    /// Whether somebody has to help at once.
+    /// Returns whether a wait needs manual intervention immediately.
     pub(crate) needs_intervention: fn(&Waiting) -> bool,
     pub(crate) now: Timestamp,
 }
 
 impl ConditionInputs<'_> {
-    /// The conditions as they are to be: those of others as they are, then its own. `progress`: how it goes where
-    /// nothing is in the way. `rejection`: what the API had against the last plan.
+    /// Returns the updated conditions, preserving those set by other controllers. `progress` computes `Progressing` if
+    /// there is no problem. `rejection` is the API error from the last plan.
     pub(crate) fn conditions(
         &self,
         available: ConditionState,
@@ -152,7 +152,7 @@ impl ConditionInputs<'_> {
         conditions
     }
 
-    /// What keeps the set from its goal and does not go away by itself.
+    /// Returns the `Stalled` state if the workload is blocked by a problem that will not resolve on its own.
     fn stalled(&self, plan: &Plan, problem: Option<&ConditionState>) -> Option<ConditionState> {
         let stalled = self.overdue(plan)?;
         let cause = problem.filter(|_| stalled.reason == reasons::PROGRESS_DEADLINE_EXCEEDED);
@@ -163,12 +163,13 @@ impl ConditionInputs<'_> {
         )
     }
 
-    /// What the conditions that hold say of what is in the way.
+    /// Returns the current `Stalled` and `Progressing` conditions whose status is `True`.
     fn active_conditions(&self) -> impl Iterator<Item = &StatefulSetCondition> {
         [STALLED, PROGRESSING].into_iter().filter_map(|kind| true_condition(self.current, kind))
     }
 
-    /// What the API refuses to make. That stands until a plan makes nothing: the next try may be refused as well.
+    /// Returns `FailedCreate` if the API server rejected a create. The state persists until a plan creates nothing,
+    /// because the retry may be rejected too.
     fn create_failure(&self, rejection: Option<&RejectedWrite>, plan: &Plan) -> Option<ConditionState> {
         if !plan.actions.iter().any(|action| matches!(action, Action::Create(_))) {
             return None;
@@ -186,8 +187,8 @@ impl ConditionInputs<'_> {
         ))
     }
 
-    /// A pod that gets no further as it is. It may yet: an image is pushed, a program finds the server that it needs, a
-    /// node gets room.
+    /// Returns the state for the first stuck pod. The pod may still recover: its image may be pushed, a server it needs
+    /// may come up, or a node may gain capacity.
     fn stuck_pod_state(&self, plan: &Plan) -> Option<ConditionState> {
         let deleted = plan.actions.iter().filter_map(|action| match action {
             Action::Delete { target, .. } if target.kind == "Pod" => Some(target.name.as_str()),
@@ -206,7 +207,7 @@ impl ConditionInputs<'_> {
             Some(ConditionState::new(true, reason, message))
         });
         stuck_pod.or_else(|| {
-            // Between two crashes a container runs for a while. That is no reason to say that all is well.
+            // A container runs briefly between crashes. Do not report that as a recovery.
             let mut reported = self
                 .active_conditions()
                 .filter_map(|existing| Some((existing.reason.as_deref()?, existing.message.as_deref()?)));
@@ -216,7 +217,7 @@ impl ConditionInputs<'_> {
         })
     }
 
-    /// What somebody has to help with, or anything that has been waited for too long.
+    /// Returns the state for the first wait that needs intervention or has exceeded the progress deadline.
     fn overdue(&self, plan: &Plan) -> Option<ConditionState> {
         plan.waiting_on.iter().filter(|waiting| !is_hold(waiting)).find_map(|waiting| {
             if (self.needs_intervention)(waiting) {
@@ -241,7 +242,7 @@ fn condition(kind: &str, state: ConditionState, now: Timestamp) -> StatefulSetCo
     }
 }
 
-/// The condition of this type, if it holds.
+/// Returns the condition of this type if its status is `True`.
 fn true_condition<'c>(
     conditions: &'c [StatefulSetCondition],
     kind: &str,
@@ -249,7 +250,7 @@ fn true_condition<'c>(
     conditions.iter().find(|condition| condition.type_ == kind && condition.status == "True")
 }
 
-/// Tells people that a set has stalled, once: its conditions were as `before`, and are written as `after`.
+/// Records a warning event if `Stalled` is true in `after` but was not in `before`.
 pub(crate) fn record_stall_event(
     involved_object: &ObjectRef,
     before: &[StatefulSetCondition],
@@ -263,7 +264,7 @@ pub(crate) fn record_stall_event(
     }
 }
 
-/// Looks again when the next wait becomes too long.
+/// Requeues for the time when the next wait exceeds the progress deadline.
 pub(crate) fn requeue_for_deadline(now: Timestamp, plan: &mut Plan) {
     let since = plan.waiting_on.iter().filter(|waiting| !is_hold(waiting));
     let remaining_times = since.filter_map(|w| Some(PROGRESS_DEADLINE - now.duration_since(w.since?)));

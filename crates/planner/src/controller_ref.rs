@@ -1,5 +1,5 @@
-//! What belongs to an owner by its selector (`pkg/controller/controller_ref_manager.go`): an owner takes what
-//! nobody manages and lets go what it no longer selects.
+//! Ownership by label selector (`pkg/controller/controller_ref_manager.go`): an owner adopts matching orphans and
+//! releases objects that no longer match.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ where
     set_owners(object, &all)
 }
 
-/// Takes the owner away from the object.
+/// Removes the owner's reference from the object.
 pub(crate) fn release<O, K>(owner: &O, object: &K) -> Action
 where
     O: Resource + Metadata<Ty = ObjectMeta>,
@@ -33,19 +33,19 @@ where
     set_owners(object, &rest)
 }
 
-/// Objects of one kind, as one owner sees them.
+/// Objects of one kind, classified by their relation to one owner.
 pub(crate) struct OwnedObjects<'w, K> {
-    /// Those that the owner manages and selects.
+    /// Objects that the owner controls and selects.
     pub(crate) owned: Vec<&'w K>,
-    /// Those that nobody manages and the owner selects.
+    /// Objects without a controller that the owner selects.
     orphans: Vec<&'w K>,
-    /// Those that the owner manages and no longer selects.
+    /// Objects that the owner controls but no longer selects.
     to_release: Vec<&'w K>,
 }
 
 impl<'w, K: Resource + Metadata<Ty = ObjectMeta>> OwnedObjects<'w, K> {
-    /// Sorts `objects`. What `is_frozen` says of an object decides whether its owners may still change: one that is on
-    /// its way out changes hands no more.
+    /// Classifies `objects`. An object for which `is_frozen` returns true, such as a terminating one, is neither
+    /// adopted nor released.
     pub(crate) fn classify(
         owner: &ObjectMeta,
         selector: &Selector,
@@ -67,7 +67,7 @@ impl<'w, K: Resource + Metadata<Ty = ObjectMeta>> OwnedObjects<'w, K> {
         classified
     }
 
-    /// The same for an owner whose objects have this finalizer: it comes and goes with the owner.
+    /// Like `do_plan`, but also adds `finalizer` on adoption and removes it on release.
     pub(crate) fn do_plan_with_finalizer<O>(&self, owner: &O, finalizer: &str, plan: &mut Plan) -> bool
     where
         O: Resource + Metadata<Ty = ObjectMeta>,
@@ -87,8 +87,8 @@ impl<'w, K: Resource + Metadata<Ty = ObjectMeta>> OwnedObjects<'w, K> {
         plan.independent
     }
 
-    /// Takes orphans and lets strays go: for an owner that stays, for what is left of one that is being deleted goes
-    /// with it. `true`: plan again when that is done.
+    /// Adopts orphans and releases objects that no longer match. Do not call this for a terminating owner, whose
+    /// dependents are deleted with it. Returns `true` if the caller must plan again after these writes.
     pub(crate) fn do_plan<O>(&self, owner: &O, plan: &mut Plan) -> bool
     where
         O: Resource + Metadata<Ty = ObjectMeta>,

@@ -1,5 +1,5 @@
-//! Makes the claims of generic `ephemeral` volumes (`pkg/controller/volume/ephemeral`). Each belongs to its pod, and
-//! the garbage collector deletes it when the pod is gone.
+//! Creates the PVCs of generic `ephemeral` volumes (`pkg/controller/volume/ephemeral`). Each PVC is owned by its pod
+//! and garbage collected with it.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Volume};
@@ -11,7 +11,7 @@ use crate::plan::{Action, EventType, Plan, RejectedWrite};
 use crate::pods::{claimed_volumes, is_terminal};
 use crate::world::{Key, KindName, Object, World, object_ref, to_value};
 
-/// The event's reason when the API refuses a claim.
+/// The event reason when the API server rejects a PVC.
 pub(crate) const FAILED_BINDING: &str = "FailedBinding";
 
 /// The ephemeral volume controller.
@@ -35,7 +35,7 @@ impl Planner for EphemeralVolumes {
             Object::Pod(pod) if volumes(pod).next().is_some() => vec![Key::from_meta(&pod.metadata)],
             Object::PersistentVolumeClaim(claim) => {
                 let (ns, pvc_name) = (namespace(&claim.metadata), name(&claim.metadata));
-                // Its pod may still need one, and so may another that wanted the name.
+                // After a PVC is deleted, its pod or another pod may need one with that name.
                 if world.claims.get(ns, pvc_name).is_some() {
                     return Vec::new();
                 }
@@ -66,7 +66,7 @@ impl Planner for EphemeralVolumes {
     ) -> Plan {
         let mut plan = Plan::default();
         let Some(pod) = world.pods.get(&key.namespace, &key.name) else { return plan };
-        // Those before it were made.
+        // The first missing PVC is the one that failed; earlier ones were created.
         if let Some((volume, claim)) = missing_claims(world, pod).next() {
             let message =
                 format!("ephemeral volume {}: create PVC {claim}: {}", volume.name, rejection.message);
@@ -76,35 +76,35 @@ impl Planner for EphemeralVolumes {
     }
 }
 
-/// The name of the claim that is made for an ephemeral volume of the pod.
+/// Returns the PVC name for an ephemeral volume of the pod.
 pub fn claim_name(pod: &Pod, volume: &Volume) -> String {
     format!("{}-{}", name(&pod.metadata), volume.name)
 }
 
-/// Whether the claim was made for this very pod.
+/// Returns whether this pod, by UID, owns the PVC.
 pub fn is_owned_by(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
     controller_of(&claim.metadata).is_some_and(|owner| owner.uid == uid(&pod.metadata))
 }
 
-/// Whether the claim was made for an earlier pod of the same name: it is about to be deleted.
+/// Returns whether the PVC belongs to an earlier pod of the same name and is about to be deleted.
 pub(crate) fn is_left_over(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
     let owner = controller_of(&claim.metadata).filter(|owner| owner.kind == "Pod");
     owner.is_some_and(|owner| owner.name == name(&pod.metadata) && owner.uid != uid(&pod.metadata))
 }
 
-/// What is said of a claim that has the name of an ephemeral volume's, and is another's (`VolumeIsForPod`).
+/// Returns the error for a PVC that has an ephemeral volume's name but another owner (`VolumeIsForPod`).
 pub fn not_owner_message(pod: &Pod, claim: &str) -> String {
     let (ns, pod) = (namespace(&pod.metadata), name(&pod.metadata));
     format!("PVC {ns}/{claim} was not created for pod {ns}/{pod} (pod is not owner)")
 }
 
-/// The pod's ephemeral volumes, with the names of their claims.
+/// Returns the pod's ephemeral volumes with their PVC names.
 fn volumes(pod: &Pod) -> impl Iterator<Item = (&Volume, String)> {
     let claimed = claimed_volumes(pod).filter(|(volume, _)| volume.ephemeral.is_some());
     claimed.map(|(volume, claim)| (volume, claim.into_owned()))
 }
 
-/// Those of them that have no claim, unless the pod is on its way out.
+/// Returns the ephemeral volumes that have no PVC, unless the pod has finished or is being deleted.
 fn missing_claims<'w>(world: &'w World, pod: &'w Pod) -> impl Iterator<Item = (&'w Volume, String)> {
     let wanted = volumes(pod)
         .filter(move |_| !is_terminal(pod) && !is_self_or_namespace_terminating(world, &pod.metadata));

@@ -1,7 +1,7 @@
-//! When nodes were last heard of (the `probeTimestamp` of `pkg/controller/nodelifecycle`).
+//! The last observed heartbeat of each node (the `probeTimestamp` of `pkg/controller/nodelifecycle`).
 //!
-//! What counts is when *we* heard of a heartbeat, not when the node says that it was: clocks of machines differ, and
-//! after a time in which nobody listened, nobody is late.
+//! The observation time is used instead of the node's own timestamp, because clocks differ and controller downtime must
+//! not make nodes look late.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +11,15 @@ use crate::nodes;
 use crate::objects::{name, namespace};
 use crate::world::{Change, Object};
 
-/// Where nodes renew their leases.
+/// The namespace of node leases.
 const LEASE_NAMESPACE: &str = "kube-node-lease";
 
-/// By node, when it was last heard of.
+/// The time of the last observed heartbeat, by node name.
 #[derive(Clone, Debug, Default)]
 pub struct Heartbeats(BTreeMap<String, Timestamp>);
 
 impl Heartbeats {
-    /// When the node was last heard of; `None` where nobody listens.
+    /// Returns the time of the node's last heartbeat, or `None` if it is not tracked.
     pub fn last(&self, node: &str) -> Option<Timestamp> {
         self.0.get(node).copied()
     }
@@ -31,8 +31,7 @@ impl Heartbeats {
         }
     }
 
-    /// Takes note of a change that was heard of at `now`: a node that appears, a lease that is renewed, a node that
-    /// says anew how it is.
+    /// Records a heartbeat at `now` if the change is a new node, a lease renewal or a node status update.
     pub fn observe(&mut self, change: &Change, now: Timestamp) {
         match (&change.old, &change.new) {
             (Some(Object::Node(node)), None) => {
@@ -43,7 +42,7 @@ impl Heartbeats {
             }
             (Some(Object::Node(old)), Some(Object::Node(new))) => {
                 let [before, after] = [old, new].map(|node| nodes::condition(node, "Ready"));
-                // What others say of a silent node is no word of its own.
+                // `Unknown` is set by the controller, not by the node, so it is not a heartbeat.
                 if before != after && after.is_some_and(|ready| ready.status != "Unknown") {
                     self.0.insert(name(&new.metadata).to_owned(), now);
                 }
@@ -108,7 +107,7 @@ mod tests {
         let mut world = World::default();
         apply_at(&mut world, NODE, node("1", "True", "2020-01-01T00:00:00Z"), 1);
         apply_at(&mut world, LEASE, lease("2", LEASE_NAMESPACE, OLD), 2);
-        // Somebody labels the lease, leads an election elsewhere, doubts the node.
+        // None of these count: a label change, a leader election lease, and Ready set to `Unknown`.
         apply_at(&mut world, LEASE, lease("3", LEASE_NAMESPACE, OLD), 3);
         apply_at(&mut world, LEASE, lease("4", "default", OLD), 4);
         apply_at(&mut world, NODE, node("5", "Unknown", "2020-01-01T00:00:00Z"), 5);

@@ -1,5 +1,5 @@
-//! What the template of a set was and is (`pkg/controller/history`): one ControllerRevision per template, taken up
-//! again when the template comes back, cut to the history limit. For StatefulSets and DaemonSets.
+//! Template history of StatefulSets and DaemonSets (`pkg/controller/history`): one ControllerRevision per template,
+//! reused on rollback and truncated to the history limit.
 
 use std::cell::OnceCell;
 
@@ -16,17 +16,17 @@ use crate::plan::{Action, Plan};
 use crate::template;
 use crate::world::Table;
 
-/// A revision's name is the set's, cut to this, and the hash.
+/// The maximum length of the owner name that precedes the hash in a revision name.
 const MAX_NAME_PREFIX_LEN: usize = 223;
-/// How many clashes of names are stepped over in one plan; each is one in four thousand million.
+/// The maximum number of name collisions skipped in one plan. Each has a probability of one in four billion.
 const MAX_COLLISIONS: i32 = 64;
 
-/// Puts a set's revisions in their order, the newest last.
+/// Sorts revisions from oldest to newest.
 pub(crate) fn sort(revisions: &mut [&ControllerRevision]) {
     revisions.sort_by_key(|r| (r.revision, r.metadata.creation_timestamp.clone(), r.metadata.name.clone()));
 }
 
-/// The newest revision that means the same as the template.
+/// Returns the newest revision that is semantically equal to the template.
 pub(crate) fn find_equal<'w>(
     revisions: &[&'w ControllerRevision],
     template: &PodTemplateSpec,
@@ -34,20 +34,20 @@ pub(crate) fn find_equal<'w>(
     let serialized = template_patch(template);
     let normalized = OnceCell::new();
     revisions.iter().rev().copied().find(|revision| {
-        // Mostly the same in every letter: then nobody has to ask what it means.
+        // Fast path: identical JSON needs no normalisation.
         raw_template(revision) == Some(&serialized)
             || template::normalize_template(revision_template(revision))
                 == *normalized.get_or_init(|| template::normalize_template(template.clone()))
     })
 }
 
-/// Makes a revision the newest, if it is not: a rollback took it up again.
+/// Gives a revision that a rollback reused the highest number, unless it already has it.
 pub(crate) fn renumber(revisions: &[&ControllerRevision], reused: &ControllerRevision) -> Option<Action> {
     let newest = revisions.last().map_or(0, |r| r.revision);
     (reused.revision < newest).then(|| guarded_patch(reused, json!({"revision": newest.saturating_add(1)})))
 }
 
-/// A template as revisions hold it.
+/// Serializes a template in the form that revisions store.
 fn template_patch(template: &PodTemplateSpec) -> Value {
     let mut template = template.write().unwrap_or_default();
     template["$patch"] = "replace".into();
@@ -60,12 +60,12 @@ fn raw_template(revision: &ControllerRevision) -> Option<&Value> {
 
 /// The pod template that a revision holds.
 pub(crate) fn revision_template(revision: &ControllerRevision) -> PodTemplateSpec {
-    // What cannot be read means nothing, and so never equals a real template.
+    // An unparsable template becomes the empty one, which never equals a real template.
     raw_template(revision).and_then(|t| PodTemplateSpec::read(t.clone().into()).ok()).unwrap_or_default()
 }
 
-/// A revision of the owner's template, under a name that nothing else has (`newRevision`). `hash_label` gets the hash
-/// in its name.
+/// Builds a revision of the owner's template with an unused name (`newRevision`). The label `hash_label` is set to the
+/// name's hash.
 pub(crate) fn new_revision<O>(
     owner: &O,
     template: &PodTemplateSpec,
@@ -109,7 +109,7 @@ fn hash_revision(data: &Value, collision_count: i32) -> String {
     template::hash(format!("{data}{collision_count}").as_bytes())
 }
 
-/// Cuts the history to its limit, the oldest first. What `is_live` stays, and does not count (`truncateHistory`).
+/// Truncates the history to its limit, oldest first. Live revisions are kept and not counted (`truncateHistory`).
 pub(crate) fn do_plan_history(
     revisions: &[&ControllerRevision],
     limit: Option<i32>,

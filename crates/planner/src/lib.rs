@@ -1,9 +1,9 @@
-//! The pure controllers: each is a function from what is to what to do next.
+//! The controllers as pure functions from the cluster state to the next actions.
 //!
-//! A [`Planner`] sees a [`World`] (the objects as last heard of) and answers with a [`Plan`]: the writes to
-//! make, when to be asked again at the latest, and **what it waits for**. It is not a loop and not a client:
-//! `controllers` and `node` feed it and carry out what it says. **Its one rule: no IO, no clock, no
-//! randomness; the same world gives the same plan, and a world that needs nothing gives an empty one.**
+//! A [`Planner`] takes a [`World`] (the cached objects) and returns a [`Plan`]: the writes to perform, the requeue
+//! delay, and **what it is waiting for**. This crate has no loops or API clients: the controllers and node crates
+//! supply the input and execute the plans. **Invariant: no I/O, clock or randomness. The same world yields the same
+//! plan, and a converged world yields an empty one.**
 //!
 //! ```
 //! use planner::stateful_set::StatefulSetPlanner;
@@ -86,34 +86,36 @@ pub use plan::{Action, EventType, ObjectRef, Plan, RejectedWrite, Waiting};
 pub use pods::{claimed_volumes, container_of, field_path};
 pub use world::{Change, Key, KindName, Object, World};
 
-/// A controller without its loop.
+/// The reconcile logic of a controller.
 pub trait Planner: Send + Sync {
-    /// The controller's name as upstream calls it, for instance `statefulset`: logs and events carry it.
+    /// Returns upstream's name for the controller, such as `statefulset`, for logs and events.
     fn name(&self) -> &'static str;
 
-    /// The user that its writes are made as: upstream's, so that the default roles say what it may do.
+    /// Returns the user for the controller's writes. It matches upstream's, so that the default RBAC roles apply.
     fn user(&self) -> &'static str;
 
-    /// The kinds that are its business, the one that people ask about first: the API does not warn that nobody acts on
-    /// them, and `stead why` says of their objects what their plans wait for. None for who looks after all kinds alike.
+    /// Returns the kinds that the controller reconciles, primary kind first. The API does not warn that they are
+    /// unsupported, and `stead why` reports what their plans are waiting for. Empty for controllers that handle all
+    /// kinds.
     fn acts_on(&self) -> &'static [KindName] {
         &[]
     }
 
-    /// What to plan again because `object` changed (or appeared, or went): called with the object as it was
-    /// and as it is. `world` already holds the change.
+    /// Returns the keys to reconcile after `object` was created, updated or deleted. Called with both the old and the
+    /// new object. `world` already includes the change.
     fn keys(&self, world: &World, object: &Object) -> Vec<Key>;
 
-    /// What to do about `key` now. An empty plan when there is nothing to do.
+    /// Returns the next actions for `key`; an empty plan if there is nothing to do.
     fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan;
 
-    /// How an object of its kinds is that waits for nothing, as `stead why` goes on after its name: `is complete`.
+    /// Returns the phrase that `stead why` prints after the name of an object that is not waiting, such as `is
+    /// complete`.
     fn status_summary(&self, _world: &World, _object: &Object, _now: Timestamp) -> Option<String> {
         None
     }
 
-    /// What to write because the API refused a write of the plan for `key`: for kinds that tell of it in their status.
-    /// The plan itself is made again in any case.
+    /// Returns the writes that record a rejected write for `key`, for kinds that report it in their status. The key is
+    /// replanned regardless.
     fn plan_after_rejection(
         &self,
         _rejection: &RejectedWrite,
@@ -124,8 +126,7 @@ pub trait Planner: Send + Sync {
         Plan::default()
     }
 
-    /// What `plan`, made for `key`, would break of the rules of its kinds ([`check`]), in plain words. Tests and debug
-    /// builds ask at every plan.
+    /// Returns the invariants ([`check`]) that `plan` would violate for `key`. Tests and debug builds check every plan.
     fn violations(&self, _world: &World, _key: &Key, _plan: &Plan, _now: Timestamp) -> Vec<String> {
         Vec::new()
     }

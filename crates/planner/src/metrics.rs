@@ -1,4 +1,4 @@
-//! What the world counts: pods and volumes, by where they are in their lives. For `/metrics`.
+//! Pod and volume counts by phase, for `/metrics`.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,12 @@ use crate::phases::{claim_phase, volume_phase};
 use crate::pods::phase;
 use crate::world::World;
 
-/// How many pods there are in each phase.
+/// Returns the number of pods in each phase.
 pub fn pods_by_phase(world: &World) -> BTreeMap<String, usize> {
     count_by_phase(world.pods.iter().map(|pod| phase(pod)))
 }
 
-/// How many claims and volumes there are, by kind and phase.
+/// Returns the number of PVCs and PVs by kind and phase.
 pub fn volumes_by_phase(world: &World) -> BTreeMap<(&'static str, String), usize> {
     let claims = world.claims.iter().map(|claim| claim_phase(claim));
     let volumes = world.volumes.iter().map(|volume| volume_phase(volume));

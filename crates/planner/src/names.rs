@@ -1,6 +1,6 @@
-//! Names of pods that look as if the API had chosen them, and follow from the pods' owner and a number.
+//! Deterministic pod names that look like `generateName` output but are derived from the owner and a sequence number.
 //!
-//! Whoever makes a pod and does not hear what became of that makes it again under the same name, and is refused.
+//! If a create response is lost, the retry uses the same name and gets `AlreadyExists`, so no duplicate is created.
 
 use apimachinery::hash::fnv1a_64;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -9,32 +9,32 @@ use crate::objects::{name, uid};
 
 /// Letters and digits that spell no word (`k8s.io/apimachinery/pkg/util/rand`).
 const ALPHABET: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
-/// How many of them follow the prefix.
+/// The length of the generated suffix.
 const SUFFIX_LEN: u32 = 5;
-/// How many endings there are.
+/// The number of possible suffixes.
 const SUFFIX_COUNT: u64 = 27_u64.pow(SUFFIX_LEN);
-/// Numbers that follow each other get endings that do not look alike. It has no divisor in common with
-/// [`SUFFIX_COUNT`], so that each number has an ending of its own.
+/// The multiplier that makes consecutive suffixes look unrelated. It is coprime with [`SUFFIX_COUNT`], so each number
+/// has a unique suffix.
 const STRIDE: u64 = 8_867_203;
 /// The longest prefix (`maxGeneratedNameLength`).
 const MAX_PREFIX_LEN: usize = 63 - SUFFIX_LEN as usize;
 
-/// Names of pods that stand for the same thing: a job, one of its indexes, a set on one node.
+/// A sequence of names for equivalent pods: those of a Job, of one Job index, or of a DaemonSet on one node.
 pub(crate) struct NameSequence {
-    /// As pods say it in `generateName`.
+    /// The pods' `generateName`.
     pub(crate) prefix: String,
     offset: u64,
 }
 
 impl NameSequence {
-    /// Names that begin as their owner's does, and go on with `separator`. Those for another `salt` follow each other
-    /// in another order.
+    /// Creates a sequence whose prefix is the owner's name followed by `separator`. A different `salt` gives a
+    /// different sequence.
     pub(crate) fn for_owner(owner: &ObjectMeta, separator: &str, salt: &str) -> Self {
         let owner_name = name(owner);
         // Names are ASCII.
         let max_len = MAX_PREFIX_LEN.saturating_sub(separator.len()).min(owner_name.len());
         let base = owner_name.get(..max_len).unwrap_or(owner_name);
-        // With 64 bits, since uids can differ in few places.
+        // Use a 64-bit hash, because UIDs may differ in only a few characters.
         let offset = fnv1a_64(uid(owner).bytes().chain(salt.bytes())) % SUFFIX_COUNT;
         Self { prefix: format!("{base}{separator}"), offset }
     }
@@ -50,7 +50,8 @@ impl NameSequence {
         format!("{}{}", self.prefix, String::from_utf8_lossy(&suffix))
     }
 
-    /// The number of a pod of this name; of others some number that is far too high.
+    /// Returns the sequence number of a name. A well-formed name from another sequence gives an arbitrary, usually very
+    /// large number.
     pub(crate) fn number(&self, name: &str) -> Option<u64> {
         let suffix = name.strip_prefix(&self.prefix).filter(|suffix| suffix.len() == SUFFIX_LEN as usize)?;
         let mut sum = 0;
@@ -62,9 +63,9 @@ impl NameSequence {
     }
 }
 
-/// What undoes a multiplication by [`STRIDE`].
+/// Returns the modular inverse of [`STRIDE`].
 const fn stride_inverse() -> u64 {
-    // Each round doubles how many of the digits (in base 27) are right.
+    // Each iteration doubles the number of correct base-27 digits.
     let mut estimate = 1;
     let mut round = 0;
     while round < 8 {

@@ -1,4 +1,4 @@
-//! What a node says of itself, and what is said of it (`pkg/util/node`, `pkg/util/taints`).
+//! Helpers for node conditions, annotations and taints (`pkg/util/node`, `pkg/util/taints`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,26 +10,27 @@ use crate::plan::ObjectRef;
 use crate::pods::node_name;
 use crate::world::World;
 
-/// The condition of a node whose machine has a firewall that keeps pods from what they need. Its message has one
-/// line per cause: the cause, `: `, and the fix.
+/// The condition of a node whose host firewall blocks pod traffic. Its message has one line per cause: the cause, `: `,
+/// and the fix.
 pub const FIREWALL_CONDITION: &str = "FirewallBlocksPods";
 
 /// The condition of a node whose routing diverts or drops pod traffic. Its message has the format of
 /// [`FIREWALL_CONDITION`].
 pub const ROUTING_CONDITION: &str = "RoutingBlocksPods";
 
-/// The condition of a node from which pods of some machines cannot be reached. Its message has a line for each: `node`
-/// and its name, what is wrong, `: `, and what to do.
+/// The condition of a node that cannot reach the pods of some other nodes. Its message has one line per peer: `node`
+/// and its name, the cause, `: `, and the fix.
 pub const OVERLAY_CONDITION: &str = "MachinesUnreachable";
 
-/// What runs pods here, as RuntimeClasses call it in `handler`: OCI containers, by the name that such a runtime has on
-/// most clusters. A pod of a class with another handler is not started.
+/// The only supported RuntimeClass `handler`, named as the OCI runtime is on most clusters. Pods whose class has
+/// another handler are not started.
 pub const RUNTIME_HANDLER: &str = "runc";
 
-/// Why a pod cannot run here because of the RuntimeClass that it names, if it cannot.
+/// Checks that the pod's RuntimeClass is supported.
 ///
 /// # Errors
-/// One sentence.
+///
+/// Returns a message if the class is missing or has another handler.
 pub fn check_runtime_class(world: &World, pod: &Pod) -> Result<(), String> {
     let class_name = pod.spec.as_ref().and_then(|spec| spec.runtime_class_name.as_deref());
     let Some(class_name) = class_name.filter(|class_name| !class_name.is_empty()) else { return Ok(()) };
@@ -46,44 +47,43 @@ pub fn check_runtime_class(world: &World, pod: &Pod) -> Result<(), String> {
     ))
 }
 
-/// The annotation of a node whose machine has joined: the request by which it got its certificate.
+/// The annotation of a joined node that names the request for its certificate.
 pub const JOINED: &str = "stead.dev/certificate-request";
 
-/// The annotation of a node whose machine has the API, too: where it is, `10.0.0.1:6443`. A stead that is alone has
-/// none.
+/// The annotation with a control plane node's API address, such as `10.0.0.1:6443`. Absent on a single server.
 pub const SERVER: &str = "stead.dev/server";
 
-/// The annotation of the one of these that leads: where the state is that all use ([`WITH_SERVERS`], or elsewhere).
+/// The annotation of the leader. Its value is the location of the cluster state ([`WITH_SERVERS`], or external).
 pub const LEADER: &str = "stead.dev/leader";
 
-/// The state is on the servers, so that most of them are needed.
+/// The state is stored on the servers, so a quorum of them is required.
 pub const WITH_SERVERS: &str = "with-servers";
 
-/// The annotation of a server that has a vote in the etcd that the servers run themselves.
+/// The annotation of a server that is a voting member of the managed etcd.
 pub const VOTER: &str = "stead.dev/etcd-voter";
 
-/// The annotation of a server whose member of that etcd has a vote, and does not keep up. The server itself writes it.
+/// The annotation that a server sets on itself while its voting etcd member is lagging.
 pub const ETCD_LAGGING: &str = "stead.dev/etcd-behind";
 
-/// The label of a server's node, by which others know it, too.
+/// The well-known role label of control plane nodes.
 pub const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
-/// The label of the one that leads: `kubectl get nodes` shows it among the roles.
+/// The leader's role label, shown by `kubectl get nodes`.
 pub const LEADER_ROLE: &str = "node-role.kubernetes.io/leader";
 
-/// The taint by which somebody says that a node's machine is off for good, and with it every process of its pods.
+/// The taint that declares a node shut down, and with it all processes of its pods.
 pub const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
-/// The value of that taint when `stead node off` has put it on. It is taken off when the node says that it is well.
+/// The value of the out-of-service taint that `stead node off` sets. The taint is removed when the node reports Ready.
 pub const DECLARED_OFF: &str = "stead-node-off";
 
-/// The taint of a node that is silent.
+/// The taint of a node that has stopped sending heartbeats.
 pub(crate) const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 
-/// The effect that drives pods out that are there already.
+/// The taint effect that evicts running pods.
 pub(crate) const NO_EXECUTE: &str = "NoExecute";
 
-/// Where the servers are of a state that several have, by name of their nodes.
+/// Returns the API addresses of a multi-server cluster, ordered by node name.
 pub fn server_addresses(world: &World) -> Vec<String> {
     let name_and_address = |node: &Arc<Node>| {
         annotation(&node.metadata, SERVER)
@@ -93,8 +93,8 @@ pub fn server_addresses(world: &World) -> Vec<String> {
     by_name.into_values().collect()
 }
 
-/// What events about a node refer to: its name stands for its uid, too. Node agents know no other, and every
-/// `kubectl describe node` looks for events by that.
+/// Returns the reference for node events, with the name as the UID. Node agents know no other UID, and `kubectl
+/// describe node` looks up events by it.
 pub fn event_ref(name: &str) -> ObjectRef {
     ObjectRef {
         api_version: "v1".to_owned(),
@@ -105,12 +105,12 @@ pub fn event_ref(name: &str) -> ObjectRef {
     }
 }
 
-/// What an event says of a node that has become something: `NodeReady`.
+/// Returns the event message for a node status change such as `NodeReady`.
 pub fn status_change_message(name: &str, reason: &str) -> String {
     format!("Node {name} status is now: {reason}")
 }
 
-/// The conditions.
+/// Returns the node's conditions.
 pub(crate) fn conditions(node: &Node) -> &[NodeCondition] {
     node.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default()
 }
@@ -120,37 +120,37 @@ pub(crate) fn condition<'n>(node: &'n Node, kind: &str) -> Option<&'n NodeCondit
     conditions(node).iter().find(|condition| condition.type_ == kind)
 }
 
-/// Whether the node has said lately that it is well.
+/// Returns whether the node's Ready condition is True.
 pub(crate) fn is_ready(node: &Node) -> bool {
     condition(node, "Ready").is_some_and(|ready| ready.status == "True")
 }
 
-/// Whether it is written of the node that it is not well. Its agent, if it lives, should say how it is.
+/// Returns whether the Ready condition is False or Unknown. A running agent should then post its status.
 pub fn is_marked_not_ready(node: &Node) -> bool {
     condition(node, "Ready").is_some_and(|ready| ready.status != "True")
 }
 
-/// The taints.
+/// Returns the node's taints.
 pub(crate) fn taints(node: &Node) -> &[Taint] {
     node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default()
 }
 
-/// The taints that drive pods out.
+/// Returns the node's NoExecute taints.
 pub(crate) fn no_execute_taints(node: &Node) -> impl Iterator<Item = &Taint> {
     taints(node).iter().filter(|taint| taint.effect == NO_EXECUTE)
 }
 
-/// Whether nothing new is bound to the node, because it is silent.
+/// Returns whether the node has the unreachable taint, which blocks scheduling.
 pub(crate) fn is_unreachable(node: &Node) -> bool {
     taints(node).iter().any(|taint| taint.key == UNREACHABLE)
 }
 
-/// Whether somebody has said that the node's machine is off for good.
+/// Returns whether the node has the out-of-service taint.
 pub(crate) fn is_out_of_service(node: &Node) -> bool {
     taints(node).iter().any(|taint| taint.key == OUT_OF_SERVICE)
 }
 
-/// Whether the taint is that of `stead node off`.
+/// Returns whether `stead node off` set the taint.
 pub(crate) fn is_declared_off(taint: &Taint) -> bool {
     taint.key == OUT_OF_SERVICE && taint.value.as_deref() == Some(DECLARED_OFF)
 }

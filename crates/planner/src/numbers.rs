@@ -1,10 +1,10 @@
-//! Numbers as the API gives and takes them: counts, shares of a count, and moments.
+//! Conversions of counts, percentages and timestamps to and from API types.
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-/// A count as a status holds it.
+/// Converts a count for a status field, saturating at `i32::MAX`.
 pub(crate) fn count(number: usize) -> i32 {
     i32::try_from(number).unwrap_or(i32::MAX)
 }
@@ -14,16 +14,16 @@ pub(crate) fn unless_zero(count: i32) -> Option<i32> {
     (count != 0).then_some(count)
 }
 
-/// What becomes of a part of a pod.
+/// The rounding direction for fractional pod counts.
 #[derive(Clone, Copy)]
 pub(crate) enum Rounding {
-    /// It counts as a whole one.
+    /// Round up.
     Up,
-    /// It does not count.
+    /// Round down.
     Down,
 }
 
-/// The number, or the share of `total` (`25%`); `None` when it is neither
+/// Resolves an integer or a percentage of `total` (`25%`). Returns `None` if the value is neither
 /// (`intstr.GetScaledValueFromIntOrPercent`).
 pub(crate) fn scaled_value(value: &IntOrString, total: i64, rounding: Rounding) -> Option<i64> {
     match value {
@@ -39,7 +39,7 @@ pub(crate) fn scaled_value(value: &IntOrString, total: i64, rounding: Rounding) 
     }
 }
 
-/// The API's times are whole seconds: what comes back from it must equal what was sent.
+/// Truncates a timestamp to whole seconds, so that it round-trips through the API.
 pub(crate) fn time(at: Timestamp) -> Time {
     Time(Timestamp::from_second(at.as_second()).unwrap_or(at))
 }

@@ -1,4 +1,4 @@
-//! Owners, selectors and guarded patches: what every planner needs of any object.
+//! Object helpers shared by all planners: owner references, selectors and patches with preconditions.
 
 use apimachinery::labels::Selector;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, OwnerReference};
@@ -13,7 +13,7 @@ pub(crate) fn is_terminating(meta: &ObjectMeta) -> bool {
     meta.deletion_timestamp.is_some()
 }
 
-/// Whether the object, or its whole namespace, is being deleted: then nothing is made for it any more.
+/// Returns whether the object or its namespace is being deleted, in which case no dependents are created.
 pub(crate) fn is_self_or_namespace_terminating(world: &World, meta: &ObjectMeta) -> bool {
     is_terminating(meta) || is_namespace_terminating(world, namespace(meta))
 }
@@ -23,7 +23,7 @@ pub(crate) fn is_namespace_terminating(world: &World, namespace: &str) -> bool {
     world.namespaces.get("", namespace).is_some_and(|object| is_terminating(&object.metadata))
 }
 
-/// The name; empty only for what never came from the API.
+/// Returns the name; empty only if the object did not come from the API.
 pub(crate) fn name(meta: &ObjectMeta) -> &str {
     meta.name.as_deref().unwrap_or_default()
 }
@@ -33,7 +33,7 @@ pub(crate) fn namespace(meta: &ObjectMeta) -> &str {
     meta.namespace.as_deref().unwrap_or_default()
 }
 
-/// The uid; empty only for what never came from the API.
+/// Returns the UID; empty only if the object did not come from the API.
 pub(crate) fn uid(meta: &ObjectMeta) -> &str {
     meta.uid.as_deref().unwrap_or_default()
 }
@@ -53,12 +53,12 @@ pub(crate) fn owners(meta: &ObjectMeta) -> &[OwnerReference] {
     meta.owner_references.as_deref().unwrap_or_default()
 }
 
-/// The one owner that manages the object (`metav1.GetControllerOf`).
+/// Returns the controller's owner reference (`metav1.GetControllerOf`).
 pub(crate) fn controller_of(meta: &ObjectMeta) -> Option<&OwnerReference> {
     owners(meta).iter().find(|owner| owner.controller == Some(true))
 }
 
-/// The reference by which `owner` manages another object (`metav1.NewControllerRef`).
+/// Returns a controller reference to `owner` (`metav1.NewControllerRef`).
 pub(crate) fn controller_ref<K: Resource + Metadata<Ty = ObjectMeta>>(owner: &K) -> OwnerReference {
     OwnerReference {
         api_version: K::API_VERSION.to_owned(),
@@ -70,8 +70,7 @@ pub(crate) fn controller_ref<K: Resource + Metadata<Ty = ObjectMeta>>(owner: &K)
     }
 }
 
-/// A typed label selector, ready to match. The API refuses selectors that do not parse; one that came in
-/// another way selects nothing, and so does none at all.
+/// Parses a typed label selector. A missing selector matches nothing, as does an invalid one (which the API rejects).
 pub(crate) fn selector<'s>(typed: impl Into<Option<&'s LabelSelector>>) -> Selector {
     let Some(typed) = typed.into() else { return Selector::nothing() };
     let expressions = typed
@@ -83,7 +82,7 @@ pub(crate) fn selector<'s>(typed: impl Into<Option<&'s LabelSelector>>) -> Selec
         .unwrap_or_else(|_| Selector::nothing())
 }
 
-/// A merge patch of this very object, refused when it was replaced or changed meanwhile.
+/// Returns a merge patch with UID and resourceVersion preconditions.
 pub(crate) fn guarded_patch<K>(object: &K, mut patch: Value) -> Action
 where
     K: Resource + Metadata<Ty = ObjectMeta>,
@@ -94,13 +93,13 @@ where
     Action::Patch { target: object_ref(object), patch }
 }
 
-/// A merge patch of this very object's status, refused when it was replaced meanwhile.
+/// Returns a status merge patch with a UID precondition.
 pub(crate) fn status_patch<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K, status: &Value) -> Action {
     let patch = json!({"metadata": {"uid": uid(object.metadata())}, "status": status});
     Action::PatchStatus { target: object_ref(object), patch }
 }
 
-/// Puts these owner references in place of those that the object has.
+/// Replaces the object's owner references.
 pub(crate) fn set_owners<K>(object: &K, owners: &[OwnerReference]) -> Action
 where
     K: Resource + Metadata<Ty = ObjectMeta>,
@@ -108,7 +107,7 @@ where
     guarded_patch(object, json!({"metadata": {"ownerReferences": owners}}))
 }
 
-/// Takes one finalizer away.
+/// Removes one finalizer.
 pub(crate) fn remove_finalizer<K: Resource + Metadata<Ty = ObjectMeta>>(
     object: &K,
     finalizer: &str,
@@ -123,17 +122,17 @@ pub(crate) fn has_finalizer(meta: &ObjectMeta, finalizer: &str) -> bool {
     meta.finalizers.iter().flatten().any(|existing| existing == finalizer)
 }
 
-/// Deletes this very object, whatever became of it meanwhile.
+/// Deletes the object with this UID, regardless of its resourceVersion.
 pub(crate) fn delete<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) -> Action {
     Action::Delete { target: object_ref(object), resource_version: None, grace_period: None }
 }
 
-/// Deletes this very object at once: nobody is asked whether it can go.
+/// Deletes the object with this UID with a grace period of zero.
 pub(crate) fn force_delete<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) -> Action {
     Action::Delete { target: object_ref(object), resource_version: None, grace_period: Some(0) }
 }
 
-/// How people call an object: `pod/web-0`.
+/// Formats a reference for messages, such as `pod/web-0`.
 pub(crate) fn display_name(object: &ObjectRef) -> String {
     format!("{}/{}", object.kind.to_lowercase(), object.name)
 }

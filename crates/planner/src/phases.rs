@@ -1,13 +1,13 @@
-//! What claims and volumes say of themselves in `status.phase`.
+//! Accessors for `status.phase` of PVCs and PVs.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 
-/// `Pending`, `Bound` or `Lost`, where it says so.
+/// Returns the PVC's phase, if set: `Pending`, `Bound` or `Lost`.
 pub fn claim_phase(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.status.as_ref()?.phase.as_deref()
 }
 
-/// `Pending`, `Available`, `Bound`, `Released` or `Failed`, where it says so.
+/// Returns the PV's phase, if set: `Pending`, `Available`, `Bound`, `Released` or `Failed`.
 pub(crate) fn volume_phase(volume: &PersistentVolume) -> Option<&str> {
     volume.status.as_ref()?.phase.as_deref()
 }

@@ -1,4 +1,4 @@
-//! What every planner answers with.
+//! The plan that every planner returns.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::explain::Fix;
 use crate::horizontal_pod_autoscaler::AutoscalerState;
 use crate::world::{Key, object_ref};
 
-/// An object, named the way people name it.
+/// A reference to an API object.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ObjectRef {
     /// `v1`, `apps/v1`.
@@ -22,31 +22,31 @@ pub struct ObjectRef {
     pub namespace: String,
     /// The name.
     pub name: String,
-    /// The uid; empty when the object does not exist (yet), or any will do.
+    /// The UID; empty if the object does not exist yet or any UID matches.
     pub uid: String,
 }
 
-/// Normal or Warning, as events carry it.
+/// The type of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventType {
-    /// Things go as they should.
+    /// An informational event.
     Normal,
-    /// Somebody should look.
+    /// A problem that may need attention.
     Warning,
 }
 
-/// A write to make through the API. Actions of a plan are carried out in order; only objects of one kind that are made
-/// one after the other, and bindings of an independent plan, may be under way at the same time.
+/// An API write. A plan's actions run in order; only consecutive creates of one kind, and the bindings of an
+/// independent plan, may run concurrently.
 ///
-/// Whatever acts on an existing object carries its uid or resourceVersion, so that a plan made from a stale
-/// snapshot is refused by the API and not obeyed.
+/// Every action on an existing object carries its UID or resourceVersion, so that the API rejects a plan computed from
+/// a stale snapshot.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
-    /// Make this object (`apiVersion`, `kind` and `metadata` say what and where).
+    /// Create this object, identified by its `apiVersion`, `kind` and `metadata`.
     Create(Value),
-    /// Replace this object; its `metadata.resourceVersion` must still hold.
+    /// Replace this object; `metadata.resourceVersion` is a precondition.
     Replace(Value),
-    /// Replace this object's status; its `metadata.resourceVersion` must still hold.
+    /// Replace this object's status; `metadata.resourceVersion` is a precondition.
     ReplaceStatus(Value),
     /// Apply a JSON merge patch (RFC 7396). The patch carries `metadata.uid`, and `metadata.resourceVersion`
     /// where it must not race.
@@ -60,9 +60,9 @@ pub enum Action {
     Delete {
         /// The object.
         target: ObjectRef,
-        /// A precondition as well, when set.
+        /// An optional resourceVersion precondition.
         resource_version: Option<String>,
-        /// Seconds; the kind's default when `None`.
+        /// The grace period in seconds; `None` uses the kind's default.
         grace_period: Option<i64>,
     },
     /// Bind a pod to a node (`pods/binding`).
@@ -79,81 +79,80 @@ pub enum Action {
         /// The patch.
         patch: Value,
     },
-    /// Write a namespace through its `/finalize`; its `metadata.resourceVersion` must still hold.
+    /// Update a namespace through `/finalize`; `metadata.resourceVersion` is a precondition.
     Finalize(Value),
-    /// Set how many pods an object has, through its `/scale`. Its uid is a precondition.
+    /// Set an object's replica count through `/scale`. Its UID is a precondition.
     Scale {
         /// The object. Its version may be one that is not served any more, as long as its group is.
         target: ObjectRef,
-        /// How many.
+        /// The desired replica count.
         replicas: i32,
     },
-    /// Ask how many pods an object has (`/scale`), and what they use (metrics.k8s.io). The answer, or why there is
-    /// none, comes into the world as news of the autoscaler: [`crate::horizontal_pod_autoscaler::record_metrics`].
+    /// Fetch an object's replica count (`/scale`) and its pods' usage (metrics.k8s.io). The result or error is added to
+    /// the world as an update for the autoscaler: [`crate::horizontal_pod_autoscaler::record_metrics`].
     FetchMetrics {
         /// The autoscaler.
         subject: Key,
-        /// What it scales.
+        /// The scale target.
         target: ObjectRef,
     },
-    /// Keep in the world what an autoscaler is to remember, or forget it.
+    /// Store or clear an autoscaler's state in the world.
     SaveAutoscalerState {
         /// The autoscaler.
         subject: Key,
-        /// What it remembers.
+        /// The state to store; `None` clears it.
         state: Option<Arc<AutoscalerState>>,
     },
-    /// Ask the API itself whether this object, by uid, is really gone, and give the plan up as stale when it is not.
-    /// Without a name: whether there is none of its kind. Stands before what cannot be undone, where the world may
-    /// merely not have heard yet.
+    /// Verify with a live API read that the object with this UID is deleted, and abort the plan as stale otherwise.
+    /// Without a name, verify that no object of the kind exists. Precedes irreversible actions, because the cache may
+    /// lag.
     ExpectGone(ObjectRef),
-    /// Tell people what happened. Equal events of one object are counted, not repeated. An event speaks of
-    /// the write before it: when that was refused, [`failure_event`] is told in its place, or nothing.
+    /// Record an event. Identical events of one object are aggregated. An event describes the preceding write: if that
+    /// is rejected, its [`failure_event`], if any, is recorded instead.
     RecordEvent {
-        /// What it is about.
+        /// The involved object.
         subject: ObjectRef,
         /// Normal or Warning.
         event_type: EventType,
-        /// One word: `SuccessfulCreate`.
+        /// The event reason, such as `SuccessfulCreate`.
         reason: String,
-        /// One sentence.
+        /// The event message.
         message: String,
-        /// What to tell instead when the write before it was refused; why follows it.
+        /// The message to record if the preceding write is rejected; the error is appended.
         failure_message: Option<String>,
     },
 }
 
-/// What the reasons of events about writes begin with.
+/// The reason prefix of events about successful writes.
 const SUCCESSFUL: &str = "Successful";
 
-/// Who waits for what: data, from which conditions, events and `stead why` are made.
+/// A dependency that blocks an object. Conditions, events and `stead why` are derived from it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiting {
-    /// Who waits.
+    /// The blocked object.
     pub waiter: ObjectRef,
-    /// What it waits for; the same as `waiter` when it waits for something inside itself.
+    /// The blocking object; equal to `waiter` if the cause is internal.
     pub blocker: ObjectRef,
-    /// One word, for instance `PredecessorNotReady`. The list of reasons is documented where the planner
-    /// defines them.
+    /// A CamelCase reason, such as `PredecessorNotReady`. Each planner documents its reasons.
     pub reason: &'static str,
-    /// One sentence in plain words, which names the thing waited for.
+    /// A one-sentence explanation that names the blocker.
     pub message: String,
-    /// Since when, where it is known.
+    /// The start of the wait, if known.
     pub since: Option<Timestamp>,
-    /// What somebody can do about it, where that is known: `stead why` says it.
+    /// A suggested fix, shown by `stead why`.
     pub fix: Option<Fix>,
 }
 
-/// A write that the API does not take, though nothing has changed since it was planned.
+/// A write that the API rejected although the plan was not stale.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RejectedWrite {
-    /// What was asked: `create`, `delete`.
+    /// The request verb, such as `create` or `delete`.
     pub verb: &'static str,
-    /// What the API said.
+    /// The API's error message.
     pub message: String,
 }
 
-/// What to do next.
+/// The result of one reconcile.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Plan {
     /// The writes to make, in order. A failed one stops those after it unless `independent` is set.
@@ -162,12 +161,13 @@ pub struct Plan {
     pub independent: bool,
     /// Plan again after this long at the latest, even if nothing changes.
     pub requeue_after: Option<SignedDuration>,
-    /// What keeps the goal from being reached now.
+    /// The dependencies that currently block progress.
     pub waiting_on: Vec<Waiting>,
 }
 
 impl Plan {
-    /// Notes that `waiter` waits for `blocker`: since its deletion was asked for, when it is being deleted.
+    /// Records that `waiter` is waiting for `blocker`. If `blocker` is terminating, the wait starts at its deletion
+    /// request.
     pub(crate) fn wait<W, O>(&mut self, waiter: &W, blocker: &O, reason: &'static str, message: String)
     where
         W: Resource + Metadata<Ty = ObjectMeta>,
@@ -176,7 +176,7 @@ impl Plan {
         self.wait_since(deletion_requested_at(blocker.metadata()), waiter, blocker, reason, message);
     }
 
-    /// Notes that `waiter` waits for `blocker`, and since when.
+    /// Records that `waiter` has been waiting for `blocker` since the given time.
     pub(crate) fn wait_since<W, O>(
         &mut self,
         since: Option<Timestamp>,
@@ -192,14 +192,14 @@ impl Plan {
         self.waiting_on.push(Waiting { waiter, blocker, reason, message, since, fix: None });
     }
 
-    /// Says what somebody can do about what was noted last.
+    /// Attaches a suggested fix to the most recently recorded wait.
     pub(crate) fn suggest_fix(&mut self, fix: impl Into<Fix>) {
         if let Some(waiting) = self.waiting_on.last_mut() {
             waiting.fix = Some(fix.into());
         }
     }
 
-    /// Adds an event. When the write before it is refused, nothing is told.
+    /// Adds an event, which is dropped if the preceding write is rejected.
     pub fn record(&mut self, subject: &ObjectRef, event_type: EventType, reason: &str, message: String) {
         let (subject, reason) = (subject.clone(), reason.to_owned());
         self.actions.push(Action::RecordEvent {
@@ -211,8 +211,8 @@ impl Plan {
         });
     }
 
-    /// Adds an event about the write before it: `SuccessfulCreate` with `success_message` for the verb `Create`, or,
-    /// when it is refused, `FailedCreate` with `failure_message` and why.
+    /// Adds an event about the preceding write. For the verb `Create`, this is `SuccessfulCreate` with
+    /// `success_message`, or on rejection `FailedCreate` with `failure_message` and the error.
     pub fn record_write(
         &mut self,
         subject: &ObjectRef,
@@ -229,32 +229,32 @@ impl Plan {
         });
     }
 
-    /// What is left of the plan from the write of the status on.
+    /// Drops all actions before the status update.
     pub(crate) fn into_status(mut self) -> Self {
         let status = self.actions.iter().position(|action| matches!(action, Action::ReplaceStatus(_)));
         self.actions.drain(..status.unwrap_or(self.actions.len()));
         self
     }
 
-    /// Asks to be planned again after `delay`, or sooner where that was asked for already.
+    /// Requeues after `delay`, unless an earlier requeue is already set.
     pub fn requeue(&mut self, delay: SignedDuration) {
         self.requeue_after = Some(self.requeue_after.map_or(delay, |earlier| earlier.min(delay)));
     }
 }
 
-/// When the deletion of an object was asked for: its timestamp is when the grace period ends.
+/// Returns the time at which deletion was requested: `deletionTimestamp` minus the grace period.
 pub(crate) fn deletion_requested_at(meta: &ObjectMeta) -> Option<Timestamp> {
     let grace = SignedDuration::from_secs(meta.deletion_grace_period_seconds.unwrap_or(0));
     meta.deletion_timestamp.as_ref().and_then(|end| end.0.checked_sub(grace).ok())
 }
 
-/// What stands in an event's message for the name of the object that the write before it made: the API chooses it
-/// where the object says only how it begins (`generateName`).
+/// A placeholder in event messages for the name of the object just created, which the API chooses if `generateName` is
+/// used.
 pub const CREATED_NAME: &str = "{created}";
 
-/// What to tell in place of an event whose write failed with `error`: `SuccessfulCreate` becomes
-/// `FailedCreate` and so on (`pkg/controller/statefulset/stateful_pod_control.go`,
-/// `pkg/controller/controller_utils.go`). `None` when the event does not speak of a write.
+/// Returns the replacement for an event whose write failed with `error`: `SuccessfulCreate` becomes `FailedCreate` and
+/// so on (`pkg/controller/statefulset/stateful_pod_control.go`, `pkg/controller/controller_utils.go`). Returns `None`
+/// if the event is not about a write.
 pub fn failure_event(event: &Action, error: &str) -> Option<Action> {
     let Action::RecordEvent { subject, reason, failure_message: Some(failure_message), .. } = event else {
         return None;

@@ -1,9 +1,9 @@
-//! Pods that nobody else removes (`pkg/controller/podgc`): those of a machine that is off for good, those that are to
-//! go and never had a node, and the eldest of too many that have ended.
+//! Pod garbage collection (`pkg/controller/podgc`): deletes terminating pods that are unscheduled or on an
+//! out-of-service node, and the oldest terminated pods above a threshold.
 //!
-//! A pod that a node has is removed here for one reason only: its node is silent **and somebody has said that its
-//! machine is off** (the taint `node.kubernetes.io/out-of-service`). Neither time nor the absence of a Node object
-//! proves that processes are gone: a node's agent may run on, and register again.
+//! A pod that may still be running is removed only if its node is not Ready **and has been declared shut down** (the
+//! taint `node.kubernetes.io/out-of-service`). Neither a timeout nor a missing Node object proves that the processes
+//! have stopped: the node agent may keep running and register again.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -16,19 +16,19 @@ use crate::pods::{is_terminal, node_name};
 use crate::world::{Key, KindName, Object, World, object_ref};
 use crate::{Planner, Waiting};
 
-/// Ended pods that are kept (`--terminated-pod-gc-threshold`).
+/// The number of terminated pods to keep (`--terminated-pod-gc-threshold`).
 pub const TERMINATED_POD_THRESHOLD: usize = 12_500;
 
-/// Why a pod that is to go does not.
+/// Reasons why a terminating pod is not yet removed.
 pub mod reasons {
-    /// Its node is silent, or not registered: nobody can say that its processes are gone.
+    /// The node is unreachable or unregistered, so the pod's processes may still be running.
     pub const NODE_LOST: &str = "NodeLost";
 }
 
 /// The pod garbage collector.
 pub struct PodGarbageCollector;
 
-/// The key under which ended pods are counted. No pod has it.
+/// Returns the reconcile key for collecting terminated pods. It matches no pod.
 fn terminated_key() -> Key {
     Key::new("", "")
 }
@@ -113,7 +113,7 @@ fn unregistered_node_ref(node: &str) -> ObjectRef {
     }
 }
 
-/// Says that the pod has failed, and takes it off the API without asking its node.
+/// Marks the pod Failed and deletes it without waiting for its node.
 pub(crate) fn fail_and_force_delete(pod: &Pod, plan: &mut Plan) {
     let meta = &pod.metadata;
     let is_force_deleted = meta.deletion_grace_period_seconds == Some(0);
@@ -122,13 +122,13 @@ pub(crate) fn fail_and_force_delete(pod: &Pod, plan: &mut Plan) {
         let patch = json!({"metadata": preconditions, "status": {"phase": "Failed"}});
         plan.actions.push(Action::PatchStatus { target: object_ref(pod), patch });
     } else if is_force_deleted {
-        // Only finalizers hold it.
+        // Only finalizers block the deletion.
         return;
     }
     plan.actions.push(force_delete(pod));
 }
 
-/// Deletes the eldest of those that have ended, evicted ones first, until no more are left than may be.
+/// Deletes terminated pods above the threshold: evicted ones first, then the oldest.
 fn do_plan_terminated(world: &World, plan: &mut Plan) {
     plan.independent = true;
     let is_terminated = |pod: &&Pod| is_terminal(pod) && !is_terminating(&pod.metadata);

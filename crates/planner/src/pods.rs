@@ -1,4 +1,4 @@
-//! What a pod's status says (`pkg/api/v1/pod/util.go`, `pkg/controller/statefulset/stateful_set_utils.go`).
+//! Helpers for reading a pod's status (`pkg/api/v1/pod/util.go`, `pkg/controller/statefulset/stateful_set_utils.go`).
 
 mod cached_fields;
 
@@ -15,7 +15,7 @@ use crate::world::object_ref;
 pub use cached_fields::CachedPodFields;
 pub(crate) use cached_fields::TemplateFields;
 
-/// Why a container waits when it will not go on by itself: somebody must change something first.
+/// Container waiting reasons that need user intervention.
 const STUCK_REASONS: &[&str] = &[
     "CrashLoopBackOff",
     "CreateContainerConfigError",
@@ -28,12 +28,12 @@ const STUCK_REASONS: &[&str] = &[
     "RunContainerError",
 ];
 
-/// The phase; empty when the status says nothing yet.
+/// Returns the phase, or an empty string if it is unset.
 pub(crate) fn phase(pod: &Pod) -> &str {
     pod.status.as_ref().and_then(|s| s.phase.as_deref()).unwrap_or_default()
 }
 
-/// What events call a container of a pod (upstream: `GenerateContainerRef`).
+/// Returns a container's `fieldPath` for events (upstream: `GenerateContainerRef`).
 pub fn field_path(pod: &Pod, container: &str) -> String {
     let spec = pod.spec.as_ref();
     let is_init = spec.is_some_and(|s| s.init_containers.iter().flatten().any(|c| c.name == container));
@@ -47,23 +47,23 @@ pub fn field_path(pod: &Pod, container: &str) -> String {
     format!("spec.{list}{{{container}}}")
 }
 
-/// The container that such a path names.
+/// Returns the container name in an event's `fieldPath`.
 pub fn container_of(field_path: &str) -> Option<&str> {
     field_path.split_once('{').and_then(|(_, remaining)| remaining.strip_suffix('}'))
 }
 
-/// Whether all containers have ended for good, well or not.
+/// Returns whether the phase is Succeeded or Failed.
 pub fn is_terminal(pod: &Pod) -> bool {
     matches!(phase(pod), "Failed" | "Succeeded")
 }
 
-/// The spec; a pod without one is not one that the API lets in.
+/// Returns the spec. The API rejects pods without one.
 pub(crate) fn spec(pod: &Pod) -> Option<&PodSpec> {
     pod.spec.as_ref()
 }
 
-/// A restartable init container (KEP-753): it keeps running beside those after it. Of other containers the same policy
-/// says only that they are started again.
+/// Returns whether an init container is a sidecar (KEP-753). On regular containers, the same policy only controls
+/// restarts.
 pub(crate) fn is_sidecar(container: &Container) -> bool {
     container.restart_policy.as_deref() == Some("Always")
 }
@@ -90,16 +90,16 @@ pub(crate) fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition
     pod.status.as_ref()?.conditions.as_ref()?.iter().find(|c| c.type_ == kind)
 }
 
-/// Says that somebody is about to end the pod (KEP-3329).
+/// The condition of a pod that is about to be terminated by a disruption (KEP-3329).
 pub(crate) const DISRUPTION_TARGET: &str = "DisruptionTarget";
 
-/// Says that the node does not give the pod what its spec asks for now (KEP-1287).
+/// The condition of a pod whose resize the node has not admitted (KEP-1287).
 pub(crate) const RESIZE_PENDING: &str = "PodResizePending";
-/// Says that the node is about to give the pod what its spec asks for.
+/// The condition of a pod whose resize is being applied.
 pub(crate) const RESIZE_IN_PROGRESS: &str = "PodResizeInProgress";
 
-/// Puts a condition in the place of the one of its type, or beside the others. The list is written as a whole: it must
-/// not have changed meanwhile.
+/// Returns a patch that adds or replaces a condition. It writes the whole list, so it has a resourceVersion
+/// precondition.
 pub(crate) fn status_with_condition(pod: &Pod, condition: PodCondition) -> Action {
     let current = pod.status.as_ref().and_then(|status| status.conditions.clone());
     let mut conditions = current.unwrap_or_default();
@@ -122,14 +122,14 @@ pub(crate) fn is_running_and_ready(pod: &Pod) -> bool {
     phase(pod) == "Running" && is_ready(pod)
 }
 
-/// Since when the pod is Ready, if it is.
+/// Returns the time at which the pod became Ready, if it is Ready.
 pub(crate) fn ready_since(pod: &Pod) -> Option<Timestamp> {
     let ready = condition(pod, "Ready").filter(|c| c.status == "True")?;
     ready.last_transition_time.as_ref().map(|time| time.0)
 }
 
-/// How much longer a pod that is Ready must stay so to count as available; `None` when it is not Ready, zero
-/// when it is available now. A readiness without a date began just now.
+/// Returns the time until the pod counts as available: `None` if it is not Ready, zero if it is available. A missing
+/// transition time counts as now.
 pub(crate) fn available_in(pod: &Pod, min_ready_seconds: i32, now: Timestamp) -> Option<SignedDuration> {
     is_running_and_ready(pod).then(|| time_until_available(ready_since(pod), min_ready_seconds, now))
 }
@@ -160,10 +160,10 @@ pub(crate) fn container_statuses(pod: &Pod) -> impl Iterator<Item = &ContainerSt
     init.iter().chain(main)
 }
 
-/// How long a pod may be without a node before it counts as stuck: claims and nodes may be on their way.
+/// The time before an unschedulable pod counts as stuck. Its PVCs or a node may be about to appear.
 pub(crate) const UNSCHEDULABLE_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(5);
 
-/// Why a pod is stuck that no node will take.
+/// The stuck reason of a pod that fits no node.
 const UNSCHEDULABLE: &str = "Unschedulable";
 
 /// Whether this is a reason for which pods are stuck.
@@ -171,8 +171,8 @@ pub fn is_stuck_reason(reason: &str) -> bool {
     reason == UNSCHEDULABLE || STUCK_REASONS.contains(&reason)
 }
 
-/// Why the pod cannot get further unless somebody changes it, and in what words: an image that cannot be
-/// pulled, a crash loop, a wrong reference, no node for it. A pod that merely is not Ready yet is not stuck.
+/// Returns the reason and message if the pod needs user intervention: an image pull error, a crash loop, a bad
+/// reference, or no suitable node. A pod that is merely not Ready yet is not stuck.
 pub(crate) fn stuck_reason(pod: &Pod, now: Timestamp) -> Option<(&str, &str)> {
     if unschedulable_grace_remaining(pod, now).is_some_and(|remaining| !remaining.is_positive()) {
         let message = condition(pod, "PodScheduled").and_then(|existing| existing.message.as_deref());
@@ -186,7 +186,7 @@ pub(crate) fn stuck_reason(pod: &Pod, now: Timestamp) -> Option<(&str, &str)> {
     stuck.next()
 }
 
-/// How much longer to be patient with a pod that no node will take; `None` when that is not its trouble.
+/// Returns the time until an unschedulable pod counts as stuck, or `None` if it is not unschedulable.
 pub(crate) fn unschedulable_grace_remaining(pod: &Pod, now: Timestamp) -> Option<SignedDuration> {
     let existing = condition(pod, "PodScheduled")?;
     let is_unschedulable = existing.status == "False" && existing.reason.as_deref() == Some(UNSCHEDULABLE);
@@ -194,19 +194,19 @@ pub(crate) fn unschedulable_grace_remaining(pod: &Pod, now: Timestamp) -> Option
     is_unschedulable.then(|| UNSCHEDULABLE_GRACE_PERIOD - now.duration_since(since))
 }
 
-/// Whether a container of the pod has ended and was started again, and is not ready.
+/// Returns whether any container has restarted and is not ready.
 pub(crate) fn has_failed_before(pod: &Pod) -> bool {
     container_statuses(pod).any(|container| container.restart_count > 0 && !container.ready)
 }
 
-/// Since when the pod is not Ready: since it was last, or since it was made.
+/// Returns the time at which the pod stopped being Ready, or else its creation time.
 pub(crate) fn unready_since(pod: &Pod) -> Option<Timestamp> {
     let unready = condition(pod, "Ready").filter(|existing| existing.status != "True");
     let since = unready.and_then(|existing| existing.last_transition_time.as_ref());
     since.or(pod.metadata.creation_timestamp.as_ref()).map(|time| time.0)
 }
 
-/// How many of the wanted pods of an owner that waits for nothing are available.
+/// Describes how many of a healthy workload's desired pods are available.
 pub(crate) fn availability_summary(desired: i64, available: i64) -> String {
     match desired {
         0 => "spec.replicas is 0".to_owned(),
@@ -215,7 +215,7 @@ pub(crate) fn availability_summary(desired: i64, available: i64) -> String {
     }
 }
 
-/// The pod's volumes that are claims, each with the claim's name: one that the pod names, or that is made for it.
+/// Returns the pod's PVC and generic ephemeral volumes, each with its PVC name.
 pub fn claimed_volumes(pod: &Pod) -> impl Iterator<Item = (&Volume, Cow<'_, str>)> {
     let volumes = spec(pod).into_iter().flat_map(|spec| spec.volumes.iter().flatten());
     volumes.filter_map(move |volume| {
@@ -226,7 +226,7 @@ pub fn claimed_volumes(pod: &Pod) -> impl Iterator<Item = (&Volume, Cow<'_, str>
     })
 }
 
-/// The names of the claims that the pod mounts, in the order of its volumes.
+/// Returns the names of the pod's PVCs, in volume order.
 pub(crate) fn claim_names(pod: &Pod) -> impl Iterator<Item = Cow<'_, str>> {
     claimed_volumes(pod).map(|(_, claim)| claim)
 }

@@ -1,7 +1,7 @@
-//! Objects that are brought to another machine, with the volumes of the node that they were on.
+//! Rewrites objects that move to another host together with their node's volumes.
 //!
-//! Names, uids and owners stay, so that every set finds its claims, and every claim its volume. What was true of the
-//! old machine alone is changed or stays behind: processes do not travel.
+//! Names, UIDs and owners are preserved, so StatefulSets keep their PVCs and PVCs their volumes. State specific to the
+//! old host, such as running pods, is rewritten or dropped.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use crate::scheduler::SELECTED_NODE;
 use crate::snapshot::MANAGED_BY;
 use crate::volume_binder::provisioner::{HOSTNAME_LABEL, PROVISIONED_BY, PROVISIONER};
 
-/// What a status says of pods, in numbers: of sets, Deployments, ReplicaSets and disruption budgets.
+/// The status fields that count pods in StatefulSets, Deployments, ReplicaSets and PDBs.
 const POD_COUNT_FIELDS: [&str; 8] = [
     "replicas",
     "readyReplicas",
@@ -24,26 +24,26 @@ const POD_COUNT_FIELDS: [&str; 8] = [
     "disruptionsAllowed",
 ];
 
-/// From where to where.
+/// The source and destination of a relocation.
 #[derive(Clone, Copy, Debug)]
 pub struct Relocation<'r> {
-    /// The node's name on the old machine.
+    /// The node's name on the old host.
     pub from: &'r str,
-    /// Its name on the new one.
+    /// The node's name on the new host.
     pub to: &'r str,
-    /// The volumes whose data came along, and where that is now.
+    /// The new data path of each volume that was copied, by PV name.
     pub volumes: &'r BTreeMap<String, String>,
 }
 
 impl Relocation<'_> {
-    /// The objects as they are on the new machine.
+    /// Returns the objects rewritten for the new host.
     ///
-    /// - The node has its new name, and keeps its labels and taints.
-    /// - Pods that something owns stay behind: their owner makes new ones, and says of none that it is ready before it
-    ///   is. Others begin anew, as after a reboot, unless they have ended.
-    /// - Addresses of pods stay behind, too, except those that somebody wrote down by hand.
-    /// - Volumes are where their data is. One whose data did not come was deleted while the rest was read: it stays
-    ///   behind with its claim.
+    /// - The node is renamed and keeps its labels and taints.
+    /// - Pods with a controller are dropped, and the controller's pod counts are reset until it recreates them. Bare
+    ///   pods restart as after a reboot, unless they have finished.
+    /// - Endpoints are dropped unless they were created manually.
+    /// - Volumes point to their new path. A volume without data was deleted during the copy, and is dropped with its
+    ///   PVC.
     pub fn apply(&self, objects: Vec<Value>) -> Vec<Value> {
         let is_lost = |object: &&Value| object["kind"] == "PersistentVolume" && self.is_lost(object);
         let lost: BTreeSet<String> = objects
@@ -85,14 +85,14 @@ impl Relocation<'_> {
         Some(object)
     }
 
-    /// Whether this is one of the node's own volumes, without its data.
+    /// Returns whether the old node provisioned this volume and its data was not copied.
     fn is_lost(&self, volume: &Value) -> bool {
         volume["metadata"]["annotations"][PROVISIONED_BY] == PROVISIONER
             && affinity_requirements(volume).any(|term| self.targets_old_node(term))
             && !self.volumes.contains_key(text(&volume["metadata"]["name"]))
     }
 
-    /// Whether a requirement is to be on the old machine.
+    /// Returns whether a node selector requirement names the old node.
     fn targets_old_node(&self, requirement: &Value) -> bool {
         requirement["key"] == HOSTNAME_LABEL
             && requirement["values"].as_array().is_some_and(|all| all.iter().any(|name| *name == self.from))
@@ -126,7 +126,7 @@ fn affinity_requirements(volume: &Value) -> impl Iterator<Item = &Value> {
     terms.into_iter().flatten().flat_map(|term| term["matchExpressions"].as_array().into_iter().flatten())
 }
 
-/// A pod that nobody would make again, as it was before it had a node.
+/// Resets a bare pod to its unscheduled state. Returns `None` for an owned, finished or terminating pod.
 fn reset_bare_pod(mut pod: Value) -> Option<Value> {
     let owners = pod["metadata"]["ownerReferences"].as_array();
     let is_owned = owners.is_some_and(|owners| owners.iter().any(|owner| owner["controller"] == true));
@@ -139,7 +139,7 @@ fn reset_bare_pod(mut pod: Value) -> Option<Value> {
     Some(pod)
 }
 
-/// The status of an owner whose pods are all to be made.
+/// Zeroes the pod counts in a status and removes the `Available` condition.
 fn reset_pod_counts(status: &mut Value) {
     let Some(status) = status.as_object_mut() else { return };
     for (_, count) in status.iter_mut().filter(|(field, _)| POD_COUNT_FIELDS.contains(&field.as_str())) {
@@ -205,7 +205,7 @@ mod tests {
         let claim =
             json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "spec": {"volumeName": "pvc-2"}});
         assert_eq!(relocated(vec![claim, volume("pvc-2", PROVISIONER)]), Vec::<Value>::new());
-        // Somebody else's is none of ours to judge.
+        // Volumes of other provisioners are kept.
         assert_eq!(relocated(vec![volume("disk", "example.com/disks")]).len(), 1);
     }
 

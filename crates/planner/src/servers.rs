@@ -1,5 +1,5 @@
-//! Several servers of one state: which there are, which one leads, and how many can be lost. Their Nodes say it, by
-//! annotations that the servers write.
+//! The members, leader and failure tolerance of a multi-server control plane, read from the annotations that servers
+//! write on their Nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,22 +9,22 @@ use serde::Serialize;
 use crate::nodes::{ETCD_LAGGING, LEADER, SERVER, VOTER, WITH_SERVERS, is_ready};
 use crate::objects::{annotation, name};
 
-/// The servers as their Nodes have them. A server that is alone says nothing, and then there is none of this.
+/// The control plane state according to the Node objects. A single server does not publish it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Servers {
-    /// The one that leads, as far as that is known.
+    /// The leader, if known.
     pub leader: Option<String>,
-    /// All, by name, and whether each was heard of lately.
+    /// Whether each server's Node is Ready, by name.
     pub ready: BTreeMap<String, bool>,
-    /// Those of them that are heard, and whose etcd does not keep up.
+    /// The Ready servers whose etcd member is lagging.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     #[serde(rename = "behind")]
     pub lagging: BTreeSet<String>,
-    /// How many can be lost now, whichever those are.
+    /// The number of arbitrary server failures that can currently be tolerated.
     #[serde(rename = "spare")]
     pub failure_tolerance: usize,
-    /// Some copy the state still: more can be lost when they have.
+    /// Whether new members are still syncing. The tolerance increases once they finish.
     pub is_copying: bool,
 }
 
@@ -39,7 +39,7 @@ impl Servers {
         let voters: Vec<&&Node> =
             servers.iter().filter(|node| get_annotation(node, VOTER).is_some()).collect();
         let (quorum, available, is_copying) = match &leader {
-            // A leader of an older release does not say who votes.
+            // A leader running an older release does not publish the voters.
             Some((_, store_location)) if store_location == WITH_SERVERS && voters.is_empty() => {
                 (servers.len() / 2 + 1, count_healthy(&servers), false)
             }
@@ -53,7 +53,7 @@ impl Servers {
         let ready = servers.iter().map(|node| (name(&node.metadata).to_owned(), is_ready(node))).collect();
         let lagging = servers.iter().filter(|node| is_lagging(node));
         let lagging = lagging.map(|node| name(&node.metadata).to_owned()).collect();
-        // One that was left alone keeps its address.
+        // The last remaining server keeps its address annotation.
         let is_multi_server = servers.len() > 1 || leader.is_some();
         is_multi_server.then_some(Self {
             leader,
@@ -64,7 +64,7 @@ impl Servers {
         })
     }
 
-    /// How many are well, and how many of them can be lost.
+    /// Summarises the number of healthy servers and the failure tolerance.
     pub fn summary(&self) -> String {
         let ready_count = self.ready.values().filter(|is_ready| **is_ready).count();
         let (total, healthy) = (self.ready.len(), ready_count - self.lagging.len());
@@ -79,7 +79,7 @@ impl Servers {
     }
 }
 
-/// What a silent one has said last may be long over.
+/// Returns whether the server's etcd is lagging. The annotation of a node that is not Ready may be stale.
 fn is_lagging(node: &Node) -> bool {
     is_ready(node) && annotation(&node.metadata, ETCD_LAGGING).is_some()
 }
@@ -94,8 +94,8 @@ mod tests {
 
     use super::*;
 
-    /// Servers in words: `a*` leads, one that votes is written large, one that is silent has a `!`, one whose etcd is
-    /// behind a `<`.
+    /// Returns the summary for servers in shorthand: `*` marks the leader, upper case a voter, `!` an unreachable
+    /// server and `<` a lagging etcd.
     fn summary_of(store_location: &str, servers: &str) -> String {
         let node = |token: &str| -> Node {
             let name = token.trim_end_matches(['*', '!', '<']);
@@ -129,7 +129,7 @@ mod tests {
         assert_eq!(summary("A* B! C"), "2 of 3 are well, and none can be lost");
         assert_eq!(summary("A* B C d"), "4 of 4 are well, and one can be lost");
         assert_eq!(summary("A* B C D E"), "5 of 5 are well, and more than one can be lost");
-        // An older release leads.
+        // The leader runs an older release.
         assert_eq!(summary("a* b c"), "3 of 3 are well, and one can be lost");
     }
 

@@ -1,6 +1,6 @@
-//! Where addresses of services come from (`pkg/controller/servicecidrs`), and an IPAddress for each that one has
-//! (`pkg/registry/core/service/ipallocator`). The API gives the addresses as it admits a Service; these objects tell of
-//! them.
+//! Manages ServiceCIDRs (`pkg/controller/servicecidrs`) and an IPAddress for each cluster IP
+//! (`pkg/registry/core/service/ipallocator`). The API server allocates the IPs when it admits a Service; these objects
+//! only reflect them.
 
 use std::net::Ipv4Addr;
 
@@ -21,15 +21,15 @@ use crate::overlay::Ipv4Cidr;
 use crate::plan::{Action, Plan};
 use crate::world::{Key, KindName, Object, World, to_value};
 
-/// Keeps a range as long as services have addresses of it.
+/// The finalizer that keeps a ServiceCIDR while Services use its addresses.
 pub(crate) const FINALIZER: &str = "networking.k8s.io/service-cidr-finalizer";
 const FAMILY: &str = "ipaddress.kubernetes.io/ip-family";
-/// The resource that a [`ParentReference`] of ours names.
+/// The resource in the [`ParentReference`] of a Service's IPAddress.
 const SERVICES: &str = "services";
 
-/// Why a range waits: the reasons in `waiting_on`.
+/// The reasons in a ServiceCIDR plan's `waiting_on`.
 pub mod reasons {
-    /// A range that is being deleted has an address of a service, which no other range has.
+    /// A terminating ServiceCIDR contains a cluster IP that no other ServiceCIDR covers.
     pub const ADDRESSES_IN_USE: &str = "ServiceAddressesInUse";
 }
 
@@ -53,7 +53,7 @@ impl Planner for ServiceCidrs {
         let ranges = world.service_cidrs.iter().filter(|range| is_terminating(&range.metadata));
         let terminating = ranges.map(|range| Key::from_meta(&range.metadata));
         match object {
-            // Its addresses, too: it may have given one up.
+            // Requeue the Service's IPs too, since it may have released one.
             Object::Service(service) => {
                 let addresses = cluster_ips(service).map(|address| Key::new("", address));
                 [Key::from_meta(&service.metadata)].into_iter().chain(addresses).collect()
@@ -62,7 +62,7 @@ impl Planner for ServiceCidrs {
                 let service = service_of(address).map(|(ns, name)| Key::new(ns, name));
                 [Key::from_meta(&address.metadata)].into_iter().chain(service).chain(terminating).collect()
             }
-            // One that goes may wait for another, which has the same addresses.
+            // A new ServiceCIDR may cover the addresses that block a terminating one.
             Object::ServiceCIDR(range) => {
                 [Key::from_meta(&range.metadata)].into_iter().chain(terminating).collect()
             }
@@ -104,7 +104,7 @@ impl Planner for ServiceCidrs {
     }
 }
 
-/// Makes the IPAddresses that the service lacks.
+/// Creates the Service's missing IPAddress objects.
 fn sync_ip_addresses(world: &World, service: &Service, plan: &mut Plan) {
     for address in cluster_ips(service) {
         match world.ip_addresses.get("", address) {
@@ -116,7 +116,7 @@ fn sync_ip_addresses(world: &World, service: &Service, plan: &mut Plan) {
     }
 }
 
-/// Says that a range is ready, and lets it go when no service needs it.
+/// Marks a ServiceCIDR Ready or, if it is terminating, removes its finalizer once no Service needs it.
 fn sync_service_cidr(world: &World, range: &ServiceCIDR, now: Timestamp, plan: &mut Plan) {
     let meta = &range.metadata;
     if !is_terminating(meta) {
@@ -139,7 +139,7 @@ fn sync_service_cidr(world: &World, range: &ServiceCIDR, now: Timestamp, plan: &
     }
 }
 
-/// Writes the condition `Ready`, unless it stands there.
+/// Writes the `Ready` condition if it has changed.
 fn set_ready_condition(
     range: &ServiceCIDR,
     (status, reason, message): (&str, &str, &str),
@@ -166,7 +166,7 @@ fn set_ready_condition(
     plan.actions.push(status_patch(range, &json!({"conditions": conditions})));
 }
 
-/// An address of a service that no other range has.
+/// Returns an allocated address that only this ServiceCIDR covers.
 fn blocking_address<'w>(world: &'w World, range: &ServiceCIDR) -> Option<&'w IPAddress> {
     let others: Vec<Ipv4Cidr> = world
         .service_cidrs
@@ -185,26 +185,26 @@ fn blocking_address<'w>(world: &'w World, range: &ServiceCIDR) -> Option<&'w IPA
     existing.find(|address| is_needed(address)).map(|address| &**address)
 }
 
-/// The ranges that a ServiceCIDR names, of IPv4.
+/// Returns the IPv4 ranges of a ServiceCIDR.
 pub(crate) fn ranges(range: &ServiceCIDR) -> Vec<Ipv4Cidr> {
     let cidrs = range.spec.as_ref().and_then(|spec| spec.cidrs.as_deref()).unwrap_or_default();
     cidrs.iter().filter_map(|cidr| Ipv4Cidr::parse(cidr)).collect()
 }
 
-/// The addresses that the service has; none when it is headless.
+/// Returns the Service's cluster IPs. A headless Service has none.
 fn cluster_ips(service: &Service) -> impl Iterator<Item = &str> {
     let existing = service.spec.as_ref().and_then(|spec| spec.cluster_ips.as_deref()).unwrap_or_default();
     existing.iter().map(String::as_str).filter(|address| !address.is_empty() && *address != "None")
 }
 
-/// The namespace and name of the Service that the address is of.
+/// Returns the namespace and name of the Service that owns the address.
 fn service_of(address: &IPAddress) -> Option<(&str, &str)> {
     let parent = &address.spec.parent_ref;
     let is_service = parent.resource == SERVICES && parent.group.as_deref().unwrap_or_default().is_empty();
     is_service.then_some((parent.namespace.as_deref().unwrap_or_default(), parent.name.as_str()))
 }
 
-/// Whether the address was made here, for a service that has not got it any more.
+/// Returns whether this controller created the IPAddress for a Service that no longer has it.
 fn is_stale(world: &World, address: &IPAddress) -> bool {
     let ip = name(&address.metadata);
     let service = service_of(address).and_then(|(ns, name)| world.services.get(ns, name));
@@ -238,7 +238,7 @@ mod tests {
 
     const V1: &str = "networking.k8s.io/v1";
 
-    /// What the plan for a key does, one word for each write and the object's name.
+    /// Describes each planned action and wait for a key.
     fn planned(world: &World, namespace: &str, name: &str) -> Vec<String> {
         let plan = ServiceCidrs.plan(world, &Key::new(namespace, name), Timestamp::UNIX_EPOCH);
         let actions = plan.actions.iter().map(|action| match action {
@@ -277,12 +277,12 @@ mod tests {
         assert_eq!(planned(&world, "default", "web"), ["create 10.43.0.9"]);
         add_ip_address(&mut world, &web);
         assert!(planned(&world, "default", "web").is_empty() && planned(&world, "", "10.43.0.9").is_empty());
-        // Another service has it by now.
+        // The IP is reassigned to another Service.
         world.remove(("v1", "Service"), &Key::new("default", "web"), 9);
         world.apply(("v1", "Service"), service("new", "10.43.0.9")).expect("a service");
         assert_eq!(planned(&world, "", "10.43.0.9"), ["delete 10.43.0.9"]);
         assert_eq!(planned(&world, "default", "new"), ["delete 10.43.0.9", "create 10.43.0.9"]);
-        // What people make is theirs.
+        // Manually created IPAddresses are left alone.
         let manual = json!({"metadata": {"name": "10.43.0.7", "uid": "7"}, "spec": {"parentRef":
             {"resource": "services", "namespace": "default", "name": "gone"}}});
         world.apply((V1, "IPAddress"), manual).expect("an address");

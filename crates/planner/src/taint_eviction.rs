@@ -1,7 +1,7 @@
-//! Pods that may not stay where they are: their node has a `NoExecute` taint that they do not tolerate, or not for that
-//! long (`pkg/controller/tainteviction`).
+//! Evicts pods whose node has a `NoExecute` taint that they do not tolerate, or whose toleration has expired
+//! (`pkg/controller/tainteviction`).
 //!
-//! A pod is deleted as anybody would delete it: it is gone once its node says that its processes are.
+//! The deletion is graceful: the pod is removed once its node reports that its processes have exited.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod, PodCondition, Taint};
@@ -15,11 +15,11 @@ use crate::pods::{DISRUPTION_TARGET, condition, node_name, spec, status_with_con
 use crate::scheduler::tolerates;
 use crate::world::{Key, KindName, Object, World, object_ref};
 
-/// Why a pod waits, and what events say.
+/// Wait reasons and event reasons.
 pub mod reasons {
-    /// A pod may stay on its node for a while only.
+    /// The pod tolerates a taint of its node for a limited time.
     pub const TEMPORARILY_TOLERATED: &str = "ToleratedForAWhile";
-    /// An event on a pod: it is deleted.
+    /// Event reason: the pod is being evicted.
     pub const TAINT_MANAGER_EVICTION: &str = "TaintManagerEviction";
 }
 
@@ -82,24 +82,25 @@ impl Planner for TaintEviction {
     }
 }
 
-/// The pod's node, where that has a taint which drives pods out.
+/// Returns the pod's node if it has a `NoExecute` taint.
 fn tainted_node<'w>(world: &'w World, pod: &Pod) -> Option<&'w Node> {
     let node = world.nodes.get("", node_name(pod)?)?;
     no_execute_taints(node).next().is_some().then_some(&**node)
 }
 
-/// Until when the pod may stay in spite of the taint; `None`: for ever.
+/// Returns the time at which the pod stops tolerating the taint, or `None` if it tolerates it indefinitely.
 fn tolerated_until(pod: &Pod, taint: &Taint, now: Timestamp) -> Option<Timestamp> {
     let mut tolerations = spec(pod).into_iter().flat_map(|spec| spec.tolerations.iter().flatten());
     let Some(toleration) = tolerations.find(|toleration| tolerates(toleration, taint)) else {
         return Some(now);
     };
     let seconds = toleration.toleration_seconds?.max(0);
-    // A pod that came later has its own time. The taint's is told by the node lifecycle controller, where nobody did.
+    // For a pod scheduled after the taint was added, count from its scheduling. The node lifecycle controller sets the
+    // taint's `timeAdded` if it is missing.
     let tainted_at = taint.time_added.as_ref().map_or(now, |time| time.0);
     let bound = condition(pod, "PodScheduled").and_then(|bound| bound.last_transition_time.as_ref());
     let scheduled_at = bound.or(pod.metadata.creation_timestamp.as_ref()).map_or(tainted_at, |time| time.0);
-    // Later than time itself is for ever.
+    // On overflow, the toleration never expires.
     tainted_at.max(scheduled_at).checked_add(SignedDuration::from_secs(seconds)).ok()
 }
 

@@ -1,4 +1,4 @@
-//! Pod templates: what one means, and the hash that what is made of it is called by.
+//! Normalization of pod templates, and the hash used to name the objects created from them.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use k8s_openapi::api::core::v1::{Container, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use serde_json::Value;
 
-/// A template without what makes no difference: dates, empty lists, empty maps of labels and the like, and how an
-/// amount is written.
+/// Normalizes a template for comparison: removes timestamps, empty lists and empty maps such as labels, and
+/// canonicalizes quantities.
 pub(crate) fn normalize_template(mut template: PodTemplateSpec) -> Value {
     if let Some(meta) = template.metadata.as_mut() {
         meta.labels = meta.labels.take().filter(|labels| !labels.is_empty());
@@ -55,12 +55,13 @@ fn prune(value: &mut Value) {
     }
 }
 
-/// FNV-1a, written with letters that spell nothing (`rand.SafeEncodeString`).
+/// Returns the FNV-1a hash of `text`, encoded without vowels (`rand.SafeEncodeString`).
 pub(crate) fn hash(text: &[u8]) -> String {
     safe_encode(&fnv1a_32(text.iter().copied()).to_string())
 }
 
-/// Maps each byte to a letter or digit that spells no word (`k8s.io/apimachinery/pkg/util/rand`).
+/// Maps each byte to a consonant or digit, so that the result cannot spell a word
+/// (`k8s.io/apimachinery/pkg/util/rand`).
 pub(crate) fn safe_encode(text: &str) -> String {
     const ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
     text.bytes().map(|byte| char::from(ALPHABET[usize::from(byte) % ALPHABET.len()])).collect()

@@ -1,4 +1,4 @@
-//! Deletes bootstrap tokens that have ended (`pkg/controller/bootstrap/tokencleaner.go`).
+//! Deletes expired bootstrap tokens (`pkg/controller/bootstrap/tokencleaner.go`).
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
@@ -39,7 +39,7 @@ impl Planner for TokenCleaner {
         } else {
             plan.actions.push(Action::Delete {
                 target: object_ref(&**secret),
-                // Who gives it more time now is heard.
+                // The precondition prevents the deletion if the expiration was just extended.
                 resource_version: secret.metadata.resource_version.clone(),
                 grace_period: None,
             });
@@ -48,7 +48,7 @@ impl Planner for TokenCleaner {
     }
 }
 
-/// When the token ends, if the Secret holds one and it does.
+/// Returns the expiration time if the Secret is a bootstrap token that has one.
 fn token_expiration(secret: &Secret) -> Option<Timestamp> {
     let is_token = secret.type_.as_deref() == Some("bootstrap.kubernetes.io/token")
         && secret.metadata.namespace.as_deref() == Some("kube-system")

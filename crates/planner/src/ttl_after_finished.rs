@@ -1,4 +1,4 @@
-//! Deletes jobs some time after they have ended, where they say so (`pkg/controller/ttlafterfinished`).
+//! Deletes finished Jobs after their `ttlSecondsAfterFinished` (`pkg/controller/ttlafterfinished`).
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
@@ -41,7 +41,7 @@ impl Planner for TtlAfterFinished {
         } else {
             plan.actions.push(Action::Delete {
                 target: object_ref(&**job),
-                // Who gives it more time now is heard.
+                // The precondition prevents the deletion if the TTL was just extended.
                 resource_version: job.metadata.resource_version.clone(),
                 grace_period: None,
             });
@@ -50,7 +50,7 @@ impl Planner for TtlAfterFinished {
     }
 }
 
-/// When the job is to go, if it has ended and says so.
+/// Returns the time at which to delete the Job, if it has finished and has a TTL.
 fn expiry_time(job: &Job) -> Option<Timestamp> {
     let seconds = job.spec.as_ref()?.ttl_seconds_after_finished?;
     let condition_type = crate::job::finished(job).filter(|_| !is_terminating(&job.metadata))?;

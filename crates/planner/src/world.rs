@@ -1,8 +1,8 @@
-//! What planners see: the objects of a cluster, as they were last heard of.
+//! The planners' cache of the cluster's objects.
 //!
-//! A world is plain data. Informers feed it from watches ([`World::apply`], [`World::remove`],
-//! [`World::replace`]) and from the answers to writes ([`World::observe`]), so that a planner never acts on
-//! something older than the last write it caused. Tests build worlds by hand.
+//! A world is plain data. Informers update it from watches ([`World::apply`], [`World::remove`], [`World::replace`])
+//! and from write responses ([`World::observe`]), so a planner never acts on state older than its own last write. Tests
+//! build worlds by hand.
 
 mod index;
 mod partial;
@@ -47,7 +47,7 @@ use partial::{PartialTable, PartialTables};
 use table::AnyTable;
 pub use table::{Aggregate, CachedFields, HasMetadata, Table};
 
-/// An object's place within its kind. The namespace is empty for cluster-scoped kinds.
+/// The namespace and name that identify an object within its kind.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Key {
     /// The namespace; empty for cluster-scoped kinds.
@@ -76,29 +76,29 @@ impl Key {
     }
 }
 
-/// What planners keep of an object.
+/// Decodes an object for the cache.
 fn read<K>(object: Json<'_>) -> Result<Arc<K>, serde_json::Error>
 where
     K: Metadata<Ty = ObjectMeta> + Codec + Clone,
 {
     let mut object = K::read(object)?;
-    // No planner asks who owns which field, and it is half of an object.
+    // No planner reads managedFields, which take up half of an object.
     object.metadata_mut().managed_fields = None;
-    // A list that grew while it was read keeps room for more; its clone has none.
+    // Cloning drops the spare capacity that vectors gained during decoding.
     Ok(Arc::new(object.clone()))
 }
 
-/// What became of one object.
+/// A change to one cached object.
 #[derive(Clone, Debug)]
 pub struct Change {
-    /// Before; `None` when it was not known.
+    /// The previous version; `None` if the object was not cached.
     pub old: Option<Object>,
-    /// After; `None` when it is gone.
+    /// The new version; `None` if the object was deleted.
     pub new: Option<Object>,
 }
 
-/// How to name an object's kind: `apiVersion` and `kind`. That of a custom resource says its group, too, since kinds of
-/// several groups may have one name: `CronTab.stable.example.com`.
+/// An `apiVersion` and a `kind`. The kind of a custom resource includes its group, because kinds in different groups
+/// can share a name: `CronTab.stable.example.com`.
 pub type KindName = (&'static str, &'static str);
 
 /// The scope of a kind.
@@ -120,7 +120,7 @@ macro_rules! world {
         #[derive(Clone, Debug)]
         pub enum Object {
             $(#[doc = concat!("A ", stringify!($type), ".")] $type(Arc<$type>),)*
-            /// Any other, of which little is known.
+            /// An object of any other kind; only its metadata is cached.
             Partial(Arc<Partial>),
         }
 
@@ -137,10 +137,11 @@ macro_rules! world {
         })*
 
         impl Object {
-            /// The object as planners see it.
+            /// Decodes an object of the given kind.
             ///
             /// # Errors
-            /// When the object is not what its kind says.
+            ///
+            /// Fails if the JSON does not match the kind.
             pub fn read<'a>(
                 kind: KindName,
                 object: impl Into<Json<'a>>,
@@ -152,7 +153,7 @@ macro_rules! world {
                 Partial::read(kind, object).map(Self::Partial)
             }
 
-            /// How plans name the object.
+            /// Returns the reference by which plans identify the object.
             pub fn reference(&self) -> ObjectRef {
                 match self {
                     $(Self::$type(object) => object_ref(&**object),)*
@@ -160,7 +161,7 @@ macro_rules! world {
                 }
             }
 
-            /// What all objects share.
+            /// Returns the object's metadata.
             pub fn metadata(&self) -> &ObjectMeta {
                 match self {
                     $(Self::$type(object) => &object.metadata,)*
@@ -182,20 +183,20 @@ macro_rules! world {
         pub struct World {
             $(#[doc = concat!("Each ", stringify!($type), ".")]
             pub $table: Table<$type $($(, $kept)+)?>,)*
-            /// When nodes were last heard of; whoever feeds the world says so, or nobody listens.
+            /// The time of each node's last heartbeat. Empty unless the informers record heartbeats.
             pub heartbeats: Heartbeats,
-            /// What autoscalers remember; whoever carries out plans feeds it.
+            /// The state of each autoscaler, updated by the plan executor.
             pub autoscaling: AutoscalerStates,
-            /// What counts against quotas; whoever feeds the world says so ([`World::count`]), or it is counted anew.
+            /// Quota usage. Recomputed on demand unless the informers maintain it ([`World::count`]).
             pub(crate) accounts: QuotaTrackers,
-            /// Where admission webhooks are configured, when somebody who explains things has looked.
+            /// The admission webhook configurations, loaded only for `stead why`.
             pub(crate) webhooks: Webhooks,
             others: PartialTables,
             hidden: BTreeSet<&'static str>,
         }
 
         impl World {
-            /// The kinds that planners act on: of these a world holds all there is.
+            /// The kinds that planners act on. Their objects are cached in full.
             pub const KINDS: &'static [KindName] = &[$(($type::API_VERSION, $type::KIND),)*];
 
             /// Whether objects of this kind (`Node`) have no namespace, as far as that is known.
@@ -235,7 +236,7 @@ macro_rules! world {
                 tables.into_iter().chain(self.others.values().map(|other| &other.objects as _))
             }
 
-            /// Puts an object in place, whatever was there.
+            /// Inserts an object, replacing any cached version.
             fn put(&mut self, object: Object) -> Option<Change> {
                 let new = Some(object.clone());
                 let old = match object {
@@ -250,7 +251,7 @@ macro_rules! world {
     };
 }
 
-/// What lies in these slots of a table.
+/// Returns the objects in these slots of a table.
 fn objects<'t>(
     table: &'t dyn AnyTable,
     slots: impl Iterator<Item = Slot> + 't,
@@ -289,28 +290,28 @@ impl World {
         self.tables().flat_map(|table| objects(table, table.index().iter())).collect()
     }
 
-    /// Whether a watch that tells of this revision of an object tells nothing new, and reading the object can be
-    /// spared.
+    /// Returns whether a watch event for this revision is already cached, so that decoding can be skipped.
     pub fn skip_known_event(&mut self, kind: KindName, key: &Key, revision: u64) -> bool {
         self.table_of_mut(kind).is_some_and(|table| table.index_mut().skip_known_event(key, revision))
     }
 
-    /// Whether the answer to a write tells nothing new, and reading it can be spared: the watch has come as far, or
-    /// this revision is known.
+    /// Returns whether decoding a write response can be skipped, because the watch has reached this revision or it is
+    /// already cached.
     pub fn has_observed(&self, kind: KindName, key: &Key, revision: u64) -> bool {
         let index = self.table_of(kind).map(AnyTable::index);
         index.is_none_or(|index| index.has_seen(revision) || index.contains_revision(key, revision))
     }
 
-    /// A watch told of this object (added or modified). `None` when a newer one is known already.
+    /// Applies an ADDED or MODIFIED watch event. Returns `None` if a newer version is cached.
     ///
     /// # Errors
-    /// When the object is not what its kind says.
+    ///
+    /// Fails if the JSON does not match the kind.
     pub fn apply(&mut self, kind: KindName, object: Value) -> Result<Option<Change>, serde_json::Error> {
         Object::read(kind, object).map(|object| self.apply_object(object))
     }
 
-    /// See [`World::apply`].
+    /// Like [`World::apply`], for a decoded object.
     pub fn apply_object(&mut self, object: Object) -> Option<Change> {
         let (key, revision) = (Key::from_meta(object.metadata()), revision(object.metadata()));
         let index = self.table_of_mut(object.kind())?.index_mut();
@@ -318,30 +319,30 @@ impl World {
         if index.contains_revision(&key, revision) { None } else { self.put(object) }
     }
 
-    /// A watch told that the object of this kind and key is gone, as of this revision. `None` when a newer one has its
-    /// place, or there was none.
+    /// Applies a DELETED watch event. Returns `None` if the object is not cached, or a newer one has replaced it.
     pub fn remove(&mut self, kind: KindName, key: &Key, revision: u64) -> Option<Change> {
         let table = self.table_of_mut(kind)?;
         table.index_mut().advance_revision(revision);
         table.take_object(key, revision).map(|old| Change { old: Some(old), new: None })
     }
 
-    /// A write answered with this object. Taken only when the watch has not come as far yet.
+    /// Applies the response to a write, unless the watch has already reached its revision.
     ///
     /// # Errors
-    /// When the object is not what its kind says.
+    ///
+    /// Fails if the JSON does not match the kind.
     pub fn observe(&mut self, kind: KindName, object: Value) -> Result<Option<Change>, serde_json::Error> {
         Object::read(kind, object).map(|object| self.observe_object(object))
     }
 
-    /// See [`World::observe`].
+    /// Like [`World::observe`], for a decoded object.
     pub fn observe_object(&mut self, object: Object) -> Option<Change> {
         let (key, revision) = (Key::from_meta(object.metadata()), revision(object.metadata()));
         if self.has_observed(object.kind(), &key, revision) { None } else { self.put(object) }
     }
 
-    /// A list told that these objects, and no others, exist as of `list_revision`. An object that is not what its kind
-    /// says stays as it was known before, if it was, and is told by its error.
+    /// Replaces all objects of a kind with a list taken at revision `list_revision`. An object that cannot be decoded
+    /// keeps its cached version, and its error is returned.
     pub fn replace(
         &mut self,
         kind: KindName,
@@ -375,7 +376,7 @@ impl World {
             && !table.index().contains_revision(&key, list_revision)
     }
 
-    /// Puts an object in place, unless it is known, or a newer one.
+    /// Inserts an object, unless the same or a newer revision is cached.
     fn upsert(&mut self, object: Object) -> Option<Change> {
         let (key, revision) = (Key::from_meta(object.metadata()), revision(object.metadata()));
         let is_cached =
@@ -383,8 +384,8 @@ impl World {
         if is_cached { None } else { self.put(object) }
     }
 
-    /// From here on the world holds objects of this kind too, though no planner acts on it: so much of them as the
-    /// garbage collector needs. Owners of kinds that a world does not hold count as there.
+    /// Starts caching metadata of a kind that no planner acts on, for the garbage collector. Owners of unregistered
+    /// kinds are assumed to exist.
     pub fn register_kind(&mut self, (api_version, kind): KindName, is_namespaced: bool) {
         if !Self::KINDS.contains(&(api_version, kind)) {
             let definition = self.definitions.iter().find(|definition| definition.qualified_kind() == kind);
@@ -394,13 +395,12 @@ impl World {
         }
     }
 
-    /// Whoever feeds the world may not read objects of this kind, or not all of them: none is known, and some may be
-    /// there all the same.
+    /// Marks a kind that the client has no permission to list. Its objects are not cached, but may exist.
     pub fn hide(&mut self, (_, kind): KindName) {
         self.hidden.insert(kind);
     }
 
-    /// Whether nobody can say here which objects of this kind (`Node`) there are.
+    /// Returns whether the client has no permission to list this kind (`Node`).
     pub fn is_hidden(&self, kind: &str) -> bool {
         self.hidden.contains(kind)
     }
@@ -410,27 +410,27 @@ impl World {
         self.others.get(kind).is_some_and(|other| other.objects.in_namespace(namespace).next().is_some())
     }
 
-    /// The world holds no objects of this kind any more: its definition is gone.
+    /// Drops all objects of a kind whose CRD was deleted.
     pub fn unregister_kind(&mut self, kind: KindName) -> Vec<Change> {
         let removed = self.others.remove(kind.1).map(|other| other.objects).unwrap_or_default();
         removed.iter().map(|old| Change { old: Some(Arc::clone(old).into()), new: None }).collect()
     }
 
-    /// How the world calls the kind of an object ([`KindName`]).
+    /// Returns the name under which the object's kind is cached ([`KindName`]).
     pub(crate) fn kind_of(&self, object: &ObjectRef) -> String {
         let group = object.api_version.split('/').next().unwrap_or_default();
         let custom = format!("{}.{group}", object.kind);
         if self.others.contains_key(custom.as_str()) { custom } else { object.kind.clone() }
     }
 
-    /// The objects of a kind of which the world holds only who owns whom.
+    /// Returns the objects of a metadata-only kind.
     pub(crate) fn partial_objects(&self, kind: &str) -> Vec<Object> {
         let other = self.others.get(kind).into_iter();
         other.flat_map(|other| other.objects.iter()).cloned().map(Object::from).collect()
     }
 
-    /// The objects that name an owner of this kind, as changes that change nothing: as long as the world did not hold
-    /// the kind, nobody could say whether the owners are there.
+    /// Returns a no-op change for each object with an owner of this kind. They must be reconciled again, because their
+    /// owners could not be checked before the kind was registered.
     pub fn owned_by_kind(&self, (api_version, kind): KindName) -> Vec<Change> {
         let group = |version: &str| version.split('/').next().unwrap_or_default().to_owned();
         let (kind, owner_group) = (partial::strip_group(kind), group(api_version));
@@ -442,7 +442,7 @@ impl World {
         owned.map(|object| Change { old: Some(object.clone()), new: Some(object) }).collect()
     }
 
-    /// The plural of a kind that a definition has added.
+    /// Returns the plural name of a custom resource kind.
     pub(crate) fn plural(&self, kind: &str) -> Option<&str> {
         self.others.get(kind)?.plural.as_deref()
     }
@@ -506,7 +506,7 @@ pub fn object_ref<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) -> Object
     }
 }
 
-/// A typed object as the value that travels, with `apiVersion` and `kind`.
+/// Serializes a typed object to JSON, with `apiVersion` and `kind`.
 pub fn to_value<K: Resource + Codec>(object: &K) -> Value {
     let mut value = object.write().unwrap_or_default();
     value["apiVersion"] = K::API_VERSION.into();

@@ -1,6 +1,6 @@
-//! The judge of DaemonSet plans. The rules: a node never gets a second pod that counts, but for the one that replaces
-//! an older template's where the set surges; none goes to a node that the template does not want; nothing is made for
-//! what is going; a pod that serves is only taken away from a node that is to have one by an update, within its bounds.
+//! The invariant checker for DaemonSet plans. A node never gets a second active pod, except for a surge replacement of
+//! an outdated one. No pod is created on an ineligible node or for a DaemonSet that is being deleted. An available pod
+//! is removed from an eligible node only by an update, within its limits.
 
 use codec::Codec;
 use jiff::Timestamp;
@@ -17,7 +17,7 @@ use crate::world::{Key, World};
 const HASH_LABEL: &str = "controller-revision-hash";
 const GENERATION: (&str, &str) = ("deprecated.daemonset.template.generation", "pod-template-generation");
 
-/// What the plan for the set `key` would break, in plain words; empty when it may be carried out.
+/// Returns the invariants that the plan for the DaemonSet `key` would violate; empty if it is safe to execute.
 pub fn violations(world: &World, key: &Key, plan: &Plan, now: Timestamp) -> Vec<String> {
     let created = plan.actions.iter().filter_map(|action| match action {
         Action::Create(object) if object["kind"] == "Pod" => {
@@ -37,7 +37,7 @@ pub fn violations(world: &World, key: &Key, plan: &Plan, now: Timestamp) -> Vec<
     checker.violations
 }
 
-/// The hash of the revision that is the newest when the plan is carried out.
+/// Returns the hash of the newest revision after the plan is executed.
 fn current_hash(world: &World, set: &DaemonSet, plan: &Plan) -> String {
     let hash = |labels: &Value| labels[HASH_LABEL].as_str().unwrap_or_default().to_owned();
     let owned = world.controller_revisions.owned_by(&set.metadata);
@@ -71,12 +71,12 @@ struct Checker<'w> {
     set: &'w DaemonSet,
     spec: &'w DaemonSetSpec,
     now: Timestamp,
-    /// Of the template as it is now.
+    /// The hash of the current template.
     hash: String,
     violations: Vec<String>,
 }
 
-/// The node that a pod is on, or that its affinity leaves it.
+/// Returns the node that a pod is bound to, or pinned to by its node affinity.
 fn node_of(pod: &Pod) -> &str {
     let Some(spec) = pod.spec.as_ref() else { return "" };
     let affinity = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
@@ -95,7 +95,7 @@ impl<'w> Checker<'w> {
         }
     }
 
-    /// The set's pods that count.
+    /// Returns the DaemonSet's pods that are neither terminating nor terminal.
     fn active_pods(&self) -> impl Iterator<Item = &'w Pod> {
         let uid = self.set.metadata.uid.clone();
         let namespace = self.set.metadata.namespace.as_deref().unwrap_or_default();
@@ -140,7 +140,7 @@ impl<'w> Checker<'w> {
         self.rolling_update_count(|rolling| rolling["maxSurge"].clone()) > 0
     }
 
-    /// Whether the template means the node, taints of other effects aside.
+    /// Returns whether the template can run on the node, considering only taints with these effects.
     fn should_run_on(&self, node: &Node, effects: &[&str]) -> bool {
         let spec = self.spec.template.spec.clone().unwrap_or_default();
         let labels = node.metadata.labels.clone().unwrap_or_default();
@@ -149,7 +149,7 @@ impl<'w> Checker<'w> {
         let affinity = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
         let required = affinity.and_then(|a| a.required_during_scheduling_ignored_during_execution.as_ref());
         let is_named = spec.node_name.is_none_or(|name| Some(name) == node.metadata.name);
-        // What says how a node is keeps no daemon away, apart from one without network.
+        // Daemon pods tolerate node condition taints; network-unavailable only with host networking.
         let is_condition_taint = |key: &str| {
             let state = key.strip_prefix("node.kubernetes.io/").unwrap_or_default();
             matches!(state, "disk-pressure" | "memory-pressure" | "pid-pressure" | "unschedulable")
@@ -191,7 +191,7 @@ impl<'w> Checker<'w> {
         }
     }
 
-    /// Judges what is taken away from nodes that are to have a pod, and where no other is left.
+    /// Checks deletions that leave an eligible node without a pod.
     fn check_deletions(&mut self, plan: &Plan) {
         let deleted = plan.actions.iter().filter_map(|action| match action {
             Action::Delete { target, .. } if target.kind == "Pod" => Some(target.uid.as_str()),
@@ -210,7 +210,7 @@ impl<'w> Checker<'w> {
                 .collect();
             let was_available = node_pods.iter().any(|pod| is_serving(pod));
             let stays_available = node_pods.iter().any(|pod| is_serving(pod) && !is_deleted(pod));
-            // Of two that should not be there, the one that is kept may not be available yet.
+            // When a duplicate is deleted, the remaining pod may not be available yet.
             disrupted += i64::from(was_available && !stays_available && node_pods.len() == 1);
             unavailable += i64::from(!stays_available);
             if node_pods.iter().all(|pod| is_deleted(pod)) {

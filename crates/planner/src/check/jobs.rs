@@ -1,6 +1,6 @@
-//! The judge of Job plans. The rules: never more pods than the job wants at a time or still needs, and never two for
-//! one index; none for a job that is suspended, finished, going or somebody else's; no pod is let go that the status
-//! does not tell of.
+//! The invariant checker for Job plans. Active pods never exceed the parallelism or the remaining completions, and no
+//! index has two. No pod is created for a Job that is suspended, finished, being deleted or managed by another
+//! controller. No finished pod loses its finalizer before the status accounts for it.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::world::{Key, World};
 const TRACKING_FINALIZER: &str = "batch.kubernetes.io/job-tracking";
 const INDEX_ANNOTATION: &str = "batch.kubernetes.io/job-completion-index";
 
-/// What the plan for the job `key` would break, in plain words; empty when it may be carried out.
+/// Returns the invariants that the plan for the Job `key` would violate; empty if it is safe to execute.
 pub fn violations(world: &World, key: &Key, plan: &Plan) -> Vec<String> {
     let new_pods: Vec<&Value> = plan.actions.iter().filter_map(created).collect();
     let Some(job) = world.jobs.get(&key.namespace, &key.name) else {
@@ -83,12 +83,12 @@ impl<'w> Checker<'w> {
         self.spec.completion_mode.as_deref() == Some("Indexed")
     }
 
-    /// Those that have succeeded, counted or not.
+    /// Returns the number of succeeded pods, including uncounted ones.
     fn successes(&self) -> i32 {
         let uncounted = self.status.uncounted_terminated_pods.clone().unwrap_or_default();
         let (succeeded, failed) =
             (uncounted.succeeded.unwrap_or_default(), uncounted.failed.unwrap_or_default());
-        // One that was given up before it succeeded stays a failure.
+        // A pod that was recorded as failed before it succeeded remains a failure.
         let is_known = |uid: &String| succeeded.contains(uid) || failed.contains(uid);
         let new = self.pods().filter(|pod| {
             phase(pod) == "Succeeded" && is_tracked(pod) && !pod.metadata.uid.as_ref().is_some_and(is_known)
@@ -135,7 +135,7 @@ impl<'w> Checker<'w> {
         let mut names = BTreeSet::new();
         let mut used_indexes: BTreeSet<String> = self
             .pods()
-            // Without the finalizer it was sent away, as by a suspension, and does not count.
+            // A pod without the finalizer was removed deliberately, for example by a suspension, and does not count.
             .filter(|pod| is_active(pod) || (phase(pod) == "Succeeded" && is_tracked(pod)))
             .filter_map(|pod| index(pod).map(str::to_owned))
             .collect();
@@ -157,7 +157,7 @@ impl<'w> Checker<'w> {
         }
     }
 
-    /// Whether the status tells that an index has succeeded.
+    /// Returns whether the status lists an index as completed.
     fn is_index_completed(&self, index: &str) -> bool {
         let done = self.status.completed_indexes.as_deref().unwrap_or_default();
         done.split(',').any(|part| {
@@ -167,7 +167,7 @@ impl<'w> Checker<'w> {
         })
     }
 
-    /// A pod that has ended and is not in the status may lose its finalizer only after the status tells of it.
+    /// Checks that a finished pod loses its finalizer only after the status accounts for it.
     fn check_finalizer_removals(&mut self, plan: &Plan) {
         let mut status = self.status.clone();
         for (position, action) in plan.actions.iter().enumerate() {

@@ -1,7 +1,7 @@
-//! The judge of plans that let replicas begin anew because their machine is lost.
+//! The invariant checker for plans that rebuild replicas of a lost node.
 //!
-//! The rules: only where the set asks for it; only claims of lost machines that no pod uses; each volume is kept before
-//! its claim goes, and no volume is deleted; at no time has half of the set, or more, no data.
+//! The StatefulSet must opt in. Only unused PVCs of lost nodes are deleted. Each volume is set to Retain before its PVC
+//! is deleted, and no volume is deleted. A majority of the replicas always has data.
 
 use apimachinery::annotations::{REBUILD, WHEN_NODE_LOST};
 use jiff::Timestamp;
@@ -12,7 +12,7 @@ use crate::plan::{Action, Plan};
 use crate::pods::{claim_names, is_running_and_ready, is_terminal};
 use crate::world::{Key, World};
 
-/// What the plan for the set `key` would break, in plain words; empty when it may be carried out.
+/// Returns the invariants that the plan for the StatefulSet `key` would violate; empty if it is safe to execute.
 pub fn violations(world: &World, key: &Key, plan: &Plan, _now: Timestamp) -> Vec<String> {
     let mut problems = Vec::new();
     let mut retained = Vec::new();
@@ -59,7 +59,7 @@ pub fn violations(world: &World, key: &Key, plan: &Plan, _now: Timestamp) -> Vec
     problems
 }
 
-/// What is wrong with the deletion of a claim, when these volumes are kept already.
+/// Returns the invariants that deleting a PVC would violate, given the volumes that the plan has already set to Retain.
 fn pvc_deletion_violations(world: &World, claim: &PersistentVolumeClaim, retained: &[&str]) -> Vec<String> {
     let name = claim.metadata.name.as_deref().unwrap_or_default();
     let ns = claim.metadata.namespace.as_deref().unwrap_or_default();
@@ -86,7 +86,7 @@ fn pvc_deletion_violations(world: &World, claim: &PersistentVolumeClaim, retaine
     problems
 }
 
-/// How many pods of the set are Ready, and how many replicas it has.
+/// Returns the StatefulSet's number of Ready pods and its desired replica count.
 fn ready_and_desired(world: &World, set: &StatefulSet) -> (i64, i64) {
     let pods = world.pods.in_namespace(set.metadata.namespace.as_deref().unwrap_or_default());
     let owned = pods.filter(|pod| {

@@ -1,5 +1,6 @@
-//! The judge of plans of ReplicaSets and ReplicationControllers. The rules: never more pods than are wanted, nor fewer
-//! because of a deletion; none for what is going; no pod that is Ready goes while one that is not may.
+//! The invariant checker for ReplicaSet and ReplicationController plans. Creations never exceed the desired count, and
+//! deletions never go below it. No pod is created for an owner that is being deleted. No Ready pod is deleted while an
+//! unready one remains.
 
 use k8s_openapi::Metadata;
 use k8s_openapi::api::core::v1::Pod;
@@ -10,7 +11,7 @@ use crate::pods::{is_ready, is_terminal};
 use crate::replica_set::Replicated;
 use crate::world::{Key, World};
 
-/// What the plan for the object `key` would break, in plain words; empty when it may be carried out.
+/// Returns the invariants that the plan for `key` would violate; empty if it is safe to execute.
 pub(crate) fn violations<K: Replicated>(world: &World, key: &Key, plan: &Plan) -> Vec<String> {
     let created = plan.actions.iter().filter(|action| matches!(action, Action::Create(_))).count();
     let deleted: Vec<&str> = plan

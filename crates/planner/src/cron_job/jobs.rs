@@ -1,4 +1,4 @@
-//! A CronJob's jobs: those that run, the next one, and those that nobody needs any more.
+//! Lists, creates and cleans up a CronJob's Jobs.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use crate::objects::{annotation, controller_ref, is_terminating, name};
 use crate::plan::{Action, EventType, Plan};
 use crate::world::{object_ref, to_value};
 
-/// The annotation of a job that says when it was due; those that somebody made by hand have none.
+/// The annotation with a Job's scheduled time. Manually created Jobs do not have it.
 const SCHEDULED_ANNOTATION: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 
-/// The jobs that were made by the clock and have not ended, the oldest first.
+/// Returns the scheduled Jobs that have not finished, oldest first.
 pub(super) fn active<'v>(view: &'v CronJobView<'_>) -> Vec<&'v Arc<Job>> {
     let is_running = |job: &&Arc<Job>| {
         finished(job).is_none()
@@ -30,13 +30,13 @@ pub(super) fn active<'v>(view: &'v CronJobView<'_>) -> Vec<&'v Arc<Job>> {
     jobs
 }
 
-/// When a job began, and its name where that is the same; one that has not begun comes last.
+/// Returns a sort key: start time, then name. Jobs that have not started sort last.
 pub(super) fn start_order(job: &Job) -> (bool, Option<Timestamp>, String) {
     let since = job.status.as_ref().and_then(|status| status.start_time.as_ref()).map(|time| time.0);
     (since.is_none(), since, name(&job.metadata).to_owned())
 }
 
-/// Makes the job of this time, unless there is one of its name.
+/// Creates the Job for a scheduled run, unless a Job with its name exists.
 pub(super) fn create(view: &CronJobView<'_>, schedule: &Schedule, due: &ScheduledRun, plan: &mut Plan) {
     let cron = view.cron;
     let job_name = format!("{}-{}", name(&cron.metadata), due.at.as_second().div_euclid(60));
@@ -88,7 +88,7 @@ pub(super) fn delete(view: &CronJobView<'_>, job: &Job, plan: &mut Plan) {
     );
 }
 
-/// Deletes the oldest jobs that have ended, beyond those that shall stay.
+/// Deletes the oldest finished Jobs that exceed the history limits.
 pub(super) fn do_plan_history(view: &CronJobView<'_>, plan: &mut Plan) {
     let limits = [
         ("Complete", view.spec.successful_jobs_history_limit),

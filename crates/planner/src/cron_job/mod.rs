@@ -1,8 +1,7 @@
-//! CronJobs: jobs by the clock (`pkg/controller/cronjob`).
+//! The CronJob controller, which creates Jobs on a schedule (`pkg/controller/cronjob`).
 //!
-//! A job is named after the minute that it was due in, so that none is made twice for one time. What was due while
-//! nobody looked (stead was down, the CronJob was suspended) is made up for by one job, that of the newest of these
-//! times, unless `startingDeadlineSeconds` says that it is too late.
+//! A Job is named after its scheduled minute, so it cannot be created twice. If runs were missed (stead was down or the
+//! CronJob was suspended), only the most recent one is started, unless `startingDeadlineSeconds` has passed.
 
 mod due;
 mod jobs;
@@ -20,19 +19,19 @@ use crate::plan::Plan;
 use crate::world::{Key, KindName, Object, World, object_ref};
 use due::ScheduledRun;
 
-/// Why a CronJob waits: the reasons in its plan's `waiting_on`.
+/// The reasons in a CronJob plan's `waiting_on`.
 pub mod reasons {
-    /// It has `suspend: true`.
+    /// The CronJob has `suspend: true`.
     pub const SUSPENDED: &str = "CronJobSuspended";
-    /// A job is due, the one before it still runs, and `concurrencyPolicy` is Forbid.
+    /// A Job is due, the previous one is still running, and `concurrencyPolicy` is Forbid.
     pub const JOB_ALREADY_ACTIVE: &str = "JobAlreadyActive";
-    /// Its last job has failed; the next one comes at its time.
+    /// The last Job failed. The next one starts on schedule.
     pub const LAST_JOB_FAILED: &str = "LastJobFailed";
-    /// Its schedule or time zone cannot be read.
+    /// The schedule or time zone cannot be parsed.
     pub const INVALID_SCHEDULE: &str = "InvalidSchedule";
     /// The CronJob, or its namespace, is being deleted.
     pub const BEING_DELETED: &str = "BeingDeleted";
-    /// An event: times have passed for which no job was made.
+    /// Event reason: scheduled runs were missed.
     pub const MISSED_SCHEDULE: &str = "MissSchedule";
 }
 
@@ -99,7 +98,7 @@ struct CronJobView<'w> {
 }
 
 impl CronJobView<'_> {
-    /// Makes the job that is due, if one is and may be; answers which.
+    /// Creates the Job that is due, if allowed, and returns its scheduled run.
     fn start_due_job(&self, plan: &mut Plan) -> Option<ScheduledRun> {
         let cron = self.cron;
         if is_self_or_namespace_terminating(self.world, &cron.metadata) {
@@ -130,7 +129,7 @@ impl CronJobView<'_> {
             }
         };
         if let Some(next) = schedule.next(self.now) {
-            // Never too early, whatever the clock's fractions are.
+            // Wait at least 1 ms so that rounding cannot trigger the requeue early.
             plan.requeue(next.duration_since(self.now).max(SignedDuration::from_millis(1)));
         }
         self.report_last_failure(plan);
@@ -152,7 +151,7 @@ impl CronJobView<'_> {
         Some(due)
     }
 
-    /// Leads from a CronJob to the job that went wrong.
+    /// Adds a wait that points to the last finished Job if it failed.
     fn report_last_failure(&self, plan: &mut Plan) {
         let ended = self.jobs.iter().filter(|job| crate::job::finished(job).is_some());
         let last = ended.max_by_key(|job| jobs::start_order(job));

@@ -1,4 +1,4 @@
-//! What a CronJob says of itself: which jobs run, when one was due last, when one succeeded last.
+//! CronJob status: the active Jobs, the last schedule time and the last successful time.
 
 use k8s_openapi::api::batch::v1::{CronJob, CronJobStatus, Job};
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -11,7 +11,7 @@ use crate::objects::{name, uid};
 use crate::plan::{Action, EventType, Plan};
 use crate::world::{object_ref, to_value};
 
-/// Writes the status when it says something else than before. `start` is the job that the plan makes before that.
+/// Writes the status if it has changed. `start` is the run that this plan starts, if any.
 pub(super) fn do_plan_status(view: &CronJobView<'_>, start: Option<&ScheduledRun>, plan: &mut Plan) {
     let old_status = view.cron.status.clone().unwrap_or_default();
     let mut status = CronJobStatus {
@@ -36,7 +36,7 @@ pub(super) fn do_plan_status(view: &CronJobView<'_>, start: Option<&ScheduledRun
     record_finished_jobs(view, &old_status, plan);
 }
 
-/// Says of jobs that the status does not name any more what became of them.
+/// Records an event for each previously active Job that has finished or is missing.
 fn record_finished_jobs(view: &CronJobView<'_>, old_status: &CronJobStatus, plan: &mut Plan) {
     let involved_object = object_ref(view.cron);
     for active_ref in old_status.active.iter().flatten() {

@@ -1,5 +1,5 @@
-//! CustomResourceDefinitions: one that is deleted takes its objects with it, and goes when they are gone
-//! (`apiextensions-apiserver/pkg/controller/finalizer`); one whose names were taken gets them when they are free
+//! The CustomResourceDefinition controller. It deletes all custom resources of a deleted CRD before removing the
+//! finalizer (`apiextensions-apiserver/pkg/controller/finalizer`), and retries conflicting names once they are free
 //! (`controller/status`).
 
 #[cfg(test)]
@@ -21,18 +21,18 @@ pub use types::{
     DefinitionVersion,
 };
 
-/// The finalizer of a definition that stands for its objects.
+/// The finalizer that keeps a CRD until its custom resources are deleted.
 pub const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
 
-/// Why a definition waits: the reasons in `waiting_on`.
+/// The reasons in a CRD plan's `waiting_on`.
 pub mod reasons {
-    /// A definition that is deleted waits for an object of its kind to go.
+    /// A terminating CRD is waiting for its custom resources to be deleted.
     pub const INSTANCES_REMAIN: &str = "InstancesRemain";
-    /// Another definition has one of its names.
+    /// Another CRD uses one of this CRD's names.
     pub const NAMES_TAKEN: &str = "NamesTaken";
 }
 
-/// The controller of definitions.
+/// The CRD controller.
 pub struct CrdPlanner;
 
 impl Planner for CrdPlanner {
@@ -40,7 +40,7 @@ impl Planner for CrdPlanner {
         "crd-finalizer"
     }
 
-    /// Upstream it is a part of the API server. This one may delete objects of every kind.
+    /// Upstream runs this controller inside the API server. This service account may delete objects of every kind.
     fn user(&self) -> &'static str {
         "system:serviceaccount:kube-system:generic-garbage-collector"
     }
@@ -60,7 +60,7 @@ impl Planner for CrdPlanner {
             }
             _ => false,
         };
-        // Few objects are custom ones.
+        // Fast path: most objects are not custom resources.
         match object {
             Object::CustomResourceDefinition(_) => {}
             Object::Partial(partial) if partial.is_custom() => {}
@@ -95,7 +95,7 @@ impl Planner for CrdPlanner {
     }
 }
 
-/// Deletes the objects, then lets the definition go.
+/// Deletes the CRD's custom resources, then removes its finalizer.
 fn do_plan_cleanup(world: &World, definition: &CustomResourceDefinition, plan: &mut Plan) {
     let kind = definition.qualified_kind();
     let objects = world.partial_objects(&kind);
@@ -110,7 +110,7 @@ fn do_plan_cleanup(world: &World, definition: &CustomResourceDefinition, plan: &
         if let Some(api_version) =
             definition.served_version().filter(|_| definition.has_condition("Established"))
         {
-            // The last ones may not have been heard of yet.
+            // The newest objects may not be in the cache yet.
             let kind = definition.spec.names.kind.clone();
             let any = ObjectRef {
                 api_version,
@@ -141,7 +141,7 @@ fn do_plan_cleanup(world: &World, definition: &CustomResourceDefinition, plan: &
     });
 }
 
-/// The API server compares names whenever a definition is written: when they are free, it is written as it is.
+/// Sends an empty patch once the names are free, because the API server checks names on every write to a CRD.
 fn do_plan_names(world: &World, definition: &CustomResourceDefinition, plan: &mut Plan) {
     let mut others = world.definitions.iter().filter(|other| {
         other.spec.group == definition.spec.group && other.metadata.name != definition.metadata.name

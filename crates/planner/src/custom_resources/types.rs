@@ -1,20 +1,20 @@
-//! `apiextensions.k8s.io/v1` CustomResourceDefinition, as far as planners read it: without schemas, which are most of
-//! it.
+//! The fields of `apiextensions.k8s.io/v1` CustomResourceDefinition that planners read. Schemas, the bulk of a CRD, are
+//! omitted.
 
 use codec::codec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::{ClusterResourceScope, Metadata, Resource};
 use serde::{Deserialize, Serialize};
 
-/// A kind that comes while the server runs.
+/// The definition of a kind that is registered at run time.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct CustomResourceDefinition {
-    /// What all objects have.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
-    /// The kind.
+    /// The group, names, scope and versions of the kind.
     pub spec: DefinitionSpec,
-    /// Whether it is served.
+    /// The accepted names and conditions.
     #[serde(default)]
     pub status: DefinitionStatus,
 }
@@ -25,11 +25,11 @@ pub struct CustomResourceDefinition {
 pub struct DefinitionSpec {
     /// The API group.
     pub group: String,
-    /// How it wants to be called.
+    /// The requested names.
     pub names: DefinitionNames,
     /// `Namespaced` or `Cluster`.
     pub scope: String,
-    /// At least one.
+    /// The versions of the kind; at least one.
     pub versions: Vec<DefinitionVersion>,
 }
 
@@ -37,15 +37,15 @@ pub struct DefinitionSpec {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct DefinitionNames {
-    /// `crontabs`.
+    /// The plural resource name, such as `crontabs`.
     pub plural: String,
-    /// `crontab`.
+    /// The singular resource name, such as `crontab`.
     pub singular: String,
-    /// `ct`.
+    /// The short names, such as `ct`.
     pub short_names: Vec<String>,
-    /// `CronTab`.
+    /// The kind, such as `CronTab`.
     pub kind: String,
-    /// `CronTabList`.
+    /// The list kind, such as `CronTabList`.
     pub list_kind: String,
 }
 
@@ -53,34 +53,34 @@ pub struct DefinitionNames {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DefinitionVersion {
-    /// `v1`.
+    /// The version name, such as `v1`.
     pub name: String,
-    /// Whether clients can ask for it.
+    /// Whether the API serves this version.
     pub served: bool,
-    /// Whether objects are stored in it.
+    /// Whether this is the storage version.
     pub storage: bool,
 }
 
-/// What has become of a definition.
+/// The status of a CRD.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct DefinitionStatus {
-    /// The names that nobody else has.
+    /// The names that do not conflict with another CRD.
     pub accepted_names: DefinitionNames,
     /// `NamesAccepted`, `Established`, `Terminating`.
     pub conditions: Vec<DefinitionCondition>,
 }
 
-/// A condition of a definition.
+/// A status condition of a CRD.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DefinitionCondition {
-    /// What it is about.
+    /// The condition type.
     #[serde(rename = "type")]
     pub type_: String,
     /// `True` or `False`.
     pub status: String,
-    /// One sentence.
+    /// A human-readable message.
     pub message: String,
 }
 
@@ -90,14 +90,14 @@ impl CustomResourceDefinition {
         self.status.conditions.iter().any(|existing| existing.type_ == condition && existing.status == "True")
     }
 
-    /// The `apiVersion` by which its objects are asked for: any that is served, the stored one first.
+    /// Returns a served `apiVersion` for requesting the custom resources, preferring the storage version.
     pub fn served_version(&self) -> Option<String> {
         let served = self.spec.versions.iter().filter(|version| version.served);
         let version = served.max_by_key(|version| version.storage)?;
         Some(format!("{}/{}", self.spec.group, version.name))
     }
 
-    /// The name of its kind in a world: `CronTab.stable.example.com`.
+    /// Returns the group-qualified kind that `World` uses, such as `CronTab.stable.example.com`.
     pub fn qualified_kind(&self) -> String {
         format!("{}.{}", self.spec.names.kind, self.spec.group)
     }

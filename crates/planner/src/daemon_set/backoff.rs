@@ -1,7 +1,6 @@
-//! How long a node waits for the pod after one that has failed: nothing, then 1 s, and twice as long each time, 15 min
-//! at the most (`failedPodsBackoff`).
+//! The backoff before replacing a failed pod: none at first, then 1 s, doubling up to 15 min (`failedPodsBackoff`).
 //!
-//! What there is to know stands in the pods themselves, so that a restart of stead forgets nothing.
+//! The state is stored on the pods, so it survives a restart of stead.
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
@@ -11,18 +10,18 @@ use super::revisions::Revision;
 use crate::objects::annotation;
 use crate::pods::phase;
 
-/// The annotation of a pod that says how many before it have failed on its node, one after the other.
+/// The pod annotation with the number of consecutive earlier failures on the pod's node.
 pub(super) const FAILED_BEFORE: &str = "stead.dev/failed-before";
 
 const MAX_BACKOFF: SignedDuration = SignedDuration::from_mins(15);
 
-/// How many have failed in a row with this one, and how much longer its successor has to wait.
+/// Returns the number of consecutive failures, including `pod`, and the remaining backoff for its replacement.
 pub(super) fn next_backoff(
     view: &DaemonSetView<'_>,
     revision: &Revision<'_>,
     pod: &Pod,
 ) -> (u32, SignedDuration) {
-    // A new template is tried at once, and one that has ended well has not failed.
+    // No backoff applies after a template change or after a pod that succeeded.
     if phase(pod) != "Failed" || !revision.is_pod_updated(pod) {
         return (0, SignedDuration::ZERO);
     }

@@ -1,4 +1,4 @@
-//! What a set's conditions ([`crate::conditions`]) are made from.
+//! Computes a DaemonSet's conditions ([`crate::conditions`]).
 
 use k8s_openapi::api::apps::v1::{DaemonSetCondition, DaemonSetStatus, StatefulSetCondition};
 
@@ -10,14 +10,14 @@ use crate::plan::{Plan, RejectedWrite};
 use crate::pods::is_ready;
 use crate::world::object_ref;
 
-/// The conditions as they stand, and as they are to be.
+/// The current and the desired conditions.
 pub(super) struct Conditions {
     current: Vec<StatefulSetCondition>,
     desired: Vec<StatefulSetCondition>,
 }
 
 impl Conditions {
-    /// `counts`: the status as it is to be, but for them.
+    /// Computes the conditions. `counts` is the new status without them.
     pub(super) fn compute(
         view: &DaemonSetView<'_>,
         revision: &Revision<'_>,
@@ -45,12 +45,12 @@ impl Conditions {
         Self { current, desired }
     }
 
-    /// As the status has them.
+    /// Returns the desired conditions as `DaemonSetCondition` values.
     pub(super) fn to_api(&self) -> Vec<DaemonSetCondition> {
         self.desired.iter().cloned().map(to_daemon_set_condition).collect()
     }
 
-    /// Tells people that the set has stalled, once.
+    /// Records a warning event when the DaemonSet becomes stalled.
     pub(super) fn record_stall_event(&self, view: &DaemonSetView<'_>, plan: &mut Plan) {
         record_stall_event(&object_ref(view.set), &self.current, &self.desired, plan);
     }

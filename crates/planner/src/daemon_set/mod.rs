@@ -1,8 +1,8 @@
-//! DaemonSets: a pod on each node that the template is for (`pkg/controller/daemon`).
+//! The DaemonSet controller, which runs a pod on each eligible node (`pkg/controller/daemon`).
 //!
-//! The scheduler brings a pod to its node, as its node affinity names no other. Pods are made under names that follow
-//! from the set, the node and the template (`names`): one whose creation was never answered is in the way of its twin,
-//! so that no node gets two.
+//! The scheduler binds each pod to the one node in its node affinity. Pod names are derived from the DaemonSet, the
+//! node and the template (`names`). If a create response is lost, the retry uses the same name and fails, so no node
+//! gets two pods.
 
 mod backoff;
 mod conditions;
@@ -33,23 +33,23 @@ use crate::{Planner, check};
 use node_state::{Eligibility, NodeState};
 use revisions::Revision;
 
-/// Why a DaemonSet waits: the reasons in its plan's `waiting_on`.
+/// The reasons in a DaemonSet plan's `waiting_on`.
 pub mod reasons {
     /// A pod is not Ready, or not for `minReadySeconds` yet.
     pub const POD_NOT_AVAILABLE: &str = "PodNotAvailable";
-    /// A pod is being deleted; its node gets the next one when it is gone.
+    /// A pod is terminating, and its replacement is created afterwards.
     pub const POD_TERMINATING: &str = "PodTerminating";
-    /// Pods of a node have failed, and the next one is made after a pause.
+    /// Pods have failed on a node, and the next one is created after a backoff.
     pub const BACKING_OFF: &str = "BackingOff";
-    /// Pods are updated when somebody deletes them.
+    /// Pods are updated only when they are deleted manually.
     pub const ON_DELETE: &str = "OnDelete";
-    /// The set, or its namespace, is being deleted.
+    /// The DaemonSet, or its namespace, is being deleted.
     pub const BEING_DELETED: &str = "BeingDeleted";
 }
 
-/// The annotation that counts the changes of a set's template, as `spec.templateGeneration` did before `apps/v1`.
+/// The annotation that counts template changes, as `spec.templateGeneration` did before `apps/v1`.
 const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
-/// The label of a pod with the count that it was made at.
+/// The pod label with the template generation that the pod was created from.
 const GENERATION_LABEL: &str = "pod-template-generation";
 
 /// The DaemonSet controller.
@@ -95,7 +95,7 @@ impl Planner for DaemonSetPlanner {
         plan
     }
 
-    /// The status, which the failure may have kept from being written, with what the API said.
+    /// Plans the status write, which the failure may have prevented, and includes the API error.
     fn plan_after_rejection(
         &self,
         rejection: &RejectedWrite,
@@ -127,12 +127,12 @@ fn pod_selector(set: &DaemonSet) -> apimachinery::labels::Selector {
     selector(set.spec.as_ref().map(|spec| &spec.selector))
 }
 
-/// A DaemonSet and the nodes, with its pods on them.
+/// A DaemonSet with its pods grouped by node.
 struct DaemonSetView<'w> {
     world: &'w World,
     set: &'w DaemonSet,
     spec: &'w DaemonSetSpec,
-    /// Each node, and each name of one that is gone and that pods are still for; by name.
+    /// The state of each node by name, including deleted nodes that pods still target.
     nodes: BTreeMap<&'w str, NodeState<'w>>,
     now: Timestamp,
 }
@@ -157,7 +157,7 @@ impl<'w> DaemonSetView<'w> {
         Self { world, set, spec, nodes: states, now }
     }
 
-    /// The nodes that shall have a pod.
+    /// Returns the nodes that should run a pod.
     fn desired_nodes(&self) -> impl Iterator<Item = (&'w str, &NodeState<'w>)> {
         self.nodes
             .iter()
@@ -174,15 +174,15 @@ impl<'w> DaemonSetView<'w> {
         strategy != Some("OnDelete")
     }
 
-    /// How many more pods than nodes an update may make, of so many nodes (`SurgeCount`).
+    /// Returns `maxSurge` resolved against the node count (`SurgeCount`).
     fn max_surge(&self, nodes: i64) -> i64 {
         self.resolve_limit(nodes, |rolling| rolling.max_surge.as_ref())
     }
 
-    /// How many nodes may be without an available pod because of an update, of so many (`UnavailableCount`).
+    /// Returns `maxUnavailable` resolved against the node count (`UnavailableCount`).
     fn max_unavailable(&self, nodes: i64) -> i64 {
         let limit = self.resolve_limit(nodes, |rolling| rolling.max_unavailable.as_ref());
-        // Without either nothing would ever be updated.
+        // If both limits were 0, the update could never progress.
         if limit == 0 && self.max_surge(nodes) == 0 { 1 } else { limit }
     }
 
@@ -197,12 +197,12 @@ impl<'w> DaemonSetView<'w> {
         bound.and_then(|bound| scaled_value(bound, nodes, Rounding::Up)).unwrap_or(0)
     }
 
-    /// Pods become available, and count as stuck, by the clock alone.
+    /// Requeues for when a pod becomes available or counts as stuck, since no watch event signals either.
     fn requeue_for_pods(&self, plan: &mut Plan) {
         let seconds = self.spec.min_ready_seconds.unwrap_or(0);
         let pods = self.nodes.values().flat_map(|state| &state.pods);
         let delays = pods.flat_map(|pod| {
-            // One that no node takes is told of after a while.
+            // An unschedulable pod is reported after a delay.
             let unschedulable_delay =
                 if is_ready(pod) { None } else { unschedulable_grace_remaining(pod, self.now) };
             available_in(pod, seconds, self.now).into_iter().chain(unschedulable_delay)
@@ -211,13 +211,13 @@ impl<'w> DaemonSetView<'w> {
     }
 }
 
-/// What to do about a set; `rejection`: what the API had against the last plan.
+/// Plans one DaemonSet. `rejection` is the API error from the last plan.
 fn plan_set(world: &World, key: &Key, rejection: Option<&RejectedWrite>, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     let Some(set) = world.daemon_sets.get(&key.namespace, &key.name) else { return plan };
     let Some(spec) = set.spec.as_ref() else { return plan };
     if is_self_or_namespace_terminating(world, &set.metadata) {
-        // Its revisions may be gone already: of what is left nothing can be said (upstream does not either).
+        // The revisions may already be deleted, so the status cannot be computed. Upstream skips it too.
         let message = "it is being deleted, and its pods go with it".to_owned();
         plan.wait(&**set, &**set, reasons::BEING_DELETED, message);
         return plan;
@@ -227,7 +227,7 @@ fn plan_set(world: &World, key: &Key, rejection: Option<&RejectedWrite>, now: Ti
     let pods =
         OwnedObjects::classify(&set.metadata, &pod_selector(set), pods, |pod| is_terminating(&pod.metadata));
     let revisions = revisions::owned_revisions(world, set);
-    // Both, one after the other: each tells of all that the plan does by then.
+    // Run both. The second result covers all actions planned so far.
     let (_, is_adopting) = (pods.do_plan(&**set, &mut plan), revisions.do_plan(&**set, &mut plan));
     if is_adopting {
         return plan;

@@ -1,4 +1,4 @@
-//! A node, as a DaemonSet sees it: whether it is to have a pod, and which are there.
+//! Per-node state of a DaemonSet: whether the node should run a pod, and which pods it has.
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 
@@ -8,34 +8,34 @@ use crate::objects::{is_terminating, label, name};
 use crate::pods::{is_terminal, node_name, spec};
 use crate::scheduler::{matches_node_affinity, untolerated};
 
-/// What a node is to a set (`NodeShouldRunDaemonPod`).
+/// Whether a node should run a daemon pod (`NodeShouldRunDaemonPod`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Eligibility {
-    /// It is to have a pod.
+    /// The node should run a pod.
     ShouldRun,
-    /// A pod that is there may stay, and none is made: the node has got a taint with the effect `NoSchedule`.
+    /// An existing pod may stay, but none is created, because the node has a `NoSchedule` taint.
     KeepExisting,
-    /// It is to have none; or there is no such node.
+    /// The node should not run a pod, or does not exist.
     #[default]
     Ineligible,
 }
 
-/// A node with the set's pods. Those that have ended and are being deleted are left out: nobody waits for them.
+/// A node and its daemon pods. Finished pods that are being deleted are omitted because they block nothing.
 #[derive(Default)]
 pub(super) struct NodeState<'w> {
     pub(super) node: Option<&'w Node>,
     pub(super) eligibility: Eligibility,
-    /// Those with a node first, then the eldest.
+    /// The pods, scheduled ones first, then oldest first.
     pub(super) pods: Vec<&'w Pod>,
 }
 
 impl<'w> NodeState<'w> {
-    /// `sample_pod` is a pod as the set would make it, for any node.
+    /// Creates the state for `node`. `sample_pod` is a pod built from the template, not tied to any node.
     pub(super) fn new(node: &'w Node, sample_pod: &Pod) -> Self {
         Self { node: Some(node), eligibility: eligibility(sample_pod, node), pods: Vec::new() }
     }
 
-    /// `podByCreationTimestampAndPhase`.
+    /// Sorts the pods like upstream's `podByCreationTimestampAndPhase`.
     pub(super) fn sort(&mut self) {
         self.pods.sort_by_key(|pod| {
             let meta = &pod.metadata;
@@ -43,22 +43,22 @@ impl<'w> NodeState<'w> {
         });
     }
 
-    /// The pods that count: they have not ended, and nobody asked them to.
+    /// Returns the pods that are neither finished nor terminating.
     pub(super) fn live(&self) -> impl Iterator<Item = &'w Pod> {
         self.pods.iter().copied().filter(|pod| !is_terminal(pod) && !is_terminating(&pod.metadata))
     }
 
-    /// The pods that have ended, and that nobody has deleted yet.
+    /// Returns the finished pods that are not being deleted yet.
     pub(super) fn finished(&self) -> impl Iterator<Item = &'w Pod> {
         self.pods.iter().copied().filter(|pod| is_terminal(pod) && !is_terminating(&pod.metadata))
     }
 
-    /// The first pod that is on its way out.
+    /// Returns the first terminating pod.
     pub(super) fn terminating(&self) -> Option<&'w Pod> {
         self.pods.iter().copied().find(|pod| is_terminating(&pod.metadata))
     }
 
-    /// The eldest live pod of the template as it is now, and the eldest of an earlier one.
+    /// Returns the oldest live pod of the current revision and the oldest of any earlier revision.
     pub(super) fn new_and_old_pod(&self, revision: &Revision<'_>) -> (Option<&'w Pod>, Option<&'w Pod>) {
         (
             self.live().find(|pod| revision.is_pod_updated(pod)),
@@ -82,7 +82,7 @@ fn eligibility(sample_pod: &Pod, node: &Node) -> Eligibility {
     }
 }
 
-/// Why no node is to have a pod, by the first of them.
+/// Explains why no node is eligible, using the first node as the example.
 pub(super) fn explain_no_eligible_node(view: &DaemonSetView<'_>) -> String {
     let sample_pod = super::pods::template_pod(view.set, view.spec);
     let mut nodes = view.nodes.values().filter_map(|state| state.node);

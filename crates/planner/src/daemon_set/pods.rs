@@ -1,4 +1,4 @@
-//! What a set's pods are made of, and for which node one is (`pkg/controller/daemon/util`).
+//! Builds daemon pods and finds their target node (`pkg/controller/daemon/util`).
 
 use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetSpec};
 use k8s_openapi::api::core::v1::{
@@ -13,11 +13,11 @@ use crate::objects::{controller_ref, namespace};
 use crate::pods::{node_name, spec};
 use crate::stateful_set::REVISION_LABEL;
 
-/// The field of a node by which a pod is bound to it.
+/// The node field that a daemon pod's affinity matches.
 const NODE_NAME: &str = "metadata.name";
 
-/// Taints that no daemon pod minds, with their effects: most of them say how a node is, and its daemons may be what
-/// mends it (`AddOrUpdateDaemonPodTolerations`).
+/// The taints and effects that all daemon pods tolerate. Most reflect node conditions, which a daemon may be needed to
+/// fix (`AddOrUpdateDaemonPodTolerations`).
 const DEFAULT_TOLERATIONS: [(&str, &str); 6] = [
     ("node.kubernetes.io/not-ready", "NoExecute"),
     ("node.kubernetes.io/unreachable", "NoExecute"),
@@ -26,10 +26,10 @@ const DEFAULT_TOLERATIONS: [(&str, &str); 6] = [
     ("node.kubernetes.io/pid-pressure", "NoSchedule"),
     ("node.kubernetes.io/unschedulable", "NoSchedule"),
 ];
-/// Besides, for pods that need no network of their own.
+/// The additional taint that `hostNetwork` pods tolerate.
 const HOST_NETWORK_TOLERATION: (&str, &str) = ("node.kubernetes.io/network-unavailable", "NoSchedule");
 
-/// A pod as the set makes it, for no node yet.
+/// Builds a pod from the template, not yet tied to a node.
 pub(super) fn template_pod(set: &DaemonSet, spec: &DaemonSetSpec) -> Pod {
     let meta = spec.template.metadata.clone().unwrap_or_default();
     let mut pod_spec = spec.template.spec.clone().unwrap_or_default();
@@ -57,7 +57,7 @@ fn add_tolerations(spec: &mut PodSpec) {
             effect: Some(effect.to_owned()),
             ..Toleration::default()
         };
-        // The template's own may end after a while: this one does not.
+        // Replace a matching toleration from the template, which may have `tolerationSeconds`.
         let is_same = |existing: &&mut Toleration| {
             Toleration { toleration_seconds: None, ..(**existing).clone() } == wanted
         };
@@ -68,7 +68,7 @@ fn add_tolerations(spec: &mut PodSpec) {
     }
 }
 
-/// The pod that a node is to have. `failures`: how many before it have failed there in a row.
+/// Builds the pod for `node`. `failures` is the number of consecutive earlier failures there.
 pub(super) fn new_pod(view: &DaemonSetView<'_>, revision: &Revision<'_>, node: &str, failures: u32) -> Pod {
     let set = view.set;
     let mut pod = template_pod(set, view.spec);
@@ -95,8 +95,8 @@ pub(super) fn new_pod(view: &DaemonSetView<'_>, revision: &Revision<'_>, node: &
     pod
 }
 
-/// The affinity with no other node to choose than this one, which the template's own has let through
-/// (`ReplaceDaemonSetPodNodeNameNodeAffinity`).
+/// Replaces the required node affinity with one that matches only `node`, which already satisfies the template's
+/// affinity (`ReplaceDaemonSetPodNodeNameNodeAffinity`).
 fn pin_to_node(node: &str, affinity: Option<Affinity>) -> Affinity {
     let mut affinity = affinity.unwrap_or_default();
     let by_name = NodeSelectorRequirement {
@@ -110,7 +110,8 @@ fn pin_to_node(node: &str, affinity: Option<Affinity>) -> Affinity {
     affinity
 }
 
-/// The node that the pod is on, or is for (`GetTargetNodeName`). `None` for one that was made by hand, and waits.
+/// Returns the node that the pod is bound to or targets (`GetTargetNodeName`), or `None` for a manually created,
+/// unscheduled pod.
 pub(super) fn target_node(pod: &Pod) -> Option<&str> {
     if let Some(node) = node_name(pod) {
         return Some(node);

@@ -1,4 +1,4 @@
-//! Which template a set has now, and which it had (`constructHistory`).
+//! The current and old revisions of a DaemonSet (`constructHistory`).
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::plan::{Action, Plan};
 use crate::stateful_set::REVISION_LABEL;
 use crate::world::{World, to_value};
 
-/// The set's revisions, and those that it may take: they are called as it is.
+/// Returns the DaemonSet's revisions and the orphans it may adopt, which are prefixed with its name.
 pub(super) fn owned_revisions<'w>(
     world: &'w World,
     set: &'w DaemonSet,
@@ -30,19 +30,19 @@ pub(super) fn owned_revisions<'w>(
     })
 }
 
-/// The revision of the template as it is now.
+/// The revision of the current template.
 pub(super) struct Revision<'w> {
     current: Cow<'w, ControllerRevision>,
-    /// The others, the newest last.
+    /// The old revisions, newest last.
     old: Vec<&'w ControllerRevision>,
     /// `status.collisionCount`.
     pub(super) collision_count: i32,
-    /// What the set's annotation says of how often the template has changed.
+    /// The template generation from the DaemonSet's annotation.
     pub(super) generation: Option<i64>,
 }
 
 impl<'w> Revision<'w> {
-    /// Finds or makes it.
+    /// Finds or creates the revision of the current template.
     pub(super) fn do_plan(
         view: &DaemonSetView<'w>,
         mut owned: Vec<&'w ControllerRevision>,
@@ -69,20 +69,21 @@ impl<'w> Revision<'w> {
         Self { current, old: owned, collision_count, generation }
     }
 
-    /// What its pods have in their label.
+    /// Returns the hash that pods of this revision have in their revision label.
     pub(super) fn hash(&self) -> &str {
         hash(&self.current)
     }
 
-    /// Whether the pod was made from it (`IsPodUpdated`). What it says of the template's generation counts as well, so
-    /// that a default that only a newer release writes into templates replaces no pod.
+    /// Returns whether the pod was created from this revision (`IsPodUpdated`). A matching template generation also
+    /// counts, so a template default added by a newer release does not replace pods.
     pub(super) fn is_pod_updated(&self, pod: &Pod) -> bool {
         let pod_generation = label(&pod.metadata, GENERATION_LABEL).and_then(|count| count.parse().ok());
         label(&pod.metadata, REVISION_LABEL) == Some(self.hash())
             || (pod_generation.is_some() && pod_generation == self.generation)
     }
 
-    /// Cuts the history to its limit. What a pod is of stays, and counts (`cleanupHistory`).
+    /// Truncates the history to its limit. Revisions that pods use are kept and count toward the limit
+    /// (`cleanupHistory`).
     pub(super) fn do_plan_history(&self, view: &DaemonSetView<'_>, plan: &mut Plan) {
         let all = view.world.pods.controlled_by(&view.set.metadata);
         let live: Vec<&str> = all.filter_map(|(pod, _)| label(&pod.metadata, REVISION_LABEL)).collect();
@@ -93,7 +94,7 @@ impl<'w> Revision<'w> {
     }
 }
 
-/// The hash of a revision; where somebody has taken the label away, what its name ends in.
+/// Returns a revision's hash label, or its name suffix if the label was removed.
 fn hash(revision: &ControllerRevision) -> &str {
     let by_name = || name(&revision.metadata).rsplit('-').next().unwrap_or_default();
     label(&revision.metadata, REVISION_LABEL).unwrap_or_else(by_name)

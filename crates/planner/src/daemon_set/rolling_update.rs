@@ -1,5 +1,5 @@
-//! Replacing pods of an earlier template: the old one first, on no more nodes at a time than may be without, or the new
-//! one first, on no more nodes at a time than may have two (`rollingUpdate`).
+//! DaemonSet rolling updates: either delete the old pod first, limited by `maxUnavailable`, or create the new pod
+//! first, limited by `maxSurge` (`rollingUpdate`).
 
 use k8s_openapi::api::core::v1::Pod;
 
@@ -9,7 +9,7 @@ use super::revisions::Revision;
 use super::steps::PodChanges;
 use crate::plan::Plan;
 
-/// Plans the next step of an update. Each node has the pods that it is to have, as far as their number goes.
+/// Plans the next update step. Assumes that each node already has the right number of pods.
 pub(super) fn do_plan_update(view: &DaemonSetView<'_>, revision: &Revision<'_>, plan: &mut Plan) {
     let nodes = i64::try_from(view.desired_nodes().count()).unwrap_or(i64::MAX);
     let surge = view.max_surge(nodes);
@@ -21,12 +21,12 @@ pub(super) fn do_plan_update(view: &DaemonSetView<'_>, revision: &Revision<'_>, 
     steps.do_plan(view, revision, plan);
 }
 
-/// As many of them as are left of the budget.
+/// Returns at most `budget` candidates.
 fn within_budget<T>(candidates: Vec<T>, budget: i64) -> impl Iterator<Item = T> {
     candidates.into_iter().take(usize::try_from(budget).unwrap_or(0))
 }
 
-/// An old pod that is of no use is replaced whatever the budget is, and takes its part of it.
+/// Plans an update without surge. An unavailable old pod is replaced regardless of the budget, but counts against it.
 fn steps_without_surge<'w>(view: &DaemonSetView<'w>, revision: &Revision<'_>, nodes: i64) -> PodChanges<'w> {
     let (mut steps, mut candidates, mut unavailable) = (PodChanges::default(), Vec::new(), 0);
     for state in view.nodes.values().filter(|state| state.eligibility != Eligibility::Ineligible) {
@@ -37,7 +37,7 @@ fn steps_without_surge<'w>(view: &DaemonSetView<'w>, revision: &Revision<'_>, no
                 unavailable += 1;
             }
             (Some(new), None) if view.is_available(new) => {}
-            // One is on its way, or out of it.
+            // A pod is being created or deleted.
             (None, None) if state.eligibility != Eligibility::ShouldRun => {}
             _ => unavailable += 1,
         }
@@ -46,8 +46,8 @@ fn steps_without_surge<'w>(view: &DaemonSetView<'w>, revision: &Revision<'_>, no
     steps
 }
 
-/// A node whose old pod is of no use gets a new one whatever the budget is. On a node that is to have none any more the
-/// old one goes when enough others are available.
+/// Plans an update with surge. A node whose old pod is unavailable gets a new one regardless of the budget. On a node
+/// that is no longer eligible, the old pod is deleted once enough others are available.
 fn steps_with_surge<'w>(
     view: &DaemonSetView<'w>,
     revision: &Revision<'_>,

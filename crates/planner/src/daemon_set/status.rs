@@ -1,4 +1,4 @@
-//! The set's status, counts of nodes (`updateDaemonSetStatus`), and what it waits for.
+//! DaemonSet status: node counts (`updateDaemonSetStatus`) and waits.
 
 use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetStatus};
 use k8s_openapi::api::core::v1::Pod;
@@ -12,8 +12,8 @@ use crate::plan::{Action, Plan, RejectedWrite};
 use crate::pods::{is_ready, unready_since};
 use crate::world::to_value;
 
-/// Writes the status when it says something else than before. Comes last: conditions tell of the whole plan, and of
-/// what the API had against the one before it.
+/// Writes the status if it has changed. Call this last: the conditions reflect the whole plan and any API error from
+/// the previous one.
 pub(super) fn do_plan_status(
     view: &DaemonSetView<'_>,
     revision: &Revision<'_>,
@@ -31,9 +31,9 @@ pub(super) fn do_plan_status(
     conditions.record_stall_event(view, plan);
 }
 
-/// The status of the set as it is now, without its conditions.
+/// Computes the DaemonSet's status without conditions.
 fn counts(view: &DaemonSetView<'_>, revision: &Revision<'_>) -> DaemonSetStatus {
-    // Of several pods on one node, the first speaks for it.
+    // If a node has several pods, only the first is counted.
     let first_pods = || view.desired_nodes().filter_map(|(_, state)| state.pods.first().copied());
     let count =
         |counts: &dyn Fn(&Pod) -> bool| numbers::count(first_pods().filter(|pod| counts(pod)).count());
@@ -58,7 +58,7 @@ fn counts(view: &DaemonSetView<'_>, revision: &Revision<'_>) -> DaemonSetStatus 
     }
 }
 
-/// Says what keeps the set from having an available pod of its template on each node.
+/// Reports why some nodes do not have an available, updated pod.
 pub(super) fn report_waits(view: &DaemonSetView<'_>, revision: &Revision<'_>, plan: &mut Plan) {
     let unavailable = |pod: &&Pod| !view.is_available(pod);
     let waiting: Vec<&Pod> =

@@ -1,4 +1,4 @@
-//! Making pods where they are missing, and deleting those that are too many (`podsShouldBeOnNode`, `manage`).
+//! Creates missing daemon pods and deletes excess ones (`podsShouldBeOnNode`, `manage`).
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
@@ -12,13 +12,13 @@ use crate::plan::{Action, EventType, Plan};
 use crate::pods::{is_ready, is_terminal, node_name, phase};
 use crate::world::{object_ref, to_value};
 
-/// How many pods one plan makes, and how many it deletes, at most; the next plan goes on from there (`BurstReplicas`).
+/// The maximum number of pod creations, and of deletions, per plan. The next plan continues the work (`BurstReplicas`).
 const BURST_REPLICAS: usize = 250;
 
-/// What is to be done.
+/// The pods to create and delete.
 #[derive(Default)]
 pub(super) struct PodChanges<'w> {
-    /// The nodes that get a pod, and how many before it have failed there.
+    /// The nodes that need a pod, each with its number of consecutive failures.
     pub(super) create: Vec<(&'w str, u32)>,
     pub(super) delete: Vec<&'w Pod>,
 }
@@ -28,7 +28,7 @@ impl PodChanges<'_> {
         self.create.is_empty() && self.delete.is_empty()
     }
 
-    /// `syncNodes`.
+    /// Adds the deletions and creations to the plan (upstream's `syncNodes`).
     pub(super) fn do_plan(&self, view: &DaemonSetView<'_>, revision: &Revision<'_>, plan: &mut Plan) {
         let involved_object = object_ref(view.set);
         for pod in self.delete.iter().take(BURST_REPLICAS) {
@@ -51,7 +51,7 @@ impl PodChanges<'_> {
     }
 }
 
-/// Says so when a pod goes that has ended: daemons are there to stay.
+/// Records an event when a finished pod is deleted, since daemon pods are not expected to exit.
 fn record_finished_pod(view: &DaemonSetView<'_>, pod: &Pod, plan: &mut Plan) {
     if !is_terminal(pod) {
         return;
@@ -68,7 +68,7 @@ fn record_finished_pod(view: &DaemonSetView<'_>, pod: &Pod, plan: &mut Plan) {
     plan.record(&object_ref(view.set), event_type, reason, message);
 }
 
-/// Gives each node the pod that it is to have, and no other. `true`: nothing was left to do.
+/// Plans the creations and deletions that each node needs. Returns `true` if there are none.
 pub(super) fn do_plan_nodes<'w>(view: &DaemonSetView<'w>, revision: &Revision<'_>, plan: &mut Plan) -> bool {
     let mut steps = PodChanges::default();
     for (node, state) in &view.nodes {
@@ -85,7 +85,8 @@ pub(super) fn do_plan_nodes<'w>(view: &DaemonSetView<'w>, revision: &Revision<'_
     steps.is_empty()
 }
 
-/// On a node that is gone, pods are the garbage collector's; those that never got there are not.
+/// Returns whether this controller should delete the pod. Pods bound to a deleted node are left to the garbage
+/// collector; unscheduled pods are not.
 fn may_delete(state: &NodeState<'_>, pod: &Pod) -> bool {
     !is_terminating(&pod.metadata) && (state.node.is_some() || node_name(pod).is_none())
 }
@@ -103,7 +104,7 @@ fn do_plan_node<'w>(
         if state.terminating().is_some() && !allows_surge {
             return;
         }
-        // One that has failed stays until its successor is there: by it the successor's name is known.
+        // Keep a failed pod until its replacement exists, because the replacement's name depends on it.
         let last = state.finished().last();
         let (failures, remaining) =
             last.map_or((0, SignedDuration::ZERO), |last| backoff::next_backoff(view, revision, last));
@@ -127,7 +128,7 @@ fn do_plan_node<'w>(
     let (new, old) = state.new_and_old_pod(revision);
     let is_kept = |pod: &&Pod| [new, old].into_iter().flatten().any(|kept| std::ptr::eq(kept, *pod));
     steps.delete.extend(live.into_iter().filter(|pod| !is_kept(pod)));
-    // The old one goes when it is of no use any more, or the new one is.
+    // Delete the old pod once it is not Ready or the new pod is available.
     if let (Some(new), Some(old)) = (new, old)
         && (!is_ready(old) || view.is_available(new))
     {

@@ -1,5 +1,5 @@
-//! `Progressing`, `Available` and `ReplicaFailure`, by which people and `kubectl rollout status` know how a rollout
-//! goes (`progress.go`, `deployment_util.go`).
+//! The `Progressing`, `Available` and `ReplicaFailure` conditions, which users and `kubectl rollout status` read to
+//! follow a rollout (`progress.go`, `deployment_util.go`).
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::{DeploymentCondition, DeploymentStatus};
@@ -14,7 +14,7 @@ use crate::replica_set::REPLICA_FAILURE;
 const PROGRESSING: &str = "Progressing";
 const AVAILABLE: &str = "Available";
 
-/// How long nothing may come or go; `None` when nobody asks.
+/// Returns the progress deadline, or `None` if it is disabled.
 fn deadline(rollout: &Rollout<'_>) -> Option<SignedDuration> {
     let seconds = rollout.spec.progress_deadline_seconds.filter(|seconds| *seconds != i32::MAX)?;
     Some(SignedDuration::from_secs(seconds.into()))
@@ -28,12 +28,12 @@ fn reason(condition: &DeploymentCondition) -> &str {
     condition.reason.as_deref().unwrap_or_default()
 }
 
-/// Whether the condition `Progressing` says anything, or nobody asks.
+/// Returns whether the `Progressing` condition exists or is not needed because there is no deadline.
 pub(super) fn has_progress(rollout: &Rollout<'_>) -> bool {
     deadline(rollout).is_none() || progressing_condition(rollout).is_some()
 }
 
-/// Sets the condition `Progressing`, where somebody asks.
+/// Sets the `Progressing` condition if the Deployment has a progress deadline.
 pub(super) fn set_progressing(rollout: &mut Rollout<'_>, status: &str, reason: &str, message: String) {
     if deadline(rollout).is_some() {
         let condition = condition(PROGRESSING, status, reason, message, rollout.now);
@@ -52,7 +52,7 @@ fn condition(kind: &str, status: &str, reason: &str, message: String, now: Times
     }
 }
 
-/// Puts a condition in place of the one of its type; one that says the same stays (`SetDeploymentCondition`).
+/// Replaces the condition of the same type, unless its status and reason are unchanged (`SetDeploymentCondition`).
 fn set_condition(conditions: &mut Vec<DeploymentCondition>, mut condition: DeploymentCondition) {
     if let Some(index) = conditions.iter().position(|existing| existing.type_ == condition.type_) {
         let existing = &conditions[index];
@@ -67,7 +67,7 @@ fn set_condition(conditions: &mut Vec<DeploymentCondition>, mut condition: Deplo
     conditions.push(condition);
 }
 
-/// Stops the clock of a paused rollout, and starts it again (`checkPausedConditions`).
+/// Suspends the progress deadline on pause and restarts it on resume (`checkPausedConditions`).
 pub(super) fn sync_paused(rollout: &mut Rollout<'_>) {
     let existing = progressing_condition(rollout).map(|existing| reason(existing).to_owned());
     let was_paused = existing.as_deref() == Some(reasons::DEPLOYMENT_PAUSED);
@@ -87,7 +87,7 @@ pub(super) fn sync_paused(rollout: &mut Rollout<'_>) {
     }
 }
 
-/// Says how the rollout goes (`syncRolloutStatus`).
+/// Updates the `Progressing` condition (`syncRolloutStatus`).
 pub(super) fn sync_progress(rollout: &mut Rollout<'_>) {
     let Some(deadline) = deadline(rollout) else {
         rollout.conditions.retain(|condition| condition.type_ != PROGRESSING);
@@ -107,7 +107,7 @@ pub(super) fn sync_progress(rollout: &mut Rollout<'_>) {
         let message = format!("{subject} has successfully progressed.");
         set_progressing(rollout, "True", reasons::NEW_REPLICA_SET_AVAILABLE, message);
     } else if has_progressed(rollout, &new) {
-        // Even where it says the same as before: from now on the deadline counts.
+        // Replace the condition even if it is unchanged, to restart the deadline.
         let message = format!("{subject} is progressing.");
         let mut updated = condition(PROGRESSING, "True", reasons::REPLICA_SET_UPDATED, message, rollout.now);
         if let Some(existing) = existing.filter(|existing| existing.status == "True") {
@@ -126,7 +126,7 @@ fn is_complete(rollout: &Rollout<'_>, new: &DeploymentStatus) -> bool {
     is_desired(new.updated_replicas) && is_desired(new.replicas) && is_desired(new.available_replicas)
 }
 
-/// Whether pods have come or gone since the status that stands was written (`DeploymentProgressing`).
+/// Returns whether the rollout has progressed since the status was last written (`DeploymentProgressing`).
 fn has_progressed(rollout: &Rollout<'_>, new: &DeploymentStatus) -> bool {
     let before = rollout.deployment.status.clone().unwrap_or_default();
     let increased = |count: fn(&DeploymentStatus) -> Option<i32>| count(new) > count(&before);
@@ -138,7 +138,7 @@ fn has_progressed(rollout: &Rollout<'_>, new: &DeploymentStatus) -> bool {
         || old_pods(new) < old_pods(&before)
 }
 
-/// When the rollout counts as stuck; `None` when it is complete, or counts so already.
+/// Returns when the rollout times out, or `None` if it is complete or has already timed out.
 fn times_out_at(existing: &DeploymentCondition, deadline: SignedDuration) -> Option<Timestamp> {
     let is_settled =
         [reasons::NEW_REPLICA_SET_AVAILABLE, reasons::PROGRESS_DEADLINE_EXCEEDED].contains(&reason(existing));
@@ -150,20 +150,20 @@ fn has_timed_out(existing: &DeploymentCondition, deadline: SignedDuration, now: 
     times_out_at(existing, deadline).is_some_and(|at| at < now)
 }
 
-/// Looks again when the rollout counts as stuck.
+/// Requeues for when the progress deadline expires.
 pub(super) fn requeue_for_deadline(rollout: &Rollout<'_>, plan: &mut Plan) {
     if rollout.is_paused() {
         return;
     }
     let at = deadline(rollout).and_then(|deadline| times_out_at(progressing_condition(rollout)?, deadline));
-    // The times are whole seconds, and the deadline must have passed.
+    // Add a second, because timestamps have second precision and the deadline must have passed.
     let remaining = at.map(|at| at.duration_since(rollout.now) + SignedDuration::from_secs(1));
     if let Some(remaining) = remaining.filter(SignedDuration::is_positive) {
         plan.requeue(remaining);
     }
 }
 
-/// Tells what kept a ReplicaSet from making or deleting a pod: the new one, or else an old one (`getReplicaFailures`).
+/// Copies the `ReplicaFailure` condition from the new ReplicaSet, or else from an old one (`getReplicaFailures`).
 pub(super) fn sync_replica_failure(rollout: &mut Rollout<'_>) {
     let failure = rollout.new.iter().chain(&rollout.old).find_map(|member| {
         let conditions = member.current?.status.as_ref()?.conditions.as_ref()?;
@@ -183,7 +183,7 @@ pub(super) fn sync_replica_failure(rollout: &mut Rollout<'_>) {
     set_condition(&mut rollout.conditions, condition);
 }
 
-/// The conditions with `Available` as the counts say it (`calculateStatus`).
+/// Returns the conditions with `Available` set from the replica count (`calculateStatus`).
 pub(super) fn with_availability(rollout: &Rollout<'_>, available: i32) -> Vec<DeploymentCondition> {
     let mut conditions = rollout.conditions.clone();
     let (status, reason, verb) = match available >= rollout.min_available() {

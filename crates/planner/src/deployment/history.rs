@@ -1,11 +1,11 @@
-//! Old ReplicaSets, kept to go back to, cut to the history's limit (`cleanupDeployment`).
+//! Truncates the old ReplicaSets kept for rollback to `revisionHistoryLimit` (`cleanupDeployment`).
 
 use super::revisions::revision;
 use super::rollout::{ReplicaSetState, Rollout};
 use crate::objects::{delete, is_terminating};
 use crate::plan::Plan;
 
-/// Deletes the oldest of those that have no pods, and never will again, beyond the limit.
+/// Deletes the oldest ReplicaSets beyond the limit if they are fully scaled to zero.
 pub(super) fn do_plan_history(rollout: &Rollout<'_>, plan: &mut Plan) {
     let Some(limit) = rollout.spec.revision_history_limit.filter(|limit| *limit != i32::MAX) else { return };
     let mut history: Vec<&ReplicaSetState<'_>> =

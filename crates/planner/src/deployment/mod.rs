@@ -1,10 +1,9 @@
-//! Deployments: a ReplicaSet for each template, and pods that move from one to the next
+//! The Deployment controller, which keeps a ReplicaSet per template and shifts replicas between them
 //! (`pkg/controller/deployment`).
 //!
-//! Read [`plan_deployment`] from top to bottom: whose ReplicaSets these are, which of them is the new one, then
-//! one step: of scaling, of a rolling update, or of recreating; the history, the status. A step changes what the
-//! [`Rollout`] wants of its ReplicaSets; what differs from what they are is written at the end. Pods are the
-//! ReplicaSets' business.
+//! [`plan_deployment`] adopts ReplicaSets, identifies the new one, performs one scaling, rolling update or recreate
+//! step, then updates history and status. A step changes the desired ReplicaSets in the [`Rollout`], and the
+//! differences are written at the end. The ReplicaSet controller manages the pods.
 
 mod conditions;
 mod history;
@@ -31,35 +30,35 @@ use rollout::Rollout;
 
 pub use revisions::{DESIRED_REPLICAS, MAX_REPLICAS, POD_TEMPLATE_HASH, REVISION, REVISION_HISTORY};
 
-/// The reasons of conditions and events, upstream's (`pkg/controller/deployment/util`).
+/// Upstream's condition and event reasons (`pkg/controller/deployment/util`).
 pub mod reasons {
-    /// `Progressing`: a ReplicaSet was made for the template.
+    /// `Progressing`: a ReplicaSet was created for the template.
     pub const NEW_REPLICA_SET_CREATED: &str = "NewReplicaSetCreated";
-    /// `Progressing`: there was a ReplicaSet of the template already.
+    /// `Progressing`: a ReplicaSet for the template already existed.
     pub const FOUND_NEW_REPLICA_SET: &str = "FoundNewReplicaSet";
-    /// `Progressing`: pods come or go.
+    /// `Progressing`: pods are being created or deleted.
     pub const REPLICA_SET_UPDATED: &str = "ReplicaSetUpdated";
     /// `Progressing`: the rollout is complete.
     pub const NEW_REPLICA_SET_AVAILABLE: &str = "NewReplicaSetAvailable";
-    /// `Progressing`: nothing has come or gone for `progressDeadlineSeconds`.
+    /// `Progressing`: there was no progress for `progressDeadlineSeconds`.
     pub const PROGRESS_DEADLINE_EXCEEDED: &str = "ProgressDeadlineExceeded";
-    /// `Progressing`: somebody paused the rollout.
+    /// `Progressing`: the rollout was paused.
     pub const DEPLOYMENT_PAUSED: &str = "DeploymentPaused";
-    /// `Progressing`: somebody let the rollout go on.
+    /// `Progressing`: the rollout was resumed.
     pub const DEPLOYMENT_RESUMED: &str = "DeploymentResumed";
-    /// `Available`: no more pods are unavailable than may be.
+    /// `Available`: at most `maxUnavailable` pods are unavailable.
     pub const MINIMUM_REPLICAS_AVAILABLE: &str = "MinimumReplicasAvailable";
-    /// `Available`: more pods are unavailable than may be.
+    /// `Available`: more than `maxUnavailable` pods are unavailable.
     pub const MINIMUM_REPLICAS_UNAVAILABLE: &str = "MinimumReplicasUnavailable";
-    /// An event: a ReplicaSet is to have more pods, or fewer.
+    /// Event reason: a ReplicaSet was scaled up or down.
     pub const SCALING_REPLICA_SET: &str = "ScalingReplicaSet";
 }
 
-/// Why a Deployment waits: the reasons in its plan's `waiting_on`.
+/// The reasons in a Deployment plan's `waiting_on`.
 pub mod waits {
     /// Pods of the new ReplicaSet are not available yet.
     pub const NEW_PODS_UNAVAILABLE: &str = "NewPodsUnavailable";
-    /// Pods of old ReplicaSets are still there, and the strategy is to recreate.
+    /// The strategy is `Recreate` and pods of old ReplicaSets still exist.
     pub const OLD_PODS_RUNNING: &str = "OldPodsRunning";
     /// The rollout is paused.
     pub const PAUSED: &str = "Paused";
@@ -153,7 +152,7 @@ fn deployment_of(set: &ObjectMeta) -> Option<Key> {
     Some(Key::new(namespace(set), &owner.name))
 }
 
-/// The Deployments that may take a ReplicaSet that nobody manages.
+/// Returns the Deployments that may adopt an orphaned ReplicaSet.
 fn deployments_that_select(world: &World, set: &ReplicaSet) -> Vec<Key> {
     let selects = |deployment: &Deployment| {
         let spec = deployment.spec.as_ref();
@@ -163,7 +162,7 @@ fn deployments_that_select(world: &World, set: &ReplicaSet) -> Vec<Key> {
     deployments.filter(|deployment| selects(deployment)).map(|d| Key::from_meta(&d.metadata)).collect()
 }
 
-/// The Deployment that waits for this pod to be gone before it makes new ones.
+/// Returns the pod's Deployment if it uses `Recreate`, and so waits for old pods to be deleted.
 fn recreated_deployment(world: &World, pod: &Pod) -> Option<Key> {
     let owner = controller_of(&pod.metadata).filter(|owner| owner.kind == "ReplicaSet")?;
     let set = world.replica_sets.get(namespace(&pod.metadata), &owner.name)?;

@@ -1,4 +1,4 @@
-//! All old pods away, and only then new ones (`rolloutRecreate`).
+//! The `Recreate` strategy: delete all old pods before creating new ones (`rolloutRecreate`).
 
 use super::rollout::{ReplicaSetId, Rollout};
 use super::{revisions, rolling_update, waits};
@@ -20,7 +20,7 @@ pub(super) fn step(rollout: &mut Rollout<'_>, plan: &mut Plan) {
     rolling_update::reconcile_new(rollout);
 }
 
-/// Whether processes of old pods may still run (`oldPodsRunning`): of every pod that has not ended.
+/// Returns whether any old pod is not in a terminal phase and may still be running (`oldPodsRunning`).
 fn old_pods_running(rollout: &Rollout<'_>, plan: &mut Plan) -> bool {
     let mut pods = rollout.world.pods.in_namespace(namespace(&rollout.deployment.metadata));
     let is_old = |owner: &str| rollout.old.iter().any(|set| uid(&set.desired.metadata) == owner);

@@ -1,5 +1,5 @@
-//! A ReplicaSet per template: its name, its revision, and what its annotations tell
-//! (`getNewReplicaSet`, `SetNewReplicaSetAnnotations`).
+//! The name, revision and annotations of each template's ReplicaSet (`getNewReplicaSet`,
+//! `SetNewReplicaSetAnnotations`).
 
 use codec::Codec;
 use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetSpec};
@@ -12,15 +12,15 @@ use super::{conditions, reasons, rolling_update};
 use crate::objects::{annotation, controller_ref, name, namespace};
 use crate::template;
 
-/// The label by which pods of one template are told from those of another.
+/// The label that distinguishes pods of different templates.
 pub const POD_TEMPLATE_HASH: &str = "pod-template-hash";
-/// The annotation with a ReplicaSet's place in the history, and on a Deployment that of its newest.
+/// The annotation with a ReplicaSet's revision number or, on a Deployment, its latest revision.
 pub const REVISION: &str = "deployment.kubernetes.io/revision";
-/// The annotation with the places that a ReplicaSet had before rollbacks to it.
+/// The annotation with the revision numbers that a ReplicaSet had before rollbacks to it.
 pub const REVISION_HISTORY: &str = "deployment.kubernetes.io/revision-history";
-/// The annotation with the number of pods that the Deployment wanted when the ReplicaSet was last sized.
+/// The annotation with the Deployment's desired replicas when the ReplicaSet was last scaled.
 pub const DESIRED_REPLICAS: &str = "deployment.kubernetes.io/desired-replicas";
-/// The annotation with the number of pods that there might be in all when the ReplicaSet was last sized.
+/// The annotation with the Deployment's replicas plus `maxSurge` when the ReplicaSet was last scaled.
 pub const MAX_REPLICAS: &str = "deployment.kubernetes.io/max-replicas";
 
 /// Annotations of a Deployment that its ReplicaSets do not get (`skipCopyAnnotation`).
@@ -32,11 +32,11 @@ const SKIPPED_ANNOTATIONS: [&str; 6] = [
     DESIRED_REPLICAS,
     MAX_REPLICAS,
 ];
-/// How long the history of one ReplicaSet may be, in bytes.
+/// The maximum length of the revision history annotation, in bytes.
 const MAX_HISTORY_BYTES: usize = 2000;
-/// A ReplicaSet's name is the Deployment's, cut to this, and the hash.
+/// The maximum length of the Deployment name that precedes the hash in a ReplicaSet name.
 const MAX_NAME_PREFIX_LEN: usize = 242;
-/// How many clashes of names are stepped over in one plan; each is one in four thousand million.
+/// The maximum number of name collisions skipped in one plan. Each has a probability of one in four billion.
 const MAX_COLLISIONS: i32 = 64;
 
 /// Brings the annotations and `minReadySeconds` of the new ReplicaSet up to date, if there is one.
@@ -51,7 +51,7 @@ pub(super) fn sync_new(rollout: &mut Rollout<'_>) {
     rollout.new = Some(new);
 }
 
-/// Makes the new ReplicaSet, if there is none, as large as it may be at once.
+/// Creates the new ReplicaSet, if it does not exist, with the largest size currently allowed.
 pub(super) fn ensure_new(rollout: &mut Rollout<'_>) {
     if rollout.new.is_some() {
         return;
@@ -100,7 +100,7 @@ fn replica_set_name(rollout: &Rollout<'_>, hash: &str) -> String {
     format!("{}-{hash}", name.get(..MAX_NAME_PREFIX_LEN).unwrap_or(name))
 }
 
-/// The template's hash, with as many collisions counted as it takes for a name that nobody has.
+/// Returns the template hash, incrementing the collision count until the ReplicaSet name is unused.
 fn unused_hash(rollout: &mut Rollout<'_>) -> String {
     let sets = &rollout.world.replica_sets;
     let ns = namespace(&rollout.deployment.metadata);
@@ -121,7 +121,7 @@ fn template_hash(template: &PodTemplateSpec, collision_count: Option<i32>) -> St
     template::hash(&text)
 }
 
-/// Whether the ReplicaSet is that of the template (`EqualIgnoreHash`): what the label says makes no difference.
+/// Returns whether the ReplicaSet has this template, ignoring the hash label (`EqualIgnoreHash`).
 pub(super) fn matches_template(set: &ReplicaSet, template: &PodTemplateSpec) -> bool {
     let existing = set.spec.as_ref().and_then(|spec| spec.template.as_ref());
     existing.is_some_and(|existing| normalize(existing) == normalize(template))
@@ -135,12 +135,12 @@ fn normalize(template: &PodTemplateSpec) -> Value {
     template::normalize_template(template)
 }
 
-/// The place in the history that a ReplicaSet has; 0 when it has none.
+/// Returns a ReplicaSet's revision number, or 0 if it has none.
 pub(super) fn revision(member: &ReplicaSetState<'_>) -> i64 {
     member.annotation(REVISION).and_then(|revision| revision.parse().ok()).unwrap_or(0)
 }
 
-/// Gives the ReplicaSet of the present template the Deployment's annotations, and the newest place in the history.
+/// Copies the Deployment's annotations to the new ReplicaSet and gives it the highest revision number.
 fn annotate(rollout: &Rollout<'_>, new: &mut ReplicaSetState<'_>) {
     let annotations = rollout.deployment.metadata.annotations.iter().flatten();
     for (key, value) in annotations.filter(|(key, _)| !SKIPPED_ANNOTATIONS.contains(&key.as_str())) {
@@ -156,7 +156,7 @@ fn annotate(rollout: &Rollout<'_>, new: &mut ReplicaSetState<'_>) {
     new.annotate(REVISION, newest.to_string());
 }
 
-/// Adds a place that a ReplicaSet had to those that it had before; the oldest are forgotten.
+/// Appends a revision number to a ReplicaSet's history annotation, dropping the oldest entries if it is too long.
 fn append_revision_history(member: &mut ReplicaSetState<'_>, entry: &str) {
     let mut entries: Vec<&str> =
         member.annotation(REVISION_HISTORY).into_iter().flat_map(|all| all.split(',')).collect();
@@ -171,13 +171,13 @@ fn append_revision_history(member: &mut ReplicaSetState<'_>, entry: &str) {
     member.annotate(REVISION_HISTORY, history);
 }
 
-/// Tells a ReplicaSet of how many pods its size is a part.
+/// Sets the desired-replicas and max-replicas annotations.
 pub(super) fn set_replica_annotations(member: &mut ReplicaSetState<'_>, desired: i32, max_replicas: i32) {
     member.annotate(DESIRED_REPLICAS, desired.to_string());
     member.annotate(MAX_REPLICAS, max_replicas.to_string());
 }
 
-/// The revision that the Deployment does not tell of yet: that of its new ReplicaSet.
+/// Returns the new ReplicaSet's revision if the Deployment's annotation does not have it yet.
 pub(super) fn unrecorded_revision<'r>(rollout: &'r Rollout<'_>) -> Option<&'r str> {
     let revision = rollout.new.as_ref()?.annotation(REVISION)?;
     (annotation(&rollout.deployment.metadata, REVISION) != Some(revision)).then_some(revision)
@@ -208,7 +208,7 @@ mod tests {
         assert!(hashes.iter().flat_map(|hash| hash.chars()).all(|c| !"aeiou013".contains(c)), "{hashes:?}");
     }
 
-    /// Otherwise an upgrade of stead would replace the pods of every Deployment.
+    /// If the hash changed, an upgrade of stead would replace the pods of every Deployment.
     #[test]
     fn template_hash_is_stable() {
         let container = json!({"name": "web", "image": "busybox", "ports": [{"containerPort": 80}]});

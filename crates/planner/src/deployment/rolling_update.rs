@@ -1,10 +1,10 @@
-//! New pods as far as the surge allows, then old ones away as far as availability allows
+//! The `RollingUpdate` strategy: scale up within `maxSurge`, then scale down within `maxUnavailable`
 //! (`rolloutRolling`).
 
 use super::revisions;
 use super::rollout::{ReplicaSetId, ReplicaSetState, Rollout};
 
-/// Plans the next step: up or down, never both at a time.
+/// Plans the next step, which scales up or down but never both.
 pub(super) fn step(rollout: &mut Rollout<'_>) {
     revisions::ensure_new(rollout);
     if !reconcile_new(rollout) {
@@ -12,7 +12,7 @@ pub(super) fn step(rollout: &mut Rollout<'_>) {
     }
 }
 
-/// Sizes the new ReplicaSet. Says whether that changed anything.
+/// Scales the new ReplicaSet. Returns whether its size changed.
 pub(super) fn reconcile_new(rollout: &mut Rollout<'_>) -> bool {
     let Some(new) = &rollout.new else { return false };
     let (before, desired) = (new.replicas(), rollout.replicas());
@@ -26,7 +26,7 @@ pub(super) fn reconcile_new(rollout: &mut Rollout<'_>) -> bool {
     size != before
 }
 
-/// How large the new ReplicaSet may be now (`NewRSNewReplicas`).
+/// Returns the size currently allowed for the new ReplicaSet (`NewRSNewReplicas`).
 pub(super) fn new_size(rollout: &Rollout<'_>) -> i32 {
     let current = rollout.new.as_ref().map_or(0, ReplicaSetState::replicas);
     if rollout.is_recreate() {
@@ -36,7 +36,7 @@ pub(super) fn new_size(rollout: &Rollout<'_>) -> i32 {
     if headroom <= 0 { current } else { current + headroom.min(rollout.replicas() - current) }
 }
 
-/// Takes old pods down: first those that are of no use, then as many as are available beyond what must be
+/// Scales down old ReplicaSets: unavailable pods first, then available pods above the minimum
 /// (`reconcileOldReplicaSets`).
 fn reconcile_old(rollout: &mut Rollout<'_>) {
     let unavailable_new = rollout.new.as_ref().map_or(0, |new| new.replicas() - new.available());
@@ -52,7 +52,7 @@ fn reconcile_old(rollout: &mut Rollout<'_>) {
     scale_down_old(rollout, max_scale_down, |rollout, index| rollout.old[index].replicas());
 }
 
-/// Takes up to `limit` pods from old ReplicaSets, the oldest first, and from each no more than `removable` says.
+/// Removes up to `limit` replicas from old ReplicaSets, oldest first. `removable` returns the limit for each.
 fn scale_down_old(rollout: &mut Rollout<'_>, limit: i32, removable: impl Fn(&Rollout<'_>, usize) -> i32) {
     let mut remaining = limit;
     for index in 0..rollout.old.len() {

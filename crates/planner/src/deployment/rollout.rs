@@ -1,4 +1,4 @@
-//! A Deployment, its ReplicaSets, and what is to become of them.
+//! A Deployment with the current and desired state of its ReplicaSets.
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{
@@ -14,15 +14,15 @@ use crate::plan::{Action, EventType, Plan};
 use crate::replica_set::replicas;
 use crate::world::{World, object_ref, to_value};
 
-/// A ReplicaSet as it is, and as it is to be.
+/// The current and desired state of a ReplicaSet.
 pub(super) struct ReplicaSetState<'w> {
-    /// `None`: this plan makes it.
+    /// The existing ReplicaSet, or `None` if this plan creates it.
     pub(super) current: Option<&'w ReplicaSet>,
     pub(super) desired: ReplicaSet,
 }
 
 impl ReplicaSetState<'_> {
-    /// How many pods it is to have.
+    /// Returns the desired number of replicas.
     pub(super) fn replicas(&self) -> i32 {
         replicas(&self.desired)
     }
@@ -31,12 +31,12 @@ impl ReplicaSetState<'_> {
         name(&self.desired.metadata)
     }
 
-    /// How many of the pods that it is to have are available, as far as it has told.
+    /// Returns the available replicas from the status, capped at the desired number.
     pub(super) fn available(&self) -> i32 {
         self.status_count(|status| status.available_replicas).min(self.replicas())
     }
 
-    /// A count of its status.
+    /// Returns a counter from the status, or 0 if it is unset.
     pub(super) fn status_count(&self, count: impl Fn(&ReplicaSetStatus) -> Option<i32>) -> i32 {
         self.desired.status.as_ref().and_then(count).unwrap_or(0)
     }
@@ -55,13 +55,13 @@ pub(super) struct Rollout<'w> {
     pub(super) world: &'w World,
     pub(super) deployment: &'w Deployment,
     pub(super) spec: DeploymentSpec,
-    /// The one of the present template.
+    /// The ReplicaSet of the current template.
     pub(super) new: Option<ReplicaSetState<'w>>,
-    /// The others, the oldest first.
+    /// The old ReplicaSets, oldest first.
     pub(super) old: Vec<ReplicaSetState<'w>>,
-    /// The status's conditions as they are to be.
+    /// The desired status conditions.
     pub(super) conditions: Vec<DeploymentCondition>,
-    /// `status.collisionCount` as it is to be.
+    /// The desired `status.collisionCount`.
     pub(super) collision_count: Option<i32>,
     pub(super) now: Timestamp,
 }
@@ -77,7 +77,7 @@ impl<'w> Rollout<'w> {
         let spec = deployment.spec.clone().unwrap_or_default();
         let member = |set: &'w ReplicaSet| ReplicaSetState { current: Some(set), desired: set.clone() };
         let mut old: Vec<ReplicaSetState<'_>> = sets.into_iter().map(member).collect();
-        // The oldest where there are several, as upstream: all clients choose the same one.
+        // If several match, pick the oldest, as upstream does, so that all clients agree.
         let new = old.iter().position(|set| revisions::matches_template(&set.desired, &spec.template));
         let new = new.map(|index| old.remove(index));
         let status = deployment.status.clone().unwrap_or_default();
@@ -93,7 +93,7 @@ impl<'w> Rollout<'w> {
         }
     }
 
-    /// How many pods are wanted.
+    /// Returns the Deployment's desired number of replicas.
     pub(super) fn replicas(&self) -> i32 {
         self.spec.replicas.unwrap_or(1).max(0)
     }
@@ -111,13 +111,13 @@ impl<'w> Rollout<'w> {
         self.old.iter().chain(&self.new)
     }
 
-    /// How many pods all ReplicaSets are to have.
+    /// Returns the sum of the desired replicas of all ReplicaSets.
     pub(super) fn total_replicas(&self) -> i32 {
         self.replica_sets().map(ReplicaSetState::replicas).fold(0, i32::saturating_add)
     }
 
-    /// How many pods more than wanted there may be, and how many fewer available ones (`ResolveFenceposts`). Of
-    /// shares, the first is rounded up and the second down; an update that could not move at all may take one down.
+    /// Returns `maxSurge` and `maxUnavailable` as pod counts (`ResolveFenceposts`). Percentages round up for the first
+    /// and down for the second. If both are 0, `maxUnavailable` becomes 1 so that the update can progress.
     pub(super) fn fenceposts(&self) -> (i32, i32) {
         if self.is_recreate() {
             return (0, 0);
@@ -133,17 +133,17 @@ impl<'w> Rollout<'w> {
         if surge == 0 && unavailable == 0 { (0, 1) } else { (surge, unavailable) }
     }
 
-    /// How many pods there may be in all while an update goes on.
+    /// Returns the maximum total number of pods during an update.
     pub(super) fn max_replicas(&self) -> i32 {
         self.replicas().saturating_add(self.fenceposts().0)
     }
 
-    /// How many pods must be available while an update goes on.
+    /// Returns the minimum number of available pods during an update.
     pub(super) fn min_available(&self) -> i32 {
         (self.replicas() - self.fenceposts().1).max(0)
     }
 
-    /// Wants the ReplicaSet to have so many pods, and it to know of how many that is a part (`scaleReplicaSet`).
+    /// Sets a ReplicaSet's desired size and its replica annotations (`scaleReplicaSet`).
     pub(super) fn scale_to(&mut self, id: ReplicaSetId, replicas: i32) {
         let (desired, max_replicas) = (self.replicas(), self.max_replicas());
         let member = match id {
@@ -155,8 +155,7 @@ impl<'w> Rollout<'w> {
         revisions::set_replica_annotations(member, desired, max_replicas);
     }
 
-    /// Whether all pods are of the present template and available, as the status that stands says it
-    /// (`DeploymentComplete`).
+    /// Returns whether the stored status shows all pods updated and available (`DeploymentComplete`).
     pub(super) fn is_complete(&self) -> bool {
         self.deployment.status.as_ref().is_some_and(|status| {
             let is_desired = |count: Option<i32>| count.unwrap_or(0) == self.replicas();
@@ -167,7 +166,7 @@ impl<'w> Rollout<'w> {
         })
     }
 
-    /// Writes what differs.
+    /// Creates or patches each ReplicaSet that differs from its desired state.
     pub(super) fn do_plan_writes(&self, plan: &mut Plan) {
         for member in self.new.iter().chain(&self.old) {
             let before = member.current.map_or(0, replicas);
@@ -191,22 +190,22 @@ impl<'w> Rollout<'w> {
     }
 }
 
-/// One ReplicaSet of a rollout.
+/// Identifies one ReplicaSet of a rollout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReplicaSetId {
-    /// That of the present template.
+    /// The ReplicaSet of the current template.
     New,
-    /// An old one, by its index.
+    /// An old ReplicaSet, by index.
     Old(usize),
 }
 
-/// Whether all old pods go before the first new one comes.
+/// Returns whether the Deployment uses the `Recreate` strategy.
 pub(super) fn is_recreate(deployment: &Deployment) -> bool {
     let strategy = deployment.spec.as_ref().and_then(|spec| spec.strategy.as_ref());
     strategy.and_then(|strategy| strategy.type_.as_deref()) == Some("Recreate")
 }
 
-/// What a rollout changes of a ReplicaSet, as a merge patch.
+/// Returns the rollout's changes to a ReplicaSet as a merge patch.
 fn merge_patch(current: &ReplicaSet, desired: &ReplicaSet) -> Value {
     let mut patch = json!({"metadata": {}});
     let current_value = |key: &str| crate::objects::annotation(&current.metadata, key);

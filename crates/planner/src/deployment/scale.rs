@@ -1,5 +1,4 @@
-//! Another number of pods in the middle of a rollout, or while it is paused: every ReplicaSet keeps its share
-//! (`scale` in `sync.go`).
+//! Proportional scaling during a rollout or while it is paused (`scale` in `sync.go`).
 
 use super::revisions::{DESIRED_REPLICAS, MAX_REPLICAS};
 use super::rollout::{ReplicaSetId, ReplicaSetState, Rollout};
@@ -14,7 +13,7 @@ pub(super) fn is_scaling_event(rollout: &Rollout<'_>) -> bool {
         .any(|desired| desired != rollout.replicas())
 }
 
-/// Sizes the ReplicaSets anew.
+/// Scales the ReplicaSets to the new replica count.
 pub(super) fn scale(rollout: &mut Rollout<'_>) {
     let active = active(rollout);
     if let Some(only) = active_or_latest(rollout, &active) {
@@ -24,7 +23,7 @@ pub(super) fn scale(rollout: &mut Rollout<'_>) {
             rollout.scale_to(id, 0);
         }
     } else if rollout.is_recreate() {
-        // Upstream leaves these as they are, and the rollout with them; they only learn the new number.
+        // Upstream leaves these ReplicaSets, and so the rollout, unchanged. Only update their replica annotations.
         for id in active {
             rollout.scale_to(id, size(rollout, id));
         }
@@ -54,8 +53,8 @@ fn active(rollout: &Rollout<'_>) -> Vec<ReplicaSetId> {
     all.filter(|id| size(rollout, *id) > 0).collect()
 }
 
-/// The one that has pods, or where none has, the new one or else the newest; `None` where several have
-/// (`FindActiveOrLatest`).
+/// Returns the only active ReplicaSet. If none is active, returns the new or else the latest one; if several are,
+/// `None` (`FindActiveOrLatest`).
 fn active_or_latest(rollout: &Rollout<'_>, active: &[ReplicaSetId]) -> Option<ReplicaSetId> {
     match active {
         [] if rollout.new.is_some() => Some(ReplicaSetId::New),
@@ -65,7 +64,7 @@ fn active_or_latest(rollout: &Rollout<'_>, active: &[ReplicaSetId]) -> Option<Re
     }
 }
 
-/// Whether the new ReplicaSet has all pods that are wanted, available (`IsSaturated`).
+/// Returns whether the new ReplicaSet has all desired replicas available (`IsSaturated`).
 fn is_saturated(rollout: &Rollout<'_>) -> bool {
     rollout.new.as_ref().is_some_and(|new| {
         let desired = rollout.replicas();
@@ -76,13 +75,13 @@ fn is_saturated(rollout: &Rollout<'_>) -> bool {
     })
 }
 
-/// Gives each active ReplicaSet its share of what is added or taken, the largest first; what rounding leaves goes
-/// to the largest.
+/// Distributes the change proportionally over the active ReplicaSets, largest first. The largest gets the rounding
+/// remainder.
 fn scale_in_proportion(rollout: &mut Rollout<'_>, mut active: Vec<ReplicaSetId>) {
     let allowed = if rollout.replicas() > 0 { rollout.max_replicas() } else { 0 };
     let total = active.iter().map(|id| size(rollout, *id)).fold(0, i32::saturating_add);
     let delta = allowed - total;
-    // Of two of a size, the newer one grows, and the older one shrinks.
+    // On a tie, scale up the newer ReplicaSet and scale down the older one.
     let newer_first = delta > 0;
     active.sort_by_key(|id| {
         let age = match id {
@@ -106,7 +105,7 @@ fn scale_in_proportion(rollout: &mut Rollout<'_>, mut active: Vec<ReplicaSetId>)
     }
 }
 
-/// The ReplicaSet's share of a change, of which `remaining` is left to give (`GetReplicaSetProportion`).
+/// Returns the ReplicaSet's share of the change, limited by `remaining` (`GetReplicaSetProportion`).
 fn proportion(rollout: &Rollout<'_>, id: ReplicaSetId, remaining: i32) -> i32 {
     let Some(member) = replica_set(rollout, id).filter(|_| remaining != 0) else { return 0 };
     let current = member.replicas();

@@ -1,4 +1,4 @@
-//! The Deployment's status: sums of what its ReplicaSets say (`calculateStatus`).
+//! Deployment status, summed from the status of its ReplicaSets (`calculateStatus`).
 
 use k8s_openapi::api::apps::v1::{DeploymentStatus, ReplicaSetStatus};
 
@@ -8,7 +8,7 @@ use crate::numbers::unless_zero;
 use crate::plan::{Action, Plan};
 use crate::world::to_value;
 
-/// Writes the status when it says something else than before, and with it the revision, which stands in an annotation.
+/// Writes the status and the revision annotation if either has changed.
 pub(super) fn do_plan_status(rollout: &Rollout<'_>, plan: &mut Plan) {
     let counts = counts(rollout);
     let available = counts.available_replicas.unwrap_or(0);
@@ -48,7 +48,7 @@ pub(super) fn counts(rollout: &Rollout<'_>) -> DeploymentStatus {
     }
 }
 
-/// Says what the rollout waits for.
+/// Reports what the rollout is waiting for.
 pub(super) fn report_waits(rollout: &Rollout<'_>, plan: &mut Plan) {
     let deployment = rollout.deployment;
     let has_old = rollout.old.iter().any(|set| set.replicas() > 0);

@@ -1,4 +1,4 @@
-//! How many pods there should be, and how many of them must be healthy (`getExpectedPodCount`).
+//! Computes the expected and the required healthy pod counts of a PDB (`getExpectedPodCount`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,18 +13,18 @@ use crate::numbers::{Rounding, count, scaled_value};
 use crate::objects::{controller_of, name, namespace, uid};
 use crate::world::{Object, World};
 
-/// What a budget asks of its pods.
+/// The pod counts that a PDB requires.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct ExpectedCounts {
-    /// How many pods there should be.
+    /// The expected number of pods.
     pub(super) pods: i32,
-    /// How many must be healthy.
+    /// The minimum number of healthy pods.
     pub(super) healthy: i32,
-    /// Whether there are pods that no controller manages: nobody says how many of them there should be.
+    /// Whether some pods have no controller, and so no expected count.
     pub(super) unmanaged: bool,
 }
 
-/// The budget's counts for the pods that it covers; a sentence when they cannot be known.
+/// Returns the PDB's counts for the pods that it covers, or an error message if they cannot be determined.
 pub(super) fn expected(
     world: &World,
     budget: &PodDisruptionBudget,
@@ -42,7 +42,7 @@ pub(super) fn expected(
         });
     }
     match min_available {
-        // A number needs no scale: who manages the pods does not matter.
+        // An integer `minAvailable` does not depend on the controllers' scale.
         Some(IntOrString::Int(healthy)) => {
             Ok(ExpectedCounts { pods: count(pods.len()), healthy: *healthy, unmanaged: false })
         }
@@ -54,14 +54,15 @@ pub(super) fn expected(
     }
 }
 
-/// The number, or the share of `total`, rounded up.
+/// Resolves an integer or a percentage of `total`, rounding up.
 fn scaled(value: &IntOrString, total: i32) -> Result<i32, String> {
     let number = scaled_value(value, total.into(), Rounding::Up)
         .ok_or_else(|| format!("invalid value for IntOrString: invalid type: {}", json!(value)))?;
     Ok(i32::try_from(number).unwrap_or(i32::MAX))
 }
 
-/// The sum of what the pods' controllers want, and whether there are pods without one (`getExpectedScale`).
+/// Returns the total desired replicas of the pods' controllers, and whether any pod has no controller
+/// (`getExpectedScale`).
 fn expected_scale(world: &World, pods: &[&Arc<Pod>]) -> Result<(i32, bool), String> {
     let (mut scales, mut unmanaged) = (BTreeMap::new(), false);
     for pod in pods {
@@ -77,9 +78,8 @@ fn expected_scale(world: &World, pods: &[&Arc<Pod>]) -> Result<(i32, bool), Stri
     Ok((scales.values().fold(0, |sum: i32, replicas| sum.saturating_add(*replicas)), unmanaged))
 }
 
-/// Who says how many pods a controller shall have, by uid, and how many that are: the set itself, or the
-/// Deployment above a ReplicaSet (`getPodStatefulSet`, `getPodReplicaSet`, `getPodDeployment`,
-/// `getPodReplicationController`).
+/// Returns the UID and replica count of the controller, or of its Deployment for an owned ReplicaSet
+/// (`getPodStatefulSet`, `getPodReplicaSet`, `getPodDeployment`, `getPodReplicationController`).
 fn controller_scale(world: &World, namespace: &str, controller: &OwnerReference) -> Option<(String, i32)> {
     let workload = world.find(&controller.kind, namespace, &controller.name)?;
     let group = |version: &str| version.split_once('/').map(|(group, _)| group.to_owned());
@@ -108,7 +108,7 @@ mod tests {
 
     use super::*;
 
-    /// An object of this kind in `default` that another one manages.
+    /// Builds an object in `default` with an optional controller.
     fn owned_object(kind: &str, name: &str, uid: &str, owner: Option<(&str, &str, &str)>) -> Value {
         let owners: Vec<Value> = owner
             .map(|(kind, name, uid)| {

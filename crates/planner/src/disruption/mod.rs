@@ -1,8 +1,8 @@
-//! PodDisruptionBudgets: how many of the pods that a budget covers may be evicted now
+//! The disruption controller, which computes how many pods each PodDisruptionBudget allows to be evicted
 //! (`pkg/controller/disruption`).
 //!
-//! A key is one object, `Kind name` in its namespace: a budget whose status is kept, or a pod that was marked
-//! for an eviction that then never came. Evictions themselves are judged by the API (`registry::eviction`).
+//! A key has the form `Kind name` within a namespace. It identifies either a PDB, or a pod that was marked for an
+//! eviction that never happened. The API server decides on evictions (`registry::eviction`).
 
 mod counts;
 mod stale;
@@ -21,21 +21,21 @@ use crate::objects::{name, namespace, selector};
 use crate::plan::Plan;
 use crate::world::{Key, KindName, Object, World};
 
-/// The reasons of the condition `DisruptionAllowed` and of events about budgets, upstream's.
+/// Upstream's reasons for the `DisruptionAllowed` condition and for PDB events.
 pub mod reasons {
-    /// More pods are healthy than must be: some may be evicted.
+    /// More pods are healthy than required, so some may be evicted.
     pub const SUFFICIENT_PODS: &str = "SufficientPods";
     /// No pod may be evicted now.
     pub const INSUFFICIENT_PODS: &str = "InsufficientPods";
     /// The budget cannot be computed; nothing may be evicted until it can.
     pub const SYNC_FAILED: &str = "SyncFailed";
-    /// An event: no pod is covered.
+    /// Event reason: the PDB matches no pods.
     pub const NO_PODS: &str = "NoPods";
-    /// An event: how many pods there should be cannot be known.
+    /// Event reason: the expected pod count cannot be determined.
     pub const CALCULATE_EXPECTED_POD_COUNT_FAILED: &str = "CalculateExpectedPodCountFailed";
-    /// An event: pods are covered that no controller manages.
+    /// Event reason: the PDB matches pods that have no controller.
     pub const UNMANAGED_PODS: &str = "UnmanagedPods";
-    /// An event on a pod: it was evicted, and is still here.
+    /// Event reason: an evicted pod was not deleted.
     pub const NOT_DELETED: &str = "NotDeleted";
 }
 
@@ -95,7 +95,7 @@ fn key(kind: &str, meta: &ObjectMeta) -> Key {
     Key::new(namespace(meta), &format!("{kind} {}", name(meta)))
 }
 
-/// What the pods are like of which this object says how many there shall be: a share is a share of those.
+/// Returns the pod template metadata of a scalable workload, whose replica count is the base for PDB percentages.
 fn template_of(object: &Object) -> Option<&ObjectMeta> {
     let template = match object {
         Object::StatefulSet(set) => Some(&set.spec.as_ref()?.template),
@@ -107,7 +107,7 @@ fn template_of(object: &Object) -> Option<&ObjectMeta> {
     template?.metadata.as_ref()
 }
 
-/// The budgets that an eviction of this pod would ask. More than one is a mistake, for which the API refuses.
+/// Returns the PDBs that cover the pod. The API server rejects an eviction if there is more than one.
 pub fn budgets_of<'w>(world: &'w World, pod: &'w Pod) -> impl Iterator<Item = &'w Arc<PodDisruptionBudget>> {
     let budgets = world.pod_disruption_budgets.in_namespace(namespace(&pod.metadata));
     budgets.filter(|budget| covers(budget, &pod.metadata))
@@ -118,7 +118,7 @@ pub(crate) fn covers(budget: &PodDisruptionBudget, pod_meta: &ObjectMeta) -> boo
     budget_selector(budget).matches(&pod_meta.labels)
 }
 
-/// What a budget covers: nothing when it has no selector, everything when that is empty.
+/// Returns a PDB's selector. A missing selector matches nothing, and an empty one matches everything.
 fn budget_selector(budget: &PodDisruptionBudget) -> Selector {
     let label_selector = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
     label_selector.map_or_else(Selector::nothing, selector)

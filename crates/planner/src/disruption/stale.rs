@@ -1,4 +1,4 @@
-//! Pods that were marked for a disruption which never came (`syncStalePodDisruption`, KEP-3329).
+//! Clears `DisruptionTarget` on pods whose disruption never happened (`syncStalePodDisruption`, KEP-3329).
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
@@ -8,13 +8,13 @@ use crate::objects::is_terminating;
 use crate::plan::Plan;
 use crate::pods::{DISRUPTION_TARGET, condition, is_terminal, status_with_condition};
 
-/// How long a pod may stay marked without being deleted (`stalePodDisruptionTimeout`).
+/// The time a pod may have `DisruptionTarget` without being deleted (`stalePodDisruptionTimeout`).
 const STALE_TIMEOUT: SignedDuration = SignedDuration::from_secs(2 * 60);
 
-/// The kubelet marks pods long before it ends them.
+/// An exempt reason: the kubelet sets the condition long before it terminates the pod.
 const TERMINATION_BY_KUBELET: &str = "TerminationByKubelet";
 
-/// Since when a pod is marked that nobody deletes.
+/// Returns when `DisruptionTarget` was set on a pod that is not being deleted.
 pub(super) fn marked_since(pod: &Pod) -> Option<Timestamp> {
     if is_terminating(&pod.metadata) || is_terminal(pod) {
         return None;
@@ -25,7 +25,7 @@ pub(super) fn marked_since(pod: &Pod) -> Option<Timestamp> {
         .then(|| mark.last_transition_time.as_ref().map_or(Timestamp::UNIX_EPOCH, |time| time.0))
 }
 
-/// Takes the mark back once it is old.
+/// Sets `DisruptionTarget` to `False` once it is stale.
 pub(super) fn do_plan_stale_mark(pod: &Pod, now: Timestamp, plan: &mut Plan) {
     let Some(since) = marked_since(pod) else { return };
     let remaining = STALE_TIMEOUT - now.duration_since(since);

@@ -16,13 +16,13 @@ use crate::plan::{Action, EventType, Plan};
 use crate::pods::is_ready;
 use crate::world::{World, object_ref, to_value};
 
-/// How long an evicted pod may take to be deleted; then it is believed to stay (`DeletionTimeout`).
+/// The time after which an evicted pod is no longer expected to be deleted (`DeletionTimeout`).
 const DELETION_TIMEOUT: SignedDuration = SignedDuration::from_secs(2 * 60);
 
-/// The condition of budgets.
+/// The condition type of a PDB.
 const DISRUPTION_ALLOWED: &str = "DisruptionAllowed";
 
-/// Writes the budget's status when it says something else than before.
+/// Writes the PDB's status if it has changed.
 pub(super) fn do_plan_status(world: &World, budget: &PodDisruptionBudget, now: Timestamp, plan: &mut Plan) {
     let selector = budget_selector(budget);
     let pods: Vec<&Arc<Pod>> = world
@@ -45,7 +45,7 @@ pub(super) fn do_plan_status(world: &World, budget: &PodDisruptionBudget, now: T
     let mut object = budget.clone();
     object.status = Some(status);
     plan.actions.push(Action::ReplaceStatus(to_value(&object)));
-    // Told with the news, not at every look.
+    // Record events only when the status changes, not on every reconcile.
     do_plan_events(budget, &pods, &expected, &evicted, plan);
 }
 
@@ -94,13 +94,13 @@ fn do_plan_events(
     }
 }
 
-/// The pods whose eviction the API has told of (`buildDisruptedPodMap`).
+/// The pods whose eviction the API server has recorded (`buildDisruptedPodMap`).
 struct DisruptedPods {
-    /// Those that are about to be deleted, and since when.
+    /// The pods that are about to be deleted, with their eviction times.
     pending: BTreeMap<String, Time>,
-    /// Those that should have been deleted long ago.
+    /// The pods that were not deleted within the timeout.
     not_deleted: Vec<String>,
-    /// When the first of the former becomes one of the latter.
+    /// The time until the first pending deletion times out.
     recheck_after: Option<SignedDuration>,
 }
 
@@ -136,7 +136,7 @@ fn synced_status(
         !is_terminating(&pod.metadata) && !evicted.pending.contains_key(name(&pod.metadata)) && is_ready(pod)
     };
     let healthy = count(pods.iter().filter(is_healthy).count());
-    // Without any pod nothing is allowed, for the first ones may come before this is looked at again.
+    // Allow no disruptions if no pods are expected, because the first pods may appear before the next reconcile.
     let allowed = if expected.pods <= 0 { 0 } else { healthy.saturating_sub(expected.healthy).max(0) };
     let (status, reason) = match allowed {
         0 => ("False", reasons::INSUFFICIENT_PODS),
@@ -154,7 +154,7 @@ fn synced_status(
     }
 }
 
-/// What could not be computed allows nothing.
+/// Returns a status that allows no disruptions, for a PDB that could not be computed.
 fn fail_safe_status(budget: &PodDisruptionBudget, error: &str, now: Timestamp) -> PodDisruptionBudgetStatus {
     let before = budget.status.clone().unwrap_or_default();
     let observed = before.observed_generation;
@@ -162,7 +162,7 @@ fn fail_safe_status(budget: &PodDisruptionBudget, error: &str, now: Timestamp) -
     PodDisruptionBudgetStatus { disruptions_allowed: Some(0), conditions: Some(conditions), ..before }
 }
 
-/// The budget's conditions with its own put right (`apimeta.SetStatusCondition`); those of others stay.
+/// Returns the PDB's conditions with `DisruptionAllowed` updated and others preserved (`apimeta.SetStatusCondition`).
 fn conditions(
     budget: &PodDisruptionBudget,
     status: &str,

@@ -1,4 +1,4 @@
-//! What a service's selector finds: one endpoint per pod, grouped by the ports that it resolves to.
+//! Computes a Service's endpoints: one per selected pod, grouped by resolved ports.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +15,10 @@ use crate::world::World;
 /// One port, in the order that groups sort by: name, protocol, number, application protocol.
 pub(super) type Port = (String, String, i32, Option<String>);
 
-/// Endpoints by the ports that they all have.
+/// Endpoints grouped by their set of ports.
 pub(super) type EndpointsByPorts = BTreeMap<Vec<Port>, Vec<Endpoint>>;
 
-/// Whether the service's selector has the pod's labels. One that asks for nothing selects nobody.
+/// Returns whether the Service selects the pod. An empty selector matches nothing.
 pub(super) fn selects(service: &Service, pod: &Pod) -> bool {
     let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
     let labels = pod.metadata.labels.as_ref();
@@ -28,13 +28,13 @@ pub(super) fn selects(service: &Service, pod: &Pod) -> bool {
     })
 }
 
-/// The pods behind a service that have an address and have not ended.
+/// Returns the Service's pods that have an IP and are not in a terminal phase.
 pub(super) fn pods_of<'w>(world: &'w World, service: &'w Service) -> impl Iterator<Item = &'w Pod> {
     let pods = world.pods.in_namespace(namespace(&service.metadata)).map(|pod| &**pod);
     pods.filter(|pod| selects(service, pod) && !is_terminal(pod) && address(pod).is_some())
 }
 
-/// The name that the pod has under the service, when its `subdomain` says so.
+/// Returns the pod's hostname if its `subdomain` is the Service's name.
 pub(super) fn hostname(pod: &Pod, service: &Service) -> Option<String> {
     let spec = spec(pod)?;
     let in_subdomain = spec.subdomain.as_deref() == service.metadata.name.as_deref();
@@ -52,8 +52,7 @@ pub(super) fn target_ref(pod: &Pod) -> ObjectReference {
     }
 }
 
-/// The number of a service's port in this pod; a name is looked up among the containers' ports
-/// (`podutil.FindPort`).
+/// Resolves a Service's target port for the pod, looking up a name in the container ports (`podutil.FindPort`).
 pub(crate) fn find_port(pod: &Pod, port: &ServicePort) -> Option<i32> {
     match port.target_port.as_ref() {
         Some(IntOrString::Int(0)) | None => Some(port.port),
@@ -71,7 +70,7 @@ pub(crate) fn find_port(pod: &Pod, port: &ServicePort) -> Option<i32> {
     }
 }
 
-/// The ports that a pod has of those that the service names; a named port that it lacks is left out.
+/// Resolves the Service's ports for the pod, skipping named ports that the pod lacks.
 pub(super) fn ports_of(pod: &Pod, service: &Service) -> Vec<Port> {
     let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
     let mut resolved: Vec<Port> = ports
@@ -88,7 +87,7 @@ pub(super) fn ports_of(pod: &Pod, service: &Service) -> Vec<Port> {
     resolved
 }
 
-/// A port as slices and Endpoints carry it.
+/// Converts a port to its API form.
 pub(super) fn endpoint_port(port: &Port) -> EndpointPort {
     let (name, protocol, number, app_protocol) = port;
     EndpointPort {
@@ -99,7 +98,7 @@ pub(super) fn endpoint_port(port: &Port) -> EndpointPort {
     }
 }
 
-/// Whether the service wants addresses of pods that are not Ready.
+/// Returns the Service's `publishNotReadyAddresses`.
 pub(crate) fn publishes_not_ready(service: &Service) -> bool {
     service.spec.as_ref().and_then(|spec| spec.publish_not_ready_addresses).unwrap_or(false)
 }
@@ -136,8 +135,8 @@ fn endpoint(world: &World, service: &Service, pod: &Pod) -> Endpoint {
     }
 }
 
-/// For whose clients an endpoint is meant, where `trafficDistribution` asks for that (`pkg/controller/endpointslice`
-/// and KEP-3015). Where there is nothing to go by, it is everybody's.
+/// Returns the topology hints that `trafficDistribution` requests (`pkg/controller/endpointslice` and KEP-3015), or
+/// `None` if there is no zone or node to hint.
 fn hints(service: &Service, node: Option<&str>, zone: Option<&str>) -> Option<EndpointHints> {
     let distribution = service.spec.as_ref()?.traffic_distribution.as_deref()?;
     let for_zones = zone.map(|name| vec![ForZone { name: name.to_owned() }]);
@@ -146,12 +145,12 @@ fn hints(service: &Service, node: Option<&str>, zone: Option<&str>) -> Option<En
     (for_zones.is_some() || for_nodes.is_some()).then_some(EndpointHints { for_nodes, for_zones })
 }
 
-/// Whether the service has no address of its own.
+/// Returns whether the Service has `clusterIP: None`.
 pub(super) fn is_headless(service: &Service) -> bool {
     service.spec.as_ref().and_then(|spec| spec.cluster_ip.as_deref()) == Some("None")
 }
 
-/// The labels that both forms copy from the service, without those that say something of their own.
+/// Returns the Service labels that slices and Endpoints inherit, excluding reserved ones.
 pub(super) fn copied_labels(service: &Service) -> BTreeMap<String, String> {
     let reserved = [super::SERVICE_NAME_LABEL, super::MANAGED_BY_LABEL, super::HEADLESS_LABEL];
     let labels = service.metadata.labels.clone().unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Which EndpointSlices are whose, and which services want a pod's label: kept with the world, so that a change of
-//! one service or pod does not read all of them.
+//! Indexes of EndpointSlices by Service and of Services by selector label, so that a change to one Service or pod needs
+//! no full scan.
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::Hash;
@@ -12,7 +12,7 @@ use super::SERVICE_NAME_LABEL;
 use crate::objects::{label, namespace};
 use crate::world::{Aggregate, Key, World};
 
-/// The slices of each service, by the label that says so.
+/// The slices of each Service, indexed by their service-name label.
 #[derive(Clone, Debug, Default)]
 pub struct SlicesByService(HashMap<Key, BTreeSet<Arc<Key>>>);
 
@@ -22,13 +22,13 @@ impl Aggregate<EndpointSlice> for SlicesByService {
     }
 }
 
-/// The service that a slice says it is part of.
+/// Returns the Service named in the slice's label.
 pub(crate) fn service_of(slice: &EndpointSlice) -> Option<Key> {
     let service = label(&slice.metadata, SERVICE_NAME_LABEL)?;
     Some(Key::new(namespace(&slice.metadata), service))
 }
 
-/// The slices that say that they are part of the service, by name.
+/// Returns the Service's slices in name order.
 pub(crate) fn slices_of<'w>(
     world: &'w World,
     service: &Key,
@@ -37,11 +37,11 @@ pub(crate) fn slices_of<'w>(
     keys.filter_map(|key| world.endpoint_slices.get(&key.namespace, &key.name).map(|slice| &**slice))
 }
 
-/// The services that select by one label, the first of those that they name.
+/// Services indexed by the first label of their selector.
 #[derive(Clone, Debug, Default)]
 pub struct ServicesByLabel(HashMap<LabelKey, BTreeSet<Arc<Key>>>);
 
-/// A namespace, and a label of pods in it with its value.
+/// A namespace, a label key and a label value.
 type LabelKey = (String, String, String);
 
 impl Aggregate<Service> for ServicesByLabel {
@@ -68,7 +68,7 @@ pub(crate) fn services_of(world: &World, pod: &Pod) -> Vec<Key> {
     candidates.flatten().filter(selects).map(|key| Key::clone(key)).collect()
 }
 
-/// Moves a key from where it was found to where it is found now.
+/// Moves `key` from the index entry `old` to `new`.
 fn change<W: Eq + Hash>(
     index: &mut HashMap<W, BTreeSet<Arc<Key>>>,
     key: &Arc<Key>,

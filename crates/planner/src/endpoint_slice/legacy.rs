@@ -1,5 +1,4 @@
-//! The older Endpoints object of the same service, which `kubectl describe service` reads
-//! (`pkg/controller/endpoint`).
+//! The legacy Endpoints object of a Service, which `kubectl describe service` reads (`pkg/controller/endpoint`).
 
 use std::collections::BTreeMap;
 
@@ -15,16 +14,16 @@ use crate::plan::{Action, Plan};
 use crate::pods::{address, is_ready, node_name};
 use crate::world::{World, to_value};
 
-/// The label that says who keeps an Endpoints object.
+/// The label that names the controller of an Endpoints object.
 pub(super) const MANAGED_BY_LABEL: &str = "endpoints.kubernetes.io/managed-by";
-/// The value of that label.
+/// The managed-by label value of this controller.
 pub(super) const MANAGED_BY: &str = "endpoint-controller";
-/// Addresses in one Endpoints object; more are left out, and an annotation says so.
+/// The maximum number of addresses in an Endpoints object. Truncation is recorded in an annotation.
 const MAX_CAPACITY: usize = 1000;
-/// The annotation that says that addresses were left out.
+/// The annotation that marks a truncated Endpoints object.
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 
-/// Makes the Endpoints object of a service say what its pods say.
+/// Syncs a Service's Endpoints object with its pods.
 pub(super) fn do_plan_endpoints(world: &World, service: &Service, plan: &mut Plan) {
     let desired = endpoints(world, service);
     let existing = world.endpoints.get(namespace(&service.metadata), name(&service.metadata));
@@ -64,7 +63,7 @@ fn endpoints(world: &World, service: &Service) -> Endpoints {
         }
         let ports = ports_of(pod, service);
         if ports.is_empty() && has_ports(service) {
-            // It has none of those that the service names.
+            // The pod has none of the Service's ports.
             continue;
         }
         let (ready, not_ready) = groups.entry(ports).or_default();

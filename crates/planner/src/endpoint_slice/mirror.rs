@@ -1,5 +1,5 @@
-//! EndpointSlices that say what an Endpoints object says that somebody made for a service without a selector
-//! (`pkg/controller/endpointslicemirroring`): those who read slices only, as the node and DNS do, find it.
+//! Mirrors the manually created Endpoints of a Service without a selector into EndpointSlices
+//! (`pkg/controller/endpointslicemirroring`), because the node and DNS read only slices.
 
 use std::net::Ipv4Addr;
 
@@ -13,17 +13,16 @@ use crate::objects::{annotation, controller_ref, delete, label, uid};
 use crate::plan::Plan;
 use crate::world::{Key, World};
 
-/// The value of the label of slices that mirror.
+/// The managed-by label value of mirrored slices.
 pub(super) const MANAGED_BY: &str = "endpointslicemirroring-controller.k8s.io";
 /// The label of Endpoints that are not to be mirrored.
 const SKIP_LABEL: &str = "endpointslice.kubernetes.io/skip-mirror";
-/// The annotation of Endpoints that are a lock and no endpoints.
+/// The annotation on Endpoints that are used as a leader election lock.
 const LEADER_ANNOTATION: &str = "control-plane.alpha.kubernetes.io/leader";
-/// Addresses of one subset that are mirrored; more are left out (upstream's default for
-/// `--mirroring-max-endpoints-per-subset`).
+/// The maximum number of mirrored addresses per subset (upstream's default for `--mirroring-max-endpoints-per-subset`).
 const MAX_PER_SUBSET: usize = 1000;
 
-/// Makes the mirroring slices of a service say what its Endpoints object says, or removes them.
+/// Syncs a Service's mirrored slices with its Endpoints object, or deletes them.
 pub(super) fn do_plan_mirror(world: &World, key: &Key, has_selector: bool, plan: &mut Plan) {
     let existing = world.endpoints.get(&key.namespace, &key.name);
     let Some(endpoints) = existing.filter(|endpoints| !has_selector && is_mirrored(endpoints)) else {

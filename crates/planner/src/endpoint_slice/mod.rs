@@ -1,9 +1,8 @@
-//! Where the pods behind a service are (`pkg/controller/endpointslice`, `pkg/controller/endpoint`): one
-//! EndpointSlice per service, more beyond a hundred pods, and the older Endpoints object of the same.
+//! The EndpointSlice and Endpoints controllers (`pkg/controller/endpointslice`, `pkg/controller/endpoint`). Each
+//! Service gets one EndpointSlice per 100 pods, and a legacy Endpoints object.
 //!
-//! DNS and service addresses follow from these, so a pod is in them as soon as it has its address, and says
-//! there by itself whether it is Ready. Services without a selector are their owner's to look after: with
-//! EndpointSlices, or with an Endpoints object, which is mirrored into slices.
+//! DNS and the service proxy read these, so a pod is listed, with its readiness, as soon as it has an IP. For a Service
+//! without a selector, the user provides EndpointSlices, or an Endpoints object that is mirrored into slices.
 
 mod endpoints;
 mod index;
@@ -26,14 +25,14 @@ use crate::world::{Key, KindName, Object, World};
 
 /// The label with the service's name.
 pub const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
-/// The label that says who keeps a slice.
+/// The label that names the controller of a slice.
 pub const MANAGED_BY_LABEL: &str = "endpointslice.kubernetes.io/managed-by";
-/// The value of that label for slices of this planner.
+/// The managed-by label value of this controller's slices.
 pub const MANAGED_BY: &str = "endpointslice-controller.k8s.io";
-/// The label of slices of a service without an address of its own.
+/// The label on slices of a headless Service.
 pub const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
 
-/// Whether this object of either kind says where pods are, and is made again from them.
+/// Returns whether this EndpointSlice or Endpoints object is controller-managed and can be rebuilt from pods.
 pub(crate) fn is_derived(object: &Value) -> bool {
     let labels = &object["metadata"]["labels"];
     labels[MANAGED_BY_LABEL] == MANAGED_BY || labels[legacy::MANAGED_BY_LABEL] == legacy::MANAGED_BY
@@ -58,7 +57,7 @@ impl Planner for EndpointSlicePlanner {
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
         match object {
             Object::Service(service) => vec![Key::from_meta(&service.metadata)],
-            // One that no longer selects the pod is found by the pod as it was before.
+            // A Service that no longer selects the pod is found through the pod's old version.
             Object::Pod(pod) => index::services_of(world, pod),
             Object::EndpointSlice(slice) => service_of(slice).into_iter().collect(),
             Object::Endpoints(endpoints) => vec![Key::from_meta(&endpoints.metadata)],
@@ -82,7 +81,7 @@ impl Planner for EndpointSlicePlanner {
         if has_selector && !is_deleting && !is_external(service) {
             let mut groups = endpoints::group_by_ports(world, service);
             if groups.is_empty() {
-                // A slice without endpoints says: known, and there are none.
+                // An empty placeholder slice shows that the Service is known and has no endpoints.
                 groups.insert(Vec::new(), Vec::new());
             }
             slices::do_plan_slices(world, &slices::SliceSource::from_service(service), groups, &mut plan);
@@ -99,15 +98,15 @@ fn is_external(service: &Service) -> bool {
     service.spec.as_ref().and_then(|spec| spec.type_.as_deref()) == Some("ExternalName")
 }
 
-/// A service that is gone leaves nothing behind. Its slices have it as their owner; the Endpoints object has none, as
-/// upstream, and goes also where somebody made it by hand (upstream: `afterDelete` of the service's storage). That
-/// there was a service is known by what mirrors it: Endpoints that never had one are left alone.
+/// Deletes the slices and Endpoints of a deleted Service. As upstream, the Endpoints object has no owner reference and
+/// is deleted even if it was created manually (upstream: `afterDelete` of the Service storage). A mirrored slice shows
+/// that a Service existed; Endpoints that never had one are kept.
 fn do_plan_cleanup(world: &World, key: &Key, plan: &mut Plan) {
     let slices = slices_of(world, key).filter(|slice| {
         matches!(label(&slice.metadata, MANAGED_BY_LABEL), Some(MANAGED_BY | mirror::MANAGED_BY))
     });
     let slices: Vec<_> = slices.collect();
-    // First: while its mirror is there, whoever plans again knows that it is to go.
+    // Delete the Endpoints first: a retry needs the mirrored slice to know that they must be deleted.
     if let Some(endpoints) = world.endpoints.get(&key.namespace, &key.name) {
         let is_managed = label(&endpoints.metadata, legacy::MANAGED_BY_LABEL) == Some(legacy::MANAGED_BY);
         let mirrors = |slice: &&EndpointSlice| {

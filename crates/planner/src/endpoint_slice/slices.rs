@@ -1,4 +1,4 @@
-//! EndpointSlices: at most a hundred endpoints each, every endpoint where it was as long as it can be.
+//! Packs endpoints into slices of at most 100, keeping each in its current slice where possible.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -15,24 +15,24 @@ use crate::plan::{Action, Plan};
 use crate::template::safe_encode;
 use crate::world::{Key, World, to_value};
 
-/// Endpoints in one slice (upstream's default for `--max-endpoints-per-slice`).
+/// The maximum number of endpoints per slice (upstream's default for `--max-endpoints-per-slice`).
 const MAX_ENDPOINTS: usize = 100;
 
-/// What slices are made from: a Service, or an Endpoints object that somebody made by hand.
+/// The source of slices: a Service or a manually created Endpoints object.
 pub(super) struct SliceSource {
     pub(super) namespace: String,
-    /// The Service's name, and the one object's.
+    /// The name of the Service and of its Endpoints object.
     pub(super) name: String,
     pub(super) uid: String,
     pub(super) owner: OwnerReference,
     pub(super) managed_by: &'static str,
     pub(super) address_type: String,
-    /// What slices get besides the labels that say whose they are.
+    /// The labels that slices get in addition to service-name and managed-by.
     pub(super) labels: BTreeMap<String, String>,
 }
 
 impl SliceSource {
-    /// A service with a selector.
+    /// Creates the source for a Service with a selector.
     pub(super) fn from_service(service: &Service) -> SliceSource {
         SliceSource {
             namespace: namespace(&service.metadata).to_owned(),
@@ -46,8 +46,7 @@ impl SliceSource {
     }
 }
 
-/// Makes the slices of a service say what `groups` says, with as few writes as that takes. Without groups
-/// there are none.
+/// Syncs a Service's slices with `groups` in as few writes as possible. Deletes all slices if `groups` is empty.
 pub(super) fn do_plan_slices(world: &World, source: &SliceSource, groups: EndpointsByPorts, plan: &mut Plan) {
     let service = Key::new(&source.namespace, &source.name);
     let existing: Vec<&EndpointSlice> = managed_slices(world, &service, source.managed_by).collect();
@@ -81,7 +80,7 @@ fn has_ports(slice: &EndpointSlice, ports: &[EndpointPort]) -> bool {
     slice.ports.as_deref().unwrap_or_default() == ports
 }
 
-/// The slices that are kept for a service by whom `managed_by` names.
+/// Returns the Service's slices that the controller `managed_by` manages.
 pub(super) fn managed_slices<'w>(
     world: &'w World,
     service: &Key,
@@ -93,15 +92,15 @@ pub(super) fn managed_slices<'w>(
     })
 }
 
-/// Gives each endpoint to the slice that has it already, new ones to slices with room, the rest to new slices
-/// (`None`). Slices that end up empty are left out, but the last one stays.
+/// Keeps existing endpoints in their slices, fills spare capacity with new ones, and puts the rest in new slices
+/// (`None`). Drops empty slices, but always returns at least one.
 fn distribute(
     candidates: &[&EndpointSlice],
     endpoints: Vec<Endpoint>,
 ) -> Vec<(Option<usize>, Vec<Endpoint>)> {
     let key = |endpoint: &Endpoint| {
         let target = endpoint.target_ref.as_ref().and_then(|target| target.uid.clone());
-        // By hand several names can be given to one address.
+        // Manually created Endpoints can give one address several hostnames.
         let hostname = endpoint.hostname.clone().filter(|_| target.is_none());
         (target.or_else(|| endpoint.addresses.first().cloned()), hostname)
     };
@@ -135,8 +134,8 @@ fn distribute(
     filled
 }
 
-/// An empty slice under a name that is free, and not among `names`. Names follow from the service's uid and a count,
-/// so that the same plan made twice makes the same slice.
+/// Returns an empty slice with an unused name that is not in `names`. The name is derived from the Service's UID and a
+/// counter, so a repeated plan creates the same slice.
 fn new_slice(world: &World, source: &SliceSource, names: &mut BTreeSet<String>) -> EndpointSlice {
     let service_name = &source.name;
     let mut count = 0_u32;
@@ -144,7 +143,7 @@ fn new_slice(world: &World, source: &SliceSource, names: &mut BTreeSet<String>) 
         let hash = fnv1a_32(format!("{}{count}", source.uid).bytes());
         let suffix = safe_encode(&format!("{:05}", hash % 100_000));
         let candidate = format!("{service_name}-{suffix}");
-        // A slice of that name may be somebody else's, or on its way out.
+        // The name may belong to another owner's slice or to a terminating one.
         let is_taken = world.endpoint_slices.get(&source.namespace, &candidate).is_some();
         if !is_taken && names.insert(candidate.clone()) {
             break candidate;

@@ -1,4 +1,4 @@
-//! PodDisruptionBudgets: whether pods may be evicted, and which pods a budget lacks.
+//! Explains PodDisruptionBudgets: whether pods can be evicted, and which pods are unhealthy.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::disruption::{budgets_of, covers, reasons};
 use crate::objects::{is_terminating, name};
 use crate::pods::{is_ready, is_terminal, phase};
 
-/// What a budget says of itself.
+/// The counts from a PDB's status.
 struct Counts {
     healthy: i32,
     needed: i32,
@@ -68,11 +68,11 @@ impl Explainer<'_> {
         cause.fix(edit_fix(text, &format!("pdb {budget_name}"), ns))
     }
 
-    /// Why the API would refuse to evict the pod now, if it would.
+    /// Returns the reasons why the API server would reject an eviction of the pod, if any.
     pub(super) fn unevictable(&mut self, ns: &str, pod_name: &str) -> Vec<Cause> {
         let world = self.world;
         let Some(pod) = world.pods.get(ns, pod_name) else { return Vec::new() };
-        // What has not begun or has ended is evicted unasked.
+        // Pending, finished and terminating pods are evicted without checking PDBs.
         if is_terminating(&pod.metadata) || is_terminal(pod) || phase(pod) == "Pending" {
             return Vec::new();
         }
@@ -96,14 +96,14 @@ impl Explainer<'_> {
     }
 }
 
-/// Why the budget could not be computed, where that is so.
+/// Returns the error if the PDB's status could not be computed.
 fn sync_error(budget: &PodDisruptionBudget) -> Option<String> {
     let conditions = budget.status.as_ref()?.conditions.as_ref()?;
     let failed = conditions.iter().find(|condition| condition.reason == reasons::SYNC_FAILED)?;
     Some(failed.message.clone())
 }
 
-/// Whether the budget keeps this pod (`canIgnorePDB`, `checkAndDecrement`).
+/// Returns whether the PDB blocks the pod's eviction (`canIgnorePDB`, `checkAndDecrement`).
 fn blocks_eviction(budget: &PodDisruptionBudget, pod: &Pod) -> bool {
     let Counts { healthy, needed, allowed, .. } = Counts::from_budget(budget);
     if is_ready(pod) {

@@ -1,4 +1,4 @@
-//! What an explanation is made of, and how it reads.
+//! The tree of causes that forms an explanation, and its text rendering.
 
 use std::fmt;
 
@@ -6,31 +6,31 @@ use serde::Serialize;
 
 use super::{Fix, grouping};
 
-/// How what a line tells of is.
+/// The state of the object that a cause describes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum CauseState {
-    /// Not as it should be, or not yet.
+    /// The object is not in its desired state.
     #[default]
     Unhealthy,
-    /// As it should be.
+    /// The object is in its desired state.
     Healthy,
-    /// Explained further up.
+    /// The object was explained earlier in the output.
     AlreadyExplained,
 }
 
-/// One line of an explanation and what lies behind it.
+/// One line of an explanation, with its underlying causes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Cause {
     /// One plain sentence.
     pub text: String,
-    /// What a program said, word for word.
+    /// Verbatim lines of program output or of an error message.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[serde(rename = "words")]
     pub output: Vec<String>,
-    /// What to do about it, where that is known.
+    /// The suggested fix, if one is known.
     #[serde(flatten)]
     pub fix: Option<Fix>,
-    /// The causes of this.
+    /// The underlying causes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub because: Vec<Cause>,
     #[serde(skip)]
@@ -38,46 +38,46 @@ pub struct Cause {
 }
 
 impl Cause {
-    /// Something that is not as it should be.
+    /// Creates a cause that reports a problem.
     pub(super) fn new(text: impl Into<String>) -> Self {
         Self { text: text.into(), ..Self::default() }
     }
 
-    /// Something that is as it should be.
+    /// Creates a cause that reports a healthy state.
     pub(super) fn healthy(text: impl Into<String>) -> Self {
         Self { state: CauseState::Healthy, ..Self::new(text) }
     }
 
-    /// Something that was explained further up.
+    /// Creates a cause that refers to an earlier explanation.
     pub(super) fn already_explained(text: impl Into<String>) -> Self {
         Self { state: CauseState::AlreadyExplained, ..Self::new(text) }
     }
 
-    /// With what to do about it.
+    /// Sets the suggested fix.
     pub(super) fn fix(mut self, fix: impl Into<Fix>) -> Self {
         self.fix = Some(fix.into());
         self
     }
 
-    /// With what lies behind it.
+    /// Appends underlying causes.
     pub(super) fn because(mut self, causes: impl IntoIterator<Item = Cause>) -> Self {
         self.because.extend(causes);
         self
     }
 
-    /// With what a program said; empty lines are left out.
+    /// Appends verbatim output, skipping empty lines.
     pub(super) fn output(mut self, output: &str) -> Self {
         self.output
             .extend(output.lines().map(str::trim_end).filter(|line| !line.is_empty()).map(str::to_owned));
         self
     }
 
-    /// Whether this is as it should be, and all behind it.
+    /// Returns whether this cause and all underlying causes are healthy.
     pub(super) fn is_healthy(&self) -> bool {
         self.state == CauseState::Healthy && self.because.iter().all(Cause::is_healthy)
     }
 
-    /// Whether somebody has to do something about this, or something has gone wrong: the rest goes on by itself.
+    /// Returns whether the tree contains a fix or error output. Other causes resolve on their own.
     pub(super) fn needs_attention(&self) -> bool {
         self.fix.is_some() || !self.output.is_empty() || self.because.iter().any(Cause::needs_attention)
     }
@@ -89,7 +89,7 @@ impl Cause {
         self.because.iter_mut().for_each(|cause| cause.map_commands(rewrite));
     }
 
-    /// Whether this ends, everywhere, in what was explained before.
+    /// Returns whether every unhealthy branch ends in an earlier explanation.
     fn is_already_explained(&self) -> bool {
         match self.because.as_slice() {
             [] => self.state == CauseState::AlreadyExplained,
@@ -98,32 +98,31 @@ impl Cause {
     }
 }
 
-/// Whether some of it was explained before, and the rest is as it should be.
+/// Returns whether at least one cause was explained earlier and all others are healthy.
 fn are_already_explained(causes: &[Cause]) -> bool {
     causes.iter().any(Cause::is_already_explained)
         && causes.iter().all(|cause| cause.is_already_explained() || cause.is_healthy())
 }
 
-/// Everything there is to say about one object.
+/// The complete explanation of one object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Chain {
-    /// What keeps the object from its goal; one line that says so when nothing does.
+    /// The causes that keep the object from its desired state, or one line that reports it healthy.
     pub causes: Vec<Cause>,
 }
 
 impl Chain {
-    /// Changes what is said to be done. Its commands are those for the default stead: who asked another one needs more
-    /// flags.
+    /// Rewrites every suggested command. Commands target the default instance, so other instances need extra flags.
     pub fn map_commands(&mut self, rewrite: &impl Fn(&str) -> String) {
         self.causes.iter_mut().for_each(|cause| cause.map_commands(rewrite));
     }
 
-    /// Whether nothing keeps the object from its goal.
+    /// Returns whether the object is in its desired state.
     pub(super) fn is_healthy(&self) -> bool {
         self.causes.iter().all(Cause::is_healthy)
     }
 
-    /// Whether all of it was explained with another object.
+    /// Returns whether all problems were already explained under another object.
     pub(super) fn is_already_explained(&self) -> bool {
         are_already_explained(&self.causes)
     }
@@ -135,7 +134,7 @@ impl fmt::Display for Chain {
     }
 }
 
-/// Several chains one after the other. What holds for many objects is told of the first of them.
+/// Renders several chains in order. A cause shared by many objects is printed in full only once.
 pub fn render_chains<'c>(chains: impl IntoIterator<Item = &'c Chain>) -> String {
     struct CauseList<'c>(Vec<&'c Cause>);
     impl fmt::Display for CauseList<'_> {
@@ -146,7 +145,7 @@ pub fn render_chains<'c>(chains: impl IntoIterator<Item = &'c Chain>) -> String 
     CauseList(chains.into_iter().flat_map(|chain| &chain.causes).collect()).to_string()
 }
 
-/// Causes beside each other, those together that are alike.
+/// Renders sibling causes, collapsing identical ones.
 fn render_all<'c>(
     causes: impl Iterator<Item = &'c Cause>,
     depth: usize,
@@ -168,7 +167,7 @@ fn line_prefix(depth: usize) -> String {
     format!("{}{bullet}", " ".repeat(depth.saturating_sub(1) * 2))
 }
 
-/// A line, what was said, what lies behind it, and last what to do: where the eye ends up.
+/// Renders a cause's text, output and underlying causes, then its fix, which is most visible at the end.
 fn render(cause: &Cause, depth: usize, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     writeln!(f, "{}{}", line_prefix(depth), cause.text)?;
     let indent = " ".repeat(depth * 2);

@@ -1,4 +1,4 @@
-//! Claims: no volume yet, none any more, or not gone yet.
+//! Explains PVCs that are pending, lost or terminating.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use serde_json::json;
@@ -19,7 +19,7 @@ use crate::volume_binder::source::{self, Source};
 use crate::volume_binder::{VolumeBinder, reasons};
 use crate::world::Key;
 
-/// The provisioner of classes whose volumes are made by hand.
+/// The provisioner of StorageClasses for statically provisioned volumes.
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 
 impl Explainer<'_> {
@@ -50,7 +50,7 @@ impl Explainer<'_> {
         self.waiting_claim(claim, waiting)
     }
 
-    /// A claim for which something is still to be done.
+    /// Explains a PVC for which the volume binder reports a wait.
     fn waiting_claim(&mut self, claim: &PersistentVolumeClaim, waiting: Waiting) -> Cause {
         let (ns, claim_name) = (namespace(&claim.metadata), name(&claim.metadata));
         let message = waiting.message.trim_end_matches('.');
@@ -58,7 +58,7 @@ impl Explainer<'_> {
         let class = class_name(claim).unwrap_or_default();
         let owner = volume_name(claim).and_then(|volume| self.volume_owner(volume));
         match waiting.reason {
-            // Volumes made by hand need no object of their class.
+            // Statically provisioned volumes need no StorageClass object.
             reasons::STORAGE_CLASS_MISSING if self.volumes_of_class(class).next().is_some() => {
                 let text = format!("pvc/{claim_name} has no volume: none of class \"{class}\" fits");
                 Cause::new(text).because(self.volume_mismatches(claim, None)).fix(self.provide_volume_advice())
@@ -105,7 +105,7 @@ impl Explainer<'_> {
         }
     }
 
-    /// Whether the wait rests on volumes or classes that may be there, and cannot be read.
+    /// Returns whether the wait depends on PVs or StorageClasses that the user cannot read.
     fn depends_on_hidden_kinds(&self, waiting: &Waiting) -> bool {
         let required_kinds: &[&str] = match waiting.reason {
             reasons::CLAIM_IN_USE | reasons::SOURCE_NOT_READY => return false,
@@ -115,7 +115,7 @@ impl Explainer<'_> {
         required_kinds.iter().any(|kind| self.world.is_hidden(kind))
     }
 
-    /// What those have said of a claim who can see its volume and class.
+    /// Explains a PVC from its events, for users who cannot read its PV or StorageClass.
     fn claim_from_events(&self, claim: &PersistentVolumeClaim, ns: &str, claim_name: &str) -> Cause {
         let phase = claim_phase(claim);
         if phase == Some("Bound") {
@@ -136,7 +136,7 @@ impl Explainer<'_> {
         Cause::new(format!("pvc/{claim_name} has no volume yet")).output(detail)
     }
 
-    /// A claim that is kept for a pod.
+    /// Explains a terminating PVC that a pod still uses.
     fn claim_in_use(&mut self, claim: &PersistentVolumeClaim, waiting: Waiting) -> Cause {
         let ns = namespace(&claim.metadata);
         let (pod, flag) = (waiting.blocker.name, namespace_flag(ns));
@@ -145,7 +145,7 @@ impl Explainer<'_> {
         let is_stateful = existing
             .and_then(|pod| controller_of(&pod.metadata))
             .is_some_and(|owner| owner.kind == "StatefulSet");
-        // Whose explanation may be what led here.
+        // The pod's own explanation may have led here.
         let underlying = (!self.has_visited("Pod", ns, &pod)).then(|| self.explain_object("Pod", ns, &pod));
         let cause = Cause::new(waiting.message).because(underlying);
         let cause = cause.because(external_finalizers("pvc", &claim.metadata));
@@ -158,7 +158,7 @@ impl Explainer<'_> {
         cause.fix(Fix::run(Remedy::ReleaseClaim, format!("to release it{next}"), command).then(undelete))
     }
 
-    /// What a pod loses when it ends: claims of it that are being deleted.
+    /// Explains the pod's terminating PVCs, which are deleted when the pod stops.
     pub(super) fn terminating_claims(&mut self, pod: &Pod) -> Vec<Cause> {
         let (ns, world) = (namespace(&pod.metadata), self.world);
         let terminating = claim_names(pod).filter(|claim| {
@@ -171,7 +171,7 @@ impl Explainer<'_> {
         unvisited.iter().map(|claim| self.explain_object("PersistentVolumeClaim", ns, claim)).collect()
     }
 
-    /// How the data of a claim is had back once the claim is gone: what stead has made goes to the trash first.
+    /// Advises how to recover a deleted PVC's data. Volumes that stead provisioned are moved to the trash first.
     fn undelete_fix(&self, claim: &PersistentVolumeClaim) -> Fix {
         let volume = volume_of(self.world, claim);
         let is_recoverable = |volume: &&PersistentVolume| {
@@ -189,7 +189,7 @@ impl Explainer<'_> {
         })
     }
 
-    /// A claim that is kept for those that are filled from it.
+    /// Explains a terminating PVC that is still being cloned.
     fn clone_source(&mut self, claim: &PersistentVolumeClaim) -> Cause {
         let (world, pvc_name) = (self.world, name(&claim.metadata));
         let text = format!("pvc/{pvc_name} is being deleted: it goes once the PVCs that copy it are filled");
@@ -199,7 +199,7 @@ impl Explainer<'_> {
         Cause::new(text).because(causes.collect::<Vec<_>>())
     }
 
-    /// How a claim gets a volume that none of those that exist is.
+    /// Returns the advice for a PVC that no existing PV matches.
     pub(super) fn provide_volume_advice(&self) -> String {
         let classes = self.world.storage_classes.iter().filter(|class| class.provisioner != NO_PROVISIONER);
         let names: Vec<&str> = classes.map(|class| name(&class.metadata)).collect();
@@ -217,7 +217,7 @@ impl Explainer<'_> {
         format!("or recreate the PVC with an existing StorageClass: {}", names.join(", ")).into()
     }
 
-    /// The pods that mount the claim, and why they are not placed.
+    /// Explains why the pods that mount the PVC are not scheduled.
     fn claim_consumers(&mut self, ns: &str, claim: &str) -> Vec<Cause> {
         let pods = self.world.pods.in_namespace(ns);
         let consumers: Vec<String> = pods
@@ -230,7 +230,7 @@ impl Explainer<'_> {
         consumers.iter().map(|pod| self.explain_object("Pod", ns, pod)).collect()
     }
 
-    /// A claim whose data is not there yet.
+    /// Explains a PVC that is waiting for its data source.
     fn unpopulated_claim(&mut self, claim: &PersistentVolumeClaim, claim_name: &str, message: &str) -> Cause {
         let cause = Cause::new(format!("pvc/{claim_name} is not filled yet: {message}"));
         let ns = namespace(&claim.metadata);
@@ -266,7 +266,7 @@ impl Explainer<'_> {
             .fix(format!("install {provisioner} if it is not there, or use a class of {PROVISIONER}"))
     }
 
-    /// The pod for which a claim of this name is made, and the volume.
+    /// Returns the names of the pod and ephemeral volume that need a PVC with this name.
     fn ephemeral_volume(&self, ns: &str, claim: &str) -> Option<(String, String)> {
         let pods = self.world.pods.in_namespace(ns);
         let volumes =
@@ -275,7 +275,7 @@ impl Explainer<'_> {
         matching.next().map(|(pod, volume, _)| (name(&pod.metadata).to_owned(), volume.name.clone()))
     }
 
-    /// A claim that is not there: one that its set makes together with a pod leads to the set.
+    /// Explains a missing PVC. If a StatefulSet creates it along with a pod, the chain continues there.
     fn missing_claim(&mut self, ns: &str, claim_name: &str) -> Cause {
         let cause = Cause::new(format!("pvc/{claim_name} does not exist"));
         if let Some((pod, volume)) = self.ephemeral_volume(ns, claim_name) {

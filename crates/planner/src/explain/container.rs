@@ -1,4 +1,4 @@
-//! Containers: waiting, ended, or running and not Ready.
+//! Explains containers that are waiting, terminated, or running but not Ready.
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{
@@ -10,10 +10,10 @@ use crate::objects::{name, namespace};
 use crate::pod_actions::START_ERROR;
 use crate::pods::{self, spec};
 
-/// What a node reports of a pod that it cannot start.
+/// The event reasons for a pod that its node cannot start.
 const START_FAILURE_REASONS: &[&str] = &["FailedMount", "FailedCreatePodSandBox"];
 
-/// Whether the container runs, has run, or was to: then what it refers to was there once.
+/// Returns whether the node has tried to create the container, which implies that its references once existed.
 pub(super) fn has_run(status: &ContainerStatus) -> bool {
     let state = status.state.clone().unwrap_or_default();
     let reason = state.waiting.and_then(|waiting| waiting.reason).unwrap_or_default();
@@ -30,7 +30,7 @@ pub(super) fn needs_start(pod: &Pod, status: &ContainerStatus) -> bool {
     state.running.is_none() && !init_succeeded
 }
 
-/// What keeps this container from being Ready, if anything does.
+/// Returns the reason why the container is not Ready, if any.
 pub(super) fn problem(explainer: &Explainer<'_>, pod: &Pod, status: &ContainerStatus) -> Option<Cause> {
     let state = status.state.as_ref()?;
     if let Some(waiting) = &state.waiting {
@@ -51,7 +51,7 @@ pub(super) fn problem(explainer: &Explainer<'_>, pod: &Pod, status: &ContainerSt
     Some(probe::problem(explainer, pod, status))
 }
 
-/// A container that has ended, and what its node complains of since: that keeps it from starting again.
+/// Explains a terminated container, including any later node error that prevents its restart.
 fn terminated_problem(
     explainer: &Explainer<'_>,
     pod: &Pod,
@@ -92,7 +92,7 @@ fn waiting_problem(
             cause
         }
         "ContainerCreating" | "PodInitializing" | "" if is_blocked_by_init(pod, container) => return None,
-        // It is on its way: only what somebody complained about is worth a line.
+        // The container is starting. Report only an image pull or a warning event.
         "ContainerCreating" | "PodInitializing" | "" => {
             let event = |reasons| {
                 explainer.latest_event("Pod", namespace(&pod.metadata), name(&pod.metadata), reasons)
@@ -125,7 +125,7 @@ fn node_error(text: String, error: &str) -> Cause {
     }
 }
 
-/// A container that is started again and again, and why it ends.
+/// Explains a container in `CrashLoopBackOff` and why it exits.
 fn crash_loop(explainer: &Explainer<'_>, pod: &Pod, status: &ContainerStatus, detail: &str) -> Cause {
     let container = &status.name;
     let restarts = match status.restart_count {
@@ -140,7 +140,7 @@ fn crash_loop(explainer: &Explainer<'_>, pod: &Pod, status: &ContainerStatus, de
     });
     let text = format!("container {container} is in CrashLoopBackOff ({restarts}{next})");
     let cause = Cause::new(text).because(termination);
-    // What was never started has no log.
+    // A container that never started has no log.
     if has_fix || self::last_termination(status).is_some_and(is_start_error) {
         return cause;
     }
@@ -153,7 +153,8 @@ pub(super) fn logs_fix(text: &str, pod: &Pod, container: &str, flags: &str) -> F
     Fix::run(Remedy::Logs, text, format!("stead logs {pod}{flag} -c {container}{flags}"))
 }
 
-/// When the container is started again, by the pause that its node told (`back-off 40s restarting failed …`).
+/// Returns the time until the next restart, from the backoff in the node's message (`back-off 40s restarting failed
+/// …`).
 fn next_start(explainer: &Explainer<'_>, status: &ContainerStatus, detail: &str) -> Option<String> {
     let backoff = detail.strip_prefix("back-off ")?.split(' ').next()?;
     let backoff: SignedDuration = backoff.parse().ok()?;
@@ -162,13 +163,13 @@ fn next_start(explainer: &Explainer<'_>, status: &ContainerStatus, detail: &str)
     Some(if remaining > 0 { format!("in {remaining} s") } else { "now".to_owned() })
 }
 
-/// The end of the container's last run.
+/// Returns the container's most recent terminated state.
 pub(super) fn last_termination(status: &ContainerStatus) -> Option<&ContainerStateTerminated> {
     let current = status.state.as_ref().and_then(|state| state.terminated.as_ref());
     current.or_else(|| status.last_state.as_ref()?.terminated.as_ref())
 }
 
-/// How the container's last run ended, with its last words.
+/// Explains how the container last terminated, with its termination message.
 pub(super) fn last_run(explainer: &Explainer<'_>, pod: &Pod, status: &ContainerStatus) -> Option<Cause> {
     let termination = last_termination(status)?;
     let ago =
@@ -182,7 +183,7 @@ pub(super) fn last_run(explainer: &Explainer<'_>, pod: &Pod, status: &ContainerS
             .because(explainer.full_volumes(pod, &status.name, termination))
             .because(explainer.version_mismatch(pod, &status.name, output));
     } else if probe::kill_cause(explainer, pod, status).is_some() {
-        // It exited cleanly because it was asked to.
+        // The container exited cleanly because the node stopped it.
         return Some(cause);
     }
     Some(match exit_fix(pod, status, termination) {
@@ -211,7 +212,7 @@ pub(super) fn should_restart(pod: &Pod, container: &str, exit_code: i32) -> bool
     }
 }
 
-/// The signal that such an exit code tells of, where it is one that people meet (128 and the signal's number).
+/// Returns the name of a common signal for an exit code of 128 plus the signal number.
 fn signal(exit_code: i32) -> Option<&'static str> {
     Some(match exit_code {
         131 => "SIGQUIT",
@@ -237,7 +238,7 @@ fn exit_fix(pod: &Pod, status: &ContainerStatus, termination: &ContainerStateTer
             Some(format!("it needs more memory: raise resources.limits.memory{current}"))
         }
         _ if is_start_error(termination) => start_fix(detail).map(str::to_owned),
-        // Shells end so, and mostly say which command it was.
+        // Shells use these exit codes, and usually print the failing command.
         (_, 126 | 127) if detail.is_empty() => Some(
             "a command was not found, or may not be run: correct the container's command or args".to_owned(),
         ),
@@ -248,12 +249,12 @@ fn exit_fix(pod: &Pod, status: &ContainerStatus, termination: &ContainerStateTer
     }
 }
 
-/// Whether the program never ran (`ContainerCannotRun` is dockershim's and containerd's word for it).
+/// Returns whether the process never started. dockershim and containerd report this as `ContainerCannotRun`.
 fn is_start_error(termination: &ContainerStateTerminated) -> bool {
     matches!(termination.reason.as_deref(), Some(START_ERROR | "ContainerCannotRun"))
 }
 
-/// What helps a program that could not be started, where its node does not say that itself.
+/// Returns advice for a start error whose message does not include any.
 fn start_fix(detail: &str) -> Option<&'static str> {
     let contains = |needle: &str| detail.contains(needle);
     if contains("executable file not found") || contains(": stat /") {
@@ -268,12 +269,12 @@ fn start_fix(detail: &str) -> Option<&'static str> {
     }
 }
 
-/// Whether the container is one of those that come before the others.
+/// Returns whether the named container is an init container.
 pub(super) fn is_init(pod: &Pod, container: &str) -> bool {
     spec(pod).is_some_and(|spec| spec.init_containers.iter().flatten().any(|c| c.name == container))
 }
 
-/// Whether an init container that comes before this one has not done its part.
+/// Returns whether an earlier init container has not yet succeeded or, for a sidecar, started.
 fn is_blocked_by_init(pod: &Pod, container: &str) -> bool {
     let statuses = pod.status.iter().flat_map(|status| status.init_container_statuses.iter().flatten());
     let mut before = statuses.take_while(|status| status.name != container);
@@ -284,18 +285,18 @@ fn is_blocked_by_init(pod: &Pod, container: &str) -> bool {
     })
 }
 
-/// Whether the init container goes on beside the others.
+/// Returns whether the init container is a sidecar.
 fn is_sidecar(pod: &Pod, container: &str) -> bool {
     find(pod, container).is_some_and(pods::is_sidecar)
 }
 
-/// The container of this name.
+/// Returns the regular or init container with this name.
 pub(super) fn find<'p>(pod: &'p Pod, container: &str) -> Option<&'p Container> {
     let spec = spec(pod)?;
     spec.containers.iter().chain(spec.init_containers.iter().flatten()).find(|c| c.name == container)
 }
 
-/// The image that the container asks for.
+/// Returns the image in the container's spec.
 pub(super) fn image(pod: &Pod, container: &str) -> String {
     find(pod, container).and_then(|c| c.image.clone()).unwrap_or_default()
 }

@@ -10,7 +10,7 @@ use crate::objects::{controller_of, label, name, namespace};
 use crate::pods::container_statuses;
 use crate::world::strip_group;
 
-/// How long a crash is reported. Events, which explain many crashes, are kept for as long.
+/// The period for which a crash is reported. Events, which explain many crashes, are kept for as long.
 pub const RECENT_CRASH_PERIOD: SignedDuration = SignedDuration::from_hours(1);
 /// The number of crashes that are reported in full. Older ones are counted.
 const MAX_CRASHES: usize = 3;

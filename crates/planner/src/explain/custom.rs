@@ -1,16 +1,15 @@
-//! Custom resources: stead keeps them, and somebody's controller acts on them. What that says of an object stands in
-//! its conditions.
+//! Explains custom resources from the status conditions that their external controllers write.
 
 use serde_json::Value;
 
 use super::{Cause, Explainer, Fix, Remedy, namespace_flag};
 
-/// Conditions that are good news when they do not hold.
+/// The condition types that indicate a problem when `True`.
 const NEGATIVE_CONDITIONS: [&str; 7] =
     ["Degraded", "Error", "Failed", "Failing", "ReconcileError", "Stalled", "Terminating"];
 
 impl Explainer<'_> {
-    /// How a custom resource is, as far as its controller tells.
+    /// Explains a custom resource from its status.
     pub(super) fn custom_resource(&self, display_name: &str, namespace: &str, name: &str) -> Cause {
         if self.requested_object["metadata"]["name"] != name {
             return Cause::healthy(format!("{display_name} is there"));

@@ -1,5 +1,6 @@
-//! The Service that gives a set's pods their DNS names: the API never checks that it exists. It need not be headless:
-//! pods have names below one with an address of its own, too (`CoreDNS`, `plugin/kubernetes`, `findServices`).
+//! Checks the governing Service that gives a StatefulSet's pods their DNS names. The API server never verifies that it
+//! exists. It need not be headless: pods also get names under a Service with a cluster IP (`CoreDNS`,
+//! `plugin/kubernetes`, `findServices`).
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Service;
@@ -9,7 +10,7 @@ use super::{Cause, Explainer, Remedy, create_fix, edit_fix, namespace_flag};
 use crate::objects::{name, namespace};
 
 impl Explainer<'_> {
-    /// Why no DNS name leads to a pod of the set, if none does.
+    /// Returns a cause if the DNS names of the StatefulSet's pods do not resolve.
     pub(super) fn governing_service_problem(&self, set: &StatefulSet) -> Option<Cause> {
         let spec = set.spec.as_ref()?;
         let service_name = spec.service_name.as_deref().filter(|service| !service.is_empty())?;
@@ -38,7 +39,7 @@ impl Explainer<'_> {
             ));
         }
         let selector = service.spec.as_ref().filter(|spec| spec.cluster_ip.as_deref() == Some("None"));
-        // One with an address is for clients, and may lead them to some of the pods on purpose.
+        // A Service with a cluster IP is for clients, and may select only some pods on purpose.
         let selector = selector.and_then(|spec| spec.selector.as_ref());
         let labels = spec.template.metadata.as_ref().and_then(|meta| meta.labels.as_ref());
         let mismatch = selector

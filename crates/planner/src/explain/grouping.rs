@@ -1,23 +1,24 @@
-//! Fifty pods that wait for one thing: it is told of the first, and the others are named.
+//! Groups identical causes: if many pods wait for the same thing, the first is explained and the rest are listed by
+//! name.
 
 use super::Cause;
 
-/// So many alike are told together; of fewer each has lines of its own.
+/// The minimum number of identical causes that are collapsed.
 const MIN_GROUP_SIZE: usize = 3;
-/// At most so many of the others are named.
+/// The maximum number of names in a summary line.
 const MAX_NAMES: usize = 3;
 
-/// Causes that say the same but for a name.
+/// Causes that differ only in an object name.
 pub(super) struct Group<'c> {
     pub(super) causes: Vec<&'c Cause>,
-    /// What the others are called where the first one has its name: `pod/web-1`.
+    /// The object names of all causes but the first, such as `pod/web-1`.
     names: Vec<&'c str>,
-    /// The whole text of the first one, without ages.
+    /// The full text of the first cause, with ages masked.
     text: String,
 }
 
 impl Group<'_> {
-    /// The line that stands for all but the first, where they are many.
+    /// Returns the line that summarises all causes but the first, or `None` for a small group.
     pub(super) fn summary_line(&self) -> Option<String> {
         let count = self.names.len();
         if count + 1 < MIN_GROUP_SIZE {
@@ -31,7 +32,7 @@ impl Group<'_> {
     }
 }
 
-/// The causes in their order, each with those like it behind it.
+/// Groups identical causes, in order of first appearance.
 pub(super) fn groups<'c>(causes: impl Iterator<Item = &'c Cause>) -> Vec<Group<'c>> {
     let mut groups: Vec<Group<'c>> = Vec::new();
     for cause in causes {
@@ -47,7 +48,7 @@ pub(super) fn groups<'c>(causes: impl Iterator<Item = &'c Cause>) -> Vec<Group<'
     groups
 }
 
-/// What this cause has in place of the name in the first one of the group, if that is all that differs.
+/// Returns the object name in `cause` if that is its only difference from the group's first cause.
 fn differing_name<'c>(group: &Group<'_>, cause: &'c Cause) -> Option<&'c str> {
     let is_punctuation = |c: char| matches!(c, ':' | ',' | '.');
     let words =
@@ -66,7 +67,7 @@ fn differing_name<'c>(group: &Group<'_>, cause: &'c Cause) -> Option<&'c str> {
     (group.text.replace(first_name, name(other)) == text(cause)).then_some(other)
 }
 
-/// All that a cause says, without ages: what began a second later is no other thing.
+/// Returns a cause's full text with ages masked, so that causes that began at different times compare equal.
 fn text(cause: &Cause) -> String {
     let mut out = String::new();
     let fix = cause.fix.as_ref().map(ToString::to_string);
@@ -78,7 +79,7 @@ fn text(cause: &Cause) -> String {
     cause.because.iter().fold(out, |out, cause| out + &text(cause) + "\n")
 }
 
-/// Whether a word is one of `40s`, `5m` or `(2d3h)`.
+/// Returns whether a word is an age such as `40s`, `5m` or `(2d3h)`.
 fn is_age(word: &str) -> bool {
     let word = word.trim_matches(['(', ')', ',', ';']);
     word.starts_with(|c: char| c.is_ascii_digit())

@@ -1,4 +1,4 @@
-//! Updates that somebody holds on purpose, and the command that lets them go on.
+//! Explains rollouts that are intentionally on hold, with the command that resumes them.
 
 use k8s_openapi::api::core::v1::Pod;
 
@@ -9,7 +9,7 @@ use crate::pods::spec;
 use crate::world::World;
 use crate::{deployment, stateful_set};
 
-/// Takes the way out off what is said of such an update, as conditions have it, and gives it as a command.
+/// Strips the advice that conditions show from the wait's message, and returns it as a command.
 pub(super) fn take_resume_fix(world: &World, waiting: &mut Waiting) -> Option<Fix> {
     let (kind, name, flag) =
         (waiting.waiter.kind.as_str(), &waiting.waiter.name, namespace_flag(&waiting.waiter.namespace));
@@ -45,7 +45,7 @@ pub(super) fn take_resume_fix(world: &World, waiting: &mut Waiting) -> Option<Fi
     Some(fix)
 }
 
-/// Stands before the deletion that updates a pod.
+/// The text that precedes the delete command in an `OnDelete` message.
 const FOR_INSTANCE: &str = ", for instance: ";
 
 /// Advises deleting a pod that its controller recreates, with a warning about volumes that do not outlive it.

@@ -1,4 +1,4 @@
-//! Images that a node cannot get: a wrong name, no access, no network, or nobody allowed to fetch it.
+//! Explains image pull failures: a wrong name, missing credentials, network errors or the pull policy.
 
 use k8s_openapi::api::core::v1::Pod;
 
@@ -6,30 +6,30 @@ use super::{Cause, Explainer, Fix, Remedy, container, namespace_flag};
 use crate::objects::{controller_of, name, namespace};
 use crate::pods::spec;
 
-/// What is wrong, as far as the node's words tell.
+/// The kind of pull failure, derived from the node's error message.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum PullFailure {
-    /// The name cannot be read.
+    /// The image name cannot be parsed.
     InvalidName,
-    /// The registry does not have it.
+    /// The registry does not have the image.
     NotFound,
-    /// The registry wants (other) credentials, or does not say whether it has it.
+    /// The registry requires valid credentials, or hides whether the image exists.
     Unauthorized,
-    /// The registry wants fewer requests, or is down for now.
+    /// The registry is rate limiting or temporarily unavailable.
     Busy,
-    /// The registry was not reached.
+    /// The registry is unreachable.
     Unreachable,
-    /// It is not here, and the pod forbids to fetch it.
+    /// The image is not on the node and the pull policy is `Never`.
     NeverPull,
     /// The proxy failed.
     Proxy,
     /// The layers do not fit on the disk.
     DiskFull,
-    /// Anything else.
+    /// Any other failure.
     Unknown,
 }
 
-/// Words of ours and of containerd's by which troubles are told apart, the more telling ones first.
+/// Substrings of stead's and containerd's errors that identify each failure, most specific first.
 const ERROR_PATTERNS: &[(&str, PullFailure)] = &[
     ("through proxy ", PullFailure::Proxy),
     ("not enough disk space", PullFailure::DiskFull),
@@ -51,7 +51,7 @@ const ERROR_PATTERNS: &[(&str, PullFailure)] = &[
     ("network is unreachable", PullFailure::Unreachable),
 ];
 
-/// Why the container has no image, with what its node said last of it.
+/// Explains why the container has no image, quoting the node's last error.
 pub(super) fn problem(
     explainer: &Explainer<'_>,
     pod: &Pod,
@@ -64,7 +64,7 @@ pub(super) fn problem(
     let image = volume.map_or(container_image, |(_, reference)| reference.to_owned());
     let error = without_preamble(error, &image);
     let failure = classify(reason, error);
-    // Our own node gives advice behind what it found; what is below is more to the point.
+    // Drop the advice that stead's node appends to its error; the advice below is more specific.
     let detail =
         if failure == PullFailure::Unknown { error } else { error.split("; check ").next().unwrap_or(error) };
     let (summary, change_image, policy) = match volume {
@@ -118,7 +118,8 @@ pub(super) fn problem(
     }
 }
 
-/// The volume whose image the node spoke of, and that image, where it is not the container's own.
+/// Returns the name and image reference of the image volume that the error is about, unless it is the container's own
+/// image.
 fn failed_image_volume<'p>(pod: &'p Pod, container_image: &str, error: &str) -> Option<(&'p str, &'p str)> {
     let volumes = spec(pod).into_iter().flat_map(|spec| spec.volumes.iter().flatten());
     let mut images = volumes
@@ -139,7 +140,7 @@ fn classify(reason: &str, error: &str) -> PullFailure {
         .map_or(PullFailure::Unknown, |(_, failure)| *failure)
 }
 
-/// What went wrong, without that a pull did.
+/// Strips the generic "Failed to pull image" or back-off prefix from an error.
 fn without_preamble<'s>(error: &'s str, image: &str) -> &'s str {
     let mut error = error.trim();
     for preamble in ["Back-off pulling image", "Failed to pull image"] {
@@ -149,7 +150,7 @@ fn without_preamble<'s>(error: &'s str, image: &str) -> &'s str {
     error
 }
 
-/// The command that gives the container another image: where the pod is made from a template, in that.
+/// Advises changing the container's image, in the workload's template if the pod has one.
 fn set_image(explainer: &Explainer<'_>, pod: &Pod, container: &str) -> Fix {
     let (target, flag) = (workload(explainer, pod), namespace_flag(namespace(&pod.metadata)));
     Fix::run(Remedy::SetImage, "name another", format!("stead set image {target}{flag} {container}=IMAGE"))
@@ -181,7 +182,7 @@ fn pull_secrets(pod: &Pod) -> impl Iterator<Item = &str> {
     secrets.iter().map(|secret| secret.name.as_str())
 }
 
-/// Credentials that the pod names and that are not there.
+/// Returns a cause for each of the pod's image pull Secrets that does not exist.
 fn missing_secrets(explainer: &Explainer<'_>, pod: &Pod) -> Vec<Cause> {
     if explainer.world.is_hidden("Secret") {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! Pods that want to be near others, far from them, or spread with them: what of that a node cannot give.
+//! Explains why a node fails pod affinity, anti-affinity or topology spread constraints.
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use serde_json::{Value, json};
@@ -7,11 +7,11 @@ use super::{Cause, Explainer, Fix, Remedy, namespace_flag};
 use crate::objects::{controller_of, name, namespace};
 use crate::scheduler::{AffinityTerms, FilterFailure, conflicting_pod};
 
-/// Where pods say whom they do not want near.
+/// The field that contains the required anti-affinity terms.
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 
 impl Explainer<'_> {
-    /// Why other pods, or the lack of them, keep the pod from the node; nothing for refusals of other kinds.
+    /// Explains an inter-pod affinity or topology spread failure. Returns `None` for other filter failures.
     pub(super) fn affinity_failure(
         &self,
         pod: &Pod,
@@ -45,7 +45,7 @@ impl Explainer<'_> {
         })
     }
 
-    /// Two pods of which one does not want the other near.
+    /// Explains an anti-affinity conflict between two pods.
     fn anti_affinity_conflict(&self, pod: &Pod, node: &Node, is_own_rule: bool) -> Cause {
         let node_name = name(&node.metadata);
         let Some((other, label)) = conflicting_pod(self.world, node, pod, is_own_rule) else {
@@ -65,7 +65,7 @@ impl Explainer<'_> {
             1 => format!("{text}; there is no other node"),
             _ => text,
         };
-        // Its template may have changed since: then it alone still keeps others away.
+        // The template may have changed, leaving the rule only on the old pod.
         let is_outdated = !is_own_rule
             && self.top_level_owner(pod).is_some_and(|owner| self.top_level_owner(other) == Some(owner));
         Cause::new(text).fix(match is_outdated {
@@ -74,7 +74,7 @@ impl Explainer<'_> {
         })
     }
 
-    /// Kind, namespace and name of the object whose template a pod is made from.
+    /// Returns the kind, namespace and name of the workload whose template the pod was created from.
     pub(super) fn top_level_owner(&self, pod: &Pod) -> Option<(String, String, String)> {
         let ns = namespace(&pod.metadata);
         let owner = controller_of(&pod.metadata)?;
@@ -83,7 +83,7 @@ impl Explainer<'_> {
         Some((top.kind.clone(), ns.to_owned(), top.name.clone()))
     }
 
-    /// How pods are let onto one node that keep apart.
+    /// Advises how to let pods with anti-affinity share a node.
     fn drop_anti_affinity_fix(&self, pod: &Pod) -> Fix {
         // A Job's template is immutable, and other kinds keep theirs elsewhere or do not roll it out.
         let is_patchable = |kind: &str| matches!(kind, "StatefulSet" | "Deployment" | "DaemonSet");

@@ -1,8 +1,8 @@
-//! Kinds, by the words that people have for them.
+//! Resolves kind aliases.
 
 use crate::world::World;
 
-/// The kind that a word means, as kubectl takes it; of those that have nothing to say, only the kind's own name.
+/// Resolves a kubectl-style resource name to a kind. Kinds that are not listed here match only by their own name.
 pub(super) fn canonical_kind(world: &World, alias: &str) -> Option<&'static str> {
     let mut kinds = world.kinds().map(|(_, kind)| kind);
     if let Some(custom) = kinds.find(|kind| kind.contains('.') && kind.eq_ignore_ascii_case(alias)) {

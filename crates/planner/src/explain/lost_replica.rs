@@ -1,4 +1,4 @@
-//! Replicas whose machine is lost: what keeps them from beginning anew elsewhere, and where their old data is.
+//! Explains replicas on a lost node: what blocks their rebuild elsewhere, and where their old data is.
 
 use super::{Cause, Explainer, Fix, Remedy};
 use crate::Planner;
@@ -9,7 +9,7 @@ use crate::scheduler::node_of_volume;
 use crate::world::Key;
 
 impl Explainer<'_> {
-    /// Why replicas of a set do not begin anew: all of them, or the one of a pod.
+    /// Explains why a StatefulSet's replicas are not rebuilt, optionally for one pod only.
     pub(super) fn rebuild_blockers(&mut self, ns: &str, set: &str, pod: Option<&str>) -> Vec<Cause> {
         let mut plan = Rebuild.plan(self.world, &Key::new(ns, set), self.now);
         let is_of_pod = |message: &str| pod.is_none_or(|pod| message.split(',').next() == Some(pod));
@@ -17,7 +17,7 @@ impl Explainer<'_> {
         self.explain_waits(plan.waiting_on)
     }
 
-    /// The same of a pod, by its set.
+    /// Explains why the pod's StatefulSet does not rebuild it.
     pub(super) fn pod_rebuild_blockers(&mut self, ns: &str, pod: &str) -> Vec<Cause> {
         let existing = self.world.pods.get(ns, pod);
         let set = existing
@@ -26,8 +26,7 @@ impl Explainer<'_> {
         set.map_or_else(Vec::new, |set| self.rebuild_blockers(ns, &set.name, Some(pod)))
     }
 
-    /// The volumes that replicas had before they began anew; `pod_of` says which pod a claim is for, of those that are
-    /// asked about.
+    /// Reports the volumes retained from before a rebuild. `pod_of` maps a PVC to its pod, or to `None` to skip it.
     pub(super) fn retained_volumes(&self, ns: &str, pod_of: impl Fn(&str) -> Option<String>) -> Vec<Cause> {
         let volumes =
             left_behind(self.world, ns).filter_map(|(volume, claim)| Some((volume, claim, pod_of(claim)?)));
@@ -41,7 +40,7 @@ impl Explainer<'_> {
                 let command = format!("stead delete pv {volume_name}");
                 return Cause::healthy(summary).fix(Fix::run(Remedy::ForgetVolume, text, command));
             }
-            // Its commands are for another machine, whose flags are others.
+            // These commands run on another node with different flags, so they are part of the text, not the fix.
             Cause::healthy(format!(
                 "{summary}; there, `stead volume rm {volume_name}` deletes it, and `stead volume adopt {volume_name}` \
                  reserves it for {claim}"

@@ -1,7 +1,7 @@
-//! Why something is not as it should be: the chain of causes, down to one that somebody can act on.
+//! Implements `stead why`: follows the chain of causes from an unhealthy object to one that the user can act on.
 //!
-//! It reads what planners wait for (their `waiting_on`), what the node has seen (statuses, events) and what is
-//! missing in the world. It guesses nothing: where the trail ends, the chain ends. For `stead why`.
+//! The inputs are the planners' `waiting_on`, the statuses and events from nodes, and missing objects. Nothing is
+//! guessed: the chain ends where the evidence ends.
 
 mod budget;
 mod cause;
@@ -71,12 +71,12 @@ use crate::world::{Key, Object, World, strip_group};
 use crate::{PLANNERS, Planner, is_acted_on};
 use kinds::canonical_kind;
 
-/// What to do about something that is not there.
+/// The advice for an object that does not exist.
 const CHECK_NAME: &str = "check the name and the namespace (-n)";
 
-/// Explains the object `kind` (`StatefulSet`, also as `statefulset`, `sts`, `statefulsets`) of this name.
-/// `events` are those of the namespace (of a cluster-scoped object: those in `default`), in any order; `object` is the
-/// object as the API has it, or null.
+/// Explains the named object. `kind` may be an alias (`StatefulSet`, `statefulset`, `sts`, `statefulsets`). `events`
+/// are the namespace's events (`default` for a cluster-scoped object), in any order. `object` is the full API object,
+/// or null.
 pub fn explain(
     world: &World,
     events: &[Event],
@@ -106,12 +106,12 @@ pub fn explain(
     }
 }
 
-/// The flag that a command needs for objects of this namespace.
+/// Returns the `-n` flag for a command, or an empty string for the default namespace.
 pub fn namespace_flag(namespace: &str) -> String {
     if matches!(namespace, "" | "default") { String::new() } else { format!(" -n {namespace}") }
 }
 
-/// The command that makes a small object.
+/// Advises creating a small object from an inline manifest.
 fn create_fix(remedy: Remedy, object: &Value, flag: &str) -> Fix {
     Fix::run(remedy, "create it", format!("echo '{object}' | stead apply -f -{flag}"))
 }
@@ -131,15 +131,15 @@ type ObjectId = (String, String, String);
 
 struct Explainer<'w> {
     world: &'w World,
-    /// The object that is asked about, or null: of most kinds the world has more than this, of some only metadata.
+    /// The full requested object, or null. For some kinds, `World` caches only metadata.
     requested_object: &'w Value,
     events: &'w [Event],
     now: Timestamp,
-    /// What this chain has explained already: causes can go in a circle.
+    /// The objects already visited in this chain, to break cycles.
     visited: BTreeSet<ObjectId>,
-    /// What chains have explained that people read before this one.
+    /// The objects explained by chains that are printed before this one.
     explained: BTreeSet<ObjectId>,
-    /// What the scheduler is about to do: one plan of it is about all pods.
+    /// The scheduler's plan, computed once because it covers all pods.
     scheduling: OnceCell<Plan>,
 }
 
@@ -157,7 +157,7 @@ impl<'w> Explainer<'w> {
         }
     }
 
-    /// Everything about one object.
+    /// Returns all causes for one object.
     fn explain(&mut self, kind: &str, namespace: &str, name: &str) -> Chain {
         let mut causes = match kind {
             "StatefulSet" => self.stateful_set(namespace, name),
@@ -184,13 +184,13 @@ impl<'w> Explainer<'w> {
         Chain { causes }
     }
 
-    /// Whether the object was explained already, here or before.
+    /// Returns whether this chain or an earlier one has explained the object.
     fn has_visited(&self, kind: &str, namespace: &str, name: &str) -> bool {
         let key = (kind.to_owned(), namespace.to_owned(), name.to_owned());
         self.visited.contains(&key) || self.explained.contains(&key)
     }
 
-    /// Explains one object in one line and what lies behind it.
+    /// Explains one object in one line, with its underlying causes.
     fn explain_object(&mut self, kind: &str, namespace: &str, name: &str) -> Cause {
         let namespace = if self.world.is_cluster_scoped(kind) { "" } else { namespace };
         let key = (kind.to_owned(), namespace.to_owned(), name.to_owned());
@@ -222,7 +222,7 @@ impl<'w> Explainer<'w> {
         }
     }
 
-    /// What a plan waits for, one cause each; what it waits on is explained in turn.
+    /// Returns one cause per wait, and recursively explains the object being waited on.
     fn explain_waits(&mut self, waits: impl IntoIterator<Item = Waiting>) -> Vec<Cause> {
         let mut explained: BTreeSet<ObjectRef> = BTreeSet::new();
         let mut causes = Vec::new();
@@ -231,7 +231,7 @@ impl<'w> Explainer<'w> {
             let cause = Cause::new(self.format_wait(&waiting));
             let target = &waiting.blocker;
             let is_self = target.kind == waiting.waiter.kind && target.name == waiting.waiter.name;
-            // Several waits for one thing are explained once.
+            // Explain each target only once.
             let is_new = !is_self && explained.insert(target.clone());
             let blocked = self.blocked_content(&waiting);
             let underlying = blocked.or_else(|| {
@@ -259,13 +259,13 @@ impl<'w> Explainer<'w> {
         causes
     }
 
-    /// Whether a claim has no volume yet because no pod that mounts it has a node.
+    /// Returns whether a PVC has no selected node, because no pod that mounts it is scheduled.
     fn has_no_selected_node(&self, claim: &ObjectRef) -> bool {
         let claim = self.world.claims.get(&claim.namespace, &claim.name);
         claim.is_some_and(|claim| annotation(&claim.metadata, SELECTED_NODE).is_none())
     }
 
-    /// What waits and for what; a message that does not say who gets it said.
+    /// Formats a wait, adding the waiting object's name if the message lacks it.
     fn format_wait(&self, waiting: &Waiting) -> String {
         let (subject, text) = (display_name(&waiting.waiter), &waiting.message);
         let started = waiting.since.filter(|since| self.now.duration_since(*since).as_secs() > 0);
@@ -277,8 +277,8 @@ impl<'w> Explainer<'w> {
         }
     }
 
-    /// Any other kind: what its planners are about to do, what any planner says that the object waits for, and how it
-    /// is when that is nothing. A new kind needs nothing here.
+    /// Explains any other kind from its planners' next step, its waits or, failing those, its status summary. A new
+    /// kind needs no change here.
     fn explain_generic(&mut self, kind: &str, namespace: &str, name: &str) -> Cause {
         let display_name = format!("{}/{name}", kind.to_lowercase());
         let Some(object) = self.world.find(kind, namespace, name) else {
@@ -287,7 +287,7 @@ impl<'w> Explainer<'w> {
         let mut causes = Vec::new();
         let (version, _) = object.kind();
         let planners = || PLANNERS.iter().filter(|planner| planner.acts_on().contains(&object.kind()));
-        // What is done for all of a namespace, or of the cluster, is no step that somebody waits for.
+        // Skip namespace-wide and cluster-wide plans, whose actions are not steps for this object.
         for planner in planners().filter(|_| !namespace.is_empty()) {
             let plan = planner.plan(self.world, &Key::new(namespace, name), self.now);
             causes.extend(self.next_step(kind, namespace, name, &plan));
@@ -310,7 +310,7 @@ impl<'w> Explainer<'w> {
         }
     }
 
-    /// What planners say that this object waits for.
+    /// Returns the waits that any planner reports for the object.
     fn waits_of(&self, object: &Object) -> Vec<Waiting> {
         let reference = object.reference();
         let mut waits: Vec<Waiting> = Vec::new();
@@ -328,17 +328,17 @@ impl<'w> Explainer<'w> {
         waits
     }
 
-    /// What the garbage collector makes of an object.
+    /// Returns the garbage collector's plan for an object.
     fn gc_plan(&self, kind: &str, namespace: &str, name: &str) -> Plan {
         GarbageCollector.plan(self.world, &Key::new(namespace, &format!("{kind} {name}")), self.now)
     }
 
-    /// The latest event about the object with one of these reasons; of all Warnings when none are named.
+    /// Returns the object's latest event with one of `reasons`, or its latest Warning if `reasons` is empty.
     fn latest_event(&self, kind: &str, namespace: &str, name: &str, reasons: &[&str]) -> Option<&'w Event> {
         self.latest_event_matching(kind, namespace, name, reasons, |_| true)
     }
 
-    /// The latest such event that is as wanted.
+    /// Returns the object's latest event that matches both `reasons` and `predicate`.
     fn latest_event_matching(
         &self,
         kind: &str,
@@ -350,7 +350,7 @@ impl<'w> Explainer<'w> {
         let current = self.world.find(kind, namespace, name);
         let is_about = |event: &&Event| {
             let object = &event.involved_object;
-            // What was said of an earlier object of that name is not said of this one.
+            // Ignore events of an earlier object with the same name.
             let uid_matches = match (object.uid.as_deref(), &current) {
                 (Some(event_uid), Some(current)) if !event_uid.is_empty() => {
                     event_uid == uid(current.metadata())
@@ -370,7 +370,7 @@ impl<'w> Explainer<'w> {
         events.filter(|event| predicate(event)).max_by_key(|event| last_observed(event))
     }
 
-    /// How long ago a moment was, in a few words.
+    /// Formats the time elapsed since `then`.
     fn age(&self, then: Timestamp) -> String {
         match apimachinery::time::human_age(then, self.now) {
             age if age == "0s" => "less than a second".to_owned(),
@@ -379,12 +379,12 @@ impl<'w> Explainer<'w> {
     }
 }
 
-/// What an event says.
+/// Returns an event's message.
 fn message(event: &Event) -> &str {
     event.message.as_deref().unwrap_or_default()
 }
 
-/// When an event was told last.
+/// Returns when an event last occurred.
 fn last_observed(event: &Event) -> Option<Timestamp> {
     let series = event.series.as_ref().and_then(|series| series.last_observed_time.as_ref());
     let last = series.map(|time| time.0).or(event.last_timestamp.as_ref().map(|time| time.0));
@@ -392,11 +392,11 @@ fn last_observed(event: &Event) -> Option<Timestamp> {
     observed.or(event.metadata.creation_timestamp.as_ref().map(|time| time.0))
 }
 
-/// Finalizers that this program takes off by itself, when it is time.
+/// The finalizers that stead's own controllers remove.
 const BUILTIN_FINALIZERS: &[&str] =
     &[FOREGROUND, ORPHAN, CLAIM_FINALIZER, VOLUME_FINALIZER, CLEANUP_FINALIZER, service_cidrs::FINALIZER];
 
-/// What keeps an object that is being deleted, where somebody else must let it go.
+/// Returns a cause if finalizers of external controllers block the object's deletion.
 fn external_finalizers(kind: &str, meta: &ObjectMeta) -> Option<Cause> {
     let is_builtin = |finalizer: &str| {
         BUILTIN_FINALIZERS.contains(&finalizer) || snapshot::FINALIZERS.contains(&finalizer)

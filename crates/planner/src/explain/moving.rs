@@ -1,4 +1,4 @@
-//! Sets that `stead move` brings to another cluster, or from there.
+//! Explains StatefulSets that `stead move` is moving to or from another cluster.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use serde_json::Value;
@@ -6,14 +6,14 @@ use serde_json::Value;
 use super::Cause;
 use crate::objects::{annotation, name};
 
-/// Where that command writes down how far it is.
+/// The annotation in which `stead move` records its progress.
 pub const MOVE_ANNOTATION: &str = "stead.dev/move";
 
-/// What to do when nobody works on a move any more.
+/// The advice for an interrupted move.
 const RESUME_ADVICE: &str = "if the command that moves it has ended, run it again: it goes on where it was; with --undo the set \
                      starts again at its old place";
 
-/// How far the set's move is, if it is in one.
+/// Returns the progress of the StatefulSet's move, if any.
 pub(super) fn move_progress(set: &StatefulSet) -> Option<Cause> {
     let state: Value = serde_json::from_str(annotation(&set.metadata, MOVE_ANNOTATION)?).ok()?;
     let (set, peer) = (format!("statefulset/{}", name(&set.metadata)), state["other"].as_str()?);

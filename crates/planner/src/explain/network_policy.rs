@@ -1,4 +1,4 @@
-//! Who may not connect to whom: what NetworkPolicies do, and which of them keep somebody away from a pod.
+//! Explains what NetworkPolicies allow and which of them isolate a pod.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +12,9 @@ use crate::objects::name;
 use crate::pods::{is_terminal, node_name};
 use crate::world::Key;
 
-/// So many rules are told of a pod; the rest is the policies' to tell.
+/// The maximum number of rules shown for a pod. Explaining the policy shows more.
 const MAX_POD_RULES: usize = 3;
-/// So many pods are named.
+/// The maximum number of pod names listed.
 const MAX_POD_NAMES: usize = 5;
 /// The number of rules shown per direction of a policy.
 const MAX_POLICY_RULES: usize = 20;
@@ -22,7 +22,7 @@ const MAX_POLICY_RULES: usize = 20;
 const FAILURE_EVENT_TTL: SignedDuration = SignedDuration::from_mins(1);
 
 impl Explainer<'_> {
-    /// What a policy does, and to whom.
+    /// Explains which pods a policy selects and what traffic it allows.
     pub(super) fn network_policy(&self, ns: &str, policy_name: &str) -> Cause {
         let display_name = format!("networkpolicy/{policy_name}");
         let Some(object) = self.world.network_policies.get(ns, policy_name) else {
@@ -69,7 +69,7 @@ impl Explainer<'_> {
             .because(directions)
     }
 
-    /// Which policies keep somebody away from the pod, or the pod from somebody.
+    /// Explains which policies restrict the pod's ingress or egress traffic.
     pub(super) fn traffic_restrictions(&self, ns: &str, pod_name: &str) -> Vec<Cause> {
         let Some(pod) = self.world.pods.get(ns, pod_name) else { return Vec::new() };
         if !is_selectable(pod) || is_terminal(pod) {
@@ -151,7 +151,8 @@ fn traffic_restrictions(
     Some(Cause::healthy(format!("pod/{pod_name} {description}: {}", join_list(&names, "and"))))
 }
 
-/// What is still possible, after `they`, or after a pod's name; `None`: everything.
+/// Describes the allowed traffic as a phrase that follows "they" or a pod name. Returns `None` if all traffic is
+/// allowed.
 fn describe_allowed(
     rules: &[&Rule],
     direction: Direction,

@@ -1,4 +1,4 @@
-//! Nodes: not Ready, or closed to new pods.
+//! Explains nodes that are not Ready or not schedulable.
 
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 
@@ -9,7 +9,7 @@ use crate::nodes::{self, FIREWALL_CONDITION, OUT_OF_SERVICE, OVERLAY_CONDITION, 
 use crate::objects::{self, is_terminating};
 use crate::servers::Servers;
 
-/// Conditions that are bad when they are True.
+/// The node conditions that indicate a problem when `True`.
 const NEGATIVE_CONDITIONS: &[&str] = &[
     "MemoryPressure",
     "DiskPressure",
@@ -20,7 +20,7 @@ const NEGATIVE_CONDITIONS: &[&str] = &[
     OVERLAY_CONDITION,
 ];
 
-/// Starts stead, which runs as it answers, with a node of its own. Pods run on meanwhile.
+/// The command that restarts a running stead with its local node enabled. Pods keep running.
 pub(super) const RESTART_COMMAND: &str = "stead stop && stead up --detach --no-node=false";
 
 impl Explainer<'_> {
@@ -88,7 +88,7 @@ impl Explainer<'_> {
         Cause::new(format!("node/{name} has {pods} and needs attention")).because(causes)
     }
 
-    /// Returns the next step towards removing a silent node. `node remove` refuses while the node has pods.
+    /// Returns the next step towards removing an unreachable node. `node remove` fails while the node has pods.
     fn remove_node_fix(&self, node: &Node) -> Fix {
         let name = objects::name(&node.metadata);
         if pods_on(self.world, name).next().is_none() {
@@ -104,7 +104,7 @@ impl Explainer<'_> {
         Servers::from_nodes(self.world.nodes.iter().map(|node| &**node))
     }
 
-    /// A server that seems well because the others answer in the place of its etcd.
+    /// Explains a server that appears healthy only because other etcd members serve its requests.
     fn lagging_server(&self, name: &str) -> Option<Cause> {
         let servers = self.servers().filter(|servers| servers.lagging.contains(name))?;
         let cause = Cause::new(format!("as a server it does not count now ({})", servers.summary()));
@@ -113,7 +113,7 @@ impl Explainer<'_> {
         ))
     }
 
-    /// What a server is among others, and whether one of them can be lost.
+    /// Describes the node's control plane role and the cluster's failure tolerance.
     fn server_role(&self, node: &Node) -> Option<String> {
         let servers = self.servers()?;
         let name = objects::name(&node.metadata);
@@ -126,7 +126,7 @@ impl Explainer<'_> {
         Some(format!("{role} ({})", servers.summary()))
     }
 
-    /// What becomes of the pods of a silent node that ends them by itself.
+    /// Explains when the pods of an unreachable, self-fencing node fail over.
     fn fencing_status(&self, name: &str, ready: &NodeCondition) -> Option<Cause> {
         let lease = self.world.leases.get(LEASE_NAMESPACE, name)?;
         let fence_after = fencing::fence_timeout(lease)?;
@@ -137,7 +137,7 @@ impl Explainer<'_> {
         if fencing::is_fenced(lease) {
             return Some(Cause::new(format!("its pods are given up, and may run elsewhere: {explanation}")));
         }
-        // It has been silent for so long when it ceased to be Ready.
+        // The node had already been out of contact for `fence_after` when it became NotReady.
         let silent_for =
             ready.last_transition_time.as_ref().map(|since| fence_after + self.now.duration_since(since.0));
         let remaining = silent_for.map_or(0, |silent_for| {
@@ -146,7 +146,7 @@ impl Explainer<'_> {
         Some(Cause::new(format!("its pods are given up in {remaining} s, unless it is heard: {explanation}")))
     }
 
-    /// What other nodes say that keeps them from this one's pods.
+    /// Returns the problems that other nodes report in reaching this node's pods.
     fn peer_connectivity_problems(&self, name: &str) -> Vec<Cause> {
         let prefix = format!("node {name} ");
         let mut causes = Vec::new();
@@ -162,7 +162,7 @@ impl Explainer<'_> {
         causes
     }
 
-    /// Pods that are to go and cannot, since the node does not say that they are gone.
+    /// Reports pods that are stuck terminating because the node cannot confirm that they stopped.
     pub(super) fn stranded_pods(&self, name: &str) -> Option<Cause> {
         let node = self.world.nodes.get("", name)?;
         if nodes::is_ready(node) || nodes::is_out_of_service(node) {
@@ -179,12 +179,12 @@ impl Explainer<'_> {
     }
 }
 
-/// Whether the node's machine is another one than the server's.
+/// Returns whether the node joined the cluster from another host.
 fn has_joined(node: &Node) -> bool {
     node.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(nodes::JOINED))
 }
 
-/// A line of what a node says of the pods that cannot be reached from there.
+/// Converts a `problem: advice` line of a network condition to a cause.
 fn connectivity_cause(line: &str) -> Cause {
     match line.split_once(": ") {
         Some((detail, fix)) => Cause::new(detail).fix(fix),
@@ -192,13 +192,13 @@ fn connectivity_cause(line: &str) -> Cause {
     }
 }
 
-/// Whether the node is a stead's, as far as it says what it is.
+/// Returns whether the node runs stead. A node without `nodeInfo` is assumed to.
 fn is_stead(node: &Node) -> bool {
     let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
     info.is_none_or(|info| info.container_runtime_version.starts_with("stead://"))
 }
 
-/// What helps a node that is short of something. It takes pods again some minutes after that.
+/// Returns the advice for memory or disk pressure. The node accepts pods again a few minutes after it ends.
 fn pressure_fix(condition: &str) -> Option<Fix> {
     let fix = match condition {
         "MemoryPressure" => {
@@ -213,12 +213,12 @@ fn pressure_fix(condition: &str) -> Option<Fix> {
     Some(fix.then("the node takes new pods again five minutes after the pressure ends"))
 }
 
-/// Pods in words.
+/// Formats a pod count.
 fn format_pod_count(pods: usize) -> String {
     if pods == 1 { "1 pod".to_owned() } else { format!("{pods} pods") }
 }
 
-/// Taints that somebody has put on to drive pods out.
+/// Explains the `NoExecute` taints that do not come from node conditions.
 fn eviction_taints(node: &Node, name: &str) -> impl Iterator<Item = Cause> {
     // Last first, so that removing one taint does not shift the index in the next command.
     let all = nodes::taints(node).iter().enumerate().rev();
@@ -252,13 +252,13 @@ fn eviction_taints(node: &Node, name: &str) -> impl Iterator<Item = Cause> {
     )
 }
 
-/// How somebody says that a node's machine is off, so that its pods can be given up.
+/// Advises declaring the node powered off so that its pods can fail over.
 pub(super) fn out_of_service(name: &str) -> Fix {
     let text = format!("if you are sure that the machine of node {name} is off, give up all its pods");
     Fix::run(Remedy::NodeOff, text, format!("stead node off {name}"))
 }
 
-/// How a node takes pods again.
+/// Advises uncordoning the node.
 pub(super) fn uncordon(name: &str) -> Fix {
     let command = format!(r#"stead patch node {name} -p '{{"spec":{{"unschedulable":false}}}}'"#);
     Fix::run(Remedy::Uncordon, "uncordon it", command)

@@ -1,4 +1,4 @@
-//! A pod that has the name of a set's pod and is not the set's.
+//! Explains a pod that occupies a StatefulSet replica's name without belonging to that StatefulSet.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 
@@ -6,11 +6,11 @@ use super::{Cause, Explainer, Fix, Remedy, namespace_flag};
 use crate::objects::{annotation, controller_of, is_terminating, label, uid};
 use crate::pods::node_name;
 
-/// The annotation of pods that a node runs from a file of its own.
+/// The annotation on the mirror pod of a static pod.
 const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
 
 impl Explainer<'_> {
-    /// Whose pod it is, and what to do about it.
+    /// Explains which object owns the conflicting pod and how to free its name.
     pub(super) fn foreign_pod(&mut self, set: &StatefulSet, namespace: &str, name: &str) -> Cause {
         let world = self.world;
         let Some(pod) = world.pods.get(namespace, name).filter(|pod| !is_terminating(&pod.metadata)) else {

@@ -1,4 +1,4 @@
-//! Pods: not made, not placed, not started, not Ready, or not gone.
+//! Explains pods that are missing, unscheduled, not started, not Ready or terminating.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -53,8 +53,8 @@ impl Explainer<'_> {
         self.kept_alive(pod).unwrap_or_else(|| self.unready_pod(pod, namespace, name))
     }
 
-    /// A pod that refers to what is missing: that is named at once, whatever comes first. Of the rest only that is
-    /// told which does not go on by itself.
+    /// Explains a pod with a missing Secret or ConfigMap. That is always reported first; other blockers appear only if
+    /// they need attention.
     fn pod_with_missing_references(
         &mut self,
         missing: Vec<Cause>,
@@ -76,7 +76,7 @@ impl Explainer<'_> {
         Cause::new(text).because(missing).because(blocker).because(problems)
     }
 
-    /// What is in the way before the pod's containers can run or stay: a node, and volumes.
+    /// Returns the scheduling, node or volume problem that keeps the pod's containers from running.
     fn startup_blocker(&mut self, pod: &Pod, namespace: &str, name: &str) -> Option<Cause> {
         let Some(node) = node_name(pod) else {
             return Some(self.unscheduled_pod(pod, namespace, name));
@@ -96,7 +96,7 @@ impl Explainer<'_> {
         self.unbound_claims(pod, namespace, name)
     }
 
-    /// A pod that is well, and what may become of it.
+    /// Explains a Ready pod, including any pending resize, port conflict or PVC deletion.
     fn ready_pod(&mut self, pod: &Pod, namespace: &str, name: &str) -> Cause {
         if let Some(cause) = pending_resize(pod, name).or_else(|| self.host_port_conflict(namespace, name)) {
             return cause;
@@ -110,7 +110,7 @@ impl Explainer<'_> {
         Cause::healthy(format!("pod/{name} is Running and Ready{since}"))
     }
 
-    /// That the node could not give the pod a port of the host. It tells so once, and nobody tells when it can.
+    /// Reports a `hostPort` conflict. The node records it once, and records nothing when it is resolved.
     fn host_port_conflict(&self, namespace: &str, name: &str) -> Option<Cause> {
         let event = self.latest_event("Pod", namespace, name, &[PORT_TAKEN])?;
         let ago =
@@ -173,7 +173,7 @@ impl Explainer<'_> {
             .because(external_finalizers("pod", &pod.metadata))
     }
 
-    /// How somebody says that a pod's processes are gone, whose node cannot.
+    /// Advises how to declare a pod stopped when its node cannot confirm it.
     fn force_delete_fix(&self, pod: &Pod, name: &str) -> Fix {
         let (node, flag) = (node_name(pod).unwrap_or_default(), namespace_flag(namespace(&pod.metadata)));
         if self.world.nodes.get("", node).is_none() {
@@ -186,7 +186,7 @@ impl Explainer<'_> {
         super::node::out_of_service(node)
     }
 
-    /// That the pod may stay on its node only for a while.
+    /// Reports a pending taint-based eviction of the pod.
     fn eviction(&self, pod: &Pod) -> Option<Cause> {
         let plan = TaintEviction.plan(self.world, &Key::from_meta(&pod.metadata), self.now);
         let waiting = plan.waiting_on.into_iter().next()?;
@@ -194,7 +194,7 @@ impl Explainer<'_> {
         Some(Cause::new(waiting.message).fix(fix))
     }
 
-    /// Why a set makes no pod of this ordinal, if it does not want one.
+    /// Returns a cause if the ordinal is reserved or outside the StatefulSet's range.
     fn excluded_ordinal(&self, namespace: &str, set_name: &str, ordinal: i64) -> Option<Cause> {
         let set = self.world.stateful_sets.get(namespace, set_name)?;
         let (ordinals, flag) = (Ordinals::for_set(set), namespace_flag(namespace));
@@ -231,7 +231,7 @@ impl Explainer<'_> {
         })
     }
 
-    /// The pod's node, where that is not there or has not spoken lately.
+    /// Explains the pod's node if it is missing or not Ready.
     fn unreachable_node(&mut self, pod: &Pod) -> Option<Cause> {
         let node = node_name(pod).filter(|_| !self.world.is_hidden("Node"))?;
         let is_node_ready = self.world.nodes.get("", node).is_some_and(|node| nodes::is_ready(node));
@@ -248,7 +248,7 @@ impl Explainer<'_> {
             .fix(format!("remove spec.schedulerName, or run {scheduler_name}"));
         }
         if self.world.is_hidden("Node") {
-            // Where it fits only the scheduler knows, which has said so.
+            // Without access to nodes, quote the scheduler's message.
             let detail = condition(pod, "PodScheduled").and_then(|condition| condition.message.as_deref());
             return Cause::new(format!("pod/{name} has no node")).output(detail.unwrap_or_default());
         }
@@ -306,8 +306,8 @@ impl Explainer<'_> {
         }
     }
 
-    /// How a pod gets kernel parameters that its node does not allow. The flag takes the place of what it said before,
-    /// so it names those of all pods.
+    /// Advises allowing the pod's unsafe sysctls. The flag replaces its previous value, so the command lists the
+    /// sysctls of all pods.
     fn allow_sysctls(&self, pod: &Pod) -> Fix {
         let remove_advice = "take it out of spec.securityContext.sysctls";
         if allowable_sysctls(pod).next().is_none() {
@@ -360,7 +360,7 @@ impl Explainer<'_> {
     }
 }
 
-/// How an evicted pod's successor is spared the same.
+/// Returns advice that keeps an evicted pod's replacement from being evicted too.
 fn eviction_advice(pod: &Pod) -> &'static str {
     if condition(pod, DISRUPTION_TARGET).is_some() {
         "request as much as it needs (resources.requests): pods within their requests are evicted last"
@@ -369,7 +369,7 @@ fn eviction_advice(pod: &Pod) -> &'static str {
     }
 }
 
-/// That a pod which is well is not given the resources that its spec asks for.
+/// Explains an in-place resize of a Ready pod that has not been applied.
 fn pending_resize(pod: &Pod, name: &str) -> Option<Cause> {
     let true_condition = |kind| condition(pod, kind).filter(|c| c.status == "True");
     let pending = true_condition(RESIZE_PENDING).or_else(|| true_condition(RESIZE_IN_PROGRESS))?;

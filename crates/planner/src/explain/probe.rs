@@ -1,4 +1,4 @@
-//! Containers that run and are not Ready: a probe has failed, or has not succeeded yet.
+//! Explains running containers that are not Ready because a probe has failed or not yet succeeded.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Event, ExecAction, Pod, Probe};
@@ -9,14 +9,14 @@ use super::{Cause, Explainer, Fix, Remedy, container, message, namespace_flag};
 use crate::objects::{name, namespace};
 use crate::pods::container_of;
 
-/// How long a probe waits for an answer when it does not say (`SetDefaults_Probe`).
+/// The default `timeoutSeconds` of a probe (`SetDefaults_Probe`).
 const DEFAULT_TIMEOUT: i32 = 1;
-/// How often a probe is made when it does not say.
+/// The default `periodSeconds` of a probe.
 const DEFAULT_PERIOD: i32 = 10;
-/// How many failures in a row count when the probe does not say.
+/// The default `failureThreshold` of a probe.
 const DEFAULT_THRESHOLD: i32 = 3;
 
-/// Why a running container is not Ready.
+/// Explains why a running container is not Ready.
 pub(super) fn problem(explainer: &Explainer<'_>, pod: &Pod, status: &ContainerStatus) -> Cause {
     let container_spec = container::find(pod, &status.name);
     let startup = container_spec
@@ -28,7 +28,7 @@ pub(super) fn problem(explainer: &Explainer<'_>, pod: &Pod, status: &ContainerSt
             ("readiness", container_spec.and_then(|container_spec| container_spec.readiness_probe.as_ref()))
         }
     };
-    // What an earlier run was told is not said of this one.
+    // Ignore probe failures from an earlier run of the container.
     let since = status.state.as_ref().and_then(|state| state.running.as_ref()?.started_at.clone());
     let cause =
         match (last_failure_event(explainer, pod, &status.name, probe_type, since.map(|time| time.0)), probe)
@@ -51,7 +51,7 @@ pub(super) fn problem(explainer: &Explainer<'_>, pod: &Pod, status: &ContainerSt
     cause.because(restart_cause(explainer, pod, status))
 }
 
-/// A probe that has failed, as its node told it.
+/// Explains a probe failure from the node's event.
 fn failed_probe(
     pod: &Pod,
     status: &ContainerStatus,
@@ -75,7 +75,7 @@ fn failed_probe(
     }
 }
 
-/// What helps against a probe's failure, or shows what would.
+/// Returns advice that fixes or diagnoses a probe failure.
 fn probe_fix(pod: &Pod, container: &str, probe: &Probe, output: &str) -> Fix {
     let (pod_name, flag) = (name(&pod.metadata), namespace_flag(namespace(&pod.metadata)));
     let logs = |text: &str| container::logs_fix(text, pod, container, "");
@@ -99,7 +99,7 @@ fn probe_fix(pod: &Pod, container: &str, probe: &Probe, output: &str) -> Fix {
     logs("read its log")
 }
 
-/// What a probe does: `tcpSocket 5432`.
+/// Describes a probe's handler, such as `tcpSocket 5432`.
 fn describe_probe(probe: &Probe) -> String {
     let number = |port: &IntOrString| match port {
         IntOrString::Int(number) => number.to_string(),
@@ -119,12 +119,12 @@ fn describe_probe(probe: &Probe) -> String {
     }
 }
 
-/// A command as somebody types it.
+/// Formats an exec command with shell quoting.
 fn shell_command(exec: &ExecAction) -> String {
     exec.command.iter().flatten().map(|arg| shell_quote(arg)).collect::<Vec<_>>().join(" ")
 }
 
-/// In how many seconds the first probe is made, if it was not yet.
+/// Returns the seconds until the first probe, or `None` once the initial delay has passed.
 fn initial_delay_remaining(
     explainer: &Explainer<'_>,
     status: &ContainerStatus,
@@ -135,13 +135,13 @@ fn initial_delay_remaining(
     remaining.is_positive().then(|| remaining.as_secs().max(1))
 }
 
-/// How long the container runs.
+/// Returns how long the container has been running.
 fn run_time(explainer: &Explainer<'_>, status: &ContainerStatus) -> Option<SignedDuration> {
     let started = status.state.as_ref()?.running.as_ref()?.started_at.as_ref()?;
     Some(explainer.now.duration_since(started.0))
 }
 
-/// How long a container may take to start before it is started again.
+/// Reports how long the startup probe may fail before the container is restarted.
 fn startup_deadline(explainer: &Explainer<'_>, status: &ContainerStatus, probe: &Probe) -> Option<Cause> {
     let or_default = |value: Option<i32>, default: i32| i64::from(value.unwrap_or(default));
     let failures = or_default(probe.failure_threshold, DEFAULT_THRESHOLD);
@@ -155,7 +155,7 @@ fn startup_deadline(explainer: &Explainer<'_>, status: &ContainerStatus, probe: 
     })
 }
 
-/// A container that nothing asks whether it is ready.
+/// Explains an unready container that has no readiness probe.
 fn without_probe(
     explainer: &Explainer<'_>,
     status: &ContainerStatus,
@@ -176,7 +176,7 @@ fn without_probe(
     }
 }
 
-/// How the run before this one ended, where there was one.
+/// Explains how the previous run terminated, if the container has restarted.
 fn restart_cause(explainer: &Explainer<'_>, pod: &Pod, status: &ContainerStatus) -> Option<Cause> {
     let end = container::last_run(explainer, pod, status).filter(|_| status.restart_count > 0)?;
     let killed = kill_cause(explainer, pod, status);
@@ -187,7 +187,7 @@ fn restart_cause(explainer: &Explainer<'_>, pod: &Pod, status: &ContainerStatus)
     Some(Cause::new(format!("it {times}")).because([end.because(killed)]))
 }
 
-/// That the container's last run was stopped because a probe or its postStart hook failed, with what they told.
+/// Returns a cause, with the output, if the container was last killed because a probe or its postStart hook failed.
 pub(super) fn kill_cause(explainer: &Explainer<'_>, pod: &Pod, status: &ContainerStatus) -> Option<Cause> {
     let (container, ns) = (status.name.as_str(), namespace(&pod.metadata));
     let started_at =
@@ -211,7 +211,7 @@ pub(super) fn kill_cause(explainer: &Explainer<'_>, pod: &Pod, status: &Containe
     Some(cause.output(detail.map_or("", |event| probe_output(message(event)))))
 }
 
-/// That a container was stopped because its postStart hook failed.
+/// Explains a container that was killed because its postStart hook failed.
 fn hook_failed(explainer: &Explainer<'_>, pod: &Pod, container: &str, since: Option<Timestamp>) -> Cause {
     let prefix = format!("PostStartHook failed: container {container}: ");
     let (ns, pod_name, reasons) = (namespace(&pod.metadata), name(&pod.metadata), &["FailedPostStartHook"]);
@@ -222,8 +222,8 @@ fn hook_failed(explainer: &Explainer<'_>, pod: &Pod, container: &str, since: Opt
     Cause::new("it was stopped because its postStart hook failed").output(detail.unwrap_or_default())
 }
 
-/// What the node told last, and not before `since`, of such a probe of the container. An event that names no
-/// container may be about any.
+/// Returns the latest failure event of this probe type that is not older than `since`. An event that names no container
+/// matches any.
 fn last_failure_event<'w>(
     explainer: &Explainer<'w>,
     pod: &Pod,
@@ -240,13 +240,13 @@ fn last_failure_event<'w>(
     event.filter(|event| !is_before(event, since))
 }
 
-/// Whether an event is older than a moment. Of one without a time nobody knows.
+/// Returns whether the event is older than `cutoff`, or `false` if either time is unknown.
 pub(super) fn is_before(event: &Event, cutoff: Option<Timestamp>) -> bool {
     let observed = super::last_observed(event).map(Timestamp::as_second);
     observed.is_some_and(|observed| cutoff.is_some_and(|cutoff| observed < cutoff.as_second()))
 }
 
-/// What a probe found, without saying again which probe it was.
+/// Strips the probe type prefix from a failure message.
 fn probe_output(output: &str) -> &str {
     let output = output.split_once(": ").map_or(output, |(_, rest)| rest);
     output.trim_end().trim_end_matches(':')

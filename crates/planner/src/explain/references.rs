@@ -1,4 +1,4 @@
-//! ConfigMaps and Secrets that a pod needs and that are not there, or lack a key.
+//! Finds the ConfigMaps, Secrets and keys that a pod needs but that do not exist.
 
 use std::collections::BTreeSet;
 
@@ -10,11 +10,11 @@ use crate::objects::namespace;
 use crate::pods::{container_statuses, is_running_and_ready, is_terminal, spec};
 use crate::world::World;
 
-/// Something that a pod refers to: kind, name, and the key inside it where one is named.
+/// A pod's reference to an object: kind, name and optional key.
 type Reference<'p> = (&'static str, &'p str, Option<&'p str>);
 
-/// One cause for each thing that is missing; optional references are not missed, nor is what only containers need
-/// that run or have done their part.
+/// Returns one cause per missing object or key. Skips optional references and those of containers that are running or
+/// have completed.
 pub(super) fn missing(world: &World, pod: &Pod) -> Vec<Cause> {
     let Some(spec) = spec(pod).filter(|_| !is_terminal(pod) && !is_running_and_ready(pod)) else {
         return Vec::new();
@@ -26,7 +26,7 @@ pub(super) fn missing(world: &World, pod: &Pod) -> Vec<Cause> {
     };
     let mut references: BTreeSet<Reference<'_>> =
         containers().filter(is_pending).flat_map(container_references).collect();
-    // They are mounted before the first container runs.
+    // Volumes are mounted before the first container runs.
     if !container_statuses(pod).any(container::has_run) {
         references.extend(spec.volumes.iter().flatten().flat_map(volume_references));
     }
@@ -40,8 +40,8 @@ pub(super) fn missing(world: &World, pod: &Pod) -> Vec<Cause> {
     causes
 }
 
-/// A file that a container mounts by `subPath`, and that its ConfigMap or Secret does not have. An empty folder is
-/// made in its place, as on any node, and the program finds that.
+/// Reports a `subPath` that the ConfigMap or Secret does not contain. As upstream, the container sees an empty
+/// directory there.
 fn missing_sub_path(world: &World, pod: &Pod, container: &Container, mount: &VolumeMount) -> Option<Cause> {
     let sub_path = mount.sub_path.as_deref()?.trim_matches('/');
     let volume = spec(pod)?.volumes.iter().flatten().find(|volume| volume.name == mount.name)?;
@@ -70,12 +70,12 @@ fn missing_sub_path(world: &World, pod: &Pod, container: &Container, mount: &Vol
     Some(Cause::new(text).fix(edit_fix(advice, &format!("{resource} {name}"), namespace(&pod.metadata))))
 }
 
-/// `it has a, b`
+/// Lists the existing keys, such as `it has a, b`.
 fn describe_keys(names: &[String]) -> String {
     if names.is_empty() { "it has none".to_owned() } else { format!("it has {}", names.join(", ")) }
 }
 
-/// What a volume's files are made from.
+/// Returns the required ConfigMap and Secret references of a volume.
 fn volume_references(volume: &Volume) -> Vec<Reference<'_>> {
     let mut references = Vec::new();
     if let Some(secret) = volume.secret.as_ref().filter(|secret| secret.optional != Some(true)) {
@@ -96,7 +96,7 @@ fn volume_references(volume: &Volume) -> Vec<Reference<'_>> {
     references
 }
 
-/// The keys that become files, or the whole thing where none are named.
+/// Returns a reference for each key in `items`, or one to the whole object if there are none.
 fn item_references<'p>(
     kind: &'static str,
     name: &'p str,

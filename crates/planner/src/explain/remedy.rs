@@ -5,7 +5,7 @@
 
 use serde::Serialize;
 
-/// What an advised command does.
+/// The kind of action that an advised command performs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub enum Remedy {
     /// Prints objects or host state, and changes nothing.
@@ -78,7 +78,7 @@ pub enum Remedy {
     StartEmpty,
     /// Discards a rebuilt replica's volume in favour of its old one.
     RevertToVolume,
-    /// Deletes the PersistentVolume of a lost machine.
+    /// Deletes the PersistentVolume of a lost node.
     ForgetVolume,
     /// Sets a label that a pod requires on a node.
     LabelNode,
@@ -92,7 +92,7 @@ pub enum Remedy {
     AllowSysctls,
     /// Deletes unused images.
     PruneImages,
-    /// Declares a node's machine powered off.
+    /// Declares a node powered off.
     NodeOff,
     /// Removes a joined node.
     RemoveNode,

@@ -1,4 +1,4 @@
-//! Objects that wait for nothing, and that others are held to: what they do, in plain words.
+//! Describes the effect of LimitRanges, PriorityClasses and RuntimeClasses on other objects.
 
 use serde_json::Value;
 
@@ -7,7 +7,7 @@ use crate::network_policy::join_list;
 use crate::nodes::RUNTIME_HANDLER;
 
 impl Explainer<'_> {
-    /// What the object that is asked about does to others, where it is such a one.
+    /// Describes the requested object's effect if it is one of these policy kinds.
     pub(super) fn describe_policy(&self, kind: &str, display_name: &str) -> Option<Cause> {
         let object = Some(self.requested_object).filter(|requested| requested["kind"] == kind)?;
         match kind {
@@ -80,7 +80,7 @@ fn runtime_class(display_name: &str, class: &Value) -> Cause {
     Cause::healthy(format!("{display_name} runs its pods as all others are run{overhead}"))
 }
 
-/// `cpu 1 and memory 1Gi`, where there is any.
+/// Formats a resource list, such as `cpu 1 and memory 1Gi`. Returns `None` if it is empty.
 fn format_resources(resources: &Value) -> Option<String> {
     let amount =
         |(name, amount): (&String, &Value)| format!("{name} {}", amount.as_str().unwrap_or_default());

@@ -1,4 +1,4 @@
-//! Services: nobody behind them, or nobody Ready.
+//! Explains Services that have no pods or no Ready pods.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ impl Explainer<'_> {
         }
     }
 
-    /// Who is behind a service, and whether they are Ready.
+    /// Explains which pods a Service selects and whether they are Ready.
     fn service_backends(&mut self, ns: &str, service_name: &str) -> Cause {
         let Some(service) = self.world.services.get(ns, service_name) else {
             return Cause::new(format!("service/{service_name} does not exist in namespace {ns}"))
@@ -70,7 +70,7 @@ impl Explainer<'_> {
         cause.because(port_problems).because(backends)
     }
 
-    /// The set whose pods have the labels that a service selects.
+    /// Returns the name of the StatefulSet whose pod template matches the selector.
     fn selected_stateful_set(&self, ns: &str, selector: &BTreeMap<String, String>) -> Option<String> {
         let matches = |set: &StatefulSet| {
             let meta = set.spec.as_ref().and_then(|spec| spec.template.metadata.as_ref());
@@ -81,7 +81,7 @@ impl Explainer<'_> {
         sets.find(|set| matches(set)).map(|set| name(&set.metadata).to_owned())
     }
 
-    /// A service whose set has no pods, wanted or not yet.
+    /// Explains a Service whose StatefulSet is scaled to zero or has no pods yet.
     fn service_without_pods(&mut self, ns: &str, service_name: &str, set: &str) -> Cause {
         let text = format!("service/{service_name} has no pods: statefulset/{set}, whose pods it selects, ");
         let desired = self.world.stateful_sets.get(ns, set).map_or(0, |set| replicas(set));
@@ -93,7 +93,7 @@ impl Explainer<'_> {
     }
 }
 
-/// What keeps the host's ports from a service, if something does.
+/// Returns the problem that keeps the Service from being exposed on the host's ports, if any.
 fn proxy_problem(service: &Service) -> Option<Cause> {
     let problem = service_proxy::ports_error(service)?;
     let name = name(&service.metadata);
@@ -128,8 +128,8 @@ fn proxy_problem(service: &Service) -> Option<Cause> {
     Some(Cause::new(format!("service/{name} {symptom}: {}", service_proxy::error_cause(problem))).fix(fix))
 }
 
-/// How to get a port of the host, by what was said of who has it: no tool of the host shows what Services and pods
-/// have.
+/// Returns advice for a host port conflict. Suggests `ss` only if a process owns the port, because host tools do not
+/// show the ports of Services and pods.
 pub(super) fn port_conflict_fix(error: &str, base_fix: Fix) -> Fix {
     if error.contains("by a process") {
         base_fix.then(Fix::run(Remedy::Inspect, "or find and stop the process that has it", "ss -ltnup"))
@@ -138,7 +138,7 @@ pub(super) fn port_conflict_fix(error: &str, base_fix: Fix) -> Fix {
     }
 }
 
-/// Named target ports that no container of any pod has.
+/// Reports the named target ports that no selected pod has.
 fn unresolved_ports(service: &Service, pods: &[&Pod]) -> Vec<Cause> {
     let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
     let missing =

@@ -1,4 +1,4 @@
-//! Sets: what their planner waits for.
+//! Explains StatefulSets from their planner's waits.
 
 use apimachinery::annotations::RESERVE_ORDINALS;
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -49,7 +49,7 @@ impl Explainer<'_> {
         causes
     }
 
-    /// What the set's planner waits for. An update that cannot go on by itself comes with the way back.
+    /// Explains the planner's waits, adding rollback advice for a stuck rollout.
     fn waits_of_set(&mut self, set: &StatefulSet, waits: Vec<Waiting>) -> Vec<Cause> {
         let ns = namespace(&set.metadata);
         let mut causes = Vec::new();
@@ -79,7 +79,7 @@ impl Explainer<'_> {
         causes
     }
 
-    /// Claims of its pods that are being deleted: the pods are well, and lose them when they end.
+    /// Explains the terminating PVCs of healthy pods, which are deleted when those pods stop.
     fn terminating_claims_of_set(&mut self, set: &StatefulSet) -> Vec<Cause> {
         let ns = namespace(&set.metadata);
         let pods = self.world.pods.in_namespace(ns).filter(|pod| {
@@ -90,7 +90,7 @@ impl Explainer<'_> {
         pods.into_iter().flat_map(|pod| self.terminating_claims(pod)).collect()
     }
 
-    /// Whether an image that the pod cannot have is also what this revision asks for.
+    /// Returns whether `revision` also uses an image that the pod cannot pull.
     fn revision_has_failing_image(&self, pod: &Pod, revision: &str) -> bool {
         let before = self.world.controller_revisions.get(namespace(&pod.metadata), revision);
         let template = before.map(|before| revision_template(before)).unwrap_or_default();
@@ -107,7 +107,7 @@ impl Explainer<'_> {
         failing.any(|container| before.contains(&(&container.name, container.image.as_deref())))
     }
 
-    /// How to leave an update whose pods cannot get further.
+    /// Returns advice for a rollout whose pods are stuck.
     fn rollback_fix(&self, set: &StatefulSet, waiting: &Waiting) -> Option<Fix> {
         let status = set.status.as_ref()?;
         let (current, update) = (status.current_revision.as_deref()?, status.update_revision.as_deref()?);
@@ -120,13 +120,13 @@ impl Explainer<'_> {
             let command = format!("stead rollout undo sts/{}{flag}", name(&set.metadata));
             return Some(Fix::run(Remedy::UndoRollout, "or go back", command));
         }
-        // It is of a template that nobody wants any more, and others wait for it all the same: they may need it.
+        // The pod has an abandoned revision, but other replicas still wait for it because they may need it.
         let is_replaced = pod_revision(pod) != revision_label(current) && !is_terminating(&pod.metadata);
         is_replaced.then(|| hold::replace_pod("or recreate it from the newest template", pod))
     }
 }
 
-/// A set that waits for nothing.
+/// Returns the summary of a healthy StatefulSet.
 fn healthy_summary(set: &StatefulSet) -> Cause {
     let available = set.status.as_ref().and_then(|status| status.available_replicas).unwrap_or(0);
     let desired = replicas(set);

@@ -1,4 +1,4 @@
-//! What a planner is about to do, and was refused the last time.
+//! Explains a planner's next action and why the API server last rejected it.
 
 use apimachinery::labels::POD_SECURITY_PREFIX;
 use codec::Codec;
@@ -8,16 +8,17 @@ use super::{Cause, Explainer, Fix, Remedy, edit_fix, message, namespace_flag, re
 use crate::objects::display_name;
 use crate::plan::{Action, Plan};
 
-/// Events about what became of making an object.
+/// The event reasons for the outcome of a create.
 const CREATE_REASONS: &[&str] = &["FailedCreate", "SuccessfulCreate"];
-/// How they begin where a refusal does not say which object it was (upstream: `controller_utils.go`): the last of them
-/// counts, whichever it was about.
+/// Message prefixes of controllers whose failure events do not name the object (upstream: `controller_utils.go`). The
+/// latest such event applies to any object.
 const UNNAMED_PREFIXES: [&str; 2] = ["Error creating", "Created "];
-/// Events about what became of deleting one.
+/// The event reasons for the outcome of a delete.
 const DELETE_REASONS: &[&str] = &["FailedDelete", "SuccessfulDelete"];
 
 impl Explainer<'_> {
-    /// The first step of an object's plan. One that is due all the time was tried, and refused: the event says by whom.
+    /// Explains the first action of an object's plan. If the action stays pending because it was rejected, the event
+    /// has the reason.
     pub(super) fn next_step(&self, kind: &str, namespace: &str, name: &str, plan: &Plan) -> Option<Cause> {
         let (step, object, outcomes) = plan.actions.iter().find_map(describe_action)?;
         let is_relevant = |event: &Event| {
@@ -44,7 +45,7 @@ impl Explainer<'_> {
 }
 
 impl Explainer<'_> {
-    /// That the first pod which a plan makes for `owner` will not start, as it refers to what is missing now.
+    /// Returns a cause if the first pod that the plan creates for `owner` refers to a missing Secret or ConfigMap.
     fn planned_pod_missing_references(&self, owner: &str, plan: &Plan) -> Option<Cause> {
         let pod = plan.actions.iter().find_map(|action| match action {
             Action::Create(object) if object["kind"] == "Pod" => Pod::read(object.clone().into()).ok(),
@@ -62,7 +63,7 @@ impl Explainer<'_> {
     }
 }
 
-/// What to do about a refusal that people meet, by the words of the API.
+/// Returns advice for common API rejections, recognised by their message.
 fn rejection_fix(message: &str, namespace: &str) -> Option<Fix> {
     if let Some((_, rest)) = message.split_once("serviceaccount \"")
         && let Some((account, _)) = rest.split_once("\" not found")
@@ -83,7 +84,7 @@ fn rejection_fix(message: &str, namespace: &str) -> Option<Fix> {
         .then(|| "its pods' names are too long for labels: make the set anew, with a shorter name".into())
 }
 
-/// The same of what a namespace does not allow: by its quotas, its LimitRanges, or the standard for its pods.
+/// Returns advice for rejections by a ResourceQuota, a LimitRange or Pod Security admission.
 fn namespace_policy_fix(message: &str, namespace: &str) -> Option<Fix> {
     let quota =
         |marker: &str| Some(message.split_once(marker)?.1.split([',', ':']).next().unwrap_or_default());
@@ -113,7 +114,7 @@ fn namespace_policy_fix(message: &str, namespace: &str) -> Option<Fix> {
         .then(|| edit_fix("change the template's resources, or what is allowed", "limits", namespace))
 }
 
-/// What an action does in words, the name of the object, and the events that tell of it.
+/// Returns an action's description, the object's name and the event reasons for its outcome.
 fn describe_action(action: &Action) -> Option<(String, &str, &'static [&'static str])> {
     match action {
         Action::Create(object) => {

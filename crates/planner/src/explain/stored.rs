@@ -1,14 +1,14 @@
-//! Kinds that stead stores and does not act on: who else may.
+//! Explains kinds that stead stores but leaves to external controllers.
 
 use serde_json::Value;
 
 use super::{Cause, Explainer, Fix, Remedy, namespace_flag};
 
-/// Where Ingresses named their class before there was a field for it.
+/// The legacy annotation that preceded `spec.ingressClassName`.
 const INGRESS_CLASS: &str = "kubernetes.io/ingress.class";
 
 impl Explainer<'_> {
-    /// How an object is that stead does nothing about.
+    /// Explains an object that no built-in controller acts on.
     pub(super) fn stored_only(&self, kind: &str, namespace: &str, name: &str) -> Cause {
         let display_name = format!("{}/{name}", kind.to_lowercase());
         if kind.contains('.') {
@@ -30,7 +30,7 @@ impl Explainer<'_> {
         ))
     }
 
-    /// An Ingress is the business of whichever controller its class names.
+    /// Explains an Ingress, which the controller of its IngressClass serves.
     fn ingress(&self, display_name: &str) -> Cause {
         let spec = &self.requested_object["spec"];
         let by_annotation = &self.requested_object["metadata"]["annotations"][INGRESS_CLASS];
@@ -76,7 +76,7 @@ fn ingress_class_name(object: &crate::world::Object) -> Option<String> {
     (object.kind().1 == "IngressClass").then(|| object.reference().name)
 }
 
-/// Whether somebody has written into a status.
+/// Returns whether a status contains any non-default value.
 fn is_populated(status: &Value) -> bool {
     match status {
         Value::Null => false,

@@ -1,4 +1,4 @@
-//! Everything that waits, each thing once.
+//! Explains all unhealthy objects, reporting each problem once.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
@@ -9,41 +9,41 @@ use super::{Cause, Chain, Explainer};
 use crate::PLANNERS;
 use crate::world::World;
 
-/// Of the kinds that are looked at when none is named, those that come first: what explains others does.
+/// The kinds that are checked first by default, because their explanations cover other objects.
 const FIRST_KINDS: &[&str] = &["StatefulSet", "Deployment"];
-/// Those that come last; between them are all others that controllers act on.
+/// The kinds that are checked last, after all other kinds that have a controller.
 const LAST_KINDS: &[&str] =
     &["Pod", "PersistentVolumeClaim", "VolumeSnapshot", "Service", "PodDisruptionBudget"];
-/// Those without a namespace, which are looked at together with all namespaces.
+/// The cluster-scoped kinds, which are checked when all namespaces are selected.
 const CLUSTER_SCOPED_KINDS: &[&str] = &["Namespace", "Node", "PersistentVolume"];
 
-/// One object and why it is not as it should be.
+/// An unhealthy object and its explanation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ExplainedObject {
-    /// `StatefulSet`.
+    /// The object's kind, such as `StatefulSet`.
     pub kind: &'static str,
     /// Empty for cluster-scoped objects.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub namespace: String,
-    /// The name.
+    /// The object's name.
     pub name: String,
-    /// Why.
+    /// The chain of causes.
     #[serde(flatten)]
     pub chain: Chain,
 }
 
-/// What came of looking at many objects.
+/// The result of checking many objects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Survey {
-    /// How many were looked at.
+    /// The number of objects checked.
     pub checked: usize,
-    /// Those that wait for something that is not told with another one.
+    /// The unhealthy objects whose problems are not explained under another object.
     pub waiting: Vec<ExplainedObject>,
     /// Recent crashes of containers that are ready again.
     pub crashes: Vec<Cause>,
 }
 
-/// The kinds with a namespace that planners are there for, each once.
+/// Returns the namespaced kinds that have a planner, without duplicates.
 fn namespaced_kinds(world: &World) -> Vec<&'static str> {
     let mut kinds = FIRST_KINDS.to_vec();
     for (_, kind) in PLANNERS.iter().filter_map(|planner| planner.acts_on().first()) {
@@ -55,13 +55,13 @@ fn namespaced_kinds(world: &World) -> Vec<&'static str> {
     kinds
 }
 
-/// The kinds whose objects are looked at when none is named: those that planners are there for.
+/// Returns the kinds that are checked by default: those that have a planner.
 pub fn explained_kinds() -> Vec<&'static str> {
     [&namespaced_kinds(&World::default()), CLUSTER_SCOPED_KINDS].concat()
 }
 
-/// Explains every object that waits: of one kind or of all that matter, in one namespace or in all of them.
-/// `events` are those of the same namespaces. `None` for a kind of which nothing is known.
+/// Explains every unhealthy object, optionally limited to one kind or namespace. `events` must cover the same
+/// namespaces. Returns `None` if `kind` is unknown.
 pub fn survey(
     world: &World,
     events: &[Event],

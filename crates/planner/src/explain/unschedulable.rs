@@ -1,4 +1,4 @@
-//! Pods that no node takes: node by node, what is in the way.
+//! Explains unschedulable pods, node by node.
 
 use std::cmp::Reverse;
 
@@ -19,13 +19,13 @@ use crate::scheduler::{
 use crate::volume_binder::matching::volume_name;
 use crate::world::Key;
 
-/// The causes of at most so many nodes are told; the others are counted.
+/// The maximum number of nodes explained. The rest are counted.
 const MAX_NODES: usize = 5;
-/// At most so many pods are named that have what another one lacks.
+/// The maximum number of pods listed as consumers of a resource.
 const MAX_PODS: usize = 3;
 
 impl<'w> Explainer<'w> {
-    /// Why each node will not do for the pod.
+    /// Explains why the pod does not fit each node.
     pub(super) fn explain_filter_failures(&mut self, pod: &Pod) -> Vec<Cause> {
         let world = self.world;
         let by_node = failures_by_node(world, pod, &self.assumed_pods());
@@ -39,12 +39,13 @@ impl<'w> Explainer<'w> {
         causes
     }
 
-    /// What the scheduler is about to do, and what waits for it.
+    /// Returns the scheduler's plan, computing it on first use.
     pub(super) fn scheduler_plan(&self) -> &Plan {
         self.scheduling.get_or_init(|| Scheduler.plan(self.world, &Key::new("", SCHEDULER_NAME), self.now))
     }
 
-    /// Pods that the scheduler has found a node for and that are not there yet: their room is taken all the same.
+    /// Returns the pods that the scheduler has assigned but not yet bound. Their requests already count against the
+    /// node.
     fn assumed_pods(&self) -> Vec<(&'w Pod, String)> {
         let plan = self.scheduler_plan();
         let bound = plan.actions.iter().filter_map(|action| match action {
@@ -63,7 +64,7 @@ impl<'w> Explainer<'w> {
         bound.chain(with_volumes).filter_map(resolve).collect()
     }
 
-    /// Too little of something on a node, and which pods have it.
+    /// Explains an insufficient resource on a node and which pods use it.
     fn insufficient_resource(&self, node: &Node, shortage: &Shortage) -> Cause {
         let Shortage { resource, requested, used, capacity } = shortage;
         let node = name(&node.metadata);
@@ -92,7 +93,7 @@ impl<'w> Explainer<'w> {
         .fix("lower resources.requests of this pod or of others, or remove pods that are not needed")
     }
 
-    /// The pods that ask for most of a node's resource, with how much.
+    /// Lists the pods with the largest requests for a resource on the node.
     fn top_consumers(&self, node: &str, resource: &str) -> String {
         let assumed = self.assumed_pods();
         let bound = pods_on(self.world, node).map(|pod| &**pod).filter(|pod| !is_terminal(pod));
@@ -178,12 +179,12 @@ impl<'w> Explainer<'w> {
                     .because(self.volume_mismatches(claim, Some(node)))
                     .fix(self.provide_volume_advice())
             }
-            // Told above.
+            // The remaining variants were handled above.
             other => Cause::new(format!("node/{node_name}: {other}")),
         }
     }
 
-    /// A claim whose volume is tied to another node.
+    /// Explains a PVC whose volume is tied to another node.
     fn volume_node_conflict(&mut self, claim: &PersistentVolumeClaim, node_name: &str) -> Cause {
         let volume = volume_name(claim).unwrap_or_default();
         let claim_name = name(&claim.metadata);
@@ -200,7 +201,7 @@ impl<'w> Explainer<'w> {
             format!("pvc/{claim_name} has its volume {volume} on node {volume_node}, and not on {node_name}");
         let cause = Cause::new(text);
         if self.world.nodes.get("", &volume_node).is_some() {
-            // Why that one does not take the pod stands beside this.
+            // A sibling cause explains why that node rejects the pod.
             return cause
                 .fix(format!("the pod can only run where its data is: let node {volume_node} take it"));
         }
@@ -209,7 +210,7 @@ impl<'w> Explainer<'w> {
     }
 }
 
-/// A node that the pod's `nodeSelector` does not mean, with the labels that it lacks, or else its node affinity.
+/// Explains a node that does not match the pod's `nodeSelector`, with the missing labels, or its node affinity.
 fn node_affinity_mismatch(pod: &Pod, node: &Node) -> Cause {
     let node_name = name(&node.metadata);
     let selector = spec(pod).into_iter().flat_map(|spec| spec.node_selector.iter().flatten());
@@ -237,7 +238,7 @@ fn node_affinity_mismatch(pod: &Pod, node: &Node) -> Cause {
     ))
 }
 
-/// The node that a plan chooses for a claim.
+/// Returns the node that the plan selects for a PVC.
 fn planned_selected_node(plan: &Plan, claim: &ObjectRef) -> Option<String> {
     plan.actions.iter().find_map(|action| match action {
         Action::Patch { target, patch } if target == claim => {
@@ -247,7 +248,7 @@ fn planned_selected_node(plan: &Plan, claim: &ObjectRef) -> Option<String> {
     })
 }
 
-/// An amount as people write it: `500m`, `8Gi`.
+/// Formats a resource amount, such as `500m` or `8Gi`.
 fn format_amount(resource: &str, amount: i64) -> String {
     match resource {
         "cpu" if amount % 1000 != 0 => format!("{amount}m"),

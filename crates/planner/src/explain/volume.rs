@@ -1,4 +1,4 @@
-//! Volumes: which of those that exist a claim could have, and why it cannot.
+//! Explains why existing PersistentVolumes do not match a PVC.
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 
@@ -9,11 +9,11 @@ use crate::volume_binder::matching::{
     Mismatch, capacity, class_name, describe_claim_ref, mismatch, requested_storage,
 };
 
-/// At most so many volumes are told of; the others are counted.
+/// The maximum number of PVs explained. The rest are counted.
 const MAX_VOLUMES: usize = 5;
 
 impl Explainer<'_> {
-    /// The volumes of the claim's class, and why none of them will do.
+    /// Explains why each PV of the PVC's storage class does not match.
     pub(super) fn volume_mismatches(&self, claim: &PersistentVolumeClaim, node: Option<&Node>) -> Vec<Cause> {
         let class = class_name(claim).unwrap_or_default();
         let volumes: Vec<&PersistentVolume> = self.volumes_of_class(class).collect();
@@ -32,7 +32,7 @@ impl Explainer<'_> {
         causes
     }
 
-    /// The volumes of a class, whether that has an object or not.
+    /// Returns the PVs with this storage class name, even if the StorageClass does not exist.
     pub(super) fn volumes_of_class(&self, class: &str) -> impl Iterator<Item = &PersistentVolume> {
         self.world.volumes.iter().map(|volume| &**volume).filter(move |volume| {
             let spec = volume.spec.as_ref();
@@ -40,14 +40,14 @@ impl Explainer<'_> {
         })
     }
 
-    /// Whose volume this is.
+    /// Reports the PVC that a PV is bound to.
     pub(super) fn volume_owner(&self, volume_name: &str) -> Option<Cause> {
         let volume = self.world.volumes.get("", volume_name)?;
         Some(Cause::new(format!("volume {volume_name} belongs to {}", describe_claim_ref(volume)?)))
     }
 }
 
-/// Why the claim cannot have the volume.
+/// Explains why the PVC cannot bind to the PV.
 fn explain_mismatch(
     volume: &PersistentVolume,
     claim: &PersistentVolumeClaim,

@@ -1,4 +1,4 @@
-//! Admission webhooks that do not answer, and hold writes back.
+//! Explains writes that are blocked by unreachable admission webhooks.
 
 use std::collections::BTreeMap;
 
@@ -12,19 +12,20 @@ use crate::objects::{display_name, is_terminating};
 use crate::plan::{Action, EventType, Waiting};
 use crate::world::object_ref;
 
-/// How the API names a webhook that did not answer.
+/// The text that precedes a failed webhook's name in an API error.
 const CALL_FAILED_PREFIX: &str = "failed calling webhook \"";
 
 /// The reason of a [`blocked_deletion_event`].
 const DELETION_BLOCKED: &str = "DeletionBlocked";
-/// How long such an event counts. A controller retries after 10 s at the latest, and a call takes up to 30 s.
+/// The time for which a `DeletionBlocked` event is current. A controller retries within 10 s, and a call takes up to 30
+/// s.
 const BLOCKED_EVENT_TTL: SignedDuration = SignedDuration::from_secs(45);
 
-/// Where webhooks are configured, by their names: the kind and the name of the configuration, and their place in it.
+/// Maps a webhook's name to the kind and name of its configuration and its index there.
 pub(crate) type Webhooks = BTreeMap<String, (&'static str, String, usize)>;
 
-/// Whether the API has refused something because a webhook did not answer. Who explains that needs to
-/// [know](World::know_webhooks) the configurations.
+/// Returns whether an API error is a failed webhook call. To explain it, first [register](World::register_webhooks) the
+/// configurations.
 pub fn is_webhook_failure(message: &str) -> bool {
     message.contains(CALL_FAILED_PREFIX)
 }
@@ -52,7 +53,7 @@ pub fn blocked_deletion_event(world: &World, action: &Action, error: &str) -> Op
 }
 
 impl World {
-    /// Takes over where webhooks are configured: objects of the kind `ValidatingWebhookConfiguration` or its twin.
+    /// Indexes the webhooks of `ValidatingWebhookConfiguration` or `MutatingWebhookConfiguration` objects.
     pub fn register_webhooks(&mut self, kind: &'static str, configurations: &[Value]) {
         for configuration in configurations {
             let name = configuration["metadata"]["name"].as_str().unwrap_or_default();
@@ -65,7 +66,7 @@ impl World {
 }
 
 impl Explainer<'_> {
-    /// How to get past a webhook that does not answer, by the API's words on a write that it holds back.
+    /// Returns advice for the failed webhook that an API error names.
     pub(super) fn webhook_fix(&self, message: &str) -> Option<Fix> {
         let name = message.split_once(CALL_FAILED_PREFIX)?.1.split('"').next()?;
         let Some((kind, configuration, index)) = self.world.webhooks.get(name) else {

@@ -1,4 +1,4 @@
-//! For how long nodes that cut themselves off have not been heard.
+//! Tracks how long self-fencing nodes have been out of contact.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use crate::objects::{guarded_patch, name, namespace};
 use crate::plan::Action;
 use crate::{Change, Object};
 
-/// When the renewals of leases with a promise were heard of, in time that has elapsed since any moment: of a clock that
-/// nobody sets, and that may stand still while the machine sleeps.
+/// The time at which each self-fencing node's last renewal was observed. Times come from a monotonic clock with an
+/// arbitrary origin, which may stop while the host is suspended.
 #[derive(Clone, Debug, Default)]
 pub struct LeaseObservations(BTreeMap<String, Observation>);
 
@@ -27,7 +27,7 @@ struct Observation {
 }
 
 impl LeaseObservations {
-    /// Takes note of a change that was heard of at `at`. Answers whether there is something to wait for.
+    /// Records a change observed at `at`. Returns whether it concerns a lease that has a deadline to track.
     pub fn observe(&mut self, change: &Change, at: SignedDuration) -> bool {
         match (&change.old, &change.new) {
             (_, Some(Object::Lease(lease))) if namespace(&lease.metadata) == LEASE_NAMESPACE => {
@@ -41,7 +41,7 @@ impl LeaseObservations {
         }
     }
 
-    /// The same with the lease alone.
+    /// Records a lease observed at `observed_at`. Returns whether it has a deadline to track.
     pub fn observe_lease(&mut self, lease: &Arc<Lease>, observed_at: SignedDuration) -> bool {
         let node = name(&lease.metadata);
         let Some(fence_after) = fence_timeout(lease).filter(|_| !is_fenced(lease)) else {
@@ -50,7 +50,7 @@ impl LeaseObservations {
         };
         let renewed = lease.spec.as_ref().and_then(|spec| spec.renew_time.clone());
         let timeout = failover_timeout(fence_after);
-        // Others may change a lease: that is no renewal, but it must be as it is now when the node is given up.
+        // Other changes to a lease are not renewals, but the conditional patch needs its latest version.
         let before =
             self.0.get(node).filter(|previous| previous.renewed == renewed && previous.timeout == timeout);
         let observed_at = before.map_or(observed_at, |previous| previous.observed_at);
@@ -59,7 +59,7 @@ impl LeaseObservations {
         true
     }
 
-    /// The marks to write now, and when to ask again.
+    /// Returns the patches that mark expired leases, and the next deadline.
     pub fn due(&self, elapsed: SignedDuration, now: Timestamp) -> (Vec<Action>, Option<SignedDuration>) {
         let (mut marks, mut next) = (Vec::new(), None);
         for observation in self.0.values() {

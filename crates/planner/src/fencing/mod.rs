@@ -1,14 +1,15 @@
-//! Pods of a node that cuts itself off (`--fence-after`): they are given up after a silence, because both sides keep to
-//! this. Times are elapsed ones, each on a clock that nobody sets; only their rates must agree, within a tenth.
+//! Failover of pods from a self-fencing node (`--fence-after`). It is safe because both sides follow this protocol. All
+//! times are measured on monotonic clocks, whose rates must be accurate to within 10%.
 //!
-//! 1. The node promises in its lease ([`FENCE_AFTER`]): so long after it has *asked* for a renewal that was granted, no
-//!    process of its pods runs. Shims see to that, whether its stead lives or not.
-//! 2. Whoever has heard no renewal for [`failover_timeout`] since it *heard* of the last one marks the lease
-//!    ([`FENCED_ANNOTATION`]), on condition that it is still as it was heard of. So a renewal that is not heard of yet
-//!    keeps the node.
-//! 3. While the mark is there, the node's renewals extend nothing. The node takes the mark away itself, when its pods
-//!    have ended, and never runs one of those again that were bound to it before.
-//! 4. A pod is given up only after the API has said that the mark is still there: it was bound before, then.
+//! 1. The node declares a timeout in its lease ([`FENCE_AFTER`]). That long after it *sent* its last successful
+//!    renewal, none of its pods' processes are running. Shims enforce this even if stead itself has died.
+//! 2. If [`failover_timeout`] passes after the controller *observed* the last renewal, it marks the lease
+//!    ([`FENCED_ANNOTATION`]). The write is conditional on the observed version, so a renewal that is not yet observed
+//!    prevents it.
+//! 3. While the mark is present, renewals do not extend the deadline. The node removes the mark once its pods have
+//!    stopped, and never restarts a pod that was bound before.
+//! 4. A pod is force-deleted only after the API server confirms that the mark is still present, which proves that the
+//!    pod was bound before its removal.
 
 mod lease_observations;
 
@@ -27,43 +28,43 @@ use crate::world::{Key, KindName, Object, World};
 
 pub use lease_observations::LeaseObservations;
 
-/// Where nodes renew their leases.
+/// The namespace of node leases.
 pub const LEASE_NAMESPACE: &str = "kube-node-lease";
-/// On a node's lease: after how many seconds without a renewal its pods have ended.
+/// The lease annotation with the number of seconds without a renewal after which the node's pods have stopped.
 pub const FENCE_AFTER: &str = "stead.dev/fence-after";
-/// On a node's lease: since when its pods are given up.
+/// The lease annotation with the time at which the node was declared fenced.
 pub const FENCED_ANNOTATION: &str = "stead.dev/given-up";
 
-/// How long killed processes may take to be gone, and a machine that is busy to kill them.
+/// The time allowed for a busy node to kill processes and for them to exit.
 const KILL_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(5);
 
-/// How long others wait for a renewal. A clock that is being corrected may be a tenth off, on either side.
+/// Returns how long the controller waits for a renewal. Either clock may drift by 10% while it is being slewed.
 pub fn failover_timeout(fence_after: SignedDuration) -> SignedDuration {
     fence_after + fence_after / 4 + KILL_GRACE_PERIOD
 }
 
-/// What the node has promised, by its name.
+/// Returns the fence timeout that the named node has declared.
 pub(crate) fn fence_timeout_of(world: &World, node: &str) -> Option<SignedDuration> {
     world.leases.get(LEASE_NAMESPACE, node).and_then(|lease| fence_timeout(lease))
 }
 
-/// What the node has promised.
+/// Returns the fence timeout declared in a node's lease.
 pub(crate) fn fence_timeout(lease: &Lease) -> Option<SignedDuration> {
     let seconds = annotation(&lease.metadata, FENCE_AFTER)?.parse::<u32>().ok()?;
     Some(SignedDuration::from_secs(seconds.into()))
 }
 
-/// Whether the pods of the node whose lease this is are given up.
+/// Returns whether the lease's node has been declared fenced.
 pub(crate) fn is_fenced(lease: &Lease) -> bool {
     annotation(&lease.metadata, FENCED_ANNOTATION).is_some()
 }
 
-/// The lease of a node whose pods are given up.
+/// Returns the node's lease if the node has been declared fenced.
 pub(crate) fn fenced_lease<'w>(world: &'w World, node: &str) -> Option<&'w Lease> {
     world.leases.get(LEASE_NAMESPACE, node).map(|lease| &**lease).filter(|lease| is_fenced(lease))
 }
 
-/// Gives up the pods of nodes that have cut themselves off.
+/// The controller that force-deletes the pods of fenced nodes.
 pub struct Fencing;
 
 impl Planner for Fencing {
@@ -85,7 +86,7 @@ impl Planner for Fencing {
                 name(&lease.metadata)
             }
             Object::Node(node) if fenced_lease(world, name(&node.metadata)).is_some() => name(&node.metadata),
-            // Somebody may have sent it there who had not heard.
+            // A scheduler with a stale cache may have bound the pod to the fenced node.
             Object::Pod(pod) if node_name(pod).is_some_and(|node| fenced_lease(world, node).is_some()) => {
                 node_name(pod).unwrap_or_default()
             }
@@ -97,14 +98,14 @@ impl Planner for Fencing {
     fn plan(&self, world: &World, key: &Key, _now: Timestamp) -> Plan {
         let mut plan = Plan::default();
         let Some(lease) = fenced_lease(world, &key.name) else { return plan };
-        // Successors are not to be sent there, too.
+        // Wait until replacement pods cannot be scheduled to this node.
         if world.nodes.get("", &key.name).is_some_and(|node| !rejects_new_pods(node)) {
             return plan;
         }
         let since = annotation(&lease.metadata, FENCED_ANNOTATION);
         pods_on(world, &key.name).for_each(|pod| fail_and_force_delete(pod, &mut plan));
         if !plan.actions.is_empty() {
-            // Changes nothing, and fails when anything has changed.
+            // This no-op patch fails if the lease has changed.
             let mark = json!({"metadata": {"annotations": {FENCED_ANNOTATION: since}}});
             plan.actions.insert(0, guarded_patch(lease, mark));
         }
@@ -112,7 +113,7 @@ impl Planner for Fencing {
     }
 }
 
-/// Whether nothing new is bound to the node.
+/// Returns whether the scheduler no longer binds pods to the node.
 fn rejects_new_pods(node: &Node) -> bool {
     is_unreachable(node)
 }

@@ -9,11 +9,11 @@ use serde_json::json;
 use super::{FENCE_AFTER, FENCED_ANNOTATION, LEASE_NAMESPACE, LeaseObservations};
 use crate::plan::Action;
 
-/// What the node has promised.
+/// The node's fence timeout, in seconds.
 const FENCE_TIMEOUT: f64 = 30.0;
-/// Killed processes are gone so many seconds after they had to end.
+/// The seconds that killed processes take to exit.
 const KILL_DELAY: f64 = 4.0;
-/// By how much a clock may go wrong while it is corrected.
+/// The maximum rate error of a clock that is being slewed.
 const DRIFT: f64 = 0.1;
 
 fn lease(revision: u64, renewed: u64, fenced: bool) -> Arc<Lease> {
@@ -29,35 +29,35 @@ fn lease(revision: u64, renewed: u64, fenced: bool) -> Arc<Lease> {
     Arc::new(serde_json::from_value(lease).unwrap())
 }
 
-/// What happens at a time, in seconds.
+/// A simulation event. Times are in seconds.
 enum Event {
-    /// The node asks for a renewal.
+    /// The node requests a renewal.
     RequestRenewal,
-    /// The API grants what was asked at a time.
+    /// The API server grants the renewal requested at this time.
     Grant(f64),
-    /// The node hears that it was granted.
+    /// The node receives the response to the renewal requested at this time.
     Granted(f64),
-    /// Whoever waits hears of the lease.
+    /// The controller observes the lease.
     Observe(Arc<Lease>),
-    /// Whoever waits looks at the time.
+    /// The controller checks its deadlines.
     CheckDeadlines,
-    /// Somebody labels the lease.
+    /// Another client labels the lease.
     Touch,
 }
 
-/// A node, the API and somebody who waits, with everything late or lost as chance has it. Answers until when the node
-/// was allowed to run pods when it was given up, and when that was.
+/// Simulates a node, the API server and the controller with random delays and message loss. Records until when the node
+/// could run pods and when it was marked fenced.
 struct Simulation {
     random: Random,
-    /// By time, and in order.
+    /// Pending events, by time and sequence number.
     events: BTreeMap<(SignedDuration, u64), Event>,
     count: u64,
-    /// How fast the clocks of the node and of who waits go.
+    /// The clock rates of the node and the controller.
     rates: [f64; 2],
     revision: u64,
     renewed: u64,
     observations: LeaseObservations,
-    /// In real time.
+    /// The real time until which the node may run pods.
     run_deadline: f64,
     fenced_at: Option<f64>,
 }
@@ -73,7 +73,7 @@ impl Simulation {
     }
 
     fn send_watch_event(&mut self, now: f64) {
-        // Now and then a watch hangs.
+        // Occasionally a watch stalls.
         let delay = if self.random_fraction() < 0.1 {
             self.random_fraction() * 100.0
         } else {
@@ -102,7 +102,7 @@ impl Simulation {
                     self.schedule(now + delay, Event::Granted(requested_at));
                 }
             }
-            // The node counts from when it asked, on its own clock.
+            // The node counts from the time of its request, on its own clock.
             Event::Granted(requested_at) => {
                 self.run_deadline = self.run_deadline.max(requested_at + FENCE_TIMEOUT / self.rates[0])
             }

@@ -1,4 +1,4 @@
-//! What has owners: whether they are still there, and what to do when they are not (`attemptToDeleteItem`).
+//! Checks whether an object's owners exist, and deletes it if they do not (`attemptToDeleteItem`).
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde_json::{Map, json};
@@ -8,15 +8,15 @@ use crate::objects::{display_name, has_finalizer, is_terminating, namespace, own
 use crate::plan::{Action, EventType, ObjectRef, Plan, Waiting};
 use crate::world::{Object, World};
 
-/// What an owner reference is worth.
+/// The state of the owner that a reference points to.
 enum OwnerState {
-    /// The owner is there, or is of a kind that nobody here can judge.
+    /// The owner exists, or its kind is not cached.
     Solid,
-    /// The owner is gone.
+    /// The owner no longer exists.
     Dangling(ObjectRef),
-    /// The owner is there, and waits for its dependents to go.
+    /// The owner is waiting for its dependents to be deleted.
     Waiting,
-    /// The owner lives in a namespace and the dependent does not: such an owner can never be found.
+    /// The owner is namespaced and the dependent is cluster-scoped, so the reference can never resolve.
     Unresolvable,
 }
 
@@ -48,8 +48,8 @@ fn reference(owner: &OwnerReference, namespace: &str) -> ObjectRef {
     }
 }
 
-/// Deletes an object whose owners are all gone or wait for it to go; takes such references off one that has
-/// another owner left (`attemptToDeleteItem`).
+/// Deletes an object whose owners are all absent or waiting for its deletion. If another owner remains, only removes
+/// those references (`attemptToDeleteItem`).
 pub(super) fn do_plan_dependent(world: &World, object: &Object, plan: &mut Plan) {
     let meta = object.metadata();
     let mut solid = Vec::new();
@@ -75,7 +75,7 @@ pub(super) fn do_plan_dependent(world: &World, object: &Object, plan: &mut Plan)
         if !all_dangling {
             do_plan_cascade(world, object, plan);
         }
-        // Data may hang on it: not even a change of the object may come in between.
+        // The deletion may destroy data, so it must fail if the object has changed.
         let resource_version = meta.resource_version.clone().filter(|_| all_dangling);
         plan.actions.push(Action::Delete {
             target: object.reference(),
@@ -88,8 +88,8 @@ pub(super) fn do_plan_dependent(world: &World, object: &Object, plan: &mut Plan)
     plan.actions.extend(events);
 }
 
-/// An owner waits for this object: then this one waits for its own dependents in turn, down to the last. Where they
-/// go round in a circle, it stops holding its owners up.
+/// Propagates foreground deletion to this object's own dependents. Clears `blockOwnerDeletion` to break ownership
+/// cycles.
 fn do_plan_cascade(world: &World, object: &Object, plan: &mut Plan) {
     let meta = object.metadata();
     let dependents = world.owned_by(meta);
@@ -115,8 +115,7 @@ fn do_plan_cascade(world: &World, object: &Object, plan: &mut Plan) {
     }
 }
 
-/// Tells of owners that are there, but in another namespace: they count as gone
-/// (`reportInvalidNamespaceOwnerRef`).
+/// Returns events for owners that exist in another namespace and so count as absent (`reportInvalidNamespaceOwnerRef`).
 fn invalid_namespace_events(world: &World, object: &Object, dangling: &[ObjectRef]) -> Vec<Action> {
     let cross_namespace = dangling.iter().filter(|owner| world.find_uid(&owner.kind, &owner.uid).is_some());
     let event = |owner: &ObjectRef| Action::RecordEvent {

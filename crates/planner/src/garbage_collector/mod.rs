@@ -1,9 +1,7 @@
-//! What goes when its owners go (`pkg/controller/garbagecollector`): dependents of absent owners in the
-//! background, dependents before their owner in the foreground, or nothing but the references (orphan).
+//! The garbage collector (`pkg/controller/garbagecollector`), with background, foreground and orphan deletion.
 //!
-//! A key is one object, `Kind name` in its namespace. A world can be late: whatever rests on an owner being
-//! gone asks the API itself first ([`Action::ExpectGone`]), and owners of kinds that a world does not hold
-//! count as there.
+//! A key has the form `Kind name` within a namespace. The cache can be stale, so an owner's absence is confirmed with
+//! the API server first ([`Action::ExpectGone`]). Owners of kinds that are not cached are assumed to exist.
 
 mod dependent;
 
@@ -16,16 +14,16 @@ use crate::objects::{display_name, has_finalizer, is_terminating, name, namespac
 use crate::plan::{Action, Plan, Waiting, deletion_requested_at};
 use crate::world::{Key, Object, World, strip_group};
 
-/// The finalizer of an owner that goes after its dependents.
+/// The finalizer of an owner that is deleted after its dependents.
 pub const FOREGROUND: &str = "foregroundDeletion";
-/// The finalizer of an owner that leaves its dependents behind.
+/// The finalizer of an owner whose dependents are orphaned.
 pub const ORPHAN: &str = "orphan";
 
-/// Why an object waits: the reasons in `waiting_on`.
+/// The reasons in a garbage collector plan's `waiting_on`.
 pub mod reasons {
     /// An owner that is deleted in the foreground waits for a dependent.
     pub const DEPENDENT_REMAINS: &str = "DependentRemains";
-    /// An owner is named that lives in another namespace. Also an event.
+    /// An owner reference points to another namespace. Also used as an event reason.
     pub const OWNER_REF_INVALID_NAMESPACE: &str = "OwnerRefInvalidNamespace";
 }
 
@@ -49,7 +47,7 @@ impl Planner for GarbageCollector {
         if !is_deleted && (!owners(meta).is_empty() || is_terminating(meta)) {
             keys.push(key_of(object));
         }
-        // An owner that waits for its dependents looks again when one of them changes or goes.
+        // Requeue an owner in foreground deletion when a dependent changes or is deleted.
         for owner in owners(meta) {
             let found = find_owner(world, meta, owner);
             keys.extend(found.filter(|o| has_finalizer(o.metadata(), FOREGROUND)).map(|o| key_of(&o)));
@@ -81,7 +79,7 @@ fn key_of(object: &Object) -> Key {
     Key::new(namespace(meta), &format!("{} {}", object.kind().1, name(meta)))
 }
 
-/// The kind of an owner, when the world holds it. The version is the owner's to choose.
+/// Returns the owner's kind if it is cached. Matches by group, ignoring the version.
 fn known_kind(world: &World, owner: &OwnerReference) -> Option<&'static str> {
     fn group(api_version: &str) -> &str {
         api_version.split_once('/').map_or("", |(group, _)| group)
@@ -99,7 +97,7 @@ fn find_owner(world: &World, dependent: &ObjectMeta, owner: &OwnerReference) -> 
     world.find(kind, ns, &owner.name).filter(|found| uid(found.metadata()) == owner.uid)
 }
 
-/// Takes the owner off its dependents, then lets it go.
+/// Removes the owner reference from all dependents, then removes the owner's finalizer.
 fn do_plan_orphaning(world: &World, object: &Object, plan: &mut Plan) {
     let meta = object.metadata();
     for dependent in world.owned_by(meta) {
@@ -110,7 +108,7 @@ fn do_plan_orphaning(world: &World, object: &Object, plan: &mut Plan) {
     plan.actions.push(without_finalizer(object, ORPHAN));
 }
 
-/// Lets the owner go once no dependent is left that blocks it. The dependents themselves go by their own plans.
+/// Removes the owner's finalizer once no blocking dependent remains. Dependents are deleted by their own plans.
 fn do_plan_foreground(world: &World, object: &Object, plan: &mut Plan) {
     let meta = object.metadata();
     let blocks = |dependent: &Object| {

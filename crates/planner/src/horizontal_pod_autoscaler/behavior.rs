@@ -1,5 +1,5 @@
-//! From what metrics ask for to what is done: windows in which the calmest recommendation counts, and how fast a target
-//! may grow and shrink (`normalizeDesiredReplicas`, `normalizeDesiredReplicasWithBehaviors`).
+//! Applies stabilization windows and scaling rate limits to a recommendation (`normalizeDesiredReplicas`,
+//! `normalizeDesiredReplicasWithBehaviors`).
 
 use apimachinery::quantity::Quantity;
 use jiff::{SignedDuration, Timestamp};
@@ -11,31 +11,30 @@ use super::reasons;
 use super::replica_calculator::Tolerances;
 use super::state::AutoscalerState;
 
-/// For how long a target stays as large as it was recommended to be, unless the behaviour says otherwise
-/// (`--horizontal-pod-autoscaler-downscale-stabilization`).
+/// The default scale-down stabilization window (`--horizontal-pod-autoscaler-downscale-stabilization`).
 const DOWNSCALE_STABILIZATION: SignedDuration = SignedDuration::from_mins(5);
-/// How far from the target the use may be without a change (`--horizontal-pod-autoscaler-tolerance`).
+/// The default relative deviation from the target that causes no scaling (`--horizontal-pod-autoscaler-tolerance`).
 const TOLERANCE: f64 = 0.1;
 
-/// What a limit or a window has made of a recommendation, and why.
+/// A replica count after stabilization or limiting, with the reason.
 pub(super) struct AdjustedReplicas {
     pub(super) replicas: i32,
     pub(super) reason: &'static str,
     pub(super) message: &'static str,
 }
 
-/// Between which numbers of pods, and from which one.
+/// The minimum, maximum and current replica counts.
 pub(super) struct ReplicaBounds {
     pub(super) min: i32,
     pub(super) max: i32,
     pub(super) current: i32,
 }
 
-/// How far the use may be from the target.
+/// Returns the scale-up and scale-down tolerances.
 pub(super) fn tolerances(spec: &HorizontalPodAutoscalerSpec) -> Tolerances {
     let tolerance_of = |rules: Option<&HPAScalingRules>| {
         let tolerance = rules.and_then(|rules| Quantity::parse(&rules.tolerance.as_ref()?.0).ok());
-        // Finer than a thousandth is more than anybody measures.
+        // A precision of one thousandth is enough for any metric.
         tolerance.map_or(TOLERANCE, |tolerance| tolerance.milli_value() as f64 / 1000.0)
     };
     let behavior = spec.behavior.as_ref();
@@ -45,8 +44,8 @@ pub(super) fn tolerances(spec: &HorizontalPodAutoscalerSpec) -> Tolerances {
     }
 }
 
-/// The calmest of the recommendations within the windows: nobody grows who was to be smaller a moment ago, and nobody
-/// shrinks who was to be larger.
+/// Returns the most conservative recommendation in the stabilization windows: the lowest when scaling up, the highest
+/// when scaling down.
 pub(super) fn stabilize(
     behavior: Option<&HorizontalPodAutoscalerBehavior>,
     state: &AutoscalerState,
@@ -55,7 +54,7 @@ pub(super) fn stabilize(
 ) -> AdjustedReplicas {
     let within = |window: SignedDuration| {
         let recommendations = state.recommendations.iter();
-        // A window's first moment belongs to it only where there is no behaviour.
+        // The start of the window is inclusive only if `behavior` is unset.
         let recent = recommendations.filter(move |(at, _)| {
             let age = now.duration_since(*at);
             age < window || (behavior.is_none() && age == window)
@@ -126,7 +125,7 @@ impl AdjustedReplicas {
     }
 }
 
-/// What may be done now of what is wanted.
+/// Clamps the desired count to the replica bounds and rate limits.
 pub(super) fn apply_limits(
     behavior: Option<&HorizontalPodAutoscalerBehavior>,
     state: &AutoscalerState,
@@ -136,7 +135,7 @@ pub(super) fn apply_limits(
 ) -> AdjustedReplicas {
     let ReplicaBounds { min, max, current } = *range;
     let Some(behavior) = behavior else {
-        // Not to be led astray by one wrong figure (kubernetes 32304).
+        // Limit the effect of a single bad sample (kubernetes 32304).
         let rate_limit = current.saturating_mul(2).max(4);
         return match () {
             () if desired < min => AdjustedReplicas::too_few(min),
@@ -172,7 +171,7 @@ pub(super) fn apply_limits(
     AdjustedReplicas::within_range(desired)
 }
 
-/// How many pods the policies allow, given what was changed in their periods
+/// Returns the replica limit of the scaling policies, given the changes within their periods
 /// (`calculateScaleUpLimitWithScalingRules`, `calculateScaleDownLimitWithBehaviors`).
 fn policy_limit(
     rules: &HPAScalingRules,
@@ -194,7 +193,7 @@ fn policy_limit(
         }
     };
     let limits = rules.policies.iter().flatten().map(allowed);
-    // The policy that changes the most counts, or with `Min` the one that changes the least.
+    // Select the policy that allows the largest change, or the smallest with `Min`.
     let rate_limit = match rules.select_policy.as_deref() {
         Some("Disabled") => None,
         policy if scales_up != (policy == Some("Min")) => limits.max(),

@@ -1,5 +1,5 @@
-//! Metrics that other API servers have: custom.metrics.k8s.io of pods and other objects, external.metrics.k8s.io of
-//! what is outside (`replica_calculator.go`, `metrics/client.go`).
+//! Pod and object metrics from custom.metrics.k8s.io, and external metrics from external.metrics.k8s.io
+//! (`replica_calculator.go`, `metrics/client.go`).
 
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::autoscaling::v2::{
@@ -14,13 +14,13 @@ use super::reasons;
 use super::replica_calculator::ReplicaCalculator;
 use super::state::PodUsage;
 
-/// What a server said of a metric, or why nothing.
+/// The samples that a metrics API returned, or its error.
 pub(super) type MetricResponse<'a> = Result<&'a Vec<PodUsage>, &'a str>;
 
-/// Why there is no answer of a server that has not been asked yet.
+/// The error for a metric that has not been requested yet.
 pub(super) const NOT_FETCHED: &str = "it was not looked at yet";
 
-/// A metric that each pod has.
+/// Computes the replica count for a `Pods` metric.
 pub(super) fn pods(
     metric: &MetricSpec,
     usage: &ReplicaCalculator<'_>,
@@ -46,7 +46,7 @@ pub(super) fn pods(
     Ok(MetricResult { replicas: proposal.replicas, name: format!("pods metric {name}"), status })
 }
 
-/// A metric of one object.
+/// Computes the replica count for an `Object` metric.
 pub(super) fn object(
     metric: &MetricSpec,
     namespace: &str,
@@ -86,7 +86,7 @@ pub(super) fn object(
     Ok(MetricResult { replicas, name: description, status })
 }
 
-/// A metric of something that is no object.
+/// Computes the replica count for an `External` metric.
 pub(super) fn external(
     metric: &MetricSpec,
     namespace: &str,
@@ -119,7 +119,7 @@ pub(super) fn external(
     Ok(MetricResult { replicas, name: format!("external metric {name}({selector})"), status })
 }
 
-/// By one number for all pods together, which is compared to a target for all of them, or for each.
+/// Computes the replica count from the sum of all samples, against a `value` or `averageValue` target.
 fn propose(
     usage: &ReplicaCalculator<'_>,
     target: &MetricTarget,
@@ -143,7 +143,7 @@ fn check_custom_response<'a>(response: MetricResponse<'a>) -> Result<&'a Vec<Pod
     check_response(response, "custom")
 }
 
-/// The answer, if it says anything.
+/// Returns the samples, or an error if the request failed or returned none.
 fn check_response<'a>(response: MetricResponse<'a>, api: &str) -> Result<&'a Vec<PodUsage>, String> {
     match response {
         Ok(samples) if samples.is_empty() => Err(format!("no metrics returned from {api} metrics API")),

@@ -1,4 +1,4 @@
-//! What each metric of an autoscaler says (`computeReplicasForMetric`): how it is, and how many pods it asks for.
+//! Computes the status and replica count for each metric of an HPA (`computeReplicasForMetric`).
 
 use apimachinery::quantity::{Format, Quantity};
 use k8s_openapi::api::autoscaling::v2::{
@@ -11,24 +11,24 @@ use super::replica_calculator::{Proposal, ReplicaCalculator};
 use super::state::MetricsReading;
 use super::{custom_metrics, reasons};
 
-/// A metric that can be gone by.
+/// A successfully evaluated metric.
 pub(super) struct MetricResult {
     pub(super) replicas: i32,
-    /// What upstream calls it in conditions and events.
+    /// Upstream's description of the metric in conditions and events.
     pub(super) name: String,
     pub(super) status: MetricStatus,
 }
 
-/// A metric that cannot.
+/// A metric that could not be evaluated.
 pub(super) struct MetricError {
-    /// Of the condition and the event.
+    /// The reason for the condition and the event.
     pub(super) reason: &'static str,
     pub(super) message: String,
-    /// The same, as part of what is said of all metrics.
+    /// The message with context, for the summary of all metrics.
     pub(super) wrapped_message: String,
 }
 
-/// Says what the metric asks for. `usage` has everything but the resource and the container.
+/// Computes the replica count for one metric. The resource and container in `usage` are taken from the metric.
 pub(super) fn evaluate(
     metric: &MetricSpec,
     namespace: &str,
@@ -119,7 +119,7 @@ fn propose(usage: &ReplicaCalculator<'_>, target: &MetricTarget) -> Result<(Prop
     Ok((proposal, format!("{resource} {source_kind} utilization (percentage of request)")))
 }
 
-/// Memory reads as it does elsewhere, in powers of 1024 (`buildQuantity`).
+/// Builds a metric's current value. Memory uses binary suffixes (`buildQuantity`).
 fn value_status(resource: &str, proposal: Proposal) -> MetricValueStatus {
     let average = Quantity::from_millis(proposal.average);
     let average = if resource == "memory" { average.with_format(Format::BinarySi) } else { average };

@@ -1,10 +1,10 @@
-//! HorizontalPodAutoscalers: as many pods as their processors and memory ask for, or metrics that other API servers
-//! have (`pkg/controller/podautoscaler`).
+//! The HorizontalPodAutoscaler controller, which scales on CPU, memory, custom or external metrics
+//! (`pkg/controller/podautoscaler`).
 //!
-//! Plans go in two steps. The first asks what the target's pods use ([`Action::FetchMetrics`]): it is measured only
-//! then, so that nothing is while there is no autoscaler. The answer comes into the world as news of the autoscaler,
-//! and the second step judges it: each reading once, and a new one every [`SYNC_PERIOD`]. What an autoscaler must
-//! remember lies in the world, too ([`AutoscalerStates`]).
+//! Planning has two steps. The first requests the target's metrics ([`Action::FetchMetrics`]), so nothing is measured
+//! without an HPA. The response reaches the cache as a change to the HPA, and the second step evaluates it. Each
+//! reading is evaluated once, and a new one is requested every [`SYNC_PERIOD`]. The controller's state is kept in the
+//! cache too ([`AutoscalerStates`]).
 
 mod behavior;
 mod custom_metrics;
@@ -31,73 +31,74 @@ pub use state::{AutoscalerState, AutoscalerStates, MetricsResponse, is_custom_or
 use state::{Evaluation, MetricsReading};
 pub(crate) use waits::scaled_by;
 
-/// How often an autoscaler looks (`--horizontal-pod-autoscaler-sync-period`).
+/// The interval between reconciles (`--horizontal-pod-autoscaler-sync-period`).
 pub const SYNC_PERIOD: SignedDuration = SignedDuration::from_secs(15);
-/// How often while there is nothing to go by and something is [new](NEW): its figures come soon.
+/// The shorter interval used while metrics are missing and the HPA or a pod is [new](NEW), since they should appear
+/// soon.
 const STARTUP_SYNC_PERIOD: SignedDuration = SignedDuration::from_secs(5);
-/// How long autoscalers and pods count as new.
+/// The period for which HPAs and pods count as new.
 const STARTUP_PERIOD: SignedDuration = SignedDuration::from_mins(2);
 
 /// A condition: whether the target's scale can be read and set.
 pub const ABLE_TO_SCALE: &str = "AbleToScale";
-/// A condition: whether the metrics say how many pods are needed.
+/// A condition: whether a replica count can be computed from the metrics.
 pub const SCALING_ACTIVE: &str = "ScalingActive";
-/// A condition: whether a limit keeps the target from being as large, or as small, as the metrics ask for.
+/// A condition: whether a limit caps the replica count computed from the metrics.
 pub const SCALING_LIMITED: &str = "ScalingLimited";
 
-/// What conditions and events of an autoscaler say; the first of them are also why it waits.
+/// HPA condition and event reasons. The failure reasons also appear in `waiting_on`.
 pub mod reasons {
-    /// There is no such target, or it has no scale.
+    /// The target does not exist or has no scale subresource.
     pub const FAILED_GET_SCALE: &str = "FailedGetScale";
-    /// The API refuses the new scale.
+    /// The API server rejected the new scale.
     pub const FAILED_UPDATE_SCALE: &str = "FailedUpdateScale";
-    /// Its target has no pods on purpose.
+    /// The target was intentionally scaled to zero.
     pub const SCALING_DISABLED: &str = "ScalingDisabled";
-    /// The target's scale names no pods.
+    /// The target's scale has no valid selector.
     pub const INVALID_SELECTOR: &str = "InvalidSelector";
     /// Another autoscaler scales the same pods.
     pub const AMBIGUOUS_SELECTOR: &str = "AmbiguousSelector";
-    /// It is not known what the pods use, or what they request.
+    /// The pods' resource usage or requests are unavailable.
     pub const FAILED_GET_RESOURCE_METRIC: &str = "FailedGetResourceMetric";
-    /// The same of one container in each.
+    /// A container's resource usage or requests are unavailable.
     pub const FAILED_GET_CONTAINER_RESOURCE_METRIC: &str = "FailedGetContainerResourceMetric";
-    /// A metric that pods have besides is not known.
+    /// A custom per-pod metric is unavailable.
     pub const FAILED_GET_PODS_METRIC: &str = "FailedGetPodsMetric";
-    /// A metric of another object is not known.
+    /// An object metric is unavailable.
     pub const FAILED_GET_OBJECT_METRIC: &str = "FailedGetObjectMetric";
-    /// A metric of something outside is not known.
+    /// An external metric is unavailable.
     pub const FAILED_GET_EXTERNAL_METRIC: &str = "FailedGetExternalMetric";
-    /// A metric of no known type.
+    /// The metric type is unknown.
     pub const INVALID_METRIC_SOURCE_TYPE: &str = "InvalidMetricSourceType";
-    /// The target's scale is known.
+    /// The target's scale was read.
     pub const SUCCEEDED_GET_SCALE: &str = "SucceededGetScale";
     /// The target was scaled.
     pub const SUCCEEDED_RESCALE: &str = "SucceededRescale";
     /// The target can be scaled at any time.
     pub const READY_FOR_NEW_SCALE: &str = "ReadyForNewScale";
-    /// It was to be larger a moment ago.
+    /// A recent recommendation was higher.
     pub const SCALE_DOWN_STABILIZED: &str = "ScaleDownStabilized";
-    /// It was to be smaller a moment ago.
+    /// A recent recommendation was lower.
     pub const SCALE_UP_STABILIZED: &str = "ScaleUpStabilized";
-    /// At least one metric says how many pods are needed.
+    /// At least one metric yielded a replica count.
     pub const VALID_METRIC_FOUND: &str = "ValidMetricFound";
-    /// No limit is in the way.
+    /// The desired count is within all limits.
     pub const DESIRED_WITHIN_RANGE: &str = "DesiredWithinRange";
-    /// Fewer would do than `minReplicas`.
+    /// The desired count is below `minReplicas`.
     pub const TOO_FEW_REPLICAS: &str = "TooFewReplicas";
-    /// More are asked for than `maxReplicas`.
+    /// The desired count is above `maxReplicas`.
     pub const TOO_MANY_REPLICAS: &str = "TooManyReplicas";
-    /// It grows as fast as it may.
+    /// The scale-up rate limit applies.
     pub const SCALE_UP_LIMIT: &str = "ScaleUpLimit";
-    /// It shrinks as fast as it may.
+    /// The scale-down rate limit applies.
     pub const SCALE_DOWN_LIMIT: &str = "ScaleDownLimit";
-    /// An event: the target's scale names no pods.
+    /// Event reason: the target's scale has no selector.
     pub const SELECTOR_REQUIRED: &str = "SelectorRequired";
-    /// An event: the metrics do not say how many pods are needed.
+    /// Event reason: no replica count could be computed from the metrics.
     pub const FAILED_COMPUTE_METRICS_REPLICAS: &str = "FailedComputeMetricsReplicas";
 }
 
-/// The controller of autoscalers.
+/// The HPA controller.
 pub struct HorizontalPodAutoscalerPlanner;
 
 impl Planner for HorizontalPodAutoscalerPlanner {
@@ -140,7 +141,7 @@ impl Planner for HorizontalPodAutoscalerPlanner {
             }
             NextStep::Measure => {
                 plan.actions.push(Action::FetchMetrics { subject: key.clone(), target: target(hpa) });
-                // Where the answer is lost.
+                // Retry in case the response is lost.
                 plan.requeue(SYNC_PERIOD);
             }
         }
@@ -165,7 +166,7 @@ impl Planner for HorizontalPodAutoscalerPlanner {
         let Some(state) = world.autoscaling.get(hpa) else { return plan };
         let Some(reading) = &state.reading else { return plan };
         let mut status = Reconciler { world, hpa, state, reading, now }.reconcile().status;
-        // The last time and the number are those of the last success.
+        // Keep the scale time and replica count of the last successful update.
         let old_status = hpa.status.clone().unwrap_or_default();
         (status.last_scale_time, status.desired_replicas) =
             (old_status.last_scale_time, old_status.desired_replicas);
@@ -183,16 +184,16 @@ impl Planner for HorizontalPodAutoscalerPlanner {
     }
 }
 
-/// What a refusal calls the write of a scale.
+/// The verb reported for a rejected write to the scale subresource.
 pub const SCALE_VERB: &str = "scale";
 
-/// What an autoscaler does next.
+/// The next step for an HPA.
 enum NextStep<'w> {
-    /// Nothing, for so long.
+    /// Wait for this long.
     Wait(SignedDuration),
-    /// Ask what the pods use.
+    /// Request the metrics.
     Measure,
-    /// Decide by what was measured.
+    /// Evaluate the latest reading.
     Reconcile(&'w AutoscalerState, &'w MetricsReading),
 }
 
@@ -203,12 +204,12 @@ fn next_step<'w>(
     now: Timestamp,
 ) -> NextStep<'w> {
     let stored = state.and_then(|state| Some((state, state.reading.as_deref()?)));
-    // Somebody may have named another target meanwhile.
+    // `scaleTargetRef` may have changed since the reading.
     let Some((state, reading)) = stored.filter(|(_, reading)| reading.target == target(hpa)) else {
         return NextStep::Measure;
     };
     let Some(evaluation) = &state.evaluation else {
-        // What is older than its successor would be says nothing of now.
+        // A reading older than the sync period is stale.
         return if now.duration_since(reading.at) < SYNC_PERIOD {
             NextStep::Reconcile(state, reading)
         } else {
@@ -224,7 +225,7 @@ fn next_step<'w>(
     if remaining.is_positive() { NextStep::Wait(remaining) } else { NextStep::Measure }
 }
 
-/// Whether the autoscaler, or a pod that it looks at, has not been there for long.
+/// Returns whether the HPA or one of its pods was created recently.
 fn is_new(world: &World, hpa: &HorizontalPodAutoscaler, reading: &MetricsReading, now: Timestamp) -> bool {
     let is_new = |meta: &ObjectMeta| {
         let created = meta.creation_timestamp.as_ref();
@@ -233,7 +234,7 @@ fn is_new(world: &World, hpa: &HorizontalPodAutoscaler, reading: &MetricsReading
     is_new(&hpa.metadata) || reconcile::selected_pods(world, hpa, reading).any(|pod| is_new(&pod.metadata))
 }
 
-/// What is scaled, as the API names it.
+/// Returns a reference to the scale target.
 fn target(hpa: &HorizontalPodAutoscaler) -> ObjectRef {
     let target = &hpa.spec.scale_target_ref;
     ObjectRef {
@@ -245,8 +246,8 @@ fn target(hpa: &HorizontalPodAutoscaler) -> ObjectRef {
     }
 }
 
-/// Decides by a reading, and does it. What is remembered comes first: whatever becomes of the rest, a reading is judged
-/// once.
+/// Evaluates a reading and scales the target. The state is saved first, so a reading is evaluated once even if later
+/// actions fail.
 fn do_plan_reconcile(
     world: &World,
     hpa: &HorizontalPodAutoscaler,
@@ -284,7 +285,7 @@ fn do_plan_reconcile(
     plan.requeue(if lacks_metrics { STARTUP_SYNC_PERIOD } else { SYNC_PERIOD });
 }
 
-/// Writes the status when it says something else than before.
+/// Writes the status if it has changed.
 fn do_plan_status(hpa: &HorizontalPodAutoscaler, status: HorizontalPodAutoscalerStatus, plan: &mut Plan) {
     if hpa.status.as_ref() != Some(&status) {
         let hpa = HorizontalPodAutoscaler { status: Some(status), ..hpa.clone() };

@@ -1,4 +1,4 @@
-//! What an autoscaler makes of what was measured (`reconcileAutoscaler`).
+//! Computes an HPA's scaling decision from a metrics reading (`reconcileAutoscaler`).
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::numbers::time;
 use crate::objects::{name, namespace};
 use crate::world::{Key, World};
 
-/// An autoscaler at work.
+/// The inputs of one HPA reconcile.
 pub(super) struct Reconciler<'w> {
     pub(super) world: &'w World,
     pub(super) hpa: &'w HorizontalPodAutoscaler,
@@ -29,28 +29,28 @@ pub(super) struct Reconciler<'w> {
     pub(super) now: Timestamp,
 }
 
-/// What follows from a reading.
+/// The result of evaluating a reading.
 pub(super) struct ScalingDecision {
-    /// What the autoscaler says of itself once that is done.
+    /// The HPA's status after the decision is applied.
     pub(super) status: HorizontalPodAutoscalerStatus,
     /// Warnings: reason and message.
     pub(super) warnings: Vec<(&'static str, String)>,
-    /// To how many pods the target is to be scaled, and why.
+    /// The new replica count and the reason, if the target must be scaled.
     pub(super) rescale: Option<(i32, String)>,
-    /// What the metrics ask for, before windows and limits.
+    /// The replica count computed from the metrics, before stabilization and limits.
     pub(super) recommendation: Option<i32>,
-    /// Whether there was nothing to go by.
+    /// Whether no usable metrics were available.
     pub(super) lacks_metrics: bool,
 }
 
-/// What the metrics ask for together, and which of them asks for the most.
+/// The highest replica count of all metrics, and the metric that produced it.
 struct Recommendation {
     replicas: i32,
     metric: String,
 }
 
 impl Reconciler<'_> {
-    /// Makes up its mind.
+    /// Computes the scaling decision.
     pub(super) fn reconcile(&self) -> ScalingDecision {
         let status = self.hpa.status.clone().unwrap_or_default();
         let mut decision = ScalingDecision {
@@ -116,7 +116,7 @@ impl Reconciler<'_> {
         decision
     }
 
-    /// What is done of what the metrics ask for.
+    /// Applies stabilization and limits to the recommended replica count.
     fn normalize(&self, decision: &mut ScalingDecision, (min, current): (i32, i32), recommended: i32) -> i32 {
         let spec = &self.hpa.spec;
         let behavior = spec.behavior.as_ref();
@@ -139,8 +139,8 @@ impl Reconciler<'_> {
         bounded.replicas
     }
 
-    /// What all metrics say, and what they ask for; nothing when that is not known, or when fewer pods would do
-    /// according to some of them only (`computeReplicasForMetrics`).
+    /// Returns the status of each metric and the recommendation. There is none if all metrics fail, or if some fail and
+    /// the rest would scale down (`computeReplicasForMetrics`).
     fn compute_replicas(
         &self,
         scale: &Scale,
@@ -197,7 +197,7 @@ impl Reconciler<'_> {
                 self.update_condition(decision, (SCALING_ACTIVE, true), reasons::VALID_METRIC_FOUND, message);
             }
             (None, Some(first)) => self.report_metric_failure(decision, first, (failures.len(), specs.len())),
-            // The API adds a metric where there is none.
+            // API defaulting adds a metric if the spec has none.
             (None, None) => {}
         }
         (Some(statuses), recommended)
@@ -216,7 +216,7 @@ impl Reconciler<'_> {
         decision.warnings.push((reasons::FAILED_COMPUTE_METRICS_REPLICAS, message));
     }
 
-    /// The pods that the target selects; or an event's reason, a condition's, and what is wrong
+    /// Returns the pods that the target selects. The error has the event reason, condition reason and message
     /// (`validateAndParseSelector`).
     fn pods(&self, scale: &Scale) -> Result<Vec<&Arc<Pod>>, (&'static str, &'static str, String)> {
         if scale.selector.is_empty() {
@@ -232,7 +232,7 @@ impl Reconciler<'_> {
         let pods = self.world.pods.in_namespace(ns);
         let pods: Vec<_> = pods.filter(|pod| selector.matches(&pod.metadata.labels)).collect();
         if let Some(other) = self.conflicting_hpa(&pods) {
-            // Both say the same.
+            // Sort the names so that both HPAs report the same message.
             let mut names = [name(&self.hpa.metadata), &other.name];
             names.sort_unstable();
             let message = format!(
@@ -244,7 +244,7 @@ impl Reconciler<'_> {
         Ok(pods)
     }
 
-    /// Another autoscaler whose target selects one of these pods, too.
+    /// Returns another HPA whose target also selects one of these pods.
     fn conflicting_hpa(&self, pods: &[&Arc<Pod>]) -> Option<&Key> {
         let (own_key, ns) = (Key::from_meta(&self.hpa.metadata), namespace(&self.hpa.metadata));
         let others = self.world.autoscaling.in_namespace(ns).filter(|(key, _)| **key != own_key);
@@ -268,7 +268,7 @@ impl Reconciler<'_> {
     }
 }
 
-/// The pods that the target selected when it was looked at.
+/// Returns the pods that match the target's selector in the reading.
 pub(super) fn selected_pods<'w>(
     world: &'w World,
     hpa: &'w HorizontalPodAutoscaler,
@@ -281,7 +281,7 @@ pub(super) fn selected_pods<'w>(
     pods.filter(move |pod| selector.matches(&pod.metadata.labels))
 }
 
-/// The fewest pods.
+/// Returns `minReplicas`, which defaults to 1.
 pub(super) fn min_replicas(spec: &HorizontalPodAutoscalerSpec) -> i32 {
     spec.min_replicas.unwrap_or(1)
 }
@@ -296,7 +296,7 @@ fn set_counts(
     status.current_metrics = metrics;
 }
 
-/// Puts a condition in the place of the one of its type, or behind the others.
+/// Replaces the condition of the same type, or appends it.
 pub(super) fn set_condition(
     status: &mut HorizontalPodAutoscalerStatus,
     (kind, is_true): (&str, bool),

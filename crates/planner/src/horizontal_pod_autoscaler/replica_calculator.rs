@@ -1,4 +1,4 @@
-//! How many pods the use of processor or memory asks for (`pkg/controller/podautoscaler/replica_calculator.go`).
+//! Computes replica counts from CPU or memory usage (`pkg/controller/podautoscaler/replica_calculator.go`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,14 +11,14 @@ use super::state::PodUsage;
 use crate::objects::{is_terminating, name, namespace};
 use crate::pods::{condition, long_running_containers, phase, spec};
 
-/// For so long after its start, what a pod uses of the processor only counts once it is Ready and was measured for a
-/// whole window since (`--horizontal-pod-autoscaler-cpu-initialization-period`).
+/// For this period after a pod starts, its CPU usage counts only once it has been Ready for a full metrics window
+/// (`--horizontal-pod-autoscaler-cpu-initialization-period`).
 const CPU_INITIALIZATION_PERIOD: SignedDuration = SignedDuration::from_mins(5);
-/// Who became unready this soon after its start has never been Ready
+/// A pod that became unready within this delay after starting is treated as never Ready
 /// (`--horizontal-pod-autoscaler-initial-readiness-delay`).
 const INITIAL_READINESS_DELAY: SignedDuration = SignedDuration::from_secs(30);
 
-/// How far the use may be from the target, as a share of it, without a change (`behavior`'s `tolerance`).
+/// The relative deviation from the target that causes no scaling (`tolerance` in `behavior`).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Tolerances {
     pub(super) up: f64,
@@ -31,36 +31,36 @@ impl Tolerances {
     }
 }
 
-/// One resource of a target's pods, or of one container in each.
+/// Computes replica counts for one resource of the target's pods, or of one container in each.
 pub(super) struct ReplicaCalculator<'w> {
     pub(super) resource: &'w str,
     pub(super) container: Option<&'w str>,
     /// All pods that the target selects.
     pub(super) pods: &'w [&'w Arc<Pod>],
-    /// What was measured, or why nothing was.
+    /// The pod metrics, or the error from fetching them.
     pub(super) metrics: &'w Result<Vec<PodUsage>, String>,
-    /// How many pods the target is to have now.
+    /// The target's `spec.replicas`.
     pub(super) replicas: i32,
-    /// How many it has.
+    /// The target's `status.replicas`.
     pub(super) running: i32,
     pub(super) tolerances: Tolerances,
     pub(super) now: Timestamp,
 }
 
-/// What a metric says.
+/// The replica count that a metric proposes, with its current value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Proposal {
     pub(super) replicas: i32,
-    /// Per cent of what the pods request, where that is the target.
+    /// Usage as a percentage of requests, for a utilization target.
     pub(super) utilization: Option<i32>,
-    /// In thousandths, for each pod.
+    /// The average per pod, in milli-units.
     pub(super) average: i64,
 }
 
-/// By pod, in thousandths.
+/// Values in milli-units, by pod name.
 type MillisByPod<'w> = BTreeMap<&'w str, i64>;
 
-/// Pods by what their figures are good for; those that go or have failed are in none of these.
+/// Pods grouped by whether their metrics are usable. Terminating and failed pods are excluded.
 #[derive(Default)]
 struct PodGroups<'w> {
     ready: usize,
@@ -69,7 +69,7 @@ struct PodGroups<'w> {
 }
 
 impl<'w> ReplicaCalculator<'w> {
-    /// As many pods as it takes for all to use `percent` of what they request (`GetResourceReplicas`).
+    /// Returns the replica count at which pods use `percent` of their requests (`GetResourceReplicas`).
     pub(super) fn by_utilization(&self, percent: i32) -> Result<Proposal, String> {
         let (usage, groups) = self.ready_pod_usage()?;
         let requests = self.requests()?;
@@ -86,7 +86,7 @@ impl<'w> ReplicaCalculator<'w> {
         Ok(Proposal { replicas, utilization: Some(utilization), average })
     }
 
-    /// As many pods as it takes for each to use `target` thousandths (`GetRawResourceReplicas`).
+    /// Returns the replica count at which each pod uses `target` milli-units (`GetRawResourceReplicas`).
     pub(super) fn by_value(&self, target: i64) -> Result<Proposal, String> {
         let (usage, groups) = self.ready_pod_usage()?;
         let average = average(&usage);
@@ -95,8 +95,7 @@ impl<'w> ReplicaCalculator<'w> {
         Ok(Proposal { replicas, utilization: None, average })
     }
 
-    /// As many pods as it takes to bring something to its target that they all work on, by how much of that there is
-    /// now (`getUsageRatioReplicaCount`).
+    /// Returns the replica count for a shared metric that is at `ratio` times its target (`getUsageRatioReplicaCount`).
     pub(super) fn by_ratio(&self, ratio: f64) -> Result<i32, String> {
         if self.tolerances.is_within(ratio) {
             return Ok(self.replicas);
@@ -111,7 +110,7 @@ impl<'w> ReplicaCalculator<'w> {
         Ok((ratio * self.pods.iter().filter(is_ready).count() as f64).ceil() as i32)
     }
 
-    /// As many pods as it takes for each to have `per_pod` thousandths of a total; and what each has now
+    /// Returns the replica count at which each pod handles `per_pod` milli-units of `total`, and the current average
     /// (`GetExternalPerPodMetricReplicas`).
     pub(super) fn by_per_pod_target(&self, total: i64, per_pod: i64) -> (i32, i64) {
         let ratio = total as f64 / (per_pod as f64 * f64::from(self.running));
@@ -121,8 +120,8 @@ impl<'w> ReplicaCalculator<'w> {
         (replicas, (total as f64 / f64::from(self.running)).ceil() as i64)
     }
 
-    /// The number of pods, given how to compare their use to the target. What is not known counts against any change:
-    /// for a pod without figures `fallback` is taken when fewer would do, and nothing when more are needed.
+    /// Computes the replica count from the usage ratio. A pod without metrics dampens the change: it counts as using
+    /// `fallback` when scaling down, and 0 when scaling up.
     fn replica_count(
         &self,
         mut usage: MillisByPod<'w>,
@@ -160,7 +159,7 @@ impl<'w> ReplicaCalculator<'w> {
         Ok(if reverses { self.replicas } else { replicas })
     }
 
-    /// What the pods use that are ready to be judged by it.
+    /// Returns the usage of the pods whose metrics are usable, and the pod groups.
     fn ready_pod_usage(&self) -> Result<(MillisByPod<'w>, PodGroups<'w>), String> {
         let wrap_error = |error| format!("unable to get metrics for resource {}: {error}", self.resource);
         let measured = self.metrics.as_ref().map_err(|error| {
@@ -203,7 +202,7 @@ impl<'w> ReplicaCalculator<'w> {
         Ok((usage, groups))
     }
 
-    /// What the pod uses of the resource; `None` when that was not measured of all containers.
+    /// Returns the pod's usage of the resource, or `None` if any container lacks it.
     fn pod_usage(&self, pod: &PodUsage) -> Result<Option<i64>, String> {
         let Some(container) = self.container else {
             let mut all = pod.containers.values().map(|used| used.get(self.resource).copied());
@@ -218,7 +217,7 @@ impl<'w> ReplicaCalculator<'w> {
         Ok(used.get(self.resource).copied())
     }
 
-    /// Whether what the pod uses of the processor says nothing of what it will use.
+    /// Returns whether the pod is still starting, so that its CPU usage is not representative.
     fn is_starting(&self, pod: &Pod, sample: &PodUsage) -> bool {
         let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
         let (Some(ready), Some(started)) = (condition(pod, "Ready"), started) else { return true };
@@ -230,7 +229,7 @@ impl<'w> ReplicaCalculator<'w> {
         is_unready && since.duration_since(started.0) < INITIAL_READINESS_DELAY
     }
 
-    /// What the pods request, in thousandths (`calculateRequests`).
+    /// Returns each pod's request in milli-units (`calculateRequests`).
     fn requests(&self) -> Result<MillisByPod<'w>, String> {
         self.pods.iter().map(|pod| Ok((name(&pod.metadata), self.request(pod)?))).collect()
     }
@@ -267,7 +266,8 @@ fn requested(resources: Option<&ResourceRequirements>, resource: &str) -> Option
     Quantity::parse(&request.0).ok().map(Quantity::milli_value)
 }
 
-/// Per cent of all that is requested, and thousandths for each pod (`GetResourceUtilizationRatio`).
+/// Returns usage as a percentage of total requests, and the average per pod in milli-units
+/// (`GetResourceUtilizationRatio`).
 fn utilization(usage: &MillisByPod<'_>, requests: &MillisByPod<'_>) -> Result<(i32, i64), String> {
     let matched = || usage.iter().filter_map(|(pod, amount)| Some((*amount, *requests.get(pod)?)));
     let (used, requested) = matched().fold((0_i128, 0_i128), |(used, requested), (amount, request)| {

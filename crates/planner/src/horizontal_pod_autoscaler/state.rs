@@ -1,6 +1,6 @@
-//! What is known of autoscalers besides their objects: what was measured for each last, and what it recommended and did
-//! lately. As upstream's, it lasts until the controller ends: then the present number of pods counts as recommended, so
-//! that a restart never scales down too soon.
+//! In-memory state of HPAs: the last reading, and recent recommendations and scaling events. As upstream, it is lost
+//! when the controller exits. The current replica count then counts as a recommendation, so a restart never scales down
+//! early.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,28 +17,28 @@ use crate::objects::uid;
 use crate::plan::ObjectRef;
 use crate::world::{Change, Key, Object, World};
 
-/// No window of a behaviour is longer (`MaxStabilizationWindowSeconds`): what is older says nothing any more.
+/// The longest allowed stabilization window (`MaxStabilizationWindowSeconds`). Older history is dropped.
 const MAX_STABILIZATION_WINDOW: SignedDuration = SignedDuration::from_hours(1);
 
-/// The memories of all autoscalers.
+/// The in-memory state of all HPAs.
 #[derive(Clone, Debug, Default)]
 pub struct AutoscalerStates(BTreeMap<Key, Arc<AutoscalerState>>);
 
-/// What one autoscaler remembers.
+/// The in-memory state of one HPA.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AutoscalerState {
-    /// The uid of the autoscaler: one that is made anew under its name begins anew.
+    /// The HPA's UID. An HPA recreated with the same name starts with empty state.
     pub(super) uid: String,
     pub(super) reading: Option<Arc<MetricsReading>>,
-    /// When the reading was judged, by which spec, and whether it was enough to go by.
+    /// The evaluation of `reading`, or `None` if it is still pending.
     pub(super) evaluation: Option<Evaluation>,
-    /// What it would have liked, before windows and limits.
+    /// Recent recommendations, before stabilization and limits.
     pub(super) recommendations: Vec<(Timestamp, i32)>,
-    /// By how many pods it has changed its target.
+    /// Recent changes to the target's replica count.
     pub(super) changes: Vec<(Timestamp, i32)>,
 }
 
-/// When an autoscaler has made up its mind.
+/// The time and spec with which a reading was evaluated, and whether metrics were missing.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Evaluation {
     pub(super) at: Timestamp,
@@ -46,75 +46,74 @@ pub(super) struct Evaluation {
     pub(super) lacks_metrics: bool,
 }
 
-/// What the API said when it was asked as [`Action::FetchMetrics`](crate::Action::FetchMetrics) says: objects, or why
-/// there are none.
+/// The API responses or errors for an [`Action::FetchMetrics`](crate::Action::FetchMetrics).
 #[derive(Clone, Debug)]
 pub struct MetricsResponse {
-    /// Whose scale it is.
+    /// The scale target.
     pub target: ObjectRef,
     /// The target's scale.
     pub scale: Result<Value, String>,
-    /// The metrics of its pods.
+    /// The resource metrics of the target's pods.
     pub usage: Result<Value, String>,
-    /// What other API servers said of the metrics that only they have.
+    /// The responses of the custom and external metrics APIs.
     pub custom_metrics: Vec<(MetricSpec, Result<Value, String>)>,
 }
 
-/// What was measured for an autoscaler.
+/// The parsed scale and metrics of an HPA's target.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct MetricsReading {
     pub(super) at: Timestamp,
     pub(super) target: ObjectRef,
-    /// Its target's scale, or why there is none.
+    /// The target's scale, or the error.
     pub(super) scale: Result<Scale, String>,
-    /// What the target's pods use, or why that is not known.
+    /// The resource usage of the target's pods, or the error.
     pub(super) usage: Result<Vec<PodUsage>, String>,
-    /// What other API servers say of the metrics that only they have: one amount for each object.
+    /// The custom and external metrics, with one value per object.
     pub(super) custom_metrics: Vec<(MetricSpec, Result<Vec<PodUsage>, String>)>,
 }
 
 impl MetricsReading {
-    /// What was said of a metric of another API server.
+    /// Returns the response for a custom or external metric.
     pub(super) fn custom_metric(&self, metric: &MetricSpec) -> MetricResponse<'_> {
         let found = self.custom_metrics.iter().find(|(requested, _)| requested == metric);
         found.map_or(Err(NOT_FETCHED), |(_, response)| response.as_ref().map_err(String::as_str))
     }
 }
 
-/// What `/scale` says of a target.
+/// The target's `/scale` subresource.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Scale {
     pub(super) uid: String,
     pub(super) replicas: i32,
-    /// How many pods there are.
+    /// The observed number of pods (`status.replicas`).
     pub(super) running: i32,
     pub(super) selector: String,
 }
 
-/// What metrics.k8s.io says of a pod.
+/// A pod's metrics from metrics.k8s.io.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct PodUsage {
     pub(super) pod: String,
-    /// When the window ended in which it was measured, and how long that was.
+    /// The end of the measurement window, whose length is `window`.
     pub(super) at: Timestamp,
     pub(super) window: SignedDuration,
-    /// By container and resource, in thousandths.
+    /// Usage in milli-units, by container and resource.
     pub(super) containers: BTreeMap<String, BTreeMap<String, i64>>,
 }
 
 impl AutoscalerStates {
-    /// Whether something is remembered under this name.
+    /// Returns whether any state is stored for this key.
     pub(super) fn contains(&self, key: &Key) -> bool {
         self.0.contains_key(key)
     }
 
-    /// What this very autoscaler remembers.
+    /// Returns the HPA's state if the UID matches.
     pub(super) fn get(&self, hpa: &HorizontalPodAutoscaler) -> Option<&Arc<AutoscalerState>> {
         let state = self.0.get(&Key::from_meta(&hpa.metadata));
         state.filter(|state| state.uid == uid(&hpa.metadata))
     }
 
-    /// What the others of a namespace remember.
+    /// Returns the state of all HPAs in a namespace.
     pub(super) fn in_namespace<'a>(
         &'a self,
         namespace: &'a str,
@@ -123,8 +122,7 @@ impl AutoscalerStates {
         all.take_while(move |(key, _)| key.namespace == namespace).map(|(key, state)| (key, &**state))
     }
 
-    /// Takes what [`Action::SaveAutoscalerState`](crate::Action::SaveAutoscalerState) says; with nothing, the
-    /// autoscaler is forgotten.
+    /// Applies an [`Action::SaveAutoscalerState`](crate::Action::SaveAutoscalerState). `None` deletes the HPA's state.
     pub fn set(&mut self, key: &Key, state: Option<&Arc<AutoscalerState>>) {
         match state {
             Some(state) => drop(self.0.insert(key.clone(), Arc::clone(state))),
@@ -134,7 +132,7 @@ impl AutoscalerStates {
 }
 
 impl AutoscalerState {
-    /// The same, without what nobody asks for any more.
+    /// Drops history that is older than the longest stabilization window.
     pub(super) fn pruned(mut self, now: Timestamp) -> Self {
         let is_recent = |(at, _): &(Timestamp, i32)| now.duration_since(*at) <= MAX_STABILIZATION_WINDOW;
         self.recommendations.retain(is_recent);
@@ -143,12 +141,12 @@ impl AutoscalerState {
     }
 }
 
-/// Whether the metric is one that only other API servers have.
+/// Returns whether the metric comes from the custom or external metrics API.
 pub fn is_custom_or_external(metric: &MetricSpec) -> bool {
     matches!(metric.type_.as_str(), "Pods" | "Object" | "External")
 }
 
-/// Takes into the world what was measured for an autoscaler, which is news of it.
+/// Stores a metrics response and returns a change that requeues the HPA.
 pub fn record_metrics(
     world: &mut World,
     key: &Key,
@@ -204,9 +202,9 @@ fn parse_pod_metrics(list: &Value) -> Vec<PodUsage> {
     list["items"].as_array().into_iter().flatten().filter_map(pod).collect()
 }
 
-/// `MetricValueList` and `ExternalMetricValueList`: an amount of each object, or of whatever was measured.
+/// Parses a `MetricValueList` or `ExternalMetricValueList` into one value per item.
 fn parse_metric_values(list: &Value) -> Vec<PodUsage> {
-    /// Where the answer does not say of how long a time it speaks (`metricServerDefaultMetricWindow`).
+    /// The window in seconds if the response has none (`metricServerDefaultMetricWindow`).
     const DEFAULT_WINDOW_SECS: i64 = 60;
     let parse_item = |item: &Value| {
         let amount = Quantity::from_value(&item["value"]).ok()?.milli_value();

@@ -1,4 +1,5 @@
-//! The planner against a short model of upstream's algorithm: whatever pods use, and however little is known of it.
+//! Property test of the planner against a small model of upstream's algorithm, with arbitrary and partly missing
+//! metrics.
 
 mod model;
 
@@ -11,35 +12,35 @@ use super::{AutoscalerStates, HorizontalPodAutoscalerPlanner, MetricsResponse, S
 use crate::{Action, Key, Planner, World};
 use model::Model;
 
-/// What each pod requests of the processor, in thousandths.
+/// Each pod's CPU request, in millicores.
 const REQUEST: i64 = 100;
 
-/// What is known of a pod.
+/// A pod's state and CPU usage.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum PodSample {
-    /// It has long been Ready, and uses so many thousandths of a processor.
+    /// The pod has long been Ready and uses this many millicores.
     Ready(i64),
-    /// It has not started yet.
+    /// The pod has not started yet.
     Pending,
-    /// It is Ready for less than the window in which it was measured.
+    /// The pod has been Ready for less than the metrics window.
     Starting(i64),
-    /// It runs, and nothing was measured.
+    /// The pod is running but has no metrics.
     Unmeasured,
 }
 
-/// What an autoscaler keeps its pods at.
+/// The HPA's metric target.
 #[derive(Clone, Copy, Debug)]
 enum Target {
     Percent(i32),
     Millicores(i64),
 }
 
-/// How fast a target may change in one direction.
+/// The scaling rules for one direction.
 #[derive(Clone, Debug)]
 struct Rules {
     window: i64,
     select: &'static str,
-    /// Whether the number is a share, the number, and the period in seconds.
+    /// Each policy: whether it is a percentage, its value, and its period in seconds.
     policies: Vec<(bool, i32, i64)>,
 }
 
@@ -47,11 +48,11 @@ struct Rules {
 struct Case {
     range: (i32, i32),
     target: Target,
-    /// Up and down.
+    /// The scale-up and scale-down rules.
     behavior: Option<(Rules, Rules)>,
-    /// How many pods there are at first.
+    /// The initial replica count.
     initial_replicas: i32,
-    /// What is known of the pods, look by look.
+    /// The pod samples for each reconcile.
     rounds: Vec<Vec<PodSample>>,
 }
 
@@ -116,14 +117,14 @@ fn pod(name: &str, sample: PodSample, now: Timestamp) -> Value {
             "conditions": [{"type": "Ready", "status": "True", "lastTransitionTime": ago(ready)}]}})
 }
 
-/// What metrics.k8s.io says of it.
+/// Builds the pod's metrics.k8s.io object.
 fn pod_metrics(name: &str, sample: PodSample, now: Timestamp) -> Option<Value> {
     let (PodSample::Ready(used) | PodSample::Starting(used)) = sample else { return None };
     Some(json!({"metadata": {"name": name}, "timestamp": now.to_string(), "window": "15s",
         "containers": [{"name": "web", "usage": {"cpu": format!("{used}m")}}]}))
 }
 
-/// Lets the planner look once, and answers how many pods there are then. It remembers what it did before.
+/// Runs one reconcile and returns the new replica count. `states` carries state between calls.
 fn reconcile_once(
     case: &Case,
     states: &mut AutoscalerStates,

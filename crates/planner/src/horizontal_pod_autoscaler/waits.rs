@@ -1,5 +1,4 @@
-//! How an autoscaler is, in plain words: for `stead why`, of itself and of what it scales. All of it stands in its
-//! status, which any client can read.
+//! Describes an HPA and its target for `stead why`, using only the HPA's status, which any client can read.
 
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::autoscaling::v2::{
@@ -13,7 +12,7 @@ use crate::objects::{display_name, name, namespace};
 use crate::plan::{ObjectRef, Plan};
 use crate::world::World;
 
-/// Why it cannot do its work.
+/// The condition reasons that prevent scaling.
 const FAILURE_REASONS: &[&str] = &[
     reasons::FAILED_GET_SCALE,
     reasons::FAILED_UPDATE_SCALE,
@@ -28,14 +27,14 @@ const FAILURE_REASONS: &[&str] = &[
     reasons::INVALID_METRIC_SOURCE_TYPE,
 ];
 
-/// What its messages begin with, which the reader knows by then.
+/// Prefixes of condition messages that the explanation omits.
 const REDUNDANT_PREFIXES: [&str; 3] = [
     "the HPA was unable to compute the replica count: ",
     "the HPA controller was unable to get the target's current scale: ",
     "the HPA controller was unable to update the target scale: ",
 ];
 
-/// Says what keeps it from scaling its target, as its conditions have it.
+/// Reports the conditions that keep the HPA from scaling its target.
 pub(super) fn explain(world: &World, hpa: &HorizontalPodAutoscaler, plan: &mut Plan) {
     let conditions = hpa.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let is_failing = |condition: &&HorizontalPodAutoscalerCondition| {
@@ -63,7 +62,7 @@ pub(super) fn explain(world: &World, hpa: &HorizontalPodAutoscaler, plan: &mut P
             && detail.contains("pods might be unready")
             && target_exists()
         {
-            // What keeps the pods from being Ready is the target's to say.
+            // Continue the chain at the target, which explains why its pods are not Ready.
             waiting.blocker = target.clone();
         }
         if let Some(fix) = suggest_fix(hpa, &target, reason, detail) {
@@ -72,7 +71,7 @@ pub(super) fn explain(world: &World, hpa: &HorizontalPodAutoscaler, plan: &mut P
     }
 }
 
-/// What somebody can do about it.
+/// Returns the suggested fix for a failure reason.
 fn suggest_fix(hpa: &HorizontalPodAutoscaler, target: &ObjectRef, reason: &str, detail: &str) -> Option<Fix> {
     let (hpa_name, flag) = (name(&hpa.metadata), namespace_flag(namespace(&hpa.metadata)));
     let edit = |text: &str| edit_fix(text, &format!("hpa {hpa_name}"), namespace(&hpa.metadata));
@@ -107,7 +106,7 @@ fn suggest_fix(hpa: &HorizontalPodAutoscaler, target: &ObjectRef, reason: &str, 
     })
 }
 
-/// How it is when nothing keeps it from its work.
+/// Returns the summary of a working HPA.
 pub(super) fn status_summary(hpa: &HorizontalPodAutoscaler) -> String {
     let target = display_name(&target(hpa));
     let Some(status) = &hpa.status else { return format!("is about to look at {target}") };
@@ -139,7 +138,7 @@ fn format_against_target(
     let desired = Quantity::parse(&target.average_value.as_ref()?.0).ok()?;
     let current = &current.average_value.as_ref()?.0;
     let current = match Quantity::parse(current).ok()?.value() {
-        // An average has more digits than anybody wants to read.
+        // Round the average down to MiB for readability.
         bytes if resource == "memory" => format!("{}Mi", bytes / (1 << 20)),
         _ => current.clone(),
     };
@@ -150,7 +149,7 @@ fn format_range(hpa: &HorizontalPodAutoscaler) -> String {
     format!("{} to {} allowed", min_replicas(&hpa.spec), hpa.spec.max_replicas)
 }
 
-/// The autoscaler that has set the replicas of this object, in a sentence.
+/// Returns a sentence naming the HPA that has scaled this object, if any.
 pub(crate) fn scaled_by(world: &World, kind: &str, ns: &str, target_name: &str) -> Option<String> {
     let mut hpas = world.horizontal_pod_autoscalers.in_namespace(ns).filter(|hpa| {
         let target = &hpa.spec.scale_target_ref;

@@ -1,8 +1,7 @@
-//! How long a job waits before it replaces a failed pod: 10 s, and twice as long after each failure in a row
-//! (`backoff_utils.go`).
+//! The backoff before a Job replaces a failed pod: 10 s, doubling with each consecutive failure (`backoff_utils.go`).
 //!
-//! What there is to know stands in the pods themselves, so that a restart of stead forgets nothing. A pod that somebody
-//! deleted has not crashed: its successor comes at once.
+//! The state is stored on the pods, so it survives a restart of stead. A deleted pod has not crashed, and is replaced
+//! immediately.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
@@ -15,21 +14,21 @@ use crate::pods::{condition, phase};
 const INITIAL_BACKOFF: SignedDuration = SignedDuration::from_secs(10);
 const MAX_BACKOFF: SignedDuration = SignedDuration::from_secs(600);
 
-/// The annotations of an indexed job's pod that say how many before it failed.
+/// The pod annotations with the number of earlier failures of the same index.
 const FAILURE_COUNT_ANNOTATION: &str = "batch.kubernetes.io/job-index-failure-count";
 const IGNORED_FAILURE_COUNT_ANNOTATION: &str = "batch.kubernetes.io/job-index-ignored-failure-count";
 
-/// How many pods of an index failed before one.
+/// The number of earlier failures of an index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Failures {
-    /// Those that count towards the limit.
+    /// Failures that count toward the backoff limit.
     pub(super) counted: i32,
-    /// Those that the failure policy ignores.
+    /// Failures that the pod failure policy ignores.
     pub(super) ignored: i32,
 }
 
 impl Failures {
-    /// As a pod's annotations tell it.
+    /// Returns the counts as pod annotations.
     pub(super) fn annotations(self) -> Vec<(&'static str, String)> {
         let counted = (FAILURE_COUNT_ANNOTATION, self.counted.to_string());
         let ignored =
@@ -48,7 +47,7 @@ pub(super) fn failures_before(pod: &Pod) -> Failures {
     }
 }
 
-/// The same for the pod that replaces this one.
+/// Returns the failure counts for this pod's replacement.
 pub(super) fn failures_including(view: &JobView<'_>, pod: &Pod) -> Failures {
     let before = failures_before(pod);
     match failure_action(view, pod) {
@@ -57,8 +56,7 @@ pub(super) fn failures_including(view: &JobView<'_>, pod: &Pod) -> Failures {
     }
 }
 
-/// How much longer to wait before any pod is made; where each index has a limit of its own, see
-/// [`remaining_for_index`].
+/// Returns the remaining backoff before any pod is created. With `backoffLimitPerIndex`, see [`remaining_for_index`].
 pub(super) fn remaining(view: &JobView<'_>) -> SignedDuration {
     let pods_in =
         |in_phase: &'static str| view.pods.iter().copied().filter(move |pod| phase(pod) == in_phase);
@@ -72,7 +70,7 @@ pub(super) fn remaining(view: &JobView<'_>) -> SignedDuration {
         .map_or(SignedDuration::ZERO, |last| remaining_after(view, recent_failures.len(), *last))
 }
 
-/// How much longer to wait before the pod that failed last of an index is replaced.
+/// Returns the remaining backoff before an index's last failed pod is replaced.
 pub(super) fn remaining_for_index(view: &JobView<'_>, failed: &Pod) -> SignedDuration {
     if is_terminating(&failed.metadata) {
         return SignedDuration::ZERO;
@@ -88,8 +86,8 @@ fn remaining_after(view: &JobView<'_>, failures: usize, last: Timestamp) -> Sign
     (backoff - view.now.duration_since(last)).max(SignedDuration::ZERO)
 }
 
-/// Of each index that has neither a pod that runs nor an end: the pod that failed last. It keeps its finalizer until it
-/// is replaced, since its successor goes on counting where it ended.
+/// Returns the last failed pod of an unfinished index. The pod keeps its finalizer until it is replaced, because the
+/// replacement continues its failure count.
 pub(super) fn last_failed<'w>(view: &JobView<'w>, index: i32) -> Option<&'w Pod> {
     let failed = |pod: &&Pod| is_tracked(pod) && view.has_failed(pod) && view.index(pod) == Some(index);
     let sort_key = |pod: &&Pod| {
@@ -99,7 +97,7 @@ pub(super) fn last_failed<'w>(view: &JobView<'w>, index: i32) -> Option<&'w Pod>
     view.pods.iter().copied().filter(failed).max_by_key(sort_key)
 }
 
-/// When a pod ended, as far as that is known (`getFinishedTime`).
+/// Returns the best estimate of when a pod finished (`getFinishedTime`).
 pub(super) fn finished_at(pod: &Pod) -> Timestamp {
     let statuses = pod.status.as_ref().and_then(|status| status.container_statuses.as_deref());
     let finish_times = statuses.unwrap_or_default().iter();

@@ -1,4 +1,4 @@
-//! What a job's pods have come to: those that its status counts, and those that it does not yet.
+//! Counts a Job's succeeded and failed pods, including those that its status does not count yet.
 
 use std::collections::BTreeSet;
 
@@ -10,17 +10,17 @@ use super::{JobView, backoff, is_tracked};
 use crate::objects::uid;
 use crate::pods::phase;
 
-/// See the module.
+/// The success and failure totals of a Job.
 pub(super) struct PodCounts {
-    /// How many pods have succeeded; of an indexed job how many indexes have.
+    /// The number of succeeded pods or, for an Indexed Job, indexes.
     pub(super) succeeded: i32,
-    /// How many have failed, but for those that do not count.
+    /// The number of failed pods, excluding ignored failures.
     pub(super) failed: i32,
-    /// Which indexes have succeeded.
+    /// The succeeded indexes.
     pub(super) succeeded_indexes: Indexes,
-    /// Which have failed for good, where each has a limit of its own.
+    /// The permanently failed indexes, if `backoffLimitPerIndex` is set.
     pub(super) failed_indexes: Option<Indexes>,
-    /// Why a pod fails the whole job.
+    /// The message of a matching `FailJob` rule.
     pub(super) job_failure: Option<String>,
 }
 
@@ -71,7 +71,7 @@ impl PodCounts {
 
 type UncountedPods = k8s_openapi::api::batch::v1::UncountedTerminatedPods;
 
-/// The uids of pods that the status knows of and that may still have their finalizers.
+/// Returns the UIDs in `uncountedTerminatedPods`, whose pods may still have finalizers.
 pub(super) fn uncounted<'v>(view: &'v JobView<'_>) -> BTreeSet<&'v str> {
     let pending = view.status.uncounted_terminated_pods.as_ref();
     let lists = pending.into_iter().flat_map(|pending| pending.succeeded.iter().chain(&pending.failed));
@@ -88,7 +88,7 @@ fn succeeded_indexes(view: &JobView<'_>) -> Indexes {
 fn failed_indexes(view: &JobView<'_>, limit: i32) -> Indexes {
     let completions = view.index_count().unwrap_or(0);
     let stored = Indexes::parse(view.status.failed_indexes.as_deref().unwrap_or_default(), completions);
-    // Those that are ended with the job have not failed by themselves.
+    // Pods that are deleted because the Job is finishing do not fail their index.
     if ["FailureTarget", "SuccessCriteriaMet"].into_iter().any(|kind| view.condition(kind).is_some()) {
         return stored;
     }

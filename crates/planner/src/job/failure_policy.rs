@@ -1,4 +1,4 @@
-//! What a failed pod means, by the job's `podFailurePolicy`.
+//! Evaluates a Job's `podFailurePolicy` for a failed pod.
 
 use k8s_openapi::api::batch::v1::{
     PodFailurePolicyOnExitCodesRequirement, PodFailurePolicyOnPodConditionsPattern as Pattern,
@@ -9,20 +9,20 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition};
 use super::JobView;
 use crate::objects::{name, namespace};
 
-/// What is to be done about a failed pod.
+/// The action to take for a failed pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum FailureAction {
-    /// It counts towards the limits.
+    /// The failure counts toward the backoff limits.
     Count,
-    /// It does not, and is replaced.
+    /// The failure is not counted, and the pod is replaced.
     Ignore,
-    /// Its index has failed, and is not tried again.
+    /// The pod's index fails and is not retried.
     FailIndex,
     /// The whole job has failed, for this reason.
     FailJob(String),
 }
 
-/// The first rule that fits decides.
+/// Returns the action of the first matching rule.
 pub(super) fn failure_action(view: &JobView<'_>, pod: &Pod) -> FailureAction {
     let rules = view.spec.pod_failure_policy.iter().flat_map(|policy| &policy.rules);
     let first_match = rules.enumerate().find_map(|(index, rule)| Some((index, rule, match_rule(rule, pod)?)));
@@ -48,7 +48,7 @@ pub(super) fn failure_action(view: &JobView<'_>, pod: &Pod) -> FailureAction {
     }
 }
 
-/// What of a pod a rule speaks of.
+/// The exit code or condition that matched a rule.
 enum RuleMatch<'p> {
     ExitCode(&'p str, i32),
     Condition(&'p str),

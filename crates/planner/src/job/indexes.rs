@@ -2,13 +2,12 @@
 
 use std::fmt;
 
-/// Indexes as ordered ranges that do not touch each other, both ends included: a job can have very many.
+/// A set of indexes, stored as sorted, non-adjacent inclusive ranges because a Job can have very many.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Indexes(Vec<(i32, i32)>);
 
 impl Indexes {
-    /// What a text says of indexes below `completions`; ranges that cannot be read are passed over, as the API lets
-    /// none in.
+    /// Parses the indexes below `completions`. Invalid ranges, which API validation rejects, are skipped.
     pub(super) fn parse(text: &str, completions: i32) -> Self {
         let range = |part: &str| {
             let (first, last) = part.split_once('-').unwrap_or((part, part));
@@ -18,13 +17,13 @@ impl Indexes {
         Self(ranges.collect()).normalized()
     }
 
-    /// The same with these besides.
+    /// Returns a copy with these indexes added.
     pub(super) fn with(&self, extra: impl IntoIterator<Item = i32>) -> Self {
         let extra = extra.into_iter().map(|index| (index, index));
         Self(self.0.iter().copied().chain(extra).collect()).normalized()
     }
 
-    /// All that is in one of the two.
+    /// Returns the union of both sets.
     pub(super) fn union(&self, others: &Self) -> Self {
         Self([&self.0[..], &others.0[..]].concat()).normalized()
     }
@@ -41,24 +40,24 @@ impl Indexes {
         self
     }
 
-    /// How many there are.
+    /// Returns the number of indexes.
     pub(super) fn count(&self) -> i32 {
         self.0.iter().map(|(first, last)| last - first + 1).sum()
     }
 
-    /// Whether this one is among them.
+    /// Returns whether the set contains `index`.
     pub(super) fn contains(&self, index: i32) -> bool {
         let after = self.0.partition_point(|(first, _)| *first <= index);
         after.checked_sub(1).is_some_and(|at| index <= self.0[at].1)
     }
 
-    /// How many are in both.
+    /// Returns the number of indexes in both sets.
     pub(super) fn intersection_count(&self, others: &Self) -> i32 {
-        // What is in both is counted twice, and once in all together.
+        // Inclusion-exclusion: shared indexes count twice in the sum but once in the union.
         self.count() + others.count() - self.union(others).count()
     }
 
-    /// Those below `completions` that are missing, the lowest first.
+    /// Returns the indexes below `completions` that are not in the set, in ascending order.
     pub(super) fn missing(&self, completions: i32) -> impl Iterator<Item = i32> {
         let begins = std::iter::once(0).chain(self.0.iter().map(|(_, last)| last + 1));
         let ends = self.0.iter().map(|(first, _)| *first).chain([completions]);
@@ -103,7 +102,7 @@ mod tests {
     }
 
     proptest! {
-        /// Ranges do what a plain set does.
+        /// `Indexes` behaves like a `BTreeSet`.
         #[test]
         fn indexes_are_a_set(
             one in prop::collection::btree_set(0_i32..20, 0..12), other in prop::collection::btree_set(0_i32..20, 0..12)

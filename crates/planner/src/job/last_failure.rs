@@ -18,7 +18,7 @@ use crate::plan::Plan;
 use crate::pods::{container_statuses, is_terminal};
 
 const ANNOTATION: &str = "stead.dev/last-failure";
-/// How long after the grace period a node may take to report the final status.
+/// The time after the grace period within which a node must report the final status.
 const STATUS_TIMEOUT: SignedDuration = SignedDuration::from_secs(10);
 /// The maximum number of container runs in the annotation.
 const MAX_EXITS: usize = 4;

@@ -1,9 +1,8 @@
-//! Jobs: pods that run to their end, as often as it takes (`pkg/controller/job`).
+//! The Job controller, which runs pods to completion (`pkg/controller/job`).
 //!
-//! Each pod has a finalizer until the job's status counts it, so that none is forgotten and none counts twice. Pods
-//! are made under names that follow from the job and their number (`names`): one whose creation was never answered is
-//! in the way of its twin. As upstream, a job replaces a pod that somebody deletes, and may hear later that it had
-//! succeeded.
+//! Each pod has a finalizer until the Job's status counts it, so every pod is counted exactly once. Pod names are
+//! derived from the Job and a sequence number (`names`), so retrying a create whose response was lost cannot add a
+//! duplicate. As upstream, a deleted pod is replaced, even though it may later turn out to have succeeded.
 
 mod backoff;
 mod counts;
@@ -31,19 +30,19 @@ use crate::pods::{is_terminal, phase};
 use crate::world::{Key, KindName, Object, World};
 pub(crate) use last_failure::LastFailure;
 
-/// Why a job waits: the reasons in its plan's `waiting_on`.
+/// The reasons in a Job plan's `waiting_on`.
 pub mod reasons {
-    /// Pods of it run, or are about to.
+    /// The Job has running or pending pods.
     pub const PODS_RUNNING: &str = "PodsRunning";
-    /// A pod has failed, and its successor is made after a pause.
+    /// A pod has failed, and its replacement is created after a backoff.
     pub const BACKING_OFF: &str = "BackingOff";
-    /// Pods that are being deleted are still there.
+    /// Pods are still terminating.
     pub const PODS_TERMINATING: &str = "PodsTerminating";
-    /// It has `suspend: true`.
+    /// The Job has `suspend: true`.
     pub const SUSPENDED: &str = "JobSuspended";
-    /// It has failed for good.
+    /// The Job has failed permanently.
     pub const FAILED: &str = "JobFailed";
-    /// Somebody else's controller looks after it.
+    /// `spec.managedBy` names an external controller.
     pub const MANAGED_BY_OTHERS: &str = "ManagedByOthers";
     /// The job, or its namespace, is being deleted.
     pub const BEING_DELETED: &str = "BeingDeleted";
@@ -51,9 +50,9 @@ pub mod reasons {
 
 /// The finalizer of a pod that its job has not counted yet.
 pub(crate) const TRACKING_FINALIZER: &str = "batch.kubernetes.io/job-tracking";
-/// The annotation and the label of a pod that say which index it is for.
+/// The pod annotation and label with the completion index.
 pub(crate) const COMPLETION_INDEX: &str = "batch.kubernetes.io/job-completion-index";
-/// What `spec.managedBy` says where it is us.
+/// The `spec.managedBy` value of the built-in controller.
 const CONTROLLER_NAME: &str = "kubernetes.io/job-controller";
 
 /// The Job controller.
@@ -144,13 +143,13 @@ impl Planner for JobPlanner {
     }
 }
 
-/// A job and what belongs to it.
+/// A Job and its pods.
 struct JobView<'w> {
     job: &'w Job,
     spec: JobSpec,
-    /// As it was written last.
+    /// The stored status.
     status: JobStatus,
-    /// All its pods, also those that have ended or are on their way out.
+    /// All of the Job's pods, including finished and terminating ones.
     pods: Vec<&'w Pod>,
     /// Whether the job, or its namespace, is being deleted.
     is_deleting: bool,
@@ -158,7 +157,7 @@ struct JobView<'w> {
 }
 
 impl<'w> JobView<'w> {
-    /// The pods that run or will (`FilterActivePods`).
+    /// Returns the running and pending pods (`FilterActivePods`).
     fn active(&self) -> impl Iterator<Item = &'w Pod> {
         self.pods.iter().copied().filter(|pod| is_active(pod))
     }
@@ -172,18 +171,18 @@ impl<'w> JobView<'w> {
         self.spec.suspend == Some(true)
     }
 
-    /// How many indexes there are; `None` when pods have none.
+    /// Returns the number of completion indexes, or `None` if the Job is not Indexed.
     fn index_count(&self) -> Option<i32> {
         let is_indexed = self.spec.completion_mode.as_deref() == Some("Indexed");
         self.spec.completions.filter(|_| is_indexed)
     }
 
-    /// The pod's index, if it is one that the job has.
+    /// Returns the pod's completion index if it is in range.
     fn index(&self, pod: &Pod) -> Option<i32> {
         index(pod).filter(|index| self.index_count().is_some_and(|completions| *index < completions))
     }
 
-    /// How often a pod of an index may fail, where each index has a limit of its own.
+    /// Returns `backoffLimitPerIndex` for an Indexed Job.
     fn limit_per_index(&self) -> Option<i32> {
         self.spec.backoff_limit_per_index.filter(|_| self.index_count().is_some())
     }
@@ -194,7 +193,7 @@ impl<'w> JobView<'w> {
             || self.spec.pod_failure_policy.is_some()
     }
 
-    /// Whether the pod has failed. One that is being deleted may never get to say so.
+    /// Returns whether the pod counts as failed. A terminating pod may never reach the Failed phase.
     fn has_failed(&self, pod: &Pod) -> bool {
         let is_deleted =
             is_terminating(&pod.metadata) && !self.replaces_only_failed() && phase(pod) != "Succeeded";
@@ -210,7 +209,7 @@ impl<'w> JobView<'w> {
 fn plan_job(view: &JobView<'_>, plan: &mut Plan) {
     let counts = counts::PodCounts::compute(view);
     let outcome = outcome::decide(view, &counts);
-    // First: what is to be known of a pod is written down before it is let go.
+    // Write the status first, so that a pod is recorded before its finalizer is removed.
     status::do_plan_status(view, &counts, outcome.as_ref(), plan);
     if view.is_deleting {
         plan.wait(view.job, view.job, reasons::BEING_DELETED, "it is being deleted".to_owned());
@@ -223,7 +222,7 @@ fn plan_job(view: &JobView<'_>, plan: &mut Plan) {
     status::report_waits(view, plan);
 }
 
-/// Whether the pod counts: it has not ended, and nobody asked it to.
+/// Returns whether the pod is neither finished nor terminating.
 fn is_active(pod: &Pod) -> bool {
     !is_terminal_or_terminating(pod)
 }
@@ -236,7 +235,7 @@ fn is_tracked(pod: &Pod) -> bool {
     has_finalizer(&pod.metadata, TRACKING_FINALIZER)
 }
 
-/// The index that a pod says it is for.
+/// Parses the pod's completion index annotation.
 fn index(pod: &Pod) -> Option<i32> {
     annotation(&pod.metadata, COMPLETION_INDEX)?.parse::<i32>().ok().filter(|index| *index >= 0)
 }
@@ -247,7 +246,7 @@ pub(crate) fn condition<'j>(job: &'j Job, kind: &str) -> Option<&'j JobCondition
     conditions.find(|existing| existing.type_ == kind && existing.status == "True")
 }
 
-/// `Complete` or `Failed`, once a job is one of these for good.
+/// Returns `Complete` or `Failed` if the Job has finished.
 pub(crate) fn finished(job: &Job) -> Option<&'static str> {
     ["Complete", "Failed"].into_iter().find(|kind| condition(job, kind).is_some())
 }
@@ -256,7 +255,7 @@ fn external_manager(spec: &JobSpec) -> Option<&str> {
     spec.managed_by.as_deref().filter(|manager| *manager != CONTROLLER_NAME)
 }
 
-/// The jobs that may take a pod that nobody manages.
+/// Returns the Jobs that may adopt an orphaned pod.
 fn jobs_that_select(world: &World, pod: &Pod) -> Vec<Key> {
     let can_adopt = |job: &Job| {
         let selects = |spec: &JobSpec| selector(&spec.selector).matches(&pod.metadata.labels);

@@ -1,5 +1,4 @@
-//! Pods that hold on to a finalizer for a job that will not count them any more (`syncOrphanPod`): it is gone or
-//! finished, or they are nobody's.
+//! Removes the tracking finalizer from pods that have no owner, or whose Job is deleted or finished (`syncOrphanPod`).
 
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
@@ -11,28 +10,28 @@ use crate::objects::{controller_of, name, namespace, remove_finalizer, uid};
 use crate::plan::Action;
 use crate::world::{Key, World};
 
-/// What keys of single pods begin with; no job's name has a space.
+/// The prefix of pod keys. It cannot clash with a Job name, which has no spaces.
 const POD_KEY_PREFIX: &str = "pod ";
 
-/// The key of such a pod.
+/// Returns the pod's key if it is an orphan.
 pub(super) fn key(world: &World, pod: &Pod) -> Option<Key> {
     release(world, pod)?;
     Some(Key::new(namespace(&pod.metadata), &format!("{POD_KEY_PREFIX}{}", name(&pod.metadata))))
 }
 
-/// The keys of a job's pods that have become such, now that the job has changed or gone.
+/// Returns the keys of the pods that a Job's change or deletion has orphaned.
 pub(super) fn keys_for_job(world: &World, job: &Job) -> Vec<Key> {
     let pods = world.pods.controlled_by(&job.metadata);
     pods.filter_map(|(pod, _)| key(world, pod)).collect()
 }
 
-/// The pod that a key speaks of.
+/// Returns the pod that a key identifies.
 pub(super) fn pod<'w>(world: &'w World, key: &Key) -> Option<&'w Pod> {
     let name = key.name.strip_prefix(POD_KEY_PREFIX)?;
     world.pods.get(&key.namespace, name).map(|pod| &**pod)
 }
 
-/// Takes the finalizer off, where nobody waits for the pod.
+/// Returns the action that removes the finalizer if no Job will count the pod.
 pub(super) fn release(world: &World, pod: &Pod) -> Option<Action> {
     if !is_tracked(pod) {
         return None;
@@ -46,7 +45,7 @@ pub(super) fn release(world: &World, pod: &Pod) -> Option<Action> {
             })
         }
         Some(_) => false,
-        // A job that would take it over tracks it again.
+        // Keep the finalizer if a Job would adopt the pod.
         None => is_terminal_or_terminating(pod) || jobs_that_select(world, pod).is_empty(),
     };
     is_orphan.then(|| remove_finalizer(pod, TRACKING_FINALIZER))

@@ -1,4 +1,4 @@
-//! Whether a job has come to its end, and how.
+//! Decides whether a Job has succeeded or failed.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
@@ -8,25 +8,26 @@ use super::counts::PodCounts;
 use super::indexes::Indexes;
 use crate::pods::{container_statuses, phase};
 
-/// How a job ends. It is written down before its pods are ended, and the last word follows when they have.
+/// The outcome of a Job. An interim condition records it before the pods are deleted, and the terminal condition
+/// follows afterwards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct JobOutcome {
-    /// Whether the job has done what it was made for.
+    /// Whether the Job succeeded.
     pub(super) is_success: bool,
-    /// One word.
+    /// The condition reason.
     pub(super) reason: String,
-    /// One sentence.
+    /// The condition message.
     pub(super) message: String,
 }
 
 impl JobOutcome {
-    /// The condition that tells of it first, and the one that is the last word.
+    /// Returns the interim and the terminal condition type.
     pub(super) fn conditions(&self) -> [&'static str; 2] {
         if self.is_success { ["SuccessCriteriaMet", "Complete"] } else { ["FailureTarget", "Failed"] }
     }
 }
 
-/// How the job ends, if it does. What was written down once stays.
+/// Returns the Job's outcome, if it is decided. A recorded outcome never changes.
 pub(super) fn decide(view: &JobView<'_>, counts: &PodCounts) -> Option<JobOutcome> {
     let recorded = [(true, "SuccessCriteriaMet"), (false, "FailureTarget")];
     let recorded = recorded.into_iter().find_map(|(is_success, kind)| {
@@ -72,13 +73,13 @@ fn success(view: &JobView<'_>, counts: &PodCounts) -> Option<JobOutcome> {
     if let Some(rule) = matching_success_rule(view, counts) {
         return Some(succeeded("SuccessPolicy", format!("Matched rules at index {rule}")));
     }
-    // Without a number of completions any success is enough, once all others have ended, too.
+    // Without `completions`, one success is enough once all other pods have finished.
     let is_enough = counts.succeeded >= view.spec.completions.unwrap_or(1);
     let message = "Reached expected number of succeeded pods".to_owned();
     (is_enough && view.active().next().is_none()).then(|| succeeded("CompletionsReached", message))
 }
 
-/// The number of the first rule of the success policy that is met.
+/// Returns the index of the first success policy rule that is met.
 fn matching_success_rule(view: &JobView<'_>, counts: &PodCounts) -> Option<usize> {
     let completions = view.index_count()?;
     let rules = &view.spec.success_policy.as_ref()?.rules;
@@ -93,7 +94,7 @@ fn matching_success_rule(view: &JobView<'_>, counts: &PodCounts) -> Option<usize
     })
 }
 
-/// Containers that are started again in their pods count, too, where the template asks for that.
+/// Returns whether container restarts have reached the backoff limit under `restartPolicy: OnFailure`.
 fn has_restarted_too_often(view: &JobView<'_>, limit: i32) -> bool {
     let template = view.spec.template.spec.as_ref();
     if template.and_then(|spec| spec.restart_policy.as_deref()) != Some("OnFailure") {
@@ -105,7 +106,7 @@ fn has_restarted_too_often(view: &JobView<'_>, limit: i32) -> bool {
     restarts >= limit.max(1)
 }
 
-/// How much longer the job may run, where there is a limit and it runs.
+/// Returns the time left until `activeDeadlineSeconds`, or `None` if it is unset or the Job is suspended.
 pub(super) fn deadline_remaining(view: &JobView<'_>) -> Option<SignedDuration> {
     let seconds = view.spec.active_deadline_seconds.filter(|_| !view.is_suspended())?;
     let since = view.status.start_time.as_ref().map_or(view.now, |time| Timestamp::min(time.0, view.now));

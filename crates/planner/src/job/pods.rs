@@ -1,4 +1,4 @@
-//! Making and deleting pods until there are as many as a job wants now (`manageJob`).
+//! Creates and deletes pods to reach a Job's desired parallelism (`manageJob`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,12 +16,14 @@ use crate::plan::{Action, Plan};
 use crate::replica_set::sort_for_deletion;
 use crate::world::{object_ref, to_value};
 
-/// How many pods one plan makes or deletes at most; the next plan goes on from there (`MaxPodCreateDeletePerSync`).
+/// The maximum number of pods that one plan creates or deletes. The next plan continues the work
+/// (`MaxPodCreateDeletePerSync`).
 const MAX_PODS_PER_SYNC: usize = 500;
-/// The variable that tells containers the index of their pod.
+/// The environment variable with the pod's completion index.
 const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 
-/// Ends all pods of a job that has come to its end. They fail with it; where it has succeeded nobody counts them.
+/// Deletes the active pods of a finishing Job. They count as failed if the Job failed, and are not counted if it
+/// succeeded.
 pub(super) fn delete_active(view: &JobView<'_>, outcome: &JobOutcome, plan: &mut Plan) {
     if outcome.is_success {
         return delete_uncounted(view, view.active().collect(), plan);
@@ -40,7 +42,7 @@ fn delete_pod(view: &JobView<'_>, pod: &Pod, plan: &mut Plan) {
     );
 }
 
-/// Deletes pods that the job does not want, and that have not failed by that.
+/// Deletes unneeded pods without counting them as failed.
 fn delete_uncounted(view: &JobView<'_>, pods: Vec<&Pod>, plan: &mut Plan) {
     for pod in pods.into_iter().take(MAX_PODS_PER_SYNC) {
         if is_tracked(pod) {
@@ -50,7 +52,7 @@ fn delete_uncounted(view: &JobView<'_>, pods: Vec<&Pod>, plan: &mut Plan) {
     }
 }
 
-/// Deletes what is too much, or makes what is missing.
+/// Deletes excess pods or creates missing ones.
 pub(super) fn do_plan_pods(view: &JobView<'_>, counts: &PodCounts, plan: &mut Plan) {
     let active: Vec<&Pod> = view.active().collect();
     if view.is_suspended() {
@@ -85,11 +87,11 @@ pub(super) fn do_plan_pods(view: &JobView<'_>, counts: &PodCounts, plan: &mut Pl
     }
 }
 
-/// How many pods are to run now.
+/// Returns the number of pods that should be active.
 fn desired_active(view: &JobView<'_>, counts: &PodCounts, active: usize) -> usize {
     let parallelism = view.spec.parallelism.unwrap_or(1);
     let desired = match view.spec.completions {
-        // Once one has succeeded, the others run on, and none is made any more.
+        // After the first success, running pods continue but no new ones are created.
         None if counts.succeeded > 0 => return active,
         None => parallelism,
         Some(completions) => parallelism.min(completions.saturating_sub(counts.succeeded)),
@@ -97,11 +99,11 @@ fn desired_active(view: &JobView<'_>, counts: &PodCounts, active: usize) -> usiz
     usize::try_from(desired).unwrap_or(0)
 }
 
-/// The pods that are too many. Those are among them that nobody would count, as their deletion was begun and not
-/// finished, and of an indexed job those without an index of their own.
+/// Returns the pods to delete. These include pods that lost their finalizer in an interrupted deletion and, for an
+/// Indexed Job, pods with an invalid or duplicate index.
 fn excess_pods<'w>(view: &JobView<'w>, active: Vec<&'w Pod>, desired: usize) -> Vec<&'w Pod> {
     let mut ranked = sort_for_deletion(active, view.now);
-    // Of two for one index the one that would be missed more stays.
+    // Of two pods with the same index, keep the higher-ranked one.
     ranked.reverse();
     let mut seen = BTreeSet::new();
     let should_keep = |pod: &&Pod| {
@@ -113,7 +115,7 @@ fn excess_pods<'w>(view: &JobView<'w>, active: Vec<&'w Pod>, desired: usize) -> 
     surplus
 }
 
-/// The first `limit` indexes that have neither an end nor a pod.
+/// Returns the first `limit` indexes that are unfinished and have no pod.
 fn pending_indexes(view: &JobView<'_>, counts: &PodCounts, completions: i32, limit: usize) -> Vec<i32> {
     let terminating = view.terminating().filter(|_| view.replaces_only_failed());
     let taken = view.active().chain(terminating).filter_map(|pod| view.index(pod));
@@ -124,7 +126,7 @@ fn pending_indexes(view: &JobView<'_>, counts: &PodCounts, completions: i32, lim
     taken.missing(completions).take(limit).collect()
 }
 
-/// Those of them whose last pod did not fail just now, and how long the first of the others waits.
+/// Returns the indexes whose backoff has expired, and the shortest remaining backoff of the rest.
 fn indexes_past_backoff(view: &JobView<'_>, pending: Vec<i32>) -> (Vec<Option<i32>>, SignedDuration) {
     let (mut ready, mut delay) = (Vec::new(), None);
     for index in pending {
@@ -136,7 +138,7 @@ fn indexes_past_backoff(view: &JobView<'_>, pending: Vec<i32>) -> (Vec<Option<i3
     (ready, delay.unwrap_or_default())
 }
 
-/// Makes pods for these indexes, or without one.
+/// Creates one pod per entry. `None` means a pod without a completion index.
 fn create_pods(view: &JobView<'_>, indexes: &[Option<i32>], plan: &mut Plan) {
     let mut name_sequences: BTreeMap<Option<i32>, (NameSequence, u64)> = BTreeMap::new();
     for index in indexes {
@@ -155,8 +157,8 @@ fn create_pods(view: &JobView<'_>, indexes: &[Option<i32>], plan: &mut Plan) {
     }
 }
 
-/// The number that no pod of this family ever had: more than those that are known have, and no fewer than there ever
-/// were, as pods that are gone are in the status.
+/// Returns an unused sequence number for this name prefix: above those of existing pods, and at least the total ever
+/// created, since deleted pods are counted in the status.
 fn next_number(view: &JobView<'_>, names: &NameSequence, index: Option<i32>) -> u64 {
     let highest = view.pods.iter().filter_map(|pod| names.number(name(&pod.metadata))).max();
     let uncounted_uids = uncounted(view);
@@ -209,7 +211,7 @@ fn new_pod(view: &JobView<'_>, names: &NameSequence, number: u64, index: Option<
     }
 }
 
-/// Gives all containers the variable with the index that do not have one of that name.
+/// Adds the completion index variable to each container that does not define it.
 fn add_index_env(spec: &mut PodSpec) {
     let add_variable = |container: &mut Container| {
         let variables = container.env.get_or_insert_default();
@@ -229,7 +231,7 @@ fn add_index_env(spec: &mut PodSpec) {
     spec.init_containers.iter_mut().flatten().chain(&mut spec.containers).for_each(add_variable);
 }
 
-/// How many pods are Ready.
+/// Returns the number of active pods that are Ready.
 pub(super) fn ready_count(view: &JobView<'_>) -> i32 {
     numbers::count(view.active().filter(|pod| crate::pods::is_ready(pod)).count())
 }

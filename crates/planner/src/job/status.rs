@@ -1,7 +1,7 @@
-//! A job's status: every pod that has ended is counted once (`trackJobStatusAndRemoveFinalizers`).
+//! Job status, which counts every finished pod exactly once (`trackJobStatusAndRemoveFinalizers`).
 //!
-//! In three steps: its uid is written down, its finalizer is taken off, and when that is seen it becomes a number. An
-//! indexed job counts successes by their indexes, which are written down at once.
+//! First the pod's UID is recorded, then its finalizer is removed, and once that is observed the UID is replaced by a
+//! counter increment. An Indexed Job records successes by index immediately.
 
 use k8s_openapi::api::batch::v1::{Job, JobCondition, JobStatus, UncountedTerminatedPods};
 use k8s_openapi::api::core::v1::Pod;
@@ -17,13 +17,13 @@ use crate::plan::{Action, EventType, Plan};
 use crate::pods::phase;
 use crate::world::{World, object_ref, to_value};
 
-/// How many pods are written down by their uids at a time (`MaxUncountedPods`).
+/// The maximum number of UIDs in `uncountedTerminatedPods` (`MaxUncountedPods`).
 const MAX_UNCOUNTED_PODS: usize = 500;
 
-/// What somebody is told of a change of the status.
+/// An event for a status change: type, reason and message.
 type PendingEvent = (EventType, String, String);
 
-/// Writes the status when it says something else than before, and then takes the finalizers off what it tells of.
+/// Writes the status if it has changed, then removes the finalizers of the pods that it records.
 pub(super) fn do_plan_status(
     view: &JobView<'_>,
     counts: &PodCounts,
@@ -70,8 +70,8 @@ fn count_pods(view: &JobView<'_>, status: &mut JobStatus) {
     status.terminating = Some(numbers::count(view.terminating().count()));
 }
 
-/// Makes numbers of the uids whose pods are let go, and writes down who has ended since; answers whose finalizers can
-/// go now.
+/// Moves UIDs whose finalizers are removed into the counters, and records newly finished pods. Returns the pods whose
+/// finalizers can be removed.
 fn track_finished_pods<'w>(
     view: &JobView<'w>,
     counts: &PodCounts,
@@ -102,7 +102,7 @@ fn track_finished_pods<'w>(
         }
         let fails_with_the_job = outcome.is_some_and(|outcome| !outcome.is_success);
         if phase(pod) == "Succeeded" {
-            // Of an indexed job the index says it.
+            // An Indexed Job records the success by index instead.
             succeeded.extend(view.index_count().is_none().then(|| uid(&pod.metadata).to_owned()));
         } else if (view.has_failed(pod) || fails_with_the_job)
             && failure_action(view, pod) != FailureAction::Ignore
@@ -121,7 +121,7 @@ fn track_finished_pods<'w>(
     to_release
 }
 
-/// Whether a pod need not wait for the job any more (`canRemoveFinalizer`).
+/// Returns whether the pod's tracking finalizer can be removed (`canRemoveFinalizer`).
 fn can_remove_finalizer(
     view: &JobView<'_>,
     counts: &PodCounts,
@@ -135,13 +135,13 @@ fn can_remove_finalizer(
         return true;
     }
     if outcome.is_some() {
-        // Those that still run are ended first.
+        // Active pods are deleted first.
         return !super::is_active(pod);
     }
     if !view.has_failed(pod) {
         return false;
     }
-    // The successor of the last one goes on counting where it ended.
+    // Keep an index's last failed pod, because its replacement continues the failure count.
     let is_needed = |index: i32| {
         let is_finished = counts.succeeded_indexes.contains(index)
             || counts.failed_indexes.as_ref().is_some_and(|failed| failed.contains(index));
@@ -152,7 +152,7 @@ fn can_remove_finalizer(
     view.limit_per_index().is_none() || !view.index(pod).is_some_and(is_needed)
 }
 
-/// Tells how the job ends; for good once all its pods have ended and are counted.
+/// Sets the interim outcome condition, and the terminal one once all pods have finished and are counted.
 fn set_outcome_conditions(
     view: &JobView<'_>,
     outcome: &JobOutcome,
@@ -176,7 +176,7 @@ fn set_outcome_conditions(
     }
 }
 
-/// The clock of a job stands still while it is suspended.
+/// Updates the `Suspended` condition. Resuming resets the start time.
 fn sync_suspended(view: &JobView<'_>, status: &mut JobStatus, events: &mut Vec<PendingEvent>) {
     let mut record = |reason: &str, message: &str| {
         events.push((EventType::Normal, reason.to_owned(), message.to_owned()));
@@ -196,7 +196,7 @@ fn sync_suspended(view: &JobView<'_>, status: &mut JobStatus, events: &mut Vec<P
     }
 }
 
-/// Puts a condition in the place of the one of its type, unless that says the same.
+/// Replaces the condition of this type, unless its status is unchanged.
 fn set_condition(
     view: &JobView<'_>,
     status: &mut JobStatus,
@@ -222,7 +222,7 @@ fn set_condition(
     }
 }
 
-/// Says what the job waits for.
+/// Reports what the Job is waiting for.
 pub(super) fn report_waits(view: &JobView<'_>, plan: &mut Plan) {
     let job = view.job;
     if view.is_suspended() {
@@ -249,7 +249,7 @@ pub(super) fn report_waits(view: &JobView<'_>, plan: &mut Plan) {
     }
 }
 
-/// Why a job has failed for good, with the pod that failed last.
+/// Reports why a Job failed, pointing to its last failed pod.
 pub(super) fn explain_failure(world: &World, job: &Job, plan: &mut Plan) {
     let Some(failed) = super::condition(job, "Failed") else { return };
     let text = |text: &Option<String>| text.clone().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What keeps a namespace that is being deleted, in its conditions
+//! The conditions that report what blocks a namespace's deletion
 //! (`pkg/controller/namespace/deletion/status_condition_utils.go`).
 
 use std::collections::BTreeMap;
@@ -15,7 +15,8 @@ const CONTENT_FAILURE: &str = "NamespaceDeletionContentFailure";
 /// Starts the message of a deletion that the API rejected. The API server uses the same condition for other servers.
 const REJECTED_PREFIX: &str = "Failed to delete all resource types: ";
 
-/// What the API server says when other servers hold the namespace: type, and reason and message when all is well.
+/// The condition types that the API server sets when an aggregated server blocks deletion, with their reason and
+/// message on success.
 const SUCCESS_CONDITIONS: [(&str, &str, &str); 3] = [
     ("NamespaceDeletionDiscoveryFailure", "ResourcesDiscovered", "All resources successfully discovered"),
     (
@@ -26,7 +27,7 @@ const SUCCESS_CONDITIONS: [(&str, &str, &str); 3] = [
     (CONTENT_FAILURE, "ContentDeleted", "All content successfully deleted, may be waiting on finalization"),
 ];
 
-/// What the API server has said of other servers that hold the namespace.
+/// Returns the API server's message about aggregated servers that block the deletion.
 pub(super) fn aggregated_server_failure(namespace: &Namespace) -> Option<&str> {
     let mut conditions = namespace.status.as_ref()?.conditions.as_ref()?.iter();
     let is_server_failure = |condition: &&NamespaceCondition| {
@@ -72,7 +73,7 @@ pub(super) fn do_plan_failure(
     }
 }
 
-/// Writes the conditions when they say something else than before.
+/// Writes the conditions if they have changed.
 pub(super) fn do_plan_conditions(
     world: &World,
     existing: &Namespace,
@@ -116,7 +117,7 @@ fn remaining_finalizers(content: &[Object], now: Timestamp) -> NamespaceConditio
     condition("NamespaceFinalizersRemaining", !summary.is_empty(), reason, message, now)
 }
 
-/// How often each comes: `pods. has 2 resource instances, secrets. has 1 resource instances`.
+/// Formats the count of each name: `pods. has 2 resource instances, secrets. has 1 resource instances`.
 fn format_counts(names: impl Iterator<Item = String>, verb: &str) -> String {
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     names.for_each(|name| *counts.entry(name).or_default() += 1);
@@ -124,7 +125,8 @@ fn format_counts(names: impl Iterator<Item = String>, verb: &str) -> String {
     summary.collect::<Vec<_>>().join(", ")
 }
 
-/// `statefulsets.apps`, `pods.`; the plural as upstream guesses it where nobody says (`UnsafeGuessKindToResource`).
+/// Returns the object's resource and group, such as `statefulsets.apps` or `pods.`. An unknown plural is guessed as
+/// upstream does (`UnsafeGuessKindToResource`).
 pub(crate) fn group_resource(world: &World, object: &Object) -> String {
     let (api_version, kind) = object.kind();
     let group = api_version.split_once('/').map_or("", |(group, _)| group);
@@ -151,7 +153,7 @@ fn condition(kind: &str, is_true: bool, reason: &str, message: String, now: Time
     }
 }
 
-/// Puts a condition in place of the one of its type.
+/// Replaces the condition of the same type, or appends it.
 fn set_condition(conditions: &mut Vec<NamespaceCondition>, mut condition: NamespaceCondition) {
     match conditions.iter_mut().find(|existing| existing.type_ == condition.type_) {
         Some(existing) => {

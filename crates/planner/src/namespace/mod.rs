@@ -1,6 +1,6 @@
-//! Namespaces: emptied and let go when they are deleted (`pkg/controller/namespace`), and given what every one has
-//! while they live: the ServiceAccount `default` (`pkg/controller/serviceaccount`) and the ConfigMap
-//! `kube-root-ca.crt` (`pkg/controller/certificates/rootcacertpublisher`).
+//! Deletes the content of terminating namespaces and finalizes them (`pkg/controller/namespace`). In active namespaces,
+//! maintains the ServiceAccount `default` (`pkg/controller/serviceaccount`) and the ConfigMap `kube-root-ca.crt`
+//! (`pkg/controller/certificates/rootcacertpublisher`).
 
 mod conditions;
 
@@ -16,26 +16,27 @@ use crate::plan::{Action, Plan, RejectedWrite, Waiting, deletion_requested_at};
 use crate::world::{Key, KindName, Object, World, object_ref, to_value};
 pub(crate) use conditions::{deletion_failure, group_resource};
 
-/// The finalizer in a namespace's spec that stands for its content.
+/// The finalizer in a namespace's spec that is removed once its content is deleted.
 pub const FINALIZER: &str = "kubernetes";
 /// The ServiceAccount that every namespace has.
 pub const DEFAULT_SERVICE_ACCOUNT: &str = "default";
-/// The ConfigMap by which pods know the API. What it holds is published in [`SYSTEM_NAMESPACE`], and copied from there.
+/// The ConfigMap with the CA that pods use to verify the API server. It is published in [`SYSTEM_NAMESPACE`] and copied
+/// from there.
 pub const ROOT_CA: &str = "kube-root-ca.crt";
 /// The namespace of the system's own objects.
 pub const SYSTEM_NAMESPACE: &str = "kube-system";
 
-/// How long whoever deletes a namespace may go on to delete what is in it, as `kubectl delete -f` does with a manifest
-/// that begins with its namespace (upstream: `namespaceDeletionGracePeriod`).
+/// The delay before a deleted namespace is emptied, so that the client can still delete the content itself, as `kubectl
+/// delete -f` does if a manifest starts with its namespace (upstream: `namespaceDeletionGracePeriod`).
 const DELETION_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(5);
 
-/// Why a namespace waits: the reasons in `waiting_on`, and those of its conditions, upstream's.
+/// The reasons in a namespace plan's `waiting_on`, and upstream's condition reasons.
 pub mod reasons {
-    /// A namespace that is being deleted waits for an object in it to go.
+    /// A terminating namespace is waiting for an object in it to be deleted.
     pub const CONTENT_REMAINS: &str = "ContentRemains";
-    /// What is in a namespace that has just been deleted is left to whoever deleted it.
+    /// The namespace is in its deletion grace period.
     pub const CONTENT_HAS_GRACE: &str = "ContentHasGrace";
-    /// Another API server has something in the namespace, or does not say whether it has.
+    /// An aggregated API server has objects in the namespace or does not respond.
     pub const OTHER_SERVERS: &str = "OtherServersHoldContent";
     /// `NamespaceDeletionContentFailure`: the API rejects a deletion; the message has the error.
     pub const CONTENT_DELETION_FAILED: &str = "ContentDeletionFailed";
@@ -122,7 +123,7 @@ impl Planner for NamespacePlanner {
     }
 }
 
-/// Makes what every namespace has, and puts it right.
+/// Creates or repairs the default objects of a namespace.
 fn do_plan_default_objects(world: &World, ns_name: &str, plan: &mut Plan) {
     if world.service_accounts.get(ns_name, DEFAULT_SERVICE_ACCOUNT).is_none() {
         plan.actions.push(Action::Create(json!({
@@ -142,7 +143,7 @@ fn do_plan_default_objects(world: &World, ns_name: &str, plan: &mut Plan) {
             "data": published.data,
         }))),
         Some(existing) if existing.data != published.data && !is_terminating(&existing.metadata) => {
-            // A merge patch: what has been added goes as well.
+            // Set extra keys to null so that the merge patch removes them.
             let mut data: Map<String, Value> =
                 existing.data.iter().flatten().map(|(key, _)| (key.clone(), Value::Null)).collect();
             data.extend(
@@ -163,19 +164,19 @@ fn is_default_object(object: &Object) -> bool {
     }
 }
 
-/// What of the namespace's content is deleted now: pods, and the rest once the last of them is gone. What a pod needs
-/// to end in order, or is guarded by, is there as long as it is (KEP-5080).
+/// Returns the objects to delete now: pods first, then everything else. Objects that protect a pod or that it needs to
+/// shut down therefore outlive it (KEP-5080).
 fn next_to_delete(content: Vec<Object>) -> Vec<Object> {
     let (pods, others): (Vec<Object>, Vec<Object>) =
         content.into_iter().partition(|object| matches!(object, Object::Pod(_)));
     if pods.is_empty() { others } else { pods }
 }
 
-/// Deletes what is in the namespace, and lets the namespace go when nothing is left.
+/// Deletes the namespace's content, and finalizes the namespace once it is empty.
 fn do_plan_deletion(world: &World, ns: &Namespace, now: Timestamp, plan: &mut Plan) {
     let content = world.objects_in(name(&ns.metadata));
     let deleted = deletion_requested_at(&ns.metadata);
-    // A clock that was set back since gives nobody more.
+    // A clock that was set back must not extend the grace period.
     let since = deleted.map(|since| now.duration_since(since)).filter(|since| !since.is_negative());
     let remaining = since.map_or(SignedDuration::ZERO, |since| DELETION_GRACE_PERIOD - since);
     let undeleted =
@@ -222,7 +223,7 @@ fn do_plan_deletion(world: &World, ns: &Namespace, now: Timestamp, plan: &mut Pl
             since: deleted,
             fix: None,
         });
-        // Most of it is gone at once: only of what stays people want to know.
+        // Most objects are deleted immediately, so report only those that remain.
         if all_terminating {
             conditions::do_plan_conditions(world, ns, &content, now, plan);
         }

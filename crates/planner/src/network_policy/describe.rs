@@ -1,13 +1,13 @@
-//! Rules as people say them.
+//! Human-readable descriptions of NetworkPolicy rules.
 
 use apimachinery::labels::Selector;
 
 use super::{Direction, Peer, Port, Rule};
 
-/// The label by which a namespace is selected by its name.
+/// The label that holds a namespace's name.
 const NAMESPACE_NAME_LABEL: &str = "kubernetes.io/metadata.name";
 
-/// The pods of a group: of the namespace `namespace`, or of those that are selected.
+/// Describes a pod group, either in the given namespace or in those that match `namespaces`.
 pub(super) fn describe_group(namespace: Option<&str>, namespaces: &Selector, pods: &Selector) -> String {
     let scope = match namespace {
         Some(namespace) => format!(" of namespace {namespace}"),
@@ -20,14 +20,14 @@ pub(super) fn describe_group(namespace: Option<&str>, namespaces: &Selector, pod
     if pods.is_everything() { format!("all pods{scope}") } else { format!("pods with {pods}{scope}") }
 }
 
-/// The one namespace that is selected by its name.
+/// Returns the namespace's name if the selector matches exactly one by name.
 fn selected_namespace(namespaces: &Selector) -> Option<String> {
     let text = namespaces.to_string();
     let name = text.strip_prefix(NAMESPACE_NAME_LABEL)?.strip_prefix('=')?;
     (!name.contains(',')).then(|| name.to_owned())
 }
 
-/// `from pods with app=api on TCP 5432`; `note` adds to what is said of a group of that name.
+/// Describes a rule, such as `from pods with app=api on TCP 5432`. `note` returns a suffix for each group.
 pub(crate) fn describe_rule(
     rule: &Rule,
     direction: Direction,
@@ -72,7 +72,7 @@ fn abridged(items: impl ExactSizeIterator<Item = String>) -> Vec<String> {
     items.take(MAX_ITEMS).chain((omitted > 0).then(|| format!("{omitted} more"))).collect()
 }
 
-/// `a, b and c`.
+/// Joins items as in `a, b and c`.
 pub(crate) fn join_list(items: &[impl AsRef<str>], conjunction: &str) -> String {
     let items: Vec<&str> = items.iter().map(AsRef::as_ref).collect();
     match items.as_slice() {

@@ -1,4 +1,4 @@
-//! What follows from all policies for each pod, brought up to date change by change.
+//! Incrementally computes each pod's rules from all NetworkPolicies.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::Ipv4Addr;
@@ -13,24 +13,23 @@ use crate::objects::{name, uid};
 use crate::pods::{address, is_terminal, long_running_containers, node_name};
 use crate::world::{Change, Key, Object, World};
 
-/// What to look at again.
+/// The changes that the enforcer has yet to process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PendingChanges {
-    /// Policies: every pod may be concerned.
+    /// Whether any policy changed, which may affect every pod.
     policies: bool,
-    /// Labels of namespaces: their pods may be in other groups.
+    /// The namespaces whose labels changed, which may affect their pods' groups.
     namespaces: BTreeSet<String>,
     pods: BTreeSet<Key>,
 }
 
 impl PendingChanges {
-    /// Everything there is.
+    /// Returns a change set that recomputes everything.
     pub fn all() -> Self {
         Self { policies: true, ..Self::default() }
     }
 
-    /// Notes what a change concerns, for an enforcer on the node `local_node`; answers whether rules may follow from
-    /// it.
+    /// Records a change for the enforcer on node `local_node`. Returns whether it may affect any rules.
     pub fn record(&mut self, change: &Change, local_node: &str) -> bool {
         let Some(object) = change.new.as_ref().or(change.old.as_ref()) else { return false };
         let (old, new) =
@@ -49,16 +48,16 @@ impl PendingChanges {
         true
     }
 
-    /// Notes that a pod may be another one than before, or have other labels.
+    /// Records that a pod may have been replaced or relabelled.
     pub fn record_pod(&mut self, pod: Key) {
         self.pods.insert(pod);
     }
 }
 
-/// Where a pod is reached that runs on another node than `local_node`.
+/// Returns the pod's IP if it runs on a node other than `local_node`.
 fn remote_pod_ip(pod: &Pod, local_node: &str) -> Option<Ipv4Addr> {
     let is_remote = node_name(pod).is_some_and(|node| node != local_node) && !local_node.is_empty();
-    // The address of one that has ended may be another's by now.
+    // A finished pod's IP may have been reassigned.
     address(pod).filter(|_| is_remote && !is_terminal(pod))?.parse().ok()
 }
 
@@ -70,26 +69,26 @@ fn remote_ip_changed(change: &Change, local_node: &str) -> bool {
     ip_of(&change.old) != ip_of(&change.new)
 }
 
-/// The rules of all pods, as they were told last.
+/// Tracks the last computed rules of all pods.
 #[derive(Debug, Default)]
 pub struct Enforcer {
-    /// The name of the node that it is for; empty: all pods are its own.
+    /// The local node's name. If it is empty, all pods are local.
     node: String,
     policies: BTreeMap<Key, Policy>,
     aliases: Aliases,
-    /// What policies come to together: most pods have theirs from others.
+    /// The combined rules for each set of policies, which many pods share.
     rule_cache: HashMap<(Direction, Vec<Key>), Arc<DirectionRules>>,
-    /// Pods that are not free of all rules, each with its uid.
+    /// The UID and rules of each pod whose rules are not empty.
     pods: BTreeMap<Key, (String, PodRules)>,
 }
 
 impl Enforcer {
-    /// For the node of this name.
+    /// Creates an enforcer for the named node.
     pub fn for_node(node: &str) -> Self {
         Self { node: node.to_owned(), ..Self::default() }
     }
 
-    /// Looks at what changed. Answers with the pods, by uid, that have other rules than before; `None`: it is gone.
+    /// Processes the changes and returns the changed rules by pod UID. `None` means that the pod was deleted.
     pub fn update(&mut self, world: &World, changed: PendingChanges) -> BTreeMap<String, Option<PodRules>> {
         let mut pods = changed.pods;
         let namespace_pods =
@@ -126,7 +125,7 @@ impl Enforcer {
         changes
     }
 
-    /// Whether no rule is about this pod.
+    /// Returns whether no policy isolates the pod.
     pub fn is_unrestricted(&self, pod: &Key) -> bool {
         self.pods.get(pod).is_none_or(|(_, rules)| rules.ingress.is_none() && rules.egress.is_none())
     }
@@ -180,7 +179,7 @@ impl Enforcer {
         named.flatten().collect()
     }
 
-    /// What the policies about a pod allow together; `None` when there are none.
+    /// Returns the combined rules of the policies that select the pod, or `None` if there are none.
     fn direction_rules(&mut self, key: &Key, pod: &Pod, direction: Direction) -> Option<Arc<DirectionRules>> {
         let candidates = self.policies.range(Key::new(&key.namespace, "")..);
         let matching = candidates

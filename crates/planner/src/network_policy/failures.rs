@@ -1,4 +1,4 @@
-//! How a node reports NetworkPolicies that it could not program.
+//! Reporting of NetworkPolicies that a node could not program.
 //!
 //! NetworkPolicies have no status. The node sets a condition on its Node, and repeats an event on the policy for users
 //! who cannot read Nodes.

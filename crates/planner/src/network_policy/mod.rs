@@ -1,12 +1,12 @@
-//! What pods may receive and send: NetworkPolicies, as rules for a kernel that knows pods by their addresses.
+//! Compiles NetworkPolicies into per-pod rules for the kernel, which identifies pods by IP address.
 //!
-//! A node keeps an [`Enforcer`] and tells it what changed ([`PendingChanges`]); it answers with the pods whose rules
-//! changed. Policies only ever allow: a pod that one is about accepts, or sends, what any of its policies allows in
-//! that direction, and nothing else. Pods that no policy is about are free.
+//! A node passes changes ([`PendingChanges`]) to its [`Enforcer`], which returns the pods whose rules changed. Policies
+//! are additive: a selected pod may receive or send only what one of its policies allows in that direction. Other pods
+//! are unrestricted.
 //!
-//! Rules speak of groups of pods, not of addresses: which pods are in a group is said of each pod, so that one that
-//! comes, or gets another address, changes nothing but what is said of itself. Pods in the host's network are in no
-//! group and no policy is about them, as most of upstream's implementations have it: they are their node.
+//! Rules refer to groups of pods instead of addresses, and membership is stored per pod, so a new pod or IP changes
+//! only that pod's entry. As in most Kubernetes network plugins, `hostNetwork` pods are treated as their node: they are
+//! in no group and no policy selects them.
 
 mod compact;
 mod describe;
@@ -26,7 +26,7 @@ pub(crate) use policy::{Policy, is_selectable};
 
 use crate::world::Key;
 
-/// Which way a connection goes, seen from the pod that a policy is about.
+/// The direction of a connection, relative to the selected pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Direction {
     /// To the pod.
@@ -35,82 +35,82 @@ pub enum Direction {
     Egress,
 }
 
-/// What one pod may receive and send, and what it is to the gates of others.
+/// A pod's ingress and egress rules, and the properties that other pods' rules match.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodRules {
-    /// What may connect to it; `None`: everybody.
+    /// The ingress rules, or `None` if all ingress is allowed.
     pub ingress: Option<Arc<DirectionRules>>,
-    /// To what it may connect; `None`: to everybody.
+    /// The egress rules, or `None` if all egress is allowed.
     pub egress: Option<Arc<DirectionRules>>,
-    /// The groups that it is in, of those that any policy speaks of.
+    /// The peer groups that the pod belongs to.
     pub groups: BTreeSet<Arc<str>>,
-    /// Its ports with names that any policy speaks of: name, protocol, number.
+    /// The pod's named ports that policies refer to: name, protocol and number.
     pub ports: BTreeSet<(String, &'static str, u16)>,
-    /// Its address, if it is a pod of another node. There its own rules are kept; here others' speak of it.
+    /// The pod's IP if it runs on another node. That node enforces its rules; here it is only a peer.
     pub remote_ip: Option<Ipv4Addr>,
 }
 
-/// What the policies for a pod allow in one direction, together.
+/// The combined rules of a pod's policies for one direction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DirectionRules {
     /// The policies that select the pod, including those without rules.
     pub policies: Vec<Arc<Key>>,
-    /// A connection that any of them allows may pass.
+    /// The allow rules. A connection must match at least one.
     pub rules: Vec<Rule>,
 }
 
 /// One entry of `ingress` or `egress` of a policy: any of the peers at any of the ports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
-    /// The policy.
+    /// The policy that contains the rule.
     pub policy: Arc<Key>,
-    /// Who may be at the other end. None: nobody, for instance where only IPv6 is allowed.
+    /// The allowed peers. An empty list matches nothing, for example if the rule allows only IPv6.
     pub peers: Vec<Peer>,
-    /// What may be connected to.
+    /// The allowed destination ports.
     pub ports: Vec<Port>,
 }
 
-/// Who is at the other end of a connection.
+/// The remote end of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Peer {
-    /// Whoever it is.
+    /// Any address.
     Any,
     /// The pods of a group, by its name.
     Group(Arc<str>),
-    /// Addresses, pods' or not.
+    /// An `ipBlock`, which may include pod IPs.
     Block {
-        /// Where they begin, and the length of the prefix.
+        /// The network address and prefix length.
         range: (Ipv4Addr, u8),
-        /// What is left out.
+        /// The excluded ranges.
         except: Vec<(Ipv4Addr, u8)>,
     },
 }
 
-/// What is connected to: a port of the pod that answers, behind whatever Service.
+/// A destination port on the receiving pod, after any Service translation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Port {
-    /// Anything, also what has no ports.
+    /// All traffic, including protocols without ports.
     Any,
-    /// From the first to the last.
+    /// An inclusive port range.
     Range {
         /// `TCP`, `UDP` or `SCTP`.
         protocol: &'static str,
-        /// The first port; 0 where all are meant.
+        /// The first port, or 0 for all ports of the protocol.
         first: u16,
         /// The last port.
         last: u16,
     },
-    /// What the pod calls so.
+    /// A named port of the destination pod.
     Named {
         /// `TCP`, `UDP` or `SCTP`.
         protocol: &'static str,
-        /// The name.
+        /// The port name.
         name: String,
     },
 }
 
 impl Rule {
-    /// Whether it lets everything pass.
+    /// Returns whether the rule allows all traffic.
     pub(crate) fn allows_all(&self) -> bool {
         self.peers.contains(&Peer::Any) && self.ports.contains(&Port::Any)
     }

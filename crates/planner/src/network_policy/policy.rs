@@ -1,4 +1,4 @@
-//! One NetworkPolicy, read.
+//! A parsed NetworkPolicy.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -14,23 +14,23 @@ use crate::objects::{namespace, selector};
 use crate::pods::spec;
 use crate::world::{Key, World};
 
-/// A policy, ready to be compared with pods.
+/// A NetworkPolicy with parsed selectors and rules.
 #[derive(Clone, Debug)]
 pub(crate) struct Policy {
     pods: Selector,
-    /// `None`: it says nothing about this direction.
+    /// The ingress rules, or `None` if the policy does not apply to ingress.
     pub(super) ingress: Option<Vec<Rule>>,
     pub(super) egress: Option<Vec<Rule>>,
-    /// The groups that its rules speak of.
+    /// The peer groups that the rules refer to.
     pub(super) groups: Vec<Arc<PeerGroup>>,
 }
 
-/// Pods that a rule speaks of.
+/// The pods that a peer's selectors match.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerGroup {
-    /// Says all that there is to know of it: groups of the same name are the same.
+    /// A canonical description: groups with the same name are identical.
     pub(super) name: Arc<str>,
-    /// Only pods of this namespace; `None`: of those that the selector selects.
+    /// The only namespace that matches, or `None` to use the namespace selector.
     namespace: Option<String>,
     namespaces: Selector,
     pods: Selector,
@@ -71,17 +71,17 @@ impl Policy {
         }
     }
 
-    /// Whether it is about this pod of its namespace.
+    /// Returns whether the policy selects the pod, which must be in its namespace.
     pub(crate) fn selects(&self, pod: &Pod) -> bool {
         is_selectable(pod) && self.pods.matches(&pod.metadata.labels)
     }
 
-    /// The labels of the pods that it is about, as a selector.
+    /// Returns the policy's `podSelector`.
     pub(crate) fn selector(&self) -> &Selector {
         &self.pods
     }
 
-    /// What it allows; `None` when it leaves the direction alone.
+    /// Returns the rules for a direction, or `None` if the policy does not apply to it.
     pub(crate) fn rules(&self, direction: Direction) -> Option<&Vec<Rule>> {
         match direction {
             Direction::Ingress => self.ingress.as_ref(),
@@ -89,14 +89,14 @@ impl Policy {
         }
     }
 
-    /// Whether a rule speaks of a group in which there is nobody.
+    /// Returns whether the named peer group matches no pods.
     pub(crate) fn is_empty_group(&self, world: &World, name: &str) -> bool {
         let group = self.groups.iter().find(|group| &*group.name == name);
         group.is_some_and(|group| !world.pods.iter().any(|pod| group.contains(world, pod)))
     }
 }
 
-/// Whether policies can know the pod from its node.
+/// Returns whether policies can select the pod, which excludes `hostNetwork` pods.
 pub(crate) fn is_selectable(pod: &Pod) -> bool {
     !spec(pod).and_then(|spec| spec.host_network).unwrap_or(false)
 }
@@ -129,10 +129,10 @@ impl PeerGroup {
     }
 }
 
-/// `None` for what nobody can be here, such as an address of IPv6.
+/// Parses a peer. Returns `None` if it can never match, such as an IPv6 block.
 fn parse_peer(peer: &NetworkPolicyPeer, ns: &str, groups: &mut Vec<Arc<PeerGroup>>) -> Option<Peer> {
     if let Some(IPBlock { cidr, except }) = &peer.ip_block {
-        // What is to be left out and cannot be read leaves out everything.
+        // Fail closed: an unparsable `except` entry excludes the whole block.
         let except = except.iter().flatten().map(|range| parse_cidr(range)).collect::<Option<_>>()?;
         return Some(Peer::Block { range: parse_cidr(cidr)?, except });
     }
@@ -162,7 +162,7 @@ fn parse_port(port: &NetworkPolicyPort) -> Option<Port> {
     })
 }
 
-/// The protocol; TCP where none is named.
+/// Normalises a protocol name. The default is TCP.
 pub(super) fn protocol(name: Option<&str>) -> Option<&'static str> {
     match name {
         None | Some("TCP") => Some("TCP"),

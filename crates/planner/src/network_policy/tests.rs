@@ -1,4 +1,4 @@
-//! The compiled rules against what the documentation says, in random clusters that change.
+//! Compares the compiled rules with the documented semantics in randomly changing clusters.
 
 mod reference;
 
@@ -16,14 +16,14 @@ use crate::world::{KindName, World};
 const SEED: u64 = 24;
 const NAMESPACES: [&str; 3] = ["a", "b", "c"];
 const PODS: u8 = 6;
-/// Somebody who is no pod.
+/// Addresses that belong to no pod.
 const EXTERNAL_IPS: [Ipv4Addr; 2] = [Ipv4Addr::new(192, 0, 2, 7), Ipv4Addr::new(198, 51, 100, 7)];
 
 const POLICY: KindName = ("networking.k8s.io/v1", "NetworkPolicy");
 const POD: KindName = ("v1", "Pod");
 const NAMESPACE: KindName = ("v1", "Namespace");
 
-/// What a node does with the rules: all that it knows, by uid.
+/// A model of a node's packet filter, with the rules by pod UID.
 #[derive(Default)]
 struct FakeKernel(BTreeMap<String, PodRules>);
 
@@ -137,11 +137,11 @@ fn policy() -> impl Strategy<Value = Value> {
     })
 }
 
-/// An object in the place of the one of its name.
+/// A change that creates, replaces or deletes an object.
 #[derive(Clone, Debug)]
 enum Step {
     Namespace(usize, Value),
-    /// Its labels, the number of the port that it calls `web`, and whether it is in the host's network.
+    /// A pod's index, labels, `web` port number and `hostNetwork` setting.
     Pod(u8, Value, u16, bool),
     DeletePod(u8),
     Policy(usize, u8, Option<Value>),
@@ -157,7 +157,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Two pods to a namespace.
+/// Returns a pod's namespace. Each namespace has two pods.
 fn namespace_of(pod: u8) -> &'static str {
     NAMESPACES[usize::from(pod / 2)]
 }
@@ -176,7 +176,7 @@ impl Step {
                     .get(&key.namespace, &key.name)
                     .map(|pod| crate::objects::uid(&pod.metadata).to_owned());
                 let uid = existing_uid.unwrap_or_else(|| format!("{step_number}"));
-                // Ports never change: another number is another pod.
+                // Ports are immutable, so a different number means a new pod.
                 let named = json!({"name": "web", "containerPort": port});
                 let is_replaced = world.pods.get(&key.namespace, &key.name).is_some_and(|pod| {
                     let spec = pod.spec.as_ref().expect("a spec");
@@ -216,8 +216,7 @@ proptest! {
         ..ProptestConfig::default()
     })]
 
-    /// Whatever came and went: who may connect to whom is what the documentation says, for whoever was told of changes
-    /// alone.
+    /// After any sequence of incremental updates, connectivity matches the documented semantics.
     #[test]
     fn connectivity_matches_reference_model(steps in prop::collection::vec(step(), 1..24)) {
         let (mut world, mut enforcer, mut kernel) = (World::default(), Enforcer::default(), FakeKernel::default());

@@ -1,8 +1,8 @@
-//! Nodes of which nothing is heard any more (`pkg/controller/nodelifecycle`).
+//! Handles nodes that stop sending heartbeats (`pkg/controller/nodelifecycle`).
 //!
-//! A node that has been silent for too long gets its conditions `Unknown`, its pods are not Ready, and taints say so
-//! ([`taints`]). What has been heard, and when, is in [`World::heartbeats`]. That a node is silent proves nothing about
-//! the processes of its pods: nothing here deletes one.
+//! After the grace period, the node's conditions become `Unknown`, its pods are marked not Ready, and it is tainted
+//! ([`taints`]). Heartbeat times are in [`World::heartbeats`]. Missing heartbeats do not prove that the pods' processes
+//! have stopped, so this controller never deletes a pod.
 
 mod taints;
 
@@ -20,21 +20,21 @@ use crate::pods::{self, status_with_condition};
 use crate::world::{Key, KindName, Object, World, object_ref};
 pub(crate) use taints::is_condition_taint;
 
-/// How long a node may be silent (`--node-monitor-grace-period`).
+/// The time without heartbeats after which a node is unhealthy (`--node-monitor-grace-period`).
 pub const NODE_MONITOR_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(50);
-/// How long a node may be silent that has not said yet how it is (`--node-startup-grace-period`).
+/// The grace period for a node that has never posted its status (`--node-startup-grace-period`).
 pub const NODE_STARTUP_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(60);
 
-/// Of what nobody knows anything when the node is silent.
+/// The conditions that become `Unknown` when heartbeats stop.
 const KUBELET_CONDITIONS: &[&str] = &["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
 
-/// What events say.
+/// Event reasons.
 pub mod reasons {
-    /// On a node, and on its pods: it is not Ready any more.
+    /// The node is no longer Ready. Recorded on the node and its pods.
     pub const NODE_NOT_READY: &str = "NodeNotReady";
-    /// On a node: somebody has cordoned it.
+    /// The node was cordoned.
     pub const NODE_NOT_SCHEDULABLE: &str = "NodeNotSchedulable";
-    /// On a node: somebody has uncordoned it.
+    /// The node was uncordoned.
     pub const NODE_SCHEDULABLE: &str = "NodeSchedulable";
 }
 
@@ -50,8 +50,8 @@ impl Planner for NodeLifecycle {
         "system:serviceaccount:kube-system:node-controller"
     }
 
-    /// Whether pods are driven off one node depends on how the others are. Renewals of leases concern nobody: a plan
-    /// asks to be made again when a silence would be too long. Only who promises something in them is waited for anew.
+    /// Eviction from one node depends on the health of the others. Lease renewals trigger no reconcile, because each
+    /// plan requeues for the end of the grace period. The exception is a Lease with a self-fencing timeout.
     fn acts_on(&self) -> &'static [KindName] {
         &[("v1", "Node"), ("coordination.k8s.io/v1", "Lease")]
     }
@@ -80,7 +80,7 @@ impl Planner for NodeLifecycle {
     }
 }
 
-/// Writes down that a node is silent, once it has been for too long; answers whether it does.
+/// Sets the node's conditions to `Unknown` once the grace period has expired. Returns whether it planned that update.
 fn do_plan_unknown_conditions(world: &World, node: &Node, now: Timestamp, plan: &mut Plan) -> bool {
     let is_unknown = |kind: &&str| condition(node, kind).is_some_and(|entry| entry.status == "Unknown");
     let Some(last_heartbeat) = world.heartbeats.last(name(&node.metadata)) else { return false };
@@ -89,7 +89,7 @@ fn do_plan_unknown_conditions(world: &World, node: &Node, now: Timestamp, plan: 
     }
     let ready = condition(node, "Ready");
     let grace = if ready.is_some() { NODE_MONITOR_GRACE_PERIOD } else { NODE_STARTUP_GRACE_PERIOD };
-    // Its pods have ended by then, if it has promised that.
+    // A self-fencing node has stopped its pods by the end of its fencing timeout.
     let grace =
         fencing::fence_timeout_of(world, name(&node.metadata)).map_or(grace, |after| grace.min(after));
     let is_given_up = fencing::fenced_lease(world, name(&node.metadata)).is_some();
@@ -125,7 +125,7 @@ fn do_plan_unknown_conditions(world: &World, node: &Node, now: Timestamp, plan: 
     true
 }
 
-/// Tells people what a node is from now on.
+/// Records an event for a node status change.
 fn record_status_change(node: &Node, reason: &'static str, plan: &mut Plan) {
     let name = name(&node.metadata);
     plan.record(&event_ref(name), EventType::Normal, reason, status_change_message(name, reason));
@@ -138,8 +138,8 @@ fn set_unknown(entry: &mut NodeCondition, reason: &str, message: &str, now: Time
     entry.last_transition_time = Some(time(now));
 }
 
-/// Pods that were Ready when their node ceased to be are not any more (`MarkPodsNotReady`). What an agent says of its
-/// pods after that stands.
+/// Marks pods not Ready if they were Ready when their node stopped being Ready (`MarkPodsNotReady`). Readiness that the
+/// node agent reports later is kept.
 fn do_plan_unready_pods(world: &World, node: &Node, now: Timestamp, plan: &mut Plan) {
     let Some(not_ready) = condition(node, "Ready").filter(|_| is_marked_not_ready(node)) else { return };
     let since = not_ready.last_transition_time.as_ref().map_or(now, |time| time.0);

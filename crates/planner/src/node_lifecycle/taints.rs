@@ -1,5 +1,5 @@
-//! The taints by which a node's conditions reach the scheduler and the taint manager
-//! (`doNoScheduleTaintingPass`, `processTaintBaseEviction`).
+//! Maps node conditions to taints for the scheduler and the taint manager (`doNoScheduleTaintingPass`,
+//! `processTaintBaseEviction`).
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Taint};
@@ -16,7 +16,7 @@ const NO_SCHEDULE: &str = "NoSchedule";
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 
-/// Conditions that are bad when they are True, and their taints.
+/// Conditions that indicate a problem when True, with their taints.
 const CONDITION_TAINTS: &[(&str, &str)] = &[
     ("MemoryPressure", "node.kubernetes.io/memory-pressure"),
     ("DiskPressure", "node.kubernetes.io/disk-pressure"),
@@ -24,12 +24,12 @@ const CONDITION_TAINTS: &[(&str, &str)] = &[
     ("PIDPressure", "node.kubernetes.io/pid-pressure"),
 ];
 
-/// Puts the taints on that the node should have, and takes off what is ours and not needed any more.
+/// Adds the taints that the node should have and removes this controller's obsolete ones.
 pub(super) fn do_plan_taints(world: &World, node: &Node, now: Timestamp, plan: &mut Plan) {
     let desired = desired_taints(world, node);
     let current = taints(node);
     let should_keep = |taint: &&Taint| {
-        // The machine was off, and runs again.
+        // The node was declared off and is running again.
         let has_recovered = is_declared_off(taint) && is_ready(node);
         let is_managed = is_condition_taint(taint);
         !has_recovered
@@ -44,7 +44,7 @@ pub(super) fn do_plan_taints(world: &World, node: &Node, now: Timestamp, plan: &
         }
     }
     for taint in &mut new {
-        // How long a pod tolerates a taint counts from here, also where somebody put it on by hand.
+        // `tolerationSeconds` counts from this time, also for taints that were added manually.
         if taint.time_added.is_none() && (taint.effect == NO_EXECUTE || is_condition_taint(taint)) {
             taint.time_added = Some(time(now));
         }
@@ -61,7 +61,7 @@ pub(super) fn do_plan_taints(world: &World, node: &Node, now: Timestamp, plan: &
     plan.actions.push(guarded_patch(node, json!({"spec": {"taints": new}})));
 }
 
-/// Whether the taint says what a condition of the node says, or its cordon: nobody else puts it on or takes it off.
+/// Returns whether the taint reflects a node condition or a cordon. Only this controller manages such taints.
 pub(crate) fn is_condition_taint(taint: &Taint) -> bool {
     let no_schedule =
         CONDITION_TAINTS.iter().map(|(_, key)| *key).chain([NOT_READY, UNREACHABLE, UNSCHEDULABLE]);
@@ -80,8 +80,8 @@ fn desired_taints(world: &World, node: &Node) -> Vec<(&'static str, &'static str
         _ => None,
     });
     desired.extend(readiness_taint.map(|key| (key, NO_SCHEDULE)));
-    // Where no node is well, it is the network or we that are not: nobody is driven out, and there is no place to go
-    // (upstream: master disruption mode).
+    // If no node is Ready, the network or the control plane is at fault and pods could not be rescheduled, so evict
+    // nothing (upstream: master disruption mode).
     let others = world.nodes.iter().filter(|other| name(&other.metadata) != name(&node.metadata));
     let is_disrupted = !others.into_iter().any(|other| is_ready(other));
     desired.extend(readiness_taint.filter(|_| !is_disrupted).map(|key| (key, NO_EXECUTE)));

@@ -1,4 +1,4 @@
-//! Which images go first when the disk fills up (`pkg/kubelet/images/image_gc_manager.go`).
+//! Selects images for garbage collection (`pkg/kubelet/images/image_gc_manager.go`).
 
 use std::collections::BTreeMap;
 
@@ -6,16 +6,16 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::signals::Capacity;
 
-/// Images that came this lately stay: a container may be about to use them (`imageMinimumGCAge`).
+/// Younger images are kept, because a container may be about to use them (`imageMinimumGCAge`).
 const MIN_AGE: SignedDuration = SignedDuration::from_mins(2);
 
-/// How full the disk may be before images go, and how full it may be then, in percent
-/// (`--image-gc-high-threshold`, `--image-gc-low-threshold`).
+/// Disk usage thresholds for image garbage collection, in percent (`--image-gc-high-threshold`,
+/// `--image-gc-low-threshold`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ImageGcPolicy {
-    /// From here on images go; 100 for never.
+    /// The usage at which collection starts; 100 disables it.
     pub high: u8,
-    /// They go until no more than this is used.
+    /// The usage at which collection stops.
     pub low: u8,
 }
 
@@ -26,26 +26,26 @@ impl Default for ImageGcPolicy {
 }
 
 impl ImageGcPolicy {
-    /// How many percent of the disk are used.
+    /// Returns the disk usage in percent.
     pub fn used_percent(disk: Capacity) -> u64 {
         let available =
             u128::from(disk.available.min(disk.capacity)) * 100 / u128::from(disk.capacity.max(1));
         100 - u64::try_from(available).unwrap_or(100)
     }
 
-    /// Whether images have to go.
+    /// Returns whether disk usage has reached the high threshold.
     pub fn is_exceeded(self, disk: Capacity) -> bool {
         self.high < 100 && disk.capacity > 0 && Self::used_percent(disk) >= self.high.into()
     }
 
-    /// How many bytes must be available again once they have.
+    /// Returns the bytes that must be available after collection.
     pub fn target_available(self, disk: Capacity) -> u64 {
         let bytes = u128::from(disk.capacity) * u128::from(100 - self.low.min(100)) / 100;
         u64::try_from(bytes).unwrap_or(u64::MAX)
     }
 }
 
-/// When images came, and when they were last used.
+/// The times at which each image was added and last used.
 #[derive(Clone, Debug, Default)]
 pub struct ImageRecords(BTreeMap<String, ImageRecord>);
 
@@ -56,8 +56,7 @@ struct ImageRecord {
 }
 
 impl ImageRecords {
-    /// Takes in which images there are now: their ids, when they came, and whether something uses them. Others are
-    /// forgotten.
+    /// Replaces the records with the current images, given as (ID, time added, in use).
     pub fn observe(&mut self, images: impl IntoIterator<Item = (String, Timestamp, bool)>, now: Timestamp) {
         let before = std::mem::take(&mut self.0);
         let records = images.into_iter().map(|(id, added_at, is_used)| {
@@ -68,8 +67,8 @@ impl ImageRecords {
         self.0 = records.collect();
     }
 
-    /// The ids of those that nothing used when they were last noted, which was at `now`, and that did not just come:
-    /// first the one that has not been used for longest.
+    /// Returns the IDs of unused images of at least the minimum age, least recently used first. `now` must be the time
+    /// of the latest observation.
     pub fn unused(&self, now: Timestamp) -> Vec<String> {
         let is_collectable = |record: &ImageRecord| {
             record.last_used != Some(now) && now.duration_since(record.added_at) >= MIN_AGE

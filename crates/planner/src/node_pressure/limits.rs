@@ -1,5 +1,4 @@
-//! Limits that a pod has set itself, for what it writes outside its claims (`localStorageEviction` of
-//! `pkg/kubelet/eviction`).
+//! Enforces a pod's ephemeral storage limits (`localStorageEviction` of `pkg/kubelet/eviction`).
 
 use std::collections::BTreeMap;
 
@@ -14,13 +13,13 @@ use crate::pods::{is_sidecar, spec};
 
 const RESOURCE: &str = "ephemeral-storage";
 
-/// Whether the pod's use of the disk has to be watched.
+/// Returns whether the pod has limits that require monitoring its disk usage.
 pub fn has_limits(pod: &Pod) -> bool {
     volume_limits(pod).next().is_some() || total_limit(pod).is_some()
 }
 
-/// Why the pod has to go for what it has written, if it has to: an emptyDir is over its `sizeLimit`, or the pod, or one
-/// container, over its limits of `ephemeral-storage`. Critical pods stay.
+/// Returns an eviction if an emptyDir exceeds its `sizeLimit`, or the pod or a container exceeds its
+/// `ephemeral-storage` limit. Critical pods are exempt.
 pub fn over_limit(pod: &Pod, usage: &PodUsage) -> Option<Eviction> {
     let message = volume_message(pod, usage)
         .or_else(|| pod_message(pod, usage))
@@ -55,7 +54,7 @@ fn bytes(amount: u64) -> Quantity {
     Resource::EphemeralStorage.amount(amount)
 }
 
-/// The emptyDirs on disk that have a limit; the kernel holds those in memory to theirs.
+/// Returns the disk-backed emptyDirs that have a limit. The kernel enforces the limits of memory-backed ones.
 fn volume_limits(pod: &Pod) -> impl Iterator<Item = (&Volume, Quantity)> {
     let volumes = spec(pod).into_iter().flat_map(|spec| spec.volumes.iter().flatten());
     volumes.filter_map(|volume| {
@@ -73,7 +72,7 @@ fn limit(container: &Container) -> Option<Quantity> {
     Quantity::parse(&limits.get(RESOURCE)?.0).ok().filter(|limit| !limit.is_zero())
 }
 
-/// The limit of the pod as a whole; containers without one add nothing to it, and count all the same.
+/// Returns the pod's total limit. Containers without a limit add nothing to it, but their usage still counts.
 fn total_limit(pod: &Pod) -> Option<Quantity> {
     let spec = spec(pod)?;
     let limits_of = |container| BTreeMap::from_iter(limit(container).map(|limit| (RESOURCE, limit)));

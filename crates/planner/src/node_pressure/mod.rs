@@ -1,9 +1,9 @@
-//! What a node does when its memory or its disk run short (`pkg/kubelet/eviction`, "Node-pressure Eviction").
+//! Node-pressure eviction for low memory or disk space (`pkg/kubelet/eviction`).
 //!
-//! The node measures, and does what is answered here: whether something is [short](Thresholds), what the node says of
-//! itself then ([`Pressure`]), which images it can do without ([`ImageRecords`]), and which pod has to go
-//! ([`select_victim`]). Pods also go for [limits of their own](over_limit). One that is evicted has failed: who made it
-//! makes it again, and what lies on its claims stays.
+//! The node agent measures usage and applies this module's decisions: which [thresholds](Thresholds) are met, which
+//! conditions to report ([`Pressure`]), which images to delete ([`ImageRecords`]), and which pod to evict
+//! ([`select_victim`]). Pods are also evicted for exceeding [their own limits](over_limit). An evicted pod is Failed:
+//! its controller recreates it, and the data on its PVCs is kept.
 
 mod images;
 mod limits;
@@ -26,35 +26,36 @@ use crate::nodes::condition;
 use crate::pods::spec;
 use crate::scheduler::{Rejection, tolerates};
 
-/// How long a node says that something is short after it was last so (`--eviction-pressure-transition-period`).
+/// The time for which a pressure condition stays True after its threshold was last met
+/// (`--eviction-pressure-transition-period`).
 pub const TRANSITION_PERIOD: SignedDuration = SignedDuration::from_mins(5);
 /// Pods of this priority or a higher one are never evicted (upstream: `SystemCriticalPriority`).
 const SYSTEM_CRITICAL_PRIORITY: i32 = 2_000_000_000;
 
-/// What events and statuses say.
+/// Event and status reasons.
 pub mod reasons {
-    /// Of a pod that failed, and of the event on it.
+    /// The status and event reason of an evicted pod.
     pub const EVICTED: &str = "Evicted";
-    /// Of the pod's condition `DisruptionTarget`, when the node was short of something.
+    /// The reason of the `DisruptionTarget` condition after a node-pressure eviction.
     pub const TERMINATION_BY_KUBELET: &str = "TerminationByKubelet";
-    /// An event on a node: something is short.
+    /// Node event: an eviction threshold is met.
     pub const EVICTION_THRESHOLD_MET: &str = "EvictionThresholdMet";
-    /// An event on a node: images that nobody uses are not enough to free the disk.
+    /// Node event: deleting unused images did not free enough disk space.
     pub const FREE_DISK_SPACE_FAILED: &str = "FreeDiskSpaceFailed";
-    /// An event on a node: that has happened again.
+    /// Node event: image garbage collection has failed repeatedly.
     pub const IMAGE_GC_FAILED: &str = "ImageGCFailed";
 }
 
-/// Why a pod has to leave the node.
+/// A decision to evict a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Eviction {
-    /// The status's message.
+    /// The pod's `status.message`.
     pub message: String,
-    /// It is for the node's sake, and not for a limit of the pod's own (KEP-3329).
+    /// Whether the cause is node pressure rather than the pod's own limit (KEP-3329).
     pub is_disruption: bool,
 }
 
-/// What a node says when something is short.
+/// A node pressure condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Condition {
     /// `MemoryPressure`.
@@ -64,7 +65,7 @@ pub enum Condition {
 }
 
 impl Condition {
-    /// Both.
+    /// All pressure conditions.
     pub const ALL: [Self; 2] = [Self::MemoryPressure, Self::DiskPressure];
 
     /// The condition's type.
@@ -75,7 +76,7 @@ impl Condition {
         }
     }
 
-    /// Its reason and its message, and the reason of the event when it begins to be so
+    /// Returns the condition's reason, its message, and the reason of the transition event
     /// (`pkg/kubelet/nodestatus/setters.go`).
     pub fn reasons_and_message(self, is_true: bool) -> [&'static str; 3] {
         match (self, is_true) {
@@ -99,17 +100,17 @@ impl Condition {
     }
 }
 
-/// What was short lately.
+/// The time at which each pressure condition was last observed.
 #[derive(Clone, Debug, Default)]
 pub struct Pressure(BTreeMap<Condition, Timestamp>);
 
 impl Pressure {
-    /// Notes what is short now.
+    /// Records the thresholds that are currently met.
     pub fn observe(&mut self, thresholds: &[ThresholdMet], now: Timestamp) {
         self.0.extend(thresholds.iter().map(|threshold| (threshold.resource.condition(), now)));
     }
 
-    /// What the node says of itself: a shortage that comes and goes is told once.
+    /// Returns the conditions to report. The transition period prevents flapping.
     pub fn conditions(&self, transition_period: SignedDuration, now: Timestamp) -> Vec<Condition> {
         let recent = self
             .0
@@ -119,8 +120,8 @@ impl Pressure {
     }
 }
 
-/// Whether a node that says what is short takes the pod all the same: when the pod is critical, and, where only memory
-/// is short, when it asks for some or bears the taint.
+/// Checks whether a node under pressure admits the pod. Critical pods are always admitted. Under memory pressure alone,
+/// so are pods that are not BestEffort or that tolerate the taint.
 pub(crate) fn admit(node: &Node, pod: &Pod) -> Result<(), Rejection> {
     let is_true =
         |kind: &Condition| condition(node, kind.name()).is_some_and(|current| current.status == "True");
@@ -148,8 +149,8 @@ fn tolerates_memory_pressure(pod: &Pod) -> bool {
         || tolerations.iter().any(|toleration| tolerates(toleration, &taint))
 }
 
-/// Whether the machine needs the pod more than it needs room (`IsCriticalPod`). There are no static pods here: whoever
-/// annotates a pod as one gains nothing.
+/// Returns whether the pod is exempt from eviction (`IsCriticalPod`). There are no static pods, so the static pod
+/// annotation has no effect.
 fn is_critical(pod: &Pod) -> bool {
     spec(pod).and_then(|spec| spec.priority).unwrap_or_default() >= SYSTEM_CRITICAL_PRIORITY
 }

@@ -1,5 +1,5 @@
-//! Which pod goes first, and what is said to it (`rankMemoryPressure`, `rankDiskPressureFunc`, `evictionMessage` of
-//! `pkg/kubelet/eviction/helpers.go`).
+//! Ranks pods for eviction and builds the eviction message (`rankMemoryPressure`, `rankDiskPressureFunc`,
+//! `evictionMessage` of `pkg/kubelet/eviction/helpers.go`).
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -12,39 +12,39 @@ use super::{Eviction, is_critical};
 use crate::pods::spec;
 use crate::scheduler::requested;
 
-/// What something takes of the disk.
+/// Disk usage in bytes and inodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskUsage {
     /// Bytes.
     pub bytes: u64,
-    /// Files and folders.
+    /// The number of files and directories.
     pub inodes: u64,
 }
 
-/// What a container uses.
+/// The resource usage of a container.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ContainerUsage {
-    /// Bytes of memory that the kernel could not take back at once.
+    /// The memory working set, in bytes.
     pub memory: u64,
-    /// What it has written beside its volumes, and its log.
+    /// The usage of the writable layer and the log.
     pub disk: DiskUsage,
 }
 
-/// What a pod uses.
+/// The resource usage of a pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodUsage {
-    /// Bytes of memory that the kernel could not take back at once.
+    /// The memory working set, in bytes.
     pub memory: u64,
-    /// Its containers, by name.
+    /// Usage by container name.
     pub containers: BTreeMap<String, ContainerUsage>,
-    /// Its volumes that go with it, by name. What claims hold is not the pod's.
+    /// Usage of ephemeral volumes by name. PVCs do not count.
     pub volumes: BTreeMap<String, DiskUsage>,
     /// Files that the node creates and containers can write: `/etc/hosts` and the like, and termination messages.
     pub managed_files: DiskUsage,
 }
 
 impl PodUsage {
-    /// All that it has on disk.
+    /// Returns the pod's total disk usage.
     pub fn disk(&self) -> DiskUsage {
         let containers = self.containers.values().map(|container| container.disk);
         let usages = containers.chain(self.volumes.values().copied());
@@ -63,9 +63,9 @@ impl PodUsage {
     }
 }
 
-/// The pod that has to go for what the node lacks, by its place among `pods`, and what is said to it: first those that
-/// use more than they asked for, of these the least important, of these the one that uses most beyond that. Critical
-/// pods stay, and so do all when the disk is full of something else: nobody goes in vain.
+/// Returns the index in `pods` of the pod to evict, and the eviction. Ranks by whether usage exceeds requests, then by
+/// lowest priority, then by the largest excess. Critical pods are exempt. Returns `None` if evicting all candidates
+/// would not relieve disk pressure.
 pub fn select_victim(threshold: &ThresholdMet, pods: &[(&Pod, PodUsage)]) -> Option<(usize, Eviction)> {
     let rank = |(pod, used): &(&Pod, PodUsage)| {
         let excess = i128::from(used.amount(threshold.resource))
@@ -95,7 +95,7 @@ fn eviction_message(threshold: &ThresholdMet, pod: &Pod, used: &PodUsage) -> Str
         let used = match threshold.resource {
             Resource::Memory => used.memory,
             Resource::EphemeralStorage => used.disk.bytes,
-            // Nobody can ask for files.
+            // Containers cannot request inodes.
             Resource::Inodes => continue,
         };
         let (used, requested_amount) = (threshold.resource.amount(used), request(pod, container, name));

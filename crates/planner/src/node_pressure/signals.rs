@@ -1,4 +1,4 @@
-//! What can run short, and from when on it counts as short (`--eviction-hard`, `pkg/kubelet/eviction/api`).
+//! Eviction signals and thresholds (`--eviction-hard`, `pkg/kubelet/eviction/api`).
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,12 +7,11 @@ use apimachinery::quantity::Quantity;
 
 use super::Condition;
 
-/// From when on something is short, unless somebody says otherwise. Upstream wants a tenth of the disk left, which on a
-/// large one that people also use for other things is more than all pods need. Volumes may be allocated until 1 GiB is
-/// left (`volumes`): that must not be short.
+/// The default eviction thresholds. Upstream requires 10% of the disk to be free, which on a large shared disk is more
+/// than all pods need. Volumes may be allocated until 1 GiB is free (`volumes`), and that must not cause disk pressure.
 pub const DEFAULT_THRESHOLDS: &str = "memory.available<100Mi,nodefs.available<500Mi,nodefs.inodesFree<5%";
 
-/// The signals that there are, as kubelet's flags name them.
+/// The supported signals, named as in the kubelet's flags.
 const SIGNALS: &[(&str, Resource)] = &[
     ("memory.available", Resource::Memory),
     ("nodefs.available", Resource::EphemeralStorage),
@@ -20,22 +19,22 @@ const SIGNALS: &[(&str, Resource)] = &[
     ("imagefs.available", Resource::EphemeralStorage),
     ("imagefs.inodesFree", Resource::Inodes),
 ];
-/// A share is counted in thousandths of a percent.
+/// Percentages are stored in thousandths of a percent.
 const HUNDRED_PERCENT: u128 = 100_000;
 
-/// What can run short.
+/// A resource that can come under pressure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Resource {
-    /// Memory, in bytes. It comes first.
+    /// Memory, in bytes. Reclaimed before other resources.
     Memory,
-    /// The disk that images and pods lie on, in bytes.
+    /// The disk that stores images and pods, in bytes.
     EphemeralStorage,
-    /// Files on that disk.
+    /// Inodes of the disk that stores images and pods.
     Inodes,
 }
 
 impl Resource {
-    /// As messages name it.
+    /// Returns the resource name used in messages.
     pub fn name(self) -> &'static str {
         match self {
             Self::Memory => "memory",
@@ -44,7 +43,7 @@ impl Resource {
         }
     }
 
-    /// What the node says of itself then.
+    /// Returns the node condition for pressure on this resource.
     pub fn condition(self) -> Condition {
         if self == Self::Memory { Condition::MemoryPressure } else { Condition::DiskPressure }
     }
@@ -55,23 +54,23 @@ impl Resource {
     }
 }
 
-/// How much there is of something, and how much of that nobody uses.
+/// The total and available amounts of a resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Capacity {
-    /// What is left.
+    /// The available amount.
     pub available: u64,
-    /// All of it; 0 when the machine does not say.
+    /// The total amount; 0 if unknown.
     pub capacity: u64,
 }
 
-/// What a node sees when it looks at itself.
+/// A node's measurements of the eviction signals.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Observations {
     /// Bytes of memory.
     pub memory: Capacity,
-    /// Bytes of the disk.
+    /// Disk space, in bytes.
     pub disk: Capacity,
-    /// Files of the disk.
+    /// Disk inodes.
     pub inodes: Capacity,
 }
 
@@ -85,16 +84,16 @@ impl Observations {
     }
 }
 
-/// There is less of something than there should be.
+/// An eviction threshold that is currently met.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ThresholdMet {
-    /// Of what.
+    /// The starved resource.
     pub resource: Resource,
     pub(super) threshold: Quantity,
     pub(super) available: Quantity,
 }
 
-/// How much must be left.
+/// The minimum that must remain available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ThresholdValue {
     Amount(Quantity),
@@ -102,7 +101,7 @@ enum ThresholdValue {
     Percentage(u32),
 }
 
-/// From when on what is short, in the syntax of kubelet's `--eviction-hard`.
+/// Eviction thresholds, in the syntax of the kubelet's `--eviction-hard`.
 ///
 /// ```
 /// use planner::node_pressure::{Observed, Room, Thresholds};
@@ -127,7 +126,7 @@ impl Thresholds {
             .unwrap_or(0)
     }
 
-    /// What is short, memory before all else.
+    /// Returns the thresholds that are met, memory first.
     pub fn met(&self, observed: &Observations) -> Vec<ThresholdMet> {
         let breach = |(resource, threshold): &(Resource, ThresholdValue)| {
             let stats = observed.capacity(*resource);
@@ -154,18 +153,18 @@ impl Default for Thresholds {
     }
 }
 
-/// Why a text names no thresholds.
+/// An error from parsing eviction thresholds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ThresholdError {
-    /// It is not `signal<amount`.
+    /// The entry does not have the form `signal<amount`.
     Syntax(String),
-    /// There is no such signal, or stead does not watch it.
+    /// The signal is unknown or unsupported.
     Signal(String),
-    /// The amount is none, or not one that can be left.
+    /// The amount is malformed or out of range.
     Amount {
         /// The signal.
         signal: &'static str,
-        /// What stands behind it.
+        /// The invalid amount.
         amount: String,
     },
 }
@@ -190,7 +189,7 @@ impl std::error::Error for ThresholdError {}
 impl FromStr for Thresholds {
     type Err = ThresholdError;
 
-    /// `ParseThresholdConfig`: of a signal that stands there twice the last counts, and 0% and 100% are no thresholds.
+    /// Follows `ParseThresholdConfig`: the last entry for a signal wins, and 0% and 100% disable the threshold.
     fn from_str(text: &str) -> Result<Self, ThresholdError> {
         let mut parsed: Vec<(&'static str, Resource, Option<ThresholdValue>)> = Vec::new();
         for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
@@ -210,7 +209,7 @@ impl FromStr for Thresholds {
     }
 }
 
-/// What must be left; `Some(None)` when that is nothing in particular.
+/// Parses an eviction threshold. Returns `Some(None)` for 0% or 100% (disabled) and `None` if invalid.
 fn parse_threshold(amount: &str) -> Option<Option<ThresholdValue>> {
     let Some(percent) = amount.strip_suffix('%') else {
         let amount = Quantity::parse(amount).ok().filter(|amount| amount.value() > 0)?;

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::*;
 
 const MI: u64 = 1 << 20;
-/// Upstream's, where images lie on the same disk as all else.
+/// Upstream's defaults for a node without a separate image file system.
 const UPSTREAM: &str = "memory.available<100Mi,nodefs.available<10%,nodefs.inodesFree<5%";
 
 fn start() -> Timestamp {
@@ -16,7 +16,7 @@ fn stats(available: u64, capacity: u64) -> Capacity {
     Capacity { available, capacity }
 }
 
-/// A machine of 1000 Mi of memory, 1000 Mi of disk and 1000 files, of which so much is left.
+/// Returns observations with these amounts available, out of 1000 Mi of memory, 1000 Mi of disk and 1000 inodes.
 fn with_available(memory: u64, disk: u64, inodes: u64) -> Observations {
     Observations {
         memory: stats(memory * MI, 1000 * MI),
@@ -36,7 +36,7 @@ fn threshold_met(resource: Resource) -> ThresholdMet {
     thresholds.met(&observed).into_iter().find(|threshold| threshold.resource == resource).unwrap()
 }
 
-/// A pod with one container, `main`, with these resources and more of its spec.
+/// Returns a pod with one container, `main`, with these resources and extra spec fields.
 #[expect(clippy::needless_pass_by_value, reason = "json! literals read best as they are")]
 fn pod(name: &str, priority: i32, resources: Value, extra_spec: Value) -> Pod {
     let mut pod = json!({"metadata": {"name": name, "namespace": "default", "uid": name},
@@ -51,7 +51,7 @@ fn requests(resource: &str, amount: &str) -> Value {
     json!({"requests": {resource: amount}})
 }
 
-/// So many Mi of memory, and as many on disk.
+/// Returns a usage of `amount` Mi of both memory and disk.
 fn usage(amount: u64) -> PodUsage {
     let disk = DiskUsage { bytes: amount * MI, inodes: amount };
     let main = ContainerUsage { memory: amount * MI, disk };
@@ -81,7 +81,7 @@ fn thresholds_use_kubelet_syntax() {
     check("memory.available<100%,nodefs.available<0%", &[]);
     check("memory.available<1Gi,memory.available<1Mi", &[]);
     check("imagefs.available<60%,imagefs.inodesFree<501", &["ephemeral-storage", "inodes"]);
-    // Some file systems make as many files as there is room for, and count none.
+    // Some file systems allocate inodes dynamically and report zero.
     let unlimited = Observations { inodes: stats(0, 0), ..half_free };
     assert_eq!(starved_resources("nodefs.inodesFree<5", &unlimited), [""; 0]);
     for (text, error) in [
@@ -119,7 +119,7 @@ fn pressure_lasts_for_transition_period() {
     assert_eq!(reported(&pressure, now.checked_add(1.minutes()).unwrap()), []);
 }
 
-/// Who is evicted, one after the other, until nobody is left that may be.
+/// Returns the names of all evictable pods in eviction order.
 fn eviction_order(resource: Resource, mut pods: Vec<(Pod, PodUsage)>) -> Vec<String> {
     let mut order = Vec::new();
     loop {
@@ -168,7 +168,7 @@ fn no_eviction_if_it_cannot_relieve_disk_pressure() {
         let (pod, threshold) = (pod("db", 0, json!({}), json!({})), &thresholds.met(observed)[0]);
         select_victim(threshold, &[(&pod, usage(used))]).is_some()
     };
-    // 100 Mi should be left. Claims and the machine's own files may have the rest.
+    // The threshold is 100 Mi. PVCs and host files may be using the rest.
     assert!(!chosen(&with_available(500, 60, 500), 39));
     assert!(chosen(&with_available(500, 60, 500), 40));
     assert!(!chosen(&with_available(500, 500, 10), 39));
@@ -200,7 +200,7 @@ fn eviction_message_names_resource_and_usage() {
 }
 
 proptest! {
-    /// Of whoever stays, none should have gone before the one that goes.
+    /// No remaining pod ranks before the victim.
     #[test]
     fn victim_ranks_before_all_other_pods(given in prop::collection::vec((0u64..4, 0u64..4, -1i32..2, any::<bool>()), 0..6)) {
         let pods: Vec<(Pod, PodUsage)> = given.iter().enumerate().map(|(i, (request, used, priority, critical))| {

@@ -3,35 +3,35 @@
 use std::fmt;
 use std::net::Ipv4Addr;
 
-/// A range: its first address, and the length of its prefix in bits.
+/// An IPv4 CIDR block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ipv4Cidr {
-    /// The first address.
+    /// The network address.
     pub network: Ipv4Addr,
     /// The length of the prefix, in bits.
     pub prefix_len: u8,
 }
 
 impl Ipv4Cidr {
-    /// The range of this length that an address is in.
+    /// Returns the block with this prefix length that contains `ip`.
     pub(crate) fn containing(ip: Ipv4Addr, prefix_len: u8) -> Self {
         Self { network: Ipv4Addr::from_bits(ip.to_bits() & mask(prefix_len)), prefix_len }
     }
 
-    /// Reads `10.42.0.0/16`; nothing for IPv6 and for what is no range.
+    /// Parses a CIDR such as `10.42.0.0/16`. Returns `None` for IPv6 or invalid input.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (ip, len) = text.split_once('/')?;
         let len = len.parse().ok().filter(|len| *len <= 32)?;
         Some(Self::containing(ip.parse().ok()?, len))
     }
 
-    /// Whether the two share an address.
+    /// Returns whether the two blocks share an address.
     pub(crate) fn overlaps(self, other: Self) -> bool {
         let len = self.prefix_len.min(other.prefix_len);
         Self::containing(self.network, len) == Self::containing(other.network, len)
     }
 
-    /// Whether the address is in it.
+    /// Returns whether the block contains `ip`.
     pub(crate) fn contains(self, ip: Ipv4Addr) -> bool {
         Self::containing(ip, self.prefix_len) == self
     }

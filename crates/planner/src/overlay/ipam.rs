@@ -1,4 +1,4 @@
-//! Gives nodes that have none a range for their pods (`pkg/controller/nodeipam`).
+//! Allocates pod CIDRs to nodes that have none (`pkg/controller/nodeipam`).
 
 use std::net::Ipv4Addr;
 
@@ -12,22 +12,22 @@ use crate::objects::{guarded_patch, is_terminating, name};
 use crate::plan::{EventType, Plan};
 use crate::world::{Key, Object, World};
 
-/// The length of a new range's prefix: room for 1,021 pods, four times as many as a node takes, so that an address
-/// rests for a while before another pod gets it.
+/// The prefix length of a new pod CIDR. It fits 1,021 pods, four times a node's limit, so addresses are not reused
+/// immediately.
 const POD_CIDR_PREFIX_LEN: u8 = 22;
-/// Where ranges are looked for, if no node has one: that of a single machine.
+/// The start of the search if no node has a CIDR: the single-node default.
 const DEFAULT_START: Ipv4Addr = Ipv4Addr::new(10, 42, 0, 0);
-/// Addresses that are nobody's on the internet (RFC 1918).
+/// The private address ranges (RFC 1918).
 const PRIVATE_RANGES: [Ipv4Cidr; 3] = [
     Ipv4Cidr { network: Ipv4Addr::new(10, 0, 0, 0), prefix_len: 8 },
     Ipv4Cidr { network: Ipv4Addr::new(172, 16, 0, 0), prefix_len: 12 },
     Ipv4Cidr { network: Ipv4Addr::new(192, 168, 0, 0), prefix_len: 16 },
 ];
-/// How much around a node's own address is probably its network's.
+/// The assumed prefix length of the network that contains a node's IP.
 const HOST_NETWORK_PREFIX_LEN: u8 = 24;
 
-/// How much around the API's Service is that of services: as much as `stead up` gives them. A machine that joins finds
-/// out itself whether a larger range is in its way.
+/// The assumed prefix length of the Service CIDR, as `stead up` sets it. A joining node detects conflicts with a larger
+/// range itself.
 const SERVICE_CIDR_PREFIX_LEN: u8 = 16;
 
 /// The node IPAM controller.
@@ -70,8 +70,8 @@ impl Planner for NodeIpam {
     }
 }
 
-/// What no new range may overlap: the ranges of nodes, those of services, and the networks that machines are in. The
-/// lowest range of a node comes first.
+/// Returns the ranges that a new CIDR must not overlap: pod CIDRs, the Service CIDR and host networks. The lowest pod
+/// CIDR comes first.
 fn taken_ranges(world: &World) -> Vec<Ipv4Cidr> {
     let mut ranges: Vec<Ipv4Cidr> = world.nodes.iter().filter_map(|node| pod_cidr_of(node)).collect();
     ranges.sort_unstable();
@@ -85,7 +85,7 @@ fn taken_ranges(world: &World) -> Vec<Ipv4Cidr> {
     ranges
 }
 
-/// The first free range after the lowest that a node has, so that all are close together; else one before.
+/// Returns the first free range above the lowest pod CIDR, to keep them close together, or else one below it.
 fn next_free(taken: &[Ipv4Cidr]) -> Option<Ipv4Cidr> {
     let lowest = taken.first().map_or(DEFAULT_START, |range| range.network);
     let candidates = PRIVATE_RANGES.iter().flat_map(|block| {

@@ -1,8 +1,7 @@
-//! How the pods of several machines reach each other: what the Node objects say of that.
+//! Derives the pod overlay network between nodes from the Node objects.
 //!
-//! Each node has a range of addresses for its pods ([`pod_cidr_of`]). A node that knows its range says so itself; one
-//! that comes without gets the next free one from [`NodeIpam`]. [`overlay_config`] says what a node's network is to be
-//! told of the others.
+//! Each node has a pod CIDR ([`pod_cidr_of`]). A node either registers with one or gets the next free one from
+//! [`NodeIpam`]. [`overlay_config`] returns a node's overlay configuration.
 
 mod cidr;
 mod ipam;
@@ -22,56 +21,55 @@ use crate::nodes::is_ready;
 use crate::objects::{annotation, name};
 use crate::world::World;
 
-/// How packets reach pods of other machines: `wireguard`, `vxlan` or `routes`. The oldest node that says it decides for
-/// all.
+/// The annotation with the overlay transport: `wireguard`, `vxlan` or `routes`. The oldest node that sets it decides
+/// for the cluster.
 pub const TRANSPORT: &str = "stead.dev/links";
-/// The public key of a node's WireGuard, as the `wg` tool shows it.
+/// The annotation with a node's WireGuard public key, in the format of `wg`.
 pub const PUBLIC_KEY: &str = "stead.dev/wireguard-public-key";
-/// Where a node's WireGuard listens: `192.0.2.7:51842`.
+/// The annotation with a node's WireGuard endpoint, such as `192.0.2.7:51842`.
 pub const ENDPOINT: &str = "stead.dev/wireguard-endpoint";
-/// The range of a node whose `spec.podCIDR` is from an earlier start: that field cannot be changed.
+/// The annotation that overrides an outdated `spec.podCIDR`, which is immutable.
 pub const POD_CIDR: &str = "stead.dev/pod-cidr";
 
-/// Another machine, as far as its pods are to be reached.
+/// Another node in the overlay network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerNode {
     /// The node's name.
     pub name: String,
-    /// The addresses of its pods.
+    /// The node's pod CIDR.
     pub pod_cidr: Ipv4Cidr,
-    /// Its `InternalIP`.
+    /// The node's `InternalIP`.
     pub address: Ipv4Addr,
-    /// See [`PUBLIC_KEY`].
+    /// The WireGuard public key, from [`PUBLIC_KEY`].
     pub public_key: Option<String>,
-    /// See [`ENDPOINT`].
+    /// The WireGuard endpoint, from [`ENDPOINT`].
     pub endpoint: Option<SocketAddrV4>,
 }
 
-/// What one node's network is to be told.
+/// The overlay configuration of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OverlayConfig {
-    /// See [`TRANSPORT`]; nothing where no node says it.
+    /// The transport from [`TRANSPORT`], or `None` if no node sets it.
     pub transport: Option<String>,
-    /// The others, by name.
+    /// The other nodes, in name order.
     pub peers: Vec<PeerNode>,
-    /// Which pods cannot be reached: `node` and its name, what is wrong, `: `, and what to do.
+    /// Problems that make pods unreachable, each as `node NAME PROBLEM: ADVICE`.
     pub problems: Vec<String>,
 }
 
-/// The range of a node's pods, if it has one.
+/// Returns the node's pod CIDR, if it has one.
 pub fn pod_cidr_of(node: &Node) -> Option<Ipv4Cidr> {
     let from_spec = node.spec.as_ref().and_then(|spec| spec.pod_cidr.as_deref());
     annotation(&node.metadata, POD_CIDR).or(from_spec).and_then(Ipv4Cidr::parse)
 }
 
-/// Where other machines reach a node.
+/// Returns the node's `InternalIP`.
 pub fn internal_ip(node: &Node) -> Option<Ipv4Addr> {
     let addresses = node.status.as_ref()?.addresses.as_ref()?;
     addresses.iter().find(|address| address.type_ == "InternalIP")?.address.parse().ok()
 }
 
-/// What the network of the node `local_node` is to be told. Of two nodes with the same addresses the older one keeps
-/// them.
+/// Returns the overlay configuration for the node `local_node`. If pod CIDRs overlap, the older node wins.
 pub fn overlay_config(world: &World, local_node: &str) -> OverlayConfig {
     let mut nodes: Vec<(&Arc<Node>, Ipv4Cidr)> =
         world.nodes.iter().filter_map(|node| Some((node, pod_cidr_of(node)?))).collect();
@@ -103,7 +101,7 @@ pub fn overlay_config(world: &World, local_node: &str) -> OverlayConfig {
     config
 }
 
-/// The other nodes whose addresses stand for load balancers, too: those that are well.
+/// Returns the other Ready stead nodes, whose addresses also serve as load balancer addresses.
 pub fn load_balancer_nodes(world: &World, local_node: &str) -> Vec<(String, Ipv4Addr)> {
     let others = world
         .nodes
@@ -115,7 +113,7 @@ pub fn load_balancer_nodes(world: &World, local_node: &str) -> Vec<(String, Ipv4
     addresses
 }
 
-/// Whether the node has said that it is a stead's.
+/// Returns whether the node reports stead as its container runtime.
 fn is_stead(node: &Node) -> bool {
     let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
     info.is_some_and(|info| info.container_runtime_version.starts_with("stead://"))
@@ -133,7 +131,7 @@ fn peer_node(node: &Node, cidr: Ipv4Cidr) -> Option<PeerNode> {
         pod_cidr: cidr,
         address: internal_ip(node)?,
         public_key: get_annotation(PUBLIC_KEY).map(str::to_owned),
-        // A machine that knows no other address of its own is not found: it calls.
+        // A node with only a loopback or pod address cannot be dialled, and initiates the connection itself.
         endpoint: endpoint.filter(|addr| !cidr.contains(*addr.ip()) && !addr.ip().is_loopback()),
     })
 }

@@ -1,4 +1,4 @@
-//! Ranges and links as data.
+//! Tests of pod CIDR allocation and overlay configuration.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +32,7 @@ fn world(nodes: impl IntoIterator<Item = Value>) -> World {
     world
 }
 
-/// The ranges that the planner gives.
+/// Returns the CIDRs that the planner allocates.
 fn allocated(world: &World) -> Vec<String> {
     let plan = NodeIpam.plan(world, &Key::new("", ""), Timestamp::UNIX_EPOCH);
     let range = |action: &Action| match action {

@@ -1,4 +1,4 @@
-//! Which containers to start, stop and clear away in a living sandbox.
+//! Plans which containers to start, stop and remove in a running sandbox.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus};
@@ -9,10 +9,10 @@ use super::snapshot::{ContainerId, ImageState, ProbeFailure, Record, RecordState
 use super::{PodAction, PodPlan};
 use crate::pods::is_sidecar;
 
-/// How many ended runs of a container are kept: the last one, for its log and exit code.
+/// The number of exited instances kept per container, for their logs and exit codes.
 const MAX_DEAD_CONTAINERS: usize = 1;
 
-/// Asks for every image that is needed for a start to come, all at once.
+/// Plans concurrent pulls for all containers that are going to start.
 pub(super) fn plan_images(snapshot: &Snapshot<'_>, plan: &mut PodPlan) {
     for container in snapshot.init_containers().iter().chain(&snapshot.spec().containers) {
         let starts = match snapshot.latest(&container.name) {
@@ -25,7 +25,7 @@ pub(super) fn plan_images(snapshot: &Snapshot<'_>, plan: &mut PodPlan) {
     }
 }
 
-/// Asks for the images of one container: its own, and those of the volumes that it mounts.
+/// Plans pulls of a container's image and of the image volumes that it mounts.
 pub(super) fn plan_pulls(snapshot: &Snapshot<'_>, container: &Container, plan: &mut PodPlan) {
     if snapshot.images.get(&container.name) == Some(&ImageState::Needed) {
         plan.actions.push(PodAction::PullImage { container: container.name.clone() });
@@ -39,7 +39,7 @@ pub(super) fn plan_pulls(snapshot: &Snapshot<'_>, container: &Container, plan: &
     }
 }
 
-/// Walks the init containers in order, then the containers side by side.
+/// Plans the init containers in order, then the regular containers.
 pub(super) fn plan_containers(snapshot: &Snapshot<'_>, now: Timestamp, plan: &mut PodPlan) {
     if !is_initialized(snapshot) {
         for container in snapshot.init_containers() {
@@ -55,7 +55,7 @@ pub(super) fn plan_containers(snapshot: &Snapshot<'_>, now: Timestamp, plan: &mu
     }
     let mut is_blocked = false;
     for container in &snapshot.spec().containers {
-        // One after the other, each with its hook: what comes first may be what the others need.
+        // Wait for each postStart hook before the next start, because later containers may depend on earlier ones.
         if !is_blocked || snapshot.latest(&container.name).is_some() {
             plan_container(snapshot, container, now, plan);
         }
@@ -64,7 +64,7 @@ pub(super) fn plan_containers(snapshot: &Snapshot<'_>, now: Timestamp, plan: &mu
     plan_container_gc(snapshot, plan);
 }
 
-/// Whether the container's `postStart` hook runs, or is about to as soon as its image is there.
+/// Returns whether the container's `postStart` hook is running, or will run once its image is pulled.
 fn is_in_post_start(snapshot: &Snapshot<'_>, container: &Container, plan: &PodPlan) -> bool {
     if container.lifecycle.as_ref().is_none_or(|lifecycle| lifecycle.post_start.is_none()) {
         return false;
@@ -81,7 +81,7 @@ fn is_in_post_start(snapshot: &Snapshot<'_>, container: &Container, plan: &PodPl
     is_pending || plan.actions.iter().any(is_start)
 }
 
-/// Whether the init containers are through: once a container has run they are never run again.
+/// Returns whether initialization is complete. Init containers never rerun after a regular container has run.
 pub(super) fn is_initialized(snapshot: &Snapshot<'_>) -> bool {
     snapshot.spec().containers.iter().any(|c| snapshot.latest(&c.name).is_some())
         || snapshot
@@ -90,7 +90,7 @@ pub(super) fn is_initialized(snapshot: &Snapshot<'_>) -> bool {
             .all(|c| is_init_complete(snapshot, c) || (is_sidecar(c) && has_later_init_run(snapshot, c)))
 }
 
-/// Whether an init container after this one has run. A sidecar that is started again then holds nobody up.
+/// Returns whether a later init container has run. After that, a restarting sidecar blocks nothing.
 fn has_later_init_run(snapshot: &Snapshot<'_>, container: &Container) -> bool {
     let later = snapshot.init_containers().iter().skip_while(|c| c.name != container.name).skip(1);
     later.map(|c| snapshot.latest(&c.name)).any(|run| run.is_some())
@@ -107,7 +107,7 @@ fn is_init_complete(snapshot: &Snapshot<'_>, container: &Container) -> bool {
     }
 }
 
-/// Plans one init container; answers whether the next one may go.
+/// Plans one init container. Returns whether the next one may start.
 fn plan_init_container(
     snapshot: &Snapshot<'_>,
     container: &Container,
@@ -181,20 +181,19 @@ fn plan_container(snapshot: &Snapshot<'_>, container: &Container, now: Timestamp
     }
 }
 
-/// Whether the container's last run has another image than the next one will have. One that may never be started again
-/// keeps what it has.
+/// Returns whether the spec's image differs from this run's. Always false unless the restart policy is Always.
 pub(super) fn has_image_changed(snapshot: &Snapshot<'_>, container: &Container, run: &Record) -> bool {
     !run.spec_image.is_empty()
         && container.image.as_ref() != Some(&run.spec_image)
         && restart_policy(snapshot.spec(), container) == "Always"
 }
 
-/// A run that was made and never started: who made it died in between. It goes, and is made anew.
+/// Removes a container that a crashed agent created but never started, so that it is recreated.
 fn plan_discard(record: &Record, plan: &mut PodPlan) {
     plan.actions.push(PodAction::RemoveContainer { id: record.id.clone() });
 }
 
-/// Ends a running container whose liveness or startup probe has failed for good.
+/// Kills a running container whose liveness or startup probe has reached its failure threshold.
 fn plan_probe_failure(snapshot: &Snapshot<'_>, container: &Container, record: &Record, plan: &mut PodPlan) {
     let Some(probes) = snapshot.probes.get(&container.name) else { return };
     let Some(failure) = probes.failed.as_ref().filter(|_| !snapshot.is_killing(record)) else { return };
@@ -207,12 +206,12 @@ fn plan_probe_failure(snapshot: &Snapshot<'_>, container: &Container, record: &R
     plan.actions.push(kill(record, grace, format!("failed {probe} probe{restart_suffix}: {error}")));
 }
 
-/// Ends a run by itself, while the others go on.
+/// Returns an action that kills one container without waiting for others.
 pub(super) fn kill(record: &Record, grace: i64, message: String) -> PodAction {
     PodAction::KillContainer { id: record.id.clone(), grace, message, after: Vec::new() }
 }
 
-/// Whether an ended container is started again, now or after its back-off.
+/// Returns whether an exited container will restart, immediately or after its backoff.
 pub(super) fn will_restart(snapshot: &Snapshot<'_>, container: &Container, record: &Record) -> bool {
     let RecordState::Exited { exit_code, .. } = record.state else { return false };
     if snapshot.is_terminating() || snapshot.is_terminal() || snapshot.is_ephemeral(&container.name) {
@@ -223,15 +222,15 @@ pub(super) fn will_restart(snapshot: &Snapshot<'_>, container: &Container, recor
     !is_complete && should_restart(snapshot.spec(), container, exit_code)
 }
 
-/// The number of the first run that this sandbox sees: after a lost sandbox the count goes on where the API
-/// has it.
+/// Returns the first attempt number in this sandbox. After a lost sandbox, it continues from the restart count in the
+/// API.
 fn next_attempt(snapshot: &Snapshot<'_>, name: &str) -> u32 {
     let status = snapshot.pod.status.as_ref();
     let reported = status
         .into_iter()
         .flat_map(|s| s.container_statuses.iter().flatten().chain(s.init_container_statuses.iter().flatten()))
         .find(|c| c.name == name);
-    // A run without an id was never started: its number is free.
+    // An attempt without a container ID never started, so its number can be reused.
     let ran = |c: &ContainerStatus| c.container_id.as_deref().is_some_and(|id| !id.is_empty());
     reported.map_or(0, |c| u32::try_from(c.restart_count).unwrap_or(0) + u32::from(ran(c)))
 }
@@ -244,7 +243,7 @@ fn plan_restart(
     plan: &mut PodPlan,
 ) {
     let Some(restart) = next_restart(exited) else { return };
-    // One that was ended to be given other resources or another image, or that may do better with them, does not wait.
+    // Skip the backoff if the resources or the image changed: the change either caused the exit or may fix it.
     if is_resized(snapshot, container, exited) || has_image_changed(snapshot, container, exited) {
         return plan_start(snapshot, container, exited.id.attempt + 1, exited.backoff_step, now, plan);
     }
@@ -292,7 +291,7 @@ fn plan_start(
     plan.actions.push(PodAction::StartContainer { id, backoff_step });
 }
 
-/// Clears away ended runs that nobody asks for any more.
+/// Removes exited containers beyond the retention limit.
 fn plan_container_gc(snapshot: &Snapshot<'_>, plan: &mut PodPlan) {
     for container in snapshot.init_containers().iter().chain(&snapshot.spec().containers) {
         let Some(latest) = snapshot.latest(&container.name) else { continue };

@@ -1,5 +1,5 @@
-//! Ephemeral containers: they join a running pod to look at it, run once, and count for nothing else
-//! (`kubectl debug`; KEP-277).
+//! Ephemeral containers, which join a running pod for debugging, run once, and do not otherwise affect it (`kubectl
+//! debug`; KEP-277).
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, EphemeralContainer, Pod};
@@ -8,12 +8,12 @@ use super::PodPlan;
 use super::containers::{plan_once, plan_pulls};
 use super::snapshot::Snapshot;
 
-/// A pod's ephemeral containers, as the containers that they are.
+/// Returns the pod's ephemeral containers converted to `Container`.
 pub fn ephemeral_containers(pod: &Pod) -> Vec<Container> {
     ephemeral_specs(pod).iter().filter_map(as_container).collect()
 }
 
-/// The container whose processes an ephemeral one is to see.
+/// Returns the container whose PID namespace the ephemeral container joins.
 pub fn target_container<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
     let ephemeral = ephemeral_specs(pod).iter().find(|container| container.name == name)?;
     ephemeral.target_container_name.as_deref().filter(|target| !target.is_empty())
@@ -23,14 +23,14 @@ fn ephemeral_specs(pod: &Pod) -> &[EphemeralContainer] {
     pod.spec.as_ref().and_then(|spec| spec.ephemeral_containers.as_deref()).unwrap_or_default()
 }
 
-/// The two have the same fields, but for the target.
+/// Converts through JSON: the types differ only in `targetContainerName`.
 fn as_container(ephemeral: &EphemeralContainer) -> Option<Container> {
     let mut value = serde_json::to_value(ephemeral).ok()?;
     value.as_object_mut()?.remove("targetContainerName");
     serde_json::from_value(value).ok()
 }
 
-/// Whether it is still to run: once is all it gets, also after its sandbox was lost.
+/// Returns whether the ephemeral container has yet to run. It never reruns, even after a lost sandbox.
 fn should_start(snapshot: &Snapshot<'_>, name: &str) -> bool {
     let ran = |reported: &ContainerStatus| reported.container_id.as_deref().is_some_and(|id| !id.is_empty());
     snapshot.latest(name).is_none() && !snapshot.reported_status(name).is_some_and(ran)
@@ -44,14 +44,14 @@ pub(super) fn plan_images(snapshot: &Snapshot<'_>, plan: &mut PodPlan) {
     }
 }
 
-/// Starts those that are due, whatever the others do.
+/// Starts pending ephemeral containers, regardless of the state of other containers.
 pub(super) fn plan_starts(snapshot: &Snapshot<'_>, now: Timestamp, plan: &mut PodPlan) {
     for container in ephemeral_containers(snapshot.pod) {
         plan_once(snapshot, &container, should_start(snapshot, &container.name), now, plan);
     }
 }
 
-/// What to tell of one that ran in a sandbox that is lost: the last word on it stays.
+/// Returns the last reported status of an ephemeral container that ran in a lost sandbox.
 pub(super) fn last_reported_status(snapshot: &Snapshot<'_>, name: &str) -> Option<ContainerStatus> {
     let reported = snapshot.reported_status(name).filter(|_| snapshot.latest(name).is_none())?;
     (!should_start(snapshot, name)).then(|| reported.clone())

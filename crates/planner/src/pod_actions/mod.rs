@@ -1,9 +1,8 @@
-//! The node's own planner: what to do next for one pod, and what its status is
-//! (`pkg/kubelet/kuberuntime` `computePodActions`, `pkg/kubelet` `generateAPIPodStatus`).
+//! The node agent's planner: computes one pod's next actions and its status (`pkg/kubelet/kuberuntime`
+//! `computePodActions`, `pkg/kubelet` `generateAPIPodStatus`).
 //!
-//! The node feeds it what the runtime, the volumes, the images and the probes say, and carries out what it
-//! answers. Work that takes long (a pull, a kill with its grace period) is in the snapshot as under way, so
-//! that planning again while it runs asks for nothing twice.
+//! The agent passes in the state of the runtime, volumes, images and probes, and executes the returned actions. The
+//! snapshot marks long operations (a pull, a graceful kill) as in progress, so replanning does not start them twice.
 
 mod containers;
 mod ephemeral;
@@ -34,71 +33,71 @@ pub use snapshot::{
 pub use status::{DEADLINE_EXCEEDED, ready_since};
 pub use terminate::{has_zero_grace_period, remaining_grace_period};
 
-/// Something for the node to do. Actions are carried out in order; one that fails stops the rest.
+/// An action for the node agent. Actions run in order, and a failure skips the rest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PodAction {
-    /// Make the pod's volumes ready: wait for claims, mount, project.
+    /// Prepare the pod's volumes: wait for PVCs, mount, and write projected files.
     PrepareVolumes,
-    /// Make the sandbox and its network.
+    /// Create the sandbox and its network.
     RunSandbox,
-    /// Get the image of this container.
+    /// Pull this container's image.
     PullImage {
         /// The container's name.
         container: String,
     },
-    /// Get the image that is this volume.
+    /// Pull the image of an image volume.
     PullVolumeImage {
         /// The volume's name.
         volume: String,
     },
-    /// Make and start a container.
+    /// Create and start a container.
     StartContainer {
-        /// Which run of which container.
+        /// The container attempt to start.
         id: ContainerId,
-        /// How many restarts in a row its back-off has seen; to be kept with the record.
+        /// The number of consecutive restarts, stored in the record for backoff.
         backoff_step: u32,
     },
     /// Stop a container: preStop, SIGTERM, and SIGKILL after `grace` seconds.
     KillContainer {
-        /// Which run of which container.
+        /// The container attempt to stop.
         id: ContainerId,
-        /// Seconds.
+        /// The grace period in seconds.
         grace: i64,
-        /// Why, for the event.
+        /// The cause, for the event message.
         message: String,
         /// The containers that must have ended before it gets SIGTERM. Its preStop hook does not wait for them.
         after: Vec<String>,
     },
-    /// Give a running container the resources that its spec asks for.
+    /// Apply the resources in the spec to a running container.
     ResizeContainer {
-        /// Which run of which container.
+        /// The container attempt to resize.
         id: ContainerId,
     },
-    /// Remove what is left of an ended run.
+    /// Remove an exited container.
     RemoveContainer {
-        /// Which run of which container.
+        /// The container attempt to remove.
         id: ContainerId,
     },
-    /// Kill whatever is left, end the sandbox and give its address back. Records stay.
+    /// Kill remaining processes, stop the sandbox and release its IP. Container records are kept.
     StopSandbox,
     /// Remove the sandbox, with its records.
     RemoveSandbox,
-    /// Unmount and remove what [`PodAction::PrepareVolumes`] made. Claims' data stays.
+    /// Unmount and remove the volumes from [`PodAction::PrepareVolumes`]. PVC data is kept.
     TeardownVolumes,
-    /// Everything is gone: remove the pod from the API, and the worker with it.
+    /// Cleanup is complete: delete the pod from the API and stop its worker.
     Finish,
 }
 
-/// What to do next for a pod.
+/// The next actions and the status of a pod.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PodPlan {
-    /// In order.
+    /// The actions, in execution order.
     pub actions: Vec<PodAction>,
-    /// The status to show; to be written when it differs from the pod's.
+    /// The computed status, to be written if it differs from the pod's.
     pub status: PodStatus,
     /// Plan again after this long, even if nothing changes.
     pub requeue_after: Option<SignedDuration>,
-    /// What keeps the pod from being Ready (or from being gone).
+    /// The causes that block the pod's readiness or deletion.
     pub waiting_on: Vec<Waiting>,
 }
 
@@ -121,9 +120,9 @@ impl PodPlan {
     }
 }
 
-/// What to do next for the pod of `snapshot`.
+/// Computes the plan for the pod in `snapshot`.
 ///
-/// Reasons of `waiting_on`: `PredecessorRunning`, `VolumesNotReady`, `SandboxNotReady`, `ImageNotPresent`,
+/// Reasons in `waiting_on`: `PredecessorRunning`, `VolumesNotReady`, `SandboxNotReady`, `ImageNotPresent`,
 /// `ConfigError`, `InitContainerRunning`, `CrashLoopBackOff`, `ContainersNotReady`, `ContainersTerminating`,
 /// `Deferred`, `Infeasible`, `ResizeError`.
 pub fn plan(snapshot: &Snapshot<'_>, now: Timestamp) -> PodPlan {
@@ -141,8 +140,8 @@ fn plan_pod(snapshot: &Snapshot<'_>, now: Timestamp) -> PodPlan {
     } else if snapshot.is_terminal() {
         terminate::plan_terminal_cleanup(snapshot, &mut plan);
     } else if matches!(plan.status.phase.as_deref(), Some("Succeeded" | "Failed")) {
-        // It ends once its status says so, and that says so once nothing of it runs: who sees that it has ended may
-        // make another one in its place.
+        // Report a terminal phase only after all containers have stopped, because a controller that sees it may create
+        // a replacement pod.
         if !terminate::plan_stop(snapshot, &mut plan) {
             status::defer_terminal_phase(snapshot, &mut plan.status);
         }
@@ -159,7 +158,7 @@ fn plan_pod(snapshot: &Snapshot<'_>, now: Timestamp) -> PodPlan {
     plan
 }
 
-/// What to do for a pod that the node does not take: nothing, but to say so. It has failed, and never runs.
+/// Returns the plan for a pod that failed node admission: a Failed status and no actions.
 pub fn plan_rejection(snapshot: &Snapshot<'_>, rejection: &Rejection, now: Timestamp) -> PodPlan {
     PodPlan { status: status::rejected_status(snapshot, rejection, now), ..PodPlan::default() }
 }
@@ -174,7 +173,7 @@ fn plan_running(snapshot: &Snapshot<'_>, now: Timestamp, plan: &mut PodPlan) {
     if restart_all::is_stopping(snapshot) {
         return restart_all::plan_stop(snapshot, now, plan);
     }
-    // Images come while the sandbox and the volumes are made.
+    // Pull images while the sandbox and volumes are being created.
     containers::plan_images(snapshot, plan);
     ephemeral::plan_images(snapshot, plan);
     match &snapshot.volumes {
@@ -184,7 +183,8 @@ fn plan_running(snapshot: &Snapshot<'_>, now: Timestamp, plan: &mut PodPlan) {
     }
     match &snapshot.sandbox {
         Sandbox::Absent => plan.actions.push(PodAction::RunSandbox),
-        // Its processes are gone, and their records go too: the API was told of them. All begins anew.
+        // The processes are gone, and their records were already reported to the API. Remove the sandbox and start
+        // over.
         Sandbox::Dead => plan.actions.extend([PodAction::StopSandbox, PodAction::RemoveSandbox]),
         Sandbox::Starting { error } => {
             let message = error.clone().unwrap_or_else(|| "the sandbox is being made".to_owned());

@@ -1,4 +1,4 @@
-//! The pod's phase, as `getPhase` of upstream's kubelet finds it.
+//! Computes the pod's phase, like the kubelet's `getPhase`.
 
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus};
 

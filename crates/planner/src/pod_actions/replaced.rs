@@ -1,4 +1,4 @@
-//! Containers that are ended for another image or other resources, and begin anew.
+//! The status of containers that restart because their image or resources changed.
 
 use k8s_openapi::api::core::v1::{Container, ContainerStatus};
 
@@ -6,9 +6,9 @@ use super::containers::{has_image_changed, will_restart};
 use super::resize::is_resized;
 use super::snapshot::{ImageState, RecordState, Snapshot};
 
-/// What the API goes on to say of such a container from the end of the old run to the start of the new one: that it
-/// runs. Upstream's node does both in one step, and tells how the pod is before and after it (`SyncPod` of
-/// `pkg/kubelet/kuberuntime`); so a pod is not unready for that. Where the next run is held up, that is told.
+/// Returns the Running status to keep reporting between the old container's exit and the new one's start. The kubelet
+/// does both in one step (`SyncPod` of `pkg/kubelet/kuberuntime`), so the pod does not become unready. Returns `None`
+/// if the new container is blocked.
 pub(super) fn status_during_replacement<'a>(
     snapshot: &Snapshot<'a>,
     container: &Container,

@@ -1,8 +1,7 @@
-//! Other resources for a pod that runs, without a new pod (KEP-1287): the cgroups are changed, or the container is
-//! started again where its `resizePolicy` asks for that.
+//! In-place pod resize (KEP-1287): updates the cgroups, or restarts the container if its `resizePolicy` requires it.
 //!
-//! What a run has is in its record; what it should have is in the pod's spec. While the node does not give it that, it
-//! keeps what it has.
+//! Actual resources are in the container's record, desired ones in the pod's spec. The container keeps its resources
+//! until the node admits the resize.
 
 use apimachinery::quantity::Quantity;
 use jiff::Timestamp;
@@ -14,20 +13,20 @@ use super::{PodAction, PodPlan};
 use crate::numbers::time;
 use crate::pods::{RESIZE_IN_PROGRESS, RESIZE_PENDING, is_sidecar};
 
-/// What a pod says that is to have other resources.
+/// Reasons of the resize conditions.
 pub mod reasons {
-    /// Others have the resources, and may let go of them.
+    /// Other pods hold the resources and may release them.
     pub const DEFERRED: &str = "Deferred";
-    /// The node does not have as much.
+    /// The request exceeds the node's capacity.
     pub const INFEASIBLE: &str = "Infeasible";
-    /// The kernel refuses, for instance to take away memory that is in use.
+    /// The kernel rejected the change, such as a memory limit below current usage.
     pub const ERROR: &str = "Error";
 }
 
-/// What can be resized.
+/// The resizable resources.
 const RESOURCES: [&str; 2] = ["cpu", "memory"];
 
-/// Whether two containers' resources differ in what can be resized.
+/// Returns whether the requirements differ in a resizable resource.
 fn differ(desired: &ResourceRequirements, actual: &ResourceRequirements) -> bool {
     changed_resources(desired, actual).next().is_some()
 }
@@ -57,7 +56,7 @@ fn desired_resources(container: &Container) -> ResourceRequirements {
     container.resources.clone().unwrap_or_default()
 }
 
-/// Whether a container of the pod has other resources than its spec asks for.
+/// Returns whether any container's actual resources differ from its spec.
 pub fn is_resizing(pod: &Pod, records: &[Record]) -> bool {
     resizable_containers(pod).any(|container| {
         let runs = records.iter().filter(|record| record.id.name == container.name);
@@ -75,14 +74,14 @@ fn is_completed_init(pod: &Pod, record: &Record) -> bool {
         && init.any(|c| c.name == record.id.name && !is_sidecar(c))
 }
 
-/// Whether this run of a container has other resources than the next one will have.
+/// Returns whether an admitted resize changes the resources of this run.
 pub(super) fn is_resized(snapshot: &Snapshot<'_>, container: &Container, record: &Record) -> bool {
     snapshot.resize_rejection.is_none()
         && resizable_containers(snapshot.pod).any(|c| c.name == container.name)
         && differ(&desired_resources(container), &record.resources)
 }
 
-/// Gives running containers what their specs ask for, or says why not.
+/// Plans the resize of running containers, or records why it is blocked.
 pub(super) fn plan_resize(snapshot: &Snapshot<'_>, plan: &mut PodPlan) {
     if let Some(rejection) =
         snapshot.resize_rejection.as_ref().filter(|_| is_resizing(snapshot.pod, &snapshot.records))
@@ -116,7 +115,7 @@ fn resize(snapshot: &Snapshot<'_>, container: &Container, record: &Record) -> Po
     kill(record, grace, "resize requires restart".to_owned())
 }
 
-/// Says how far a resize is, while there is one (`PodResizePending`, `PodResizeInProgress`).
+/// Updates the `PodResizePending` and `PodResizeInProgress` conditions.
 pub(super) fn set_conditions(
     snapshot: &Snapshot<'_>,
     status: &PodStatus,
@@ -135,7 +134,7 @@ pub(super) fn set_conditions(
     set_or_remove_condition(snapshot, conditions, RESIZE_IN_PROGRESS, details, now);
 }
 
-/// A condition that is True, with reason and message, or not there.
+/// Sets a condition to True with the given reason and message, or removes it on `None`.
 fn set_or_remove_condition(
     snapshot: &Snapshot<'_>,
     conditions: &mut Vec<PodCondition>,

@@ -1,20 +1,20 @@
-//! Whether and when a container that ended is started again.
+//! Container restart policy and backoff.
 //!
-//! A container may have a policy of its own, and rules for single exit codes (KEP-5307); else the pod's counts. The
-//! back-off is upstream's: 10 s, doubled up to 5 minutes, and forgotten after a run of 10 minutes (`pkg/kubelet`
-//! `MaxCrashLoopBackOff`, `backOffPeriod`).
+//! A container's own policy and exit code rules (KEP-5307) override the pod's policy. The backoff matches upstream: 10
+//! s, doubling up to 5 minutes, and reset after 10 minutes of running (`pkg/kubelet` `MaxCrashLoopBackOff`,
+//! `backOffPeriod`).
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, Pod, PodSpec};
 
 use super::snapshot::{Record, RecordState};
 
-/// What a container's end is answered with, unless a rule says otherwise.
+/// Returns the restart policy that applies if no rule matches.
 pub(super) fn restart_policy<'a>(spec: &'a PodSpec, container: &'a Container) -> &'a str {
     container.restart_policy.as_deref().or(spec.restart_policy.as_deref()).unwrap_or("Always")
 }
 
-/// Whether a container that ended with this code is started again (`ContainerShouldRestart`).
+/// Returns whether a container that exited with this code restarts (`ContainerShouldRestart`).
 pub(super) fn should_restart(spec: &PodSpec, container: &Container, exit_code: i32) -> bool {
     if rule_action(container, exit_code).is_some() {
         return true;
@@ -39,7 +39,7 @@ fn matches(rule: &ContainerRestartRule, exit_code: i32) -> bool {
     })
 }
 
-/// How the word that a container has failed goes on: it is started again, unless it runs once whatever its end is.
+/// Returns the suffix of a container failure message; empty if the container can never restart.
 pub fn restart_message_suffix(pod: &Pod, container: &Container) -> &'static str {
     let runs_once = pod.spec.as_ref().is_some_and(|spec| restart_policy(spec, container) == "Never");
     let mut rules = container.restart_policy_rules.iter().flatten();
@@ -50,8 +50,7 @@ const INITIAL_BACKOFF: SignedDuration = SignedDuration::from_secs(10);
 const MAX_BACKOFF: SignedDuration = SignedDuration::from_mins(5);
 const BACKOFF_RESET_PERIOD: SignedDuration = SignedDuration::from_mins(10);
 
-/// How long to wait before the restart number `step` in a row: none for the first, then 10 s, 20 s, 40 s, …,
-/// 5 min.
+/// Returns the delay before consecutive restart number `step`: none for the first, then 10 s, 20 s, 40 s, …, 5 min.
 pub fn backoff_delay(step: u32) -> SignedDuration {
     match step {
         0 => SignedDuration::ZERO,
@@ -59,13 +58,13 @@ pub fn backoff_delay(step: u32) -> SignedDuration {
     }
 }
 
-/// A restart to come.
+/// A scheduled restart.
 pub(super) struct Restart {
-    /// When.
+    /// The time of the restart.
     pub(super) at: Timestamp,
-    /// How long the back-off is in all.
+    /// The total backoff.
     pub(super) delay: SignedDuration,
-    /// The step to keep with the new run.
+    /// The backoff step to store in the new record.
     pub(super) step: u32,
 }
 
@@ -76,7 +75,7 @@ impl Restart {
     }
 }
 
-/// The restart that follows an ended run; `None` while it has not ended.
+/// Returns the restart that follows this run, or `None` if it has not exited.
 pub(super) fn next_restart(record: &Record) -> Option<Restart> {
     let RecordState::Exited { started_at, finished_at, .. } = &record.state else { return None };
     let uptime = finished_at.duration_since(*started_at);

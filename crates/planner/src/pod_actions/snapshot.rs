@@ -1,4 +1,4 @@
-//! What the node knows of one pod.
+//! The node agent's observed state of one pod.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
@@ -20,25 +20,25 @@ pub struct ContainerId {
     pub attempt: u32,
 }
 
-/// Where a run is in its life.
+/// The lifecycle state of a container run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecordState {
-    /// It is being made.
+    /// The container is created but not started.
     Created,
-    /// It runs.
+    /// The container is running.
     Running {
-        /// Since when.
+        /// The start time.
         started_at: Timestamp,
     },
-    /// It ended.
+    /// The container has exited.
     Exited {
-        /// When it was started.
+        /// The start time.
         started_at: Timestamp,
-        /// When it ended.
+        /// The exit time.
         finished_at: Timestamp,
         /// The exit code.
         exit_code: i32,
-        /// The signal that ended it.
+        /// The signal that killed the container.
         signal: Option<i32>,
         /// `Completed`, `Error`, `OOMKilled`, [`START_ERROR`].
         reason: String,
@@ -47,133 +47,133 @@ pub enum RecordState {
     },
 }
 
-/// The exit code of a run whose end nobody saw.
+/// The exit code reported if a container's exit was not observed.
 pub(super) const UNKNOWN_EXIT_CODE: i32 = 137;
 
-/// Why a run has ended that never began: its program was not found, or cannot run.
+/// The termination reason of a container whose command was not found or could not be executed.
 pub const START_ERROR: &str = "StartError";
 
-/// What is known of one run.
+/// The observed state of one container run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Record {
-    /// Which run.
+    /// The container name and attempt.
     pub id: ContainerId,
-    /// Where it is in its life.
+    /// The lifecycle state.
     pub state: RecordState,
-    /// Restarts in a row, as given with [`super::PodAction::StartContainer`].
+    /// The number of consecutive restarts, from [`super::PodAction::StartContainer`].
     pub backoff_step: u32,
-    /// The runtime's name for it, as `containerStatuses[].containerID` shows it.
+    /// The runtime's ID, as shown in `containerStatuses[].containerID`.
     pub container_id: String,
     /// The image's name, as resolved.
     pub image: String,
     /// The image's digest.
     pub image_id: String,
-    /// The image as the spec named it when the run was made; empty when nobody has noted that.
+    /// The image in the spec when the container was created; empty if not recorded.
     pub spec_image: String,
-    /// The resources that it has been given.
+    /// The resources applied to the container.
     pub resources: ResourceRequirements,
 }
 
 impl Record {
-    /// Whether its processes may still run.
+    /// Returns whether the container's processes may still be running.
     pub fn is_alive(&self) -> bool {
         !matches!(self.state, RecordState::Exited { .. })
     }
 }
 
-/// The pod's surroundings.
+/// The state of the pod sandbox.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sandbox {
-    /// None was made, or it was removed.
+    /// The sandbox was never created or was removed.
     Absent,
-    /// It is being made.
+    /// The sandbox is being created.
     Starting {
-        /// Why the last try failed.
+        /// The error of the last attempt.
         error: Option<String>,
     },
-    /// It is there.
+    /// The sandbox is running.
     Alive {
         /// The pod's address; the host's with hostNetwork.
         ip: String,
     },
-    /// Its processes are gone (killed, or the machine was rebooted), or it was stopped.
+    /// The sandbox was stopped or killed, or the node rebooted.
     Dead,
 }
 
 /// The pod's volumes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Volumes {
-    /// Nothing was done yet.
+    /// Volume setup has not started.
     Absent,
-    /// They are being made ready.
+    /// Volume setup is in progress.
     Preparing,
-    /// Something is missing; the node tries again when it changes.
+    /// A dependency is missing; the node retries when it changes.
     Waiting {
         /// `FailedMount` and so on.
         reason: String,
-        /// One sentence.
+        /// A human-readable explanation.
         message: String,
     },
-    /// All are there.
+    /// All volumes are ready.
     Ready,
 }
 
 /// The image of a container, or of a volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ImageState {
-    /// It is here, and may be used as it is under the container's pull policy.
+    /// The image is present and satisfies the pull policy.
     Present,
-    /// It must be fetched (or looked for) first.
+    /// The image must be pulled or looked up first.
     Needed,
-    /// It is being fetched.
+    /// The image is being pulled.
     Pulling,
-    /// It cannot be had now.
+    /// The image is currently unavailable.
     Failed {
         /// `ErrImagePull`, `ImagePullBackOff`, `ErrImageNeverPull`, `InvalidImageName`.
         reason: String,
-        /// One sentence.
+        /// The error message.
         message: String,
-        /// When to try again; `None` when trying again is useless.
+        /// The time of the next retry; `None` if the error is permanent.
         retry_at: Option<Timestamp>,
     },
 }
 
-/// What the probes of a running container say.
+/// The probe results of a running container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProbeState {
     /// The startup probe has succeeded, or there is none.
     pub started: bool,
     /// The readiness probe succeeds, or there is none.
     pub ready: bool,
-    /// A liveness or startup probe has failed for good.
+    /// Set once a liveness or startup probe reaches its failure threshold.
     pub failed: Option<ProbeFailure>,
-    /// What the readiness probe said last, when it failed.
+    /// The latest readiness probe error.
     pub readiness_error: Option<String>,
 }
 
-/// What ends a container.
+/// A probe failure that kills the container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProbeFailure {
     /// `liveness` or `startup`.
     pub probe: &'static str,
-    /// What it found, in one sentence.
+    /// The probe's error message.
     pub message: String,
 }
 
 /// Everything that the plan for a pod depends on.
 #[derive(Clone, Debug)]
 pub struct Snapshot<'a> {
-    /// The pod as the API has it (or had it, when it is gone there).
+    /// The pod from the API, or its last known state if deleted.
     pub pod: &'a Pod,
-    /// The pod was removed from the API: end it, whatever it says.
+    /// The pod was deleted from the API and must be stopped regardless of its state.
     pub removed: bool,
-    /// Why the pod has to leave, once the node has decided that.
+    /// The eviction, once the node has decided on one.
     pub evicted: Option<Eviction>,
-    /// A former pod of the same name still has processes here.
+    /// A previous pod of the same name still has processes on this node.
     pub predecessor_running: bool,
     /// The node's address.
     pub host_ip: &'a str,
-    /// The pod's surroundings.
+    /// The state of the sandbox.
     pub sandbox: Sandbox,
     /// The pod's volumes.
     pub volumes: Volumes,
@@ -183,22 +183,21 @@ pub struct Snapshot<'a> {
     pub killing: BTreeSet<ContainerId>,
     /// The images, by container.
     pub images: BTreeMap<String, ImageState>,
-    /// The images that are volumes, by volume.
+    /// The state of image volumes, by volume name.
     pub volume_images: BTreeMap<String, ImageState>,
-    /// Containers whose environment cannot be made (a missing Secret, key, …), and why.
+    /// Errors from building each container's environment, such as a missing Secret or key.
     pub config_errors: BTreeMap<String, String>,
-    /// Those of them that are to be tried again now: what is wrong is still told until it is not.
+    /// Containers with a config error that are due for a retry. The error is reported until it is resolved.
     pub config_retries: BTreeSet<String>,
     /// Runs whose `postStart` hook has not ended yet.
     pub post_start: BTreeSet<ContainerId>,
     /// The probes of running containers, by container.
     pub probes: BTreeMap<String, ProbeState>,
-    /// Why the node does not give the pod the resources that its spec asks for now, when it has others and the node
-    /// does not.
+    /// The reason why the node has not admitted a pending resize.
     pub resize_rejection: Option<ResizeRejection>,
     /// Containers whose resources could not be changed, and why.
     pub resize_errors: BTreeMap<String, String>,
-    /// Those of them that are to be tried again now.
+    /// Containers with a resize error that are due for a retry.
     pub resize_retries: BTreeSet<String>,
 }
 
@@ -217,18 +216,18 @@ impl<'a> Snapshot<'a> {
         self.spec().ephemeral_containers.iter().flatten().any(|container| container.name == name)
     }
 
-    /// Being deleted, or gone from the API already.
+    /// Returns whether the pod is terminating or already deleted from the API.
     pub(super) fn is_terminating(&self) -> bool {
         self.removed || self.pod.metadata.deletion_timestamp.is_some()
     }
 
-    /// The API says that it has Succeeded or Failed; it never runs again.
+    /// Returns whether the pod's phase in the API is Succeeded or Failed.
     pub(super) fn is_terminal(&self) -> bool {
         crate::pods::is_terminal(self.pod)
     }
 
-    /// The image that a container still waits for, its own or that of a volume that it mounts; its own when all are
-    /// here.
+    /// Returns the first missing image of the container or its image volumes, or the container's own if all are
+    /// present.
     pub(super) fn image_state<'s>(&'s self, container: &'s Container) -> Option<(&'s str, &'s ImageState)> {
         let container_image =
             (container.image.as_deref().unwrap_or_default(), self.images.get(&container.name)?);
@@ -242,7 +241,7 @@ impl<'a> Snapshot<'a> {
         Some(missing.next().unwrap_or(container_image))
     }
 
-    /// What the API was told of a container last.
+    /// Returns the container's status as last reported to the API.
     pub(super) fn reported_status(&self, name: &str) -> Option<&'a ContainerStatus> {
         let status = self.pod.status.as_ref()?;
         let statuses = status.container_statuses.iter().chain(&status.init_container_statuses);
@@ -250,8 +249,8 @@ impl<'a> Snapshot<'a> {
         statuses.into_iter().find(|c| c.name == name)
     }
 
-    /// A container of a lost sandbox that is not to run again: with OnFailure, success is for good (upstream's
-    /// `containerSucceeded`), and one that runs once has had its run. Init containers run again with each sandbox.
+    /// Returns whether a container from a lost sandbox must not rerun: it succeeded under OnFailure (upstream's
+    /// `containerSucceeded`) or never restarts. Init containers rerun in each sandbox.
     pub(super) fn finished_in_lost_sandbox(&self, container: &Container) -> bool {
         let name = &container.name;
         let exit_code =
@@ -264,8 +263,8 @@ impl<'a> Snapshot<'a> {
             && exit_code.is_some_and(|exit_code| !should_restart(self.spec(), container, exit_code))
     }
 
-    /// A pod that runs once, and ran in a sandbox that left no record: nobody knows how it ended. Where only init
-    /// containers have run, and to their end, it begins anew.
+    /// Returns whether a pod that never restarts ran in a sandbox that left no records, so its outcome is unknown. If
+    /// only init containers ran, and they finished, the pod starts over instead.
     pub(super) fn is_lost(&self) -> bool {
         let state = |container: &Container| self.reported_status(&container.name)?.state.as_ref();
         let runs = |container: &Container| state(container).is_some_and(|s| s.running.is_some());

@@ -1,4 +1,5 @@
-//! The pod's status, from what the node knows (`pkg/kubelet/kubelet_pods.go`, `pkg/kubelet/status/generate.go`).
+//! Computes the pod's status from the node's observed state (`pkg/kubelet/kubelet_pods.go`,
+//! `pkg/kubelet/status/generate.go`).
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{
@@ -24,7 +25,7 @@ use super::snapshot::{ImageState, Record, RecordState, START_ERROR, Sandbox, Sna
 pub(super) fn pod_status(snapshot: &Snapshot<'_>, now: Timestamp) -> PodStatus {
     let reported = snapshot.pod.status.clone().unwrap_or_default();
     if snapshot.is_terminal() && reported.container_statuses.is_none() && snapshot.records.is_empty() {
-        // The node did not take it: there is nothing to add.
+        // The node rejected the pod, so there is nothing to add.
         return reported;
     }
     let init: Vec<ContainerStatus> =
@@ -36,7 +37,7 @@ pub(super) fn pod_status(snapshot: &Snapshot<'_>, now: Timestamp) -> PodStatus {
         .map(|container| {
             let running = || container_status(snapshot, container, false, now);
             let status = last_reported_status(snapshot, &container.name).unwrap_or_else(running);
-            // Nobody waits for it.
+            // Ephemeral containers do not affect readiness.
             ContainerStatus { ready: false, started: None, ..status }
         })
         .collect();
@@ -79,7 +80,7 @@ pub(super) fn pod_status(snapshot: &Snapshot<'_>, now: Timestamp) -> PodStatus {
     status
 }
 
-/// Takes back that the pod has ended: containers of it still run (`mergePodStatus` of
+/// Reverts a terminal phase while containers are still running (`mergePodStatus` of
 /// `pkg/kubelet/status/status_manager.go`).
 pub(super) fn defer_terminal_phase(snapshot: &Snapshot<'_>, status: &mut PodStatus) {
     let reported = snapshot.pod.status.clone().unwrap_or_default();
@@ -87,7 +88,7 @@ pub(super) fn defer_terminal_phase(snapshot: &Snapshot<'_>, status: &mut PodStat
     (status.reason, status.message) = (reported.reason, reported.message);
 }
 
-/// The status of a pod that the node does not take (`rejectPod` of `pkg/kubelet/kubelet.go`).
+/// Returns the status of a pod that failed node admission (`rejectPod` of `pkg/kubelet/kubelet.go`).
 pub(super) fn rejected_status(snapshot: &Snapshot<'_>, rejection: &Rejection, now: Timestamp) -> PodStatus {
     let reported = snapshot.pod.status.clone().unwrap_or_default();
     let mut status = PodStatus {
@@ -102,7 +103,7 @@ pub(super) fn rejected_status(snapshot: &Snapshot<'_>, rejection: &Rejection, no
     status
 }
 
-/// Why a pod fails whose containers might run on: the reason and the message.
+/// Returns the reason and message if the pod was evicted or exceeded its deadline.
 fn forced_failure(snapshot: &Snapshot<'_>, now: Timestamp) -> Option<(&'static str, String)> {
     if snapshot.is_terminal() || snapshot.is_terminating() {
         return None;
@@ -114,18 +115,18 @@ fn forced_failure(snapshot: &Snapshot<'_>, now: Timestamp) -> Option<(&'static s
     is_overdue.then(|| (DEADLINE_EXCEEDED, DEADLINE_MESSAGE.to_owned()))
 }
 
-/// The reason of a pod that was ended by `activeDeadlineSeconds`.
+/// The reason of a pod that exceeded `activeDeadlineSeconds`.
 pub const DEADLINE_EXCEEDED: &str = "DeadlineExceeded";
 
-/// Why a pod is ended by `activeDeadlineSeconds` (`pkg/kubelet/active_deadline.go`).
+/// The message of a pod that exceeded `activeDeadlineSeconds` (`pkg/kubelet/active_deadline.go`).
 const DEADLINE_MESSAGE: &str = "Pod was active on the node longer than the specified deadline";
 
-/// How long a container that somebody waits to talk to is not told to run, unless it ends before. Who is told that it
-/// runs joins it, and hears nothing of what it has said; who is told that it has ended reads its log. Upstream's node
-/// looks at its containers once a second (`genericPlegRelistPeriod`), and clients rely on that.
+/// The delay before an interactive container is reported as running. A client that sees Running attaches and misses
+/// earlier output, while one that sees Terminated reads the log. The kubelet relists containers once a second
+/// (`genericPlegRelistPeriod`), and clients rely on that.
 const RUNNING_REPORT_DELAY: SignedDuration = SignedDuration::from_secs(1);
 
-/// How much longer no container of the pod that is such a one is told to run.
+/// Returns the time until the next interactive container is reported as running.
 pub(super) fn min_report_delay(snapshot: &Snapshot<'_>, now: Timestamp) -> Option<SignedDuration> {
     let ephemeral = ephemeral_containers(snapshot.pod);
     let all = snapshot.init_containers().iter().chain(&snapshot.spec().containers).chain(&ephemeral);
@@ -144,21 +145,21 @@ fn remaining_report_delay(
     let RecordState::Running { started_at } = record.state else { return None };
     let mut ephemeral = snapshot.spec().ephemeral_containers.iter().flatten();
     let is_ephemeral = ephemeral.any(|other| other.name == container.name);
-    // Who is made by hand, with `kubectl run` or `kubectl debug`, is made to talk to.
+    // Containers created manually, with `kubectl run` or `kubectl debug`, expect a client to attach.
     let is_manual = is_ephemeral || controller_of(&snapshot.pod.metadata).is_none();
     let is_interactive = container.stdin_once == Some(true) || is_manual && container.stdin == Some(true);
     let remaining = RUNNING_REPORT_DELAY - now.duration_since(started_at);
     (is_interactive && record.id.attempt == 0 && remaining.is_positive()).then_some(remaining)
 }
 
-/// When the pod's `activeDeadlineSeconds` are over.
+/// Returns the time at which `activeDeadlineSeconds` expires.
 pub(super) fn deadline(snapshot: &Snapshot<'_>) -> Option<Timestamp> {
     let seconds = snapshot.spec().active_deadline_seconds?;
     let started = snapshot.pod.status.as_ref()?.start_time.as_ref()?.0;
     started.saturating_add(SignedDuration::from_secs(seconds)).ok()
 }
 
-/// Since when the condition Ready is True; `None` when it is not.
+/// Returns the time at which Ready became True, or `None` if the pod is not Ready.
 pub fn ready_since(status: &PodStatus) -> Option<Timestamp> {
     let ready = status.conditions.iter().flatten().find(|c| c.type_ == "Ready" && c.status == "True")?;
     ready.last_transition_time.as_ref().map(|t| t.0)
@@ -178,7 +179,7 @@ fn container_status(
         if let Some(last) = reported.filter(is_terminated).filter(|_| snapshot.is_terminal()) {
             return last.clone();
         }
-        // A lost sandbox takes its records along: what the API was told stays the last word on them.
+        // Records are lost with their sandbox, so keep the status last reported to the API.
         let is_lost = snapshot.is_lost() || snapshot.finished_in_lost_sandbox(container);
         let is_finished = is_lost || snapshot.is_terminating() || snapshot.is_terminal();
         let (state, last) = match reported.filter(|_| is_finished) {
@@ -224,7 +225,7 @@ fn container_status(
         name: name.to_owned(),
         image: record.image.clone(),
         image_id: record.image_id.clone(),
-        // An id means that it ran.
+        // A container ID means that the container has started.
         container_id: (record.state != RecordState::Created).then(|| record.container_id.clone()),
         restart_count: i32::try_from(record.id.attempt).unwrap_or(i32::MAX),
         ready,
@@ -239,8 +240,8 @@ fn container_status(
     }
 }
 
-/// The volumes as they are mounted. What else is mounted below a read-only one stays writable, unless all is to be
-/// read-only.
+/// Returns the volume mount statuses. Submounts of a read-only mount stay writable unless `recursiveReadOnly` is
+/// enabled.
 fn volume_mounts(container: &Container) -> Option<Vec<VolumeMountStatus>> {
     let mounts = container.volume_mounts.iter().flatten().map(|mount| VolumeMountStatus {
         name: mount.name.clone(),
@@ -255,7 +256,8 @@ fn volume_mounts(container: &Container) -> Option<Vec<VolumeMountStatus>> {
     Some(mounts.collect::<Vec<_>>()).filter(|mounts| !mounts.is_empty())
 }
 
-/// The state of a container that ran when its sandbox was lost, as `TerminatePod` of `pkg/kubelet/status` words it.
+/// Returns the state of a container that was running when its sandbox was lost (`TerminatePod` of
+/// `pkg/kubelet/status`).
 fn unknown_termination(reported: &ContainerStatus) -> ContainerState {
     let running = reported.state.as_ref().and_then(|state| state.running.as_ref());
     let terminated = ContainerStateTerminated {
@@ -269,7 +271,8 @@ fn unknown_termination(reported: &ContainerStatus) -> ContainerState {
     ContainerState { terminated: Some(terminated), ..ContainerState::default() }
 }
 
-/// The last state of a container whose told run has ended, or is lost: with its sandbox, as after a reboot.
+/// Returns the `lastState` of a container whose reported run has exited or was lost with its sandbox, as after a
+/// reboot.
 pub(super) fn last_termination_state(reported: &ContainerStatus) -> Option<ContainerState> {
     match &reported.state {
         Some(state) if state.terminated.is_some() => Some(state.clone()),
@@ -286,7 +289,7 @@ fn states(
     now: Timestamp,
 ) -> (ContainerState, ContainerState) {
     let last = snapshot.previous(&container.name).map(terminated);
-    // After a lost sandbox the run before is known to the API only.
+    // After a lost sandbox, only the API has the previous run.
     let last = last.or_else(|| {
         let reported = snapshot.reported_status(&container.name)?;
         let same = reported.container_id.as_deref() == Some(&record.container_id);
@@ -308,7 +311,7 @@ fn states(
     }
 }
 
-/// Why a container that could not be started, and is about to be tried again, does not run.
+/// Returns the waiting reason of a container that failed to start and will be retried.
 fn start_error_reason(
     snapshot: &Snapshot<'_>,
     container: &Container,
@@ -319,7 +322,7 @@ fn start_error_reason(
         .then(|| ("RunContainerError".to_owned(), Some(message.clone())))
 }
 
-/// Why an ended container is not started again yet.
+/// Returns the waiting reason of an exited container that cannot restart yet.
 fn restart_blocked_reason(
     snapshot: &Snapshot<'_>,
     container: &Container,
@@ -336,7 +339,7 @@ fn restart_blocked_reason(
     }
 }
 
-/// Whether an ended container waits for its next start, and why.
+/// Returns the CrashLoopBackOff reason and message if the container is in backoff.
 fn backoff_reason(
     snapshot: &Snapshot<'_>,
     container: &Container,
@@ -367,7 +370,7 @@ fn format_duration(seconds: i64) -> String {
     if seconds < 60 { format!("{seconds}s") } else { format!("{}m{}s", seconds / 60, seconds % 60) }
 }
 
-/// Why a container that has never run does not run yet.
+/// Returns the waiting reason of a container that has never run.
 fn waiting_reason(snapshot: &Snapshot<'_>, container: &Container, init: bool) -> (String, Option<String>) {
     if let Some((_, ImageState::Failed { reason, message, .. })) = snapshot.image_state(container) {
         return (reason.clone(), Some(message.clone()));
@@ -402,12 +405,12 @@ pub(super) fn terminated(record: &Record) -> ContainerState {
     ContainerState { terminated: Some(terminated), ..ContainerState::default() }
 }
 
-/// The node's conditions; those of others (readiness gates) stay as they are.
+/// Computes the pod conditions that the node owns. Others, such as readiness gates, are preserved.
 fn conditions(snapshot: &Snapshot<'_>, status: &PodStatus, now: Timestamp) -> Vec<PodCondition> {
     let all = snapshot.pod.status.as_ref().and_then(|s| s.conditions.clone()).unwrap_or_default();
     let mut reported = Conditions { all, generation: snapshot.pod.metadata.generation, now };
     let alive = matches!(snapshot.sandbox, Sandbox::Alive { .. });
-    // One that was made with its node has no word of a scheduler.
+    // A pod created with `nodeName` set never gets this condition from the scheduler.
     reported.set("PodScheduled", true, None);
     reported.set("PodReadyToStartContainers", alive, None);
 
@@ -486,10 +489,10 @@ fn unready(reason: &str, prefix: &str, names: &[String]) -> (String, Option<Stri
     (reason.to_owned(), Some(format!("{prefix}: [{}]", names.join(" "))))
 }
 
-/// A pod's conditions, as one after the other is set.
+/// A builder for a pod's conditions.
 pub(super) struct Conditions {
     pub(super) all: Vec<PodCondition>,
-    /// Of the pod that they are about.
+    /// The pod's generation.
     pub(super) generation: Option<i64>,
     pub(super) now: Timestamp,
 }

@@ -1,4 +1,5 @@
-//! The end of a pod: its containers stop, then its sandbox, its volumes, and only then its name is free.
+//! Pod termination: stops the containers, then the sandbox, then tears down the volumes, and only then frees the pod's
+//! name.
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -9,11 +10,11 @@ use super::{PodAction, PodPlan};
 use crate::node_pressure::reasons;
 use crate::pods::is_sidecar;
 
-/// No container is killed without having been asked to end before, in seconds.
+/// The minimum time between the stop signal and SIGKILL, in seconds.
 const MIN_GRACE_PERIOD: i64 = 1;
 
-/// A pod that is being deleted, or is gone from the API: stop everything, give everything back, and only
-/// then let the name go. Nothing of it runs when [`PodAction::Finish`] is reached.
+/// Plans the removal of a terminating or deleted pod, releasing all resources before its name. No process is running by
+/// the time of [`PodAction::Finish`].
 pub(super) fn plan_removal(snapshot: &Snapshot<'_>, now: Timestamp, plan: &mut PodPlan) {
     if !plan_kills(snapshot, remaining_grace_period(snapshot.pod, snapshot.removed, now), plan) {
         return;
@@ -33,8 +34,8 @@ pub(super) fn plan_removal(snapshot: &Snapshot<'_>, now: Timestamp, plan: &mut P
     plan.actions.push(PodAction::Finish);
 }
 
-/// A pod that has Succeeded or Failed: nothing runs on, its sandbox and volumes are given back. Its logs stay until it
-/// is deleted, or until the node needs their room; its exit codes stay in its status.
+/// Stops a Succeeded or Failed pod and releases its sandbox and volumes. Logs are kept until the pod is deleted or the
+/// node needs the space; exit codes remain in the status.
 pub(super) fn plan_terminal_cleanup(snapshot: &Snapshot<'_>, plan: &mut PodPlan) {
     if !plan_stop(snapshot, plan) {
         return;
@@ -51,15 +52,15 @@ pub(super) fn plan_terminal_cleanup(snapshot: &Snapshot<'_>, plan: &mut PodPlan)
     }
 }
 
-/// Stops what runs of a pod that is not to run any more; answers whether nothing does.
+/// Stops the pod's containers. Returns whether all have stopped.
 pub(super) fn plan_stop(snapshot: &Snapshot<'_>, plan: &mut PodPlan) -> bool {
     let spec_grace = snapshot.spec().termination_grace_period_seconds.unwrap_or(30);
-    // Others need at once what an evicted pod has (`immediateEvictionGracePeriodSeconds`).
+    // An evicted pod's resources are needed immediately (`immediateEvictionGracePeriodSeconds`).
     let is_evicted = plan.status.reason.as_deref() == Some(reasons::EVICTED);
     plan_kills(snapshot, if is_evicted { spec_grace.min(MIN_GRACE_PERIOD) } else { spec_grace }, plan)
 }
 
-/// Asks for every living container to be stopped; answers whether none is left.
+/// Plans a kill for every running container. Returns whether none remains.
 fn plan_kills(snapshot: &Snapshot<'_>, grace: i64, plan: &mut PodPlan) -> bool {
     let alive: Vec<_> = snapshot.records.iter().filter(|r| r.is_alive()).collect();
     for record in alive.iter().filter(|record| !snapshot.is_killing(record)) {
@@ -75,8 +76,8 @@ fn plan_kills(snapshot: &Snapshot<'_>, grace: i64, plan: &mut PodPlan) -> bool {
     alive.is_empty()
 }
 
-/// Who has ended when a container is told to: nobody, unless it is a sidecar. Those end after the containers, and the
-/// last one first (KEP-753).
+/// Returns the containers that must exit before this one is signalled. Only sidecars have any: they stop after the
+/// regular containers, in reverse order (KEP-753).
 fn predecessors(snapshot: &Snapshot<'_>, record: &Record, alive: &[&Record]) -> Vec<String> {
     let sidecar_index = |record: &Record| {
         let sidecar = |c: &Container| c.name == record.id.name && is_sidecar(c);
@@ -89,11 +90,9 @@ fn predecessors(snapshot: &Snapshot<'_>, record: &Record, alive: &[&Record]) -> 
     first.map(|other| other.id.name.clone()).collect()
 }
 
-/// What is left of a pod's grace period, in seconds: the deletion timestamp is when it ends. A pod that is
-/// gone from the API (`removed`) was deleted with no grace, and still gets the least there is: one second
-/// (`calculateEffectiveGracePeriod` of `pkg/kubelet/pod_workers.go`). A pod that [wants no notice] gets none.
-///
-/// [wants no notice]: wants_no_notice
+/// Returns the seconds until the pod's deletion timestamp. A force-deleted pod (`removed`) still gets the minimum of
+/// one second (`calculateEffectiveGracePeriod` of `pkg/kubelet/pod_workers.go`). Returns 0 if [`has_zero_grace_period`]
+/// is true.
 pub fn remaining_grace_period(pod: &Pod, removed: bool, now: Timestamp) -> i64 {
     if has_zero_grace_period(pod) {
         return 0;
@@ -108,9 +107,9 @@ pub fn remaining_grace_period(pod: &Pod, removed: bool, now: Timestamp) -> i64 {
     remaining.as_secs().min(requested).max(MIN_GRACE_PERIOD)
 }
 
-/// A pod whose own grace period is 0: "stop immediately via the kill signal (no opportunity to shut down)", as
-/// the API says of `terminationGracePeriodSeconds`. Upstream's kubelet waits a second or two all the same, and
-/// may: there the successor does not wait for its predecessor's end.
+/// Returns whether `terminationGracePeriodSeconds` is 0, documented as "stop immediately via the kill signal (no
+/// opportunity to shut down)". The kubelet still waits a second or two, which it can afford because its replacement
+/// pods do not wait for the old pod to exit.
 pub fn has_zero_grace_period(pod: &Pod) -> bool {
     pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds) == Some(0)
 }

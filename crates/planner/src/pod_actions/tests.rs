@@ -17,14 +17,14 @@ mod restarts;
 mod terminal_phases;
 mod volume_images;
 
-/// A pod on a node, by hand: tests say what happened and read what is planned.
+/// A pod fixture: tests set its observed state and check the resulting plan.
 struct Pod {
     pod: k8s_openapi::api::core::v1::Pod,
     sandbox: Sandbox,
     volumes: Volumes,
     records: Vec<Record>,
     images: ImageState,
-    /// That of the volume `model`.
+    /// The state of the image volume `model`.
     volume_image: Option<ImageState>,
     probes: ProbeState,
     config_error: Option<&'static str>,
@@ -34,7 +34,7 @@ struct Pod {
     resize_rejection: Option<ResizeRejection>,
     resize_error: Option<&'static str>,
     resize_retry: bool,
-    /// The container whose hook runs.
+    /// The container whose postStart hook is running.
     post_start: Option<&'static str>,
     now: Timestamp,
 }
@@ -135,7 +135,7 @@ impl Pod {
         plan(&snapshot, self.now)
     }
 
-    /// What is planned, the phase, and how each container looks, one line each.
+    /// Formats the actions, waits, phase and container states, one per line.
     fn summary(&self) -> String {
         let plan = self.plan();
         let mut out = String::new();
@@ -395,7 +395,7 @@ fn restart_count_continues_after_lost_sandbox() {
         matches!(&plan.actions[..], [PodAction::StartContainer { id, .. }] if id.attempt == 1),
         "the second run of the container is run 1"
     );
-    // It has run before, whatever became of it.
+    // The container has run before, although its outcome is unknown.
     assert_eq!(plan.status.phase.as_deref(), Some("Running"));
     let last = plan.status.container_statuses.unwrap()[0].last_state.clone().unwrap().terminated.unwrap();
     assert_eq!((last.exit_code, last.reason.as_deref()), (137, Some("ContainerStatusUnknown")));
@@ -465,7 +465,7 @@ fn a_pod_is_ready_when_its_sidecars_are() {
     assert_eq!(ready.message.as_deref(), Some("containers with unready status: [proxy]"));
 }
 
-/// An init container that runs beside the others.
+/// Returns a restartable init container.
 fn sidecar(name: &str) -> serde_json::Value {
     json!({"name": name, "restartPolicy": "Always"})
 }

@@ -1,7 +1,7 @@
-//! What a pod's owner asks of it at every plan, read once when the pod changes.
+//! Pod fields that controllers read on every reconcile, cached when the pod changes.
 //!
-//! A set of a thousand is planned several times for each of its pods that is replaced, and looks at all of them each
-//! time. What it asks lies scattered over a pod's memory; here it lies side by side.
+//! A StatefulSet of a thousand pods is reconciled several times per replaced pod and reads all pods each time. Storing
+//! these fields together improves memory locality.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,12 +16,12 @@ use crate::stateful_set::{
 };
 use crate::world::CachedFields;
 
-/// What a pod has in common with others that were made from the same template.
+/// The fields shared by pods created from the same template.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct TemplateFields {
-    /// The set's name, as the pod's name tells it; empty when it tells none.
+    /// The StatefulSet name parsed from the pod's name; empty if there is none.
     pub(crate) parent: String,
-    /// The labels but for those that name the pod.
+    /// The labels, excluding the pod's identity labels.
     pub(crate) labels: BTreeMap<String, String>,
 }
 
@@ -29,7 +29,7 @@ impl TemplateFields {
     /// The labels that [`TemplateFields::labels`] leaves out.
     pub(crate) const IDENTITY_LABELS: [&str; 2] = [POD_NAME_LABEL, POD_INDEX_LABEL];
 
-    /// The revision that the pods were made from, as their label says it.
+    /// Returns the value of the revision label.
     pub(crate) fn revision(&self) -> &str {
         self.labels.get(REVISION_LABEL).map_or("", String::as_str)
     }
@@ -51,24 +51,24 @@ fn labels(pod: &Pod) -> impl Iterator<Item = (&String, &String)> {
     labels.filter(|(key, _)| !TemplateFields::IDENTITY_LABELS.contains(&key.as_str()))
 }
 
-/// See the module.
+/// The cached fields of one pod.
 #[derive(Clone, Debug)]
 pub struct CachedPodFields {
-    /// Shared with the pods beside it wherever they say the same.
+    /// Shared with neighboring pods that have equal values.
     pub(crate) template: Arc<TemplateFields>,
-    /// The ordinal that its name tells.
+    /// The ordinal parsed from the pod's name.
     pub(crate) ordinal: Option<i64>,
-    /// `identityMatches`: whether the labels that name it are right.
+    /// Whether the identity labels match the pod's name (`identityMatches`).
     pub(crate) identity_matches: bool,
-    /// Whether it is being deleted.
+    /// Whether the pod is being deleted.
     pub(crate) is_terminating: bool,
     /// Whether its phase is Running.
     pub(crate) is_running: bool,
-    /// Whether all its containers have ended for good.
+    /// Whether the phase is Succeeded or Failed.
     pub(crate) is_terminal: bool,
-    /// Whether it has the condition Ready.
+    /// Whether the Ready condition is True.
     pub(crate) is_ready: bool,
-    /// Since when it is Ready, if it is and that is known.
+    /// The time at which the pod became Ready, if known.
     ready_since: Option<Timestamp>,
 }
 

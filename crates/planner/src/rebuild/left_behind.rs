@@ -1,4 +1,4 @@
-//! The volumes that replicas had before they began anew: they are kept until somebody decides.
+//! The old volumes of rebuilt replicas, retained until an administrator reuses or deletes them.
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 
@@ -6,8 +6,8 @@ use super::LEFT_BEHIND;
 use crate::objects::{annotation, uid};
 use crate::world::World;
 
-/// The volumes that were left behind by claims of a namespace, each with the name of its claim. One that was given to a
-/// claim again is not among them.
+/// Returns the volumes left behind by a namespace's PVCs, each with its PVC name. Volumes that were bound again are
+/// excluded.
 pub(crate) fn left_behind<'w>(
     world: &'w World,
     ns: &'w str,

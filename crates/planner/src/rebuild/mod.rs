@@ -1,15 +1,15 @@
-//! Replicas whose machine is lost begin anew on another one, where their set says that its members copy their data from
-//! each other (`stead.dev/when-node-lost: rebuild`).
+//! Rebuilds the replicas of a lost node on another node, for StatefulSets whose members replicate their own data
+//! (`stead.dev/when-node-lost: rebuild`).
 //!
-//! A replica can only run where its volumes are. When that machine is lost, the replica's claims are deleted here.
-//! Their set makes them again, and they get new volumes where its pod finds room. What holds:
+//! A replica can only run where its volumes are. When that node is lost, this controller deletes the replica's PVCs.
+//! The StatefulSet recreates them, and they get new volumes wherever the pod is scheduled. Invariants:
 //!
-//! 1. **The old pod has ended.** Somebody has said that the machine is off, or it has cut itself off
-//!    ([`crate::fencing`]); the pod is off the API, and the API itself says just before that the machine is not back.
-//! 2. **No data is deleted.** The old volumes are marked ([`LEFT_BEHIND`]) and kept, whatever their class says, before
-//!    their claims go.
-//! 3. **Most replicas have data.** More than half of them are available: those are copied. One that begins anew counts
-//!    again once it is Ready. With fewer, only a person can know which data counts.
+//! 1. **The old pod has stopped.** The node was declared off or has fenced itself ([`crate::fencing`]), the pod is
+//!    deleted, and a conditional write first confirms that the node has not returned.
+//! 2. **No data is deleted.** The old volumes are marked ([`LEFT_BEHIND`]) and retained, regardless of their
+//!    StorageClass, before their PVCs are deleted.
+//! 3. **A majority of replicas has data.** More than half must be available to copy from. A rebuilt replica counts
+//!    again once it is Ready. With fewer, only an administrator can decide which data is authoritative.
 
 mod left_behind;
 
@@ -36,17 +36,16 @@ use crate::world::{Key, KindName, Object, World, object_ref};
 use crate::{Planner, check};
 pub(crate) use left_behind::left_behind;
 
-/// On a volume: the uid of the claim that was deleted because the volume's machine was lost.
+/// A PV annotation with the UID of the PVC that was deleted because the PV's node was lost.
 pub const LEFT_BEHIND: &str = "stead.dev/left-behind";
 
-/// Why a set waits: the reasons in its plan's `waiting_on`.
+/// The reasons in a StatefulSet's `waiting_on`.
 pub mod reasons {
-    /// A replica whose machine is lost does not begin anew: no more than half of the set's replicas are available to
-    /// copy the data from.
+    /// The rebuild is blocked because no more than half of the replicas are available to copy from.
     pub const TOO_FEW_COPIES: &str = "TooFewCopies";
 }
 
-/// Lets replicas begin anew whose machine is lost.
+/// The controller that rebuilds the replicas of lost nodes.
 pub struct Rebuild;
 
 impl Planner for Rebuild {
@@ -62,7 +61,7 @@ impl Planner for Rebuild {
         &[("apps/v1", "StatefulSet")]
     }
 
-    /// Nothing concerns anybody as long as no machine is lost; when one is, that concerns all sets.
+    /// Returns no keys unless a node is lost. A lost node affects all StatefulSets.
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
         if lost_nodes(world).next().is_none() {
             return Vec::new();
@@ -80,7 +79,7 @@ impl Planner for Rebuild {
                     claim.and_then(|claim| Some((claim.namespace.as_deref()?, claim.name.as_deref()?)));
                 claim.map_or_else(Vec::new, |(ns, claim)| stateful_sets_for_claim(world, ns, claim))
             }
-            // It may be another's that uses the claim.
+            // The PVC may be used by a pod outside its StatefulSet.
             Object::Pod(pod) => {
                 let ns = namespace(&pod.metadata);
                 claim_names(pod).flat_map(|claim| stateful_sets_for_claim(world, ns, &claim)).collect()
@@ -116,7 +115,7 @@ impl Planner for Rebuild {
     }
 }
 
-/// The set, if its replicas are to begin anew.
+/// Returns the StatefulSet if it has opted in to rebuilds and is not being deleted.
 fn opted_in_set<'w>(world: &'w World, key: &Key) -> Option<&'w StatefulSet> {
     let set = world.stateful_sets.get(&key.namespace, &key.name)?;
     let is_enabled = annotation(&set.metadata, WHEN_NODE_LOST) == Some(REBUILD);
@@ -127,7 +126,7 @@ fn all_set_keys(world: &World) -> Vec<Key> {
     world.stateful_sets.iter().map(|set| Key::from_meta(&set.metadata)).collect()
 }
 
-/// The nodes on whose machines no pod runs any more that was given up there.
+/// Returns the out-of-service and fenced nodes, whose pods are known to have stopped.
 fn lost_nodes(world: &World) -> impl Iterator<Item = &Node> {
     // Most nodes have no taint at all.
     let not_ready = world.nodes.iter().filter(|node| !taints(node).is_empty() && !is_ready(node));
@@ -138,14 +137,14 @@ fn lost_nodes(world: &World) -> impl Iterator<Item = &Node> {
     lost.map(|node| &**node)
 }
 
-/// A claim whose volume was on a machine that is lost.
+/// A PVC whose volume is on a lost node.
 struct StrandedClaim<'w> {
     claim: &'w PersistentVolumeClaim,
     volume: &'w PersistentVolume,
     node: &'w Node,
 }
 
-/// What the wanted replicas have left on lost machines, where nothing can use it any more: by ordinal.
+/// Returns the desired replicas' unused PVCs on lost nodes, by ordinal.
 fn stranded_claims<'w>(world: &'w World, set: &'w StatefulSet) -> BTreeMap<i64, Vec<StrandedClaim<'w>>> {
     let (ns, ordinals) = (namespace(&set.metadata), Ordinals::for_set(set));
     let lost: Vec<&Node> = lost_nodes(world).collect();
@@ -156,7 +155,7 @@ fn stranded_claims<'w>(world: &'w World, set: &'w StatefulSet) -> BTreeMap<i64, 
         let ordinal =
             ordinal_of_claim(set, name(&claim.metadata)).filter(|ordinal| ordinals.contains(*ordinal));
         let (Some(ordinal), Some(volume)) = (ordinal, volume_of(world, claim)) else { continue };
-        // One that somebody made by hand is not made again.
+        // Skip statically provisioned volumes, which would not be recreated.
         let lost_node = lost.iter().find(|node| {
             provisioner::is_provisioned_by_stead(volume) && provisioner::is_on_node(volume, node)
         });
@@ -174,11 +173,11 @@ fn stranded_claims<'w>(world: &'w World, set: &'w StatefulSet) -> BTreeMap<i64, 
     stranded
 }
 
-/// How many replicas there are to copy from.
+/// The number of replicas available to copy from.
 struct ReplicaAvailability {
     desired: i64,
     available: i64,
-    /// When the next one will be available, if only time is lacking.
+    /// The time until the next Ready replica reaches `minReadySeconds`.
     next_available_in: Option<SignedDuration>,
 }
 
@@ -205,7 +204,7 @@ impl ReplicaAvailability {
         availability
     }
 
-    /// The fewest that are more than half.
+    /// Returns the smallest majority.
     fn quorum(&self) -> i64 {
         self.desired / 2 + 1
     }
@@ -215,7 +214,7 @@ impl ReplicaAvailability {
     }
 }
 
-/// Keeps the volumes, and then deletes their claims.
+/// Retains the volumes, then deletes their PVCs.
 fn do_plan_rebuild(
     world: &World,
     set: &StatefulSet,
@@ -225,7 +224,7 @@ fn do_plan_rebuild(
     let mut checked = BTreeSet::new();
     for StrandedClaim { node, .. } in stranded.values().flatten() {
         if checked.insert(name(&node.metadata)) {
-            // Changes nothing, and fails when the machine has spoken up.
+            // A no-op patch whose precondition fails if the node has come back.
             plan.actions.push(match fenced_lease(world, name(&node.metadata)) {
                 Some(lease) if !is_out_of_service(node) => guarded_patch(lease, json!({})),
                 _ => guarded_patch(*node, json!({})),
@@ -251,7 +250,7 @@ fn do_plan_rebuild(
     }
 }
 
-/// Keeps a volume without its claim, unless that is written down already.
+/// Returns a patch that marks and retains the volume, unless both are already set.
 fn retain_volume(StrandedClaim { claim, volume, .. }: &StrandedClaim<'_>) -> Option<Action> {
     let policy = volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
     let (uid, marked) = (uid(&claim.metadata), annotation(&volume.metadata, LEFT_BEHIND));
@@ -260,7 +259,7 @@ fn retain_volume(StrandedClaim { claim, volume, .. }: &StrandedClaim<'_>) -> Opt
     (policy != Some("Retain") || marked != Some(uid)).then(|| guarded_patch(*volume, patch))
 }
 
-/// Says what a replica waits for, and how somebody decides otherwise.
+/// Records that the rebuild is waiting for a majority, with the commands to override that.
 fn wait_for_quorum(
     set: &StatefulSet,
     ordinal: i64,

@@ -1,8 +1,8 @@
-//! ReplicaSets: so many pods of one template, each as good as any other (`pkg/controller/replicaset`).
-//! ReplicationControllers share all of it ([`Replicated`]).
+//! The ReplicaSet controller, which maintains a number of interchangeable pods (`pkg/controller/replicaset`).
+//! ReplicationControllers share the implementation ([`Replicated`]).
 //!
-//! Pods get their names from the API (`generateName`), so that a creation whose answer was lost cannot be told
-//! from one that never came: then there is one pod too many for a moment, and the next plan removes it.
+//! Pods use `generateName`, so a create whose response was lost looks like one that never arrived. The retry may
+//! briefly add an extra pod, which the next plan deletes.
 
 mod ranking;
 mod replicated;
@@ -25,18 +25,18 @@ use crate::{Planner, check, numbers};
 pub(crate) use ranking::sort_for_deletion;
 pub(crate) use replicated::Replicated;
 
-/// Why a ReplicaSet or a ReplicationController waits: the reasons in its plan's `waiting_on`.
+/// The reasons in `waiting_on` of a ReplicaSet or ReplicationController plan.
 pub mod reasons {
     /// A pod is not Ready, or not for `minReadySeconds` yet.
     pub const POD_NOT_AVAILABLE: &str = "PodNotAvailable";
-    /// It, or its namespace, is being deleted.
+    /// The workload, or its namespace, is being deleted.
     pub const BEING_DELETED: &str = "BeingDeleted";
 }
 
-/// How costly the deletion of a pod is: a number; those of lower cost go first (KEP-2255).
+/// The annotation with a pod's deletion cost. Pods with a lower cost are deleted first (KEP-2255).
 pub const POD_DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
-/// The condition that a pod could not be made or deleted. It goes when there are as many as wanted.
+/// The condition that a pod could not be created or deleted. It is removed when the desired count is reached.
 pub const REPLICA_FAILURE: &str = "ReplicaFailure";
 
 /// The ReplicaSet controller.
@@ -82,7 +82,7 @@ impl Planner for ReplicaSetPlanner {
     }
 }
 
-/// See [`Planner::keys`].
+/// Implements [`Planner::keys`] for either kind.
 pub(crate) fn keys<K: Replicated>(world: &World, object: &Object) -> Vec<Key> {
     let meta = object.metadata();
     match object {
@@ -103,7 +103,7 @@ pub(crate) fn keys<K: Replicated>(world: &World, object: &Object) -> Vec<Key> {
     }
 }
 
-/// See [`Planner::plan`].
+/// Implements [`Planner::plan`] for either kind.
 pub(crate) fn plan<K: Replicated>(world: &World, key: &Key, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     let Some(set) = K::table(world).get(&key.namespace, &key.name) else { return plan };
@@ -114,7 +114,7 @@ pub(crate) fn plan<K: Replicated>(world: &World, key: &Key, now: Timestamp) -> P
         return plan;
     }
     let view = ReplicaSetView { world, set, pods: owned.owned, now };
-    // First: it tells what was seen, and must be told even where no pod can be made.
+    // Write the status first, so that it is updated even if pod creation fails.
     status::do_plan_status(&view, &mut plan);
     if is_deleting {
         let message = "it is being deleted, and its pods go with it".to_owned();
@@ -128,7 +128,7 @@ pub(crate) fn plan<K: Replicated>(world: &World, key: &Key, now: Timestamp) -> P
     plan
 }
 
-/// See [`Planner::plan_after_rejection`].
+/// Implements [`Planner::plan_after_rejection`] for either kind.
 pub(crate) fn plan_after<K: Replicated>(
     rejection: &RejectedWrite,
     world: &World,
@@ -142,28 +142,28 @@ pub(crate) fn plan_after<K: Replicated>(
     plan
 }
 
-/// See [`Planner::status_summary`].
+/// Implements [`Planner::status_summary`] for either kind.
 pub(crate) fn status_summary(set: &impl Replicated) -> String {
     let available = set.status().and_then(|status| status.available_replicas).unwrap_or(0);
     format!("waits for nothing: {}", availability_summary(replicas(set).into(), available.into()))
 }
 
-/// A ReplicaSet, or its elder, and what belongs to it.
+/// A ReplicaSet or ReplicationController and its pods.
 struct ReplicaSetView<'w, K> {
     world: &'w World,
     set: &'w Arc<K>,
-    /// All its pods, also those on their way out.
+    /// All owned pods, including terminating ones.
     pods: Vec<&'w Pod>,
     now: Timestamp,
 }
 
 impl<'w, K: Replicated> ReplicaSetView<'w, K> {
-    /// The pods that count (`FilterActivePods`).
+    /// Returns the active pods (`FilterActivePods`).
     fn active(&self) -> impl Iterator<Item = &'w Pod> {
         self.pods.iter().copied().filter(|pod| is_active(pod))
     }
 
-    /// Whether there are as many pods as there shall be.
+    /// Returns whether the number of active pods equals the desired count.
     fn is_complete(&self) -> bool {
         numbers::count(self.active().count()) == replicas(&**self.set)
     }
@@ -182,7 +182,7 @@ impl<'w, K: Replicated> ReplicaSetView<'w, K> {
         plan.wait_since(unready_since(first), &**self.set, *first, reasons::POD_NOT_AVAILABLE, message);
     }
 
-    /// Pods become available by the clock alone.
+    /// Requeues for when `minReadySeconds` elapses, since no watch event signals it.
     fn requeue_for_pods(&self, plan: &mut Plan) {
         let delays =
             self.active().filter_map(|pod| available_in(pod, self.set.min_ready_seconds(), self.now));
@@ -190,12 +190,12 @@ impl<'w, K: Replicated> ReplicaSetView<'w, K> {
     }
 }
 
-/// Whether the pod counts: it has not ended, and nobody asked it to.
+/// Returns whether the pod is neither finished nor terminating.
 fn is_active(pod: &Pod) -> bool {
     !is_terminal(pod) && !is_terminating(&pod.metadata)
 }
 
-/// How many pods are wanted.
+/// Returns the desired number of replicas.
 pub(crate) fn replicas(set: &impl Replicated) -> i32 {
     set.spec_replicas().unwrap_or(1).max(0)
 }

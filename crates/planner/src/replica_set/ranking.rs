@@ -1,4 +1,4 @@
-//! Which pods go first when there are too many (`ActivePodsWithRanks` in `pkg/controller/controller_utils.go`).
+//! The order in which excess pods are deleted (`ActivePodsWithRanks` in `pkg/controller/controller_utils.go`).
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use super::{POD_DELETION_COST, ReplicaSetView, Replicated, is_active};
 use crate::objects::{annotation, controller_of, namespace, uid};
 use crate::pods::{container_statuses, is_ready, node_name, phase, ready_since};
 
-/// The pods, those that are missed least first.
+/// Sorts the pods so that the best candidates for deletion come first.
 pub(super) fn in_order_of_deletion<'w>(
     view: &ReplicaSetView<'_, impl Replicated>,
     pods: Vec<&'w Pod>,
@@ -22,7 +22,7 @@ pub(super) fn in_order_of_deletion<'w>(
     ranked.into_iter().map(|(_, pod)| pod).collect()
 }
 
-/// Pods of one owner, those that are missed least first, whatever else their nodes run.
+/// Sorts one owner's pods for deletion, ignoring how many share a node.
 pub(crate) fn sort_for_deletion(pods: Vec<&Pod>, now: Timestamp) -> Vec<&Pod> {
     let mut ranked: Vec<(DeletionRank, &Pod)> =
         pods.into_iter().map(|pod| (DeletionRank::for_pod(pod, &BTreeMap::new(), now), pod)).collect();
@@ -30,7 +30,7 @@ pub(crate) fn sort_for_deletion(pods: Vec<&Pod>, now: Timestamp) -> Vec<&Pod> {
     ranked.into_iter().map(|(_, pod)| pod).collect()
 }
 
-/// How many pods each node runs of all the sets that have the same owner (`getIndirectlyRelatedPods`).
+/// Counts, per node, the active pods of all ReplicaSets with the same owner (`getIndirectlyRelatedPods`).
 fn related_pods_per_node<'w, K: Replicated>(view: &ReplicaSetView<'w, K>) -> BTreeMap<&'w str, usize> {
     let set_meta = view.set.metadata();
     let owner = controller_of(set_meta).map(|owner| owner.uid.as_str());
@@ -53,7 +53,7 @@ fn related_pods_per_node<'w, K: Replicated>(view: &ReplicaSetView<'w, K>) -> BTr
     per_node
 }
 
-/// What speaks for a pod: the lowest goes first. The order of the fields is the order of the questions.
+/// A pod's sort key. The lowest is deleted first, and fields are compared in declaration order.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct DeletionRank {
     has_node: bool,
@@ -61,13 +61,13 @@ struct DeletionRank {
     phase: u8,
     is_ready: bool,
     deletion_cost: i32,
-    /// Those on crowded nodes first.
+    /// Pods on nodes with more related pods sort first.
     colocated: Reverse<usize>,
-    /// Only of pods that are ready: those that became so last.
+    /// Among Ready pods, the most recently Ready sort first.
     ready_for: LogAge,
     restarts: Reverse<i32>,
     age: LogAge,
-    /// Nothing else tells them apart.
+    /// The final tie-breaker.
     uid: String,
 }
 
@@ -99,8 +99,8 @@ fn deletion_cost(pod: &Pod) -> i32 {
     annotation(&pod.metadata, POD_DELETION_COST).and_then(|cost| cost.parse().ok()).unwrap_or(0)
 }
 
-/// How long something has been so, by its order of magnitude: which of two pods of about the same age goes is left
-/// to chance, or else a spread of pods over nodes would suffer (KEP-2185). What has no date is the youngest.
+/// An age on a logarithmic scale. Pods of similar age tie and are picked pseudo-randomly, which preserves their spread
+/// over nodes (KEP-2185). A missing timestamp counts as youngest.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct LogAge(Option<u32>);
 

@@ -1,5 +1,5 @@
-//! What keeps so many pods of one template: a ReplicaSet, and its elder, the ReplicationController. One logic serves
-//! both, as upstream has it (`pkg/controller/replication/conversion.go`).
+//! Lets ReplicaSets and ReplicationControllers share one controller, as upstream does
+//! (`pkg/controller/replication/conversion.go`).
 
 use apimachinery::labels::Selector;
 use codec::Codec;
@@ -11,29 +11,29 @@ use k8s_openapi::{Metadata, Resource};
 use crate::objects::selector;
 use crate::world::{HasMetadata, Table, World};
 
-/// See the module.
+/// A kind that maintains replicas of a pod template.
 pub(crate) trait Replicated:
     Resource + Metadata<Ty = ObjectMeta> + HasMetadata + Codec + Sized
 {
-    /// All of the kind.
+    /// Returns all cached objects of this kind.
     fn table(world: &World) -> &Table<Self>;
 
-    /// How many pods are wanted, as the spec says it.
+    /// Returns `spec.replicas`.
     fn spec_replicas(&self) -> Option<i32>;
 
-    /// How long a pod must be Ready to count as available.
+    /// Returns how long a pod must be Ready to count as available.
     fn min_ready_seconds(&self) -> i32;
 
-    /// The pods that belong to it.
+    /// Returns the pod selector.
     fn pod_selector(&self) -> Selector;
 
-    /// What pods are made from.
+    /// Returns the pod template.
     fn template(&self) -> Option<&PodTemplateSpec>;
 
-    /// The status, with those fields of a ReplicaSet's that the kind has.
+    /// Returns the status converted to a `ReplicaSetStatus`.
     fn status(&self) -> Option<ReplicaSetStatus>;
 
-    /// The same object without its spec, and with what the kind has of this status.
+    /// Returns a copy without the spec and with the fields of `status` that this kind supports.
     fn with_status(&self, status: ReplicaSetStatus) -> Self;
 }
 

@@ -1,4 +1,4 @@
-//! Making and deleting pods until there are as many as wanted (`manageReplicas`).
+//! Creates and deletes pods to reach the desired replica count (`manageReplicas`).
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -8,10 +8,10 @@ use crate::objects::{controller_ref, delete, name};
 use crate::plan::{Action, CREATED_NAME, Plan};
 use crate::world::{object_ref, to_value};
 
-/// How many pods one plan makes or deletes at most; the next plan goes on from there (`BurstReplicas`).
+/// The maximum number of pods that one plan creates or deletes. The next plan continues the work (`BurstReplicas`).
 const BURST_REPLICAS: usize = 500;
 
-/// Makes what is missing, or deletes what is too much.
+/// Creates missing pods or deletes excess ones.
 pub(super) fn do_plan_replicas(view: &ReplicaSetView<'_, impl Replicated>, plan: &mut Plan) {
     let desired = usize::try_from(replicas(&**view.set)).unwrap_or(0);
     let active: Vec<&Pod> = view.active().collect();
@@ -37,7 +37,7 @@ pub(super) fn do_plan_replicas(view: &ReplicaSetView<'_, impl Replicated>, plan:
     }
 }
 
-/// A pod of the set's template; the API completes its name (`GetPodFromTemplate`).
+/// Builds a pod from the template, using `generateName` (`GetPodFromTemplate`).
 fn new_pod(view: &ReplicaSetView<'_, impl Replicated>) -> Pod {
     let set = view.set;
     let template = set.template().cloned().unwrap_or_default();

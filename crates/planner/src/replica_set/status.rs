@@ -1,4 +1,4 @@
-//! The set's status: counts of the pods that there are, and what kept one from being made (`calculateStatus`).
+//! ReplicaSet status: pod counts and the `ReplicaFailure` condition (`calculateStatus`).
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ReplicaSetCondition, ReplicaSetStatus};
@@ -11,14 +11,14 @@ use crate::plan::{Action, Plan, RejectedWrite};
 use crate::pods::{is_ready, is_terminal};
 use crate::world::to_value;
 
-/// Writes the status when it says something else than before.
+/// Computes the status and writes it if it has changed.
 pub(super) fn do_plan_status(view: &ReplicaSetView<'_, impl Replicated>, plan: &mut Plan) {
     let status = status(view);
     replace(&**view.set, status, plan);
 }
 
-/// Says in the status that a pod could not be made or deleted. What it says already stays: the name of the pod in the
-/// API's words is another one each time.
+/// Sets `ReplicaFailure` after a rejected create or delete. An existing message is kept, because the pod name in the
+/// API error changes with every attempt.
 pub(super) fn do_plan_failure(
     set: &impl Replicated,
     rejection: &RejectedWrite,
@@ -50,7 +50,7 @@ fn is_failure(condition: &ReplicaSetCondition) -> bool {
     condition.type_ == REPLICA_FAILURE
 }
 
-/// Writes the status, where it says something else than before.
+/// Writes `status` if it differs from the stored one.
 fn replace(set: &impl Replicated, status: ReplicaSetStatus, plan: &mut Plan) {
     let object = set.with_status(status);
     if object.status() != set.status() {

@@ -1,5 +1,5 @@
-//! ReplicationControllers: the elder form of a ReplicaSet, whose logic they share ([`crate::replica_set`]). Their
-//! selector is a set of labels, and their status does not count pods that are on their way out.
+//! ReplicationControllers, the predecessor of ReplicaSets, whose logic they share ([`crate::replica_set`]). Their
+//! selector is a label map, and their status does not count terminating pods.
 
 use apimachinery::labels::Selector;
 use jiff::Timestamp;
@@ -75,7 +75,7 @@ impl Replicated for ReplicationController {
 
     fn pod_selector(&self) -> Selector {
         let labels = self.spec.as_ref().and_then(|spec| spec.selector.as_ref());
-        // The API lets in none without; one that came in another way takes nothing.
+        // Validation rejects an empty selector. If one is stored anyway, match nothing.
         let Some(labels) = labels.filter(|labels| !labels.is_empty()) else { return Selector::nothing() };
         Selector::from_set(labels.iter().map(|(key, value)| (key.as_str(), value.as_str())))
     }

@@ -1,4 +1,4 @@
-//! The accounts of all quotas of a world, kept up with each change: in a namespace without a quota that costs one look.
+//! Incrementally tracks the usage of all cached quotas. A change in a namespace without quotas costs one lookup.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -9,12 +9,12 @@ use super::usage::QuotaItem;
 use crate::objects::{name, namespace};
 use crate::world::{Change, Object, World};
 
-/// By namespace and name. Empty where nobody tells of changes: then planners count anew.
+/// Quota trackers by namespace and name. If no changes are fed in, this stays empty and planners recount.
 #[derive(Clone, Debug, Default)]
 pub struct QuotaTrackers(HashMap<String, BTreeMap<String, QuotaTracker>>);
 
 impl QuotaTrackers {
-    /// The account of this quota as it is now.
+    /// Returns the quota's tracker if it matches the current spec.
     pub(super) fn get(&self, quota: &ResourceQuota) -> Option<&QuotaTracker> {
         let found = self.0.get(namespace(&quota.metadata))?.get(name(&quota.metadata));
         found.filter(|tracker| tracker.matches_spec(quota))
@@ -22,12 +22,12 @@ impl QuotaTrackers {
 }
 
 impl World {
-    /// Takes note of a change, which the world holds already, for whoever asks how much is used.
+    /// Updates quota usage for a change that has already been applied to the cache.
     pub fn track_quota_usage(&mut self, change: &Change) {
         let Some(object) = change.new.as_ref().or(change.old.as_ref()) else { return };
         let ns = namespace(object.metadata());
         if is_quota_spec_change(change) {
-            // Others of this change may have come together: all is counted anew, so that none counts twice.
+            // Other changes may have been applied in the same batch, so recount everything to avoid double counting.
             let trackers = build_trackers(self, ns);
             match trackers.is_empty() {
                 true => drop(self.accounts.0.remove(ns)),
@@ -45,7 +45,7 @@ impl World {
     }
 }
 
-/// Whether a quota came, went, or bounds something else than before.
+/// Returns whether a quota was created or deleted, or its spec changed.
 fn is_quota_spec_change(change: &Change) -> bool {
     match (&change.old, &change.new) {
         (Some(Object::ResourceQuota(old)), Some(Object::ResourceQuota(new))) => old.spec != new.spec,
@@ -65,7 +65,7 @@ fn build_trackers(world: &World, ns: &str) -> BTreeMap<String, QuotaTracker> {
     quotas.into_iter().map(|quota| open(quota)).collect()
 }
 
-/// Everything in a namespace.
+/// Returns all objects in a namespace as quota items.
 pub(super) fn items(world: &World, ns: &str) -> Vec<QuotaItem> {
     world.objects_in(ns).iter().map(|object| QuotaItem::from_object(world, object)).collect()
 }

@@ -1,7 +1,7 @@
-//! Quotas: how much of them is used, whether there is room, and their status (`pkg/controller/resourcequota`).
+//! ResourceQuota usage tracking, admission checks and status (`pkg/controller/resourcequota`).
 //!
-//! The API server asks an [`QuotaTracker`] before it takes a write; the controller writes down what the same accounts
-//! come to when objects go and quotas change.
+//! The API server checks an [`QuotaTracker`] before it admits a write. The controller uses the same accounting to
+//! update the status when objects are deleted or quotas change.
 
 mod cache;
 mod pods;
@@ -27,7 +27,7 @@ pub use retry::namespace_to_retry;
 pub use tracker::QuotaTracker;
 pub use usage::{QuotaAmounts, QuotaItem, sum};
 
-/// The controller of quotas' statuses.
+/// The ResourceQuota status controller.
 pub struct ResourceQuotaPlanner;
 
 impl Planner for ResourceQuotaPlanner {
@@ -65,7 +65,7 @@ impl Planner for ResourceQuotaPlanner {
 
     fn status_summary(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
         let Object::ResourceQuota(quota) = object else { return None };
-        // As it was counted last: whoever asks does not hold everything that counts.
+        // Use the stored status, because the client has not loaded every counted object.
         let status = quota.status.as_ref();
         let [hard, used] =
             [status.and_then(|status| status.hard.as_ref()), status.and_then(|status| status.used.as_ref())];
@@ -82,15 +82,16 @@ impl Planner for ResourceQuotaPlanner {
     }
 }
 
-/// A quota as the API has it.
+/// Parses a ResourceQuota from JSON.
 ///
 /// # Errors
-/// When it is none.
+///
+/// Fails if the text is not a valid ResourceQuota.
 pub fn parse_quota(text: &str) -> Result<ResourceQuota, serde_json::Error> {
     ResourceQuota::read(text.into())
 }
 
-/// The status that the quota should have, and when that changes without anybody's doing.
+/// Returns the quota's desired status, and the next time at which it changes without any event.
 fn status(
     world: &World,
     quota: &Arc<ResourceQuota>,
@@ -109,7 +110,7 @@ fn status(
     (ResourceQuotaStatus { hard, used }, tracker.next_change(now))
 }
 
-/// Whether the quota's status says the same amounts, however they are written.
+/// Returns whether the stored status has the same quantities, regardless of their formatting.
 fn status_matches(quota: &ResourceQuota, desired: &ResourceQuotaStatus) -> bool {
     let same = |current: &Option<_>, desired: &Option<_>| {
         usage::quantities_equal(current.as_ref(), desired.as_ref())

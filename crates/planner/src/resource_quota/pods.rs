@@ -1,4 +1,4 @@
-//! What a pod asks for, as quotas count it (`resourcehelper.PodRequests`, `PodLimits`), and what it has to say.
+//! A pod's quota usage (`resourcehelper.PodRequests`, `PodLimits`) and the resources it must specify.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +10,11 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 use super::usage::{POD_OBJECT_COUNT, QuotaAmounts, one, parse};
 use crate::pods::{RESIZE_PENDING, condition, container_statuses, is_sidecar, is_terminal};
 
-/// Amounts by the names that containers have for them.
+/// Quantities by container resource name.
 type ResourceList<'p> = BTreeMap<&'p str, Quantity>;
 
-/// What a container must say when a quota bounds it: nobody repeats that mistake for others (`validationSet`).
+/// The resources that every container must specify if a quota limits them. Upstream considers this a mistake and does
+/// not extend the list (`validationSet`).
 const REQUIRED: [&str; 6] =
     ["cpu", "limits.cpu", "limits.memory", "memory", "requests.cpu", "requests.memory"];
 
@@ -33,7 +34,7 @@ impl ResourceField {
     }
 }
 
-/// What the pod takes. One that has ended is still stored, and takes nothing else.
+/// Returns the pod's quota usage. A finished pod counts only toward `count/pods`.
 pub(super) fn usage(pod: &Pod) -> QuotaAmounts {
     let mut usage = QuotaAmounts::from([(POD_OBJECT_COUNT.into(), one())]);
     if !is_terminal(pod) {
@@ -44,11 +45,11 @@ pub(super) fn usage(pod: &Pod) -> QuotaAmounts {
     usage
 }
 
-/// The names that quotas have for what is asked for (`podComputeUsageHelper`).
+/// Maps requests and limits to quota resource names (`podComputeUsageHelper`).
 fn to_quota_names(requests: &ResourceList<'_>, limits: &ResourceList<'_>) -> QuotaAmounts {
     let mut by_quota_name = QuotaAmounts::new();
     for (name, amount) in requests {
-        // Of others there is no more to promise than there is: requests alone count.
+        // Extended resources cannot be overcommitted, so only their requests count.
         let is_standard =
             matches!(*name, "cpu" | "memory" | "ephemeral-storage") || name.starts_with("hugepages-");
         if is_standard {
@@ -64,7 +65,7 @@ fn to_quota_names(requests: &ResourceList<'_>, limits: &ResourceList<'_>) -> Quo
     by_quota_name
 }
 
-/// What all of the pod asks for, with its overhead.
+/// Returns the pod's total requests or limits, including overhead.
 fn total(pod: &Pod, field: ResourceField) -> ResourceList<'_> {
     let Some(spec) = &pod.spec else { return ResourceList::new() };
     let init = spec.init_containers.iter().flatten();
@@ -81,8 +82,7 @@ fn total(pod: &Pod, field: ResourceField) -> ResourceList<'_> {
     total
 }
 
-/// What a container asks for, or still has where a resize is under way, whichever is more; what cannot be had counts
-/// for nothing.
+/// Returns the maximum of a container's desired, allocated and actual resources. An infeasible resize is ignored.
 fn effective_resources<'p>(pod: &'p Pod, container: &'p Container, field: ResourceField) -> ResourceList<'p> {
     let status = container_statuses(pod).find(|status| status.name == container.name);
     let actual = status.and_then(|status| field.get(status.resources.as_ref()));
@@ -103,7 +103,7 @@ fn amounts(list: Option<&BTreeMap<String, Text>>) -> ResourceList<'_> {
     list.into_iter().flatten().map(|(name, amount)| (name.as_str(), parse(amount))).collect()
 }
 
-/// What containers fail to say of what a quota bounds: `requests.cpu for: db,web; requests.memory for: db`.
+/// Lists the limited resources that containers do not specify: `requests.cpu for: db,web; requests.memory for: db`.
 pub(super) fn unspecified_resources<'h>(pod: &Pod, limited: impl Iterator<Item = &'h str>) -> Option<String> {
     let spec = pod.spec.as_ref().filter(|spec| !has_pod_level_resources(spec))?;
     let required: Vec<&str> = limited.filter(|name| REQUIRED.contains(name)).collect();
@@ -123,7 +123,7 @@ pub(super) fn unspecified_resources<'h>(pod: &Pod, limited: impl Iterator<Item =
     (!parts.is_empty()).then(|| parts.join("; "))
 }
 
-/// Whether the pod as a whole says what it asks for (`IsPodLevelResourcesSet`).
+/// Returns whether the pod sets pod-level resources (`IsPodLevelResourcesSet`).
 fn has_pod_level_resources(spec: &PodSpec) -> bool {
     let lists = [ResourceField::Requests, ResourceField::Limits]
         .map(|field| amounts(field.get(spec.resources.as_ref())));

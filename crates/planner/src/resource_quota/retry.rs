@@ -1,4 +1,4 @@
-//! When a write that the API has refused may succeed.
+//! Detects changes after which a rejected write may succeed.
 
 use k8s_openapi::api::core::v1::ResourceQuota;
 
@@ -6,11 +6,11 @@ use super::usage::parse;
 use crate::objects::{name, namespace};
 use crate::world::{Change, Object};
 
-/// The kind of bounds for single objects, of which a world knows only that they change.
+/// The LimitRange kind, of which only metadata is cached.
 const LIMIT_RANGE_KIND: &str = "LimitRange";
 
-/// The namespace in which what was refused may be allowed now: a quota has more room, or its bounds, or what the
-/// namespace asks of pods, have changed.
+/// Returns the namespace in which rejected writes should be retried, because quota was freed or a quota, LimitRange or
+/// namespace label changed.
 pub fn namespace_to_retry(change: &Change) -> Option<&str> {
     match (&change.old, &change.new) {
         (Some(Object::ResourceQuota(old)), new) => {

@@ -1,5 +1,4 @@
-//! Which objects a quota is about, where it is not about all of its namespace (`podMatchesScopeFunc`,
-//! `pvcMatchesScopeFunc`).
+//! Matches objects against quota scopes (`podMatchesScopeFunc`, `pvcMatchesScopeFunc`).
 
 use k8s_openapi::api::core::v1::{
     PersistentVolumeClaim, Pod, PodAffinityTerm, ResourceQuotaSpec,
@@ -8,7 +7,7 @@ use k8s_openapi::api::core::v1::{
 
 use super::usage::QuotaItem;
 
-/// All scopes of a quota, in the longer form.
+/// Returns `scopes` and `scopeSelector` as one list of selector requirements.
 pub(super) fn scopes(spec: &ResourceQuotaSpec) -> Vec<Scope> {
     let plain = spec.scopes.iter().flatten().map(|name| Scope {
         scope_name: name.clone(),
@@ -19,7 +18,7 @@ pub(super) fn scopes(spec: &ResourceQuotaSpec) -> Vec<Scope> {
     plain.chain(selector.into_iter().flatten().cloned()).collect()
 }
 
-/// Whether the object is in the scope. Of most kinds none is in any.
+/// Returns whether the object matches the scope. Only pods and PVCs can match.
 pub(super) fn covers(scope: &Scope, item: &QuotaItem) -> bool {
     match item {
         QuotaItem::Pod(pod) => covers_pod(scope, pod),
@@ -46,7 +45,7 @@ fn covers_pod(scope: &Scope, pod: &Pod) -> bool {
     }
 }
 
-/// Whether nothing is promised to the pod. The API says so of every pod that it stores.
+/// Returns whether the pod is `BestEffort`. The API server sets the QoS class on every stored pod.
 fn is_best_effort(pod: &Pod) -> bool {
     pod.status.as_ref().and_then(|status| status.qos_class.as_deref()) == Some("BestEffort")
 }
@@ -65,7 +64,7 @@ fn covers_claim(scope: &Scope, claim: &PersistentVolumeClaim) -> bool {
     classes.into_iter().any(|class| matches_class(scope, Some(class)))
 }
 
-/// Whether the scope's operator takes an object with this class, or with none.
+/// Evaluates the scope's operator against an optional class name.
 fn matches_class(scope: &Scope, class: Option<&str>) -> bool {
     let is_named = || class.is_some_and(|class| scope.values.iter().flatten().any(|value| value == class));
     match scope.operator.as_str() {
@@ -77,7 +76,7 @@ fn matches_class(scope: &Scope, class: Option<&str>) -> bool {
     }
 }
 
-/// Whether the pod wants to be near, or far from, pods of other namespaces.
+/// Returns whether any pod affinity or anti-affinity term refers to other namespaces.
 fn has_cross_namespace_affinity(pod: &Pod) -> bool {
     let is_cross_namespace = |term: &PodAffinityTerm| {
         term.namespaces.as_ref().is_some_and(|names| !names.is_empty()) || term.namespace_selector.is_some()

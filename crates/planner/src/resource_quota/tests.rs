@@ -157,7 +157,7 @@ fn equivalent_status_is_not_rewritten() {
     assert_eq!(plan, Plan::default());
 }
 
-/// What a write is refused for, with `promised` pods under way.
+/// Charges a pod write against a quota. Returns the charged usage or the rejection message.
 fn try_charge(hard: Value, existing: &[Value], new: Value, old: Option<Value>) -> Result<String, String> {
     let mut spec = json!({});
     spec["hard"] = hard;
@@ -193,10 +193,10 @@ fn rejection_reports_requested_used_and_limit() {
         try_charge(json!({"limits.memory": "1", "cpu": "1"}), &[], pod("b", unspecified, json!({})), None),
         Err("failed quota: small: must specify cpu for: db,first,web; limits.memory for: db,first,web".into())
     );
-    // A resize asks for the difference.
+    // A resize is charged only the difference.
     let (old, new) = (pod_requesting("a", "600m"), pod_requesting("a", "900m"));
     assert_eq!(try_charge(hard(), &existing, new, Some(old)), Ok("cpu=300m,requests.cpu=300m".into()));
-    // Whoever has too much already may have less, and what takes nothing is let in.
+    // A decrease is admitted even if the quota is already exceeded.
     let (old, new) = (pod_requesting("a", "600m"), pod_requesting("a", "500m"));
     assert_eq!(try_charge(json!({"cpu": "100m"}), &existing, new, Some(old)), Ok(String::new()));
 }
@@ -221,7 +221,7 @@ fn any_object() -> impl Strategy<Value = Option<(usize, Value)>> {
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(24), failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Whatever came, changed and went: what is kept up with each change is what counting all objects comes to.
+    /// After any sequence of changes, the incremental usage equals a full recount.
     #[test]
     fn incremental_usage_matches_full_recount(steps in prop::collection::vec((any_object(), 0_usize..4), 0..40)) {
         let mut world = World::default();

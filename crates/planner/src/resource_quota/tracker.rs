@@ -1,4 +1,4 @@
-//! What counts against one quota, kept up with each change: nobody has to look at all objects to make another one.
+//! Incremental usage tracking for one quota, so that admission need not list all objects.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use super::scopes::{covers, scopes};
 use super::usage::{POD_OBJECT_COUNT, QuotaAmounts, QuotaItem, STORAGE_CLASS_INFIX, add, parse, subtract};
 use crate::objects::name;
 
-/// One quota, and what counts against it.
+/// A quota and its current usage.
 #[derive(Clone, Debug, Default)]
 pub struct QuotaTracker {
     quota: String,
@@ -23,12 +23,12 @@ pub struct QuotaTracker {
     hard: QuotaAmounts,
     scopes: Vec<Scope>,
     used: QuotaAmounts,
-    /// Pods that are being deleted, by name: from when on only their number counts, and what they take until then.
+    /// Terminating pods by name: the time after which only `count/pods` applies, and their usage until then.
     terminating: BTreeMap<String, (Timestamp, QuotaAmounts)>,
 }
 
 impl QuotaTracker {
-    /// Counts these objects: all of the quota's namespace.
+    /// Computes the usage from `items`, which must be all objects in the quota's namespace.
     pub fn compute<'i>(quota: &ResourceQuota, items: impl IntoIterator<Item = &'i QuotaItem>) -> Self {
         let spec = quota.spec.clone().unwrap_or_default();
         let hard: QuotaAmounts = spec
@@ -45,7 +45,7 @@ impl QuotaTracker {
         tracker
     }
 
-    /// Whether the quota still bounds the same things of the same objects.
+    /// Returns whether the quota's spec is unchanged since the tracker was created.
     pub fn matches_spec(&self, quota: &ResourceQuota) -> bool {
         quota.spec.as_ref() == Some(&self.spec)
     }
@@ -55,12 +55,12 @@ impl QuotaTracker {
         &self.quota
     }
 
-    /// The resources whose objects count here: `pods`, `deployments.apps`.
+    /// Returns the resources that this quota tracks, such as `pods` or `deployments.apps`.
     pub fn resources(&self) -> BTreeSet<&str> {
         self.hard.keys().filter_map(|name| source_resource(name)).collect()
     }
 
-    /// An object of the namespace was `old` and is `new`.
+    /// Updates the usage for an object that changed from `old` to `new`.
     pub fn apply_change(&mut self, old: Option<&QuotaItem>, new: Option<&QuotaItem>) {
         if let Some(old) = old {
             let usage = self.usage_of(old);
@@ -81,7 +81,7 @@ impl QuotaTracker {
         }
     }
 
-    /// What of an object counts here.
+    /// Returns the part of an object's usage that this quota tracks.
     fn usage_of(&self, item: &QuotaItem) -> QuotaAmounts {
         if !self.scopes.iter().all(|scope| covers(scope, item)) {
             return QuotaAmounts::new();
@@ -89,8 +89,8 @@ impl QuotaTracker {
         item.usage().into_iter().filter(|(name, _)| self.hard.contains_key(name)).collect()
     }
 
-    /// What is used as of `now`. A pod whose node does not let it go in time takes nothing any more, so that another
-    /// can have its place (`QuotaV1Pod`).
+    /// Returns the usage at `now`. A pod that is stuck terminating past its grace period no longer counts, so it can be
+    /// replaced (`QuotaV1Pod`).
     pub fn used(&self, now: Timestamp) -> QuotaAmounts {
         let mut used = self.used.clone();
         let expired = self.terminating.values().filter(|(expiry, _)| *expiry <= now);
@@ -98,15 +98,17 @@ impl QuotaTracker {
         used
     }
 
-    /// When the next pod stops to count without anybody's doing.
+    /// Returns when the next terminating pod stops counting.
     pub(super) fn next_change(&self, now: Timestamp) -> Option<Timestamp> {
         self.terminating.values().map(|(expiry, _)| *expiry).filter(|expiry| *expiry > now).min()
     }
 
-    /// What making `new`, or changing `old` to it, takes besides what is used and what was `reserved` to others.
+    /// Returns the additional usage of creating `new` or updating `old` to it. `reserved` is the usage reserved by
+    /// other requests.
     ///
     /// # Errors
-    /// Why there is no room for it, in upstream's words (`CheckRequest`).
+    ///
+    /// Returns upstream's message if the quota is exceeded or a required resource is unspecified (`CheckRequest`).
     pub fn charge(
         &self,
         reserved: &QuotaAmounts,
@@ -146,23 +148,23 @@ impl QuotaTracker {
     }
 }
 
-/// `cpu=500m,pods=1`
+/// Formats the named amounts, such as `cpu=500m,pods=1`.
 fn format_amounts(amounts: &QuotaAmounts, names: &[&str]) -> String {
     let parts = names.iter().filter_map(|name| Some(format!("{name}={}", amounts.get(*name)?)));
     parts.collect::<Vec<_>>().join(",")
 }
 
-/// From when on a pod that is being deleted does not count any more.
+/// Returns when a terminating pod stops counting toward quota.
 fn expires_at(meta: &ObjectMeta) -> Option<Timestamp> {
     let grace = SignedDuration::from_secs(meta.deletion_grace_period_seconds?);
     meta.deletion_timestamp.as_ref()?.0.checked_add(grace).ok()
 }
 
-/// The resource whose objects count under this name: `pods` for `requests.cpu`. Under others nothing counts
-/// (`podResources`, `pvcResources` and their like).
+/// Returns the resource that a quota name counts, such as `pods` for `requests.cpu`, or `None` for untracked names
+/// (`podResources`, `pvcResources` and so on).
 fn source_resource(name: &str) -> Option<&str> {
     match name {
-        // News, of which no quota bounds the number (`DefaultIgnoredResources`).
+        // Events are exempt from quota (`DefaultIgnoredResources`).
         "count/events" | "count/events.events.k8s.io" => None,
         "configmaps" | "replicationcontrollers" | "resourcequotas" | "secrets" => Some(name),
         "persistentvolumeclaims" | "requests.storage" => Some("persistentvolumeclaims"),
@@ -183,7 +185,7 @@ fn is_pod_resource(name: &str) -> bool {
             .is_some_and(|resource| resource.contains('/') || resource.starts_with("hugepages-"))
 }
 
-/// Amounts as a status has them.
+/// Converts amounts to an API resource list.
 pub(super) fn to_resource_list(amounts: &QuotaAmounts) -> BTreeMap<String, Text> {
     amounts.iter().map(|(name, amount)| (name.clone().into_owned(), Text(amount.to_string()))).collect()
 }

@@ -1,4 +1,4 @@
-//! How much of what quotas bound an object takes (`pkg/quota/v1/evaluator/core`).
+//! Computes an object's quota usage (`pkg/quota/v1/evaluator/core`).
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -14,33 +14,33 @@ use crate::namespace;
 use crate::objects::annotation;
 use crate::world::{Object, World};
 
-/// Amounts by the names that quotas have for them: `pods`, `requests.cpu`, `count/secrets`.
+/// Quantities by quota resource name, such as `pods`, `requests.cpu` or `count/secrets`.
 pub type QuotaAmounts = BTreeMap<Cow<'static, str>, Quantity>;
 
-/// What quotas look at of an object.
+/// The part of an object that quota evaluation needs.
 #[derive(Clone, Debug)]
 pub enum QuotaItem {
-    /// It asks for cpu and memory.
+    /// A pod, which requests CPU and memory.
     Pod(Arc<Pod>),
-    /// It asks for storage.
+    /// A PVC, which requests storage.
     Claim(Arc<PersistentVolumeClaim>),
-    /// It may have ports of the node, and a load balancer.
+    /// A Service, which may use node ports and a load balancer.
     Service(Arc<Service>),
-    /// One more of its kind: `secrets`, `deployments.apps`.
+    /// An object that is only counted, by resource: `secrets`, `deployments.apps`.
     Other(String),
 }
 
-/// Where `CLASS.storageclass.storage.k8s.io/requests.storage` has the class's end.
+/// The text after the class name in `CLASS.storageclass.storage.k8s.io/requests.storage`.
 pub(super) const STORAGE_CLASS_INFIX: &str = ".storageclass.storage.k8s.io/";
-/// The number of pods that are stored, whatever became of them.
+/// The quota name that counts all stored pods, in any phase.
 pub(super) const POD_OBJECT_COUNT: &str = "count/pods";
-/// Kinds of which quotas bound the number under a name of their own, too.
+/// The resources whose count can also be limited without the `count/` prefix.
 const LEGACY_COUNT_NAMES: [&str; 4] = ["configmaps", "replicationcontrollers", "resourcequotas", "secrets"];
-/// The older way to name a claim's class.
+/// The legacy annotation for a PVC's storage class.
 const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 
 impl QuotaItem {
-    /// What quotas look at of this object.
+    /// Creates the quota item for a cached object.
     pub(crate) fn from_object(world: &World, object: &Object) -> Self {
         match object {
             Object::Pod(pod) => Self::Pod(Arc::clone(pod)),
@@ -50,10 +50,11 @@ impl QuotaItem {
         }
     }
 
-    /// What they look at of an object of this resource: `pods`, `deployments.apps`.
+    /// Parses the quota item for an object of `resource`, such as `pods` or `deployments.apps`.
     ///
     /// # Errors
-    /// When the object is not what its resource says.
+    ///
+    /// Fails if the object is not valid for that resource.
     pub fn read<'a>(resource: &str, object: impl Into<Json<'a>>) -> Result<Self, serde_json::Error> {
         let object = object.into();
         Ok(match resource {
@@ -64,12 +65,12 @@ impl QuotaItem {
         })
     }
 
-    /// Whether an object of this resource can take more than it did when it was made. Of others there is only a number.
+    /// Returns whether an update can increase the usage of this resource's objects. Other resources are only counted.
     pub fn can_grow(resource: &str) -> bool {
         matches!(resource, "pods" | "persistentvolumeclaims" | "services")
     }
 
-    /// All that it takes.
+    /// Returns the object's total quota usage.
     pub(super) fn usage(&self) -> QuotaAmounts {
         match self {
             Self::Pod(pod) => pods::usage(pod),
@@ -93,7 +94,7 @@ pub(super) fn one() -> Quantity {
     Quantity::from_units(1)
 }
 
-/// An amount; the API lets in none that cannot be read.
+/// Parses a quantity. API validation guarantees that it is valid.
 pub(super) fn parse(text: &Text) -> Quantity {
     Quantity::parse(&text.0).unwrap_or(Quantity::ZERO)
 }
@@ -103,7 +104,7 @@ fn claim_usage(claim: &PersistentVolumeClaim) -> QuotaAmounts {
     let requested = spec.and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get("storage"));
     let allocated =
         claim.status.as_ref().and_then(|status| status.allocated_resources.as_ref()?.get("storage"));
-    // A claim that grows, or failed to, has the larger of the two; in whole bytes.
+    // During or after a failed expansion, charge the larger size, rounded up to whole bytes.
     let storage = requested.map(|requested| {
         allocated.map_or(parse(requested), |allocated| parse(allocated).max(parse(requested)))
     });
@@ -142,14 +143,14 @@ fn service_usage(service: &Service) -> QuotaAmounts {
     usage
 }
 
-/// All of them together.
+/// Returns the sum of all amounts.
 pub fn sum<'a>(all: impl IntoIterator<Item = &'a QuotaAmounts>) -> QuotaAmounts {
     let mut sum = QuotaAmounts::new();
     all.into_iter().for_each(|one| add(&mut sum, one));
     sum
 }
 
-/// Adds up.
+/// Adds `more` to `to`.
 pub(super) fn add(to: &mut QuotaAmounts, more: &QuotaAmounts) {
     for (name, amount) in more {
         let sum = to.entry(name.clone()).or_insert(Quantity::ZERO);
@@ -157,7 +158,7 @@ pub(super) fn add(to: &mut QuotaAmounts, more: &QuotaAmounts) {
     }
 }
 
-/// Takes away; nothing falls below zero.
+/// Subtracts `less` from `from`, saturating at zero.
 pub(super) fn subtract(from: &mut QuotaAmounts, less: &QuotaAmounts) {
     for (name, amount) in less {
         if let Some(sum) = from.get_mut(name) {
@@ -167,7 +168,7 @@ pub(super) fn subtract(from: &mut QuotaAmounts, less: &QuotaAmounts) {
     }
 }
 
-/// Whether both lists say the same amounts, however they are written.
+/// Returns whether both lists have the same quantities, regardless of their formatting.
 pub(super) fn quantities_equal(
     a: Option<&BTreeMap<String, Text>>,
     b: Option<&BTreeMap<String, Text>>,

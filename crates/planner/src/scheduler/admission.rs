@@ -1,5 +1,5 @@
-//! Whether a node takes a pod that was bound to it, by whomever: the node's own check, after the scheduler's
-//! (`pkg/kubelet/lifecycle/predicate.go`, `AdmissionCheck` of `pkg/scheduler`).
+//! Node admission: the node's own check of every pod bound to it (`pkg/kubelet/lifecycle/predicate.go`,
+//! `AdmissionCheck` of `pkg/scheduler`).
 
 use std::fmt;
 
@@ -10,12 +10,12 @@ use super::filter_failures::FilterFailure;
 use super::resources::{NodeInfo, Shortage, requests};
 use crate::node_pressure;
 
-/// Why a node does not take a pod: it fails with this reason and message.
+/// The reason and message with which a pod fails node admission.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejection {
     /// `NodePorts`, `NodeAffinity`, `TaintToleration`, `OutOfcpu`, `OutOfmemory`, `OutOfpods`, …
     pub reason: String,
-    /// One sentence, in upstream's words.
+    /// Upstream's message.
     pub message: String,
 }
 
@@ -36,10 +36,11 @@ impl From<Shortage> for Rejection {
     }
 }
 
-/// Whether `node` takes `pod` beside `others`, the pods that it has taken and that have not ended.
+/// Checks whether `pod` fits on `node` alongside `others`, the admitted pods that have not finished.
 ///
 /// # Errors
-/// The first reason against it.
+///
+/// Returns the first failed check.
 pub fn admit<'p>(node: &Node, others: impl IntoIterator<Item = &'p Pod>, pod: &Pod) -> Result<(), Rejection> {
     node_pressure::admit(node, pod)?;
     let os = pod.spec.as_ref().and_then(|spec| spec.os.as_ref());
@@ -71,26 +72,27 @@ pub fn admit<'p>(node: &Node, others: impl IntoIterator<Item = &'p Pod>, pod: &P
     Ok(())
 }
 
-/// Why a node does not give a pod that it runs the resources that it asks for now.
+/// The reason why a node does not admit an in-place resize.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResizeRejection {
-    /// `Deferred`: others have them, and may let go. `Infeasible`: the node does not have as much.
+    /// `Deferred` if other pods use the resources, or `Infeasible` if the request exceeds the node's capacity.
     pub reason: &'static str,
-    /// One sentence, in upstream's words.
+    /// Upstream's message.
     pub message: String,
 }
 
-/// Whether `node` gives `pod` what its spec asks for, beside `others`, the other pods that it has taken and that have
-/// not ended (`canResizePod` of `pkg/kubelet/allocation`).
+/// Checks whether the resources in `pod`'s spec fit on `node` alongside `others`, the other admitted pods that have not
+/// finished (`canResizePod` of `pkg/kubelet/allocation`).
 ///
 /// # Errors
-/// The first resource of which there is too little.
+///
+/// Returns the first insufficient resource.
 pub fn admit_resize<'p>(
     node: &Node,
     others: impl IntoIterator<Item = &'p Pod>,
     pod: &Pod,
 ) -> Result<(), ResizeRejection> {
-    // What it has and what it was told count for others, not for the question whether it may have more.
+    // Ignore the pod's own allocated resources and resize status; only its spec matters here.
     let desired = Pod { status: None, ..pod.clone() };
     let desired_requests = requests(&desired);
     let mut info = NodeInfo::new(node);
@@ -112,8 +114,8 @@ pub fn admit_resize<'p>(
     })
 }
 
-/// Whether it is a resource of somebody else's making of which the node knows nothing: it may be the
-/// cluster's (`removeMissingExtendedResources`).
+/// Returns whether this is an extended resource that the node does not advertise, which may be cluster-level
+/// (`removeMissingExtendedResources`).
 fn is_missing_extended_resource(info: &NodeInfo<'_>, shortage: &Shortage) -> bool {
     shortage.resource.contains('/') && !info.allocatable.contains_key(shortage.resource.as_str())
 }

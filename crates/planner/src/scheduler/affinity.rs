@@ -1,5 +1,4 @@
-//! Which nodes a selector means (`component-helpers/scheduling/corev1/nodeaffinity`), and which taints a pod
-//! tolerates.
+//! Matching of node selectors (`component-helpers/scheduling/corev1/nodeaffinity`) and taint tolerations.
 
 use k8s_openapi::api::core::v1::{
     Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Pod, Taint, Toleration,
@@ -9,7 +8,7 @@ use crate::nodes::taints;
 use crate::objects::{label, name};
 use crate::pods::spec;
 
-/// Whether the pod's `nodeSelector` and its required node affinity mean this node.
+/// Returns whether the node matches the pod's `nodeSelector` and required node affinity.
 pub(crate) fn matches_node_affinity(pod: &Pod, node: &Node) -> bool {
     let Some(spec) = spec(pod) else { return true };
     let selected = spec
@@ -22,7 +21,7 @@ pub(crate) fn matches_node_affinity(pod: &Pod, node: &Node) -> bool {
     selected && required.is_none_or(|selector| selects(selector, node))
 }
 
-/// Whether any term of the selector holds for the node. No term holds for none.
+/// Returns whether any term matches the node. A selector without terms matches nothing.
 pub(crate) fn selects(selector: &NodeSelector, node: &Node) -> bool {
     selector.node_selector_terms.iter().any(|term| term_matches(term, node))
 }
@@ -58,7 +57,7 @@ fn requirement_matches(requirement: &NodeSelectorRequirement, value: Option<&str
     }
 }
 
-/// The first taint of one of these effects that keeps the pod away from the node.
+/// Returns the node's first taint with one of `effects` that the pod does not tolerate.
 pub(crate) fn untolerated<'n>(pod: &Pod, node: &'n Node, effects: &[&str]) -> Option<&'n Taint> {
     let tolerations = spec(pod).and_then(|spec| spec.tolerations.as_deref()).unwrap_or_default();
     taints(node)
@@ -67,7 +66,7 @@ pub(crate) fn untolerated<'n>(pod: &Pod, node: &'n Node, effects: &[&str]) -> Op
         .find(|taint| !tolerations.iter().any(|toleration| tolerates(toleration, taint)))
 }
 
-/// Whether the pod may stay on a cordoned node.
+/// Returns whether the pod tolerates a cordoned node.
 pub(super) fn tolerates_cordon(pod: &Pod) -> bool {
     let cordon = Taint {
         key: "node.kubernetes.io/unschedulable".to_owned(),
@@ -77,7 +76,7 @@ pub(super) fn tolerates_cordon(pod: &Pod) -> bool {
     spec(pod).into_iter().flat_map(|spec| spec.tolerations.iter().flatten()).any(|t| tolerates(t, &cordon))
 }
 
-/// `Toleration.ToleratesTaint`.
+/// Returns whether the toleration matches the taint (`Toleration.ToleratesTaint`).
 pub(crate) fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
     let non_empty = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
     if non_empty(&toleration.effect).is_some_and(|effect| effect != taint.effect) {

@@ -1,4 +1,4 @@
-//! The cluster as one plan sees it: what there is, and what the plan itself has given away by now.
+//! The scheduler's view of the cluster during one plan, including that plan's own placements.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,28 +15,28 @@ use crate::objects::{is_terminating, name, uid};
 use crate::pods::{is_terminal, node_name};
 use crate::world::World;
 
-/// Why each node will not do, in the order of [`Cluster::nodes`].
+/// The filter failures of each node, in the order of [`Cluster::nodes`].
 pub(super) type FailuresByNode<'w> = Vec<Vec<FilterFailure<'w>>>;
 
-/// See the module.
+/// The cached cluster state plus the decisions of the current plan.
 pub(super) struct Cluster<'w> {
     pub(super) world: &'w World,
-    /// By name.
+    /// The nodes, sorted by name.
     pub(super) nodes: Vec<NodeInfo<'w>>,
-    /// Pods that the plan has placed, with the place of their node in [`Self::nodes`].
+    /// The pods that this plan has placed, with their node's index in [`Self::nodes`].
     placed: Vec<(usize, &'w Pod)>,
     pod_index: PodIndex,
-    /// Pods that wait while their room is being made, and where.
+    /// The pods that are waiting for preemption, with the index of their nominated node.
     nominated: Vec<(usize, &'w Pod)>,
-    /// The claims for one pod alone that a pod of this plan has.
+    /// The `ReadWriteOncePod` PVCs that this plan has assigned to a pod.
     pub(super) assigned_claims: BTreeSet<(String, String)>,
-    /// The uids of pods that the plan sends away.
+    /// The UIDs of the pods that this plan preempts.
     pub(super) evicted: BTreeSet<&'w str>,
-    /// Pods by their nodes: read once, and only where somebody is to make room.
+    /// Pods by node name, built on first use by preemption.
     pods_by_node: Option<BTreeMap<&'w str, Vec<&'w Pod>>>,
 }
 
-/// Pods that are thought away: what would be without them.
+/// The pods that a preemption dry run treats as removed.
 #[derive(Default)]
 pub(super) struct RemovedPods<'w> {
     pub(super) uids: BTreeSet<&'w str>,
@@ -44,34 +44,34 @@ pub(super) struct RemovedPods<'w> {
 }
 
 impl<'w> RemovedPods<'w> {
-    /// Thinks a pod away from the node of this name.
+    /// Treats the pod as removed from the named node.
     pub(super) fn remove(&mut self, pod: &'w Pod, node: &str) {
         self.uids.insert(uid(&pod.metadata));
         self.pod_index.remove(pod, node);
     }
 
-    /// Takes that back.
+    /// Undoes the removal of a pod.
     pub(super) fn restore(&mut self, pod: &'w Pod, node: &str) {
         self.uids.remove(uid(&pod.metadata));
         self.pod_index.add(pod, node);
     }
 }
 
-/// A pod that wants a node, with what all the others mean for it (upstream: PreFilter).
+/// The pod being scheduled, with state precomputed from the other pods (upstream: PreFilter).
 pub(super) struct PreFilterState<'p, 'w> {
     pub(super) world: &'w World,
     pub(super) pod: &'p Pod,
-    /// What it asks for.
+    /// The pod's resource requests.
     pub(super) requests: ResourceAmounts<'p>,
     pub(super) claims: &'p PodClaims<'w>,
     pub(super) pod_affinity: InterPodAffinity<'w>,
     pub(super) spread: TopologySpread<'w>,
-    /// The uids of pods that are thought away.
+    /// The UIDs of the pods that are treated as removed.
     pub(super) removed: &'p BTreeSet<&'w str>,
 }
 
 impl<'w> Cluster<'w> {
-    /// The cluster before the plan; these pods `wait` for a node.
+    /// Creates the state at the start of a plan. `pending` are the pending pods.
     pub(super) fn new(world: &'w World, pending: &[&'w Pod]) -> Self {
         let placements = world.pods.aggregate();
         let mut cluster = Self {
@@ -92,12 +92,12 @@ impl<'w> Cluster<'w> {
         cluster
     }
 
-    /// Where the node of this name is in [`Self::nodes`].
+    /// Returns the named node's index in [`Self::nodes`].
     pub(super) fn index_of(&self, node: &str) -> Option<usize> {
         self.nodes.binary_search_by(|info| name(&info.node.metadata).cmp(node)).ok()
     }
 
-    /// Counts a pod on a node from now on.
+    /// Accounts for the pod on a node for the rest of the plan.
     pub(super) fn assume(&mut self, pod: &'w Pod, index: usize) {
         self.nodes[index].add(pod);
         self.pod_index.add(pod, name(&self.nodes[index].node.metadata));
@@ -105,22 +105,23 @@ impl<'w> Cluster<'w> {
         self.clear_nomination(pod);
     }
 
-    /// Keeps room for a pod on a node. Less important ones that counted on room there look for another place.
+    /// Nominates a node for the pod, and clears the nominations of lower-priority pods there.
     pub(super) fn nominate(&mut self, pod: &'w Pod, index: usize) {
         self.clear_nomination(pod);
         self.nominated.retain(|(node_index, other)| *node_index != index || priority(other) >= priority(pod));
         self.nominated.push((index, pod));
     }
 
-    /// No room is kept for the pod any more.
+    /// Clears the pod's nomination.
     pub(super) fn clear_nomination(&mut self, pod: &Pod) {
         self.nominated.retain(|(_, other)| !std::ptr::eq(*other, pod));
     }
 
-    /// The node that suits the pod best.
+    /// Returns the index of the best node for the pod.
     ///
     /// # Errors
-    /// Why none does.
+    ///
+    /// Returns each node's filter failures if none fits.
     pub(super) fn select_node(&self, pod: &Pod, claims: &PodClaims<'w>) -> Result<usize, FailuresByNode<'w>> {
         let removed = RemovedPods::default();
         let state = self.pre_filter(pod, claims, &removed, None);
@@ -129,7 +130,7 @@ impl<'w> Cluster<'w> {
             .collect();
         let feasible: Vec<usize> =
             failures.iter().enumerate().filter(|(_, all)| all.is_empty()).map(|(index, _)| index).collect();
-        // A node that was chosen stays chosen: a volume may be in the making there, or pods have gone for this one.
+        // Keep an already selected node: a volume may be provisioning there, or pods were preempted for this one.
         let chosen = claims.selected_node().or_else(|| nominated_node(pod));
         let chosen = chosen.and_then(|node| self.index_of(node)).filter(|index| feasible.contains(index));
         match (chosen, &feasible[..]) {
@@ -165,7 +166,7 @@ impl<'w> Cluster<'w> {
         }
     }
 
-    /// Why the node, as `info` has it, will not do: as it is now, and with the pods that are expected there.
+    /// Runs the filters on `info`, both without and with the node's nominated pods.
     fn filter_node(
         &self,
         state: &PreFilterState<'_, 'w>,
@@ -192,7 +193,7 @@ impl<'w> Cluster<'w> {
         )
     }
 
-    /// Whether the node, as `info` has it, would do for the pod if others were not there.
+    /// Returns whether the pod would fit on `info` if the pods in `removed` were removed.
     pub(super) fn would_fit(
         &self,
         pod: &Pod,
@@ -204,12 +205,12 @@ impl<'w> Cluster<'w> {
         self.filter_node(&state, info, index, removed).is_empty()
     }
 
-    /// Whether a pod ends anyway.
+    /// Returns whether the pod is terminating or preempted by this plan.
     pub(super) fn is_being_deleted(&self, pod: &Pod) -> bool {
         is_terminating(&pod.metadata) || self.evicted.contains(uid(&pod.metadata))
     }
 
-    /// The pods of a node that the world knows and that have not ended, by namespace and name.
+    /// Returns the node's unfinished cached pods, ordered by namespace and name.
     pub(super) fn pods_by_node(&mut self, index: usize) -> &[&'w Pod] {
         let (world, node) = (self.world, self.node(index));
         let by_node = self.pods_by_node.get_or_insert_with(|| {
@@ -224,7 +225,7 @@ impl<'w> Cluster<'w> {
         by_node.get(name(&node.metadata)).map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// The node with what the plan itself has put there, and nothing else.
+    /// Returns the node with only the pods that this plan has placed on it.
     pub(super) fn with_placed(&self, index: usize) -> NodeInfo<'w> {
         let mut info = NodeInfo::new(self.node(index));
         self.placed.iter().filter(|(node_index, _)| *node_index == index).for_each(|(_, pod)| info.add(pod));

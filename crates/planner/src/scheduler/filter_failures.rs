@@ -1,4 +1,4 @@
-//! Why nodes will not do for a pod, as data: the scheduler says it of all of them in one line, `stead why` node by
+//! Structured scheduler filter failures. The scheduler summarises them in one line, and `stead why` explains them per
 //! node.
 
 use std::fmt;
@@ -14,40 +14,40 @@ use crate::pods::{is_terminal, node_name};
 use crate::volume_binder::matching::volume_of;
 use crate::world::World;
 
-/// One reason why a node will not do. It reads as upstream's words for it.
+/// A reason why a pod does not fit a node. `Display` gives upstream's message.
 pub(crate) enum FilterFailure<'w> {
-    /// It takes no new pods.
+    /// The node is cordoned.
     Cordoned,
-    /// It is not Ready.
+    /// The node is not Ready.
     NotReady,
-    /// The pod's `nodeSelector` or required node affinity does not mean it.
+    /// The node does not match the pod's `nodeSelector` or required node affinity.
     NodeAffinity,
-    /// It has a taint that the pod does not tolerate.
+    /// The node has a taint that the pod does not tolerate.
     Taint(&'w Taint),
     /// This host port is taken.
     HostPort(i32),
-    /// There is too little of something.
+    /// The node has too little of a resource.
     InsufficientResource(Shortage),
-    /// The claim's volume is elsewhere.
+    /// The node does not match the node affinity of the PVC's volume.
     VolumeNodeConflict(&'w PersistentVolumeClaim),
-    /// The claim is for one pod alone, and another one uses it.
+    /// Another pod uses this `ReadWriteOncePod` PVC.
     ClaimInUse(&'w PersistentVolumeClaim, &'w Pod),
-    /// It has no volume to give for the claim.
+    /// No volume on the node matches the PVC.
     NoVolume(&'w PersistentVolumeClaim),
-    /// It lacks this label, by which the pod's spread constraints count.
+    /// The node lacks this topology key of the pod's spread constraints.
     MissingTopologyLabel(String),
-    /// With the pod there, the places that this label makes would differ by too many pods.
+    /// Placing the pod would exceed `maxSkew` for this topology key.
     MaxSkewExceeded(String),
-    /// No pod is near that the pod's required affinity wants there.
+    /// No pod in the topology domain matches the pod's required affinity.
     PodAffinity,
-    /// A pod is near that the pod's required anti-affinity does not want there.
+    /// A pod in the topology domain matches the pod's required anti-affinity.
     PodAntiAffinity,
-    /// A pod is near whose required anti-affinity does not want this one there.
+    /// An existing pod's required anti-affinity excludes this pod.
     ExistingPodAntiAffinity,
 }
 
 impl FilterFailure<'_> {
-    /// Whether it can be another answer when pods go from the node.
+    /// Returns whether removing pods from the node can resolve the failure.
     pub(super) fn is_resolvable_by_preemption(&self) -> bool {
         match self {
             Self::InsufficientResource(shortage) => shortage.requested <= shortage.capacity,
@@ -90,7 +90,7 @@ impl fmt::Display for FilterFailure<'_> {
     }
 }
 
-/// Why the node will not do for the pod: whatever stands first in the way, and nothing when it will.
+/// Runs the filters in order and returns the failures of the first that fails. Empty if the pod fits.
 pub(super) fn filter<'w>(state: &PreFilterState<'_, 'w>, info: &NodeInfo<'w>) -> Vec<FilterFailure<'w>> {
     let PreFilterState { world, pod, requests, claims, pod_affinity, spread, removed } = state;
     let node = info.node;
@@ -124,8 +124,8 @@ pub(super) fn filter<'w>(state: &PreFilterState<'_, 'w>, info: &NodeInfo<'w>) ->
     spread.filter(node).or_else(|| pod_affinity.filter(node)).into_iter().collect()
 }
 
-/// Every node and why it will not do for the pod beside those that are `assumed` to nodes; nothing where no node could
-/// help.
+/// Returns each node's filter failures, counting the pods in `assumed` as placed. Empty if the problem does not depend
+/// on the node.
 pub(crate) fn failures_by_node<'w>(
     world: &'w World,
     pod: &Pod,
@@ -143,7 +143,7 @@ pub(crate) fn failures_by_node<'w>(
     cluster.nodes.iter().map(|info| info.node).zip(failures).collect()
 }
 
-/// The pod of the node whose host port this pod wants.
+/// Returns the pod on the node that uses a host port that `pod` needs.
 pub(crate) fn port_holder<'w>(world: &'w World, node: &Node, pod: &Pod) -> Option<&'w Pod> {
     let pods = world.pods.iter().map(|other| &**other);
     let mut node_pods =
@@ -155,12 +155,12 @@ pub(crate) fn port_holder<'w>(world: &'w World, node: &Node, pod: &Pod) -> Optio
     })
 }
 
-/// The node that the claim's volume is tied to.
+/// Returns the node that the PVC's volume is tied to.
 pub(crate) fn node_of_claim<'w>(world: &'w World, claim: &PersistentVolumeClaim) -> Option<&'w str> {
     node_of_volume(volume_of(world, claim)?)
 }
 
-/// The node that the volume is tied to, where one name says it (`kubernetes.io/hostname In [NODE]`).
+/// Returns the volume's node if its affinity is exactly `kubernetes.io/hostname In [NODE]`.
 pub(crate) fn node_of_volume(volume: &PersistentVolume) -> Option<&str> {
     let affinity = volume.spec.as_ref()?.node_affinity.as_ref()?;
     let terms = &affinity.required.as_ref()?.node_selector_terms;

@@ -12,39 +12,39 @@ use crate::objects::namespace;
 use crate::pods::{is_terminal, node_name};
 use crate::world::World;
 
-/// By a label of nodes and its value: nodes that share both are one place.
+/// Counts per topology domain, keyed by node label and value.
 type TopologyCounts<'w> = HashMap<(&'w str, &'w str), i64>;
 
-/// What a pod counts that requires to have another one near it, where it is wished for by that one.
+/// The score weight of an existing pod's required affinity term that matches the new pod.
 const HARD_POD_AFFINITY_WEIGHT: i64 = 1;
 
-/// The places that a node is part of, of those that are known.
+/// Returns the counts of the topology domains that the node belongs to.
 fn counts_for_node<'p>(counts: &'p TopologyCounts<'_>, node: &'p Node) -> impl Iterator<Item = i64> + 'p {
     let labels = node.metadata.labels.iter().flatten();
     labels.filter_map(|(key, value)| counts.get(&(key.as_str(), value.as_str())).copied())
 }
 
-/// The place that a node is part of, as this label has it.
+/// Returns the node's label and value for a topology key.
 pub(super) fn topology_pair<'w>(node: &'w Node, key: &str) -> Option<(&'w str, &'w str)> {
     let (key, value) = node.metadata.labels.as_ref()?.get_key_value(key)?;
     Some((key, value))
 }
 
-/// Which places hold pods that a new one wants near it, or that keep it away.
+/// The topology domains that attract or exclude the pod being scheduled.
 pub(super) struct InterPodAffinity<'w> {
     terms: AffinityTerms,
-    /// Where pods are that all of [`AffinityTerms::affinity`] mean.
+    /// The domains with pods that match all of [`AffinityTerms::affinity`].
     affinity_counts: TopologyCounts<'w>,
-    /// Whether it is such a pod itself.
+    /// Whether the pod matches its own affinity terms.
     matches_itself: bool,
-    /// Where pods are that one of [`AffinityTerms::anti_affinity`] means.
+    /// The domains with pods that match any of [`AffinityTerms::anti_affinity`].
     anti_affinity_counts: TopologyCounts<'w>,
-    /// Where pods are that do not want it near.
+    /// The domains with pods whose anti-affinity matches the new pod.
     existing_anti_affinity_counts: TopologyCounts<'w>,
 }
 
 impl<'w> InterPodAffinity<'w> {
-    /// `indexes`: the pods that there are, all layers together.
+    /// Computes the state for `pod`. The existing pods are the sum of the indexes in `indexes`.
     pub(super) fn compute(world: &'w World, indexes: &[&PodIndex], pod: &Pod) -> Self {
         let terms = AffinityTerms::from_pod(pod);
         let [mut affinity_counts, mut anti_affinity_counts, mut existing_anti_affinity_counts] =
@@ -83,13 +83,13 @@ impl<'w> InterPodAffinity<'w> {
         Self { terms, affinity_counts, matches_itself, anti_affinity_counts, existing_anti_affinity_counts }
     }
 
-    /// Why the pod cannot be on the node, if it cannot.
+    /// Returns the failure if affinity or anti-affinity excludes the node.
     pub(super) fn filter(&self, node: &'w Node) -> Option<FilterFailure<'w>> {
         let has = |counts: &TopologyCounts<'w>, term: &AffinityTerm| {
             topology_pair(node, &term.topology_key).is_some_and(|pair| counts.contains_key(&pair))
         };
         let required = &self.terms.affinity;
-        // The first of a group that wants to be together finds nobody there: it may begin anywhere.
+        // The first pod of a group with affinity to itself has no match yet, and may start anywhere.
         let is_first_of_group = || {
             let has_topology_keys =
                 required.iter().all(|term| topology_pair(node, &term.topology_key).is_some());
@@ -110,7 +110,7 @@ impl<'w> InterPodAffinity<'w> {
     }
 }
 
-/// Counts pods in the place of a node, unless that is gone.
+/// Adds `pods` to the count of the node's topology domain, if the node still exists.
 fn add_count<'w>(
     counts: &mut TopologyCounts<'w>,
     world: &'w World,
@@ -124,7 +124,7 @@ fn add_count<'w>(
     }
 }
 
-/// How much the pod, and those that are there, would like it to be on each of the nodes.
+/// Scores each node by the affinity of the pod and of existing pods.
 pub(super) fn scores(world: &World, indexes: &[&PodIndex], pod: &Pod, nodes: &[&Node]) -> Vec<i64> {
     let (mut counts, terms) = (TopologyCounts::new(), AffinityTerms::from_pod(pod));
     for index in indexes {
@@ -147,8 +147,8 @@ pub(super) fn scores(world: &World, indexes: &[&PodIndex], pod: &Pod, nodes: &[&
     nodes.iter().map(|node| counts_for_node(&counts, node).sum()).collect()
 }
 
-/// A pod on the node, or elsewhere in its place, that keeps the new one away, with the label that makes it one place:
-/// for people who want to know. `is_own_rule`: the new one does not want it near; else it is the other way round.
+/// Returns a pod in the node's topology domain that conflicts with `pod`, and the topology key, for diagnostics.
+/// `is_own_rule` selects `pod`'s own anti-affinity instead of the other pod's.
 pub(crate) fn conflicting_pod<'w>(
     world: &'w World,
     node: &Node,

@@ -1,7 +1,7 @@
-//! Which node a pod runs on (`pkg/scheduler`): filter, score, bind.
+//! The scheduler (`pkg/scheduler`): filter, score, bind.
 //!
-//! One plan looks at all waiting pods together, the eldest first, and counts each that it places: two pods
-//! never get the same room. Reasons in `waiting_on` are those of [`reasons`].
+//! One plan handles all pending pods, by priority and then age, and accounts for each placement, so capacity is never
+//! assigned twice. [`reasons`] lists the reasons in `waiting_on`.
 
 mod admission;
 mod affinity;
@@ -48,24 +48,24 @@ use crate::pods::{is_terminal, node_name, spec};
 use crate::world::{Key, KindName, Object, World};
 use cluster::Cluster;
 
-/// The name by which pods ask for this scheduler.
+/// The `schedulerName` of this scheduler.
 pub const SCHEDULER_NAME: &str = "default-scheduler";
 
-/// Why a pod has no node (the reasons in the scheduler's `waiting_on`), or has to leave the one that it has.
+/// The reasons in the scheduler's `waiting_on`, and the preemption reasons.
 pub mod reasons {
-    /// No node will do; the message says why, node by node.
+    /// No node fits. The message summarises the filter failures.
     pub const UNSCHEDULABLE: &str = "Unschedulable";
-    /// A claim that the pod mounts does not exist, is going, or has no volume yet.
+    /// A PVC that the pod mounts is missing, terminating or unbound.
     pub const CLAIM_NOT_READY: &str = "ClaimNotReady";
-    /// A node is chosen; the claim's volume is being made there.
+    /// A node is selected, and the PVC's volume is being provisioned there.
     pub const VOLUME_BINDING: &str = "VolumeBinding";
     /// The pod has scheduling gates.
     pub const SCHEDULING_GATED: &str = "SchedulingGated";
-    /// Pods of lower priority were deleted for this one, and have not ended yet.
+    /// Preempted lower-priority pods are still terminating.
     pub const PREEMPTING: &str = "Preempting";
-    /// An event on a pod: it was deleted for one of higher priority.
+    /// Event reason: the pod was deleted for one of higher priority.
     pub const PREEMPTED: &str = "Preempted";
-    /// The reason of the condition `DisruptionTarget` of such a pod.
+    /// The `DisruptionTarget` reason of a preempted pod.
     pub const PREEMPTION_BY_SCHEDULER: &str = "PreemptionByScheduler";
 }
 
@@ -95,7 +95,7 @@ impl Planner for Scheduler {
                     || is_deleted
                     || current.is_some_and(|current| affects_pending_pods(world, pod, current))
             }
-            // Pods can want to be near others of namespaces with certain labels.
+            // Pod affinity terms can select namespaces by label.
             Object::Namespace(_) => world.pods.aggregate().pending(&world.pods).next().is_some(),
             Object::Node(_)
             | Object::PersistentVolume(_)
@@ -120,14 +120,14 @@ impl Planner for Scheduler {
         for pod in pending {
             schedule::schedule(&mut cluster, pod, now, &mut plan);
         }
-        // A pod is sent away only once it says why.
+        // A victim's `DisruptionTarget` condition must be written before it is deleted.
         plan.independent = cluster.evicted.is_empty();
         plan
     }
 }
 
-/// Whether somebody waits for whom it may matter what has become of a pod that was as `before`: it has let go of
-/// something, counts for others by other labels, or has just come to a node without having waited for one.
+/// Returns whether a pod's change may affect pending pods: it released resources, matches affinity terms differently,
+/// or was just created with a node already assigned.
 fn affects_pending_pods(world: &World, before: &Arc<Pod>, now: &Arc<Pod>) -> bool {
     if world.pods.aggregate().pending(&world.pods).next().is_none() {
         return false;
@@ -144,7 +144,7 @@ fn affects_pending_pods(world: &World, before: &Arc<Pod>, now: &Arc<Pod>) -> boo
     })
 }
 
-/// Pods of one moment go by name, and by number where their names end in one.
+/// Returns the tie-breaker for pods of equal age: the name, with a trailing ordinal compared numerically.
 fn name_order(pod: &Pod) -> (String, i64) {
     let name = name(&pod.metadata);
     crate::stateful_set::parent_and_ordinal(name)
@@ -159,12 +159,12 @@ fn needs_scheduling(pod: &Pod) -> bool {
         && !is_terminal(pod)
 }
 
-/// How important the pod is (`PodPriority`).
+/// Returns the pod's priority (`PodPriority`).
 fn priority(pod: &Pod) -> i32 {
     spec(pod).and_then(|spec| spec.priority).unwrap_or(0)
 }
 
-/// The node where room is being made for the pod.
+/// Returns the node on which pods are being preempted for this pod.
 fn nominated_node(pod: &Pod) -> Option<&str> {
     pod.status.as_ref()?.nominated_node_name.as_deref().filter(|node| !node.is_empty())
 }

@@ -1,7 +1,7 @@
-//! Who waits for a node, and what nodes have given to those that are placed (`pkg/scheduler/backend/{cache,queue}`).
+//! The scheduler's cache and queue: pending pods and per-node resource usage (`pkg/scheduler/backend/{cache,queue}`).
 //!
-//! It is kept with the world's pods and changes with each of them, so that a plan for one pod does not have to look at
-//! a thousand others. Room can also be given to pods that are being made ([`super::reservation`]).
+//! The state is updated with every pod change, so scheduling one pod needs no scan of the others. Capacity can also be
+//! reserved for pods that are being created ([`super::reservation`]).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -17,30 +17,30 @@ use crate::objects::name;
 use crate::pods::{is_terminal, node_name};
 use crate::world::{Aggregate, Key, Pods};
 
-/// See the module.
+/// The incrementally maintained scheduling state of all pods.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Placements {
-    /// By the node's name, whether there is such a node or not.
+    /// Usage by node name, even if the node does not exist.
     usage: HashMap<Box<str>, NodeUsage>,
-    /// The same pods by their labels, and by what they ask of others.
+    /// The bound pods, indexed by labels and affinity terms.
     pod_index: PodIndex,
-    /// How many of them have each priority.
+    /// The number of bound pods at each priority.
     priorities: BTreeMap<i32, usize>,
-    /// The pods that want a node from this scheduler.
+    /// The pending pods of this scheduler.
     pending: BTreeSet<Arc<Key>>,
-    /// How many pods have room that are being made.
+    /// The number of reservations for pods that are being created.
     reservations: usize,
 }
 
-/// What the pods of one node have.
+/// The resources used by one node's pods.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct NodeUsage {
     pods: usize,
-    /// By resource. Wide enough for any number of pods that each ask for as much as can be written.
+    /// Total requests by resource. `i128` cannot overflow even if every pod requests the maximum.
     requested: BTreeMap<Box<str>, i128>,
-    /// See [`default_requests`].
+    /// The sum of the pods' default requests for scoring ([`default_requests`]).
     default_requests: [i64; 2],
-    /// With how many pods have each: two that came there by force may share one.
+    /// The number of pods using each host port. Pods that bypassed the scheduler may share one.
     host_ports: BTreeMap<HostPort, usize>,
 }
 
@@ -56,7 +56,7 @@ impl Aggregate<Pod> for Placements {
         let is_same = |((old, from), (new, to)): (BoundPod<'_>, BoundPod<'_>)| {
             from == to && is_indexed_identically(old, new)
         };
-        // Most changes are of what a pod says of itself.
+        // Most changes are status updates, which do not affect the index.
         if !old.zip(new_bound).is_some_and(is_same) {
             old.into_iter().for_each(|(pod, node)| self.pod_index.remove(pod, node));
             new_bound.into_iter().for_each(|(pod, node)| self.pod_index.add(pod, node));
@@ -69,7 +69,7 @@ impl Aggregate<Pod> for Placements {
     }
 }
 
-/// A pod that takes something of a node, with the node's name.
+/// An unfinished, bound pod and its node's name.
 type BoundPod<'p> = (&'p Pod, &'p str);
 
 fn bound_pod(pod: &Pod) -> Option<BoundPod<'_>> {
@@ -77,32 +77,32 @@ fn bound_pod(pod: &Pod) -> Option<BoundPod<'_>> {
 }
 
 impl Placements {
-    /// Gives room to a pod that is being made.
+    /// Reserves capacity for a pod that is being created.
     pub(super) fn reserve(&mut self, pod: &Pod, node: &str) {
         self.reservations += 1;
         self.add_usage(pod, node);
         self.pod_index.add(pod, node);
     }
 
-    /// Takes back what [`Self::reserve`] gave.
+    /// Releases a reservation made by [`Self::reserve`].
     pub(super) fn unreserve(&mut self, pod: &Pod, node: &str) {
         self.reservations -= 1;
         self.remove_usage(pod, node);
         self.pod_index.remove(pod, node);
     }
 
-    /// Whether pods that are being made have room. For a moment such a pod counts twice: until its creator knows that
-    /// the world holds it.
+    /// Returns whether any reservation exists. A reserved pod briefly counts twice, until its creator sees it in the
+    /// cache.
     pub(super) fn has_reservations(&self) -> bool {
         self.reservations > 0
     }
 
-    /// The pods that have a node, by their labels and what they ask of others.
+    /// Returns the index of bound pods.
     pub(super) fn pod_index(&self) -> &PodIndex {
         &self.pod_index
     }
 
-    /// Whether a pod has a node that is less important than this priority says.
+    /// Returns whether any bound pod has a lower priority.
     pub(super) fn has_lower_priority(&self, priority: i32) -> bool {
         self.priorities.first_key_value().is_some_and(|(lowest, _)| *lowest < priority)
     }
@@ -151,7 +151,7 @@ impl Placements {
         usage.host_ports.retain(|_, pods| *pods > 0);
     }
 
-    /// The node with what is taken of it.
+    /// Returns the node with its current usage.
     pub(super) fn node_info<'w>(&'w self, node: &'w Node) -> NodeInfo<'w> {
         let mut info = NodeInfo::new(node);
         if let Some(usage) = self.usage.get(name(&node.metadata)) {
@@ -164,7 +164,7 @@ impl Placements {
         info
     }
 
-    /// The pods that want a node from this scheduler, by namespace and name.
+    /// Returns this scheduler's pending pods, ordered by namespace and name.
     pub(super) fn pending<'w>(&'w self, pods: &'w Pods) -> impl Iterator<Item = &'w Arc<Pod>> {
         self.pending.iter().filter_map(|key| pods.get(&key.namespace, &key.name))
     }
@@ -177,7 +177,7 @@ mod tests {
 
     use super::*;
 
-    /// A pod that asks for something, somewhere, in some state.
+    /// Generates a pod with arbitrary requests, node and phase.
     fn pod() -> impl Strategy<Value = Value> {
         let node = prop::option::of(prop::sample::select(vec!["a", "b"]));
         let phase = prop::sample::select(vec!["Pending", "Running", "Failed"]);
@@ -202,7 +202,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever came and went: it is what adding up the pods that are there comes to.
+        /// After any sequence of changes, the incremental state equals a full rebuild.
         #[test]
         fn incremental_state_matches_full_rebuild(steps in prop::collection::vec((0_usize..5, prop::option::of(pod())), 0..40)) {
             let mut world = crate::World::default();
@@ -225,7 +225,7 @@ mod tests {
                 rebuilt.update(&Arc::new(Key::from_meta(&pod.metadata)), None, Some(pod));
             }
             let mut incremental = world.pods.aggregate().clone();
-            // Nobody misses what nobody asks for any more.
+            // A zero total is equivalent to a missing entry.
             for usage in incremental.usage.values_mut().chain(rebuilt.usage.values_mut()) {
                 usage.requested.retain(|_, sum| *sum != 0);
             }

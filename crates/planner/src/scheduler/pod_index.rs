@@ -1,8 +1,7 @@
-//! Where pods are, by their labels and by what they ask of others: what pod affinity and spreading count.
+//! An index of pods per node, by labels and by affinity terms, for inter-pod affinity and topology spread.
 //!
-//! Pods that are alike are counted together, so that a thousand replicas are looked at as one. It is kept with the
-//! world's pods ([`super::Placements`]), and made anew for what a plan adds to them or takes away: there, counts can be
-//! below zero.
+//! Identical pods share an entry, so a thousand replicas are matched once. One index is maintained with the pod cache
+//! ([`super::Placements`]). A plan records its additions and removals in further indexes, whose counts can be negative.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -17,47 +16,47 @@ use crate::job::COMPLETION_INDEX;
 use crate::objects::{is_terminating, namespace};
 use crate::stateful_set::{POD_INDEX_LABEL, POD_NAME_LABEL};
 
-/// Labels by which pods differ that were made from one template.
+/// The labels that differ between pods of the same template.
 const PER_POD_LABELS: [&str; 3] = [POD_NAME_LABEL, POD_INDEX_LABEL, COMPLETION_INDEX];
 
 type LabelSet = BTreeMap<String, String>;
 
-/// So many pods.
+/// The number of pods in an index entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct PodCount {
-    /// All that have not ended.
+    /// The number of unfinished pods.
     pub(super) all: i64,
-    /// Those of them that are not being deleted.
+    /// The number of unfinished pods that are not terminating.
     pub(super) active: i64,
 }
 
-/// Pods with the same labels, but for [`PER_POD_LABELS`].
+/// Pods whose labels are identical except for [`PER_POD_LABELS`].
 #[derive(Clone, Debug, Default, PartialEq)]
 struct LabelGroup {
-    /// By the node's name.
+    /// Counts by node name.
     by_node: HashMap<Box<str>, PodCount>,
-    /// The same by the labels that each has for itself.
+    /// Counts by per-pod labels and node name.
     by_pod_labels: HashMap<(LabelSet, Box<str>), PodCount>,
 }
 
-/// Pods that ask the same of others.
+/// Pods with identical affinity terms.
 #[derive(Clone, Debug, PartialEq)]
 struct AffinityGroup {
     terms: Arc<AffinityTerms>,
-    /// By the node's name.
+    /// Counts by node name.
     by_node: HashMap<Box<str>, i64>,
 }
 
-/// See the module.
+/// Pod counts per node, grouped by labels and by affinity terms.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct PodIndex {
-    /// By namespace and labels.
+    /// Groups by namespace and shared labels.
     by_labels: HashMap<Box<str>, HashMap<LabelSet, LabelGroup>>,
-    /// By what they ask, as text.
+    /// Groups by serialized affinity terms.
     by_affinity: HashMap<String, AffinityGroup>,
 }
 
-/// Whether two versions of a pod on the same node count alike.
+/// Returns whether two versions of a pod on the same node have the same index entries.
 pub(super) fn is_indexed_identically(one: &Pod, other: &Pod) -> bool {
     let affinity = terms::affinity;
     one.metadata.labels == other.metadata.labels
@@ -66,12 +65,12 @@ pub(super) fn is_indexed_identically(one: &Pod, other: &Pod) -> bool {
 }
 
 impl PodIndex {
-    /// Counts the pod in on the node of this name.
+    /// Adds the pod to the named node's counts.
     pub(super) fn add(&mut self, pod: &Pod, node: &str) {
         self.update(pod, node, 1);
     }
 
-    /// Counts it out.
+    /// Removes the pod from the named node's counts.
     pub(super) fn remove(&mut self, pod: &Pod, node: &str) {
         self.update(pod, node, -1);
     }
@@ -110,8 +109,8 @@ impl PodIndex {
         }
     }
 
-    /// Tells on which nodes pods are for which `matches` holds, by their namespace and labels. `selectors` are those
-    /// that it asks.
+    /// Calls `visit` with the node and count of each entry whose namespace and labels satisfy `matches`. `selectors`
+    /// are the selectors that `matches` evaluates.
     pub(super) fn for_each_match<'s>(
         &self,
         selectors: impl IntoIterator<Item = &'s Selector>,
@@ -135,13 +134,13 @@ impl PodIndex {
         }
     }
 
-    /// What pods ask of others, with how many of them are on which node.
+    /// Returns each distinct set of affinity terms with its pod counts per node.
     pub(super) fn by_affinity(&self) -> impl Iterator<Item = (&AffinityTerms, &HashMap<Box<str>, i64>)> {
         self.by_affinity.values().map(|entry| (&*entry.terms, &entry.by_node))
     }
 }
 
-/// The labels of one pod: those of its own, and those that it shares.
+/// A pod's per-pod labels combined with its shared labels.
 struct MergedLabels<'l>(&'l LabelSet, &'l LabelSet);
 
 impl Labels for MergedLabels<'_> {
@@ -150,7 +149,7 @@ impl Labels for MergedLabels<'_> {
     }
 }
 
-/// Changes an entry, and drops it when nothing is left of it.
+/// Updates a map entry and removes it if it becomes empty.
 fn adjust<K: Eq + Hash, V>(
     map: &mut HashMap<K, V>,
     key: K,

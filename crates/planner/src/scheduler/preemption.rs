@@ -1,4 +1,4 @@
-//! Which pods have to go so that a more important one has room
+//! Selects the pods to preempt so that a higher-priority pod fits
 //! (`pkg/scheduler/framework/{preemption,plugins/defaultpreemption}`).
 
 use std::cmp::Reverse;
@@ -18,27 +18,27 @@ use crate::plan::{EventType, Plan};
 use crate::pods::{DISRUPTION_TARGET, condition, spec, status_with_condition};
 use crate::world::{Key, World, object_ref};
 
-/// What can be done for a pod that no node takes as it is.
+/// The result of attempting preemption for an unschedulable pod.
 pub(super) enum PreemptionResult<'w> {
-    /// These pods have to go from a node, and perhaps some go already.
+    /// These victims must be deleted. Some may already be terminating.
     Evict(Victims<'w>),
-    /// Pods have been sent away for it, and one of them has not ended yet.
+    /// Preemption has already happened, and this victim is still terminating.
     InProgress(&'w Pod),
-    /// Nothing.
+    /// Preemption cannot help.
     None,
 }
 
-/// Pods that have to go from one node.
+/// The pods to preempt on one node.
 pub(super) struct Victims<'w> {
-    /// The node's place in the cluster's list.
+    /// The node's index in the cluster's node list.
     pub(super) node: usize,
-    /// The most important one first; those that are going already come last.
+    /// The victims, highest priority first and terminating pods last.
     pub(super) pods: Vec<&'w Pod>,
-    /// How many of them their budgets would keep.
+    /// The number of victims whose deletion violates a PDB.
     violations: usize,
 }
 
-/// Looks for room that less important pods have. `failures` say why the nodes do not take the pod as they are.
+/// Finds lower-priority pods whose removal lets the pod fit. `failures` are each node's current filter failures.
 pub(super) fn preempt<'w>(
     cluster: &mut Cluster<'w>,
     pod: &'w Pod,
@@ -66,7 +66,7 @@ pub(super) fn preempt<'w>(
     best.map_or(PreemptionResult::None, PreemptionResult::Evict)
 }
 
-/// Whether the pod ends because the scheduler has sent it away.
+/// Returns whether the pod is terminating because the scheduler preempted it.
 fn is_preempted(pod: &Pod) -> bool {
     is_terminating(&pod.metadata) && condition(pod, DISRUPTION_TARGET).is_some_and(is_preemption_condition)
 }
@@ -75,8 +75,8 @@ fn is_preemption_condition(existing: &PodCondition) -> bool {
     existing.status == "True" && existing.reason.as_deref() == Some(reasons::PREEMPTION_BY_SCHEDULER)
 }
 
-/// The fewest pods that have to go from a node, the least important ones: all that are less important than the new one
-/// are thought away, and then taken in again as long as it still fits (`SelectVictimsOnNode`).
+/// Selects a minimal set of victims: removes all lower-priority pods, then restores each one as long as the new pod
+/// still fits (`SelectVictimsOnNode`).
 fn select_victims<'w>(
     cluster: &mut Cluster<'w>,
     index: usize,
@@ -100,7 +100,7 @@ fn select_victims<'w>(
         (cluster.is_being_deleted(other), Reverse(priority(other)), start_time(other), name(&other.metadata))
     });
     let violating = pdb_violating_pods(cluster, &lower_priority);
-    // Those that a budget keeps are taken in first.
+    // Restore the pods that a PDB protects first.
     lower_priority.sort_by_key(|other| !violating.contains(uid(&other.metadata)));
     let (mut pods, mut violations) = (Vec::new(), 0);
     for other in lower_priority {
@@ -119,13 +119,13 @@ fn select_victims<'w>(
     Some(Victims { node: index, pods, violations })
 }
 
-/// When the pod began; one that has not is the youngest.
+/// Returns the pod's start time. A pod that has not started counts as youngest.
 fn start_time(pod: &Pod) -> Timestamp {
     let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
     started.map_or(Timestamp::MAX, |time| time.0)
 }
 
-/// The uids of pods that may not go as their PodDisruptionBudgets have it, the most important ones being asked first
+/// Returns the UIDs of pods whose deletion would violate a PDB. Budgets are charged in priority order
 /// (`filterPodsWithPDBViolation`).
 fn pdb_violating_pods<'w>(cluster: &Cluster<'w>, pods: &[&'w Pod]) -> BTreeSet<&'w str> {
     let world: &'w World = cluster.world;
@@ -150,20 +150,20 @@ fn pdb_violating_pods<'w>(cluster: &Cluster<'w>, pods: &[&'w Pod]) -> BTreeSet<&
     active.filter(|pod| violates(pod)).map(|pod| uid(&pod.metadata)).collect()
 }
 
-/// What upstream compares, in its order: the least is chosen, and the first node of equals.
+/// Upstream's criteria for comparing candidates, in order. The lowest cost wins, and the first node on a tie.
 type Cost = (usize, Option<i32>, i64, usize, Reverse<Timestamp>);
 
 fn cost(cluster: &Cluster<'_>, candidate: &Victims<'_>) -> Cost {
     let victims: Vec<&&Pod> = candidate.pods.iter().filter(|pod| !cluster.is_being_deleted(pod)).collect();
     let highest = victims.iter().map(|pod| priority(pod)).max();
-    // So that more pods cost more, also where priorities are below zero.
+    // Offset the priorities so that more victims cost more even if priorities are negative.
     let sum = victims.iter().map(|pod| i64::from(priority(pod)) - i64::from(i32::MIN)).sum();
     let most_important = victims.iter().filter(|pod| Some(priority(pod)) == highest);
     let earliest = most_important.map(|pod| start_time(pod)).min().unwrap_or(Timestamp::MAX);
     (candidate.violations, highest, sum, victims.len(), Reverse(earliest))
 }
 
-/// Sends the pods away that have not gone yet.
+/// Deletes the victims that are not already terminating.
 pub(super) fn do_plan_eviction<'w>(
     cluster: &mut Cluster<'w>,
     candidate: &Victims<'w>,

@@ -1,4 +1,4 @@
-//! What pods ask for and what nodes have (`pkg/scheduler/framework/plugins/noderesources`).
+//! Pod resource requests and node capacity (`pkg/scheduler/framework/plugins/noderesources`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -19,19 +19,19 @@ pub(super) type HostPort = (String, String, i32);
 /// The resource that counts pods.
 const PODS: &str = "pods";
 
-/// Too little of something: millicores for `cpu`, bytes or units for all else.
+/// An insufficient resource. Amounts are millicores for `cpu`, and bytes or units otherwise.
 pub(crate) struct Shortage {
-    /// `memory`.
+    /// The resource name, such as `memory`.
     pub(crate) resource: String,
-    /// What the pod asks for.
+    /// The pod's request.
     pub(crate) requested: i64,
-    /// What other pods have asked for.
+    /// The total requests of other pods.
     pub(crate) used: i64,
-    /// What there is for pods.
+    /// The node's allocatable amount.
     pub(crate) capacity: i64,
 }
 
-/// The scheduler's words for it.
+/// Formats the shortage as upstream's scheduler does.
 impl fmt::Display for Shortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.resource == PODS {
@@ -41,23 +41,23 @@ impl fmt::Display for Shortage {
     }
 }
 
-/// One node and what is taken of it.
+/// A node and the resources that its pods use.
 #[derive(Clone)]
 pub(super) struct NodeInfo<'w> {
     /// The node.
     pub(super) node: &'w Node,
-    /// What its pods ask for, all together; `pods` counts them.
+    /// The total requests of the node's pods. `pods` is their number.
     pub(super) requested: ResourceAmounts<'w>,
-    /// What it has for pods.
+    /// The node's allocatable resources.
     pub(super) allocatable: ResourceAmounts<'w>,
     /// Host ports that are taken.
     pub(super) host_ports: BTreeSet<HostPort>,
-    /// What its pods count for besides where nodes are compared: see [`default_requests`].
+    /// The sum of the pods' default requests for scoring ([`default_requests`]).
     pub(super) default_requests: [i64; 2],
 }
 
 impl<'w> NodeInfo<'w> {
-    /// A node with nothing on it.
+    /// Creates the info for a node without pods.
     pub(super) fn new(node: &'w Node) -> Self {
         let status = node.status.as_ref();
         let amounts = status.and_then(|s| s.allocatable.as_ref().or(s.capacity.as_ref()));
@@ -75,14 +75,14 @@ impl<'w> NodeInfo<'w> {
         }
     }
 
-    /// Counts a pod in.
+    /// Adds a pod's usage to the node.
     pub(super) fn add(&mut self, pod: &'w Pod) {
         add(&mut self.requested, requests_with_pod_slot(pod));
         self.host_ports.extend(host_ports(pod));
         add_default_requests(&mut self.default_requests, default_requests(pod), 1);
     }
 
-    /// What there is too little of for a pod that asks for this ([`requests`]).
+    /// Returns the resources that are insufficient for these [`requests`].
     pub(super) fn shortages(&self, desired: &ResourceAmounts<'_>) -> Vec<Shortage> {
         let amount_of =
             |amounts: &ResourceAmounts<'_>, resource: &str| amounts.get(resource).copied().unwrap_or(0);
@@ -102,7 +102,7 @@ impl<'w> NodeInfo<'w> {
         needed.into_iter().filter_map(to_shortage).collect()
     }
 
-    /// The first host port that the pod wants and that is taken.
+    /// Returns the pod's first host port that is already in use.
     pub(super) fn port_conflict(&self, pod: &Pod) -> Option<i32> {
         let is_taken = |(address, protocol, port): &HostPort| {
             self.host_ports.iter().any(|(used_address, used_protocol, used_port)| {
@@ -118,7 +118,7 @@ impl<'w> NodeInfo<'w> {
 /// All addresses of a host.
 const ANY_ADDRESS: &str = "0.0.0.0";
 
-/// Those of the containers and the sidecars (`schedutil.GetHostPorts`).
+/// Returns the host ports of the pod's containers and sidecars (`schedutil.GetHostPorts`).
 pub(super) fn host_ports(pod: &Pod) -> impl Iterator<Item = HostPort> {
     ports_on_host(pod).filter_map(|port| {
         let address =
@@ -127,13 +127,13 @@ pub(super) fn host_ports(pod: &Pod) -> impl Iterator<Item = HostPort> {
     })
 }
 
-/// The ports of containers and sidecars that are to be the host's too.
+/// Returns the container and sidecar ports that set `hostPort`.
 pub(crate) fn ports_on_host(pod: &Pod) -> impl Iterator<Item = &ContainerPort> {
     let ports = long_running_containers(pod).flat_map(|container| container.ports.iter().flatten());
     ports.filter(|port| port.host_port.is_some_and(|number| number > 0))
 }
 
-/// What a pod asks for, with its overhead.
+/// Returns a pod's total requests, including overhead.
 pub(super) fn requests(pod: &Pod) -> ResourceAmounts<'_> {
     let Some(spec) = spec(pod) else { return ResourceAmounts::new() };
     let init = spec.init_containers.iter().flatten();
@@ -146,16 +146,16 @@ pub(super) fn requests(pod: &Pod) -> ResourceAmounts<'_> {
     requests
 }
 
-/// What a pod asks for of one resource.
+/// Returns a pod's request for one resource.
 pub(crate) fn requested(pod: &Pod, resource: &str) -> i64 {
     requests(pod).get(resource).copied().unwrap_or_default()
 }
 
-/// The resources by which nodes are compared, with what a container counts for that asks for none of them: whoever asks
-/// for nothing is spread, too (`DefaultMilliCPURequest`, `DefaultMemoryRequest`).
+/// The resources used for scoring, with the default for containers that do not request them, so that such pods are
+/// spread too (`DefaultMilliCPURequest`, `DefaultMemoryRequest`).
 pub(super) const SCORED_RESOURCES: [(&str, i64); 2] = [("cpu", 100), ("memory", 200 << 20)];
 
-/// What the containers of a pod count for by [`SCORED_RESOURCES`], as they do not say it themselves.
+/// Sums the [`SCORED_RESOURCES`] defaults for the pod's containers that have no request.
 pub(super) fn default_requests(pod: &Pod) -> [i64; 2] {
     let containers = spec(pod).map(|spec| spec.containers.as_slice()).unwrap_or_default();
     SCORED_RESOURCES.map(|(resource, fallback)| {
@@ -167,20 +167,20 @@ pub(super) fn default_requests(pod: &Pod) -> [i64; 2] {
     })
 }
 
-/// Counts so many pods in, or out.
+/// Adds the default requests of `pods` pods, or subtracts them if it is negative.
 pub(super) fn add_default_requests(sum: &mut [i64; 2], per_pod: [i64; 2], pods: i64) {
     sum.iter_mut().zip(per_pod).for_each(|(sum, amount)| *sum += pods * amount);
 }
 
-/// What a pod takes of its node: what it asks for, and the place of one pod.
+/// Returns a pod's requests plus one unit of the `pods` resource.
 pub(super) fn requests_with_pod_slot(pod: &Pod) -> ResourceAmounts<'_> {
     let mut all = requests(pod);
     all.insert(PODS, 1);
     all
 }
 
-/// What a container asks for, or still has where a resize is under way, whichever is more; what cannot be had counts
-/// for nothing (`determineContainerReqs` of `resourcehelper`).
+/// Returns the maximum of a container's desired, allocated and actual requests. An infeasible resize is ignored
+/// (`determineContainerReqs` of `resourcehelper`).
 fn effective_requests<'p>(pod: &'p Pod, container: &'p Container) -> ResourceAmounts<'p> {
     let status = container_statuses(pod).find(|status| status.name == container.name);
     let actual = status.and_then(|status| status.resources.as_ref()?.requests.as_ref());

@@ -1,4 +1,4 @@
-//! One pod: to its node, or why not.
+//! The scheduling cycle for one pod.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use crate::pods::{UNSCHEDULABLE_GRACE_PERIOD, condition};
 use crate::volume_binder::matching::volume_name;
 use crate::world::{World, object_ref};
 
-/// Finds a node for the pod, makes room for it on one, or says why there is none.
+/// Binds the pod to a node, preempts other pods for it, or reports why it is unschedulable.
 pub(super) fn schedule<'w>(cluster: &mut Cluster<'w>, pod: &'w Pod, now: Timestamp, plan: &mut Plan) {
     let gates = gates(pod);
     if !gates.is_empty() {
@@ -47,7 +47,7 @@ pub(super) fn schedule<'w>(cluster: &mut Cluster<'w>, pod: &'w Pod, now: Timesta
     }
 }
 
-/// Sends pods away that are less important, or says that nothing helps.
+/// Preempts lower-priority pods, or marks the pod unschedulable.
 fn try_preemption<'w>(
     cluster: &mut Cluster<'w>,
     pod: &'w Pod,
@@ -57,7 +57,7 @@ fn try_preemption<'w>(
     plan: &mut Plan,
 ) {
     let message = unschedulable_message(failures);
-    // Room that is reserved may be free in a moment: then somebody looks again.
+    // Reserved capacity may be released shortly, which requeues the scheduler.
     if cluster.world.pods.aggregate().has_reservations() {
         plan.wait(pod, pod, reasons::UNSCHEDULABLE, message);
         return;
@@ -92,7 +92,7 @@ fn preemption_message(pods: usize, node: &str) -> String {
     }
 }
 
-/// Binds the pod, or asks for its volumes on the node first.
+/// Binds the pod, or first requests its volumes on the node.
 fn bind(pod: &Pod, node: &Node, claims: &PodClaims<'_>, plan: &mut Plan) {
     let node_name = name(&node.metadata);
     for claim in volumes::unselected(claims, node) {
@@ -113,15 +113,15 @@ fn bind(pod: &Pod, node: &Node, claims: &PodClaims<'_>, plan: &mut Plan) {
     plan.record(&pod, EventType::Normal, SCHEDULED, scheduled_message(&pod, node_name));
 }
 
-/// The reason of the event that tells of a pod's node.
+/// The reason of the event that is recorded when a pod is bound.
 pub const SCHEDULED: &str = "Scheduled";
 
-/// What that event says.
+/// Returns the message of the `Scheduled` event.
 pub fn scheduled_message(pod: &ObjectRef, node: &str) -> String {
     format!("Successfully assigned {}/{} to {node}", pod.namespace, pod.name)
 }
 
-/// `0/1 nodes are available: 1 Insufficient memory.`
+/// Summarises the failures, such as `0/1 nodes are available: 1 Insufficient memory.`
 fn unschedulable_message(failures: &FailuresByNode<'_>) -> String {
     let nodes = failures.len();
     if nodes == 0 {
@@ -129,7 +129,7 @@ fn unschedulable_message(failures: &FailuresByNode<'_>) -> String {
     }
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for reasons in failures {
-        // One node counts once, however many of the pod's claims it will not do for.
+        // Count a node once per reason, even if several PVCs fail for it.
         for reason in reasons.iter().map(ToString::to_string).collect::<BTreeSet<_>>() {
             *counts.entry(reason).or_default() += 1;
         }
@@ -180,7 +180,7 @@ fn report_claim_problem(
         since: None,
         fix,
     });
-    // That takes a moment for every new pod, and is no news.
+    // This briefly applies to every new pod, so do not report it yet.
     if matches!(problem, ClaimProblem::NotCreated(_))
         && let Some(remaining) = grace_remaining(pod, now)
     {
@@ -189,15 +189,14 @@ fn report_claim_problem(
     mark_unschedulable(pod, message, None, absent, now, plan);
 }
 
-/// How much longer what a new pod waits for may be on its way.
+/// Returns the time left before a new pod is reported as unschedulable.
 fn grace_remaining(pod: &Pod, now: Timestamp) -> Option<SignedDuration> {
     let created = pod.metadata.creation_timestamp.as_ref()?.0;
     Some(UNSCHEDULABLE_GRACE_PERIOD - now.duration_since(created)).filter(|remaining| remaining.is_positive())
 }
 
-/// Says on the pod why it has no node, and on which one room is made for it. Only news becomes an event, and that
-/// something is missing only where the API has no such object (`absent`) either: the world may not have heard of it
-/// yet.
+/// Sets the pod's `PodScheduled` condition and nominated node. Records an event only on a change and, because the cache
+/// may be stale, only after the API server confirms that `absent` is missing.
 fn mark_unschedulable(
     pod: &Pod,
     message: String,
@@ -223,13 +222,13 @@ fn mark_unschedulable(
         plan.actions.push(status_patch(pod, &status));
     }
     if !is_reported {
-        // An event is not told when the action before it has failed.
+        // An event is skipped if the preceding action fails.
         plan.actions.extend(absent.map(Action::ExpectGone));
         plan.record(&object_ref(pod), EventType::Warning, "FailedScheduling", message);
     }
 }
 
-/// The pod's conditions with the one that says that it has no node.
+/// Returns the pod's conditions with `PodScheduled=False`.
 fn conditions(pod: &Pod, existing: Option<&PodCondition>, message: &str, now: Timestamp) -> Value {
     let since = existing
         .filter(|existing| existing.status == "False")

@@ -1,5 +1,5 @@
-//! Which of several nodes a pod gets that would all do: what upstream's scoring plugins say, with their weights. Of
-//! equals it is the first by name, where upstream lets chance decide.
+//! Scores feasible nodes with upstream's plugins and weights. Ties go to the first node by name, whereas upstream picks
+//! randomly.
 
 use k8s_openapi::api::core::v1::{Node, Pod, Toleration};
 
@@ -14,7 +14,7 @@ use crate::world::World;
 /// The best score that one plugin gives.
 const MAX_SCORE: i64 = 100;
 
-/// The place in `nodes` of the one that suits best. `indexes`: the pods that there are, all layers together.
+/// Returns the index of the highest-scoring node. The existing pods are the sum of the indexes in `indexes`.
 pub(super) fn best_node(world: &World, indexes: &[&PodIndex], pod: &Pod, nodes: &[&NodeInfo<'_>]) -> usize {
     let node_objects: Vec<&Node> = nodes.iter().map(|info| info.node).collect();
     let (pod_requests, defaults) = (requests(pod), default_requests(pod));
@@ -34,11 +34,11 @@ pub(super) fn best_node(world: &World, indexes: &[&PodIndex], pod: &Pod, nodes: 
     let total = |index: usize| -> i64 {
         plugins.iter().map(|(weight, scores)| weight * scores.get(index).copied().unwrap_or(0)).sum()
     };
-    // The first of several greatest ones: `max_by_key` takes the last.
+    // Iterate in reverse, because `max_by_key` returns the last of equal maxima.
     (0..nodes.len()).rev().max_by_key(|index| total(*index)).unwrap_or(0)
 }
 
-/// How much each is of the greatest (`DefaultNormalizeScore`).
+/// Scales the scores relative to the highest (`DefaultNormalizeScore`).
 fn normalize(scores: &[i64]) -> Vec<i64> {
     let max = scores.iter().copied().max().unwrap_or(0);
     scores.iter().map(|score| if max == 0 { 0 } else { MAX_SCORE * score / max }).collect()
@@ -48,7 +48,8 @@ fn invert(scores: Vec<i64>) -> Vec<i64> {
     scores.into_iter().map(|score| MAX_SCORE - score).collect()
 }
 
-/// The fewer the better, but in proportion: one pod more counts for little where there are many.
+/// Normalises topology spread scores. Fewer pods score higher, proportionally, so one extra pod matters less among
+/// many.
 fn normalize_spread(raw_scores: Option<Vec<Option<i64>>>) -> Vec<i64> {
     let Some(raw_scores) = raw_scores else { return Vec::new() };
     let scored = || raw_scores.iter().flatten().copied();
@@ -57,14 +58,14 @@ fn normalize_spread(raw_scores: Option<Vec<Option<i64>>>) -> Vec<i64> {
     raw_scores.iter().map(|raw| raw.as_ref().map_or(0, score)).collect()
 }
 
-/// How far each is from the least to the greatest.
+/// Scales the scores linearly between their minimum and maximum.
 fn normalize_min_max(scores: &[i64]) -> Vec<i64> {
     let min = scores.iter().copied().min().unwrap_or(0);
     let range = scores.iter().copied().max().unwrap_or(0) - min;
     scores.iter().map(|score| if range == 0 { 0 } else { MAX_SCORE * (score - min) / range }).collect()
 }
 
-/// Taints that pods should rather avoid, and that this one does not tolerate (`TaintToleration`).
+/// Counts the `PreferNoSchedule` taints that the pod does not tolerate (`TaintToleration`).
 fn untolerated_soft_taints(pod: &Pod, node: &Node) -> i64 {
     const EFFECT: &str = "PreferNoSchedule";
     let applies = |toleration: &&Toleration| {
@@ -78,7 +79,7 @@ fn untolerated_soft_taints(pod: &Pod, node: &Node) -> i64 {
     untolerated.map(|_| 1).sum()
 }
 
-/// The pod's preferred node affinity (`NodeAffinity`).
+/// Sums the weights of the matching preferred node affinity terms (`NodeAffinity`).
 fn node_affinity_score(pod: &Pod, node: &Node) -> i64 {
     let affinity = spec(pod).and_then(|spec| spec.affinity.as_ref()?.node_affinity.as_ref());
     let preferred = affinity.and_then(|a| a.preferred_during_scheduling_ignored_during_execution.as_ref());
@@ -86,8 +87,8 @@ fn node_affinity_score(pod: &Pod, node: &Node) -> i64 {
     matching.map(|term| i64::from(term.weight)).sum()
 }
 
-/// How much of the node would be free with a pod on it that asks for this, and counts for `defaults` besides: the mean
-/// over cpu and memory (`LeastAllocated`).
+/// Returns the mean percentage of CPU and memory left free after adding `pod_requests` and the default requests
+/// `defaults` (`LeastAllocated`).
 fn least_allocated(pod_requests: &ResourceAmounts<'_>, defaults: [i64; 2], info: &NodeInfo<'_>) -> i64 {
     let free = SCORED_RESOURCES.iter().zip(defaults).zip(info.default_requests).filter_map(
         |(((resource, _), defaults), others)| {
@@ -103,8 +104,8 @@ fn least_allocated(pod_requests: &ResourceAmounts<'_>, defaults: [i64; 2], info:
     free.iter().sum::<i64>() / i64::try_from(free.len().max(1)).unwrap_or(1)
 }
 
-/// How alike the shares of cpu and memory would be that are taken (`NodeResourcesBalancedAllocation`). A pod that asks
-/// for neither changes nothing.
+/// Scores how similar CPU and memory utilization would be (`NodeResourcesBalancedAllocation`). Returns 0 for a pod that
+/// requests neither.
 fn balanced_allocation(pod_requests: &ResourceAmounts<'_>, info: &NodeInfo<'_>) -> i64 {
     if SCORED_RESOURCES
         .iter()

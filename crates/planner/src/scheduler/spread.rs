@@ -16,21 +16,21 @@ use crate::objects::{controller_of, namespace, selector};
 use crate::pods::spec;
 use crate::world::World;
 
-/// The label by which nodes differ.
+/// The topology key that is unique per node.
 const HOSTNAME: &str = "kubernetes.io/hostname";
-/// How the pods of a set or a Service are spread that say nothing themselves: by which label, and how unevenly
-/// (upstream: `systemDefaultConstraints`).
+/// The topology keys and `maxSkew` for workload or Service pods that have no constraints (upstream:
+/// `systemDefaultConstraints`).
 const DEFAULT_CONSTRAINTS: [(&str, i64); 2] = [(HOSTNAME, 3), ("topology.kubernetes.io/zone", 5)];
 
-/// A constraint, ready to count.
+/// A parsed topology spread constraint.
 pub(super) struct Constraint {
     topology_key: String,
     max_skew: i64,
     selector: Selector,
     min_domains: usize,
-    /// Whether nodes count that the pod cannot go to because of its node affinity.
+    /// Whether `nodeAffinityPolicy` is `Ignore`.
     ignores_node_affinity: bool,
-    /// The same of taints.
+    /// Whether `nodeTaintsPolicy` is `Ignore`.
     ignores_taints: bool,
 }
 
@@ -52,7 +52,7 @@ impl Constraint {
             && (self.ignores_taints || untolerated(pod, node, &["NoSchedule", "NoExecute"]).is_none())
     }
 
-    /// The pods of the pod's namespace that it means, by the node's name. Who goes does not count.
+    /// Counts the matching, non-terminating pods of the pod's namespace, by node name.
     fn matching_pods(&self, counts: &[&PodIndex], pod: &Pod) -> HashMap<String, i64> {
         let (home, mut per_node) = (namespace(&pod.metadata), HashMap::<String, i64>::new());
         let matches = |ns: &str, labels: &dyn Labels| ns == home && self.selector.matches(labels);
@@ -71,16 +71,16 @@ fn constraints(pod: &Pod, when_unsatisfiable: &str) -> Vec<Constraint> {
     declared.map(|declared| Constraint::from_api(pod, declared)).collect()
 }
 
-/// How the pods are spread that a new one must be spread with.
+/// The current pod distribution for each of a pod's `DoNotSchedule` constraints.
 pub(super) struct TopologySpread<'w> {
     constraints: Vec<ConstraintState<'w>>,
 }
 
 struct ConstraintState<'w> {
     constraint: Constraint,
-    /// By the label's value; those without pods, too.
+    /// Pod counts by topology value, including empty domains.
     pods: BTreeMap<&'w str, i64>,
-    /// One, where the new pod counts itself.
+    /// 1 if the new pod matches the selector itself, otherwise 0.
     self_match: i64,
 }
 
@@ -105,7 +105,7 @@ impl<'w> TopologySpread<'w> {
         Self { constraints: constraints.into_iter().map(count).collect() }
     }
 
-    /// Why the pod cannot be on the node, if it cannot.
+    /// Returns the failure if the node violates a constraint.
     pub(super) fn filter(&self, node: &'w Node) -> Option<FilterFailure<'w>> {
         self.constraints.iter().find_map(|ConstraintState { constraint, pods, self_match }| {
             let Some((_, value)) = topology_pair(node, &constraint.topology_key) else {
@@ -119,8 +119,8 @@ impl<'w> TopologySpread<'w> {
     }
 }
 
-/// How many pods there are already where each node is, as the pod's wishes have it, or those of its set or Service:
-/// the fewer the better. `None` for nodes that lack a label, nothing at all where nobody wishes anything.
+/// Returns each node's raw score for the pod's soft or default constraints; lower is better. An entry is `None` if the
+/// node lacks a topology key, and the result is `None` if there are no constraints.
 pub(super) fn raw_scores(
     world: &World,
     counts: &[&PodIndex],
@@ -134,7 +134,7 @@ pub(super) fn raw_scores(
     if constraints.is_empty() {
         return None;
     }
-    // A node without a zone is judged by its name alone, unless the pod itself asks for the zone.
+    // With the default constraints, a node without a zone is still scored by hostname.
     let is_scored = |node: &Node| {
         !has_constraints
             || constraints.iter().all(|constraint| topology_pair(node, &constraint.topology_key).is_some())
@@ -152,7 +152,7 @@ pub(super) fn raw_scores(
                 *sum += pods_on(node).unwrap_or(0);
             }
         }
-        // Many places have fewer pods each: their differences count for more.
+        // With more domains each has fewer pods, so differences get more weight.
         let weight = (pods.len() as f64 + 2.0).ln();
         for (node, score) in feasible.iter().zip(&mut scores) {
             if let Some(counts) = topology_pair(node, key).and_then(|(_, value)| pods.get(value)) {
@@ -164,7 +164,7 @@ pub(super) fn raw_scores(
     Some(feasible.iter().zip(scores).map(rounded).collect())
 }
 
-/// The constraints of a pod that has none, by the Services that select it and the set that manages it (upstream:
+/// Returns the default constraints, using the selectors of the pod's Services and controller (upstream:
 /// `helper.DefaultSelector`).
 fn default_constraints(world: &World, pod: &Pod) -> Vec<Constraint> {
     let mut labels = BTreeMap::new();

@@ -1,5 +1,4 @@
-//! Which kernel parameters pods may set: those that are safe, and those that the node's owner allows besides
-//! (`pkg/kubelet/sysctl`).
+//! The sysctls that pods may set: the safe set plus the node's allowlist (`pkg/kubelet/sysctl`).
 
 use std::str::FromStr;
 
@@ -8,10 +7,10 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::Rejection;
 
-/// The reason of a pod that asks for what it may not set.
+/// The failure reason of a pod that sets a forbidden sysctl.
 pub const SYSCTL_FORBIDDEN: &str = "SysctlForbidden";
 
-/// What a pod has for itself and cannot use against others (`safe_sysctls.go`).
+/// The sysctls that are namespaced and cannot affect other pods (`safe_sysctls.go`).
 const SAFE_SYSCTLS: [&str; 12] = [
     "kernel.shm_rmid_forced",
     "net.ipv4.ip_local_port_range",
@@ -27,14 +26,14 @@ const SAFE_SYSCTLS: [&str; 12] = [
     "net.ipv4.tcp_wmem",
 ];
 
-/// A parameter, or with `*` at its end all that begin so: `net.core.somaxconn`, `kernel.msg*`.
+/// A sysctl name, or a prefix followed by `*`: `net.core.somaxconn`, `kernel.msg*`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SysctlPattern(String);
 
 impl FromStr for SysctlPattern {
     type Err = String;
 
-    /// Takes only what is known to belong to a pod and not to the machine; the error is a sentence.
+    /// Parses a pattern, accepting only sysctls that are known to be namespaced.
     fn from_str(text: &str) -> Result<Self, String> {
         let pattern = sysctl::normalized(text);
         let prefix = pattern.strip_suffix('*').unwrap_or(&pattern);
@@ -57,7 +56,7 @@ impl SysctlPattern {
     }
 }
 
-/// The kernel parameters of a pod that are not safe, and that a node can allow.
+/// Returns the pod's unsafe sysctls that a node could allow.
 pub(crate) fn allowable_sysctls(pod: &Pod) -> impl Iterator<Item = String> {
     let context = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
     let requested = context.into_iter().flat_map(|context| context.sysctls.iter().flatten());
@@ -65,10 +64,11 @@ pub(crate) fn allowable_sysctls(pod: &Pod) -> impl Iterator<Item = String> {
     names.filter(|name| !SAFE_SYSCTLS.contains(&name.as_str()) && name.parse::<SysctlPattern>().is_ok())
 }
 
-/// Whether a node that allows these besides the safe ones takes a pod with its kernel parameters.
+/// Checks the pod's sysctls against the safe set and `allowed`.
 ///
 /// # Errors
-/// The first parameter that the pod may not set.
+///
+/// Returns a rejection for the first forbidden sysctl.
 pub fn admit_sysctls(allowed: &[SysctlPattern], pod: &Pod) -> Result<(), Rejection> {
     let Some(spec) = &pod.spec else { return Ok(()) };
     let requested = spec.security_context.iter().flat_map(|context| context.sysctls.iter().flatten());

@@ -1,4 +1,4 @@
-//! What pods ask of other pods (`podAffinity`, `podAntiAffinity`), ready to match.
+//! Parsed `podAffinity` and `podAntiAffinity` terms.
 
 use std::collections::BTreeSet;
 
@@ -10,15 +10,15 @@ use crate::objects::{label, namespace, selector};
 use crate::pods::spec;
 use crate::world::World;
 
-/// Other pods, and how near they are meant to be.
+/// A parsed pod affinity term: the pods it matches and its topology key.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct AffinityTerm {
-    /// Namespaces of theirs, by name.
+    /// The namespaces matched by name.
     namespaces: BTreeSet<String>,
-    /// The same by labels.
+    /// The namespaces matched by label.
     namespace_selector: Selector,
     selector: Selector,
-    /// Nodes with the same value of this label are one place.
+    /// Nodes with the same value of this label form one topology domain.
     pub(crate) topology_key: String,
 }
 
@@ -37,7 +37,7 @@ impl AffinityTerm {
         }
     }
 
-    /// Whether it means pods of this namespace with these labels.
+    /// Returns whether the term matches pods with this namespace and labels.
     pub(super) fn matches(&self, world: &World, namespace: &str, labels: &dyn Labels) -> bool {
         let selects_namespace = || {
             let labels = world.namespaces.get("", namespace).and_then(|ns| ns.metadata.labels.as_ref());
@@ -46,18 +46,18 @@ impl AffinityTerm {
         (self.namespaces.contains(namespace) || selects_namespace()) && self.selector.matches(labels)
     }
 
-    /// Whether it means this pod.
+    /// Returns whether the term matches the pod.
     pub(super) fn matches_pod(&self, world: &World, pod: &Pod) -> bool {
         self.matches(world, namespace(&pod.metadata), &pod.metadata.labels)
     }
 
-    /// The labels of the pods that it means, as people write selectors.
+    /// Returns the term's pod label selector.
     pub(crate) fn selector(&self) -> &Selector {
         &self.selector
     }
 }
 
-/// A selector that also wants (`In`) or does not want (`NotIn`) the pod's own values of some labels: `matchLabelKeys`.
+/// Extends a selector with `In` or `NotIn` requirements for the pod's own label values (`matchLabelKeys`).
 pub(super) fn selector_with_keys(
     pod: &Pod,
     label_selector: Option<&LabelSelector>,
@@ -80,14 +80,14 @@ pub(super) fn selector_with_keys(
     selector(&label_selector)
 }
 
-/// All that a pod asks of others.
+/// All affinity and anti-affinity terms of a pod.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct AffinityTerms {
-    /// It must be near pods that all of these mean.
+    /// The required affinity terms, all of which must match.
     pub(crate) affinity: Vec<AffinityTerm>,
-    /// It must not be near a pod that any of these means.
+    /// The required anti-affinity terms, none of which may match.
     pub(crate) anti_affinity: Vec<AffinityTerm>,
-    /// How much it wants to be near such pods; below zero: not to be.
+    /// The preferred terms with their weights, which are negative for anti-affinity.
     pub(super) preferred: Vec<(i64, AffinityTerm)>,
 }
 
@@ -129,20 +129,20 @@ fn required_anti_affinity(anti_affinity: &PodAntiAffinity) -> Option<&Vec<PodAff
     anti_affinity.required_during_scheduling_ignored_during_execution.as_ref()
 }
 
-/// The pod's affinity, where it speaks of other pods.
+/// Returns the pod's affinity if it has pod affinity or anti-affinity.
 pub(super) fn affinity(pod: &Pod) -> Option<&Affinity> {
     let affinity = spec(pod)?.affinity.as_ref()?;
     (affinity.pod_affinity.is_some() || affinity.pod_anti_affinity.is_some()).then_some(affinity)
 }
 
-/// A text that is the same for pods that ask the same of others; none for those that ask nothing.
+/// Returns a key that is equal for pods with the same terms, or `None` if the pod has none.
 pub(super) fn cache_key(pod: &Pod) -> Option<String> {
     let affinity = affinity(pod)?;
     let (pod_affinity, anti_affinity) = (&affinity.pod_affinity, &affinity.pod_anti_affinity);
     let mut text =
         serde_json::to_string(&(namespace(&pod.metadata), pod_affinity, anti_affinity)).unwrap_or_default();
     if text.contains("atchLabelKeys") {
-        // Then it depends on the pod's own labels, too.
+        // With `matchLabelKeys` or `mismatchLabelKeys`, the terms also depend on the pod's labels.
         text.push_str(&serde_json::to_string(&pod.metadata.labels).unwrap_or_default());
     }
     Some(text)

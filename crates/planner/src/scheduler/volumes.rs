@@ -1,4 +1,4 @@
-//! What a pod's claims say about where it can run (`volumebinding`).
+//! The scheduling constraints of a pod's PVCs (`volumebinding`).
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,55 +17,55 @@ use crate::volume_binder::matching::{best_volume, class_name, is_bound, named_vo
 use crate::volume_binder::protection::consumers;
 use crate::world::World;
 
-/// The annotation by which a claim learns on which node its first pod will run.
+/// The PVC annotation with the node selected for its first consumer.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 
-/// The pod's claims, sorted by what is still to do.
+/// A pod's PVCs, grouped by binding state.
 #[derive(Default)]
 pub(super) struct PodClaims<'w> {
-    /// Claims with a volume.
+    /// The PVCs that have a volume.
     pub(super) bound: Vec<&'w PersistentVolumeClaim>,
-    /// Claims that are given a volume once a node is chosen.
+    /// The `WaitForFirstConsumer` PVCs, which are bound once a node is selected.
     pub(super) delayed: Vec<&'w PersistentVolumeClaim>,
 }
 
 impl PodClaims<'_> {
-    /// The node that was chosen for the pod's claims in an earlier plan.
+    /// Returns the node that an earlier plan selected for the pod's PVCs.
     pub(super) fn selected_node(&self) -> Option<&str> {
         self.delayed.iter().find_map(|claim| annotation(&claim.metadata, SELECTED_NODE))
     }
 
-    /// A claim that the pod has to wait for once its node is chosen: one that gets its volume there, or has it and does
-    /// not say so yet. A node mounts none that is Pending, and would warn of it.
+    /// Returns a PVC that the pod must wait for after node selection: a delayed one, or a bound one that is still
+    /// Pending. The node would not mount it and would record a warning.
     pub(super) fn pending_claim(&self) -> Option<&PersistentVolumeClaim> {
         let is_pending = |claim: &&&PersistentVolumeClaim| claim_phase(claim) == Some("Pending");
         self.delayed.first().or_else(|| self.bound.iter().find(is_pending)).copied()
     }
 
-    /// Whether all have their volumes, and none of them is for one pod alone.
+    /// Returns whether all PVCs are Bound and none is `ReadWriteOncePod`.
     pub(super) fn are_bound_and_shareable(&self) -> bool {
         self.pending_claim().is_none() && !self.bound.iter().any(|claim| is_read_write_once_pod(claim))
     }
 }
 
-/// Why no node will do for the pod at all.
+/// A PVC problem that makes the pod unschedulable on every node.
 pub(super) enum ClaimProblem {
-    /// The claim does not exist.
+    /// The PVC does not exist.
     Missing(String),
-    /// The claim is to be made for the pod.
+    /// The PVC of an ephemeral volume has not been created yet.
     NotCreated(String),
-    /// The claim has the name of one that is to be made for the pod, and is another's.
+    /// The PVC has an ephemeral volume's name but another owner.
     NotOwned(String, String),
-    /// The claim is being deleted.
+    /// The PVC is being deleted.
     Terminating(String),
-    /// The claim's volume is gone.
+    /// The PVC's volume no longer exists.
     Lost(String),
-    /// The claim gets its volume without the pod's help, and has none yet.
+    /// The PVC uses immediate binding and is not bound yet.
     Unbound(String),
 }
 
 impl ClaimProblem {
-    /// Upstream's words.
+    /// Returns upstream's message.
     pub(super) fn message(&self) -> String {
         match self {
             Self::Missing(claim) => format!("persistentvolumeclaim \"{claim}\" not found"),
@@ -81,7 +81,7 @@ impl ClaimProblem {
         }
     }
 
-    /// The claim's name.
+    /// Returns the PVC's name.
     pub(super) fn claim(&self) -> &str {
         match self {
             Self::Missing(claim)
@@ -94,7 +94,7 @@ impl ClaimProblem {
     }
 }
 
-/// Sorts the pod's claims.
+/// Groups the pod's PVCs by binding state, or returns the first problem.
 pub(super) fn pod_claims<'w>(world: &'w World, pod: &Pod) -> Result<PodClaims<'w>, ClaimProblem> {
     let mut claims = PodClaims::default();
     for (volume, claim_name) in claimed_volumes(pod) {
@@ -126,14 +126,14 @@ pub(super) fn pod_claims<'w>(world: &'w World, pod: &Pod) -> Result<PodClaims<'w
     Ok(claims)
 }
 
-/// Whether the claim's class gives out volumes only once a pod needs them.
+/// Returns whether the PVC's StorageClass uses `WaitForFirstConsumer`.
 pub(crate) fn waits_for_consumer(world: &World, claim: &PersistentVolumeClaim) -> bool {
     let class = class_name(claim).and_then(|class| world.storage_classes.get("", class));
     class.is_some_and(|class| class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer"))
 }
 
-/// The claim that is for one pod alone while another pod uses it, and that pod (`volumerestrictions`). The pods of the
-/// uids `removed` are thought away.
+/// Returns a `ReadWriteOncePod` PVC that another pod uses, and that pod (`volumerestrictions`). Pods whose UID is in
+/// `removed` are ignored.
 pub(super) fn exclusive_claim_conflict<'w>(
     world: &'w World,
     claims: &PodClaims<'w>,
@@ -149,7 +149,8 @@ pub(super) fn exclusive_claim_conflict<'w>(
         .find(|(_, user)| user.metadata.uid != pod.metadata.uid && !removed.contains(uid(&user.metadata)))
 }
 
-/// Whether the plan gives the pod a claim for one pod alone that it has given to another one already.
+/// Records the pod's `ReadWriteOncePod` PVCs in `assigned`. Returns whether this plan already assigned one to another
+/// pod.
 pub(super) fn is_already_assigned(claims: &PodClaims<'_>, assigned: &mut BTreeSet<(String, String)>) -> bool {
     let exclusive = claims.bound.iter().filter(|claim| is_read_write_once_pod(claim));
     let mut keys = exclusive
@@ -164,7 +165,7 @@ pub fn is_read_write_once_pod(claim: &PersistentVolumeClaim) -> bool {
     modes.into_iter().any(|mode| mode == "ReadWriteOncePod")
 }
 
-/// Why the node will not do for the pod's volumes: those that there are elsewhere, or else those that are lacking.
+/// Returns the node's volume affinity conflicts or, if there are none, the PVCs that cannot get a volume there.
 pub(super) fn filter<'w>(world: &World, claims: &PodClaims<'w>, node: &Node) -> Vec<FilterFailure<'w>> {
     let has_node_conflict = |claim: &&PersistentVolumeClaim| {
         let affinity = named_volume(world, claim).and_then(|v| v.spec.as_ref()?.node_affinity.as_ref());
@@ -185,7 +186,7 @@ pub(super) fn filter<'w>(world: &World, claims: &PodClaims<'w>, node: &Node) -> 
     claims.delayed.iter().copied().filter(has_no_volume).map(FilterFailure::NoVolume).collect()
 }
 
-/// Delayed claims that do not know of this node yet.
+/// Returns the delayed PVCs that are not yet annotated with this node.
 pub(super) fn unselected<'c, 'w>(
     claims: &'c PodClaims<'w>,
     node: &'c Node,
@@ -197,8 +198,8 @@ pub(super) fn unselected<'c, 'w>(
         .filter(move |claim| annotation(&claim.metadata, SELECTED_NODE) != Some(name(&node.metadata)))
 }
 
-/// Tells claims about pods that somebody put on a node by hand, or that were there before the claim was: nobody
-/// else would ever choose a node for those claims.
+/// Sets the selected node on PVCs of pods that bypassed the scheduler or predate the PVC. Nothing else would select a
+/// node for them.
 pub(super) fn do_plan_placed_pods(world: &World, plan: &mut Plan) {
     let without_node = world.claims.iter().filter(|claim| {
         !is_bound(claim)

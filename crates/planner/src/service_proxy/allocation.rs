@@ -1,16 +1,16 @@
-//! Who gets which place: whoever comes first.
+//! Allocates frontends to Services and pods, first come, first served.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::desired::{DesiredRules, Owner, Precedence};
 use super::{FrontendKey, FrontendKind, HostAddresses, Rule};
 
-/// Places that can be in each other's way. Every address of the host and one of them are the same place.
+/// Groups frontends that may conflict. The wildcard address and the host's own addresses share a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ConflictKey {
     /// A port of the host, by protocol and number.
     HostPort(&'static str, u16),
-    /// A place elsewhere, such as a cluster IP's.
+    /// A frontend on a non-host address, such as a cluster IP.
     Virtual(FrontendKey),
 }
 
@@ -25,7 +25,7 @@ impl ConflictKey {
     }
 }
 
-/// Who wants a slot, and who has which place in it.
+/// The requesters of one conflict key and the frontends assigned to them.
 #[derive(Debug, Default)]
 pub(super) struct Allocation {
     pub(super) requesters: BTreeSet<Precedence>,
@@ -33,7 +33,7 @@ pub(super) struct Allocation {
 }
 
 impl Allocation {
-    /// Gives the places anew; answers whether that changed anything.
+    /// Reassigns the frontends in priority order. Returns whether anything changed.
     pub(super) fn reassign(&mut self, key: ConflictKey, owners: &BTreeMap<Owner, DesiredRules>) -> bool {
         let mut assigned: Vec<(FrontendKey, Owner)> = Vec::new();
         for owner in self.requesters.iter().map(|requester| &requester.owner) {
@@ -49,18 +49,18 @@ impl Allocation {
         changed
     }
 
-    /// The places that are given.
+    /// Returns the assigned frontends.
     pub(super) fn frontends(&self) -> impl Iterator<Item = FrontendKey> {
         self.assigned.iter().map(|(frontend, _)| *frontend)
     }
 
-    /// Who has the place, or one that is in its way, and which one.
+    /// Returns the assigned frontend that overlaps `frontend`, and its owner.
     pub(super) fn holder(&self, frontend: FrontendKey) -> Option<&(FrontendKey, Owner)> {
         self.assigned.iter().find(|(existing, _)| overlap(*existing, frontend))
     }
 }
 
-/// Of two places in one slot.
+/// Returns whether two frontends with the same conflict key overlap.
 fn overlap(one: FrontendKey, other: FrontendKey) -> bool {
     one.address == other.address || one.address.is_none() || other.address.is_none()
 }

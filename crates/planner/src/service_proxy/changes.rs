@@ -1,4 +1,4 @@
-//! What changed since a proxy was brought up to date last.
+//! Tracks the changes since the proxy was last updated.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::objects::is_terminating;
 use crate::pods::{address, is_ready, is_terminal};
 use crate::world::{Change, Key, Object, World};
 
-/// Services and pods to look at again.
+/// The Services and pods to recompute.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PendingChanges {
     pub(super) services: BTreeSet<Key>,
@@ -17,14 +17,14 @@ pub struct PendingChanges {
 }
 
 impl PendingChanges {
-    /// Everything there is.
+    /// Returns a change set with all Services and pods.
     pub fn all(world: &World) -> Self {
         let services = world.services.iter().map(|service| Key::from_meta(&service.metadata));
         let pods = world.pods.iter().map(|pod| Key::from_meta(&pod.metadata));
         Self { services: services.collect(), pods: pods.collect() }
     }
 
-    /// Notes what a change concerns; answers whether rules may follow from it.
+    /// Records a change. Returns whether it may affect any rules.
     pub fn record(&mut self, change: &Change) -> bool {
         match change.new.as_ref().or(change.old.as_ref()) {
             Some(Object::Service(service)) => {
@@ -46,25 +46,25 @@ impl PendingChanges {
                 }
                 has_changed
             }
-            // Load balancers may have its address.
+            // Load balancers may use the node's address.
             Some(Object::Node(_)) => true,
             _ => false,
         }
     }
 
-    /// Adds what another one has.
+    /// Merges another change set into this one.
     pub fn extend(&mut self, other: Self) {
         self.services.extend(other.services);
         self.pods.extend(other.pods);
     }
 
-    /// Notes that a pod may be another one than before, or stand otherwise.
+    /// Records that a pod may have been replaced or changed state.
     pub fn record_pod(&mut self, pod: Key) {
         self.pods.insert(pod);
     }
 }
 
-/// What of a pod decides whether it gets connections.
+/// Returns the pod fields that determine whether it receives connections.
 fn endpoint_state(pod: Option<&Object>) -> Option<([Option<&str>; 2], [bool; 3])> {
     let Some(Object::Pod(pod)) = pod else { return None };
     let pod: &Pod = pod;

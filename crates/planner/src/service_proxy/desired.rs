@@ -1,4 +1,4 @@
-//! What one service or one pod wants of the kernel, whoever else wants the same.
+//! Computes the proxy rules that one Service or pod requests, before conflicts are resolved.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -18,7 +18,7 @@ use crate::pods::{address, is_terminal, node_name, spec};
 use crate::scheduler::ports_on_host;
 use crate::world::{Key, World, object_ref};
 
-/// The label of services that another proxy serves.
+/// The label of Services that are handled by another proxy.
 pub(super) const PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-name";
 
 /// The limit for one Service, where each pair of address and port counts [`FRONTEND_ENTRIES`] plus its endpoints and
@@ -26,15 +26,15 @@ pub(super) const PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-n
 const MAX_ENTRIES: usize = 1 << 19;
 const FRONTEND_ENTRIES: usize = 4;
 
-/// Who wants places.
+/// The Service or pod that requests frontends.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Owner {
     Service(Key),
     Pod(Key),
 }
 
-/// Who comes first where several want one place: who has an address keeps it, then whoever asked first. Host ports of
-/// pods stand between the two.
+/// The precedence among owners that request the same frontend: Services that already have an address, then pod host
+/// ports, then other Services. Older Services come first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Precedence {
     tier: u8,
@@ -42,22 +42,22 @@ pub(super) struct Precedence {
     pub(super) owner: Owner,
 }
 
-/// What an owner wants.
+/// The rules that one owner requests.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct DesiredRules {
     pub(super) precedence: Precedence,
-    /// What it would get if it were alone, the most important first.
+    /// The rules that the owner gets if there are no conflicts, most important first.
     pub(super) rules: Vec<Rule>,
     /// The indexes of the rules that need each slot.
     pub(super) by_slot: BTreeMap<ConflictKey, Vec<usize>>,
-    /// What nobody could get.
+    /// Frontends that are rejected regardless of conflicts.
     pub(super) rejections: Vec<PortError>,
     pub(super) health_check: Option<(u16, HealthCheck)>,
-    /// The pods that its endpoints are.
+    /// The pods behind the owner's endpoints.
     pub(super) pods: BTreeSet<Key>,
 }
 
-/// What the owner wants on this node; `None`: nothing, or it is gone.
+/// Returns the rules that the owner requests on this node, or `None` if it needs none or no longer exists.
 pub(super) fn desired_rules(
     world: &World,
     node: &str,
@@ -87,10 +87,10 @@ fn service_rules(
     if label(&service.metadata, PROXY_NAME_LABEL).is_some() || spec.type_.as_deref() == Some("ExternalName") {
         return None;
     }
-    // `None` and the empty string are no addresses: headless, or not allocated.
+    // Parsing fails for `None` (headless) and the empty string (not allocated).
     let cluster_ip = spec.cluster_ip.as_deref()?.parse().ok()?;
     let key = Key::from_meta(&service.metadata);
-    // Slices that say that they are a headless service's are DNS's alone (`cmd/kube-proxy`, `noHeadlessEndpoints`).
+    // EndpointSlices labeled as headless are used only by DNS (`cmd/kube-proxy`, `noHeadlessEndpoints`).
     let is_proxied = |slice: &&EndpointSlice| {
         slice.address_type == "IPv4" && label(&slice.metadata, HEADLESS_LABEL).is_none()
     };
@@ -109,7 +109,7 @@ fn service_rules(
     })
 }
 
-/// Ports of the host that lead to one pod, as long as it has an address. A pod in the host's network has them itself.
+/// Returns the `hostPort` rules of a pod that has an IP. A `hostNetwork` pod binds the ports itself and needs none.
 fn host_port_rules(pod: &Pod, host: &HostAddresses, owner: &Owner) -> Option<DesiredRules> {
     let in_host_network = spec(pod).and_then(|spec| spec.host_network).unwrap_or(false);
     let ip: Ipv4Addr = address(pod)?.parse().ok()?;
@@ -122,7 +122,7 @@ fn host_port_rules(pod: &Pod, host: &HostAddresses, owner: &Owner) -> Option<Des
         let address = match host_ip.map(str::parse::<Ipv4Addr>) {
             None => None,
             Some(Ok(ip)) => Some(ip).filter(|ip| !ip.is_unspecified()),
-            // `::1` or a name: whoever says where a port is to be had does not want it everywhere.
+            // Skip a `hostIP` such as `::1` or a name, rather than exposing the port on all addresses.
             Some(Err(_)) => return None,
         };
         Some(Rule {
@@ -157,7 +157,7 @@ fn by_slot(rules: &[Rule], host: &HostAddresses) -> BTreeMap<ConflictKey, Vec<us
     slots
 }
 
-/// A service and what is known of its endpoints.
+/// A Service and its EndpointSlices.
 pub(super) struct ServiceView<'w> {
     pub(super) world: &'w World,
     pub(super) node: &'w str,
@@ -245,7 +245,7 @@ impl ServiceView<'_> {
         }
     }
 
-    /// The pods that the endpoints say they are.
+    /// Returns the pods named in the endpoints' `targetRef`.
     fn pods(&self) -> BTreeSet<Key> {
         let endpoints = self.slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
         let targets = endpoints.filter_map(|endpoint| endpoint.target_ref.as_ref());
@@ -267,7 +267,7 @@ fn too_large(rule: Rule) -> PortError {
     }
 }
 
-/// Upstream's default, for services from before it was written down.
+/// Upstream's default session affinity timeout, for Services stored before the field was defaulted.
 const DEFAULT_AFFINITY_SECONDS: i32 = 10_800;
 
 fn parse_range(text: &str) -> Option<(Ipv4Addr, u8)> {

@@ -1,4 +1,4 @@
-//! Which endpoints of a port get new connections (`pkg/proxy/topology.go`, KEP-1669).
+//! Selects the endpoints of a port that receive new connections (`pkg/proxy/topology.go`, KEP-1669).
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -12,11 +12,11 @@ use crate::endpoint_slice::publishes_not_ready;
 use crate::objects::{is_terminating, label, uid};
 use crate::pods::{is_ready, is_terminal};
 
-/// How an endpoint is.
+/// The readiness state of an endpoint.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EndpointState {
     Ready,
-    /// It is going, and still answers.
+    /// The endpoint is terminating but still serving.
     ServingTerminating,
     NotServing,
 }
@@ -24,14 +24,14 @@ enum EndpointState {
 /// The label of a node's zone.
 const ZONE: &str = "topology.kubernetes.io/zone";
 
-/// Whose clients are led to endpoints that are meant for them.
+/// The local node or zone to match against topology hints.
 enum TopologyMode<'n> {
     Node(&'n str),
     Zone(&'n str),
 }
 
 impl TopologyMode<'_> {
-    /// The nodes or the zones that an endpoint is meant for.
+    /// Returns the node or zone names in an endpoint's hints.
     fn hints<'e>(&self, endpoint: &'e Endpoint) -> Box<dyn Iterator<Item = &'e str> + 'e> {
         let hints = endpoint.hints.iter();
         match self {
@@ -51,8 +51,8 @@ impl TopologyMode<'_> {
 }
 
 impl ServiceView<'_> {
-    /// The ready ones; when there are none, those that are going and still answer. With `local`, only those on
-    /// this node.
+    /// Returns the ready endpoints or, if there are none, the serving terminating ones. `local` limits them to this
+    /// node.
     pub(super) fn endpoints(&self, port: &ServicePort, local: bool) -> Vec<(Ipv4Addr, u16)> {
         let name = port.name.as_deref().unwrap_or_default();
         let mode = if local { None } else { self.topology_mode() };
@@ -83,8 +83,8 @@ impl ServiceView<'_> {
         chosen
     }
 
-    /// For whom the ready ones say that they are meant, where all say it and some are meant for this node
-    /// (`topologyModeFromHints`): the others are left alone then.
+    /// Returns the topology mode if all ready endpoints have hints and some match this node (`topologyModeFromHints`).
+    /// Only matching endpoints are then used.
     fn topology_mode(&self) -> Option<TopologyMode<'_>> {
         let labels = self.world.nodes.get("", self.node).map(|node| &node.metadata);
         let zone = labels.and_then(|meta| label(meta, ZONE));
@@ -97,7 +97,7 @@ impl ServiceView<'_> {
         })
     }
 
-    /// The addresses of the ready ones on this node. One may come twice.
+    /// Returns the addresses of this node's ready endpoints, possibly with duplicates.
     pub(super) fn local_ready_addresses(&self) -> impl Iterator<Item = &str> {
         let all = self.slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
         let local = all.filter(|endpoint| {
@@ -107,7 +107,7 @@ impl ServiceView<'_> {
         local.flat_map(|endpoint| endpoint.addresses.iter().map(String::as_str))
     }
 
-    /// What the slice says, and what is known of the pod by now.
+    /// Combines an endpoint's conditions with its pod's current state.
     fn endpoint_state(&self, endpoint: &Endpoint) -> EndpointState {
         let conditions = endpoint.conditions.as_ref();
         let mut ready = conditions.and_then(|c| c.ready).unwrap_or(true);
@@ -117,7 +117,7 @@ impl ServiceView<'_> {
         if let Some(target) = target
             && let (Some(ns), Some(name)) = (&target.namespace, &target.name)
         {
-            // Who writes endpoints by hand need not know it.
+            // Manually created endpoints may omit the UID.
             let uid_matches =
                 |pod: &&Arc<Pod>| target.uid.as_deref().is_none_or(|expected| expected == uid(&pod.metadata));
             let pod = self.world.pods.get(ns, name).filter(uid_matches);

@@ -1,6 +1,5 @@
-//! How balancers elsewhere learn whether this node has endpoints of a service: they ask on its
-//! `healthCheckNodePort` (`pkg/proxy/healthcheck`). Services of type LoadBalancer with
-//! `externalTrafficPolicy: Local` have one.
+//! The `healthCheckNodePort` that external load balancers probe to find nodes with local endpoints
+//! (`pkg/proxy/healthcheck`). Services of type LoadBalancer with `externalTrafficPolicy: Local` have one.
 
 use std::collections::BTreeSet;
 
@@ -11,18 +10,18 @@ use super::port_number;
 use crate::plan::ObjectRef;
 use crate::world::object_ref;
 
-/// What is answered on one `healthCheckNodePort`.
+/// The response served on one `healthCheckNodePort`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthCheck {
     /// The service.
     pub owner: ObjectRef,
-    /// Its ready endpoints on this node. Those that are going get connections while there are no others, but do not
-    /// count: balancers turn elsewhere first.
+    /// The number of ready endpoints on this node. Terminating endpoints still serve as a fallback but are not counted,
+    /// so load balancers prefer other nodes.
     pub local_endpoints: usize,
 }
 
 impl ServiceView<'_> {
-    /// The service's port for this, and its answer.
+    /// Returns the Service's health check port and response.
     pub(super) fn health_check(&self, spec: &ServiceSpec) -> Option<(u16, HealthCheck)> {
         let port = port_number(spec.health_check_node_port)?;
         let addresses: BTreeSet<&str> = self.local_ready_addresses().collect();

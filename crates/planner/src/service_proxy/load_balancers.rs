@@ -1,5 +1,5 @@
-//! Services of type LoadBalancer: the host's own address stands for them, as k3s's servicelb has it
-//! (`pkg/cloudprovider` there; upstream leaves it to clouds).
+//! Services of type LoadBalancer use the host's own address, like k3s's servicelb (its `pkg/cloudprovider`; upstream
+//! leaves this to cloud providers).
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -16,15 +16,15 @@ use crate::objects::status_patch;
 use crate::plan::{EventType, Plan};
 use crate::world::{Key, World, object_ref};
 
-/// The condition that says that ports of the host cannot be a service's: upstream's name for load balancers
-/// (`LoadBalancerPortsError`), here for node ports too.
+/// The condition for a Service that cannot get its host ports. Upstream defines it for load balancers
+/// (`LoadBalancerPortsError`); stead also uses it for node ports.
 pub const PORTS_ERROR_CONDITION: &str = "LoadBalancerPortsError";
 
 fn is_load_balancer(service: &Service) -> bool {
     service.spec.as_ref().and_then(|spec| spec.type_.as_deref()) == Some("LoadBalancer")
 }
 
-/// Whether the service is one that stead gives an address: those of another class are somebody else's.
+/// Returns whether stead implements this load balancer, which requires that it has no `loadBalancerClass`.
 fn is_managed(service: &Service) -> bool {
     let class = service.spec.as_ref().and_then(|spec| spec.load_balancer_class.as_deref());
     is_load_balancer(service) && class.is_none_or(str::is_empty)
@@ -35,12 +35,12 @@ fn ingress(service: &Service) -> &[LoadBalancerIngress] {
     balancer.and_then(|balancer| balancer.ingress.as_deref()).unwrap_or_default()
 }
 
-/// Whether the world was told of an address already.
+/// Returns whether the Service's status already has a load balancer address.
 pub(super) fn has_address(service: &Service) -> bool {
     is_load_balancer(service) && !ingress(service).is_empty()
 }
 
-/// The addresses of a load balancer, and whose they are; `Err`: the one that it asks for is not the host's.
+/// Returns a load balancer's frontend kind and addresses, or the requested IP as an error if the host does not have it.
 pub(super) fn addresses<'s>(
     service: &'s Service,
     host: &HostAddresses,
@@ -49,7 +49,7 @@ pub(super) fn addresses<'s>(
         return Ok((FrontendKind::External, Vec::new()));
     }
     if !is_managed(service) {
-        // An address that is reached another way (`ipMode: Proxy`) is none of the kernel's business.
+        // An address with `ipMode: Proxy` needs no kernel rule.
         let vips = ingress(service).iter().filter(|entry| entry.ip_mode.as_deref() != Some("Proxy"));
         let addresses = vips.filter_map(|entry| entry.ip.as_deref()?.parse().ok()).collect();
         return Ok((FrontendKind::External, addresses));
@@ -64,8 +64,8 @@ pub(super) fn addresses<'s>(
     }
 }
 
-/// Adds the addresses of other nodes to those that a load balancer has here (`assigned`). With `externalTrafficPolicy:
-/// Local` only nodes with endpoints stand for it, if there are any.
+/// Adds other nodes' addresses to the load balancer's local ones in `assigned`. With `externalTrafficPolicy: Local`,
+/// keeps only nodes that have endpoints, if any do.
 pub(super) fn add_other_nodes(
     world: &World,
     service: &Service,
@@ -91,8 +91,8 @@ pub(super) fn add_other_nodes(
     assigned.extend(others.iter().filter(|(node, _)| is_eligible(node)).map(|(_, address)| *address));
 }
 
-/// Makes the service's status say which addresses it has as a load balancer (`assigned`), and what it was refused. An
-/// event tells of that as well.
+/// Writes the load balancer addresses (`assigned`) and port errors to the Service's status, and records an event for
+/// new errors.
 pub(super) fn do_plan_status(
     service: &Service,
     assigned: &BTreeSet<Ipv4Addr>,
@@ -136,7 +136,7 @@ pub(super) fn do_plan_status(
     }
 }
 
-/// `None`: it is somebody else's to say.
+/// Returns the desired ingress status, or `None` if another controller owns it.
 fn desired_ingress(service: &Service, assigned: &BTreeSet<Ipv4Addr>) -> Option<Vec<LoadBalancerIngress>> {
     if is_load_balancer(service) && !is_managed(service) {
         return None;
@@ -149,13 +149,13 @@ fn desired_ingress(service: &Service, assigned: &BTreeSet<Ipv4Addr>) -> Option<V
     Some(assigned.iter().map(entry).collect())
 }
 
-/// What keeps the host's ports from a service, as its status says.
+/// Returns the Service's port error condition if it is `True`.
 pub(crate) fn ports_error(service: &Service) -> Option<&Condition> {
     let conditions = service.status.as_ref().and_then(|status| status.conditions.as_ref());
     conditions.into_iter().flatten().find(|c| c.type_ == PORTS_ERROR_CONDITION && c.status == "True")
 }
 
-/// What is in the way, without the ways out.
+/// Returns the condition's message without the suggested fixes.
 pub(crate) fn error_cause(condition: &Condition) -> &str {
     condition.message.split_once(FIX_SEPARATOR).map_or(condition.message.as_str(), |(cause, _)| cause)
 }

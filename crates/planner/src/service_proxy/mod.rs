@@ -1,10 +1,9 @@
-//! What the kernel is to do for services on one node: which address, protocol and port leads to which endpoints
-//! (`pkg/proxy`), and which load balancers the node's own address stands for.
+//! Computes a node's Service proxy rules, which map an address, protocol and port to endpoints (`pkg/proxy`), and the
+//! load balancers that use the node's address.
 //!
-//! A node keeps a [`Proxy`] and tells it what changed ([`PendingChanges`]): of a thousand services, only those that a
-//! change concerns are looked at. It also tells it of the host's addresses, and of ports that somebody else has.
-//! Endpoints come from EndpointSlices, but a pod that is known to be gone, terminating or not ready is left out before
-//! its slice says so: new connections never go to one.
+//! The node passes changes ([`PendingChanges`]), the host's addresses and the ports of other processes to its
+//! [`Proxy`], which recomputes only the affected Services. Endpoints come from EndpointSlices, but a pod known to be
+//! deleted, terminating or unready is excluded before its slice is updated.
 
 mod allocation;
 mod changes;
@@ -27,11 +26,11 @@ pub use proxy::{PortReservations, Proxy};
 
 use crate::plan::ObjectRef;
 
-/// Why a port of the host does not lead to a service. Conditions and events carry them.
+/// Condition and event reasons for a Service that cannot be exposed on a host port.
 pub mod reasons {
-    /// A process of the machine, another service or a pod has the port.
+    /// A host process, another Service or a pod uses the port.
     pub const PORT_TAKEN: &str = "PortTaken";
-    /// `spec.loadBalancerIP` is no address of the host.
+    /// `spec.loadBalancerIP` is not an address of the host.
     pub const ADDRESS_NOT_HERE: &str = "AddressNotHere";
     /// The Service's ports, addresses and endpoints multiply to more entries than a node programs for one Service.
     pub const TOO_LARGE: &str = "ServiceTooLarge";
@@ -40,18 +39,18 @@ pub mod reasons {
 /// The addresses of the host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostAddresses {
-    /// The one that others know it by: load balancers get it.
+    /// The advertised address, which load balancers use.
     pub primary: Ipv4Addr,
-    /// All of them.
+    /// All local addresses.
     pub all: Vec<Ipv4Addr>,
-    /// Other nodes that load balancers lead to, each by its name and the address that others know it by.
+    /// The names and advertised addresses of the other nodes that serve load balancers.
     pub other_nodes: Vec<(String, Ipv4Addr)>,
 }
 
-/// Where a port is reached; `None`: on every address of the host.
+/// An address, protocol and port that clients connect to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FrontendKey {
-    /// The address.
+    /// The address, or `None` for every address of the host.
     pub address: Option<Ipv4Addr>,
     /// `TCP`, `UDP` or `SCTP`.
     pub protocol: &'static str,
@@ -59,7 +58,7 @@ pub struct FrontendKey {
     pub port: u16,
 }
 
-/// What a place is there for.
+/// The API field that a frontend comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FrontendKind {
     /// `spec.clusterIP`.
@@ -68,51 +67,51 @@ pub enum FrontendKind {
     NodePort,
     /// The host's address, for a service of type LoadBalancer.
     Balancer,
-    /// `spec.externalIPs`, and addresses that somebody else's load balancer has.
+    /// `spec.externalIPs`, and the addresses of an external load balancer.
     External,
     /// A pod's `hostPort`.
     HostPort,
 }
 
-/// Where a place leads.
+/// A forwarding rule from a frontend to its endpoints.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
-    /// Where it is reached.
+    /// The frontend that clients connect to.
     pub frontend: FrontendKey,
-    /// Why it is there.
+    /// The kind of frontend.
     pub kind: FrontendKind,
-    /// The service or the pod that it is for.
+    /// The Service or pod that owns the rule.
     pub owner: ObjectRef,
-    /// Addresses and ports; none: connections are refused.
+    /// The endpoint addresses and ports. If empty, connections are rejected.
     pub endpoints: Vec<(Ipv4Addr, u16)>,
-    /// There are endpoints, and none of them is for who comes this way: no answer.
+    /// Whether to drop packets because endpoints exist but the traffic policy excludes them all.
     pub drops_when_empty: bool,
-    /// For how many seconds a client stays with its endpoint.
+    /// The session affinity timeout in seconds.
     pub affinity: Option<u32>,
-    /// Who may connect; none: everybody.
+    /// The allowed source ranges. If empty, all sources are allowed.
     pub source_ranges: Vec<(Ipv4Addr, u8)>,
 }
 
-/// Why an owner does not get a place.
+/// The reason why a Service or pod does not get a frontend.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PortError {
-    /// The place.
+    /// The requested frontend.
     pub frontend: FrontendKey,
-    /// What for.
+    /// The kind of frontend.
     pub kind: FrontendKind,
-    /// Whose it would be.
+    /// The Service or pod that requested it.
     pub owner: ObjectRef,
     /// One of [`reasons`].
     pub reason: &'static str,
-    /// Who or what is in the way.
+    /// A description of the conflict.
     pub message: String,
-    /// What to do about it.
+    /// The suggested fix.
     pub fix: &'static str,
 }
 
-/// What to do about refusals, for conditions and events: what is in the way, then the ways out.
+/// Formats errors for conditions and events: the causes, then the suggested fixes.
 pub(crate) fn format_errors(errors: &[PortError]) -> String {
-    // The message must fit into a condition, however many ports are refused.
+    // The message must fit into a condition, however many ports fail.
     const MAX_LISTED: usize = 20;
     let errors = &errors[..errors.len().min(MAX_LISTED)];
     let list = |parts: &mut dyn Iterator<Item = &str>| {
@@ -129,10 +128,10 @@ pub(crate) fn format_errors(errors: &[PortError]) -> String {
     if causes.is_empty() { causes } else { format!("{causes}{FIX_SEPARATOR}{fixes}") }
 }
 
-/// Stands in a [sentence] before the ways out.
+/// The separator between causes and fixes in [`format_errors`].
 const FIX_SEPARATOR: &str = ": ";
 
-/// How to end that two want one place.
+/// Returns advice for resolving a port conflict.
 fn conflict_advice(kind: FrontendKind, has_process: bool) -> &'static str {
     match (kind, has_process) {
         (FrontendKind::Balancer, false) => {
@@ -162,7 +161,7 @@ impl fmt::Display for FrontendKey {
     }
 }
 
-/// A protocol as it is written in places.
+/// Normalises a protocol name. The default is TCP.
 fn protocol(name: Option<&str>) -> &'static str {
     match name {
         Some("UDP") => "UDP",

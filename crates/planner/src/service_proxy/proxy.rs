@@ -1,4 +1,4 @@
-//! What one node's kernel is to do, brought up to date change by change.
+//! The incrementally updated Service proxy state of one node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,10 +14,11 @@ use crate::objects::display_name;
 use crate::plan::Plan;
 use crate::world::{Key, World};
 
-/// All that the kernel of one node is to do, and what cannot be.
+/// A node's proxy rules and port conflicts.
 ///
-/// A turn goes so: [`Proxy::update`] with what changed, [`Proxy::take_reservations`], [`Proxy::set_in_use`] with what
-/// somebody else has of them, then [`Proxy::sync_rules`] for the kernel and [`Proxy::statuses`] for people.
+/// Each sync calls [`Proxy::update`] with the changes, [`Proxy::take_reservations`] for the ports to reserve,
+/// [`Proxy::set_in_use`] with those that are in use, then [`Proxy::sync_rules`] for the kernel rules and
+/// [`Proxy::statuses`] for the status writes.
 #[derive(Debug)]
 pub struct Proxy {
     node: String,
@@ -26,38 +27,38 @@ pub struct Proxy {
     /// The services that have an endpoint in each pod.
     by_pod: BTreeMap<Key, BTreeSet<Key>>,
     allocations: BTreeMap<ConflictKey, Allocation>,
-    /// Places of the host that are given to somebody here.
+    /// The host frontends that are assigned to a Service or pod.
     reserved: BTreeSet<FrontendKey>,
-    /// Those among them that nobody has asked the kernel for yet, or that are to be given up.
+    /// The host frontends that have yet to be reserved or released.
     changed_reservations: BTreeSet<FrontendKey>,
-    /// Those that a process of the machine has.
+    /// The frontends that a host process is using.
     in_use: BTreeSet<FrontendKey>,
     assignments: BTreeMap<Owner, Assignment>,
     dirty_owners: BTreeSet<Owner>,
-    /// Services whose status may have to say something else.
+    /// The Services whose status may need an update.
     dirty_statuses: BTreeSet<Key>,
     rules: BTreeMap<FrontendKey, Rule>,
     health_checks: BTreeMap<u16, HealthCheck>,
 }
 
-/// What an owner got, and why not the rest.
+/// The frontends assigned to an owner, and the errors for the rest.
 #[derive(Debug, Default)]
 struct Assignment {
     frontends: Vec<FrontendKey>,
     errors: Vec<PortError>,
 }
 
-/// Ports of the host that are to be held so that nobody else can listen there.
+/// Changes to the host ports that the node reserves so that no other process can listen on them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PortReservations {
-    /// Those that are needed no more.
+    /// The ports that are no longer needed.
     pub to_release: Vec<FrontendKey>,
-    /// New ones, and those that somebody had the last time.
+    /// The new ports, and those that were in use at the last attempt.
     pub to_reserve: Vec<FrontendKey>,
 }
 
 impl Proxy {
-    /// For the node of this name; it knows nothing yet.
+    /// Creates an empty proxy for the named node.
     pub fn new(node: &str, host: HostAddresses) -> Self {
         Self {
             node: node.to_owned(),
@@ -76,7 +77,7 @@ impl Proxy {
         }
     }
 
-    /// Looks at what changed, or at everything when the host has other addresses than before.
+    /// Processes the changes, or recomputes everything if the host's addresses changed.
     pub fn update(&mut self, world: &World, host: HostAddresses, changed: PendingChanges) {
         let mut keys = BTreeSet::new();
         let mut changed = changed;
@@ -103,7 +104,7 @@ impl Proxy {
         keys.into_iter().for_each(|key| self.reallocate(key));
     }
 
-    /// Finds out what an owner wants now, and notes the slots that this concerns.
+    /// Recomputes an owner's desired rules and adds the affected conflict keys to `keys`.
     fn refresh_owner(&mut self, world: &World, owner: Owner, keys: &mut BTreeSet<ConflictKey>) {
         let new = desired_rules(world, &self.node, &self.host, &owner);
         let old = self.owners.remove(&owner);
@@ -154,7 +155,7 @@ impl Proxy {
         self.health_checks.extend(new.health_check.clone());
     }
 
-    /// Gives the places of a slot anew.
+    /// Reassigns the frontends of one conflict key.
     fn reallocate(&mut self, key: ConflictKey) {
         let Some(allocation) = self.allocations.get_mut(&key) else { return };
         let before: Vec<FrontendKey> = allocation.frontends().collect();
@@ -175,7 +176,7 @@ impl Proxy {
         }
     }
 
-    /// What changed of the host's ports that nobody else may have.
+    /// Returns the host ports to reserve and release since the last call.
     pub fn take_reservations(&mut self) -> PortReservations {
         let changed = std::mem::take(&mut self.changed_reservations);
         let (to_reserve, to_release): (Vec<FrontendKey>, Vec<FrontendKey>) =
@@ -183,7 +184,7 @@ impl Proxy {
         PortReservations { to_release, to_reserve }
     }
 
-    /// Says which of the [claims](Self::claims) that were wanted last are a process's of this machine.
+    /// Records which of the last [reservations](Self::take_reservations) failed because a host process uses the port.
     pub fn set_in_use(&mut self, in_use: &[FrontendKey]) {
         let in_use: BTreeSet<FrontendKey> = in_use.iter().copied().collect();
         for frontend in in_use.symmetric_difference(&self.in_use) {
@@ -196,13 +197,13 @@ impl Proxy {
         self.in_use = in_use;
     }
 
-    /// Whether somebody else has a port that is wanted here.
+    /// Returns whether a host process uses a needed port.
     pub fn has_port_conflicts(&self) -> bool {
         !self.in_use.is_empty()
     }
 
-    /// Decides what is open, and answers with the places that lead elsewhere than before; `None`: nowhere. Host ports
-    /// that pods do not get since then are told as well.
+    /// Recomputes the changed owners. Returns the changed rules, with `None` for removed ones, and the new `hostPort`
+    /// errors of pods.
     pub fn sync_rules(&mut self) -> (Vec<(FrontendKey, Option<Rule>)>, Vec<PortError>) {
         let mut before: BTreeMap<FrontendKey, Option<Rule>> = BTreeMap::new();
         let (mut after, mut port_errors) = (Vec::new(), Vec::new());
@@ -234,7 +235,7 @@ impl Proxy {
         (changes.map(|(frontend, _)| (frontend, self.rules.get(&frontend).cloned())).collect(), port_errors)
     }
 
-    /// What an owner gets of what it wants, and why not the rest. A load balancer has all of its ports or none.
+    /// Returns the rules that an owner gets, and errors for the rest. A load balancer gets all of its ports or none.
     fn assign(&self, owner: &Owner) -> (Vec<Rule>, Vec<PortError>) {
         let Some(desired) = self.owners.get(owner) else { return Default::default() };
         let (mut rules, mut errors): (Vec<Rule>, Vec<PortError>) = (Vec::new(), desired.rejections.clone());
@@ -251,7 +252,7 @@ impl Proxy {
             } else if holder != owner {
                 self.describe_owner(holder)
             } else {
-                // A service may name the host's address once more among its external ones.
+                // A Service may repeat the host's address in `externalIPs`.
                 if *frontend == rule.frontend && assigned.insert(rule.frontend) {
                     rules.push(rule.clone());
                 }
@@ -280,19 +281,18 @@ impl Proxy {
         })
     }
 
-    /// Where each place leads.
+    /// Returns the current rules by frontend.
     pub fn rules(&self) -> &BTreeMap<FrontendKey, Rule> {
         &self.rules
     }
 
-    /// What balancers elsewhere are answered, by port.
+    /// Returns the health check responses by port.
     pub fn health_checks(&self) -> &BTreeMap<u16, HealthCheck> {
         &self.health_checks
     }
 
-    /// The statuses that services should have by now, as writes, and events for those whose ports are taken. Only
-    /// services that something changed for are looked at, until [`Self::mark_statuses_written`] says that this was
-    /// written.
+    /// Plans the status writes and port conflict events of changed Services. They stay pending until
+    /// [`Self::mark_statuses_written`] is called.
     pub fn statuses(&self, world: &World, now: Timestamp) -> Plan {
         let mut plan = Plan { independent: true, ..Plan::default() };
         for key in &self.dirty_statuses {
@@ -316,13 +316,13 @@ impl Proxy {
         plan
     }
 
-    /// How many services [`Self::statuses`] looks at.
+    /// Returns the number of Services that [`Self::statuses`] checks.
     #[cfg(test)]
     pub(super) fn dirty_statuses(&self) -> usize {
         self.dirty_statuses.len()
     }
 
-    /// The plan of [`Self::statuses`] has been carried out.
+    /// Records that the plan from [`Self::statuses`] has been executed.
     pub fn mark_statuses_written(&mut self) {
         self.dirty_statuses.clear();
     }

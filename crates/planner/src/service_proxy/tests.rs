@@ -1,4 +1,4 @@
-//! The rules of services as data.
+//! Tests of the Service proxy rules.
 
 use std::net::Ipv4Addr;
 
@@ -18,7 +18,7 @@ fn host() -> HostAddresses {
     HostAddresses { primary: HOST, all, other_nodes: Vec::new() }
 }
 
-/// A world with these objects, in the API's words.
+/// Builds a `World` from JSON objects.
 fn world(objects: impl IntoIterator<Item = Value>) -> World {
     let mut world = World::default();
     for object in objects {
@@ -33,7 +33,7 @@ fn world(objects: impl IntoIterator<Item = Value>) -> World {
     world
 }
 
-/// A service of one port 80, made in the second that its name's last letter stands for.
+/// Builds a Service with port 80. The last character of its name determines its creation time.
 #[expect(clippy::needless_pass_by_value, reason = "json! literals read best as they are")]
 fn service(name: &str, change: Value) -> Value {
     let second = name.bytes().last().unwrap_or_default() % 60;
@@ -81,7 +81,7 @@ const UNREADY: [bool; 3] = [false, false, false];
 const TERMINATING: [bool; 3] = [false, true, true];
 const STOPPED: [bool; 3] = [false, false, true];
 
-/// The proxy of a node that looks at this world for the first time, when these ports are a process's.
+/// Returns a fully synced proxy, with the ports in `in_use` used by host processes.
 fn synced_proxy(world: &World, in_use: &[u16]) -> Proxy {
     let mut proxy = Proxy::new("node-a", host());
     proxy.update(world, host(), PendingChanges::all(world));
@@ -106,7 +106,7 @@ fn rules(world: &World) -> Vec<String> {
     proxy.rules().values().map(line).collect()
 }
 
-/// Where new connections to the service's address go.
+/// Returns the endpoints of the Service's cluster IP.
 fn endpoints_of(objects: Vec<Value>) -> Vec<String> {
     let proxy = synced_proxy(&world(objects), &[]);
     let rule = proxy.rules().values().find(|rule| rule.kind == FrontendKind::ClusterIp).expect("a rule");
@@ -225,7 +225,7 @@ fn balancer(name: &str, port: i32) -> Value {
     service(name, json!({"type": "LoadBalancer", "ports": [{"port": port}]}))
 }
 
-/// What is written into the services' statuses, when these ports are a process's.
+/// Returns the planned status writes and events, with the ports in `in_use` used by host processes.
 fn status_writes(objects: Vec<Value>, in_use: &[u16]) -> String {
     let world = world(objects);
     let plan = synced_proxy(&world, in_use).statuses(&world, Timestamp::UNIX_EPOCH);

@@ -1,4 +1,4 @@
-//! The object of a snapshot's data: protected while its snapshot is there.
+//! Protects a VolumeSnapshotContent from deletion while its snapshot exists.
 
 use serde_json::json;
 
@@ -10,7 +10,7 @@ use crate::plan::Plan;
 use crate::volume_binder::provisioner::PROVISIONER;
 use crate::world::World;
 
-/// Plans for one content.
+/// Reconciles one VolumeSnapshotContent.
 pub(super) fn do_plan_content(world: &World, content: &VolumeSnapshotContent, plan: &mut Plan) {
     if !is_terminating(&content.metadata) {
         let is_bound = content.spec.volume_snapshot_ref.uid.as_ref().is_some_and(|uid| !uid.is_empty());
@@ -31,14 +31,14 @@ pub(super) fn do_plan_content(world: &World, content: &VolumeSnapshotContent, pl
         return plan.wait(content, snapshot, reasons::IN_USE, message);
     }
     if content.spec.deletion_policy != "Delete" {
-        // The data stays, for whoever makes a content with its handle.
+        // The data is retained, so a new content can import it by its handle.
         plan.actions.push(remove_finalizer(content, CONTENT_BOUND));
     } else if content.spec.driver == PROVISIONER {
         plan.wait(content, content, reasons::DELETING, "the node is deleting its data".to_owned());
     }
 }
 
-/// The content's snapshot, unless that is going too.
+/// Returns the content's snapshot, unless that is being deleted too.
 pub(super) fn live_snapshot<'w>(
     world: &'w World,
     content: &VolumeSnapshotContent,

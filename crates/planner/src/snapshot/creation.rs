@@ -1,4 +1,4 @@
-//! A snapshot that is wanted: its content is made, and its status says what has become of that.
+//! Creates the VolumeSnapshotContent of a snapshot and keeps the snapshot's status in sync with it.
 
 use apimachinery::quantity::Quantity;
 use jiff::Timestamp;
@@ -16,14 +16,14 @@ use crate::volume_binder::matching::volume_of;
 use crate::volume_binder::provisioner::{self, PROVISIONER};
 use crate::world::{World, object_ref};
 
-/// Why a snapshot cannot be taken yet.
+/// The reason that a snapshot cannot be taken yet.
 struct SnapshotBlocker {
     reason: &'static str,
     event_reason: &'static str,
     message: String,
 }
 
-/// Plans for a snapshot that is not being deleted.
+/// Reconciles a snapshot that is not being deleted.
 pub(super) fn do_plan_snapshot(world: &World, snapshot: &VolumeSnapshot, plan: &mut Plan) {
     if let Some(content) = content_of(world, snapshot) {
         if let Some(claim) =
@@ -64,7 +64,7 @@ pub(super) fn do_plan_snapshot(world: &World, snapshot: &VolumeSnapshot, plan: &
     }
 }
 
-/// What is to be written so that the node takes the snapshot (`createSnapshotContent`).
+/// Returns the API writes that cause the node to take the snapshot (`createSnapshotContent`).
 fn start_snapshot(world: &World, snapshot: &VolumeSnapshot) -> Result<Vec<Action>, SnapshotBlocker> {
     let (claim, volume) = claim_and_volume(world, snapshot)?;
     let class = snapshot_class(world, snapshot)?;
@@ -156,7 +156,7 @@ fn claim_and_volume<'w>(
     Ok((claim, volume.ok_or_else(|| blocker("is not yet bound to a volume"))?))
 }
 
-/// The snapshot's class, or the default one of the volume's driver (`SetDefaultSnapshotClass`).
+/// Returns the snapshot's class, or the driver's default class (`SetDefaultSnapshotClass`).
 fn snapshot_class<'w>(
     world: &'w World,
     snapshot: &VolumeSnapshot,
@@ -183,7 +183,7 @@ fn snapshot_class<'w>(
     }
 }
 
-/// Says on the snapshot why it cannot be taken; once.
+/// Reports why the snapshot cannot be taken. The status and event are written only when the error changes.
 fn report_blocker(snapshot: &VolumeSnapshot, blocker: SnapshotBlocker, plan: &mut Plan) {
     let SnapshotBlocker { reason, event_reason, message } = blocker;
     plan.wait(snapshot, snapshot, reason, message.clone());
@@ -196,7 +196,7 @@ fn report_blocker(snapshot: &VolumeSnapshot, blocker: SnapshotBlocker, plan: &mu
     }
 }
 
-/// The status says what that of the content says (`updateSnapshotStatus`), and what is news is told.
+/// Copies the content's status to the snapshot (`updateSnapshotStatus`) and records events for changes.
 fn sync_from_content(snapshot: &VolumeSnapshot, content: &VolumeSnapshotContent, plan: &mut Plan) {
     if content.spec.volume_snapshot_ref.uid.as_deref().unwrap_or_default().is_empty() {
         let patch = json!({"spec": {"volumeSnapshotRef": {"uid": uid(&snapshot.metadata)}}});
@@ -249,7 +249,7 @@ fn sync_from_content(snapshot: &VolumeSnapshot, content: &VolumeSnapshotContent,
 fn status_from_content(snapshot: &VolumeSnapshot, content: &VolumeSnapshotContent) -> VolumeSnapshotStatus {
     let content_status = content.status.clone().unwrap_or_default();
     let created_at = content_status.creation_time.and_then(|at| Timestamp::from_nanosecond(at.into()).ok());
-    // Events and conditions have whole seconds, and so have the API's times.
+    // Truncate to whole seconds, like other API timestamps.
     let created_at = created_at.and_then(|at| Timestamp::from_second(at.as_second()).ok());
     VolumeSnapshotStatus {
         bound_volume_snapshot_content_name: Some(content_name(snapshot)),

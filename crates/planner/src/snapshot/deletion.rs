@@ -1,4 +1,4 @@
-//! A snapshot that is being deleted: its data goes first, where the policy says so
+//! Deletion of a VolumeSnapshot. Its data is deleted first if the deletion policy is `Delete`
 //! (`processSnapshotWithDeletionTimestamp`).
 
 use serde_json::json;
@@ -11,7 +11,7 @@ use crate::plan::Plan;
 use crate::volume_binder::source::{self, Source, is_populated};
 use crate::world::World;
 
-/// Plans for a snapshot that is being deleted.
+/// Reconciles a snapshot that is being deleted.
 pub(super) fn do_plan_deletion(world: &World, snapshot: &VolumeSnapshot, plan: &mut Plan) {
     let managed_finalizers = [SNAPSHOT_AS_SOURCE, SNAPSHOT_BOUND];
     if !managed_finalizers.iter().any(|finalizer| has_finalizer(&snapshot.metadata, finalizer)) {

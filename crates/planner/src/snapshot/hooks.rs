@@ -1,5 +1,5 @@
-//! Commands that a pod wants to have run around a snapshot of its volumes. The pod says them, not the snapshot: whoever
-//! may take snapshots may not run commands by that.
+//! Hooks that run in a pod before and after a snapshot of its volumes. They are set on the pod, not on the snapshot, so
+//! that permission to take snapshots does not allow running commands.
 
 use std::time::Duration;
 
@@ -9,38 +9,38 @@ use serde_json::Value;
 
 use crate::objects::annotation;
 
-/// The annotation of a pod with what runs in it before its volumes are copied: a JSON list, as `command` in a
-/// container.
+/// The pod annotation with the command to run before its volumes are copied: a JSON list, like a container's `command`.
 pub const BEFORE_ANNOTATION: &str = "stead.dev/before-snapshot";
-/// The same for after, whatever has become of the copy.
+/// The pod annotation with the command to run after the copy, even if the copy failed.
 pub const AFTER_ANNOTATION: &str = "stead.dev/after-snapshot";
-/// How long each may take, in seconds.
+/// The pod annotation with the timeout of each hook, in seconds.
 pub const TIMEOUT_ANNOTATION: &str = "stead.dev/snapshot-timeout-seconds";
-/// The annotation that names the container for commands, as kubectl reads it.
+/// kubectl's default-container annotation, which also selects the container for hooks.
 const CONTAINER_ANNOTATION: &str = "kubectl.kubernetes.io/default-container";
-/// How long a command may take when nobody says.
+/// The default timeout of a hook.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
-/// No command may take longer: other snapshots wait for their turn.
+/// The maximum timeout of a hook, because other snapshots are queued behind it.
 const MAX_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// What to run in a pod.
+/// The snapshot hooks of a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotHooks {
-    /// Before the copy; nothing when empty.
+    /// The command to run before the copy, or empty for none.
     pub before: Vec<String>,
-    /// After it.
+    /// The command to run after the copy.
     pub after: Vec<String>,
-    /// How long each may take.
+    /// The timeout of each command.
     pub timeout: Duration,
-    /// Where.
+    /// The container in which the commands run.
     pub container: String,
 }
 
 impl SnapshotHooks {
-    /// Reads the pod's annotations.
+    /// Parses the pod's annotations.
     ///
     /// # Errors
-    /// One sentence: which annotation is wrong, and what to write.
+    ///
+    /// Returns a message that names the invalid annotation and the expected format.
     pub fn parse(pod: &Pod) -> Result<Self, String> {
         let command = |key: &str| match annotation(&pod.metadata, key) {
             None => Ok(Vec::new()),
@@ -71,7 +71,7 @@ impl SnapshotHooks {
         })
     }
 
-    /// Whether there is nothing to run.
+    /// Returns whether neither hook is set.
     pub fn is_empty(&self) -> bool {
         self.before.is_empty() && self.after.is_empty()
     }

@@ -1,9 +1,9 @@
-//! Snapshots of volumes: a VolumeSnapshot gets a VolumeSnapshotContent, and says what has become of that
-//! (`kubernetes-csi/external-snapshotter`, `pkg/common-controller`). The data itself is the node's to make and to
-//! delete: see [`work`].
+//! The snapshot controller: creates a VolumeSnapshotContent for each VolumeSnapshot and copies its status back
+//! (`kubernetes-csi/external-snapshotter`, `pkg/common-controller`). The node creates and deletes the data: see
+//! [`work`].
 //!
-//! Keys with a namespace are snapshots, and claims of the same name: those are protected while something is made from
-//! them. Keys without are contents.
+//! A namespaced key is a VolumeSnapshot and the PVC of the same name, which is protected while it is a data source.
+//! Other keys are VolumeSnapshotContents.
 
 mod content;
 mod creation;
@@ -25,28 +25,28 @@ use types::{VolumeSnapshot, VolumeSnapshotContent};
 
 pub(crate) use protection::{CLAIM_CLONED, CONTENT_BOUND, FINALIZERS};
 
-/// The annotation of the class that snapshots without one get.
+/// The annotation that marks the default VolumeSnapshotClass.
 const DEFAULT_CLASS: &str = "snapshot.storage.kubernetes.io/is-default-class";
-/// The label of a content that one node has.
+/// The label that names the node that manages a VolumeSnapshotContent.
 pub const MANAGED_BY: &str = "snapshot.storage.kubernetes.io/managed-by";
 
-/// Why a snapshot or its content waits: the reasons in `waiting_on`.
+/// The `waiting_on` reasons for snapshots and their contents.
 pub mod reasons {
-    /// The claim does not exist, is going, or has no volume yet.
+    /// The source PVC is missing, terminating or unbound.
     pub const CLAIM_NOT_READY: &str = "SourceClaimNotReady";
-    /// The claim's volume is not one that snapshots are made of here.
+    /// The PVC's volume does not support snapshots with this driver.
     pub const NOT_SUPPORTED: &str = "SnapshotNotSupported";
-    /// The class does not exist, or none is the default one.
+    /// The VolumeSnapshotClass does not exist, or there is no default class.
     pub const CLASS_MISSING: &str = "SnapshotClassMissing";
     /// The data is being copied.
     pub const TAKING: &str = "TakingSnapshot";
-    /// Copying the data has failed; it is tried again.
+    /// Copying the data failed and will be retried.
     pub const FAILED: &str = "SnapshotFailed";
-    /// The content is not there, or belongs to another snapshot.
+    /// The VolumeSnapshotContent is missing or belongs to another snapshot.
     pub const CONTENT_MISSING: &str = "SnapshotContentMissing";
-    /// A snapshot that is being deleted fills a claim.
+    /// A PVC is still being restored from a terminating snapshot.
     pub const IN_USE: &str = "SnapshotInUse";
-    /// The data of a snapshot that is being deleted goes first.
+    /// A terminating snapshot is waiting for its data to be deleted.
     pub const DELETING: &str = "DeletingSnapshot";
 }
 
@@ -131,18 +131,20 @@ impl Planner for SnapshotController {
     }
 }
 
-/// Whether volumes can be made from the snapshot.
+/// Returns whether the snapshot is `readyToUse`.
 pub(crate) fn is_ready(snapshot: &VolumeSnapshot) -> bool {
     snapshot.status.as_ref().is_some_and(|status| status.ready_to_use == Some(true))
 }
 
-/// The name of a snapshot's content: the one that it was made for, or the one that is made for it.
+/// Returns the name of a snapshot's VolumeSnapshotContent: the pre-provisioned one, or else a name derived from its
+/// UID.
 pub(crate) fn content_name(snapshot: &VolumeSnapshot) -> String {
     let pre_provisioned = snapshot.spec.source.volume_snapshot_content_name.clone();
     pre_provisioned.unwrap_or_else(|| format!("snapcontent-{}", uid(&snapshot.metadata)))
 }
 
-/// The content of a snapshot, if it is there and says the same. One that somebody made may not know the uid yet.
+/// Returns the snapshot's VolumeSnapshotContent if it exists and refers back to the snapshot. A pre-provisioned content
+/// may not have the UID yet.
 pub(crate) fn content_of<'w>(
     world: &'w World,
     snapshot: &VolumeSnapshot,

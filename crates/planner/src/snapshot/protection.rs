@@ -1,4 +1,4 @@
-//! What is protected while something is made from it, by upstream's finalizers.
+//! Upstream's finalizers that protect the sources of snapshots, restores and clones.
 
 use k8s_openapi::Metadata;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -12,24 +12,24 @@ use crate::volume_binder::matching;
 use crate::volume_binder::source;
 use crate::world::World;
 
-/// On a claim that a snapshot is made of.
+/// The finalizer of a PVC that is being snapshotted.
 pub(super) const CLAIM_AS_SOURCE: &str = "snapshot.storage.kubernetes.io/pvc-as-source-protection";
-/// On a claim that another one is filled from (`sigs.k8s.io/sig-storage-lib-external-provisioner`).
+/// The finalizer of a PVC that is being cloned (`sigs.k8s.io/sig-storage-lib-external-provisioner`).
 pub(crate) const CLAIM_CLONED: &str = "provisioner.storage.kubernetes.io/cloning-protection";
-/// On a snapshot that claims may be filled from.
+/// The finalizer of a snapshot that PVCs may be restored from.
 pub(super) const SNAPSHOT_AS_SOURCE: &str =
     "snapshot.storage.kubernetes.io/volumesnapshot-as-source-protection";
-/// On a snapshot whose data goes with it.
+/// The finalizer of a snapshot whose data is deleted with it.
 pub(super) const SNAPSHOT_BOUND: &str = "snapshot.storage.kubernetes.io/volumesnapshot-bound-protection";
-/// On the content of a snapshot.
+/// The finalizer of a bound VolumeSnapshotContent.
 pub(crate) const CONTENT_BOUND: &str =
     "snapshot.storage.kubernetes.io/volumesnapshotcontent-bound-protection";
 
-/// All of them: this program takes them off when it is time.
+/// All finalizers that the snapshot controller removes when they are no longer needed.
 pub(crate) const FINALIZERS: [&str; 5] =
     [CLAIM_AS_SOURCE, CLAIM_CLONED, SNAPSHOT_AS_SOURCE, SNAPSHOT_BOUND, CONTENT_BOUND];
 
-/// The object's finalizers with these, if one of them is missing.
+/// Returns the object's finalizers with the given ones added, or `None` if all are present.
 pub(super) fn with_finalizers(meta: &ObjectMeta, required: &[&str]) -> Option<Value> {
     let missing: Vec<&str> =
         required.iter().copied().filter(|finalizer| !has_finalizer(meta, finalizer)).collect();
@@ -37,13 +37,13 @@ pub(super) fn with_finalizers(meta: &ObjectMeta, required: &[&str]) -> Option<Va
     (!missing.is_empty()).then(|| json!(existing.chain(missing).collect::<Vec<_>>()))
 }
 
-/// Protects a claim while a snapshot or another claim is made from it, and no longer.
+/// Keeps a finalizer on a PVC for as long as it is being snapshotted or cloned.
 pub(super) fn do_plan_source(world: &World, claim: &PersistentVolumeClaim, plan: &mut Plan) {
     let (ns, claim_name) = (namespace(&claim.metadata), name(&claim.metadata));
     let is_being_deleted = is_terminating(&claim.metadata);
     let is_snapshotted = world.snapshots.in_namespace(ns).any(|snapshot| {
-        // One that has begun may still be copied, even when it is being deleted. One that has not does not begin any
-        // more when the claim is going.
+        // A started snapshot may still be copying, even while it is being deleted. No new snapshot starts once the PVC
+        // is terminating.
         let can_start = !is_being_deleted && !is_terminating(&snapshot.metadata);
         snapshot.spec.source.persistent_volume_claim_name.as_deref() == Some(claim_name)
             && !is_ready(snapshot)
@@ -53,7 +53,7 @@ pub(super) fn do_plan_source(world: &World, claim: &PersistentVolumeClaim, plan:
     for (finalizer, is_needed) in [(CLAIM_AS_SOURCE, is_snapshotted), (CLAIM_CLONED, is_cloned)] {
         let is_present = has_finalizer(claim.metadata(), finalizer);
         if is_present && !is_needed {
-            // One at a time: each is guarded by the version before it.
+            // Change one finalizer per plan, because each patch has a resourceVersion precondition.
             plan.actions.push(remove_finalizer(claim, finalizer));
             return;
         }

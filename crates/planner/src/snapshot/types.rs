@@ -1,5 +1,5 @@
-//! The objects of `snapshot.storage.k8s.io/v1`, as far as planners read them. They are custom resources upstream, so
-//! that `k8s-openapi` has none of them.
+//! The `snapshot.storage.k8s.io/v1` types, with the fields that planners read. They are custom resources upstream, so
+//! `k8s-openapi` does not define them.
 
 use codec::codec;
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -7,121 +7,121 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::{ClusterResourceScope, Metadata, NamespaceResourceScope, Resource};
 use serde::{Deserialize, Serialize};
 
-/// Asks for a snapshot of a claim, or for one that there is.
+/// A request to snapshot a PVC or to bind to an existing snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct VolumeSnapshot {
-    /// What all objects have.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
-    /// What is asked for.
+    /// The desired state.
     pub spec: VolumeSnapshotSpec,
-    /// What has become of it.
+    /// The observed state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub status: Option<VolumeSnapshotStatus>,
 }
 
-/// What a snapshot is made of.
+/// The source and class of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeSnapshotSpec {
-    /// Of what; one of the two.
+    /// The snapshot's source. Exactly one of its fields is set.
     pub source: VolumeSnapshotSource,
-    /// By which class; the default one's when it does not say.
+    /// The VolumeSnapshotClass name. If unset, the default class is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume_snapshot_class_name: Option<String>,
 }
 
-/// A claim, or data that is there.
+/// The source of a snapshot: a PVC or an existing VolumeSnapshotContent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeSnapshotSource {
-    /// A claim of the same namespace.
+    /// The name of a PVC in the same namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub persistent_volume_claim_name: Option<String>,
-    /// A content that was made before.
+    /// The name of a pre-provisioned VolumeSnapshotContent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume_snapshot_content_name: Option<String>,
 }
 
-/// What has become of a snapshot.
+/// The observed state of a VolumeSnapshot.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeSnapshotStatus {
-    /// The object of its data.
+    /// The name of the bound VolumeSnapshotContent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bound_volume_snapshot_content_name: Option<String>,
-    /// Of which moment it is.
+    /// The time at which the snapshot was taken.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub creation_time: Option<String>,
-    /// Whether volumes can be made from it.
+    /// Whether volumes can be restored from the snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready_to_use: Option<bool>,
-    /// What these must hold at least.
+    /// The minimum size of a restored volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_size: Option<String>,
-    /// Why there is none yet.
+    /// The last error in creating the snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<VolumeSnapshotError>,
 }
 
-/// What has failed last.
+/// An error in creating a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct VolumeSnapshotError {
-    /// When.
+    /// The time of the error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<String>,
-    /// One sentence.
+    /// The error message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
 }
 
-/// How snapshots are made.
+/// The driver and deletion policy used to create snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeSnapshotClass {
-    /// What all objects have.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
-    /// Who makes them.
+    /// The driver that takes the snapshots.
     pub driver: String,
-    /// What becomes of the data when its snapshot is deleted.
+    /// Whether the data is deleted or retained when its snapshot is deleted.
     pub deletion_policy: String,
 }
 
-/// The data of a snapshot, as a PersistentVolume is that of a claim.
+/// The stored data of a snapshot. It relates to a VolumeSnapshot as a PV does to a PVC.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct VolumeSnapshotContent {
-    /// What all objects have.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
-    /// What it is to be.
+    /// The desired state.
     pub spec: VolumeSnapshotContentSpec,
-    /// What has become of it.
+    /// The observed state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub status: Option<VolumeSnapshotContentStatus>,
 }
 
-/// Whose data it is, and of what.
+/// The binding and source of a VolumeSnapshotContent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeSnapshotContentSpec {
-    /// The snapshot that it belongs to.
+    /// The VolumeSnapshot that the content is bound to.
     pub volume_snapshot_ref: ObjectReference,
     /// `Delete` or `Retain`.
     pub deletion_policy: String,
-    /// Who has it.
+    /// The driver that manages the data.
     pub driver: String,
-    /// The class that it was made by.
+    /// The VolumeSnapshotClass used to create the content.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume_snapshot_class_name: Option<String>,
-    /// Of what; one of the two.
+    /// The content's source. Exactly one of its fields is set.
     pub source: VolumeSnapshotContentSource,
-    /// `Filesystem` or `Block`, as the volume was.
+    /// The mode of the source volume: `Filesystem` or `Block`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_volume_mode: Option<String>,
 }
 
-/// A volume, or a snapshot that is there.
+/// The source of a content: a volume or an existing snapshot on disk.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeSnapshotContentSource {
@@ -133,23 +133,23 @@ pub struct VolumeSnapshotContentSource {
     pub snapshot_handle: Option<String>,
 }
 
-/// What has become of the data.
+/// The observed state of a VolumeSnapshotContent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeSnapshotContentStatus {
-    /// Its name on the disk.
+    /// The snapshot's name on disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot_handle: Option<String>,
-    /// Of which moment it is, in nanoseconds since 1970.
+    /// The time at which the snapshot was taken, in nanoseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub creation_time: Option<i64>,
-    /// What volumes that are made from it must hold at least, in bytes.
+    /// The minimum size of a restored volume, in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_size: Option<i64>,
-    /// Whether it is whole.
+    /// Whether the snapshot is complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready_to_use: Option<bool>,
-    /// Why it is not.
+    /// The last error in creating the snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<VolumeSnapshotError>,
 }

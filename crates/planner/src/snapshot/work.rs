@@ -1,4 +1,4 @@
-//! What the node does about the data of snapshots (upstream: the sidecar of a driver, `pkg/sidecar-controller`).
+//! Plans the node's operations on snapshot data (upstream: the CSI driver's sidecar, `pkg/sidecar-controller`).
 
 use serde_json::{Value, json};
 
@@ -12,35 +12,35 @@ use crate::plan::{Action, ObjectRef};
 use crate::volume_binder::provisioner::PROVISIONER;
 use crate::world::{World, object_ref};
 
-/// Something for the node to do about a snapshot's data.
+/// A pending node operation on a snapshot's data.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SnapshotWork {
-    /// The object of the data.
+    /// The VolumeSnapshotContent.
     pub content: ObjectRef,
     /// The name of the snapshot on the disk.
     pub handle: String,
-    /// What to do.
+    /// The operation to perform.
     pub step: SnapshotStep,
 }
 
-/// What to do about a snapshot's data. All can be carried out again without harm.
+/// An operation on a snapshot's data. All operations are idempotent.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SnapshotStep {
     /// Copy this volume.
     Take {
-        /// Its name.
+        /// The name of the source volume.
         volume: String,
     },
-    /// Somebody says that it is there: look.
+    /// Check that a pre-provisioned snapshot exists on disk.
     Import,
-    /// Delete it, and then write this.
+    /// Delete the data, then apply the action.
     Delete {
-        /// Lets the content go.
+        /// The action that removes the content's finalizer.
         on_success: Box<Action>,
     },
 }
 
-/// What the node has to do now.
+/// Returns the node's pending snapshot operations.
 pub fn plan<'w>(world: &'w World, node: &'w str) -> impl Iterator<Item = SnapshotWork> + 'w {
     let contents = world.snapshot_contents.iter().map(|content| &**content);
     contents
@@ -57,7 +57,7 @@ pub(crate) fn is_managed_by_node(world: &World, content: &VolumeSnapshotContent,
         }
 }
 
-/// The name on the disk: the one that it has or was said to have, or the one that it gets.
+/// Returns the snapshot's name on disk: the handle in the status or spec, or else one derived from the snapshot's UID.
 pub(crate) fn handle(content: &VolumeSnapshotContent) -> String {
     let recorded = content.status.as_ref().and_then(|status| status.snapshot_handle.clone());
     let uid = content.spec.volume_snapshot_ref.uid.as_deref().unwrap_or_default();
@@ -84,7 +84,7 @@ fn next_work(world: &World, content: &VolumeSnapshotContent) -> Option<SnapshotW
     }
 }
 
-/// Says that the data is there and whole.
+/// Returns the status patch that marks the content as ready.
 pub fn mark_ready(content: &VolumeSnapshotContent, taken_at: i64, restore_size: i64) -> Action {
     status_patch(
         content,
@@ -95,7 +95,7 @@ pub fn mark_ready(content: &VolumeSnapshotContent, taken_at: i64, restore_size: 
     )
 }
 
-/// Says why it is not; nothing when it says so already.
+/// Returns the status patch that records an error, or `None` if that error is already recorded.
 pub fn mark_failed(content: &VolumeSnapshotContent, time: &str, message: &str) -> Option<Action> {
     let status = content.status.clone().unwrap_or_default();
     let recorded = status.error.and_then(|error| error.message);

@@ -1,4 +1,4 @@
-//! What a set's conditions ([`crate::conditions`]) are made from.
+//! Computes the inputs of a StatefulSet's conditions ([`crate::conditions`]).
 
 use k8s_openapi::api::apps::v1::StatefulSetCondition;
 
@@ -6,7 +6,7 @@ use super::{SetView, reasons as waits};
 use crate::conditions::{ConditionInputs, ConditionState, reasons};
 use crate::plan::{Plan, RejectedWrite, Waiting};
 
-/// The set's conditions as they are to be.
+/// Returns the StatefulSet's new conditions.
 pub(super) fn conditions(
     view: &SetView<'_, '_>,
     rejection: Option<&RejectedWrite>,
@@ -29,7 +29,7 @@ pub(super) fn conditions(
     subject.conditions(availability, || progress(view, available, plan), rejection, plan)
 }
 
-/// A name that somebody else holds does not get free by itself, and a class does not change its mind.
+/// Returns whether the wait cannot end without user action: a pod name conflict, or a PVC that cannot be expanded.
 fn needs_intervention(waiting: &Waiting) -> bool {
     let is_name_conflict = waiting.reason == waits::NAME_HELD_BY_FOREIGN_POD && waiting.since.is_none();
     is_name_conflict || waiting.reason == waits::CLAIM_CANNOT_EXPAND

@@ -1,8 +1,8 @@
-//! The claims of a set grow with its templates: one after the other, the highest ordinal first, while their pods run
+//! Expands a StatefulSet's PVCs to match their templates: one at a time, highest ordinal first, while the pods run
 //! (kubernetes 68737, KEP-4650).
 //!
-//! A template that asks for less than a claim has changes nothing: volumes do not shrink. What is larger than the
-//! template, because somebody grew it by hand, stays.
+//! Volumes never shrink. A PVC that is larger than its template, for example after a manual expansion, is left
+//! unchanged.
 
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -16,16 +16,16 @@ use crate::volume_binder::matching::{class_name, requested_storage, volume_of};
 use crate::volume_binder::provisioner;
 use crate::world::{World, object_ref};
 
-/// How far the growth of a set's claims is.
+/// The progress of expanding a StatefulSet's PVCs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ExpansionProgress {
-    /// The claims that are as large as their templates say.
+    /// The number of PVCs that have reached their template's size.
     pub(super) done: usize,
-    /// All that exist.
+    /// The number of existing PVCs.
     pub(super) total: usize,
 }
 
-/// Lets the next claim grow, when the one before it has.
+/// Expands the next PVC once the previous expansion has finished.
 pub(super) fn do_plan_expansion(view: &SetView<'_, '_>, world: &World, plan: &mut Plan) {
     let set = view.snapshot.set;
     let mut progress = ExpansionProgress::default();
@@ -76,8 +76,8 @@ pub(super) fn do_plan_expansion(view: &SetView<'_, '_>, world: &World, plan: &mu
     }
 }
 
-/// What keeps the claim from growing: its class, by which the API refuses (the admission plugin
-/// PersistentVolumeClaimResize), or a volume that somebody made by hand.
+/// Returns the reason that the PVC cannot be expanded: its StorageClass forbids it (enforced by the
+/// PersistentVolumeClaimResize admission plugin), or its PV was created manually.
 fn expansion_blocker(world: &World, claim: &PersistentVolumeClaim) -> Option<String> {
     let class = class_name(claim).unwrap_or_default();
     let storage_class = world.storage_classes.get("", class);

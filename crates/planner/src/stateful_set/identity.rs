@@ -1,4 +1,4 @@
-//! Names, labels and owners of a set's pods.
+//! Names, labels and owners of a StatefulSet's pods.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
@@ -13,10 +13,10 @@ use crate::plan::Action;
 pub const POD_NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
 /// The label with the pod's ordinal.
 pub const POD_INDEX_LABEL: &str = "apps.kubernetes.io/pod-index";
-/// The label with the revision that the pod was made from.
+/// The label with the revision that the pod was created from.
 pub const REVISION_LABEL: &str = "controller-revision-hash";
 
-/// What a label's value can hold, in bytes.
+/// The maximum length of a label value, in bytes.
 const MAX_LABEL_VALUE_LEN: usize = 63;
 
 /// The name of the pod with this ordinal.
@@ -24,26 +24,27 @@ pub fn pod_name(set: &StatefulSet, ordinal: i64) -> String {
     format!("{}-{ordinal}", name(&set.metadata))
 }
 
-/// The set's name and the ordinal that a pod's name tells of. `None` for names that no set gives (`web-01`).
+/// Splits a pod name into the StatefulSet name and the ordinal. Returns `None` for names that no StatefulSet generates,
+/// such as `web-01`.
 pub fn parent_and_ordinal(pod_name: &str) -> Option<(&str, i64)> {
     let (parent, digits) = pod_name.rsplit_once('-')?;
     let ordinal = parse_ordinal(digits)?;
     (!parent.is_empty()).then_some((parent, ordinal))
 }
 
-/// The number that is written like this, without a sign or leading zeros.
+/// Parses a decimal number without a sign or leading zeros.
 fn parse_ordinal(digits: &str) -> Option<i64> {
     let is_canonical = digits == "0" || !digits.starts_with('0');
     if is_canonical && digits.bytes().all(|byte| byte.is_ascii_digit()) { digits.parse().ok() } else { None }
 }
 
-/// The ordinal of a pod that the set could have made, by its name.
+/// Returns the pod's ordinal if its name matches the StatefulSet.
 pub fn ordinal_of(set: &StatefulSet, pod: &Pod) -> Option<i64> {
     let (parent, ordinal) = parent_and_ordinal(name(&pod.metadata))?;
     (parent == name(&set.metadata)).then_some(ordinal)
 }
 
-/// Whether the set manages the object.
+/// Returns whether the StatefulSet is the object's controller.
 pub(super) fn is_owned(set: &StatefulSet, meta: &ObjectMeta) -> bool {
     controller_of(meta).is_some_and(|owner| owner.uid == uid(&set.metadata))
 }
@@ -56,12 +57,12 @@ pub fn revision_label(revision: &str) -> &str {
     revision.rsplit_once('-').map_or(revision, |(_, hash)| hash)
 }
 
-/// The revision that the pod was made from, as its label says it.
+/// Returns the value of the pod's revision label.
 pub fn pod_revision(pod: &Pod) -> &str {
     label(&pod.metadata, REVISION_LABEL).unwrap_or_default()
 }
 
-/// The pod with this ordinal, made from `template` (`newVersionedStatefulSetPod`).
+/// Builds the pod with this ordinal from `template` (`newVersionedStatefulSetPod`).
 pub(super) fn new_pod(set: &StatefulSet, template: &PodTemplateSpec, revision: &str, ordinal: i64) -> Pod {
     let meta = template.metadata.clone().unwrap_or_default();
     let name = pod_name(set, ordinal);
@@ -89,14 +90,14 @@ pub(super) fn new_pod(set: &StatefulSet, template: &PodTemplateSpec, revision: &
     }
 }
 
-/// Whether the labels that name the pod are right.
+/// Returns whether the pod-name and pod-index labels are correct.
 pub(crate) fn identity_matches(pod: &Pod, ordinal: i64) -> bool {
     let meta = &pod.metadata;
     label(meta, POD_NAME_LABEL) == meta.name.as_deref()
         && label(meta, POD_INDEX_LABEL).and_then(parse_ordinal) == Some(ordinal)
 }
 
-/// Puts the labels right that name the pod.
+/// Returns a patch that corrects the pod-name and pod-index labels.
 pub(super) fn repair_identity(pod: &Pod, ordinal: i64) -> Action {
     let labels = json!({POD_NAME_LABEL: pod.metadata.name, POD_INDEX_LABEL: ordinal.to_string()});
     guarded_patch(pod, json!({"metadata": {"labels": labels}}))
@@ -118,7 +119,7 @@ mod tests {
         {
             check(name, None);
         }
-        // The sign belongs to the name.
+        // The first hyphen is part of the name, not a minus sign.
         check("web--1", Some(("web-", 1)));
     }
 }

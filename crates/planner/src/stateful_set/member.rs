@@ -1,6 +1,7 @@
-//! A pod of a set, and what a plan asks of it.
+//! The state of one StatefulSet pod during a reconcile.
 //!
-//! What a pod says by itself is read when it changes (`pods::cached_fields`); here is what it means now, for this set.
+//! Fields that depend only on the pod are cached when it changes (`pods::cached_fields`). This module adds those that
+//! depend on the StatefulSet and the current time.
 
 use std::ops::Deref;
 
@@ -9,31 +10,31 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::snapshot::ClaimedPod;
 
-/// A pod that the set manages and may keep.
+/// A pod that the StatefulSet controls and that still matches it.
 #[derive(Clone, Copy)]
 pub(super) struct Member<'w> {
     /// The pod.
     pub(super) pod: &'w Pod,
-    /// By its name.
+    /// The ordinal, parsed from the pod name.
     pub(super) ordinal: i64,
-    /// What its label says that it was made from.
+    /// The value of the pod's revision label.
     pub(super) revision: &'w str,
-    /// Whether that is another revision than the set's newest.
+    /// Whether the pod's revision differs from the update revision.
     pub(super) is_outdated: bool,
-    /// Whether the labels that name it are right.
+    /// Whether the pod-name and pod-index labels are correct.
     pub(super) identity_matches: bool,
-    /// Whether all its containers have ended for good.
+    /// Whether the pod is in a terminal phase.
     pub(super) is_terminal: bool,
-    /// Whether it is being deleted.
+    /// Whether the pod is being deleted.
     pub(super) is_terminating: bool,
-    /// `isRunningAndReady`.
+    /// Whether the pod is Running and Ready (`isRunningAndReady`).
     pub(super) is_running_and_ready: bool,
-    /// How much longer it must stay Ready to count as available; `None` while it is not Ready.
+    /// The remaining time that the pod must stay Ready to be available, or `None` if it is not Ready.
     pub(super) available_in: Option<SignedDuration>,
 }
 
 impl<'w> Member<'w> {
-    /// The pod as it is `now`, where `update_revision` is the label of the set's newest revision.
+    /// Evaluates the pod at `now`. `update_revision` is the label value of the update revision.
     pub(super) fn new(
         claimed: &ClaimedPod<'w>,
         update_revision: &str,
@@ -54,17 +55,17 @@ impl<'w> Member<'w> {
         }
     }
 
-    /// Whether it has been Ready for long enough, be it to stay or not.
+    /// Returns whether the pod has been Ready for `minReadySeconds`, even if it is terminating.
     pub(super) fn has_become_available(&self) -> bool {
         self.available_in.is_some_and(|remaining| remaining.is_zero())
     }
 
-    /// Whether it counts as available and is there to stay.
+    /// Returns whether the pod is available and not terminating.
     pub(super) fn is_available(&self) -> bool {
         !self.is_terminating && self.has_become_available()
     }
 
-    /// Whether it is Running, Ready and staying (`isHealthy`).
+    /// Returns whether the pod is Running, Ready and not terminating (`isHealthy`).
     pub(super) fn is_healthy(&self) -> bool {
         self.is_running_and_ready && !self.is_terminating
     }

@@ -1,8 +1,8 @@
-//! StatefulSets: identity, storage, order, updates and revisions (`pkg/controller/statefulset`).
+//! The StatefulSet controller: identity, storage, ordering, updates and revisions (`pkg/controller/statefulset`).
 //!
-//! Read [`plan_set`] from top to bottom: who belongs to the set, what its template is, replicas upward, the
-//! condemned downward, the update, the history, the status. Each step adds to the plan and says what it waits
-//! for; whatever must come after an answer from the API is left to the next plan.
+//! [`plan_set`] runs these steps: adoption, revisions, scale-up in ascending order, scale-down in descending order,
+//! rolling update, history truncation and status. Each step adds actions and wait reasons to the plan. Work that
+//! depends on an API response is left to the next plan.
 
 mod conditions;
 mod expansion;
@@ -41,38 +41,38 @@ use member::Member;
 use revisions::Revisions;
 use snapshot::Snapshot;
 
-/// Why a set waits: the reasons in its plan's `waiting_on`.
+/// The `waiting_on` reasons for StatefulSets.
 pub mod reasons {
-    /// A pod is not Ready: the next one is not made, and no other is taken down (OrderedReady); or it is the
-    /// last one that the set's goal needs.
+    /// A pod is not Ready. With OrderedReady, this blocks creating the next pod and deleting others. Also used for the
+    /// last pod that the StatefulSet needs.
     pub const PREDECESSOR_NOT_READY: &str = "PredecessorNotReady";
-    /// A wanted pod is terminating; its successor of the same name is made once it is gone.
+    /// A desired pod is terminating and will be recreated afterwards.
     pub const PREDECESSOR_TERMINATING: &str = "PredecessorTerminating";
     /// A pod is Ready, but not for `minReadySeconds` yet.
     pub const MIN_READY_SECONDS: &str = "MinReadySeconds";
-    /// A claim is being deleted: a pod that mounts it is made once it is gone.
+    /// A PVC is being deleted. The pod that mounts it is created afterwards.
     pub const CLAIM_TERMINATING: &str = "ClaimTerminating";
-    /// A claim grows to what its template says; the next one does after it.
+    /// A PVC is being expanded to its template's size. PVCs are expanded one at a time.
     pub const CLAIM_EXPANDING: &str = "ClaimGrowing";
-    /// A claim is smaller than its template says, and its class lets no claim grow.
+    /// A PVC is smaller than its template, and its StorageClass does not allow expansion.
     pub const CLAIM_CANNOT_EXPAND: &str = "ClaimCannotGrow";
-    /// A pod that the set does not manage has the name that the set's pod needs.
+    /// A pod that the StatefulSet does not control has the name of one of its replicas.
     pub const NAME_HELD_BY_FOREIGN_POD: &str = "NameHeldByForeignPod";
-    /// A scale-down waits for a pod that stays and is not available.
+    /// A scale-down is waiting for a remaining pod to become available.
     pub const SURVIVOR_UNHEALTHY: &str = "SurvivorUnhealthy";
-    /// A pod that is scaled away is terminating.
+    /// A pod removed by a scale-down is terminating.
     pub const CONDEMNED_TERMINATING: &str = "CondemnedTerminating";
-    /// A pod to be scaled away is not Ready while another is not either.
+    /// A condemned pod is not Ready, and neither is another pod.
     pub const CONDEMNED_UNHEALTHY: &str = "CondemnedUnhealthy";
     /// An update waits for a pod to become available.
     pub const UPDATE_WAITS_FOR_READY: &str = "UpdateWaitsForReady";
     /// The partition keeps pods at their revision.
     pub const PARTITION_HOLDS: &str = "PartitionHolds";
-    /// Pods are updated when somebody deletes them.
+    /// The OnDelete strategy updates pods only when they are deleted.
     pub const ON_DELETE: &str = "OnDelete";
-    /// The set is paused: no pod is replaced because of its revision.
+    /// The StatefulSet is paused, so outdated pods are not replaced.
     pub const PAUSED: &str = "Paused";
-    /// The set, or its namespace, is being deleted.
+    /// The StatefulSet or its namespace is being deleted.
     pub const BEING_DELETED: &str = "BeingDeleted";
 }
 
@@ -125,7 +125,7 @@ impl Planner for StatefulSetPlanner {
         plan
     }
 
-    /// The status, which the failure may have kept from being written, with what the API said.
+    /// Plans only the status update, which the failed write may have prevented, and includes the API error.
     fn plan_after_rejection(
         &self,
         rejection: &RejectedWrite,
@@ -142,7 +142,7 @@ impl Planner for StatefulSetPlanner {
     }
 }
 
-/// The sets whose claims have names like this one.
+/// Returns the StatefulSets whose PVC naming pattern matches `claim`.
 pub(crate) fn stateful_sets_for_claim(world: &World, ns: &str, claim: &str) -> Vec<Key> {
     let sets = world.stateful_sets.in_namespace(ns);
     sets.filter(|set| ordinal_of_claim(set, claim).is_some())
@@ -150,7 +150,7 @@ pub(crate) fn stateful_sets_for_claim(world: &World, ns: &str, claim: &str) -> V
         .collect()
 }
 
-/// One identity and the pod that has it now.
+/// An ordinal and its current pod, if any.
 struct Replica<'w> {
     set: &'w StatefulSet,
     ordinal: i64,
@@ -158,29 +158,29 @@ struct Replica<'w> {
 }
 
 impl Replica<'_> {
-    /// The name of its pod.
+    /// Returns the replica's pod name.
     fn name(&self) -> String {
         pod_name(self.set, self.ordinal)
     }
 }
 
-/// A snapshot, sorted.
+/// A snapshot with its pods split into desired and condemned replicas.
 struct SetView<'s, 'w> {
     snapshot: &'s Snapshot<'w>,
     revisions: &'s Revisions<'w>,
     now: Timestamp,
     min_ready_seconds: i32,
-    /// The pods that the set manages, upward.
+    /// The pods that the StatefulSet controls, in ascending ordinal order.
     members: Vec<Member<'w>>,
-    /// The wanted ordinals.
+    /// The desired ordinals.
     ordinals: Ordinals,
-    /// The wanted replicas, upward: those that have a pod, and of those that have none the first [`scale::MAX_BURST`].
+    /// The desired replicas in ascending order: all that have a pod, and the first [`scale::MAX_BURST`] that do not.
     replicas: Vec<Replica<'w>>,
-    /// Owned pods outside the wanted ordinals, downward.
+    /// Owned pods outside the desired ordinals, in descending order.
     condemned: Vec<Replica<'w>>,
 }
 
-/// What to do about a set; `rejection`: what the API had against the last plan.
+/// Reconciles a StatefulSet. `rejection` is the API error from the previous plan, if any.
 fn plan_set(
     world: &World,
     snapshot: &Snapshot<'_>,
@@ -213,19 +213,21 @@ fn plan_set(
     status::do_plan_status(&view, rejection, &mut plan);
     view.requeue_for_pods(&mut plan);
     requeue_for_deadline(now, &mut plan);
-    // A pod needs its revision, and in order it needs its claims; otherwise one failure need not stop the rest.
+    // A pod depends on its revision and, with OrderedReady, on its PVCs. Otherwise one failed action need not stop the
+    // rest.
     plan.independent =
         !revisions.is_new && (!view.is_ordered() || storage::claim_templates(snapshot.set).is_empty());
     plan
 }
 
-/// Notes that the set waits for a pod: since it is not Ready, or is being deleted.
+/// Records that the StatefulSet has been waiting for a pod since the pod became unready or began terminating.
 fn wait_for_pod(set: &StatefulSet, pod: &Pod, reason: &'static str, message: String, plan: &mut Plan) {
     let since = deletion_requested_at(&pod.metadata).or_else(|| unready_since(pod));
     plan.wait_since(since, set, pod, reason, message);
 }
 
-/// Takes orphans and lets strays go (`PodControllerRefManager`). `true`: plan again when that is done.
+/// Adopts orphans and releases pods that no longer match (`PodControllerRefManager`). Returns `true` if planning must
+/// restart after these writes.
 fn do_plan_adoption(snapshot: &Snapshot<'_>, plan: &mut Plan) -> bool {
     let set = snapshot.set;
     let to_release = snapshot.pods_to_release.iter().filter(|pod| !is_terminating(&pod.metadata));
@@ -254,18 +256,18 @@ impl<'s, 'w> SetView<'s, 'w> {
         }
         let has_pod =
             |ordinal: &i64| replicas.binary_search_by_key(ordinal, |replica| replica.ordinal).is_ok();
-        // All that are there are wanted: with as many as that, none is missing.
+        // `replicas` contains only desired ordinals, so the difference is the number of missing pods.
         let missing = usize::try_from(ordinals.count()).unwrap_or(usize::MAX) - replicas.len();
         let missing: Vec<i64> =
             ordinals.iter().filter(|o| !has_pod(o)).take(missing.min(scale::MAX_BURST)).collect();
         replicas.extend(missing.into_iter().map(|ordinal| Replica { set, ordinal, pod: None }));
-        // Two stretches that are in order by themselves: the stable sort sees that.
+        // The list consists of two sorted runs, which the stable sort detects and merges.
         replicas.sort_by_key(|replica| replica.ordinal);
         condemned.reverse();
         Self { snapshot, revisions, now, min_ready_seconds, members, ordinals, replicas, condemned }
     }
 
-    /// How many wanted replicas come before this ordinal.
+    /// Returns the number of desired replicas before this ordinal.
     fn rank(&self, ordinal: i64) -> i64 {
         self.ordinals.rank(ordinal).unwrap_or(i64::MAX)
     }
@@ -284,22 +286,21 @@ impl<'s, 'w> SetView<'s, 'w> {
         strategy.and_then(|s| s.type_.as_deref()) != Some("OnDelete")
     }
 
-    /// `None` when the set says nothing about rolling updates at all.
+    /// Returns the partition, or `None` if the spec has no `rollingUpdate` section.
     fn partition(&self) -> Option<i64> {
         let strategy = self.snapshot.set.spec.as_ref()?.update_strategy.as_ref()?;
         Some(strategy.rolling_update.as_ref()?.partition.unwrap_or(0).max(0).into())
     }
 
-    /// Whether updates may spend their budget. In order that takes every replica in place (available or not:
-    /// the budget counts that) and nothing left to scale down.
+    /// Returns whether an update may use its `maxUnavailable` budget. With OrderedReady, every replica must exist (the
+    /// budget accounts for unavailable ones) and no scale-down may be pending.
     fn has_scaled(&self) -> bool {
         let all_exist = self.replicas.iter().all(|replica| replica.pod.is_some());
         !self.is_ordered() || (all_exist && self.condemned.is_empty())
     }
 
-    /// Whether a condemned pod may be deleted now: a healthy one always, and one that will never be healthy again
-    /// by itself; another unhealthy one only when it is the lowest of all (upstream lets two that have failed wait
-    /// for each other for ever).
+    /// Returns whether a condemned pod can be deleted now. Available, terminal and stuck pods always can. Any other pod
+    /// must be the unhealthy pod with the lowest ordinal. (Upstream deadlocks when two pods have failed.)
     fn can_delete_condemned(&self, pod: &Member<'_>) -> bool {
         if pod.is_terminal || stuck_reason(pod, self.now).is_some() {
             return true;
@@ -309,14 +310,14 @@ impl<'s, 'w> SetView<'s, 'w> {
         pod.is_available() || first_unhealthy.is_some_and(|first| first.ordinal == pod.ordinal)
     }
 
-    /// Who waits for the replica at `index`: the next pod to be made, or else the set.
+    /// Returns the name of the object blocked by the replica at `index`: the next missing pod, or else the StatefulSet.
     fn waiter_name(&self, index: usize) -> String {
         let mut after = self.replicas.iter().skip(index + 1);
         let next = if self.is_ordered() { after.find(|replica| replica.pod.is_none()) } else { None };
         next.map_or_else(|| format!("statefulset/{}", name(&self.snapshot.set.metadata)), Replica::name)
     }
 
-    /// In order, a scale-down waits until all that stay are available.
+    /// With OrderedReady, reports that a scale-down is waiting for the remaining pods to become available.
     fn wait_for_survivors(&self, plan: &mut Plan) {
         let Some(condemned) = self.condemned.first() else { return };
         let unhealthy = self.replicas.iter().find_map(|r| r.pod.filter(|pod| !pod.is_available()));
@@ -327,10 +328,10 @@ impl<'s, 'w> SetView<'s, 'w> {
         }
     }
 
-    /// Pods become available, and count as stuck, by the clock alone.
+    /// Requeues for the time at which a pod becomes available or counts as stuck, because no event signals that.
     fn requeue_for_pods(&self, plan: &mut Plan) {
         for pod in &self.members {
-            // One that is Ready has a node.
+            // A Ready pod is already scheduled.
             let until_stuck =
                 if pod.is_running_and_ready { None } else { unschedulable_grace_remaining(pod, self.now) };
             let delays = pod.available_in.into_iter().chain(until_stuck);

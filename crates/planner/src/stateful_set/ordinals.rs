@@ -1,4 +1,4 @@
-//! Which ordinals a set wants: as many as it has replicas, from its start on, without the reserved ones.
+//! The desired ordinals of a StatefulSet: `replicas` ordinals from the start ordinal, skipping reserved ones.
 
 use apimachinery::annotations::RESERVE_ORDINALS;
 use apimachinery::ordinals::ReservedOrdinals;
@@ -6,7 +6,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 
 use crate::objects::annotation;
 
-/// The wanted ordinals of a set. They are never spelled out: a set may ask for thousands of millions.
+/// The desired ordinals of a StatefulSet. They are computed lazily, because `replicas` can be in the billions.
 #[derive(Clone, Debug)]
 pub struct Ordinals {
     start: i64,
@@ -15,8 +15,8 @@ pub struct Ordinals {
 }
 
 impl Ordinals {
-    /// What the set's spec and annotations ask for. A reservation that cannot be read reserves nothing: the
-    /// API lets none in.
+    /// Reads the ordinals from the spec and annotations. An invalid reservation is ignored; API validation rejects
+    /// those.
     pub fn for_set(set: &StatefulSet) -> Self {
         let start = start_ordinal(set);
         let reserved = annotation(&set.metadata, RESERVE_ORDINALS).map(ReservedOrdinals::parse);
@@ -24,38 +24,38 @@ impl Ordinals {
         Self { start, count: replicas(set).min(reserved.free_count(start)), reserved }
     }
 
-    /// How many there are.
+    /// Returns the number of desired ordinals.
     pub fn count(&self) -> i64 {
         self.count
     }
 
-    /// How many wanted ordinals come before this one; `None` when it is not wanted.
+    /// Returns the number of desired ordinals before this one, or `None` if it is not desired.
     pub fn rank(&self, ordinal: i64) -> Option<i64> {
         self.reserved.rank(self.start, ordinal).filter(|rank| *rank < self.count)
     }
 
-    /// Whether the ordinal is wanted.
+    /// Returns whether the ordinal is desired.
     pub fn contains(&self, ordinal: i64) -> bool {
         self.rank(ordinal).is_some()
     }
 
-    /// The first and the last one, if there are any.
+    /// Returns the first and last ordinal, if there are any.
     pub fn bounds(&self) -> Option<(i64, i64)> {
         let nth = |rank| self.reserved.nth_free(self.start, rank);
         Some((nth(0)?, nth(self.count - 1)?))
     }
 
-    /// What is left out.
+    /// Returns the reserved ordinals, which are skipped.
     pub fn reserved(&self) -> &ReservedOrdinals {
         &self.reserved
     }
 
-    /// How many replicas it takes for this ordinal to be wanted; `None` when no number will do.
+    /// Returns the smallest replica count that includes this ordinal, or `None` if no count does.
     pub fn replicas_for(&self, ordinal: i64) -> Option<i64> {
         self.reserved.rank(self.start, ordinal).map(|rank| rank + 1)
     }
 
-    /// The wanted ordinals, upward.
+    /// Iterates over the desired ordinals in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = i64> {
         self.reserved.free_from(self.start).take(usize::try_from(self.count).unwrap_or(usize::MAX))
     }
@@ -67,7 +67,7 @@ fn start_ordinal(set: &StatefulSet) -> i64 {
     start.unwrap_or(0).max(0).into()
 }
 
-/// How many pods are wanted.
+/// Returns the desired number of replicas.
 pub fn replicas(set: &StatefulSet) -> i64 {
     set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1).max(0).into()
 }

@@ -1,4 +1,5 @@
-//! Which of a set's revisions is current and which is wanted; [`crate::history`] has what all histories share.
+//! Determines a StatefulSet's current and update revisions. [`crate::history`] has the logic shared with other
+//! controllers.
 
 use std::borrow::Cow;
 
@@ -15,15 +16,15 @@ use crate::world::to_value;
 /// The label with a revision's hash.
 const HASH_LABEL: &str = "controller.kubernetes.io/hash";
 
-/// The two revisions that matter.
+/// The current and update revisions of a StatefulSet.
 pub(super) struct Revisions<'w> {
-    /// What pods below the partition are made from.
+    /// The revision used for pods below the partition.
     pub(super) current: Cow<'w, ControllerRevision>,
-    /// What the set's template is.
+    /// The revision that matches the StatefulSet's template.
     pub(super) update: Cow<'w, ControllerRevision>,
     /// `status.collisionCount`.
     pub(super) collision_count: i32,
-    /// Whether this plan makes the update revision.
+    /// Whether this plan creates the update revision.
     pub(super) is_new: bool,
 }
 
@@ -39,7 +40,7 @@ impl Revisions<'_> {
     }
 }
 
-/// Finds or makes the update revision and finds the current one (`getStatefulSetRevisions`).
+/// Finds or creates the update revision and finds the current one (`getStatefulSetRevisions`).
 pub(super) fn do_plan_revisions<'w>(snapshot: &Snapshot<'w>, plan: &mut Plan) -> Revisions<'w> {
     let status = snapshot.set.status.as_ref();
     let mut collision_count = status.and_then(|s| s.collision_count).unwrap_or(0);
@@ -50,7 +51,7 @@ pub(super) fn do_plan_revisions<'w>(snapshot: &Snapshot<'w>, plan: &mut Plan) ->
         Some(existing) => reuse_revision(snapshot, existing, plan),
         None => {
             let created = new_revision(snapshot, &mut collision_count);
-            // Nothing new for what is being deleted: the garbage collector would take it at once.
+            // Create no revision for a terminating StatefulSet: the garbage collector would delete it immediately.
             is_new = !snapshot.is_terminating;
             plan.actions.extend(is_new.then(|| Action::Create(to_value(&created))));
             Cow::Owned(created)
@@ -63,8 +64,8 @@ pub(super) fn do_plan_revisions<'w>(snapshot: &Snapshot<'w>, plan: &mut Plan) ->
     Revisions { current, update, collision_count, is_new }
 }
 
-/// The update revision of old, when nobody has touched the spec since: then the template means what it meant,
-/// even if a newer release wrote defaults into it.
+/// Returns the recorded update revision if the generation has not changed. The template is then equivalent, even if a
+/// newer release added defaults to it.
 fn revision_if_spec_unchanged<'w>(snapshot: &Snapshot<'w>) -> Option<&'w ControllerRevision> {
     let status = snapshot.set.status.as_ref()?;
     if snapshot.set.metadata.generation.is_none()
@@ -76,7 +77,7 @@ fn revision_if_spec_unchanged<'w>(snapshot: &Snapshot<'w>) -> Option<&'w Control
     snapshot.revisions.iter().copied().find(|r| name(&r.metadata) == update_name)
 }
 
-/// Takes a revision up again; one that is not the newest becomes it (a rollback).
+/// Reuses an existing revision, and renumbers it as the newest if needed (a rollback).
 fn reuse_revision<'w>(
     snapshot: &Snapshot<'w>,
     existing: &'w ControllerRevision,
@@ -91,14 +92,14 @@ fn set_template(set: &StatefulSet) -> PodTemplateSpec {
     set.spec.as_ref().map(|spec| spec.template.clone()).unwrap_or_default()
 }
 
-/// A revision of the set's template.
+/// Builds a revision from the StatefulSet's template.
 fn new_revision(snapshot: &Snapshot<'_>, collision_count: &mut i32) -> ControllerRevision {
     let (set, template) = (snapshot.set, set_template(snapshot.set));
     let (owned, all) = (&snapshot.revisions, snapshot.all_revisions);
     history::new_revision(set, &template, owned, all, HASH_LABEL, collision_count)
 }
 
-/// Cuts the history to its limit. What is current, wanted or carried by a pod stays.
+/// Truncates the history to `revisionHistoryLimit`. Keeps the current and update revisions and any that a pod uses.
 pub(super) fn do_plan_history(snapshot: &Snapshot<'_>, revisions: &Revisions<'_>, plan: &mut Plan) {
     let limit = snapshot.set.spec.as_ref().and_then(|spec| spec.revision_history_limit);
     let is_live = |revision: &ControllerRevision| {

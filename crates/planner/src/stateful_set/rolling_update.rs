@@ -1,5 +1,4 @@
-//! Replacing pods of another revision: from the highest ordinal down to the partition, never more at a time
-//! than may be unavailable (KEP-961).
+//! Replaces outdated pods from the highest ordinal down to the partition, within `maxUnavailable` (KEP-961).
 
 use apimachinery::annotations::PAUSED;
 use k8s_openapi::api::core::v1::Pod;
@@ -40,13 +39,14 @@ pub(super) fn do_plan_update(view: &SetView<'_, '_>, plan: &mut Plan) {
     wait_for_user_action(view, plan);
 }
 
-/// An outdated pod that is of no use now costs nothing. One that is Ready is of use, though it may not count as
-/// available yet. In order only one that is stuck may go: others may depend on one that merely is not Ready yet.
+/// Returns whether an unhealthy outdated pod can be replaced without using the budget. Ready pods never qualify, even
+/// if they are not available yet. With OrderedReady the pod must be stuck, because others may depend on a pod that is
+/// still starting.
 fn can_replace_unhealthy(view: &SetView<'_, '_>, pod: &Pod) -> bool {
     !view.is_ordered() || stuck_reason(pod, view.now).is_some()
 }
 
-/// Tells pods that are to be replaced. What the set says is read once, for however many there are.
+/// Returns a predicate for pods that must be replaced. The spec is read once for all pods.
 fn needs_replacement(view: &SetView<'_, '_>) -> impl Fn(&Member<'_>) -> bool {
     let set = view.snapshot.set;
     let is_update_enabled = view.is_rolling_update() && !view.is_paused();
@@ -57,7 +57,7 @@ fn needs_replacement(view: &SetView<'_, '_>) -> impl Fn(&Member<'_>) -> bool {
     }
 }
 
-/// How many replicas may be unavailable: a percentage is rounded down, and never below 1.
+/// Returns the maximum number of unavailable replicas. A percentage is rounded down, and the minimum is 1.
 fn max_unavailable(view: &SetView<'_, '_>) -> i64 {
     let strategy = view.snapshot.set.spec.as_ref().and_then(|spec| spec.update_strategy.as_ref());
     let configured = strategy.and_then(|s| s.rolling_update.as_ref()?.max_unavailable.as_ref());
@@ -66,7 +66,7 @@ fn max_unavailable(view: &SetView<'_, '_>) -> i64 {
     limit.unwrap_or(1).max(1)
 }
 
-/// Says for which pod an update waits.
+/// Reports the pod that blocks the update.
 fn wait_for_unavailable_pod(view: &SetView<'_, '_>, blocked: &Replica<'_>, plan: &mut Plan) {
     let set = view.snapshot.set;
     let blocker = view
@@ -84,12 +84,12 @@ fn wait_for_unavailable_pod(view: &SetView<'_, '_>, blocked: &Replica<'_>, plan:
     }
 }
 
-/// Says what is left for somebody to do: lower the partition, or delete pods.
+/// Reports the user action that the update needs: resuming it, lowering the partition or deleting pods.
 fn wait_for_user_action(view: &SetView<'_, '_>, plan: &mut Plan) {
     let set = view.snapshot.set;
     let outdated =
         view.replicas.iter().filter(|r| r.pod.is_some_and(|pod| !pod.is_terminating && pod.is_outdated));
-    // The order of a rolling update: the lowest ordinal is often the primary.
+    // Suggest the highest ordinal, as in a rolling update: the lowest is often the primary.
     let Some(first) = outdated.clone().next_back() else { return };
     let count = view.ordinals.count();
     if view.is_paused() {
@@ -111,7 +111,7 @@ fn wait_for_user_action(view: &SetView<'_, '_>, plan: &mut Plan) {
         return;
     }
     let partition = view.partition().unwrap_or(0);
-    // From the lowest upward: the first that is not held ends it.
+    // The replicas are in ascending order, so stop at the first one that is not below the partition.
     let blocked = outdated.take_while(|r| view.rank(r.ordinal) < partition).count();
     if blocked > 0 {
         let message = format!(
@@ -123,14 +123,14 @@ fn wait_for_user_action(view: &SetView<'_, '_>, plan: &mut Plan) {
 }
 
 impl SetView<'_, '_> {
-    /// How many of the wanted replicas are available.
+    /// Returns the number of desired replicas that are available.
     pub(super) fn available_count(&self) -> i64 {
         let pods = self.replicas.iter().filter_map(|replica| replica.pod);
         let available = pods.filter(Member::is_available).count();
         i64::try_from(available).unwrap_or(i64::MAX)
     }
 
-    /// Whether a pod is still to be replaced because of its revision.
+    /// Returns whether any outdated pod still needs to be replaced.
     pub(super) fn needs_rollout(&self) -> bool {
         let needs_replacement = needs_replacement(self);
         let mut pods = self.replicas.iter().filter_map(|replica| replica.pod);

@@ -1,4 +1,4 @@
-//! Bringing replicas up in order and taking the condemned down in the reverse order.
+//! Creates replicas in ascending ordinal order and deletes condemned pods in descending order.
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodTemplateSpec};
 
@@ -11,11 +11,11 @@ use crate::plan::{Action, EventType, Plan};
 use crate::pods::phase;
 use crate::world::{object_ref, to_value};
 
-/// How many pods one plan makes or deletes at most; the next plan goes on from there.
+/// The maximum number of pods that one plan creates or deletes. The next plan handles the rest.
 pub(super) const MAX_BURST: usize = 500;
 
-/// Walks the wanted ordinals upward. Says whether the way is free for what comes after: every replica is
-/// available, or nobody asked for order.
+/// Reconciles the desired ordinals in ascending order. Returns whether later steps may proceed: every replica is
+/// available, or the pod management policy is Parallel.
 pub(super) fn do_plan_replicas(view: &SetView<'_, '_>, plan: &mut Plan) -> bool {
     for (index, replica) in view.replicas.iter().enumerate() {
         let can_continue = match &replica.pod {
@@ -29,7 +29,7 @@ pub(super) fn do_plan_replicas(view: &SetView<'_, '_>, plan: &mut Plan) -> bool 
     true
 }
 
-/// Makes a missing pod, claims first. `false`: others wait for it.
+/// Creates a missing pod, after its PVCs. Returns `false`, because later replicas must wait for the pod.
 fn do_plan_creation(view: &SetView<'_, '_>, replica: &Replica<'_>, plan: &mut Plan) -> bool {
     let set = view.snapshot.set;
     let pod_name = replica.name();
@@ -69,7 +69,7 @@ fn create_missing_claims(view: &SetView<'_, '_>, replica: &Replica<'_>, plan: &m
                 let subject = format!("Claim {claim_name} Pod {}", replica.name());
                 record_write_event(view, "Create", &subject, "success", plan);
             }
-            // Told when the pod is made, and not again at every look.
+            // Record the event only when the pod is created, not on every reconcile.
             Some(existing) if replica.pod.is_none() => record_owner_conflict(view, replica, existing, plan),
             Some(_) => {}
         }
@@ -93,7 +93,7 @@ fn record_owner_conflict(
     }
 }
 
-/// Looks after a pod that exists. `false`: others wait for it.
+/// Reconciles an existing pod. Returns `false` if later replicas must wait for it.
 fn do_plan_pod(
     view: &SetView<'_, '_>,
     index: usize,
@@ -116,7 +116,7 @@ fn do_plan_pod(
         plan.actions.push(repair_identity(pod, replica.ordinal));
         record_write_event(view, "Update", &format!("Pod {}", replica.name()), "successful", plan);
     }
-    // Of most pods the member knows this already.
+    // Check the cached field first: it rules out most pods.
     if !pod.is_running_and_ready
         && phase(pod) != "Running"
         && storage::blocking_claim(set, replica.ordinal, view.snapshot.claims).is_none()
@@ -144,7 +144,7 @@ fn do_plan_pod(
     }
 }
 
-/// A pod that has ended for good is deleted; the next plan makes it again.
+/// Deletes a pod in a terminal phase. The next plan recreates it.
 fn do_plan_recreation(view: &SetView<'_, '_>, pod: &Pod, plan: &mut Plan) {
     let set = view.snapshot.set;
     let (pod_name, set_name, ns) = (name(&pod.metadata), name(&set.metadata), namespace(&set.metadata));
@@ -157,13 +157,13 @@ fn do_plan_recreation(view: &SetView<'_, '_>, pod: &Pod, plan: &mut Plan) {
     do_plan_deletion(view, pod, plan);
 }
 
-/// Deletes a pod and says so.
+/// Deletes a pod and records an event.
 pub(super) fn do_plan_deletion(view: &SetView<'_, '_>, pod: &Pod, plan: &mut Plan) {
     plan.actions.push(delete(pod));
     record_write_event(view, "Delete", &format!("Pod {}", name(&pod.metadata)), "successful", plan);
 }
 
-/// Tells of the write before, in upstream's words (`recordPodEvent`, `recordClaimEvent`).
+/// Records an event for the preceding write, with upstream's text (`recordPodEvent`, `recordClaimEvent`).
 fn record_write_event(view: &SetView<'_, '_>, verb: &str, subject: &str, outcome: &str, plan: &mut Plan) {
     let set = view.snapshot.set;
     let prefix = format!("{} {subject} in StatefulSet {}", verb.to_lowercase(), name(&set.metadata));
@@ -171,7 +171,7 @@ fn record_write_event(view: &SetView<'_, '_>, verb: &str, subject: &str, outcome
     plan.record_write(&object_ref(set), verb, format!("{prefix} {outcome}"), failure_message);
 }
 
-/// Walks the condemned downward.
+/// Deletes condemned pods in descending ordinal order.
 pub(super) fn do_plan_condemned(view: &SetView<'_, '_>, plan: &mut Plan) {
     let set = view.snapshot.set;
     for (index, replica) in view.condemned.iter().enumerate().take(MAX_BURST) {
@@ -188,8 +188,8 @@ pub(super) fn do_plan_condemned(view: &SetView<'_, '_>, plan: &mut Plan) {
             );
             wait_for_pod(set, pod, reasons::CONDEMNED_UNHEALTHY, message, plan);
         } else if storage::when_scaled(set) != "Delete" || claim_owners_up_to_date(view, replica, pod) {
-            // Claims that go with the pod must have it as their owner first: `do_plan_retention` sees to that,
-            // and the pod is for the next plan.
+            // PVCs that are deleted with the pod must be owned by it first. `do_plan_retention` sets the owner, and the
+            // next plan deletes the pod.
             do_plan_deletion(view, pod, plan);
         }
         if view.is_ordered() {
@@ -207,7 +207,7 @@ fn claim_owners_up_to_date(view: &SetView<'_, '_>, replica: &Replica<'_>, pod: &
     })
 }
 
-/// Gives every claim the owners that the retention policy wants.
+/// Updates the owner references of every PVC to match the retention policy.
 pub(super) fn do_plan_retention(view: &SetView<'_, '_>, plan: &mut Plan) {
     let set = view.snapshot.set;
     let desired = view.replicas.iter().map(|replica| (replica, None));
@@ -228,7 +228,7 @@ pub(super) fn do_plan_retention(view: &SetView<'_, '_>, plan: &mut Plan) {
 }
 
 impl SetView<'_, '_> {
-    /// What a new pod of this ordinal is made from, and the revision's name (`newVersionedStatefulSetPod`).
+    /// Returns the template and revision name for a new pod with this ordinal (`newVersionedStatefulSetPod`).
     pub(super) fn template_for(&self, ordinal: i64) -> (PodTemplateSpec, &str) {
         if self.needs_current_revision(ordinal)
             && self.revisions.current_name() != self.revisions.update_name()
@@ -240,7 +240,7 @@ impl SetView<'_, '_> {
         (template, self.revisions.update_name())
     }
 
-    /// Whether a pod of this ordinal is made from the current revision (`isCurrentRevisionNeeded`).
+    /// Returns whether a pod with this ordinal is created from the current revision (`isCurrentRevisionNeeded`).
     fn needs_current_revision(&self, ordinal: i64) -> bool {
         if self.is_paused() && !self.is_updated_below(ordinal) {
             return true;
@@ -250,9 +250,9 @@ impl SetView<'_, '_> {
         }
         match self.partition() {
             Some(partition) => self.rank(ordinal) < partition,
-            // Without order a pod of the current revision would be replaced before it could be Ready.
+            // With the Parallel policy, a pod at the current revision would be replaced before it became Ready.
             None if !self.is_ordered() => false,
-            // Without a `rollingUpdate` section upstream goes by how many are left at the current revision.
+            // Without a `rollingUpdate` section, upstream uses the number of pods still at the current revision.
             None => {
                 let current_count = self.pods_of_revision(self.revisions.current_name()).count();
                 self.rank(ordinal) < i64::try_from(current_count).unwrap_or(i64::MAX)
@@ -260,7 +260,7 @@ impl SetView<'_, '_> {
         }
     }
 
-    /// Whether an update, which comes from above, has passed this ordinal.
+    /// Returns whether the rolling update, which runs in descending order, has passed this ordinal.
     fn is_updated_below(&self, ordinal: i64) -> bool {
         self.pods_of_revision(self.revisions.update_name()).any(|pod| pod.ordinal < ordinal)
     }

@@ -1,4 +1,4 @@
-//! All that one plan of a set looks at.
+//! The objects that one reconcile of a StatefulSet reads.
 
 use std::sync::Arc;
 
@@ -11,44 +11,44 @@ use crate::objects::{is_self_or_namespace_terminating, is_terminating, name, nam
 use crate::pods::{CachedPodFields, TemplateFields};
 use crate::world::{Key, Pods, Table, World};
 
-/// A pod that the set manages and may keep.
+/// A pod that the StatefulSet controls and that still matches it.
 pub(super) struct ClaimedPod<'w> {
     /// The pod.
     pub(super) pod: &'w Pod,
-    /// What is asked of it at every plan.
+    /// Cached pod fields that every reconcile reads.
     pub(super) cached_fields: &'w CachedPodFields,
-    /// By its name.
+    /// The ordinal, parsed from the pod name.
     pub(super) ordinal: i64,
-    /// What its label says that it was made from.
+    /// The value of the pod's revision label.
     pub(super) revision: &'w str,
 }
 
-/// A set and what belongs to it.
+/// A StatefulSet and its dependents.
 pub(super) struct Snapshot<'w> {
-    /// The set.
+    /// The StatefulSet.
     pub(super) set: &'w StatefulSet,
-    /// Pods that the set manages and may keep, upward.
+    /// Controlled pods that still match the StatefulSet, in ascending ordinal order.
     pub(super) pods: Vec<ClaimedPod<'w>>,
-    /// Pods that nobody manages and the set may take.
+    /// Pods without a controller that the StatefulSet can adopt.
     pub(super) orphans: Vec<&'w Pod>,
-    /// Pods that the set manages, but whose labels or name are no longer its own.
+    /// Controlled pods whose labels or name no longer match the StatefulSet.
     pub(super) pods_to_release: Vec<&'w Pod>,
-    /// The set's revisions, the newest last.
+    /// The StatefulSet's revisions, oldest first.
     pub(super) revisions: Vec<&'w ControllerRevision>,
-    /// Revisions that nobody manages and the set may take.
+    /// Revisions without a controller that the StatefulSet can adopt.
     pub(super) orphan_revisions: Vec<&'w ControllerRevision>,
-    /// Every claim.
+    /// All PVCs.
     pub(super) claims: &'w Table<PersistentVolumeClaim>,
-    /// Every pod: a name may be held by somebody else's.
+    /// All pods, to detect name conflicts with pods of other owners.
     pub(super) all_pods: &'w Pods,
-    /// Every revision: a name may be held by somebody else's.
+    /// All revisions, to detect name conflicts with revisions of other owners.
     pub(super) all_revisions: &'w Table<ControllerRevision>,
-    /// Whether the set, or its whole namespace, is being deleted: then nothing is made any more.
+    /// Whether the StatefulSet or its namespace is being deleted. If so, no objects are created.
     pub(super) is_terminating: bool,
 }
 
 impl<'w> Snapshot<'w> {
-    /// What there is about the set `key`; `None` when there is no such set.
+    /// Builds the snapshot for the StatefulSet `key`. Returns `None` if it does not exist.
     pub(super) fn for_key(world: &'w World, key: &Key) -> Option<Self> {
         let set = world.stateful_sets.get(&key.namespace, &key.name)?;
         let mut snapshot = Self {
@@ -68,11 +68,11 @@ impl<'w> Snapshot<'w> {
         Some(snapshot)
     }
 
-    /// `PodControllerRefManager.ClaimPods`.
+    /// Determines which pods to keep, adopt and release (`PodControllerRefManager.ClaimPods`).
     fn classify_pods(&mut self) {
         let set = self.set;
         let label_selector = selector(set.spec.as_ref().map(|spec| &spec.selector));
-        // What holds for one pod holds for all of its kin, unless the selector asks for what only one has.
+        // Pods that share a template have the same match result, unless the selector uses a per-pod label.
         let uses_per_pod_label = label_selector
             .requirements()
             .iter()
@@ -120,13 +120,13 @@ impl<'w> Snapshot<'w> {
         history::sort(&mut self.revisions);
     }
 
-    /// The pod that holds this name without being the set's to keep, if there is one.
+    /// Returns the pod that occupies the name of a missing replica, if any.
     pub(super) fn conflicting_pod(&self, pod_name: &str) -> Option<&'w Pod> {
         self.all_pods.get(namespace(&self.set.metadata), pod_name).map(|pod| &**pod)
     }
 }
 
-/// The sets that an object of this name in this namespace may concern, by the name alone.
+/// Returns the key of the StatefulSet that a pod may belong to, based only on the pod's name.
 pub(super) fn set_of_pod_name(namespace: &str, pod_name: &str) -> Option<Key> {
     parent_and_ordinal(pod_name).map(|(parent, _)| Key::new(namespace, parent))
 }
@@ -137,7 +137,7 @@ mod tests {
 
     use super::*;
 
-    /// The pods that a set with this selector keeps and those that it lets go, of `db-0` to `db-2`.
+    /// Returns which of `db-0` to `db-2` a StatefulSet with this selector keeps, and which it releases.
     #[expect(clippy::needless_pass_by_value, reason = "json! literals read best as they are")]
     fn claimed_and_released(selector: Value) -> (Vec<i64>, Vec<String>) {
         let mut world = World::default();

@@ -1,4 +1,4 @@
-//! The set's status: counts of what is, never of what should be.
+//! Computes the StatefulSet status, which counts observed pods, never desired ones.
 
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetStatus};
 
@@ -10,8 +10,8 @@ use crate::numbers::{self, unless_zero};
 use crate::plan::{Action, Plan, RejectedWrite};
 use crate::world::{object_ref, to_value};
 
-/// Writes the status when it says something else than before. Comes last: conditions tell of the whole plan, and of
-/// what the API had against the one before it.
+/// Writes the status if it changed. Must run last: the conditions reflect the whole plan and any write of the previous
+/// plan that the API server rejected.
 pub(super) fn do_plan_status(view: &SetView<'_, '_>, rejection: Option<&RejectedWrite>, plan: &mut Plan) {
     let set = view.snapshot.set;
     let conditions = conditions::conditions(view, rejection, plan);
@@ -19,7 +19,7 @@ pub(super) fn do_plan_status(view: &SetView<'_, '_>, rejection: Option<&Rejected
     if set.status.as_ref() == Some(&status) {
         return;
     }
-    // The spec has no say here, and is most of the object.
+    // Omit the spec: a status update ignores it, and it is most of the object.
     let object = StatefulSet { metadata: set.metadata.clone(), spec: None, status: Some(status) };
     plan.actions.push(Action::ReplaceStatus(to_value(&object)));
     let old_conditions =
@@ -27,7 +27,7 @@ pub(super) fn do_plan_status(view: &SetView<'_, '_>, rejection: Option<&Rejected
     record_stall_event(&object_ref(set), old_conditions, &conditions, plan);
 }
 
-/// The status of the set as it is now, without its conditions.
+/// Returns the StatefulSet's current status, without conditions.
 fn status_counts(view: &SetView<'_, '_>) -> StatefulSetStatus {
     let set = view.snapshot.set;
     let count = |predicate: &dyn Fn(&Member<'_>) -> bool| {
@@ -39,7 +39,7 @@ fn status_counts(view: &SetView<'_, '_>) -> StatefulSetStatus {
     let ready = count(&|pod| pod.is_running_and_ready);
     let total = count(&|_| true);
     let desired = i32::try_from(view.ordinals.count()).unwrap_or(i32::MAX);
-    // `completeRollingUpdate`; upstream forgets it under OnDelete.
+    // See `completeRollingUpdate`. Upstream omits this step for OnDelete.
     if updated == desired && ready == desired && total == desired {
         current = update;
     }

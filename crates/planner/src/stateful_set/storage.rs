@@ -1,5 +1,5 @@
-//! One claim per replica and template: made before its pod, kept when the pod goes, unless the retention
-//! policy (KEP-1847) gives it an owner that takes it along.
+//! PVCs of a StatefulSet, one per replica and template. A PVC is created before its pod and outlives it, unless the
+//! retention policy (KEP-1847) adds an owner reference for garbage collection.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{
@@ -14,22 +14,22 @@ use crate::objects::{
 use crate::plan::Action;
 use crate::world::Table;
 
-/// The set's claim templates.
+/// Returns the StatefulSet's `volumeClaimTemplates`.
 pub fn claim_templates(set: &StatefulSet) -> &[PersistentVolumeClaim] {
     set.spec.as_ref().and_then(|spec| spec.volume_claim_templates.as_deref()).unwrap_or_default()
 }
 
-/// The name of a replica's claim.
+/// Returns the name of a replica's PVC.
 pub fn claim_name(set: &StatefulSet, template: &PersistentVolumeClaim, ordinal: i64) -> String {
     format!("{}-{}", name(&template.metadata), pod_name(set, ordinal))
 }
 
-/// The names of a replica's claims.
+/// Returns the names of a replica's PVCs.
 pub fn claim_names(set: &StatefulSet, ordinal: i64) -> impl Iterator<Item = String> {
     claim_templates(set).iter().map(move |template| claim_name(set, template, ordinal))
 }
 
-/// The replica that a claim of this name is for, if the set makes such claims.
+/// Returns the ordinal in a PVC name, if the name matches one of the StatefulSet's templates.
 pub(crate) fn ordinal_of_claim(set: &StatefulSet, claim: &str) -> Option<i64> {
     claim_templates(set).iter().find_map(|template| {
         let pod = claim.strip_prefix(name(&template.metadata))?.strip_prefix('-')?;
@@ -39,7 +39,7 @@ pub(crate) fn ordinal_of_claim(set: &StatefulSet, claim: &str) -> Option<i64> {
     })
 }
 
-/// Puts the replica's claims among the pod's volumes; a claim overrides a volume of the same name.
+/// Adds the replica's PVCs to the pod's volumes. A PVC overrides a volume of the same name.
 pub(super) fn update_storage(set: &StatefulSet, ordinal: i64, spec: &mut PodSpec) {
     let templates = claim_templates(set);
     if templates.is_empty() {
@@ -61,10 +61,10 @@ pub(super) fn update_storage(set: &StatefulSet, ordinal: i64, spec: &mut PodSpec
     spec.volumes = Some(volumes);
 }
 
-/// Whether the pod mounts the claims of its ordinal. Volumes of a pod cannot be changed: a wrong one means
-/// another pod.
+/// Returns whether the pod mounts the PVCs of its ordinal. Pod volumes are immutable, so a mismatch requires recreating
+/// the pod.
 pub(super) fn storage_matches(set: &StatefulSet, ordinal: i64, pod: &Pod) -> bool {
-    // Most often there is nothing to ask of the pod, and a large set is quicker without looking into each.
+    // Usually there are no templates, so the pod is never read. That is faster for large StatefulSets.
     claim_templates(set).iter().all(|template| {
         let claim = claim_name(set, template, ordinal);
         pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()).any(|volume| {
@@ -74,7 +74,7 @@ pub(super) fn storage_matches(set: &StatefulSet, ordinal: i64, pod: &Pod) -> boo
     })
 }
 
-/// The claims of a replica as they should be made.
+/// Builds the PVCs of a replica.
 pub(super) fn new_claims(set: &StatefulSet, ordinal: i64) -> impl Iterator<Item = PersistentVolumeClaim> {
     let selector_labels =
         set.spec.as_ref().and_then(|spec| spec.selector.match_labels.clone()).unwrap_or_default();
@@ -98,15 +98,15 @@ pub(super) fn new_claims(set: &StatefulSet, ordinal: i64) -> impl Iterator<Item 
     })
 }
 
-/// Why a claim keeps its pod from being made.
+/// A PVC that blocks the creation of its pod.
 pub(super) enum BlockingClaim<'w> {
-    /// It is being deleted.
+    /// The PVC is being deleted.
     Terminating(&'w PersistentVolumeClaim),
-    /// It belongs to a pod that is gone, and goes with it.
+    /// The PVC is owned by a deleted pod and will be garbage collected.
     Stale(&'w PersistentVolumeClaim),
 }
 
-/// The first claim of the replica that must go before the pod can be made.
+/// Returns the replica's first PVC that must be deleted before the pod can be created.
 pub(super) fn blocking_claim<'w>(
     set: &StatefulSet,
     ordinal: i64,
@@ -123,17 +123,17 @@ pub(super) fn blocking_claim<'w>(
     })
 }
 
-/// What the retention policy wants of a claim.
+/// The result of checking a PVC against the retention policy.
 pub(super) enum Retention {
-    /// It is as the policy says.
+    /// The owner references match the policy.
     UpToDate,
-    /// Its owners must be put right.
+    /// The owner references must be updated.
     Change(Action),
-    /// Somebody else manages it: left alone.
+    /// Another controller owns the PVC, so it is left unchanged.
     Conflict,
 }
 
-/// Compares a claim's owners with the policy. `removed` is the pod of a replica outside the wanted range.
+/// Compares a PVC's owners with the policy. `removed` is the pod of a replica outside the desired ordinal range.
 pub(super) fn retention(
     set: &StatefulSet,
     ordinal: i64,
@@ -141,7 +141,7 @@ pub(super) fn retention(
     removed: Option<&Pod>,
 ) -> Retention {
     if is_terminating(&claim.metadata) {
-        // It goes already: nobody needs to own it for that.
+        // A PVC that is already being deleted needs no owner.
         return Retention::UpToDate;
     }
     let pod = pod_name(set, ordinal);
@@ -169,7 +169,7 @@ pub(super) fn retention(
     Retention::Change(set_owners(claim, &owners))
 }
 
-/// Whether the claims of this set go with the set.
+/// Returns whether the PVCs are deleted with the StatefulSet.
 fn owned_by_set(set: &StatefulSet, removed: bool) -> bool {
     when_deleted(set) == "Delete" && !(removed && when_scaled(set) == "Delete")
 }
@@ -178,7 +178,7 @@ fn when_deleted(set: &StatefulSet) -> &str {
     policy(set).and_then(|policy| policy.when_deleted.as_deref()).unwrap_or("Retain")
 }
 
-/// What becomes of the claims of replicas that are scaled away: `Retain` or `Delete`.
+/// Returns the PVC retention policy for scale-down: `Retain` or `Delete`.
 pub(super) fn when_scaled(set: &StatefulSet) -> &str {
     policy(set).and_then(|policy| policy.when_scaled.as_deref()).unwrap_or("Retain")
 }

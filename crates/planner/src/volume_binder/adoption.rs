@@ -1,4 +1,4 @@
-//! A volume that is on a node's disk without its objects, and the objects that give it back to its claim.
+//! Rebuilds the PV and PVC of a volume that exists on a node's disk but has no API objects.
 
 use std::collections::BTreeMap;
 
@@ -12,31 +12,31 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::provisioner::{self, LocalVolumeParams};
 
-/// The annotation of a volume that was adopted: its name is not that of its claim's uid.
+/// The annotation of an adopted PV, whose name is not derived from its PVC's UID.
 pub const ADOPTED: &str = "stead.dev/adopted";
 
-/// What is known of a volume on disk.
+/// The metadata of a volume found on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OrphanedVolume {
-    /// Its name.
+    /// The volume name.
     pub name: String,
-    /// Where its data is.
+    /// The path of the volume's data.
     pub path: String,
-    /// Its size in bytes.
+    /// The capacity in bytes.
     pub capacity_bytes: u64,
-    /// The namespace of its claim.
+    /// The PVC's namespace.
     pub namespace: String,
-    /// The name of its claim.
+    /// The PVC's name.
     pub claim: String,
-    /// The class of its claim; empty for none.
+    /// The PVC's StorageClass, or empty if it has none.
     pub storage_class: String,
-    /// The access modes of its claim; none are taken for `ReadWriteOnce`.
+    /// The PVC's access modes. An empty list means `ReadWriteOnce`.
     pub access_modes: Vec<String>,
-    /// Whether it is an image.
+    /// Whether the volume is backed by an image file.
     pub is_image: bool,
     /// The file system in the image; an image without one is a block device.
     pub fs_type: Option<String>,
-    /// With what that is mounted.
+    /// The mount options of the file system.
     pub mount_options: Vec<String>,
 }
 
@@ -53,8 +53,8 @@ impl OrphanedVolume {
         self.access_modes.clone()
     }
 
-    /// The volume's object. It is kept for the claim by name, so that no other gets it, and its data stays when
-    /// that claim goes again: it was nearly lost once.
+    /// Builds the PV. It is pre-bound to the PVC by name, so that no other PVC binds it. The reclaim policy is
+    /// `Retain`, because the data was nearly lost once.
     pub fn volume(&self, node: &Node) -> PersistentVolume {
         let mut volume = provisioner::local_volume(LocalVolumeParams {
             name: &self.name,
@@ -79,7 +79,7 @@ impl OrphanedVolume {
         volume
     }
 
-    /// A claim that wants this volume and no other.
+    /// Builds a PVC that is pre-bound to this volume.
     pub fn claim(&self) -> PersistentVolumeClaim {
         PersistentVolumeClaim {
             metadata: ObjectMeta {
@@ -93,7 +93,7 @@ impl OrphanedVolume {
                     requests: Some(self.capacity()),
                     ..VolumeResourceRequirements::default()
                 }),
-                // An empty name asks for no class; none at all would ask for the default one.
+                // An empty name means no StorageClass; `None` would select the default one.
                 storage_class_name: Some(self.storage_class.clone()),
                 volume_name: Some(self.name.clone()),
                 volume_mode: (self.is_image && self.fs_type.is_none()).then(|| "Block".to_owned()),

@@ -1,4 +1,4 @@
-//! One claim: find it a volume, bind both, or say why not (`syncClaim`).
+//! Reconciles one PVC: binds it to a PV or reports why it cannot be bound (`syncClaim`).
 
 use k8s_openapi::api::core::v1::{
     PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimCondition, PersistentVolumeClaimStatus,
@@ -14,11 +14,11 @@ use crate::plan::{EventType, Plan};
 use crate::scheduler::{SELECTED_NODE, waits_for_consumer};
 use crate::world::{World, object_ref};
 
-/// The condition that says why a claim has no volume.
+/// The condition type that explains why a PVC is unbound.
 const VOLUME_BOUND: &str = "VolumeBound";
 const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 
-/// Plans for one claim.
+/// Reconciles one PVC.
 pub(super) fn do_plan_claim(world: &World, claim: &PersistentVolumeClaim, plan: &mut Plan) {
     if annotation(&claim.metadata, BIND_COMPLETED).is_some() {
         do_plan_bound(world, claim, plan);
@@ -27,7 +27,7 @@ pub(super) fn do_plan_claim(world: &World, claim: &PersistentVolumeClaim, plan: 
     }
 }
 
-/// Why a claim has no volume, for its condition and its events.
+/// The reason that a PVC is unbound, for its condition and events.
 struct BindFailure {
     reason: &'static str,
     event_reason: &'static str,
@@ -45,7 +45,7 @@ impl BindFailure {
     }
 }
 
-/// `syncUnboundClaim`.
+/// Reconciles an unbound PVC (`syncUnboundClaim`).
 fn do_plan_unbound(world: &World, claim: &PersistentVolumeClaim, plan: &mut Plan) {
     if let Some(pv_name) = volume_name(claim) {
         return match named_volume(world, claim) {
@@ -90,12 +90,12 @@ fn is_unclaimed(volume: &PersistentVolume) -> bool {
     volume.spec.as_ref().is_some_and(|spec| spec.claim_ref.is_none())
 }
 
-/// Whether the claim leaves the class to the default one. An empty name asks for none.
+/// Returns whether the PVC should get the default StorageClass. An empty name means no StorageClass.
 fn uses_default_class(claim: &PersistentVolumeClaim) -> bool {
     claim.spec.as_ref().is_some_and(|spec| spec.storage_class_name.is_none())
 }
 
-/// The newest default class, as upstream picks it among several.
+/// Returns the default StorageClass. If there are several, the newest wins, as upstream.
 fn default_class(world: &World) -> Option<&str> {
     let classes = world.storage_classes.iter();
     let defaults = classes.filter(|class| annotation(&class.metadata, DEFAULT_CLASS) == Some("true"));
@@ -137,7 +137,7 @@ fn unbound_reason(world: &World, claim: &PersistentVolumeClaim, delayed: bool) -
     }
 }
 
-/// Why a claim has no volume that its class can make.
+/// Returns the reason that a PVC supported by its StorageClass has not been provisioned.
 fn unprovisioned_reason(world: &World, claim: &PersistentVolumeClaim) -> BindFailure {
     match source::resolve(world, claim) {
         Err(SourceError::Invalid(cause)) => {
@@ -157,7 +157,7 @@ fn unprovisioned_reason(world: &World, claim: &PersistentVolumeClaim) -> BindFai
     }
 }
 
-/// Says why the claim has no volume: always in `waiting_on`, and as a condition and an event when it is news.
+/// Reports why the PVC is unbound: always in `waiting_on`, and as a condition and an event when the reason changes.
 fn report_unbound(claim: &PersistentVolumeClaim, failure: BindFailure, plan: &mut Plan) {
     let BindFailure { reason, event_reason, event_type, message } = failure;
     plan.wait(claim, claim, reason, message.clone());
@@ -182,8 +182,8 @@ fn other_conditions(
     status.conditions.iter().flatten().filter(|condition| condition.type_ != VOLUME_BOUND)
 }
 
-/// Binds both sides, each step only where it is not done yet: the volume names the claim first, so that a crash
-/// in between never leaves one volume with two claims.
+/// Binds the PV and the PVC, skipping completed steps. The PV's `claimRef` is written first, so that a crash never
+/// leaves two PVCs bound to one PV.
 fn bind(volume: &PersistentVolume, claim: &PersistentVolumeClaim, plan: &mut Plan) {
     let reference = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
     if reference.and_then(|r| r.uid.as_ref()) != claim.metadata.uid.as_ref() {
@@ -211,8 +211,8 @@ fn bind(volume: &PersistentVolume, claim: &PersistentVolumeClaim, plan: &mut Pla
     do_plan_bound_status(volume, claim, plan);
 }
 
-/// The claim's status says what its volume has. A capacity that is there already is the node's to raise, once
-/// the volume has really grown.
+/// Copies the PV's access modes and capacity to the PVC's status. Only the node raises an existing capacity, after it
+/// has expanded the volume.
 fn do_plan_bound_status(volume: &PersistentVolume, claim: &PersistentVolumeClaim, plan: &mut Plan) {
     let status = claim.status.clone().unwrap_or_default();
     let volume_spec = volume.spec.as_ref();
@@ -233,7 +233,7 @@ fn do_plan_bound_status(volume: &PersistentVolume, claim: &PersistentVolumeClaim
     }
 }
 
-/// `syncBoundClaim`.
+/// Reconciles a bound PVC (`syncBoundClaim`).
 fn do_plan_bound(world: &World, claim: &PersistentVolumeClaim, plan: &mut Plan) {
     match named_volume(world, claim) {
         Some(volume) if is_reserved_for(volume, claim) || is_unclaimed(volume) => bind(volume, claim, plan),

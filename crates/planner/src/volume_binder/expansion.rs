@@ -1,12 +1,11 @@
-//! A claim asks for more than its volume holds: what the node does next about it
+//! Volume expansion: plans the node's next step when a PVC requests more than its volume's capacity
 //! (`sigs.k8s.io/external-resizer`, and `pkg/volume/util/operationexecutor` for the file system).
 //!
-//! Three steps, each told of before the next: the claim says that it is being resized, the volume gets larger, the file
-//! system in it fills that. Each is found again from the objects alone, so that whoever is stopped in between goes on
-//! from there.
+//! There are three steps, each recorded before the next: mark the PVC as resizing, expand the volume, and resize its
+//! file system. The next step is derived from the API objects alone, so an interrupted expansion resumes.
 //!
-//! A directory grows, too: its capacity was never more than what the node's file system could hold when it was asked
-//! for, and growing asks that again. Nothing is said that does not hold as much as it did before.
+//! Directory volumes can be expanded too. Their capacity only means that the node's file system could hold that much at
+//! provisioning. Expansion repeats the check, so it gives the same guarantee.
 
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{
@@ -20,42 +19,42 @@ use crate::objects::{guarded_patch, name, status_patch};
 use crate::plan::{Action, EventType, ObjectRef, Plan};
 use crate::world::{World, object_ref};
 
-/// The volume is being made larger.
+/// Condition type: the volume is being expanded.
 const RESIZING: &str = "Resizing";
-/// The volume is larger, and the file system in it is not yet.
+/// Condition type: the volume has been expanded, but its file system has not.
 const FILE_SYSTEM_PENDING: &str = "FileSystemResizePending";
-/// `allocatedResourceStatuses` while each of the two goes on.
+/// The values of `allocatedResourceStatuses` during the two phases.
 const CONTROLLER_IN_PROGRESS: &str = "ControllerResizeInProgress";
 const NODE_IN_PROGRESS: &str = "NodeResizeInProgress";
 
-/// What the node does to its disk for one step.
+/// The disk operation that the node performs in one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResizeOperation {
-    /// Nothing: the step only says what comes next.
+    /// No disk operation: the step only updates the status.
     Nothing,
-    /// Lets the volume hold so many bytes.
+    /// Expands the volume.
     Volume {
-        /// All in all.
+        /// The new total size.
         bytes: u64,
     },
-    /// Lets the file system fill the volume.
+    /// Resizes the file system to fill the volume.
     FileSystem,
 }
 
-/// One step of a claim's growth.
+/// One step of a PVC's expansion.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExpansionStep {
-    /// Whose.
+    /// The PVC being expanded.
     pub claim: ObjectRef,
     /// The volume's name.
     pub volume: String,
-    /// What to do.
+    /// The disk operation to perform.
     pub operation: ResizeOperation,
-    /// What to write when that is done.
+    /// The API writes to apply after the operation succeeds.
     pub on_success: Vec<Action>,
 }
 
-/// The next step, if the claim's volume is one that `provisioner` made, and is to grow.
+/// Returns the next step if the PVC needs expansion and `provisioner` created its volume.
 pub(super) fn next_step(world: &World, claim: &PersistentVolumeClaim) -> Option<ExpansionStep> {
     let volume = volume_of(world, claim).filter(|_| is_expanding(claim))?;
     if !provisioner::is_provisioned_by_stead(volume) {
@@ -89,7 +88,7 @@ pub(super) fn next_step(world: &World, claim: &PersistentVolumeClaim) -> Option<
     })
 }
 
-/// Whether the claim has less than it asks for, or its file system does not know yet what it has.
+/// Returns whether the PVC's capacity is below its request or a file system resize is pending.
 pub(crate) fn is_expanding(claim: &PersistentVolumeClaim) -> bool {
     let status = claim.status.as_ref();
     is_bound(claim)
@@ -99,7 +98,7 @@ pub(crate) fn is_expanding(claim: &PersistentVolumeClaim) -> bool {
         })
 }
 
-/// Says that the claim waits to grow, and for what.
+/// Reports that the PVC is waiting for expansion, and why.
 pub(super) fn do_plan_wait(world: &World, claim: &PersistentVolumeClaim, plan: &mut Plan) {
     let Some(status) = claim.status.as_ref().filter(|_| is_expanding(claim)) else { return };
     let (from, to) = (status_capacity(status).unwrap_or(Quantity::ZERO), requested_storage(claim));
@@ -116,12 +115,12 @@ pub(super) fn do_plan_wait(world: &World, claim: &PersistentVolumeClaim, plan: &
     plan.wait(claim, claim, reasons::EXPANDING, message);
 }
 
-/// How much the claim has.
+/// Returns the storage in the PVC's `status.capacity`.
 fn status_capacity(status: &PersistentVolumeClaimStatus) -> Option<Quantity> {
     Quantity::parse(&status.capacity.as_ref()?.get("storage")?.0).ok()
 }
 
-/// How much it is being given.
+/// Returns the storage in the PVC's `status.allocatedResources`.
 fn allocated(status: &PersistentVolumeClaimStatus) -> Option<Quantity> {
     Quantity::parse(&status.allocated_resources.as_ref()?.get("storage")?.0).ok()
 }
@@ -168,7 +167,7 @@ fn mark_resize_finished(claim: &PersistentVolumeClaim, capacity: Quantity, file_
     vec![status_patch(claim, &status), normal_event(claim, reason, message.to_owned())]
 }
 
-/// The claim's conditions with this one for those of growing.
+/// Returns the PVC's conditions, with the resize conditions replaced by the given one.
 fn conditions(claim: &PersistentVolumeClaim, resize_condition: Option<Value>) -> Vec<Value> {
     let is_unrelated = |existing: &&PersistentVolumeClaimCondition| {
         !matches!(existing.type_.as_str(), RESIZING | FILE_SYSTEM_PENDING)

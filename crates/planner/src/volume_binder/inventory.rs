@@ -1,4 +1,4 @@
-//! Who uses a volume: for lists of what is on a disk.
+//! Looks up the objects that use a volume, for listings of the volumes on a disk.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 
@@ -12,20 +12,20 @@ use crate::snapshot::work;
 use crate::stateful_set::stateful_sets_for_claim;
 use crate::world::World;
 
-/// What the API knows of a volume.
+/// The state and consumers of a volume according to the API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VolumeUse {
-    /// `status.phase`.
+    /// The PV's `status.phase`.
     pub phase: String,
-    /// The claim that has the volume, or had it or is to have it, as `namespace/name`.
+    /// The PVC in the PV's `claimRef` (bound, released or pre-bound), as `namespace/name`.
     pub claim: Option<String>,
-    /// The set whose claim that is.
+    /// The StatefulSet that the PVC belongs to.
     pub stateful_set: Option<String>,
-    /// The pods that mount the claim.
+    /// The pods that mount the PVC.
     pub pods: Vec<String>,
 }
 
-/// The pods that have a node and mount the claim.
+/// Returns the scheduled pods that mount the PVC.
 pub fn pods_using_claim<'w>(
     world: &'w World,
     namespace: &'w str,
@@ -34,12 +34,12 @@ pub fn pods_using_claim<'w>(
     protection::consumers(world, namespace, claim)
 }
 
-/// Whether the pod mounts the claim of this name.
+/// Returns whether the pod mounts the named PVC.
 pub fn pod_uses_claim(pod: &Pod, claim: &str) -> bool {
     claim_names(pod).any(|name| name == claim)
 }
 
-/// What the API knows of the volume of this name; `None` when it has no object.
+/// Returns the state and consumers of the named volume, or `None` if it has no PV.
 pub fn volume_use(world: &World, volume: &str) -> Option<VolumeUse> {
     let pv = world.volumes.get("", volume)?;
     let phase = pv.status.as_ref().and_then(|status| status.phase.clone());
@@ -63,12 +63,12 @@ pub fn volume_use(world: &World, volume: &str) -> Option<VolumeUse> {
     Some(usage)
 }
 
-/// The node on whose machine the volume is.
+/// Returns the node that stores the volume.
 pub fn volume_node<'w>(world: &'w World, volume: &str) -> Option<&'w str> {
     node_of_volume(world.volumes.get("", volume)?)
 }
 
-/// The claim that has the volume now, by namespace and name: pods may write to it.
+/// Returns the namespace and name of the PVC currently bound to the volume. Pods may write to such a volume.
 pub fn bound_claim(world: &World, volume: &str) -> Option<(String, String)> {
     let pv = world.volumes.get("", volume)?;
     let reference = pv.spec.as_ref()?.claim_ref.as_ref()?;
@@ -76,7 +76,7 @@ pub fn bound_claim(world: &World, volume: &str) -> Option<(String, String)> {
     world.claims.get(&ns, &claim).is_some_and(|pvc| is_bound_to(pv, pvc)).then_some((ns, claim))
 }
 
-/// The VolumeSnapshot that has this data, as `namespace/name`.
+/// Returns the VolumeSnapshot with this snapshot handle, as `namespace/name`.
 pub fn snapshot_for_handle(world: &World, handle: &str) -> Option<String> {
     let contents = world.snapshot_contents.iter().filter(|content| work::handle(content) == handle);
     let mut snapshots = contents.filter_map(|content| {
@@ -93,13 +93,13 @@ fn is_bound_to(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool
     is_reserved_for(volume, claim) && volume_name(claim) == Some(name(&volume.metadata))
 }
 
-/// The claim that a volume without an object would go to, if that exists already and has another volume.
+/// Returns the PV named by the PVC of an orphaned volume, if that PVC exists and names a different PV.
 pub fn conflicting_volume<'w>(world: &'w World, ns: &str, claim: &str, volume: &str) -> Option<&'w str> {
     let pvc = world.claims.get(ns, claim)?;
     volume_name(pvc).filter(|other| *other != volume)
 }
 
-/// The volumes that stead's own node made and that the API knows.
+/// Returns the names of the PVs that stead's provisioner created.
 pub fn provisioned_volumes(world: &World) -> impl Iterator<Item = &str> {
     let all = world.volumes.iter().map(|volume| &**volume);
     all.filter(|volume| is_provisioned_by_stead(volume)).map(|volume| name(&volume.metadata))

@@ -1,4 +1,4 @@
-//! Which volume a claim gets (`pkg/controller/volume/persistentvolume/index.go`).
+//! Matches PVCs to PVs (`pkg/controller/volume/persistentvolume/index.go`).
 
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
@@ -9,12 +9,12 @@ use crate::phases::{claim_phase, volume_phase};
 use crate::scheduler::selects;
 use crate::world::World;
 
-/// The claim's class. Empty or absent: none.
+/// Returns the PVC's StorageClass name, or `None` if it is empty or unset.
 pub(crate) fn class_name(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.spec.as_ref()?.storage_class_name.as_deref().filter(|class| !class.is_empty())
 }
 
-/// The volume that the claim names.
+/// Returns the PVC's `spec.volumeName`.
 pub(crate) fn volume_name(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.spec.as_ref()?.volume_name.as_deref().filter(|volume| !volume.is_empty())
 }
@@ -36,25 +36,25 @@ pub fn volume_of<'w>(world: &'w World, claim: &PersistentVolumeClaim) -> Option<
     (matches && claim_phase(claim) == Some("Bound")).then_some(volume)
 }
 
-/// Whether the claim has its volume for good.
+/// Returns whether the PVC's binding is complete.
 pub(crate) fn is_bound(claim: &PersistentVolumeClaim) -> bool {
     volume_name(claim).is_some() && annotation(&claim.metadata, BIND_COMPLETED).is_some()
 }
 
-/// What a claim's volume must hold at least.
+/// Returns the PVC's storage request.
 pub(crate) fn requested_storage(claim: &PersistentVolumeClaim) -> Quantity {
     let requests = claim.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref());
     let storage = requests.and_then(|requests| requests.get("storage"));
     storage.and_then(|quantity| Quantity::parse(&quantity.0).ok()).unwrap_or(Quantity::ZERO)
 }
 
-/// What a volume holds.
+/// Returns the PV's storage capacity.
 pub(crate) fn capacity(volume: &PersistentVolume) -> Quantity {
     let capacity = volume.spec.as_ref().and_then(|spec| spec.capacity.as_ref()?.get("storage"));
     capacity.and_then(|quantity| Quantity::parse(&quantity.0).ok()).unwrap_or(Quantity::ZERO)
 }
 
-/// Whether the volume is reserved for this claim, by name and, where it says one, by uid.
+/// Returns whether the PV's `claimRef` matches the PVC by name and, if set, by UID.
 pub(super) fn is_reserved_for(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
     volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()).is_some_and(|reference| {
         reference.name.as_deref() == Some(name(&claim.metadata))
@@ -66,8 +66,8 @@ pub(super) fn is_reserved_for(volume: &PersistentVolume, claim: &PersistentVolum
     })
 }
 
-/// The volume reserved for the claim, or else the smallest free one that will do and, where a node is given,
-/// can be reached from it (`findBestMatchForClaim`).
+/// Returns the PV reserved for the PVC, or else the smallest available PV that matches and is accessible from `node`,
+/// if given (`findBestMatchForClaim`).
 pub(crate) fn best_volume<'w>(
     world: &'w World,
     claim: &PersistentVolumeClaim,
@@ -75,7 +75,7 @@ pub(crate) fn best_volume<'w>(
 ) -> Option<&'w PersistentVolume> {
     reserved_volume(world, claim).or_else(|| {
         if source::data_source(claim).is_some() {
-            // Whoever asks for data is not given an empty volume, or another one's.
+            // A PVC with a data source must not bind to an empty PV or one with unrelated data.
             return None;
         }
         let volumes = world.volumes.iter().map(|volume| &**volume);
@@ -85,7 +85,7 @@ pub(crate) fn best_volume<'w>(
     })
 }
 
-/// The volume that was made or set aside for this claim.
+/// Returns the PV that was provisioned for or pre-bound to this PVC.
 pub(crate) fn reserved_volume<'w>(
     world: &'w World,
     claim: &PersistentVolumeClaim,
@@ -100,20 +100,20 @@ fn is_free(volume: &PersistentVolume) -> bool {
     !is_claimed && phase == Some("Available") && !is_terminating(&volume.metadata)
 }
 
-/// Why a volume will not do for a claim.
+/// The reason that a PV does not match a PVC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mismatch {
     /// One is a file system and the other a block device.
     VolumeMode,
-    /// It is of another class.
+    /// The PV has a different StorageClass.
     Class,
-    /// It does not offer all the access modes that the claim wants.
+    /// The PV lacks a requested access mode.
     AccessModes,
-    /// It holds less than the claim wants.
+    /// The PV is smaller than the request.
     TooSmall,
-    /// Its labels are not those that the claim selects.
+    /// The PV's labels do not match the PVC's selector.
     Selector,
-    /// It cannot be reached from the node.
+    /// The PV's node affinity excludes the node.
     Node,
 }
 
@@ -125,7 +125,7 @@ fn mode(mode: &Option<String>) -> &str {
     mode.as_deref().unwrap_or("Filesystem")
 }
 
-/// The first reason why the volume will not do for the claim, on the node where one is given.
+/// Returns the first reason that the PV does not match the PVC, or `node` if given.
 pub(crate) fn mismatch(
     volume: &PersistentVolume,
     claim: &PersistentVolumeClaim,
@@ -137,7 +137,7 @@ pub(crate) fn mismatch(
     let class = volume_spec.storage_class_name.as_deref().unwrap_or_default();
     let modes = volume_spec.access_modes.as_deref().unwrap_or_default();
     let affinity = volume_spec.node_affinity.as_ref().and_then(|affinity| affinity.required.as_ref());
-    // No further than the first: every volume is asked.
+    // Stop at the first mismatch, because this runs for every PV.
     Some(if mode(&volume_spec.volume_mode) != mode(&claim_spec.volume_mode) {
         Mismatch::VolumeMode
     } else if class != class_name(claim).unwrap_or_default() {
@@ -159,7 +159,7 @@ pub(crate) fn mismatch(
     })
 }
 
-/// The claim that a volume is for: `claim default/data-db-0`.
+/// Formats the PV's `claimRef`, for example `PVC default/data-db-0`.
 pub(crate) fn describe_claim_ref(volume: &PersistentVolume) -> Option<String> {
     let claim = volume.spec.as_ref()?.claim_ref.as_ref()?;
     let text = |part: &Option<String>| part.clone().unwrap_or_default();

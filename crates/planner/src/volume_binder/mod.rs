@@ -1,8 +1,8 @@
-//! Claims and volumes: who gets which, and when each may go (`pkg/controller/volume/persistentvolume`, and the
-//! two protection controllers).
+//! Binds PVCs to PVs and decides when each can be deleted (`pkg/controller/volume/persistentvolume`, and the two
+//! protection controllers).
 //!
-//! Keys with a namespace are claims, keys without are volumes. A claim and its volume are bound in one plan,
-//! the volume's side first. Deleting data is not done here: see [`provisioner`].
+//! Namespaced keys are PVCs; other keys are PVs. One plan binds both sides, the PV first. Data is deleted by the
+//! [`provisioner`], not here.
 
 pub mod adoption;
 mod claim;
@@ -27,36 +27,36 @@ use matching::{describe_claim_ref, is_bound, volume_name};
 
 pub use matching::volume_of;
 
-/// The annotation of a claim that has its volume for good.
+/// The annotation that marks a PVC's binding as complete.
 pub const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
-/// The annotation of what this planner bound, rather than somebody by hand.
+/// The annotation that marks a binding created by this controller, not by a user.
 pub const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 
-/// Why a claim or a volume waits: the reasons in `waiting_on`.
+/// The `waiting_on` reasons for PVCs and PVs.
 pub mod reasons {
-    /// The class gives out volumes only when a pod needs them, and none does yet.
+    /// The StorageClass delays binding until a pod uses the PVC, and no pod does yet.
     pub const WAIT_FOR_FIRST_CONSUMER: &str = "WaitForFirstConsumer";
-    /// No free volume fits, and none is made for such a claim.
+    /// No available PV matches, and the PVC cannot be provisioned dynamically.
     pub const NO_MATCHING_VOLUME: &str = "NoMatchingVolume";
-    /// The claim's class does not exist.
+    /// The PVC's StorageClass does not exist.
     pub const STORAGE_CLASS_MISSING: &str = "StorageClassMissing";
-    /// The volume is being made.
+    /// The volume is being provisioned.
     pub const PROVISIONING: &str = "Provisioning";
-    /// What the volume is to be filled with is not ready.
+    /// The PVC's data source is not ready.
     pub const SOURCE_NOT_READY: &str = "DataSourceNotReady";
-    /// The volume cannot be made as the claim wants it.
+    /// The volume cannot be provisioned as requested.
     pub const PROVISIONING_FAILED: &str = "ProvisioningFailed";
-    /// The volume that the claim names does not exist.
+    /// The PV named by the PVC does not exist.
     pub const VOLUME_MISSING: &str = "VolumeMissing";
-    /// The volume that the claim names belongs to another claim.
+    /// The PV named by the PVC is bound to another PVC.
     pub const VOLUME_TAKEN: &str = "VolumeTaken";
-    /// The claim asks for more than its volume holds yet.
+    /// The PVC requests more than the current capacity of its volume.
     pub const EXPANDING: &str = "Growing";
-    /// The claim's volume is gone.
+    /// The PVC has lost its PV.
     pub const CLAIM_LOST: &str = "ClaimLost";
-    /// A claim that is being deleted is in use by a pod.
+    /// A terminating PVC is still used by a pod.
     pub const CLAIM_IN_USE: &str = "ClaimInUse";
-    /// A volume that is being deleted has a claim.
+    /// A terminating PV is still bound to a PVC.
     pub const VOLUME_IN_USE: &str = "VolumeInUse";
 }
 
@@ -144,7 +144,7 @@ impl Planner for VolumeBinder {
     }
 }
 
-/// The volume that a claim names and those that name it.
+/// Returns the keys of the PV named by the PVC and of the PVs whose `claimRef` names the PVC.
 fn related_volume_keys(world: &World, claim: &PersistentVolumeClaim) -> Vec<Key> {
     let named_volume = volume_name(claim);
     let references_claim = |volume: &PersistentVolume| {

@@ -1,4 +1,4 @@
-//! What a StorageClass of this provisioner asks for (`parameters`), and what a claim of it can have.
+//! Parses the StorageClass `parameters` of this provisioner and validates PVCs against them.
 
 use std::fmt;
 
@@ -11,18 +11,18 @@ use crate::objects::name;
 const BACKING: &str = "backing";
 const FS_TYPE: &str = "fsType";
 
-/// What volumes are made of.
+/// The type of storage that backs a volume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Backing {
-    /// A folder of the node's own file system. Nothing holds what is in it to its capacity.
+    /// A directory on the node's file system. Its capacity is not enforced.
     #[default]
     Directory,
-    /// A file that is allocated in full, with a file system in it or as a block device.
+    /// A fully preallocated file, used with a file system or as a block device.
     Image,
 }
 
 impl Backing {
-    /// As parameters and annotations spell it.
+    /// Returns the name used in parameters and annotations.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Directory => "directory",
@@ -37,20 +37,21 @@ impl fmt::Display for Backing {
     }
 }
 
-/// The parameters of a class.
+/// The parameters of a StorageClass.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Parameters {
-    /// What volumes are made of.
+    /// The type of backing storage.
     pub backing: Backing,
     /// The file system in an image: `ext4` or `xfs`.
     pub fs_type: String,
 }
 
 impl Parameters {
-    /// Reads the parameters of a class.
+    /// Parses the parameters of a StorageClass.
     ///
     /// # Errors
-    /// One sentence: which parameter is wrong, and what to write.
+    ///
+    /// Returns a message that names the invalid parameter and the fix.
     pub fn from_class(class: &StorageClass) -> Result<Self, String> {
         let mut parameters = Self { fs_type: "ext4".to_owned(), ..Self::default() };
         let class_name = name(&class.metadata);
@@ -106,7 +107,7 @@ impl Parameters {
     }
 }
 
-/// Why this provisioner makes no volume of the class for the claim, if so.
+/// Returns the reason, if any, that this provisioner cannot provision the PVC with the StorageClass.
 pub(super) fn unsupported_reason(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<String> {
     let parameters = match Parameters::from_class(class) {
         Ok(parameters) => parameters,

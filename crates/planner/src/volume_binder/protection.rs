@@ -1,5 +1,5 @@
-//! Claims and volumes in use are not deleted under their users (`pkg/controller/volume/pvcprotection`,
-//! `pvprotection`): a finalizer holds them until nobody uses them.
+//! Finalizers that block the deletion of PVCs and PVs while they are in use (`pkg/controller/volume/pvcprotection`,
+//! `pvprotection`).
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 
@@ -11,12 +11,12 @@ use crate::plan::Plan;
 use crate::pods::{claim_names, is_terminal, node_name};
 use crate::world::World;
 
-/// The finalizer of a claim that goes once no pod uses it.
+/// The finalizer that keeps a PVC while a pod uses it.
 pub(crate) const CLAIM_FINALIZER: &str = "kubernetes.io/pvc-protection";
-/// The finalizer of a volume that goes once no claim has it.
+/// The finalizer that keeps a PV while it is bound.
 pub(crate) const VOLUME_FINALIZER: &str = "kubernetes.io/pv-protection";
 
-/// Lets a claim go that is being deleted and that no pod uses.
+/// Removes the finalizer of a terminating PVC that no pod uses.
 pub(super) fn do_plan_claim(world: &World, claim: &PersistentVolumeClaim, plan: &mut Plan) {
     if !is_terminating(&claim.metadata) || !has_finalizer(&claim.metadata, CLAIM_FINALIZER) {
         return;
@@ -34,14 +34,14 @@ pub(super) fn do_plan_claim(world: &World, claim: &PersistentVolumeClaim, plan: 
     }
 }
 
-/// A pod that has a node, has not ended, and mounts the claim. One without a node does not count: it will not
-/// get one while the claim is going, and would hold the claim for ever. Nor does one that the node is done with
-/// and only a finalizer keeps: it may wait for the claim itself, which it owns.
+/// Returns a scheduled, non-terminal pod that mounts the PVC. Unscheduled pods are ignored: they cannot be scheduled
+/// while the PVC is terminating, so they would block it forever. Pods that have shut down and remain only because of a
+/// finalizer are also ignored: they may own the PVC and be waiting for its deletion.
 pub(super) fn first_consumer<'w>(world: &'w World, namespace: &'w str, claim: &str) -> Option<&'w Pod> {
     consumers(world, namespace, claim).next()
 }
 
-/// All pods that count as [`first_consumer`].
+/// Returns all pods that use the PVC, as defined by [`first_consumer`].
 pub(crate) fn consumers<'w>(
     world: &'w World,
     namespace: &'w str,
@@ -56,13 +56,13 @@ pub(crate) fn consumers<'w>(
     })
 }
 
-/// Whether nothing is left of the pod but its object: the node deletes it without grace when its processes are
-/// gone (`podIsShutDown`).
+/// Returns whether only the pod's API object remains. The node deletes a pod with a zero grace period once its
+/// processes have exited (`podIsShutDown`).
 fn is_shut_down(pod: &Pod) -> bool {
     is_terminating(&pod.metadata) && pod.metadata.deletion_grace_period_seconds == Some(0)
 }
 
-/// Lets a volume go that is being deleted and that no claim has.
+/// Removes the finalizer of a terminating PV that is not bound.
 pub(super) fn do_plan_volume(world: &World, volume: &PersistentVolume, plan: &mut Plan) {
     if !is_terminating(&volume.metadata) || !has_finalizer(&volume.metadata, VOLUME_FINALIZER) {
         return;

@@ -1,6 +1,6 @@
-//! The node's part: which volumes it makes and which it deletes
-//! (`sigs.k8s.io/sig-storage-lib-external-provisioner`). Not one of the planners that controllers run, because
-//! it needs the node's hands; the node calls [`plan`] whenever a claim, volume, class, node or pod changes.
+//! Decides which volumes a node provisions and deletes (`sigs.k8s.io/sig-storage-lib-external-provisioner`). The
+//! actions need the node's disk, so the node calls [`plan`] itself whenever a PVC, PV, StorageClass, node or pod
+//! changes.
 
 use std::collections::BTreeMap;
 
@@ -29,38 +29,38 @@ use crate::world::{World, object_ref};
 pub const PROVISIONER: &str = "stead.dev/local";
 /// The annotation with the name of a volume's provisioner.
 pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
-/// The annotation with what a volume is made of, where it is no directory.
+/// The annotation with a volume's backing type. Directory volumes do not have it.
 pub const BACKING: &str = "stead.dev/backing";
-/// The label by which volumes find their node.
+/// The node label that a PV's node affinity selects.
 pub(crate) const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 
-/// Something for the node to do with its disks. Both can be carried out again without harm.
+/// A disk operation for the node. Every action is idempotent.
 #[derive(Clone, Debug, PartialEq)]
 pub enum VolumeAction {
-    /// Make the directory `volume.spec.local.path`, then create `volume`.
+    /// Create the directory `volume.spec.local.path`, then the PV `volume`.
     ProvisionVolume {
-        /// For whom.
+        /// The PVC that the volume is provisioned for.
         claim: ObjectRef,
         /// The volume to create; its `claimRef` is set.
         volume: Box<PersistentVolume>,
-        /// The volume or snapshot whose data it begins with; nothing, when it begins empty.
+        /// The volume or snapshot to populate the new volume from; `None` for an empty volume.
         source: Option<String>,
     },
-    /// Delete the directory with everything in it, then delete the volume. Its claim is gone, nothing uses it,
-    /// and its policy is Delete.
+    /// Delete the directory recursively, then the PV. Its PVC is deleted, no pod uses it, and its reclaim policy is
+    /// Delete.
     DeleteVolume {
         /// The volume, with its uid.
         volume: ObjectRef,
-        /// Its directory.
+        /// The volume's directory.
         path: String,
     },
-    /// Take the next step of a claim's growth.
+    /// Perform the next step of a PVC expansion.
     Expand(ExpansionStep),
-    /// Make or delete the data of a snapshot.
+    /// Create or delete the data of a snapshot.
     Snapshot(SnapshotWork),
 }
 
-/// What the node `node_name` has to do now. `volumes_dir` is where its volumes are, without a slash at the end.
+/// Returns the pending actions of node `node_name`. `volumes_dir` is its volume directory, without a trailing slash.
 pub fn plan(world: &World, node_name: &str, volumes_dir: &str) -> Vec<VolumeAction> {
     let Some(node) = world.nodes.get("", node_name) else { return Vec::new() };
     let claims = world.claims.iter().filter(|claim| should_provision(world, claim, node));
@@ -84,12 +84,12 @@ pub fn plan(world: &World, node_name: &str, volumes_dir: &str) -> Vec<VolumeActi
     provision.chain(delete).chain(expand).chain(snapshots).collect()
 }
 
-/// The name of the volume that is made for a claim.
+/// Returns the name of the PV that is provisioned for a PVC.
 pub fn volume_name_for(claim: &PersistentVolumeClaim) -> String {
     format!("pvc-{}", uid(&claim.metadata))
 }
 
-/// Whether the claim needs a volume and this node is the one to make it.
+/// Returns whether the PVC needs a volume and this node must provision it.
 fn should_provision(world: &World, claim: &PersistentVolumeClaim, node: &Node) -> bool {
     !is_terminating(&claim.metadata)
         && is_assigned_to(world, claim, node)
@@ -117,7 +117,7 @@ pub(crate) fn is_assigned_to(world: &World, claim: &PersistentVolumeClaim, node:
     }
 }
 
-/// The node that makes volumes that no pod has chosen a node for: all nodes agree on it.
+/// Returns the node that provisions PVCs without a selected node. All nodes compute the same result.
 fn first_node<'w>(world: &'w World, class: &StorageClass) -> Option<&'w str> {
     let allowed = |node: &Node| {
         let terms = class.allowed_topologies.as_deref().unwrap_or_default();
@@ -142,7 +142,7 @@ fn new_volume(
     let spec = claim.spec.clone().unwrap_or_default();
     let mut volume = local_volume(LocalVolumeParams {
         name: &volume_name,
-        // Where it is within that is the node's to say, once it has made it.
+        // The node sets the exact data path after it has created the volume.
         path: format!("{volumes_dir}/{volume_name}"),
         node,
         capacity: BTreeMap::from([("storage".to_owned(), Quantity(requested_storage(claim).to_string()))]),
@@ -158,7 +158,7 @@ fn new_volume(
         reclaim_policy: class.reclaim_policy.as_deref().unwrap_or("Delete"),
         storage_class: class.metadata.name.clone(),
     });
-    // A class whose parameters are wrong does not come so far.
+    // A StorageClass with invalid parameters was rejected earlier.
     let Parameters { backing, fs_type } = Parameters::from_class(class).unwrap_or_default();
     let is_device = spec.volume_mode.as_deref() == Some("Block");
     let is_image = backing == Backing::Image;
@@ -167,7 +167,7 @@ fn new_volume(
     volume
 }
 
-/// Writes down what an image is: with a file system, or as a block device without one. A directory is what it is.
+/// Marks a PV as backed by an image file, with a file system or as a block device. Does nothing for a directory volume.
 pub(super) fn set_image_backing(
     volume: &mut PersistentVolume,
     is_image: bool,
@@ -190,12 +190,12 @@ pub(super) fn set_image_backing(
     }
 }
 
-/// Whether this provisioner made the volume, or its node adopted it.
+/// Returns whether this provisioner created the PV, or its node adopted it.
 pub fn is_provisioned_by_stead(volume: &PersistentVolume) -> bool {
     annotation(&volume.metadata, PROVISIONED_BY) == Some(PROVISIONER)
 }
 
-/// What a volume of this provisioner is made of.
+/// Returns the backing type of one of this provisioner's PVs.
 pub fn backing(volume: &PersistentVolume) -> Backing {
     match annotation(&volume.metadata, BACKING) {
         Some(backing) if backing == Backing::Image.as_str() => Backing::Image,
@@ -203,7 +203,7 @@ pub fn backing(volume: &PersistentVolume) -> Backing {
     }
 }
 
-/// Whether the volume has a file system of its own that must learn of its growth.
+/// Returns whether the volume has its own file system, which must be resized on expansion.
 pub(super) fn has_file_system(volume: &PersistentVolume) -> bool {
     let local = volume.spec.as_ref().and_then(|spec| spec.local.as_ref());
     backing(volume) == Backing::Image && local.is_some_and(|local| local.fs_type.is_some())
@@ -220,22 +220,22 @@ pub(crate) fn is_on_node(volume: &PersistentVolume, node: &Node) -> bool {
     affinity.and_then(|affinity| affinity.required.as_ref()).is_some_and(|required| selects(required, node))
 }
 
-/// What a local volume is made of.
+/// The parameters of a new local PV.
 pub(super) struct LocalVolumeParams<'a> {
     pub(super) name: &'a str,
-    /// Where its data is.
+    /// The path of the volume's data.
     pub(super) path: String,
-    /// Where it is.
+    /// The node that stores the volume.
     pub(super) node: &'a Node,
     pub(super) capacity: BTreeMap<String, Quantity>,
     pub(super) access_modes: Vec<String>,
-    /// For whom.
+    /// The PVC that the volume is reserved for.
     pub(super) claim: ObjectReference,
     pub(super) reclaim_policy: &'a str,
     pub(super) storage_class: Option<String>,
 }
 
-/// A volume of this node that is this provisioner's.
+/// Builds a local PV that belongs to this provisioner.
 pub(super) fn local_volume(params: LocalVolumeParams<'_>) -> PersistentVolume {
     let node = params.node;
     let hostname = label(&node.metadata, HOSTNAME_LABEL).unwrap_or(name(&node.metadata));
@@ -276,8 +276,8 @@ fn hostname_affinity(hostname: &str) -> VolumeNodeAffinity {
     }
 }
 
-/// Whether the volume is this node's to delete with all its data: made here by this provisioner, released, its
-/// claim gone, its policy Delete, and nothing running that could still write to it.
+/// Returns whether this node may delete the volume and its data: this provisioner created it here, it is Released, its
+/// PVC is deleted, its reclaim policy is Delete, and no running pod can still write to it.
 fn may_be_deleted(world: &World, volume: &PersistentVolume, node: &Node) -> bool {
     let Some(spec) = volume.spec.as_ref() else { return false };
     let Some(reference) =
@@ -289,7 +289,7 @@ fn may_be_deleted(world: &World, volume: &PersistentVolume, node: &Node) -> bool
         (reference.namespace.as_deref().unwrap_or_default(), reference.name.as_deref().unwrap_or_default());
     let successor = world.claims.get(ns, claim_name);
     let claim_gone = successor.is_none_or(|claim| claim.metadata.uid != reference.uid);
-    // A pod may run on while its claim's name is held by nobody; under a new claim it uses a new volume.
+    // A pod can outlive its PVC. If a new PVC has the same name, pods that name it use the new volume.
     let in_use = successor.is_none() && protection::first_consumer(world, ns, claim_name).is_some();
     spec.persistent_volume_reclaim_policy.as_deref() == Some("Delete")
         && is_provisioned_by_stead(volume)
@@ -301,7 +301,7 @@ fn may_be_deleted(world: &World, volume: &PersistentVolume, node: &Node) -> bool
         && !ns.is_empty()
 }
 
-/// Whether the volume's name is that of its claim's uid, or it was adopted under the name that it had.
+/// Returns whether the PV is named after its PVC's uid, or was adopted under its previous name.
 fn is_named_for(volume: &PersistentVolume, claim: &ObjectReference) -> bool {
     name(&volume.metadata) == format!("pvc-{}", claim.uid.as_deref().unwrap_or_default())
         || annotation(&volume.metadata, ADOPTED) == Some("true")

@@ -1,4 +1,4 @@
-//! What a claim's volume is filled with when it is made: a snapshot, or what another claim has (`spec.dataSource`;
+//! Resolves a PVC's data source: a snapshot or another PVC (`spec.dataSource`;
 //! `sigs.k8s.io/sig-storage-lib-external-provisioner` and `kubernetes-csi/external-provisioner`).
 
 use std::sync::Arc;
@@ -13,36 +13,36 @@ use crate::snapshot::{self, CLAIM_CLONED, MANAGED_BY};
 use crate::world::World;
 use apimachinery::quantity::Quantity;
 
-/// What a claim is to be filled with, of its own namespace.
+/// The data source of a PVC, in the PVC's namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source<'c> {
-    /// This VolumeSnapshot.
+    /// The name of a VolumeSnapshot to restore.
     Snapshot(&'c str),
-    /// What this claim has.
+    /// The name of a PVC to clone.
     Claim(&'c str),
-    /// Something that nobody here fills volumes with: its kind.
+    /// The kind of an unsupported data source.
     Other(&'c str),
 }
 
-/// Why there is nothing to fill the volume with.
+/// The reason why a volume cannot be populated.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum SourceError {
-    /// Not yet; one sentence says what is not ready.
+    /// The source is not ready yet.
     NotReady(String),
-    /// Never, as the claim is.
+    /// The PVC's spec can never be satisfied.
     Invalid(String),
 }
 
-/// Something to fill a volume with.
+/// A data source that is ready to be copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ResolvedSource<'w> {
     /// The name of the volume or snapshot on the disk.
     pub(super) name: &'w str,
-    /// The node that has it; any, when nobody says.
+    /// The node that stores the source; `None` matches any node.
     pub(super) node: Option<&'w str>,
 }
 
-/// What the claim is to be filled with, if anything.
+/// Returns the PVC's data source, if it has one.
 pub(crate) fn data_source(claim: &PersistentVolumeClaim) -> Option<Source<'_>> {
     let spec = claim.spec.as_ref()?;
     let (group, kind, name) = match (&spec.data_source_ref, &spec.data_source) {
@@ -57,7 +57,7 @@ pub(crate) fn data_source(claim: &PersistentVolumeClaim) -> Option<Source<'_>> {
     })
 }
 
-/// The claims that are yet to be filled from this one.
+/// Returns the clones of this PVC that are not populated yet.
 pub(crate) fn pending_clones<'w>(
     world: &'w World,
     claim: &'w PersistentVolumeClaim,
@@ -69,12 +69,12 @@ pub(crate) fn pending_clones<'w>(
     })
 }
 
-/// Whether the claim has its volume: what that was filled with is not needed any more.
+/// Returns whether the PVC is bound, and so no longer needs its data source.
 pub(crate) fn is_populated(claim: &PersistentVolumeClaim) -> bool {
     is_bound(claim)
 }
 
-/// What the claim's volume can be filled with now; `None` when it begins empty.
+/// Resolves the PVC's data source. Returns `None` if it has none.
 pub(super) fn resolve<'w>(
     world: &'w World,
     claim: &PersistentVolumeClaim,
@@ -142,7 +142,7 @@ fn resolve_claim<'w>(
     let Some(source) = world.claims.get(namespace(&claim.metadata), source_name) else {
         return Err(SourceError::NotReady(format!("pvc/{source_name} does not exist")));
     };
-    // One that is going stays until those are filled that had asked for it before.
+    // A terminating PVC is retained until the clones that were requested earlier are populated.
     let is_retained = !is_terminating(&source.metadata) || has_finalizer(&source.metadata, CLAIM_CLONED);
     let Some(volume) = volume_of(world, source).filter(|_| is_retained) else {
         let message = format!("pvc/{source_name} has no volume that could be copied");
@@ -158,7 +158,7 @@ fn resolve_claim<'w>(
     Ok(ResolvedSource { name: name(&volume.metadata), node: provisioner::node_of(world, volume) })
 }
 
-/// Whether the claim asks for something that the source can fill.
+/// Checks that the PVC's size and volume mode are compatible with the source.
 fn check_compatible(
     claim: &PersistentVolumeClaim,
     source: &str,
@@ -182,7 +182,7 @@ fn check_compatible(
 }
 
 impl ResolvedSource<'_> {
-    /// Whether this node has it.
+    /// Returns whether the source is stored on this node.
     pub(super) fn is_on_node(&self, node: &Node) -> bool {
         self.node.is_none_or(|source_node| source_node == name(&node.metadata))
     }

@@ -1,5 +1,5 @@
-//! One volume: available, bound or released (`syncVolume`). Nothing here deletes one: that is the node's, when
-//! the claim is gone and the policy says so.
+//! Reconciles a PV's phase: Available, Bound or Released (`syncVolume`). Only the node deletes a PV, after its PVC is
+//! deleted and if the reclaim policy is Delete.
 
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVolumeClaim};
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ pub(super) fn do_plan_volume(world: &World, volume: &PersistentVolume, plan: &mu
     let Some((reference, uid)) =
         reference.and_then(|r| Some((r, r.uid.as_deref().filter(|uid| !uid.is_empty())?)))
     else {
-        // Nobody's, or set aside for a claim that is not bound yet.
+        // The PV is unclaimed, or pre-bound to a PVC that is not bound yet.
         return set_phase(volume, "Available", plan);
     };
     match claim_of(world, reference, uid) {
@@ -30,7 +30,7 @@ pub(super) fn do_plan_volume(world: &World, volume: &PersistentVolume, plan: &mu
         }
         Some(claim) => match volume_name(claim) {
             Some(bound) if bound == name(&volume.metadata) => set_phase(volume, "Bound", plan),
-            // The claim is about to be bound to it: the claim's own plan does that.
+            // The PVC's own plan is about to complete the binding.
             None => {}
             Some(_) => do_plan_misbound(volume, plan),
         },
@@ -56,8 +56,8 @@ fn claim_reference(reference: &ObjectReference, uid: &str) -> ObjectRef {
     }
 }
 
-/// The claim took another volume. One that was made for it is released and stays until the claim is gone; one
-/// that we had reserved is free again; one that somebody reserved stays reserved.
+/// Handles a PV whose PVC is bound to another volume. A provisioned PV is Released and remains until the PVC is
+/// deleted. A reservation by the controller is cleared; one by a user is kept.
 fn do_plan_misbound(volume: &PersistentVolume, plan: &mut Plan) {
     if annotation(&volume.metadata, PROVISIONED_BY).is_some() {
         set_phase(volume, "Released", plan);

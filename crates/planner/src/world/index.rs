@@ -1,5 +1,4 @@
-//! Where the objects of one kind are: by name and by owner. It does not ask what kind that is, and so it is compiled
-//! once and not for each of them.
+//! Indexes the objects of one kind by name and by owner. The index is not generic, so it is compiled only once.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -11,24 +10,24 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use super::Key;
 use crate::objects::{controller_of, namespace, owners, uid};
 
-/// Where an object lies among those of its table.
+/// The position of an object in its table.
 pub(super) type Slot = u32;
 
-/// See the module.
+/// Maps names and owners to table slots.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Index {
     objects: BTreeMap<Arc<Key>, IndexEntry>,
-    /// Who names an owner of this uid.
+    /// The dependents of each owner uid.
     by_owner: HashMap<Box<str>, Dependents>,
-    /// Who has no controller.
+    /// The objects without a controller.
     uncontrolled: BTreeMap<Arc<Key>, Slot>,
-    /// Slots of objects that are gone.
+    /// The slots of deleted objects, available for reuse.
     free: Vec<Slot>,
-    /// The newest revision that a list or watch of this kind has told.
+    /// The newest revision received from a list or watch of this kind.
     watch_revision: u64,
 }
 
-/// What is known of an object.
+/// The slot and revision of a cached object.
 #[derive(Clone, Copy, Debug)]
 struct IndexEntry {
     slot: Slot,
@@ -38,20 +37,20 @@ struct IndexEntry {
 /// The objects of one owner.
 type Dependents = BTreeMap<OrdinalKey, Owned>;
 
-/// An object, as its owner finds it.
+/// An entry in an owner's dependents.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Owned {
     pub(super) slot: Slot,
-    /// Whether this owner manages it.
+    /// Whether the owner is the object's controller.
     pub(super) is_controlled: bool,
 }
 
-/// A key among those of one family, in which `db-2` comes before `db-10`: a set's pods are found in their order.
+/// A key that sorts `db-2` before `db-10`, so that a StatefulSet's pods are iterated in ordinal order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct OrdinalKey(Arc<Key>);
 
 impl OrdinalKey {
-    /// Where a namespace begins.
+    /// Returns the smallest key of a namespace.
     fn first(namespace: &str) -> Self {
         Self(Arc::new(Key::new(namespace, "")))
     }
@@ -74,7 +73,7 @@ impl PartialOrd for OrdinalKey {
 }
 
 impl Index {
-    /// Where the object is, if it is known.
+    /// Returns the object's slot, if it is cached.
     pub(super) fn find(&self, key: &Key) -> Option<Slot> {
         self.objects.get(key).map(|entry| entry.slot)
     }
@@ -90,7 +89,7 @@ impl Index {
     pub(super) fn owned_by<'a>(&'a self, owner: &'a ObjectMeta) -> impl Iterator<Item = Owned> + use<'a> {
         let owner_namespace = namespace(owner);
         let range = move |dependents| {
-            // The first name that can follow a namespace's own.
+            // The smallest key after this namespace.
             let end =
                 (!owner_namespace.is_empty()).then(|| OrdinalKey::first(&format!("{owner_namespace}\0")));
             let end = end.map_or(Bound::Unbounded, Bound::Excluded);
@@ -119,22 +118,22 @@ impl Index {
         self.objects.len()
     }
 
-    /// A list or watch has come as far as this.
+    /// Records that a list or watch has reached this revision.
     pub(super) fn advance_revision(&mut self, revision: u64) {
         self.watch_revision = self.watch_revision.max(revision);
     }
 
-    /// Whether a list or watch has come as far as this.
+    /// Returns whether a list or watch has reached this revision.
     pub(super) fn has_seen(&self, revision: u64) -> bool {
         revision <= self.watch_revision
     }
 
-    /// Whether this revision of the object, or a newer one, is here.
+    /// Returns whether this or a newer revision of the object is cached.
     pub(super) fn contains_revision(&self, key: &Key, revision: u64) -> bool {
         revision != 0 && self.objects.get(key).is_some_and(|entry| entry.revision >= revision)
     }
 
-    /// Whether a watch need not tell of this revision of the object any more. Then it counts as told.
+    /// Returns whether a watch event's revision is already cached, and if so advances the watch revision.
     pub(super) fn skip_known_event(&mut self, key: &Key, revision: u64) -> bool {
         let is_cached = self.contains_revision(key, revision);
         if is_cached {
@@ -143,7 +142,7 @@ impl Index {
         is_cached
     }
 
-    /// Notes an object that is `new` and was `old`.
+    /// Indexes an object whose metadata changed from `old` to `new`.
     pub(super) fn put(&mut self, key: Key, old: Option<&ObjectMeta>, new: &ObjectMeta) -> (Arc<Key>, Slot) {
         let (key, slot) = match self.objects.get_key_value(&key) {
             Some((key, entry)) => (Arc::clone(key), entry.slot),
@@ -165,7 +164,7 @@ impl Index {
         (key, slot)
     }
 
-    /// Forgets an object, unless it is newer than this: its key as it was held, and its slot, which others get.
+    /// Removes an object unless it is newer than `revision`. Returns its key and its slot, which becomes free.
     pub(super) fn take(&mut self, key: &Key, revision: u64) -> Option<(Arc<Key>, Slot)> {
         let entry = self.objects.get(key)?;
         if revision != 0 && entry.revision > revision {
@@ -181,7 +180,7 @@ impl Index {
         self.by_owner.values().any(BTreeMap::is_empty)
     }
 
-    /// Forgets whose an object was.
+    /// Removes an object from the owner indexes.
     pub(super) fn remove_owner_entries(&mut self, key: &Arc<Key>, meta: &ObjectMeta) {
         let ordinal_key = OrdinalKey(Arc::clone(key));
         for owner in owners(meta) {
@@ -195,7 +194,7 @@ impl Index {
         self.uncontrolled.remove(key);
     }
 
-    /// The object itself and those beside it among what its controller manages, nearest first.
+    /// Returns the slots of the object and of its neighbours under the same controller, nearest first.
     pub(super) fn siblings(&self, key: &Arc<Key>, controller: &str) -> [Option<Slot>; 3] {
         let Some(dependents) = self.by_owner.get(controller) else { return [None; 3] };
         let ordinal_key = OrdinalKey(Arc::clone(key));

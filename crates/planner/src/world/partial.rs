@@ -1,5 +1,5 @@
-//! Objects of kinds that no planner acts on. A world holds as much of them as says who owns whom, what is in a
-//! namespace and what is on its way out: for the garbage collector and the namespace controller.
+//! Metadata-only objects of kinds that no planner acts on. The garbage collector and the namespace controller need only
+//! their owners, namespaces and deletion state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use crate::plan::ObjectRef;
 pub struct Partial {
     /// `apiVersion` and `kind`.
     pub kind: KindName,
-    /// What is known.
+    /// The cached subset of the metadata.
     pub metadata: ObjectMeta,
 }
 
-/// What is read of an object.
+/// The fields that are deserialized from an object.
 #[derive(Default, serde::Deserialize)]
 #[serde(default)]
 struct RawObject {
@@ -50,7 +50,7 @@ impl Partial {
             resource_version: raw.resource_version,
             deletion_timestamp: raw.deletion_timestamp,
             deletion_grace_period_seconds: raw.deletion_grace_period_seconds,
-            // Clones have no room to spare.
+            // Cloning drops the vectors' spare capacity.
             finalizers: raw.finalizers.clone(),
             owner_references: raw.owner_references.clone(),
             ..ObjectMeta::default()
@@ -58,7 +58,7 @@ impl Partial {
         Ok(Arc::new(Self { kind, metadata }))
     }
 
-    /// Whether it is of a kind that a definition has added.
+    /// Returns whether the object is a custom resource.
     pub(crate) fn is_custom(&self) -> bool {
         self.kind.1.contains('.')
     }
@@ -75,7 +75,7 @@ impl Partial {
     }
 }
 
-/// The `kind` of objects of a kind that a world holds: `CronTab` of `CronTab.stable.example.com`.
+/// Removes the group from a kind name: `CronTab.stable.example.com` becomes `CronTab`.
 pub(crate) fn strip_group(kind: &str) -> &str {
     kind.split('.').next().unwrap_or_default()
 }
@@ -92,15 +92,15 @@ impl From<Arc<Partial>> for Object {
     }
 }
 
-/// The objects of one such kind.
+/// The objects of one metadata-only kind.
 #[derive(Clone, Debug)]
 pub(super) struct PartialTable {
     pub(super) api_version: &'static str,
     pub(super) is_namespaced: bool,
-    /// As its definition has it, if it has one: `crontabs`.
+    /// The plural name from the kind's CRD, if it has one: `crontabs`.
     pub(super) plural: Option<String>,
     pub(super) objects: Table<Partial>,
 }
 
-/// All such kinds that the world has been told of, by their names in a world ([`KindName`]).
+/// All registered metadata-only kinds, by name ([`KindName`]).
 pub(super) type PartialTables = BTreeMap<&'static str, PartialTable>;

@@ -1,4 +1,4 @@
-//! The objects of one kind, found by name and by owner.
+//! The cached objects of one kind, indexed by name and by owner.
 
 use std::sync::Arc;
 
@@ -8,33 +8,33 @@ use super::index::{Index, Slot};
 use super::{Key, Object};
 use crate::objects::controller_of;
 
-/// What a table can hold.
+/// An object that a table can store.
 pub trait HasMetadata {
-    /// What all objects share.
+    /// Returns the object's metadata.
     fn meta(&self) -> &ObjectMeta;
 }
 
-/// What the owner of objects of kind `K` asks of each of them at every plan: read once, when the object changes.
+/// Fields of a `K` that its controller reads on every reconcile, cached when the object changes.
 pub trait CachedFields<K>: Sized {
-    /// Reads the object. `siblings` are the facts of others of the same owner, nearest first, to share with them what
-    /// is the same.
+    /// Extracts the fields. `siblings` yields those of objects with the same owner, nearest first, so that equal values
+    /// can be shared.
     fn from_object<'f>(object: &K, siblings: impl Iterator<Item = &'f Self>) -> Self
     where
         Self: 'f;
 }
 
-/// Nothing is asked that often.
+/// Caches no fields.
 impl<K> CachedFields<K> for () {
     fn from_object<'f>(_: &K, _: impl Iterator<Item = &'f Self>) -> Self {}
 }
 
-/// What is kept of all objects of kind `K` together: told of every change, so that nobody has to look at all of them.
+/// A summary of all objects of kind `K`. It is updated on every change, so planners need not scan the table.
 pub trait Aggregate<K>: Default {
-    /// The object under this key was `old` and is `new`.
+    /// Accounts for the change of the object at `key` from `old` to `new`.
     fn update(&mut self, key: &Arc<Key>, old: Option<&K>, new: Option<&K>);
 }
 
-/// Nothing is asked of all of them.
+/// Keeps no summary.
 impl<K> Aggregate<K> for () {
     fn update(&mut self, _: &Arc<Key>, _: Option<&K>, _: Option<&K>) {}
 }
@@ -42,7 +42,7 @@ impl<K> Aggregate<K> for () {
 /// The objects of one kind, by namespace and name.
 #[derive(Clone, Debug)]
 pub struct Table<K, F = (), S = ()> {
-    /// Where each object is in `slots`.
+    /// The position of each object in `slots`.
     index: Index,
     slots: Vec<Option<Entry<K, F>>>,
     aggregate: S,
@@ -52,7 +52,7 @@ pub struct Table<K, F = (), S = ()> {
 #[derive(Clone, Debug)]
 struct Entry<K, F> {
     object: Arc<K>,
-    /// What its controller asks of it, if it has one.
+    /// The cached fields; `None` if the object has no controller.
     cached_fields: Option<F>,
 }
 
@@ -87,7 +87,7 @@ impl<K, F, S> Table<K, F, S> {
         self.index.owned_by(owner).filter_map(|owned| self.object_at(owned.slot))
     }
 
-    /// The same of those that this one manages, with what it asks of them.
+    /// Returns the objects that `owner` controls, with their cached fields, in the order of [`Self::owned_by`].
     pub(crate) fn controlled_by<'a>(
         &'a self,
         owner: &'a ObjectMeta,
@@ -109,7 +109,7 @@ impl<K, F, S> Table<K, F, S> {
         self.index.iter().filter_map(|slot| self.object_at(slot))
     }
 
-    /// What is kept of all of them together.
+    /// Returns the summary of all objects.
     pub(crate) fn aggregate(&self) -> &S {
         &self.aggregate
     }
@@ -118,24 +118,24 @@ impl<K, F, S> Table<K, F, S> {
         &mut self.aggregate
     }
 
-    /// How many there are.
+    /// Returns the number of objects.
     pub fn len(&self) -> usize {
         self.index.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether the table is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 }
 
 impl<K: HasMetadata, F: CachedFields<K>, S: Aggregate<K>> Table<K, F, S> {
-    /// Puts an object in place; for tests and for worlds made by hand.
+    /// Inserts an object. Used by tests and by worlds that are built without informers.
     pub fn insert(&mut self, object: K) {
         self.put(Arc::new(object));
     }
 
-    /// Puts an object in place, and answers with the one that had it.
+    /// Inserts an object and returns the version that it replaced.
     pub(super) fn put(&mut self, new: Arc<K>) -> Option<Arc<K>> {
         let key = Key::from_meta(new.meta());
         let old = self.index.find(&key).and_then(|slot| self.object_at(slot)).cloned();
@@ -153,7 +153,7 @@ impl<K: HasMetadata, F: CachedFields<K>, S: Aggregate<K>> Table<K, F, S> {
         old
     }
 
-    /// Takes an object out, unless it is newer than this.
+    /// Removes an object, unless it is newer than `revision`.
     pub(super) fn take(&mut self, key: &Key, revision: u64) -> Option<Arc<K>> {
         let (key, slot) = self.index.take(key, revision)?;
         let removed = self.slots.get_mut(slot as usize)?.take()?.object;
@@ -163,7 +163,7 @@ impl<K: HasMetadata, F: CachedFields<K>, S: Aggregate<K>> Table<K, F, S> {
     }
 }
 
-/// What there is to do with a table of whatever kind.
+/// The operations on a table that do not depend on its kind.
 pub(super) trait AnyTable {
     fn index(&self) -> &Index;
 
@@ -213,7 +213,7 @@ mod tests {
         serde_json::from_value(json!({ "metadata": meta })).unwrap()
     }
 
-    /// Facts that change with every change.
+    /// Cached fields that differ after every update.
     #[derive(Clone, Copy, PartialEq)]
     struct Version(u64);
 
@@ -224,7 +224,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever came and went: the index finds what a search of all objects finds, and knows it as it is now.
+        /// After any sequence of inserts and removals, the index returns the same current objects as a full scan.
         #[test]
         fn owner_index_matches_full_scan(
             steps in prop::collection::vec((0_usize..12, prop::option::of(prop::collection::vec((0_u8..3, any::<bool>()), 0..3))), 0..40)

@@ -1,4 +1,4 @@
-//! What a world makes of what it is told.
+//! Tests of how watch events, lists and write responses update the cache.
 
 use serde_json::json;
 
@@ -62,7 +62,7 @@ fn watch_event_for_cached_revision_is_skipped() {
     world.observe(POD, pod("7", "new")).unwrap();
     assert!(!world.has_observed(POD, &key, 8), "something newer");
     assert!(!world.skip_known_event(POD, &key, 8));
-    // Nobody took 8 in: an answer with it is news.
+    // Revision 8 was never applied, so a response that carries it is accepted.
     assert!(world.skip_known_event(POD, &key, 7) && world.has_observed(POD, &key, 7));
     assert!(world.observe(POD, pod("8", "newer")).unwrap().is_some());
     assert!(!world.skip_known_event(POD, &Key::new("default", "db-1"), 7), "another pod");

@@ -1,13 +1,12 @@
-//! All small worlds: every state that a set or a job with a few pods can come into, searched without a gap.
+//! Exhaustive model checking of every state that a StatefulSet or Job with a few pods can reach.
 //!
-//! A state is a few bytes; the real planner plans in it, and from it leads everything that may happen: the plan in full
-//! or only its first writes, whatever people, nodes and other controllers do, and each of these before, between and
-//! after the writes of a plan that has not heard of it. In every state the plan must keep the rules (and the planner's
-//! own checker, which debug builds run on every plan); and from every state a run without disturbances must reach the
-//! goal, whoever goes first ([`search`]).
+//! A state is a few bytes, and the real planner runs on it. The transitions are the full plan, each prefix of it, and
+//! every action of users, nodes and other controllers, interleaved before, between and after the writes of a plan that
+//! has not observed it. In every state the plan must satisfy the invariants, including the planner's own checker in
+//! debug builds. From every state, an undisturbed run must converge, whichever side acts first ([`search`]).
 //!
-//! What is bounded stands with the worlds ([`stateful_sets`], [`jobs`], [`rebuilds`]); a cache is at most one event
-//! late. How often anything happens is not bounded.
+//! Each model documents its bounds ([`stateful_sets`], [`jobs`], [`rebuilds`]). A cache is at most one event behind.
+//! The number of events is unbounded.
 
 mod jobs;
 mod rebuilds;
@@ -20,14 +19,14 @@ use std::time::Instant;
 
 use search::{Model, Visited, search};
 
-/// As in stead: a search makes and drops many small objects.
+/// Uses stead's allocator, because a search allocates and frees many small objects.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 static STATES: AtomicUsize = AtomicUsize::new(0);
 static TRANSITIONS: AtomicUsize = AtomicUsize::new(0);
 
-/// Searches, and makes sure that there was something to search.
+/// Runs a search, and asserts that it visited at least `min_states` states.
 fn explore(model: impl Model, min_states: usize) {
     let (start, name) = (Instant::now(), model.name());
     let Some(visited) = search(model) else {
@@ -37,7 +36,7 @@ fn explore(model: impl Model, min_states: usize) {
     let Visited { states, transitions } = visited;
     let total_states = STATES.fetch_add(states, Ordering::Relaxed) + states;
     let total_transitions = TRANSITIONS.fetch_add(transitions, Ordering::Relaxed) + transitions;
-    // Not by `println!`, which the test's runner keeps to itself.
+    // Bypass `println!`, whose output the test runner captures.
     let written = writeln!(
         std::io::stdout(),
         "{name:<44} {states:>6} states, {transitions:>8} transitions, {seconds:>5.1} s; so far {total_states} and {total_transitions}"

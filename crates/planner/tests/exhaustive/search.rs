@@ -1,4 +1,4 @@
-//! All states that a small world can come into, and what becomes of each when it is left in peace.
+//! Explores all reachable states of a model, and checks that each converges when undisturbed.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -6,32 +6,33 @@ use std::hash::Hash;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// A world that is small enough to look at all of it.
+/// A model that is small enough to explore exhaustively.
 pub(crate) trait Model {
-    /// The true state of the world, in a few bytes.
+    /// The compact actual state of the model.
     type State: Clone + Eq + Hash + fmt::Display;
-    /// Something that happens without the planner.
+    /// An event that is external to the planner.
     type Event: Copy + fmt::Display;
     /// One write of a plan.
     type Write: Copy + fmt::Display;
 
-    /// What the search is called.
+    /// Returns the name of the search.
     fn name(&self) -> &'static str;
-    /// Where it begins.
+    /// Returns the initial state.
     fn initial_state(&self) -> Self::State;
-    /// What the real planner wants done in this state.
+    /// Runs the real planner on a state.
     fn plan(&self, state: &Self::State) -> Planned<Self::Write>;
-    /// What is wrong with a state, whoever brought it about.
+    /// Checks the invariants that every state must satisfy.
     fn check(&self, _state: &Self::State) -> Result<(), String> {
         Ok(())
     }
-    /// What is wrong with a plan, given what it saw.
+    /// Checks a plan against the state that it observed.
     fn check_plan(&self, observed: &Self::State, planned: &Planned<Self::Write>) -> Result<(), String>;
-    /// What is wrong with what a plan comes to that nobody disturbs.
+    /// Checks the result of executing a plan without interference.
     fn check_outcome(&self, _before: &Self::State, _after: &Self::State) -> Result<(), String> {
         Ok(())
     }
-    /// What the API makes of a write. `observed` is what the plan saw, `concurrent_event` what has happened since.
+    /// Applies a write as the API server would. `observed` is the state that the plan observed, and `concurrent_event`
+    /// the event since then.
     fn execute(
         &self,
         write: Self::Write,
@@ -39,41 +40,41 @@ pub(crate) trait Model {
         state: Self::State,
         concurrent_event: Option<Self::Event>,
     ) -> Result<Self::State, Rejected>;
-    /// Everything that may happen next.
+    /// Returns all events that are possible in a state.
     fn events(&self, state: &Self::State) -> Vec<Self::Event>;
-    /// The world after an event.
+    /// Returns the state after an event.
     fn apply_event(&self, event: Self::Event, state: Self::State) -> Self::State;
-    /// What the others get done when nothing disturbs them.
+    /// Returns the environment's next event in an undisturbed run.
     fn progress(&self, state: &Self::State) -> Option<Self::Event>;
-    /// Whether this is the goal.
+    /// Returns whether the state has converged.
     fn is_goal(&self, state: &Self::State) -> bool;
 }
 
-/// What a plan comes to.
+/// A plan in terms of the model.
 pub(crate) struct Planned<W> {
     pub(crate) writes: Vec<W>,
     pub(crate) independent: bool,
-    /// Why it waits.
+    /// The reasons why the plan is waiting.
     pub(crate) wait_reasons: Vec<String>,
-    /// Whether it asks to be called again by the clock.
+    /// Whether the plan requests a timed requeue.
     pub(crate) requeues: bool,
 }
 
-/// The API refuses a write: the plan took the world for another.
+/// The API server rejects a write that was planned from stale state.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rejected;
 
-/// How one state came from another.
+/// The transition that led to a state.
 #[derive(Clone, Copy)]
 enum Step<E> {
     Start,
     Happened(E),
-    /// The first `done` writes of the plan were carried out.
+    /// The plan's first `done` writes were executed.
     Planned {
         done: usize,
     },
-    /// `event` came after the first `before` writes; the plan, which had not heard of it, was carried out up to
-    /// and with write `done`, where the API let it.
+    /// `event` occurred after the first `before` writes. The stale plan continued through write `done`, as far as the
+    /// API server accepted it.
     Interleaved {
         before: usize,
         event: E,
@@ -94,7 +95,7 @@ impl<E: fmt::Display> fmt::Display for Step<E> {
     }
 }
 
-/// Who goes first when nothing disturbs: whatever the order, the goal is reached.
+/// The side that acts first in an undisturbed run. Both orders must converge.
 #[derive(Clone, Copy, Debug)]
 enum FirstActor {
     Planner,
@@ -107,11 +108,11 @@ struct Node<S: Model> {
     state: S::State,
     parent: usize,
     step: Step<S::Event>,
-    /// Where a run without disturbances goes from here, for each of [`FIRST_ACTORS`]; itself at its end.
+    /// The next node of an undisturbed run for each of [`FIRST_ACTORS`]; this node itself if the run ends here.
     undisturbed_next: [usize; 2],
 }
 
-/// What a search has seen.
+/// The statistics of a search.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Visited {
     pub(crate) states: usize,
@@ -125,10 +126,10 @@ struct Search<S: Model> {
     transitions: usize,
 }
 
-/// Whether a search has failed: one trace is enough, and the others need not go on.
+/// Whether any search has failed. One trace is enough, so the others stop.
 static FAILED: AtomicBool = AtomicBool::new(false);
 
-/// Notes when a search panics, wherever.
+/// Records a panic anywhere in a search.
 struct PanicGuard;
 
 impl Drop for PanicGuard {
@@ -139,7 +140,7 @@ impl Drop for PanicGuard {
     }
 }
 
-/// Visits every state, and says how many there were; `None` when another search has failed meanwhile.
+/// Visits every state and returns the counts, or `None` if another search has failed.
 pub(crate) fn search<S: Model>(model: S) -> Option<Visited> {
     let _guard = PanicGuard;
     let start = model.initial_state();
@@ -214,7 +215,7 @@ impl<S: Model> Search<S> {
         self.nodes[node_index].undisturbed_next = next;
     }
 
-    /// The planner's plan. Its own assertions, and the checker's, are told with how it came to them.
+    /// Runs the planner. If it or its checker panics, prints the trace that led to this state.
     fn plan(&self, node_index: usize) -> Planned<S::Write> {
         let plan = || self.model.plan(&self.nodes[node_index].state);
         std::panic::catch_unwind(AssertUnwindSafe(plan)).unwrap_or_else(|panic| {
@@ -223,7 +224,7 @@ impl<S: Model> Search<S> {
         })
     }
 
-    /// Everything that may happen, before the plan, after it, and between any two of its writes.
+    /// Explores every event before the plan, after it, and between any two of its writes.
     fn interleave_events(
         &mut self,
         node_index: usize,
@@ -253,7 +254,7 @@ impl<S: Model> Search<S> {
         }
     }
 
-    /// From every state, a run without disturbances ends, and at the goal.
+    /// Checks that an undisturbed run from every state terminates in a goal state.
     fn check_convergence(&self, first: usize) {
         let mut converges = vec![false; self.nodes.len()];
         for start in 0..self.nodes.len() {

@@ -1,9 +1,8 @@
-//! Sets and worlds as people would describe them: what the generators make, the reference reads, and a failure
-//! prints.
+//! Abstract test cases. The generators produce them, the reference implementation reads them, and failures print them.
 
 use std::fmt;
 
-/// How updates go.
+/// The update strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Strategy {
     OnDelete,
@@ -15,14 +14,14 @@ pub(crate) enum Strategy {
     },
 }
 
-/// An amount of replicas.
+/// A number or percentage of replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum IntOrPercent {
     Count(usize),
     Percent(usize),
 }
 
-/// A set.
+/// The settings of a StatefulSet.
 #[derive(Clone, Debug)]
 pub(crate) struct Spec {
     pub(crate) replicas: usize,
@@ -30,28 +29,28 @@ pub(crate) struct Spec {
     pub(crate) reserved: Vec<usize>,
     pub(crate) parallel: bool,
     pub(crate) strategy: Strategy,
-    /// Whether Ready is not enough (`minReadySeconds`).
+    /// Whether `minReadySeconds` is set.
     pub(crate) min_ready: bool,
     pub(crate) paused: bool,
     pub(crate) delete_when_scaled: bool,
     pub(crate) delete_when_deleted: bool,
     pub(crate) claim_templates: usize,
-    /// Whether the set is being deleted.
+    /// Whether the StatefulSet is being deleted.
     pub(crate) terminating: bool,
-    /// Whether the status is about this generation of the spec.
+    /// Whether `observedGeneration` is current.
     pub(crate) observed: bool,
 }
 
-/// Whose a pod is.
+/// The owner of a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PodOwner {
-    /// The set's.
+    /// Owned by the StatefulSet.
     Set,
-    /// Nobody's, and it looks like the set's: to be adopted.
+    /// A matching orphan, which should be adopted.
     Unowned,
-    /// The set's, but its labels say otherwise: to be released.
+    /// Owned by the StatefulSet but with mismatched labels, so it should be released.
     Mislabeled,
-    /// Somebody else's.
+    /// Owned by another controller.
     Other,
 }
 
@@ -63,18 +62,18 @@ pub(crate) enum Revision {
     Update,
 }
 
-/// How a pod is.
+/// The lifecycle state of a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     Pending,
-    /// Since a second: a node may still turn up.
+    /// Unschedulable for only one second, so not yet considered stuck.
     BrieflyUnschedulable,
     Unschedulable,
     Running,
     CrashLoop,
-    /// Ready since a second.
+    /// Ready for one second.
     NewlyReady,
-    /// Ready since an hour.
+    /// Ready for one hour.
     Ready,
     Failed,
     Succeeded,
@@ -87,39 +86,39 @@ pub(crate) struct Pod {
     pub(crate) revision: Revision,
     pub(crate) phase: Phase,
     pub(crate) terminating: bool,
-    /// Whether it mounts the claims of its ordinal.
+    /// Whether the pod mounts the PVCs of its ordinal.
     pub(crate) storage_matches: bool,
-    /// Whether its labels name it.
+    /// Whether the pod's identity labels are correct.
     pub(crate) identity_matches: bool,
 }
 
-/// Whose a claim is.
+/// The owner of a PVC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
     Unowned,
     Set,
-    /// The pod of its ordinal that there is.
+    /// The current pod with the same ordinal.
     Pod,
-    /// A pod of its ordinal that there was.
+    /// A deleted pod with the same ordinal.
     DeletedPod,
     /// Another controller.
     Other,
 }
 
-/// A claim.
+/// A PVC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Claim {
     pub(crate) owner: Owner,
     pub(crate) terminating: bool,
 }
 
-/// A set and all that there is of it. Ordinals are indexes.
+/// A StatefulSet with its pods and PVCs.
 #[derive(Clone)]
 pub(crate) struct Case {
     pub(crate) spec: Spec,
-    /// By ordinal.
+    /// Pods, indexed by ordinal.
     pub(crate) pods: Vec<Option<Pod>>,
-    /// By claim template, then by ordinal.
+    /// PVCs, indexed by template and then by ordinal.
     pub(crate) claims: Vec<Vec<Option<Claim>>>,
 }
 

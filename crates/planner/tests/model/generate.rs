@@ -1,4 +1,4 @@
-//! Random sets and worlds. What ordinary worlds are made of comes often, what they hardly ever have comes rarely.
+//! Generators of random test cases, weighted toward common states.
 
 use proptest::prelude::*;
 
@@ -6,7 +6,7 @@ use crate::case::{
     Case, Claim, IntOrPercent, Owner, Phase, Pod, PodOwner, Revision, Spec, Strategy as Update,
 };
 
-/// The ordinals that may have a pod or a claim at first.
+/// The number of ordinals that may initially have a pod or a PVC.
 const ORDINALS: usize = 7;
 
 fn rarely() -> impl Strategy<Value = bool> {
@@ -86,7 +86,7 @@ fn claim() -> impl Strategy<Value = Claim> {
     (owner, rarely()).prop_map(|(owner, terminating)| Claim { owner, terminating })
 }
 
-/// A set and all that there is of it.
+/// Generates a StatefulSet with its pods and PVCs.
 pub(crate) fn case() -> impl Strategy<Value = Case> {
     let pods = prop::collection::vec(prop::option::weighted(0.75, pod()), ORDINALS);
     let claims = prop::collection::vec(prop::option::weighted(0.85, claim()), ORDINALS);

@@ -1,4 +1,4 @@
-//! From a [`Case`] to a real [`World`], and from a real plan to what it does in a case's words.
+//! Converts a [`Case`] to a real [`World`], and a real plan to its effects on the case.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,13 +17,13 @@ const CLAIM: KindName = ("v1", "PersistentVolumeClaim");
 const REVISION: KindName = ("apps/v1", "ControllerRevision");
 const SET: KindName = ("apps/v1", "StatefulSet");
 
-/// What a plan does.
+/// The effects of a plan.
 #[derive(Debug, Default)]
 pub(crate) struct PlanEffects {
     pub(crate) next: NextActions,
-    /// Claims that get another owner, by template and ordinal.
+    /// New PVC owners, by template and ordinal.
     pub(crate) claim_owners: BTreeMap<(usize, usize), Owner>,
-    /// Pods whose labels are put right.
+    /// Pods whose identity labels are repaired.
     pub(crate) repaired: BTreeSet<usize>,
 }
 
@@ -58,7 +58,7 @@ fn owner(kind: &str, name: &str, uid: &str) -> Value {
             "controller": true, "blockOwnerDeletion": true}])
 }
 
-/// The world of the case.
+/// Builds the world for a test case.
 pub(crate) fn world(case: &Case) -> World {
     let mut world = World::default();
     let mut put = |kind: KindName, mut object: Value| {
@@ -202,7 +202,7 @@ fn claim(template: usize, ordinal: usize, model: Claim) -> Value {
     claim
 }
 
-/// The template and the ordinal that a claim's name tells of.
+/// Parses the template index and ordinal from a PVC name.
 fn parse_claim_name(name: &str) -> (usize, usize) {
     let parse = || {
         let (template, ordinal) = name.strip_prefix("data")?.split_once("-web-")?;
@@ -216,7 +216,7 @@ fn parse_ordinal(name: &str) -> usize {
     digits.parse().unwrap_or_else(|_| panic!("{name} is no pod of the set"))
 }
 
-/// What the plan does.
+/// Returns the effects of the plan.
 pub(crate) fn plan_effects(plan: &Plan) -> PlanEffects {
     let mut effects = PlanEffects::default();
     for action in &plan.actions {
@@ -283,14 +283,14 @@ fn record_patch(kind: &str, name: &str, patch: &Value, effects: &mut PlanEffects
 }
 
 impl Pod {
-    /// Whether there are processes, so that a deletion takes its time.
+    /// Returns whether the pod is scheduled, in which case its deletion is graceful.
     fn has_node(self) -> bool {
         !matches!(self.phase, Phase::Pending | Phase::BrieflyUnschedulable | Phase::Unschedulable)
     }
 }
 
 impl Case {
-    /// The case once the plan was carried out and its objects are known.
+    /// Returns the case after applying the plan's effects.
     pub(crate) fn after(&self, effects: &PlanEffects) -> Self {
         let mut case = self.clone();
         let ordinals = effects.next.created.keys().max().map_or(0, |last| last + 1).max(case.pods.len());

@@ -1,8 +1,8 @@
-//! Random sets in random worlds: the planner does what a short reference says ([`reference`]), comes to rest, and
-//! where the goal is not reached it says why, and looks again when that changes.
+//! Property tests on random StatefulSets: the planner matches a short reference implementation ([`reference`]) and
+//! settles. If it has not converged, it reports the blocking object and is requeued when that changes.
 //!
-//! The worlds hold what never comes about by itself, too: pods of any revision in any phase next to each other,
-//! claims of any owner, names that others hold ([`generate`]).
+//! The generated states include unreachable ones: pods of any revision and phase, PVCs with any owner, and name
+//! conflicts ([`generate`]).
 
 mod case;
 mod generate;
@@ -17,7 +17,8 @@ use proptest::prelude::*;
 use case::{Case, Owner, PodOwner};
 use harness::{key, now, plan_effects, world};
 
-/// Plans until rest; each pod is deleted, made and given away at most once while nothing else happens.
+/// The maximum number of plans before settling. Without external events, each pod is deleted, created and released at
+/// most once.
 const MAX_STEPS: usize = 40;
 
 fn plan(case: &Case) -> Plan {
@@ -32,7 +33,7 @@ fn written_status(plan: &Plan) -> Option<StatefulSetStatus> {
     })
 }
 
-/// Who is to own a claim, where the set has a say in it.
+/// Returns the PVC owner that the retention policy requires.
 fn owner_by_policy(case: &Case, ordinal: usize) -> Owner {
     let is_removed = !case.desired_ordinals().contains(&ordinal);
     match (is_removed && case.spec.delete_when_scaled, case.spec.delete_when_deleted) {

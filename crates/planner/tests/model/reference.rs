@@ -1,31 +1,31 @@
-//! What a StatefulSet controller does next, as upstream describes it (KEP-2804 and KEP-961, the concept page
-//! "StatefulSets") and as this project goes beyond: the shortest program that says it, made for reading only.
+//! A minimal reference StatefulSet controller, written for readability. It follows upstream's description (KEP-2804,
+//! KEP-961 and the concept page "StatefulSets") and stead's extensions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::case::{Case, Claim, IntOrPercent, Owner, Phase, Pod, PodOwner, Revision, Strategy};
 
-/// What is to be done next.
+/// The actions of the next reconcile.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NextActions {
-    /// Pods that get another owner: while there are any, nothing else is done.
+    /// Pods to adopt or release. If there are any, no other action is taken.
     pub(crate) adopted_or_released: BTreeSet<usize>,
-    /// Pods to be made, with their revision.
+    /// Pods to create, with their revision.
     pub(crate) created: BTreeMap<usize, Revision>,
     /// Pods to be deleted.
     pub(crate) deleted: BTreeSet<usize>,
-    /// Claims to be made, by template and ordinal.
+    /// PVCs to create, by template and ordinal.
     pub(crate) claims: BTreeSet<(usize, usize)>,
 }
 
 impl Case {
-    /// The wanted ordinals, upward.
+    /// Returns the desired ordinals in ascending order.
     pub(crate) fn desired_ordinals(&self) -> Vec<usize> {
         let free = (self.spec.start..).filter(|ordinal| !self.spec.reserved.contains(ordinal));
         free.take(self.spec.replicas).collect()
     }
 
-    /// The set's own pod of this ordinal.
+    /// Returns the pod with this ordinal if the StatefulSet owns it.
     pub(crate) fn pod(&self, ordinal: usize) -> Option<Pod> {
         self.pods.get(ordinal).copied().flatten().filter(|pod| pod.owner == PodOwner::Set)
     }
@@ -38,7 +38,7 @@ impl Case {
         })
     }
 
-    /// The set's pods that nobody wants, upward.
+    /// Returns the ordinals of owned pods outside the desired range, in ascending order.
     pub(crate) fn condemned(&self) -> Vec<usize> {
         let desired = self.desired_ordinals();
         (0..self.pods.len()).filter(|o| self.pod(*o).is_some() && !desired.contains(o)).collect()
@@ -48,7 +48,7 @@ impl Case {
         self.claims.iter().map(move |claims| claims.get(ordinal).copied().flatten())
     }
 
-    /// Whether a claim must go before its pod can be made.
+    /// Returns whether a PVC must be deleted before its pod can be created.
     fn is_blocked(&self, ordinal: usize) -> bool {
         self.claims_of(ordinal)
             .flatten()
@@ -93,12 +93,12 @@ impl Case {
         if (self.spec.paused && !passed) || rank < kept { Revision::Current } else { Revision::Update }
     }
 
-    /// What comes next.
+    /// Returns the expected actions of the next reconcile.
     pub(crate) fn next_actions(&self) -> NextActions {
         let mut next = NextActions::default();
         for (ordinal, pod) in self.pods.iter().enumerate() {
             let Some(pod) = pod else { continue };
-            // A set that is being deleted lets nothing go either (upstream: `ClaimObject`).
+            // A terminating StatefulSet does not release pods either (upstream: `ClaimObject`).
             let changes_owner =
                 matches!(pod.owner, PodOwner::Unowned | PodOwner::Mislabeled) && !self.spec.terminating;
             if changes_owner && !pod.terminating {
@@ -116,7 +116,8 @@ impl Case {
         next
     }
 
-    /// Upward: make what is missing, make again what has ended. `true`: all are available.
+    /// Creates missing pods and deletes terminal ones, in ascending order. Returns `false` if an unavailable pod blocks
+    /// the rest.
     fn replicas(&self, next: &mut NextActions) -> bool {
         for (rank, ordinal) in self.desired_ordinals().into_iter().enumerate() {
             let name_is_free = self.pods.get(ordinal).copied().flatten().is_none();
@@ -150,7 +151,8 @@ impl Case {
         true
     }
 
-    /// Downward: in order one at a time, and halting while another one is unhealthy that may recover.
+    /// Deletes condemned pods in descending order. With OrderedReady, deletes one at a time and waits while several are
+    /// unhealthy but may recover.
     fn scale_down(&self, next: &mut NextActions) {
         let condemned = self.condemned();
         let is_healthy = |pod: Pod| matches!(pod.phase, Phase::NewlyReady | Phase::Ready) && !pod.terminating;
@@ -171,13 +173,13 @@ impl Case {
         }
     }
 
-    /// With whenScaled Delete a pod goes only once its claims know that they go with it.
+    /// With `whenScaled: Delete`, a pod can be deleted only after it owns its PVCs.
     fn claims_allow_scale_down(&self, ordinal: usize) -> bool {
         let settled = |claim: Claim| claim.terminating || matches!(claim.owner, Owner::Pod | Owner::Other);
         !self.spec.delete_when_scaled || self.claims_of(ordinal).flatten().all(settled)
     }
 
-    /// From the top down to the partition, with what the budget leaves.
+    /// Replaces outdated pods from the highest ordinal down to the partition, within `maxUnavailable`.
     fn update(&self, next: &mut NextActions) {
         let desired = self.desired_ordinals();
         let unavailable = desired.iter().filter(|ordinal| !self.is_available(**ordinal)).count();
@@ -205,7 +207,7 @@ impl Case {
         }
     }
 
-    /// Whether nothing is left to do or to wait for.
+    /// Returns whether the StatefulSet has converged.
     pub(crate) fn is_complete(&self) -> bool {
         let desired = self.desired_ordinals();
         let kept = if self.spec.paused { usize::MAX } else { self.kept_by_partition() };

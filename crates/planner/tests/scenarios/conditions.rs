@@ -1,4 +1,4 @@
-//! The conditions of a set: what `kubectl wait` waits for, and who has to help.
+//! Tests of StatefulSet conditions, which `kubectl wait` uses and which signal the need for user action.
 
 use planner::Action;
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::script;
 use crate::sim::Sim;
 
-/// A cluster after each line of a script about the set `web`.
+/// Returns a cluster after running a script for the StatefulSet `web`.
 fn sim_after(script: &str) -> Sim {
     let mut sim = Sim::new();
     run_steps(&mut sim, script);
@@ -20,7 +20,7 @@ fn run_steps(sim: &mut Sim, script: &str) {
     }
 }
 
-/// `Type=Status Reason message`, a line each.
+/// Formats the conditions as `Type=Status Reason message`, one per line.
 fn conditions(sim: &Sim) -> String {
     let set = sim.get("StatefulSet", "default", "web").expect("the set");
     let line = |stored: &Value| {
@@ -33,7 +33,7 @@ fn conditions(sim: &Sim) -> String {
     stored.map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// The events that say that the set is stalled.
+/// Returns the messages of `Stalled` events.
 fn stalled_events(sim: &Sim) -> Vec<&str> {
     sim.events.iter().filter_map(|event| event.strip_prefix("Stalled ")).collect()
 }
@@ -224,7 +224,7 @@ fn rejected_pod_is_reported_until_create_succeeds() {
     let mut sim = Sim::new();
     sim.pod_create_error = Some("pods \"web-0\" is forbidden: serviceaccount \"nope\" not found");
     script::run_line(&mut sim, "set replicas=2");
-    // Also where a plan stops at the refusal, the status is written: `kubectl rollout status` waits for that.
+    // The status is written even if a rejection aborts the plan, because `kubectl rollout status` waits for it.
     sim.plan_only();
     insta::assert_snapshot!(conditions(&sim), @r#"
     Available=False ReplicasUnavailable 0 of 2 replicas are available
@@ -233,7 +233,7 @@ fn rejected_pod_is_reported_until_create_succeeds() {
     "#);
     let set = sim.get("StatefulSet", "default", "web").expect("the set");
     assert_eq!(set["status"]["observedGeneration"], 1);
-    // Refused again, it says the same.
+    // A repeated rejection does not change the status.
     let (version, revision) = (set["metadata"]["resourceVersion"].clone(), sim.revision());
     sim.tick(60);
     sim.plan_only();

@@ -1,5 +1,5 @@
-//! Whatever people and machines do to a set, in whatever order: no plan on the way breaks a rule (debug builds
-//! judge every plan), planners always come to rest, and when the trouble is over the set is as it should be.
+//! Property test: under any sequence of user actions and failures, no plan violates an invariant (debug builds check
+//! every plan), the planners always settle, and the StatefulSet converges once the faults stop.
 
 use proptest::prelude::*;
 use serde_json::Value;
@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::script;
 use crate::sim::Sim;
 
-/// Rounds in which the kubelet does all it is asked to; a healthy set needs about two for each pod.
+/// The maximum number of fault-free kubelet rounds. A healthy StatefulSet needs about two per pod.
 const MAX_RECOVERY_ROUNDS: usize = 100;
 
 fn options() -> impl Strategy<Value = String> {
@@ -55,7 +55,7 @@ fn step() -> impl Strategy<Value = String> {
     ]
 }
 
-/// Does a step that makes sense now; others are passed over.
+/// Runs a step if it applies to the current state, and otherwise skips it.
 fn perform(sim: &mut Sim, line: &str) {
     let (verb, name) = line.split_once(' ').unwrap_or((line, ""));
     let is_possible = match verb {
@@ -75,7 +75,7 @@ fn is_terminating(object: &Value) -> bool {
     object["metadata"]["deletionTimestamp"].is_string()
 }
 
-/// No kubelet brings such a pod back.
+/// Returns whether the pod is in a terminal phase.
 fn is_terminal(pod: &Value) -> bool {
     pod["status"]["phase"] == "Failed" || pod["status"]["phase"] == "Succeeded"
 }
@@ -87,7 +87,7 @@ fn is_ready(pod: &Value) -> bool {
             .is_some_and(|c| c.iter().any(|c| c["type"] == "Ready" && c["status"] == "True"))
 }
 
-/// The kubelet does its work, backups are done, time passes.
+/// Runs the kubelet, removes backup finalizers and advances the clock until nothing changes.
 fn heal(sim: &mut Sim) {
     for _ in 0..MAX_RECOVERY_ROUNDS {
         for claim in sim.names("PersistentVolumeClaim") {

@@ -1,4 +1,4 @@
-//! How pods come to be: in order or all at once, and what keeps them from it.
+//! Tests of ordered and parallel pod creation, and of the states that block it.
 
 use crate::script::run_script;
 

@@ -1,4 +1,4 @@
-//! Deleting a set, and what stays.
+//! Tests of StatefulSet deletion and of the objects that are retained.
 
 use crate::script::run_script;
 

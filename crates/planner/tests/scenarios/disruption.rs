@@ -1,4 +1,4 @@
-//! What PodDisruptionBudgets tell about their pods.
+//! Tests of PodDisruptionBudget status.
 
 use apimachinery::time::format_seconds;
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ fn budget(spec: &Value) -> Value {
     budget
 }
 
-/// A set of this many Ready pods, and a budget over them.
+/// Creates a StatefulSet with this many Ready pods, and a PDB that selects them.
 fn with_budget(replicas: u32, spec: &Value) -> Sim {
     let mut sim = Sim::new();
     run_line(&mut sim, &format!("set replicas={replicas} parallel"));
@@ -28,7 +28,7 @@ fn with_budget(replicas: u32, spec: &Value) -> Sim {
     sim
 }
 
-/// `2 of 3 healthy, 2 needed, 0 allowed: InsufficientPods`.
+/// Summarizes the PDB status, for example `2 of 3 healthy, 2 needed, 0 allowed: InsufficientPods`.
 fn status_summary(sim: &Sim) -> String {
     let status = &sim.get("PodDisruptionBudget", "default", "web").expect("the budget")["status"];
     let count = |field: &str| status[field].as_i64().expect(field);
@@ -44,7 +44,7 @@ fn status_summary(sim: &Sim) -> String {
     )
 }
 
-/// What an eviction writes into the budget before it deletes the pod.
+/// Updates the PDB status as the Eviction API does before it deletes the pod.
 fn record_eviction(sim: &mut Sim, pod: &str) {
     let now = format_seconds(sim.now);
     sim.edit("PodDisruptionBudget", "web", |budget| {

@@ -1,4 +1,4 @@
-//! What services find: EndpointSlices and Endpoints.
+//! Tests of the EndpointSlices and Endpoints of Services.
 
 use serde_json::{Value, json};
 
@@ -36,7 +36,7 @@ fn slices(sim: &Sim) -> Vec<Value> {
     names.iter().filter_map(|name| sim.get("EndpointSlice", "default", name).cloned()).collect()
 }
 
-/// `hostname address ready/serving/terminating` of each endpoint, by name.
+/// Returns `hostname ready/serving/terminating` for each endpoint, sorted by name.
 fn endpoints(sim: &Sim) -> Vec<String> {
     let mut lines: Vec<String> = slices(sim)
         .iter()
@@ -227,7 +227,7 @@ fn manual_endpoints_are_mirrored_without_selector() {
         json!([{"addresses": ["192.0.2.7"], "conditions": {"ready": true}, "hostname": "old"},
             {"addresses": ["192.0.2.8"], "conditions": {"ready": false}}])
     );
-    // It follows, in place.
+    // The mirrored slice is updated in place.
     sim.edit("Endpoints", "web", |endpoints| {
         endpoints["subsets"][0]["addresses"][0]["ip"] = "192.0.2.9".into();
     });
@@ -241,11 +241,11 @@ fn manual_endpoints_are_mirrored_without_selector() {
         .collect();
     assert_eq!(addresses.len(), 2);
     assert!(addresses.contains(&json!("192.0.2.9")), "{addresses:?}");
-    // Annotations stay where they are.
+    // Annotations are not mirrored.
     sim.edit("Endpoints", "web", |endpoints| endpoints["metadata"]["annotations"] = json!({"note": "kept"}));
     sim.settle();
     assert_eq!(slices(&sim)[0]["metadata"]["annotations"], Value::Null);
-    // Who asks for it to be left alone is.
+    // The skip-mirror label disables mirroring.
     sim.edit("Endpoints", "web", |endpoints| {
         endpoints["metadata"]["labels"]["endpointslice.kubernetes.io/skip-mirror"] = "true".into();
     });
@@ -262,7 +262,7 @@ fn overwritten_endpoints_are_mirrored_with_all_hostnames() {
     spec.as_object_mut().expect("fields").remove("selector");
     let mut sim = cluster(spec, &[]);
     let mut endpoints = manual_endpoints("web");
-    // It stays where `kubectl apply` changes the object that the controller had made.
+    // This label remains when `kubectl apply` changes an object that the controller created.
     endpoints["metadata"]["labels"] = json!({"endpoints.kubernetes.io/managed-by": "endpoint-controller"});
     let address = |hostname: &str| json!({"ip": "192.0.2.7", "hostname": hostname});
     endpoints["subsets"] = json!([{"addresses": [address("db-0"), address("db-1")]}]);

@@ -1,4 +1,4 @@
-//! Claims that are made for pods, and go with them.
+//! Tests of generic ephemeral volumes, whose PVCs are created and deleted with their pods.
 
 use planner::ephemeral_volume::EphemeralVolumes;
 use planner::{Action, Key, Planner, RejectedWrite};
@@ -20,7 +20,7 @@ fn pod() -> Value {
                  "volumes": [{"name": "scratch", "ephemeral": {"volumeClaimTemplate": template}}]}})
 }
 
-/// The pod's claim, and the uid of the pod that it is for.
+/// Returns the pod's PVC and the UID of its owner.
 fn claim(sim: &Sim) -> Option<(&Value, &str)> {
     let claim = sim.get("PersistentVolumeClaim", "default", CLAIM)?;
     let owner = &claim["metadata"]["ownerReferences"][0];
@@ -58,7 +58,7 @@ fn the_successor_of_a_pod_gets_a_claim_of_its_own() {
     sim.settle();
     sim.remove("Pod", "app", &[]);
     sim.finish("app");
-    // Before anybody has looked after the old one's claim.
+    // Recreate the pod before the old pod's PVC is garbage collected.
     sim.create_object(pod());
     sim.settle();
     let (created, owner) = claim(&sim).expect("a claim");

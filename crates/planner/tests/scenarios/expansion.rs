@@ -1,4 +1,4 @@
-//! Claims that grow: one by one, and those of a set.
+//! Tests of volume expansion, for single PVCs and for StatefulSets.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,7 @@ use crate::script;
 use crate::sim::Sim;
 use crate::why::{why, with_service};
 
-/// A cluster whose claims may grow; of the class `image` they have a file system of their own.
+/// Creates a cluster that allows volume expansion. Volumes of the class `image` have their own file system.
 fn expandable_cluster() -> Sim {
     let mut sim = with_service();
     sim.edit("StorageClass", "local", |class| class["allowVolumeExpansion"] = true.into());
@@ -48,7 +48,7 @@ fn stored_claim<'s>(sim: &'s Sim, claim: &str) -> &'s Value {
     sim.get("PersistentVolumeClaim", "default", claim).expect("the claim")
 }
 
-/// What the node did to its disk, in order.
+/// Returns the node's disk operations, in order.
 fn disk_operations(sim: &Sim) -> Vec<&str> {
     let operations =
         sim.log.iter().filter(|line| line.starts_with("Volume") || line.starts_with("FileSystem"));
@@ -196,7 +196,7 @@ fn stateful_set_reports_expansion_progress() {
     let mut sim = expandable_cluster();
     script::run_line(&mut sim, "up replicas=2 claims");
     set_template_storage(&mut sim, "2Gi");
-    // The node does nothing: somebody stopped it.
+    // Simulate a stopped node by running only the planners.
     sim.plan_only();
     assert_eq!(
         progressing(&sim),

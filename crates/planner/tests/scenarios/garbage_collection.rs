@@ -1,4 +1,4 @@
-//! What goes with its owners and with its namespace, and what does not.
+//! Tests of garbage collection and namespace deletion.
 
 use planner::garbage_collector::GarbageCollector;
 use planner::{Action, Key, Planner};
@@ -21,7 +21,7 @@ fn reference(owner: &Value) -> Value {
         "blockOwnerDeletion": true})
 }
 
-/// Two owners `a` and `b`, and what they own.
+/// Creates the owners `a` and `b` and their dependents.
 fn owner_graph() -> Sim {
     let mut sim = Sim::new();
     sim.create_object(config_map("a", json!([])));
@@ -111,7 +111,7 @@ fn ownership_cycle_does_not_deadlock() {
     assert_eq!(sim.names("ConfigMap"), Vec::<String>::new());
 }
 
-/// A PodTemplate, on which nobody acts.
+/// Builds a PodTemplate, a kind that no controller reconciles.
 fn pod_template(name: &str, owners: Value) -> Value {
     json!({"apiVersion": "v1", "kind": "PodTemplate", "metadata": {"name": name, "namespace": "default",
         "ownerReferences": owners}})

@@ -1,4 +1,4 @@
-//! Pods that want to be near others, apart from them, or spread with them.
+//! Tests of pod affinity, anti-affinity and topology spread constraints.
 
 use planner::World;
 use planner::scheduler::{SCHEDULED_KIND, reserve};
@@ -11,7 +11,7 @@ use crate::why::why;
 const HOST: &str = "kubernetes.io/hostname";
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 
-/// A cluster with these nodes, each in a zone, and without `node-a` of other stories.
+/// Creates a cluster with these (node, zone) pairs instead of the default `node-a`.
 fn cluster(nodes: &[(&str, &str)]) -> Sim {
     let mut sim = Sim::new();
     sim.remove("Node", "node-a", &[]);
@@ -22,7 +22,7 @@ fn cluster(nodes: &[(&str, &str)]) -> Sim {
     sim
 }
 
-/// A pod of an app, with a spec.
+/// Builds a pod with this `app` label and spec.
 fn app_pod(name: &str, app: &str, spec: Value) -> Value {
     let mut pod = pod(name, spec);
     pod["metadata"]["labels"] = json!({"app": app});
@@ -41,7 +41,7 @@ fn affinity(term: Value) -> Value {
     json!({"affinity": {"podAffinity": {REQUIRED: [term]}}})
 }
 
-/// Where each pod is, after it was made and all have come to rest.
+/// Creates the pods one by one and returns each pod's node or scheduling failure.
 fn schedule_pods(sim: &mut Sim, pods: &[Value]) -> Vec<String> {
     let name = |pod: &Value| pod["metadata"]["name"].as_str().unwrap_or_default().to_owned();
     for pod in pods {
@@ -94,7 +94,7 @@ fn first_pod_with_self_affinity_schedules_anywhere() {
     sim.create_object(busy);
     let placements = schedule_pods(&mut sim, &group);
     assert!(placements.iter().all(|placement| ["b", "c"].contains(&placement.as_str())), "{placements:?}");
-    // Who wants to be near others waits for them.
+    // A pod with required affinity stays pending until a matching pod exists.
     let expect = "0/3 nodes are available: 3 node(s) didn't match pod affinity rules.";
     assert_eq!(schedule_pods(&mut sim, &[app_pod("side", "side", affinity(term("main", HOST)))]), [expect]);
     let main = app_pod("main", "main", json!({"nodeSelector": {HOST: "a"}}));
@@ -158,7 +158,7 @@ fn spread(constraint: Value) -> Value {
     json!({"topologySpreadConstraints": [merged]})
 }
 
-/// How many of four pods with this constraint are in each of the zones, and what the last one is told that waits.
+/// Schedules four pods with this constraint. Returns the count in each zone and the last scheduling failure.
 fn zones(sim: &mut Sim, constraint: Value) -> (usize, usize, String) {
     let pods = ["w-0", "w-1", "w-2", "w-3"].map(|name| app_pod(name, "web", spread(constraint.clone())));
     let placements = schedule_pods(sim, &pods);
@@ -185,7 +185,7 @@ fn topology_spread_constraints_are_enforced() {
     let no_label = "0/3 nodes are available: 3 node(s) didn't match pod topology spread constraints (missing required \
                     label).";
     check(json!({"topologyKey": "rack"}), (0, 0, no_label));
-    // A zone that takes no pods counts, unless its taints are honored.
+    // A tainted zone counts toward the skew unless `nodeTaintsPolicy` is `Honor`.
     let tainted = |policy: Value| {
         let mut sim = cluster(&nodes);
         sim.edit("Node", "c", |node| node["spec"]["taints"] = json!([{"key": "db", "effect": "NoSchedule"}]));
@@ -226,7 +226,7 @@ fn service_pods_are_spread_by_default() {
         json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "web", "namespace": "default"},
         "spec": {"selector": {"app": "web"}, "ports": [{"port": 80}]}}),
     );
-    // The emptiest nodes are those where the pods of the service are.
+    // Load node c, so that resource scoring alone would prefer the other nodes.
     let mut large = pod("large", crate::scheduling::spec_with_requests(json!({"cpu": "1", "memory": "2Gi"})));
     large["spec"]["nodeName"] = "c".into();
     sim.create_object(large);
@@ -239,7 +239,7 @@ fn service_pods_are_spread_by_default() {
 #[test]
 fn pods_of_a_replication_controller_are_spread_as_those_of_a_set() {
     let mut sim = cluster(&[("a", "east"), ("b", "east"), ("c", "west")]);
-    // The emptiest nodes are others.
+    // Load node c, so that resource scoring alone would prefer the other nodes.
     let mut large = pod("large", crate::scheduling::spec_with_requests(json!({"cpu": "1", "memory": "2Gi"})));
     large["spec"]["nodeName"] = "c".into();
     sim.create_object(large);
@@ -263,7 +263,7 @@ fn reservation_respects_anti_affinity() {
     assert_eq!(reserve(&mut world, &exclusive).as_deref(), Some("a"));
     assert_eq!(reserve(&mut world, &exclusive), None, "the one that is being made keeps it away");
     assert_eq!(reserve(&mut world, &new(json!({}))), None, "and this one, too");
-    // What its class adds to it is not known yet.
+    // The fields that the RuntimeClass adds to the pod are not known yet.
     assert_eq!(reserve(&mut world, &new(json!({"runtimeClassName": "vm"}))), None);
 }
 

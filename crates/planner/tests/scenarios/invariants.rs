@@ -1,4 +1,4 @@
-//! The checker itself: plans that break a rule are found out, each for its own reason.
+//! Tests that the invariant checker detects each kind of invalid plan.
 
 use planner::check::violations;
 use planner::{Action, Key, ObjectRef, Plan, World};
@@ -160,7 +160,7 @@ fn detects_actions_for_terminating_or_converged_set() {
     assert!(reported.contains("though nothing is left to do"), "{reported}");
 }
 
-/// A world after the story, without its pods.
+/// Returns a copy of the simulator's world without pods.
 fn without_pods(sim: &Sim) -> World {
     let mut world = sim.world.clone();
     world.pods = planner::world::Table::default();

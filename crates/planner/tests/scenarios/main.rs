@@ -1,5 +1,4 @@
-//! All planners together, against an API in a few maps: stories with one set, and whatever else can be told only
-//! by several planners at once.
+//! Scenario tests that run all planners together against an in-memory API.
 
 // Objects are written as literals where they are used.
 #![allow(clippy::needless_pass_by_value)]

@@ -1,4 +1,4 @@
-//! Nodes that fall silent, taints that drive pods out, and when a pod is given up.
+//! Tests of unreachable nodes, taint eviction and force deletion of pods.
 
 use planner::fencing::{FENCE_AFTER, FENCED_ANNOTATION, LEASE_NAMESPACE};
 use planner::pod_gc::{PodGarbageCollector, TERMINATED_POD_THRESHOLD};
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::script::run_line;
 use crate::sim::Sim;
 
-/// What admission gives every pod that does not say otherwise (`DefaultTolerationSeconds`).
+/// Returns the default tolerations that admission adds to pods (`DefaultTolerationSeconds`).
 fn default_tolerations() -> Value {
     json!([{"key": "node.kubernetes.io/not-ready", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300},
            {"key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300}])
@@ -21,7 +21,7 @@ pub(crate) fn add_node(sim: &mut Sim, name: &str) {
             "conditions": [{"type": "Ready", "status": "True"}]}}));
 }
 
-/// A pod of a set, on node-a and Ready, in a cluster that has a node-b as well.
+/// Creates a cluster with node-a and node-b, and a Ready StatefulSet pod on node-a.
 fn two_node_cluster() -> Sim {
     let mut sim = Sim::new();
     run_line(&mut sim, "set replicas=1");
@@ -46,7 +46,7 @@ fn node<'s>(sim: &'s Sim, name: &str) -> &'s Value {
     sim.get("Node", "", name).expect("the node")
 }
 
-/// `Ready Unknown NodeStatusUnknown`, one line each.
+/// Formats an object's conditions, one per line: type, status, reason and message.
 fn conditions(object: &Value) -> String {
     let reported = object["status"]["conditions"].as_array().into_iter().flatten();
     let line = |c: &Value| {
@@ -56,7 +56,7 @@ fn conditions(object: &Value) -> String {
     reported.map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// `KEY:EFFECT`, sorted.
+/// Returns a node's taints as sorted `KEY:EFFECT` strings.
 fn taints(sim: &Sim, name: &str) -> Vec<String> {
     let existing = node(sim, name)["spec"]["taints"].as_array().cloned().unwrap_or_default();
     let format_taint = |taint: &Value| {
@@ -68,7 +68,7 @@ fn taints(sim: &Sim, name: &str) -> Vec<String> {
     all
 }
 
-/// The node's agent says how the node is.
+/// Sets the status of the node's Ready condition, as its kubelet would.
 pub(crate) fn report_node_ready(sim: &mut Sim, name: &str, ready: &str) {
     let now = sim.now.to_string();
     sim.edit("Node", name, |node| {
@@ -112,7 +112,7 @@ fn missed_heartbeats_mark_node_unknown_and_pods_unready() {
     assert!(conditions(sim.pod("web-0").expect("it runs")).contains("Ready False"));
     assert!(sim.events.contains(&"NodeNotReady Node node-a status is now: NodeNotReady".to_owned()));
     assert!(sim.events.contains(&"NodeNotReady Node is not ready".to_owned()));
-    // It is heard of again, and all is as it was.
+    // The node resumes heartbeats and recovers.
     sim.unreachable_nodes.clear();
     report_node_ready(&mut sim, "node-a", "True");
     assert_eq!(taints(&sim, "node-a"), Vec::<String>::new());
@@ -137,7 +137,7 @@ fn new_node_has_one_minute_startup_grace_period() {
 fn grace_period_starts_at_first_observation() {
     let mut sim = two_node_cluster();
     sim.unreachable_nodes.insert("node-a".to_owned());
-    // Whoever begins to listen only now, an hour later, gives every node its time.
+    // A controller that starts an hour later gives every node a full grace period.
     let mut world = World::default();
     for (kind, object) in [(("v1", "Node"), node(&sim, "node-a")), (("v1", "Node"), node(&sim, "node-b"))] {
         let change = world.apply(kind, object.clone()).expect("a node").expect("news");
@@ -169,7 +169,7 @@ fn no_eviction_while_all_nodes_are_unhealthy() {
     assert_eq!(taints(&sim, "node-a"), ["unreachable:NoSchedule"]);
     advance(&mut sim, 10_000);
     assert!(sim.pod("web-0").expect("it stays")["metadata"]["deletionTimestamp"].is_null());
-    // The other comes back: from now on the first may be lost alone.
+    // Once node-b recovers, pods can be evicted from node-a.
     sim.unreachable_nodes.remove("node-b");
     report_node_ready(&mut sim, "node-b", "True");
     assert_eq!(taints(&sim, "node-a"), ["unreachable:NoExecute", "unreachable:NoSchedule"]);
@@ -192,7 +192,7 @@ fn declared_off_taint_is_removed_when_node_recovers() {
     );
     report_node_ready(&mut sim, "node-a", "True");
     assert_eq!(taints(&sim, "node-a"), Vec::<String>::new());
-    // What somebody else has put on is theirs to take off.
+    // An out-of-service taint added by a user is not removed automatically.
     taint(&mut sim, "node-a", out_of_service());
     assert_eq!(taints(&sim, "node-a"), ["out-of-service:NoExecute"]);
 }
@@ -210,7 +210,7 @@ fn force_deletion_requires_out_of_service_taint() {
         "DisruptionTarget True DeletionByTaintManager: Taint manager: deleting due to NoExecute taint"
     ));
     assert!(sim.events.contains(&"TaintManagerEviction Marking for deletion Pod default/web-0".to_owned()));
-    // Time proves nothing.
+    // Elapsed time does not prove that the node is off.
     advance(&mut sim, 1_000_000);
     assert_eq!(sim.log, ["delete pod/web-0"]);
     taint(&mut sim, "node-a", out_of_service());
@@ -331,7 +331,7 @@ fn earliest_toleration_deadline_applies() {
     );
     taint(&mut sim, "node-a", json!({"key": "slow", "effect": "NoExecute"}));
     advance(&mut sim, 100);
-    // This one counts from when it comes, and by the first toleration of it.
+    // The second taint is timed from when it is added, using the first matching toleration.
     taint(&mut sim, "node-a", json!({"key": "quick", "effect": "NoExecute"}));
     sim.log.clear();
     advance(&mut sim, 19);

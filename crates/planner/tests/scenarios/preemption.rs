@@ -1,4 +1,4 @@
-//! Pods that have to go for more important ones.
+//! Tests of preemption by higher-priority pods.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,7 @@ use crate::scheduling::{node, pod, scheduling_result, spec_with_requests};
 use crate::sim::Sim;
 use crate::why::why;
 
-/// A pod of this priority that asks for so many cpus of a node's four.
+/// Builds a pod with this priority and CPU request. Each node has four CPUs.
 fn priority_pod(name: &str, priority: i32, cpu: &str) -> Value {
     let mut pod = pod(name, spec_with_requests(json!({"cpu": cpu})));
     pod["spec"]["priority"] = priority.into();
@@ -58,7 +58,7 @@ fn preempts_lowest_priority_and_reserves_freed_capacity() {
     }
     let event = format!("Preempted Preempted by pod {} on node node-a", uid(&sim, "high"));
     assert_eq!(sim.events.iter().filter(|recorded| **recorded == event).count(), 2, "{:#?}", sim.events);
-    // Of the room of the first that is gone nobody gets any.
+    // The capacity freed by the first victim stays reserved for the preemptor.
     sim.finish("lowest");
     create_pods(&mut sim, &[priority_pod("late", 2, "1")]);
     assert_eq!(scheduling_result(&sim, "late"), "0/1 nodes are available: 1 Insufficient cpu.");

@@ -1,4 +1,4 @@
-//! Replicas whose machine is lost, of sets whose members copy their data from each other.
+//! Tests of rebuilding replicas after a node loss, for StatefulSets that replicate their own data.
 
 use planner::rebuild::LEFT_BEHIND;
 use planner::{Action, ObjectRef, Plan};
@@ -11,7 +11,7 @@ use crate::why::{why, with_service};
 
 const NODES: [&str; 3] = ["node-a", "node-b", "node-c"];
 
-/// Three replicas with their volumes on a machine each, which may begin anew.
+/// Creates a StatefulSet with rebuilds enabled and three replicas, each with a volume on its own node.
 fn rebuildable_set() -> Sim {
     let mut sim = with_service();
     NODES[1..].iter().for_each(|node| add_node(&mut sim, node));
@@ -31,21 +31,21 @@ fn replica_node(sim: &Sim, ordinal: usize) -> &str {
     sim.pod(&format!("web-{ordinal}")).and_then(|pod| pod["spec"]["nodeName"].as_str()).unwrap_or_default()
 }
 
-/// The volume of a replica's claim.
+/// Returns the PV of a replica's PVC.
 fn volume(sim: &Sim, ordinal: usize) -> Value {
     let claim = sim.get("PersistentVolumeClaim", "default", &format!("data-web-{ordinal}"));
     let name = claim.and_then(|claim| claim["spec"]["volumeName"].as_str()).unwrap_or_default();
     sim.get("PersistentVolume", "", name).cloned().unwrap_or_default()
 }
 
-/// The machine is silent, and then somebody says that it is off.
+/// Stops the node's heartbeats, then taints it out-of-service.
 fn lose_node(sim: &mut Sim, node: &str) {
     sim.unreachable_nodes.insert(node.to_owned());
     advance(sim, 50);
     taint(sim, node, out_of_service());
 }
 
-/// What was done about claims and data.
+/// Returns the log lines about PVCs and volumes.
 fn storage_log(sim: &Sim) -> String {
     let output = sim
         .log
@@ -82,7 +82,7 @@ fn replica_of_lost_node_is_rebuilt_and_old_volume_is_retained() {
     → if the machine never comes back, forget the volume (the cluster loses access to its data): stead delete pv pvc-uid-14
     ");
 
-    // It is back: the old volume is in nobody's way, and nothing deletes it.
+    // When the node returns, the old volume blocks nothing and is not deleted.
     sim.log.clear();
     sim.unreachable_nodes.clear();
     report_node_ready(&mut sim, "node-b", "True");
@@ -95,7 +95,7 @@ fn replica_of_lost_node_is_rebuilt_and_old_volume_is_retained() {
     → to go on with the old data, adopt it there, and then replace the current PVC (this deletes the data written since the rebuild): stead delete pvc data-web-1 --wait=false && stead delete pod web-1
     ");
 
-    // Whoever gives it to its claim again has the old data back.
+    // Rebinding the old PV to the PVC restores the old data.
     sim.edit("PersistentVolume", name, |volume| {
         volume["spec"]["claimRef"] = json!({"namespace": "default", "name": "data-web-1"});
     });
@@ -106,7 +106,7 @@ fn replica_of_lost_node_is_rebuilt_and_old_volume_is_retained() {
     sim.finish("web-1");
     sim.settle();
     assert_eq!((replica_node(&sim, 1), volume(&sim, 1)["metadata"]["name"].as_str()), ("node-b", Some(name)));
-    // It counts as any other, also when that machine is lost again.
+    // The rebound PV is treated like any other if its node is lost again.
     sim.ready("web-1");
     sim.settle();
     lose_node(&mut sim, "node-b");
@@ -117,7 +117,7 @@ fn replica_of_lost_node_is_rebuilt_and_old_volume_is_retained() {
 fn rebuild_without_quorum_needs_user_action() {
     let mut sim = rebuildable_set();
     lose_node(&mut sim, "node-b");
-    // It has not copied the data yet when the next machine is lost.
+    // Lose a second node before the rebuilt replica has copied the data.
     sim.log.clear();
     lose_node(&mut sim, "node-c");
     assert_eq!(storage_log(&sim), "");
@@ -134,7 +134,7 @@ fn rebuild_without_quorum_needs_user_action() {
     → start that machine again; or let web-2 begin without data, and keep the old: stead patch pv pvc-uid-16 -p '{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}' && stead delete pvc data-web-2
     "#);
 
-    // What is advised works.
+    // The suggested fix works.
     let old = volume(&sim, 2)["metadata"]["name"].as_str().expect("a name").to_owned();
     sim.edit("PersistentVolume", &old, |volume| {
         volume["spec"]["persistentVolumeReclaimPolicy"] = "Retain".into();
@@ -164,7 +164,7 @@ fn no_rebuild_without_opt_in_or_with_two_replicas() {
     }
 }
 
-/// The judge knows by itself what may not be done.
+/// The invariant checker detects unsafe rebuilds independently of the planner.
 #[test]
 fn detects_rebuild_that_would_lose_data() {
     let mut sim = rebuildable_set();

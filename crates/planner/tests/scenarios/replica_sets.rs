@@ -1,4 +1,4 @@
-//! One ReplicaSet `web` and its pods: how many, whose, and which of them go first.
+//! Tests of the ReplicaSet controller: replica count, ownership and scale-down order.
 
 use serde_json::{Value, json};
 
@@ -96,7 +96,7 @@ fn adopts_matching_and_releases_mismatched_pods() {
     let mut sim = started(1);
     sim.ready("web-1");
     create_orphan_pod(&mut sim, "mine", json!({"app": "web"}));
-    // It is not even scheduled for longer than the other: one of two is too many.
+    // The adopted pod exceeds the replica count and is deleted.
     assert_eq!(active_pods(&sim), ["web-1"]);
     assert!(sim.log.contains(&"set owners of pod/mine".to_owned()), "{:?}", sim.log);
     create_orphan_pod(&mut sim, "other", json!({"app": "other"}));
@@ -131,7 +131,7 @@ fn scale_down_orders_by_readiness_cost_and_age() {
         pod["metadata"]["annotations"] = json!({"controller.kubernetes.io/pod-deletion-cost": "-5"});
     });
     sim.settle();
-    // web-5 is not Ready, web-1 says that it is cheap; of the others, the one that became Ready last goes first.
+    // Expected order: web-5 (not Ready), web-1 (low deletion cost), then the pods that became Ready most recently.
     let mut deleted = Vec::new();
     for replicas in (1..5).rev() {
         let before = active_pods(&sim);
@@ -186,7 +186,7 @@ fn rejected_pod_sets_replica_failure_until_create_succeeds() {
     for kind in ["ReplicaSet", "Deployment"] {
         assert_eq!(failure(&sim, kind), [r#""True" "FailedCreate" "no such account""#], "{kind}");
     }
-    // The API's words name another pod each time; what was told first stays.
+    // The API error names a different pod each time, so the condition keeps the first message.
     let revision = sim.revision();
     sim.pod_create_error = Some("no such account still");
     sim.edit("ReplicaSet", &sim.names("ReplicaSet")[0].clone(), |set| {

@@ -1,4 +1,4 @@
-//! ReplicationControllers have the logic of ReplicaSets; here is what is their own, and a model that both are held to.
+//! Tests specific to ReplicationControllers, which share the ReplicaSet logic, and a model test for both kinds.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 
 use crate::sim::Sim;
 
-/// What all histories follow from: with another one the test looks at others.
+/// The random seed from which all step sequences are generated.
 const SEED: u64 = 1;
 
-/// So many pods, kept by an object of this kind.
+/// Builds a ReplicaSet or ReplicationController with this many replicas.
 fn workload(kind: &str, replicas: i64) -> Value {
     let labels = json!({"app": "web"});
     let (version, selector) = match kind {
@@ -25,7 +25,7 @@ fn is_terminating(pod: &Value) -> bool {
     pod["metadata"]["deletionTimestamp"].is_string()
 }
 
-/// The pods that neither have ended nor are asked to.
+/// Returns the pods that are neither failed nor terminating.
 fn active(sim: &Sim) -> Vec<String> {
     let is_active = |name: &String| {
         let pod = sim.pod(name).expect("a pod");
@@ -96,7 +96,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Does it to one of the pods that it can be done to.
+/// Applies the step to one of the eligible pods.
 fn perform(sim: &mut Sim, kind: &str, step: Step) {
     let pods = |is_possible: &dyn Fn(&Value) -> bool| -> Vec<String> {
         let names = sim.names("Pod").into_iter();
@@ -125,8 +125,8 @@ proptest! {
         ..ProptestConfig::default()
     })]
 
-    /// The model: after whatever happened, as many pods as are wanted count. Of those that were there as many stay as
-    /// can, and one that is Ready goes only when all that stay are. Both kinds do the same.
+    /// The model: after every step, the number of active pods equals `replicas`. As many existing pods as possible are
+    /// kept, and a Ready pod is deleted only if all remaining pods are Ready. Both kinds behave identically.
     #[test]
     fn both_kinds_keep_as_many_pods_as_are_wanted(steps in prop::collection::vec(step(), 0..40)) {
         let mut logs = Vec::new();

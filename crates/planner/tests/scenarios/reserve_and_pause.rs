@@ -1,4 +1,4 @@
-//! What users ask for beyond upstream: ordinals that are left out, and rollouts that are paused.
+//! Tests of stead's StatefulSet extensions: reserved ordinals and paused rollouts.
 
 use crate::script::run_script;
 

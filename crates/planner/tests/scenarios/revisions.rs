@@ -1,4 +1,4 @@
-//! ControllerRevisions: names, content, reuse; and the events of a set.
+//! Tests of ControllerRevision names, content and reuse, and of StatefulSet events.
 
 use serde_json::{Value, json};
 

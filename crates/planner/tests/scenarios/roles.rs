@@ -1,4 +1,4 @@
-//! ClusterRoles that gather the rules of others.
+//! Tests of ClusterRole aggregation.
 
 use serde_json::{Value, json};
 
@@ -17,7 +17,7 @@ fn aggregated_role(name: &str, labels: Value, from: &str) -> Value {
     role
 }
 
-/// What a role's rules are about.
+/// Returns the resources named by a role's rules.
 fn rule_resources(sim: &Sim, name: &str) -> String {
     let rules = sim.get("ClusterRole", "", name).expect("the role")["rules"].clone();
     let resource = |rule: &Value| rule["resources"][0].as_str().unwrap_or_default().to_owned();

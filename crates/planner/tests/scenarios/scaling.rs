@@ -1,4 +1,4 @@
-//! Growing and shrinking a set.
+//! Tests of scaling a StatefulSet up and down.
 
 use crate::script::run_script;
 

@@ -1,5 +1,5 @@
-//! Random pods on random nodes, against a short reference of what may stand where: nothing is placed that breaks a
-//! constraint, and whoever waits fits nowhere. It counts pods one by one, and knows nothing of how the scheduler does.
+//! Property tests that compare the scheduler with a simple, independent reference model on random pods and nodes: no
+//! binding violates a constraint, and no pending pod fits any node.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 const HOST: &str = "kubernetes.io/hostname";
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 
-/// What a pod asks of others, by the label `app`.
+/// A pod's scheduling constraint, which selects other pods by the label `app`.
 #[derive(Clone, Debug)]
 enum Constraint {
     Unconstrained,
@@ -24,7 +24,7 @@ enum Constraint {
 
 #[derive(Clone, Debug)]
 struct Case {
-    /// Cpus and zone of each; some have no zone.
+    /// The CPU count and optional zone of each node.
     nodes: Vec<(i64, Option<&'static str>)>,
     pods: Vec<Pod>,
 }
@@ -35,11 +35,11 @@ struct Pod {
     cpu: i64,
     priority: i32,
     constraint: Constraint,
-    /// Where somebody has put it, whether it fits or not.
+    /// The node that the pod is preassigned to, even if it does not fit there.
     preassigned: Option<usize>,
 }
 
-/// Where each pod is, by its place in the case.
+/// Maps pod indexes to node indexes.
 type Assignments = BTreeMap<usize, usize>;
 
 impl Case {
@@ -48,7 +48,7 @@ impl Case {
         if key == HOST { Some(format!("n{node}")) } else { self.nodes[node].1.map(str::to_owned) }
     }
 
-    /// Pods of an app in the same place as a node.
+    /// Counts the pods of an app in the node's topology domain.
     fn count(&self, placed: &Assignments, node: usize, key: &str, app: &str) -> i64 {
         let domain = self.topology_value(node, key);
         let in_domain = placed
@@ -57,7 +57,7 @@ impl Case {
         in_domain.map(|_| 1).sum()
     }
 
-    /// Whether the pod may come to the node now.
+    /// Returns whether the pod can be scheduled on the node.
     fn fits(&self, placed: &Assignments, pod: usize, node: usize) -> bool {
         let new = &self.pods[pod];
         let used: i64 =
@@ -143,7 +143,7 @@ impl Case {
         pod
     }
 
-    /// The pods that are there from the beginning.
+    /// Returns the initial assignments.
     fn preassigned(&self) -> Assignments {
         self.pods.iter().enumerate().filter_map(|(number, pod)| Some((number, pod.preassigned?))).collect()
     }
@@ -220,8 +220,8 @@ proptest! {
         }
     }
 
-    /// Of pods that only take room or keep apart none goes for nothing: it is less important, the new one fits
-    /// without all of them, and not beside any of them.
+    /// With only resource requests and anti-affinity, preemption is minimal: every victim has lower priority, and the
+    /// preemptor fits only if all victims are removed.
     #[test]
     fn no_pod_goes_in_vain(mut case in case(4)) {
         for pod in &mut case.pods {
@@ -252,7 +252,7 @@ proptest! {
             }
             return Ok(());
         }
-        // Nobody goes: it has a node, or no node would take it without all that are less important.
+        // Without victims, either the pod was bound or removing all lower-priority pods would not help on any node.
         let is_bound = plan.actions.iter().any(|action| matches!(action, Action::Bind { .. }));
         for node in (0..case.nodes.len()).filter(|_| !is_bound) {
             let stays = |(pod, at): &(&usize, &usize)| {

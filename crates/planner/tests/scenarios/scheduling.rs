@@ -1,4 +1,4 @@
-//! Which node a pod gets, and what is said when it gets none.
+//! Tests of node selection and of the messages for unschedulable pods.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -26,7 +26,7 @@ pub(crate) fn node(name: &str, labels: Value) -> Value {
                    "conditions": [{"type": "Ready", "status": "True"}]}})
 }
 
-/// The node that a pod of this spec gets on a cluster that `prepare` changed, or why it gets none.
+/// Schedules a pod with this spec after `prepare` has changed the cluster. Returns its node or the failure message.
 fn schedule(prepare: impl FnOnce(&mut Sim), spec: Value) -> String {
     let mut sim = Sim::new();
     prepare(&mut sim);
@@ -179,7 +179,7 @@ fn a_sidecar_s_host_port_counts_and_an_init_container_s_does_not() {
     assert_ne!(after("Always"), "node-a");
 }
 
-/// What a node says to a pod that was bound to it beside one that it has: nothing, or its reason and message.
+/// Runs node admission for a pod next to an existing pod. Returns the rejection reason and message, or an empty string.
 fn admission_result(existing: Value, incoming: Value, change: impl FnOnce(&mut Value)) -> String {
     let typed = |name, spec| serde_json::from_value::<Pod>(pod(name, spec)).expect("a pod");
     let mut object = node("node-a", json!({"disk": "ssd"}));
@@ -347,7 +347,7 @@ fn world(objects: &[(&'static str, Value)]) -> World {
     world
 }
 
-/// A pod that is not there yet.
+/// Builds a pod that has not been created yet.
 fn new_pod(spec: Value) -> Object {
     Object::read(SCHEDULED_KIND, pod("app", spec)).unwrap()
 }
@@ -374,7 +374,7 @@ fn pending_pods_take_priority_over_reservations() {
     let mut waiting = pod("waiting", json!({}));
     world.apply(SCHEDULED_KIND, waiting.clone()).unwrap();
     assert_eq!(reserved(&mut world, &new_pod(json!({}))), None);
-    // It may have been found too much for the room that is free again.
+    // The pending pod may fit now that the reservation is released.
     let Some(Change { new: Some(requeued), .. }) = unreserve(&mut world, &first, "node-a") else {
         panic!("the scheduler looks again")
     };
@@ -446,6 +446,6 @@ fn blocked_pod_gets_no_reservation() {
         "it has no volume"
     );
     assert!(reserved(&mut world_with(claim("ReadWriteOnce", "pv-1".into())), &mounting).is_some());
-    // Two that are being made at once would both get it.
+    // Two pods created concurrently could both get the ReadWriteOncePod volume.
     assert_eq!(reserved(&mut world_with(claim("ReadWriteOncePod", "pv-1".into())), &mounting), None);
 }

@@ -1,21 +1,20 @@
-//! Stories about one set `web`, as text: what somebody does, and what the planners make of it.
+//! A script language for scenarios with the StatefulSet `web`. It produces a transcript of the planners' actions.
 
 use serde_json::{Value, json};
 
 use crate::sim::Sim;
 
-/// A finalizer of somebody who still needs a claim that is being deleted.
+/// A third-party finalizer that keeps a deleted PVC.
 const BACKUP_FINALIZER: &str = "example.com/backup";
 
-/// What the log tells of; all else would only be noise in a story about a set.
+/// Only log lines that contain one of these strings appear in the transcript.
 const LOG_FILTERS: &[&str] = &["pod/", "claim/", "revision ", "the data of"];
 
-/// Tells the story: each line of `script` is done, the planners come to rest, and what they did follows.
+/// Runs each line of `script`, lets the planners settle, and returns a transcript of their actions.
 ///
-/// The first line makes the set: `set` and options (`replicas=3 claims parallel min-ready=10 start=5
-/// partition=1 max-unavailable=2 bare on-delete when-scaled=Delete when-deleted=Delete history=1`). What a line
-/// with a `~` in front leads to is not told: that is how the story begins. `up` is `set`, and then all pods are
-/// made Ready.
+/// The first line creates the StatefulSet: `set` and options (`replicas=3 claims parallel min-ready=10 start=5
+/// partition=1 max-unavailable=2 bare on-delete when-scaled=Delete when-deleted=Delete history=1`). Lines that start
+/// with `~` are setup and are omitted from the transcript. `up` is like `set`, but also marks all pods Ready.
 pub(crate) fn run_script(script: &str) -> String {
     let mut sim = Sim::new();
     let mut output = String::new();
@@ -25,7 +24,7 @@ pub(crate) fn run_script(script: &str) -> String {
         run_line(&mut sim, line);
         sim.settle();
         if !is_printed {
-            // Revisions are still numbered by when they came.
+            // Assign revision aliases in order of appearance, even for setup lines.
             status(&mut sim);
             continue;
         }
@@ -40,7 +39,7 @@ pub(crate) fn run_script(script: &str) -> String {
     output
 }
 
-/// Does one line of a script.
+/// Runs one line of a script.
 pub(crate) fn run_line(sim: &mut Sim, line: &str) {
     let mut words = line.split_whitespace();
     let verb = words.next().unwrap_or_default();
@@ -116,7 +115,7 @@ fn annotate(sim: &mut Sim, key: &str, value: Value) {
     });
 }
 
-/// Makes the set, and lets the kubelet bring up one pod after the other.
+/// Creates the StatefulSet and marks its pods Ready in order.
 fn bring_up(sim: &mut Sim, set: Value) {
     let count = |value: &Value, fallback| value.as_i64().unwrap_or(fallback);
     let (start, replicas) = (count(&set["spec"]["ordinals"]["start"], 0), count(&set["spec"]["replicas"], 1));
@@ -178,14 +177,14 @@ fn set(options: &[&str]) -> Value {
     set
 }
 
-/// What a planner waits for, a line each.
+/// Formats a planner's wait reasons, one per line.
 pub(crate) fn format_waits(sim: &Sim, planner: &str) -> String {
     let plans = sim.all_plans().into_iter().filter(|(name, ..)| *name == planner);
     let waiting = plans.flat_map(|(_, _, plan)| plan.waiting_on);
     waiting.map(|waiting| format!("  {}: {}\n", waiting.reason, waiting.message)).collect()
 }
 
-/// `  3 pods, 2 ready, 2 available, 1 of r1, 2 of r2` from the status that was written.
+/// Summarizes the stored status, for example `3 pods, 2 ready, 2 available, 1 of r1, 2 of r2`.
 fn status(sim: &mut Sim) -> String {
     let Some(set) = sim.get("StatefulSet", "default", "web") else { return "  no set\n".to_owned() };
     let status = set["status"].clone();

@@ -1,5 +1,5 @@
-//! A cluster in a few maps: an API that keeps uids, revisions, finalizers and preconditions, every planner run
-//! to rest after each change, and a kubelet that does what the test tells it. No clock, no threads.
+//! An in-memory cluster simulator without a real clock or threads. Its API implements UIDs, resource versions,
+//! finalizers and preconditions. All planners run until they settle, and the test drives the kubelet.
 
 mod disks;
 mod metrics;
@@ -13,48 +13,48 @@ use planner::world::KindName;
 use planner::{Action, Change, Key, ObjectRef, PLANNERS, Plan, RejectedWrite, World};
 use serde_json::{Value, json};
 
-/// Plans in one settling; more means that planners undo each other's work.
+/// The maximum number of plans in one `settle`. Exceeding it means that planners undo each other's work.
 const MAX_STEPS: usize = 20_000;
 
 type Id = (String, String, String);
 
-/// The cluster.
+/// The simulated cluster.
 pub(crate) struct Sim {
     pub(crate) world: World,
     pub(crate) now: Timestamp,
-    /// What was done, one line each.
+    /// The log of actions, one per line.
     pub(crate) log: Vec<String>,
     /// `reason message` of events, in order.
     pub(crate) events: Vec<String>,
-    /// What the API has against new pods.
+    /// The error with which the API rejects pod creation, if any.
     pub(crate) pod_create_error: Option<&'static str>,
-    /// Whether what is written now was planned.
+    /// Whether the current write comes from a planner.
     is_planned: bool,
-    /// Nodes whose agents say nothing any more.
+    /// Nodes that have stopped sending heartbeats.
     pub(crate) unreachable_nodes: BTreeSet<String>,
-    /// Whether there is no room for snapshots.
+    /// Whether snapshots fail because the disk is full.
     pub(crate) full_disk: bool,
-    /// What pods use, by name: thousandths of a processor, and MiB of memory. Of others nothing is measured.
+    /// Resource usage by pod name, in millicores and MiB. Other pods have no metrics.
     pub(crate) usage: BTreeMap<String, (i64, i64)>,
-    /// What other API servers say of metrics, by their names: objects with their amounts.
+    /// Custom and external metrics by name, as (object, value) pairs.
     pub(crate) metrics: BTreeMap<String, Vec<(String, String)>>,
     store: BTreeMap<Id, Value>,
     queue: VecDeque<(usize, Key)>,
     timers: BTreeSet<(Timestamp, usize, Key)>,
     revision: u64,
-    /// How many of those were renewals of leases.
+    /// The number of writes that were lease renewals.
     lease_renewals: u64,
     uids: u64,
-    /// How many names were given to what had none, and the last of them.
+    /// The number of generated names, and the latest one.
     generated: (u64, String),
     aliases: BTreeMap<String, String>,
 }
 
-/// Why the API refused.
+/// The reason that the API rejected a write.
 #[derive(Debug)]
 pub(crate) struct Rejected(String);
 
-/// Kinds of which a world holds no more than who owns whom, and whether they have a namespace.
+/// Kinds for which the world caches only ownership metadata, and whether each is namespaced.
 const METADATA_ONLY_KINDS: [(KindName, bool); 4] = [
     (("v1", "PodTemplate"), true),
     (("rbac.authorization.k8s.io/v1", "ClusterRoleBinding"), false),
@@ -138,12 +138,12 @@ impl Sim {
         sim
     }
 
-    /// How many writes there were, beside renewals of leases.
+    /// Returns the number of writes, excluding lease renewals.
     pub(crate) fn revision(&self) -> u64 {
         self.revision - self.lease_renewals
     }
 
-    /// The object as the API would answer it.
+    /// Returns the stored object.
     pub(crate) fn get(&self, kind: &str, namespace: &str, name: &str) -> Option<&Value> {
         self.store.get(&(kind.to_owned(), namespace.to_owned(), name.to_owned()))
     }
@@ -170,7 +170,7 @@ impl Sim {
         self.edit_in(kind, default_namespace(kind), name, edit);
     }
 
-    /// Changes an object as its API server does when it learns a new default: no new generation.
+    /// Changes an object without incrementing its generation, as when the API server adds a new default.
     pub(crate) fn edit_keeping_generation(&mut self, kind: &str, name: &str, edit: impl FnOnce(&mut Value)) {
         let stored =
             self.get(kind, default_namespace(kind), name).unwrap_or_else(|| panic!("no {kind} {name}"));
@@ -179,7 +179,7 @@ impl Sim {
         self.edit(kind, name, |object| object["metadata"]["generation"] = generation);
     }
 
-    /// The same in any namespace.
+    /// Changes an object in the given namespace.
     pub(crate) fn edit_in(&mut self, kind: &str, namespace: &str, name: &str, edit: impl FnOnce(&mut Value)) {
         let mut object =
             self.get(kind, namespace, name).unwrap_or_else(|| panic!("no {kind} {name}")).clone();
@@ -199,7 +199,7 @@ impl Sim {
         self.delete(&(kind.to_owned(), default_namespace(kind).to_owned(), name.to_owned()));
     }
 
-    /// The kubelet's answer: the pod's whole status.
+    /// Replaces the pod's status, as the kubelet would.
     pub(crate) fn pod_status(&mut self, name: &str, status: &Value) {
         self.edit("Pod", name, |pod| {
             let scheduled = pod["status"]["conditions"].as_array().cloned().unwrap_or_default();
@@ -211,7 +211,7 @@ impl Sim {
         });
     }
 
-    /// The pod runs and is Ready, since now.
+    /// Marks the pod Running and Ready as of now.
     pub(crate) fn ready(&mut self, name: &str) {
         let ip = format!("10.42.0.{}", 2 + name.bytes().map(u64::from).sum::<u64>() % 200);
         let since = self.now.to_string();
@@ -222,14 +222,14 @@ impl Sim {
         );
     }
 
-    /// The kubelet has ended a terminating pod's processes: the name is free.
+    /// Removes a terminating pod, as the kubelet does once its processes have exited.
     pub(crate) fn finish(&mut self, name: &str) {
         let pod = self.pod(name).unwrap_or_else(|| panic!("no pod {name}"));
         assert!(!metadata_str(pod, "deletionTimestamp").is_empty(), "{name} is not terminating");
         self.remove_from_store(&("Pod".to_owned(), "default".to_owned(), name.to_owned()));
     }
 
-    /// Lets time pass, and planners that asked for it look again.
+    /// Advances the clock and enqueues the requeues that are due.
     pub(crate) fn tick(&mut self, seconds: i64) {
         self.now += SignedDuration::from_secs(seconds);
         self.renew_leases();
@@ -240,7 +240,7 @@ impl Sim {
         }
     }
 
-    /// All nodes renew their leases that are not silent.
+    /// Renews the leases of all reachable nodes.
     fn renew_leases(&mut self) {
         let nodes = self.world.nodes.iter().filter_map(|node| node.metadata.name.clone());
         let alive: Vec<String> = nodes.filter(|name| !self.unreachable_nodes.contains(name)).collect();
@@ -252,7 +252,7 @@ impl Sim {
         }
     }
 
-    /// Runs planners until nobody has anything to do; then nobody may find anything to do in any key at all.
+    /// Runs the planners until the queue is empty, then asserts that no key has pending actions.
     pub(crate) fn settle(&mut self) {
         for _ in 0..MAX_STEPS {
             if let Some((planner, key)) = self.queue.pop_front() {
@@ -282,7 +282,8 @@ impl Sim {
             self.is_planned = true;
             let result = self.apply_action(action);
             self.is_planned = false;
-            // The world here is never late: what is refused is wrong, or two steps of one plan disagree.
+            // The simulated cache is never stale, so a rejection means a wrong action or two conflicting actions in one
+            // plan.
             if let Err(Rejected(cause)) = result {
                 panic!("{} {key:?}: {cause}; the plan was {:#?}", PLANNERS[planner].name(), plan.actions);
             }
@@ -293,14 +294,14 @@ impl Sim {
         }
     }
 
-    /// Runs planners until nobody but the node has anything to do.
+    /// Runs the planners until the queue is empty, without the node's disk operations.
     pub(crate) fn plan_only(&mut self) {
         while let Some((planner, key)) = self.queue.pop_front() {
             self.step(planner, &key);
         }
     }
 
-    /// Plans made for every key that any object concerns, now that all is at rest.
+    /// Returns the current plan for every key of every planner.
     pub(crate) fn all_plans(&self) -> Vec<(&'static str, Key, Plan)> {
         let mut keys = BTreeSet::new();
         for object in self.world.objects() {
@@ -347,7 +348,8 @@ impl Sim {
         self.world.kinds().find(|known| known.1 == kind).expect("a kind that worlds hold")
     }
 
-    /// Writes an object under a new revision, or lets it go when nothing holds it any more.
+    /// Stores an object with a new resource version, or removes it if it is terminating and nothing blocks its
+    /// deletion.
     fn put(&mut self, mut object: Value) {
         let key = id(&object);
         if let Some(stored) = self.store.get(&key) {
@@ -358,7 +360,7 @@ impl Sim {
                 let generation = object["metadata"]["generation"].as_i64().unwrap_or(1);
                 object["metadata"]["generation"] = (generation + 1).into();
             }
-            // A pod goes when its kubelet says so, and not with somebody else's word on its phase.
+            // Only the kubelet completes a pod's deletion. A phase change by a planner does not.
             let is_kubelet_write = stored["status"]["phase"] == object["status"]["phase"] || !self.is_planned;
             let terminating = !metadata_str(&object, "deletionTimestamp").is_empty();
             if terminating && is_kubelet_write && !is_deletion_blocked(&object) {
@@ -428,7 +430,7 @@ impl Sim {
         self.put(terminating);
     }
 
-    /// Nobody is asked any more whether the pod's processes are gone.
+    /// Deletes a pod without waiting for the kubelet to confirm that its processes have exited.
     fn force_delete(&mut self, key: &Id) {
         let Some(mut stored) = self.store.get(key).cloned() else { return };
         self.log_action("force off", &key.0, &key.2, "");
@@ -463,7 +465,7 @@ impl Sim {
                 let mut stored = self.store[&key].clone();
                 let part = if matches!(action, Action::ReplaceStatus(_)) { "status" } else { "spec" };
                 stored[part] = object[part].clone();
-                // As the API lets them through with a status.
+                // The real API server also accepts annotation changes in a status update.
                 stored["metadata"]["annotations"] = object["metadata"]["annotations"].clone();
                 self.put(stored);
                 Ok(())
@@ -540,7 +542,7 @@ impl Sim {
         self.log.push(line);
     }
 
-    /// `pod/web-0`; revisions and dynamic volumes get names that do not change with a hash.
+    /// Returns a name for the log, such as `pod/web-0`. Revisions and dynamic volumes get stable names without a hash.
     fn display_name(&mut self, kind: &str, name: &str) -> String {
         match kind {
             "ControllerRevision" => format!("revision {}", self.revision_alias(name)),
@@ -551,10 +553,10 @@ impl Sim {
         }
     }
 
-    /// `r1` for the first revision that is spoken of, `r2` for the second.
+    /// Returns a revision's alias: `r1`, `r2` and so on, in order of first use.
     pub(crate) fn revision_alias(&mut self, name: &str) -> String {
         let next = format!("r{}", self.aliases.len() + 1);
-        // Some pods tell a revision's whole name, and some the hash in it.
+        // A pod's label holds either the full revision name or only its hash.
         let hash = name.rsplit('-').next().unwrap_or_default();
         self.aliases.entry(hash.to_owned()).or_insert(next).clone()
     }
@@ -568,7 +570,7 @@ fn is_deletion_blocked(object: &Value) -> bool {
     let finalizers = object["metadata"]["finalizers"].as_array().is_some_and(|stored| !stored.is_empty());
     let in_spec = object["kind"] == "Namespace"
         && object["spec"]["finalizers"].as_array().is_some_and(|stored| !stored.is_empty());
-    // Processes hold a pod that has a node, until its kubelet says otherwise.
+    // A scheduled pod remains until its kubelet reports a terminal phase.
     let is_running = object["kind"] == "Pod"
         && object["spec"]["nodeName"].is_string()
         && !["Failed", "Succeeded"].contains(&object["status"]["phase"].as_str().unwrap_or_default());

@@ -1,11 +1,11 @@
-//! Snapshots of claims, and claims that are filled from snapshots and from other claims.
+//! Tests of snapshots, restores and clones of PVCs.
 
 use serde_json::{Value, json};
 
 use crate::sim::Sim;
 use crate::why::why;
 
-/// A cluster whose claims get volumes at once, with the claim `data`.
+/// Creates a cluster with Immediate volume binding and the PVC `data`.
 fn with_data() -> Sim {
     let mut sim = Sim::new();
     sim.edit("StorageClass", "local", |class| class["volumeBindingMode"] = "Immediate".into());
@@ -206,7 +206,7 @@ fn snapshot_deletion_follows_deletion_policy() {
     assert_eq!(sim.log.iter().filter(|line| *line == "delete the data of a snapshot").count(), 1);
     assert_eq!(content_count(&sim), 1, "what is retained is there for another snapshot");
 
-    // Somebody makes a content of what is on the disk, and a snapshot of that.
+    // Import a pre-provisioned snapshot from the disk.
     sim.create_object(json!({"apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshotContent",
         "metadata": {"name": "by-hand"}, "spec": {"driver": "stead.dev/local", "deletionPolicy": "Retain",
             "source": {"snapshotHandle": "snapshot-1"}, "volumeSnapshotRef": {"namespace": "default", "name": "again"}}}));

@@ -1,4 +1,4 @@
-//! Rolling a template out, and back.
+//! Tests of StatefulSet rollouts and rollbacks.
 
 use crate::script::run_script;
 
@@ -213,7 +213,7 @@ fn going_back_to_the_old_template_reuses_its_revision() {
     "#);
 }
 
-/// They serve, though they do not count as available yet.
+/// Ready pods serve traffic even before they count as available.
 #[test]
 fn newly_ready_pods_are_not_all_replaced_at_once() {
     let script = "

@@ -1,4 +1,4 @@
-//! Claims and volumes, with the scheduler and the node's provisioner.
+//! Tests of PVCs and PVs with the scheduler and the node's provisioner.
 
 use planner::volume_binder::provisioner::{self, VolumeAction};
 use serde_json::{Value, json};
@@ -239,7 +239,7 @@ fn a_pod_that_still_runs_keeps_the_data_of_a_claim_that_is_gone() {
     sim.create_object(claim("data", Some("local"), "1Gi"));
     sim.create_object(pod("app", "data"));
     sim.settle();
-    // Somebody takes the protection off by force.
+    // Forcibly remove the protection finalizer.
     sim.edit("PersistentVolumeClaim", "data", |claim| claim["metadata"]["finalizers"] = json!([]));
     sim.remove("PersistentVolumeClaim", "data", &[]);
     sim.settle();
@@ -275,7 +275,7 @@ fn shut_down_pod_does_not_block_pvc_deletion() {
     sim.remove("PersistentVolumeClaim", "data", &[]);
     sim.settle();
     assert_eq!(phase(&sim, "PersistentVolumeClaim", "data"), "Bound", "the pod's processes may still write");
-    // The node is done with it.
+    // The node reports that the pod has shut down.
     sim.edit("Pod", "web", |pod| pod["metadata"]["deletionGracePeriodSeconds"] = 0.into());
     sim.settle();
     assert_eq!(phase(&sim, "PersistentVolumeClaim", "data"), "gone");

@@ -1,13 +1,13 @@
-//! Upstream's algorithm in plain numbers, after its documentation ("Horizontal Pod Autoscaling", "Algorithm details").
+//! A numeric model of upstream's algorithm, from its documentation ("Horizontal Pod Autoscaling", "Algorithm details").
 
 use super::{Case, PodSample, REQUEST, Rules, Target};
 
 /// One autoscaler: all times are in seconds.
 pub(super) struct Model<'a> {
     case: &'a Case,
-    /// What it would have liked.
+    /// Past recommendations.
     recommended: Vec<(i64, i32)>,
-    /// What it has done.
+    /// Past changes to the replica count.
     changes: Vec<(i64, i32)>,
 }
 
@@ -16,7 +16,7 @@ impl<'a> Model<'a> {
         Self { case, recommended: Vec::new(), changes: Vec::new() }
     }
 
-    /// How many pods there are after a look at these.
+    /// Returns the replica count after one reconcile with these samples.
     pub(super) fn reconcile(&mut self, now: i64, current: i32, pods: &[PodSample]) -> i32 {
         if self.recommended.is_empty() {
             self.recommended.push((now, current));
@@ -34,7 +34,7 @@ impl<'a> Model<'a> {
         next
     }
 
-    /// `ceil(pods * use / target)`, where a pod of which too little is known counts against any change.
+    /// Computes `ceil(pods * usage / target)`. Pods without usable metrics dampen the change.
     fn recommend(&self, current: i32, pods: &[PodSample]) -> Option<i32> {
         let mut used: Vec<i64> = pods
             .iter()
@@ -69,7 +69,7 @@ impl<'a> Model<'a> {
         Some(if reverses || (0.9..=1.1).contains(&ratio) { current } else { desired })
     }
 
-    /// What windows, policies and limits leave of a wish.
+    /// Applies stabilization windows, policies and bounds to a recommendation.
     fn normalize(&self, now: i64, current: i32, desired: i32) -> i32 {
         let (min, max) = self.case.range;
         let within = |seconds: i64| {
@@ -77,7 +77,7 @@ impl<'a> Model<'a> {
             recent.map(|(_, desired)| *desired).chain([desired])
         };
         let Some((up, down)) = &self.case.behavior else {
-            // Nobody shrinks for five minutes, and nobody grows to more than twice the size, or four.
+            // By default, do not scale down for five minutes, and scale up to at most max(2 * current, 4).
             let highest = within(301).max().unwrap_or(desired);
             return highest.min(max).min((2 * current).max(4)).max(min);
         };
@@ -90,7 +90,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// By how many pods the policies let it change now.
+    /// Returns the largest change that the policies currently allow.
     fn max_step(&self, now: i64, current: i32, rules: &Rules, scales_up: bool) -> i32 {
         let steps = rules.policies.iter().map(|(is_percent, value, period)| {
             let recent = self.changes.iter().filter(|(at, _)| now - at < *period);

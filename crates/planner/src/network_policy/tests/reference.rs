@@ -1,5 +1,5 @@
-//! "May A connect to port P of B?" from the words of upstream's documentation
-//! (`docs/concepts/services-networking/network-policies`), and from nothing that the compiler is made of.
+//! A reference model for "May A connect to port P of B?", written from upstream's documentation
+//! (`docs/concepts/services-networking/network-policies`). It shares no code with the policy compiler.
 
 use std::net::Ipv4Addr;
 
@@ -75,7 +75,8 @@ fn allows(
             } else {
                 spec.egress.iter().flatten().map(|rule| (&rule.to, &rule.ports)).collect()
             };
-            // "Each rule allows traffic which matches both the `from` and `ports` sections"; what is empty matches all.
+            // "Each rule allows traffic which matches both the `from` and `ports` sections"; an empty section matches
+            // everything.
             entries.into_iter().any(|(peers, ports)| {
                 let (peers, ports) =
                     (peers.as_deref().unwrap_or_default(), ports.as_deref().unwrap_or_default());

@@ -1,4 +1,4 @@
-//! Pods that have to leave their node.
+//! Tests for evicted pods.
 
 use super::*;
 
@@ -10,7 +10,7 @@ fn evicted(is_disruption: bool) -> Pod {
     pod
 }
 
-/// What is told once its containers have ended.
+/// Returns the pod's status after its containers have exited.
 fn final_status(mut pod: Pod) -> PodStatus {
     pod.records.clear();
     pod.with_exited("db", 0, 137).plan().status
@@ -53,7 +53,7 @@ fn a_finished_pod_loses_its_sandbox_and_keeps_its_status() {
     (pod.sandbox, pod.volumes) = (Sandbox::Dead, Volumes::Absent);
     assert_eq!(pod.plan().actions, [PodAction::StopSandbox, PodAction::RemoveSandbox]);
     pod.pod.status = Some(pod.plan().status);
-    // What it was stays in its status.
+    // The status is preserved after the records are removed.
     pod.sandbox = Sandbox::Absent;
     pod.records.clear();
     assert_eq!(Some(pod.plan().status), pod.pod.status);

@@ -1,4 +1,4 @@
-//! Containers that get another image while their pod runs.
+//! Tests for changing a container's image in a running pod.
 
 use super::*;
 
@@ -14,7 +14,7 @@ fn image_change_restarts_container_immediately() {
     Running ready=true
     db: running ready=true restarts=0
     "#);
-    // Its back-off is not that of the new image.
+    // The old image's backoff does not apply to the new one.
     pod.records.clear();
     let mut pod = pod.with_exited("db", 0, 1);
     (pod.records[0].spec_image, pod.records[0].backoff_step) = ("postgres:17".to_owned(), 5);

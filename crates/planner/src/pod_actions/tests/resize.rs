@@ -1,8 +1,8 @@
-//! Other resources for a pod that runs.
+//! Tests for in-place pod resize.
 
 use super::*;
 
-/// A pod whose container asks for so much cpu, and that has been given `actual`.
+/// Returns a pod whose container has the given desired and actual CPU requests.
 fn resized(desired: &str, actual: &str, container: Value) -> Pod {
     let mut container = container;
     container["name"] = "db".into();
@@ -14,7 +14,7 @@ fn resized(desired: &str, actual: &str, container: Value) -> Pod {
     pod
 }
 
-/// What is done, what is waited for, and what the conditions of a resize say.
+/// Formats the plan's actions, waits and resize conditions.
 fn resize_summary(pod: &Pod) -> String {
     let plan = pod.plan();
     let mut out = String::new();

@@ -1,8 +1,8 @@
-//! Containers that say for themselves whether they are started again.
+//! Tests for container-level restart policies and rules.
 
 use super::*;
 
-/// A container that runs once, unless it ends with 7 or 42.
+/// Returns a container that restarts only on exit code 7 or 42.
 fn container_with_rules() -> Value {
     json!({"name": "db", "restartPolicy": "Never", "restartPolicyRules": [
         {"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [7]}},

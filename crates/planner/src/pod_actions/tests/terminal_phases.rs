@@ -1,4 +1,4 @@
-//! Pods that end for good: those that run once, and those that fail.
+//! Tests for pods that reach the Succeeded or Failed phase.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Containers that mount images.
+//! Tests for image volumes.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Change by change, a proxy comes to the same as one that looks at everything.
+//! Tests that incremental proxy updates give the same result as a full sync.
 
 use std::collections::BTreeMap;
 
@@ -8,19 +8,19 @@ use proptest::sample::select;
 use super::*;
 use crate::world::KindName;
 
-/// What happens to one of four services or pods.
+/// A change to one of four Services or pods, or to the host.
 #[derive(Clone, Debug)]
 enum Step {
     Service(usize, Value),
     DeleteService(usize),
-    /// Whose endpoints, on which pods, ready or not.
+    /// A Service's index and its endpoints, as pod index and readiness.
     Slice(usize, Vec<(usize, bool)>),
     DeleteSlice(usize),
     Pod(usize, bool),
     DeletePod(usize),
-    /// A process listens there, or has gone.
+    /// A process starts or stops listening on this port.
     Process(u16),
-    /// Another address of the host comes or goes.
+    /// An extra host address is added or removed.
     Address,
 }
 
@@ -50,16 +50,16 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A node that follows what happens.
+/// A simulated node that applies changes incrementally.
 struct FakeNode {
     world: World,
     proxy: Proxy,
     host: HostAddresses,
     processes: Vec<u16>,
     revision: u64,
-    /// What the kernel was told.
+    /// The rules programmed into the simulated kernel.
     kernel: BTreeMap<FrontendKey, Rule>,
-    /// What is held of the host's ports.
+    /// The reserved host ports.
     reserved: Vec<FrontendKey>,
 }
 
@@ -76,14 +76,14 @@ impl FakeNode {
         }
     }
 
-    /// How many places the kernel is told of.
+    /// Applies a step and returns the number of changed kernel rules.
     fn apply(&mut self, step: &Step) -> usize {
         let mut changed = PendingChanges::default();
         let pod = |pod: usize| format!("p{pod}");
         match step {
             Step::Service(service_index, spec) => {
                 let mut service = service(&format!("s{service_index}"), spec.clone());
-                // The API gives no port twice.
+                // The API server never allocates a port twice.
                 if service["spec"]["healthCheckNodePort"].is_number() {
                     service["spec"]["healthCheckNodePort"] = (30090 + service_index).into();
                 }
@@ -103,7 +103,7 @@ impl FakeNode {
             Step::Pod(index, ready) => {
                 let state = if *ready { READY } else { UNREADY };
                 let mut object = backends("any", &[(&pod(*index), state)]).swap_remove(0);
-                // A pod keeps its ports.
+                // A pod's ports are immutable.
                 if let Some(port) = [None, Some(80), Some(30080), None][*index] {
                     object["spec"]["containers"] =
                         json!([{"name": "a", "ports": [{"containerPort": 1, "hostPort": port}]}]);
@@ -152,7 +152,7 @@ impl FakeNode {
         self.proxy.update(&self.world, self.host.clone(), changed);
         let reservations = self.proxy.take_reservations();
         self.reserved.retain(|frontend| !reservations.to_release.contains(frontend));
-        // Who holds a port already keeps it, whoever comes later.
+        // A process cannot take a port that is already reserved.
         let in_use = |frontend: &&FrontendKey| {
             !self.reserved.contains(frontend) && self.processes.contains(&frontend.port)
         };
@@ -170,7 +170,7 @@ impl FakeNode {
         count
     }
 
-    /// A proxy that looks at the same world for the first time, where the same ports are somebody else's.
+    /// Returns a proxy built from scratch, with the same objects and the same ports in use.
     fn full_sync(&self) -> Proxy {
         let mut proxy = Proxy::new("node-a", self.host.clone());
         proxy.update(&self.world, self.host.clone(), PendingChanges::all(&self.world));

@@ -1,9 +1,9 @@
-//! Jobs: every state that a job of up to two completions can come into.
+//! Model checks every state of a Job with up to two completions.
 //!
-//! What may happen: a pod succeeds, fails, is deleted before or after that, and ends; time passes; somebody suspends
-//! the job and lets it go on. What is bounded: how many pods succeed and fail, by the job itself; how often it is
-//! suspended; a pause after a failure is over at once or not yet. Beside the state that the planner sees stands what
-//! really happened: how many pods have ever succeeded, so that no run is one too many, whatever the status says.
+//! Events: a pod succeeds or fails, and is deleted before or after that; time passes; a user suspends and resumes the
+//! Job. Bounds: the Job limits successes and failures, suspensions are limited, and a failure backoff is either pending
+//! or expired. Besides the state that the planner sees, the model tracks the true number of successes, so that an extra
+//! run is detected regardless of the status.
 
 mod model;
 mod rules;
@@ -14,24 +14,24 @@ use serde_json::{Value, json};
 use crate::explore;
 use model::JobModel;
 
-/// What does not change in a search, and what may happen in it.
+/// The fixed parameters of a search and the events that it enables.
 #[derive(Clone, Copy, Debug)]
 struct Config {
-    /// What the test is called.
+    /// The test name.
     name: &'static str,
     completions: Option<usize>,
     parallelism: usize,
     indexed: bool,
-    /// After how many failures the job fails.
+    /// The Job's `backoffLimit`.
     backoff_limit: usize,
     backoff_limit_per_index: Option<usize>,
     /// Whether a pod that is being deleted is replaced at once, or when it has ended.
     replaces_at_once: bool,
     /// Whether pods fail.
     failures: bool,
-    /// Whether somebody deletes pods.
+    /// Whether users delete pods.
     deletions: bool,
-    /// How often somebody suspends the job, to let it go on later.
+    /// The number of times that a user can suspend and resume the Job.
     suspensions: u8,
 }
 
@@ -62,7 +62,7 @@ impl Config {
     }
 }
 
-/// A test for each configuration: its name, what differs from the base, and how many states there are at least.
+/// Defines one test per configuration, from its name, its overrides and its minimum number of states.
 macro_rules! searches {
     ($($test:ident: $base:ident { $($change:tt)* } at least $states:literal;)*) => {
         $(

@@ -1,4 +1,4 @@
-//! From a [`State`] to a real [`World`], and from the real planner's plan to what it does to a [`State`].
+//! Converts a [`State`] to a real [`World`], and applies the real planner's plan to the [`State`].
 
 use std::cell::RefCell;
 use std::fmt;
@@ -21,7 +21,7 @@ const INDEX: &str = "batch.kubernetes.io/job-completion-index";
 const LAST_FAILURE: &str = "stead.dev/last-failure";
 const PHASES: [Phase; 4] = [Phase::Running, Phase::Succeeded, Phase::JustFailed, Phase::Failed];
 
-/// One write of a plan; pods by their numbers, statuses by theirs.
+/// One write of a plan. Pods and statuses are identified by their interned IDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Write {
     Create(u8),
@@ -31,20 +31,20 @@ pub(super) enum Write {
     RecordFailure,
 }
 
-/// Something that happens.
+/// An external event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Event {
-    /// The pod's containers end, well or not.
+    /// The pod's containers exit, successfully or not.
     Ends(u8, Phase),
-    /// Somebody deletes the pod.
+    /// A user deletes the pod.
     Deleted(u8),
-    /// All pauses are over.
+    /// All backoffs expire.
     TimePasses,
-    /// Somebody suspends the job, or lets it go on.
+    /// A user suspends or resumes the Job.
     Suspended(bool),
 }
 
-/// The job, and what the planner has made so far.
+/// The Job, and the pods and statuses that the planner has produced so far.
 pub(super) struct JobModel {
     config: Config,
     job: Job,
@@ -117,7 +117,7 @@ impl JobModel {
         self.pods.borrow()[usize::from(pod_id)].metadata.name.clone().unwrap_or_default()
     }
 
-    /// For which index a pod was made; without any it is the first.
+    /// Returns a pod's completion index, or 0 if it has none.
     fn index(&self, pod_id: u8) -> usize {
         let pods = self.pods.borrow();
         let annotations = pods[usize::from(pod_id)].metadata.annotations.as_ref();
@@ -125,7 +125,7 @@ impl JobModel {
         index.map_or(0, |index| index.parse().expect("a number"))
     }
 
-    /// The pod's number, a new one when none like it was made before.
+    /// Returns the pod's ID, assigning a new one if no identical pod was created before.
     fn intern_pod(&self, object: &Value) -> u8 {
         let mut pod: RealPod = typed(object.clone());
         pod.metadata.uid = pod.metadata.name.clone();
@@ -159,7 +159,7 @@ impl JobModel {
         self.condition(state, "Complete") || self.condition(state, "Failed")
     }
 
-    /// What an action does, in a state's words; nothing for an event that is told.
+    /// Converts an action to a model write. Returns `None` for recording an event.
     fn write(&self, state: &State, action: &Action) -> Option<Write> {
         let pod = |name: &str| {
             let mut existing = state.pods.iter().filter(|pod| self.name(pod.id) == name);
@@ -187,7 +187,7 @@ impl JobModel {
     }
 }
 
-/// The plan for the job, or, where that is nothing, those for its pods.
+/// Returns the Job's plan or, if that is empty, the plans for its pods.
 fn plan(world: &World) -> Plan {
     let mut plan = JobPlanner.plan(world, &key(), timestamp(NOW));
     if plan.actions.is_empty() {
@@ -263,7 +263,7 @@ impl Model for JobModel {
             }
             Write::RemoveFinalizer(pod_id) => {
                 let position = state.position(pod_id).ok_or(Rejected)?;
-                // Refused when anything has become of it.
+                // The patch conflicts if the pod has changed.
                 if observed
                     .position(pod_id)
                     .is_none_or(|before| observed.pods[before] != state.pods[position])
@@ -291,7 +291,7 @@ impl Model for JobModel {
         for pod in &state.pods {
             if pod.phase == Phase::Running {
                 events.push(Event::Ends(pod.id, Phase::Succeeded));
-                // Who is ended by others may fail by that.
+                // A pod that is being deleted can fail as a result.
                 let fails = self.config.failures || pod.is_terminating;
                 events.extend(fails.then_some(Event::Ends(pod.id, Phase::JustFailed)));
             }
@@ -343,7 +343,8 @@ impl Model for JobModel {
         running.map(ends).or(is_in_backoff.then_some(Event::TimePasses))
     }
 
-    /// The job has ended, nothing of it runs, and every pod was counted: if it is complete, as often as it should.
+    /// Returns whether the Job has finished, no pod runs and every pod is counted. A complete Job must have the
+    /// required successes.
     fn is_goal(&self, state: &State) -> bool {
         let is_settled = state.pods.iter().all(|pod| pod.has_ended() && !pod.is_tracked);
         let succeeded = self.statuses.borrow()[usize::from(state.status)].succeeded.unwrap_or(0);

@@ -1,4 +1,4 @@
-//! What must never be, in this search's own words: nothing here is shared with the planner or its checker.
+//! The Job invariants, implemented independently of the planner and its checker.
 
 use super::Config;
 use super::model::Write;
@@ -9,7 +9,7 @@ fn ensure(condition: bool, message: impl FnOnce() -> String) -> Result<(), Strin
     if condition { Ok(()) } else { Err(message()) }
 }
 
-/// Never one run too many, whatever the controller believes. `index` says for which index a pod was made.
+/// Checks that no surplus pod runs, regardless of the controller's view. `index` returns a pod's completion index.
 pub(super) fn check(config: &Config, state: &State, index: impl Fn(u8) -> usize) -> Result<(), String> {
     let running = state.pods.iter().filter(|pod| pod.is_active()).count();
     let unfinished = state.pods.iter().filter(|pod| !pod.has_ended()).count();
@@ -25,7 +25,8 @@ pub(super) fn check(config: &Config, state: &State, index: impl Fn(u8) -> usize)
     Ok(())
 }
 
-/// What the plan breaks, given what it saw. `is_finished`: the status has the last word already.
+/// Checks a plan against the state that it observed. `is_finished` means that the status already has a terminal
+/// condition.
 pub(super) fn check_plan(
     observed: &State,
     planned: &Planned<Write>,
@@ -38,7 +39,7 @@ pub(super) fn check_plan(
     ensure(!rewrites_same_status, || "a status is written that says nothing new".to_owned())?;
     let is_silent = planned.writes.is_empty() && planned.wait_reasons.is_empty();
     ensure(!is_silent || is_finished, || "it waits, and does not say why".to_owned())?;
-    // Nobody else tells when the pause is over.
+    // No event signals the end of a backoff, so the plan must requeue.
     let is_idle = planned.writes.is_empty() && !is_finished && !observed.is_suspended;
     let is_in_backoff = observed.pods.iter().all(|pod| pod.has_ended())
         && observed.pods.iter().any(|pod| pod.phase == Phase::JustFailed);

@@ -1,45 +1,45 @@
-//! A world in a few bytes: one job `import` and its pods.
+//! The compact model state: one Job, `import`, and its pods.
 
 use std::fmt;
 
-/// How far a pod has come.
+/// The phase of a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) enum Phase {
-    /// It has not ended.
+    /// The pod has not finished.
     Running,
-    /// It has succeeded.
+    /// The pod has succeeded.
     Succeeded,
-    /// It has failed, and the pause after that is not over.
+    /// The pod has failed, and its backoff is pending.
     JustFailed,
-    /// It has failed long ago.
+    /// The pod has failed, and its backoff has expired.
     Failed,
 }
 
 /// A pod of the job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) struct Pod {
-    /// Which of the pods it is that the planner has ever made, by name and what else differs.
+    /// The pod's index among all distinct pods that the planner has created.
     pub(super) id: u8,
     pub(super) phase: Phase,
     /// Whether it is being deleted.
     pub(super) is_terminating: bool,
-    /// Whether it has the finalizer of pods that were not counted.
+    /// Whether the pod has the job-tracking finalizer.
     pub(super) is_tracked: bool,
 }
 
-/// The true state of a small world.
+/// The actual state of the model.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct State {
-    /// By when they were first made.
+    /// The pods, ordered by ID.
     pub(super) pods: Vec<Pod>,
-    /// Which of the statuses it is that the planner has ever written.
+    /// The status's index among all distinct statuses that the planner has written.
     pub(super) status: u16,
     pub(super) is_suspended: bool,
     /// Whether the job has the annotation with its last failure.
     pub(super) has_last_failure: bool,
-    /// How often somebody has suspended the job.
+    /// The number of suspensions so far.
     pub(super) suspensions: u8,
-    /// How many pods have ever succeeded, by their index, but for those that the job had given up before.
+    /// The total successes per completion index, excluding pods that the Job had already stopped counting.
     pub(super) successes: [u8; 2],
 }
 
@@ -48,19 +48,19 @@ impl Pod {
         self.phase != Phase::Running
     }
 
-    /// Whether it counts as one that runs.
+    /// Returns whether the pod is neither finished nor terminating.
     pub(super) fn is_active(&self) -> bool {
         !self.has_ended() && !self.is_terminating
     }
 }
 
 impl State {
-    /// Where the pod is that was made as number `id`.
+    /// Returns the position of the pod with this ID.
     pub(super) fn position(&self, id: u8) -> Option<usize> {
         self.pods.iter().position(|pod| pod.id == id)
     }
 
-    /// The pod, changed; it is gone when it is being deleted, has ended and nobody holds it.
+    /// Applies `change` to a pod, and removes it if it is terminating, finished and has no finalizer.
     pub(super) fn update_pod(mut self, position: usize, change: impl FnOnce(&mut Pod)) -> Self {
         let pod = &mut self.pods[position];
         change(pod);

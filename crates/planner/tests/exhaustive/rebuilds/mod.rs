@@ -1,8 +1,8 @@
-//! Sets that begin anew where a machine is lost: every state that three replicas on three machines can come into.
+//! Model checks replica rebuilds after node loss, for three replicas on three nodes.
 //!
-//! What may happen: machines fall silent, are given up and come back, all but the first; pods are given up with them
-//! and started again; claims that are gone are made again, on the last machine that runs; members copy their data. How
-//! often is not bounded. A volume that is not kept when its claim goes is lost.
+//! Events: any node except the first becomes unreachable, is fenced or returns; pods of fenced nodes are deleted and
+//! restarted; deleted PVCs are recreated on the last running node; members copy their data. The number of events is
+//! unbounded. A volume that is not retained when its PVC is deleted is lost.
 
 mod model;
 mod state;

@@ -1,4 +1,4 @@
-//! From a [`State`] to a real [`World`], and from the real planner's plan to what it does to a [`State`].
+//! Converts a [`State`] to a real [`World`], and applies the real planner's plan to the [`State`].
 
 use std::collections::HashMap;
 use std::fmt;
@@ -19,23 +19,23 @@ use crate::search::{Model, Planned, Rejected};
 /// One write of a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Write {
-    /// Asks whether a machine is as it was seen.
+    /// Verifies that a node's Lease has not changed since it was observed.
     VerifyLease(usize),
-    /// Keeps a member's volume.
+    /// Sets a member's volume to Retain.
     RetainVolume(usize),
-    /// Deletes a member's claim.
+    /// Deletes a member's PVC.
     Delete(usize),
 }
 
-/// Something that happens: to a machine, or to a member.
+/// An external event that affects a node or a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Event {
     BecomesUnreachable(usize),
     IsFenced(usize),
     Rejoins(usize),
-    /// Its pod goes from the API with its machine; the next one has no node yet.
+    /// The member's pod is deleted because its node is fenced. The replacement is not scheduled yet.
     PodIsDeleted(usize),
-    /// Its claim is made again, and gets a new volume.
+    /// The member's PVC is recreated and gets a new volume.
     GetsVolume(usize),
     Starts(usize),
     Copies(usize),
@@ -91,7 +91,7 @@ fn pod(index: usize, volume_node: Option<usize>, is_ready: bool) -> Pod {
     }))
 }
 
-/// A claim and its volume.
+/// Returns a PVC and its volume.
 fn storage(index: usize, volume_node: usize, is_retained: bool) -> (PersistentVolumeClaim, PersistentVolume) {
     let (name, volume) = (format!("data-db-{index}"), format!("volume-{index}"));
     let claim = json!({"metadata": {"name": name, "namespace": "default", "uid": name,
@@ -110,14 +110,14 @@ fn storage(index: usize, volume_node: usize, is_retained: bool) -> (PersistentVo
     (typed(claim), typed(volume))
 }
 
-/// The set, and all that can be there beside it: made once, as there are many states.
+/// The StatefulSet and all possible related objects, built once because there are many states.
 pub(super) struct RebuildModel {
     set: StatefulSet,
     nodes: Vec<[Node; 3]>,
     leases: Vec<Lease>,
-    /// By replica, node, and whether it is Ready.
+    /// The pods, by replica, node and readiness.
     pods: HashMap<(usize, Option<usize>, bool), Pod>,
-    /// By replica, node, and whether it is kept.
+    /// The PVCs and volumes, by replica, node and whether the volume is retained.
     storage: HashMap<(usize, usize, bool), (PersistentVolumeClaim, PersistentVolume)>,
 }
 
@@ -167,7 +167,7 @@ impl RebuildModel {
     }
 }
 
-/// What an action does, in a state's words; nothing for an event that is told.
+/// Converts an action to a model write. Returns `None` for recording an event.
 fn write(action: &Action) -> Option<Write> {
     let number = |name: &str| name[name.len() - 1..].parse().expect("a number");
     Some(match action {
@@ -206,7 +206,7 @@ impl Model for RebuildModel {
         }
     }
 
-    /// Data is never deleted, and most members have it.
+    /// Checks that no data was deleted and that a majority of members has it.
     fn check(&self, state: &State) -> Result<(), String> {
         let copies = state.members.iter().filter(|member| member.has_data).count();
         match (state.has_lost_data, copies) {
@@ -289,7 +289,7 @@ impl Model for RebuildModel {
             Event::BecomesUnreachable(host) => state.nodes[host] = NodeState::Unreachable,
             Event::IsFenced(host) => state.nodes[host] = NodeState::Fenced,
             Event::Rejoins(host) => {
-                // It has ended the pods that were given up, and says so.
+                // A fenced node reports its pods as terminated when it rejoins.
                 for member in &mut state.members {
                     let was_fenced =
                         member.volume_node == Some(host) && state.nodes[host] == NodeState::Fenced;
@@ -308,13 +308,13 @@ impl Model for RebuildModel {
         state
     }
 
-    /// Machines stay lost; everybody else does what there is to do.
+    /// Returns the next event of an undisturbed run, in which lost nodes stay lost.
     fn progress(&self, state: &State) -> Option<Event> {
         let mut events = self.events(state).into_iter();
         events.find(|event| !matches!(event, Event::BecomesUnreachable(_) | Event::Rejoins(_)))
     }
 
-    /// All serve, or too few to copy from.
+    /// Returns whether all members are ready, or too few are ready for a rebuild.
     fn is_goal(&self, state: &State) -> bool {
         state.ready_count() == 3 || state.ready_count() < 2
     }

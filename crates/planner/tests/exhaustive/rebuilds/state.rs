@@ -1,26 +1,26 @@
-//! Three machines and the three replicas of a set.
+//! The model state: three nodes and the three replicas of a StatefulSet.
 
 use std::fmt;
 
-/// How a machine is.
+/// The state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum NodeState {
     Running,
-    /// Nobody hears it; its pods may run.
+    /// The node is out of contact, and its pods may still run.
     Unreachable,
-    /// Its pods have ended.
+    /// The node is fenced, and its pods have stopped.
     Fenced,
 }
 
-/// A replica: its claim has a volume on a machine, or is to be made.
+/// A replica, whose PVC either has a volume on a node or must be recreated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Member {
     pub(super) volume_node: Option<usize>,
     /// Whether the data is in that volume.
     pub(super) has_data: bool,
-    /// Whether that volume stays when its claim goes.
+    /// Whether the volume is retained when its PVC is deleted.
     pub(super) is_retained: bool,
-    /// Whether its pod is on that machine, as the API has it.
+    /// Whether the replica's pod is bound to that node in the API.
     pub(super) is_scheduled: bool,
 }
 
@@ -28,12 +28,12 @@ pub(super) struct Member {
 pub(super) struct State {
     pub(super) nodes: [NodeState; 3],
     pub(super) members: [Member; 3],
-    /// Whether data went with its claim.
+    /// Whether any data was deleted with its PVC.
     pub(super) has_lost_data: bool,
 }
 
 impl State {
-    /// A member on each machine.
+    /// Returns the initial state, with one member per node.
     pub(super) fn new() -> Self {
         let member_on = |volume_node| Member {
             volume_node: Some(volume_node),
@@ -48,7 +48,7 @@ impl State {
         self.members[member].volume_node.map(|volume_node| self.nodes[volume_node])
     }
 
-    /// Whether the member serves.
+    /// Returns whether the member has its data and runs on a healthy node.
     pub(super) fn is_ready(&self, member: usize) -> bool {
         let Member { has_data, is_scheduled, .. } = self.members[member];
         has_data && is_scheduled && self.node_state_of(member) == Some(NodeState::Running)

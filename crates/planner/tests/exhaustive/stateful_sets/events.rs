@@ -1,39 +1,39 @@
-//! What happens to a small world without the planner: its node, people, and the other controllers.
+//! The model's external events, caused by the node, users and other controllers.
 
 use std::fmt;
 
 use super::state::{Claim, Config, ORDINALS, Owner, Phase, Pod, Rev, State};
 
-/// Something that happens.
+/// An external event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
-    /// The node says this of the pod.
+    /// The node reports a new phase for the pod.
     PhaseChanged(usize, Phase),
-    /// The node proves that a terminating pod's processes are gone.
+    /// The node confirms that a terminating pod's processes have exited.
     Terminated(usize),
-    /// Somebody deletes or evicts the pod.
+    /// The pod is deleted or evicted.
     Deleted(usize),
-    /// Somebody makes a pod of this name.
+    /// An unrelated pod is created with the replica's name.
     NameTaken(usize),
-    /// Somebody takes that pod away.
+    /// The unrelated pod is deleted.
     NameFreed(usize),
-    /// The claim gets its volume.
+    /// The PVC is bound.
     Provisioned(usize),
-    /// Somebody deletes the claim, or the garbage collector does after its owner has gone.
+    /// The PVC is deleted, by a user or by the garbage collector.
     ClaimDeleted(usize),
-    /// The claim is gone: nobody mounts it any more.
+    /// The terminating PVC is removed because no pod mounts it.
     ClaimRemoved(usize),
-    /// The set is scaled.
+    /// The StatefulSet is scaled.
     Scaled(u8),
-    /// The set begins elsewhere.
+    /// The start ordinal changes.
     StartOrdinalChanged(u8),
-    /// The set gets this template.
+    /// The pod template changes to this revision.
     Template(Rev),
-    /// The set is paused, or goes on.
+    /// The StatefulSet is paused or resumed.
     Paused(bool),
-    /// The node does not answer: no pod is Ready, and nothing ends.
+    /// The node becomes unreachable: no pod is Ready, and none finishes terminating.
     NodeLost,
-    /// The node answers again.
+    /// The node becomes reachable again.
     NodeRecovered,
 }
 
@@ -62,12 +62,12 @@ impl fmt::Display for Event {
 }
 
 impl Event {
-    /// Whether it changes the set itself, so that a status write planned before is refused.
+    /// Returns whether the event changes the StatefulSet, so that an earlier planned status write conflicts.
     pub(crate) fn touches_set(self) -> bool {
         matches!(self, Self::Scaled(_) | Self::StartOrdinalChanged(_) | Self::Template(_) | Self::Paused(_))
     }
 
-    /// The world after it.
+    /// Returns the state after the event.
     pub(crate) fn apply(self, mut state: State) -> State {
         match self {
             Self::PhaseChanged(ordinal, phase) => {
@@ -98,13 +98,13 @@ impl Event {
             }
             Self::NodeRecovered => state.node_up = true,
         }
-        // An annotation is no new generation.
+        // An annotation change does not increment the generation.
         state.observed &= !self.touches_set() || matches!(self, Self::Paused(_));
         state
     }
 }
 
-/// What a deletion does: who has processes keeps its name until they are gone.
+/// Deletes a pod. A pod with processes stays Terminating until they exit.
 pub(crate) fn delete_pod(state: &mut State, ordinal: usize) {
     match &mut state.pods[ordinal] {
         Pod::Owned(_, Phase::Pending | Phase::Unschedulable | Phase::Failed) => remove_pod(state, ordinal),
@@ -120,7 +120,7 @@ fn remove_pod(state: &mut State, ordinal: usize) {
     }
 }
 
-/// Everything that may happen next.
+/// Returns all events that are possible in this state.
 pub(crate) fn events(config: &Config, state: &State) -> Vec<Event> {
     let mut events = Vec::with_capacity(24);
     for ordinal in 0..ORDINALS {
@@ -143,8 +143,8 @@ pub(crate) fn events(config: &Config, state: &State) -> Vec<Event> {
     events
 }
 
-/// What the node and the other controllers get done when nothing disturbs them. A pod that is stuck at a revision
-/// which an update may replace stays so: that is the planner's to solve.
+/// Returns the next fault-free event of the node or another controller. A stuck outdated pod that the update can
+/// replace stays stuck, because the planner must resolve that.
 pub(crate) fn progress(config: &Config, state: &State) -> Option<Event> {
     let mut events = Vec::new();
     if !state.node_up {
@@ -179,7 +179,7 @@ fn add_pod_progress(config: &Config, state: &State, ordinal: usize, events: &mut
         {
             events.push(Event::PhaseChanged(ordinal, Phase::Running));
         }
-        // Nobody knows where its volume will be.
+        // The pod cannot be scheduled without its PVC.
         Phase::Pending if state.claims[ordinal] == Claim::Absent => {
             events.push(Event::PhaseChanged(ordinal, Phase::Unschedulable));
         }

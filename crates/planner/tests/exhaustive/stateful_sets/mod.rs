@@ -1,8 +1,9 @@
-//! StatefulSets: every state that a set of up to three replicas can come into.
+//! Explores every reachable state of a StatefulSet with up to three replicas.
 //!
-//! What may happen: a pod started, Ready, not Ready, stuck, failed, ended, deleted; claims bound, deleted, gone; the
-//! set scaled, moved, changed to another template and back, paused; the node lost and back. What is bounded: three
-//! ordinals; up to three templates; what a configuration leaves out, so that each takes seconds.
+//! Events: a pod starts, becomes Ready or unready, gets stuck, fails, terminates or is deleted; a PVC is bound, deleted
+//! or removed; the StatefulSet is scaled or paused, or its start ordinal or template changes; the node is lost or
+//! recovers. Bounds: three ordinals and up to three templates. Each configuration enables only some events, so that it
+//! runs in seconds.
 
 mod events;
 mod harness;
@@ -39,7 +40,7 @@ impl Model for Harness {
         rules::check_plan(self.config(), observed, planned)
     }
 
-    /// A plan that nobody disturbs makes no replica unavailable beyond what may be.
+    /// Checks that an undisturbed plan does not raise the number of unavailable replicas above `maxUnavailable`.
     fn check_outcome(&self, before: &State, after: &State) -> Result<(), String> {
         let config = self.config();
         let (before, unavailable) = (before.unavailable(config), after.unavailable(config));
@@ -79,7 +80,7 @@ impl Model for Harness {
     }
 }
 
-/// Ordered, one at a time, no claims, up to three replicas, two templates.
+/// The base configuration: OrderedReady, `maxUnavailable` 1, no PVCs, up to three replicas and two templates.
 const ORDERED: Config = Config {
     name: "",
     parallel: false,
@@ -104,10 +105,10 @@ const ORDERED: Config = Config {
 
 const PARALLEL: Config = Config { parallel: true, ..ORDERED };
 
-/// One claim for each replica.
+/// A configuration with one PVC per replica.
 const CLAIMS: Config = Config { claims: true, replicas: &[0, 2], ..ORDERED };
 
-/// A test for each configuration: its name, what differs from the base, and how many states there are at least.
+/// Defines one test per configuration from a name, overrides of the base, and the minimum number of states.
 macro_rules! searches {
     ($($test:ident: $base:ident { $($change:tt)* } at least $states:literal;)*) => {
         $(

@@ -1,10 +1,10 @@
-//! What no plan may do, in this search's own words: nothing here is shared with the planner or its checker.
+//! Invariants for every plan. They share no code with the planner or its checker.
 
 use super::state::{Claim, Config, Owner, Phase, Pod, Rev, State, Strategy, current_state_matches};
 use super::write::Write;
 use crate::search::Planned;
 
-/// What the plan breaks, given what it saw.
+/// Checks a plan against the state that the planner observed, and returns the first violation.
 pub(crate) fn check_plan(config: &Config, state: &State, planned: &Planned<Write>) -> Result<(), String> {
     let checker = PlanChecker { config, state, desired: state.desired_ordinals(config).collect(), planned };
     checker.check_write_order()?;
@@ -55,7 +55,7 @@ impl PlanChecker<'_> {
         })
     }
 
-    /// In order, one replica is made and one scaled away at a time.
+    /// With OrderedReady, a plan creates at most one replica and scales down at most one.
     fn check_write_order(&self) -> Result<(), String> {
         if self.config.parallel {
             return Ok(());
@@ -67,7 +67,7 @@ impl PlanChecker<'_> {
         })
     }
 
-    /// The revision that a new pod is of; unknown where upstream goes by counting.
+    /// Returns the expected revision of a new pod, or `None` where upstream decides by counting pods.
     fn new_pod_revision(&self, ordinal: usize) -> Option<Rev> {
         let is_kept = |rev: &Rev| self.state.history.contains(&Some(*rev));
         let current = self.state.current.filter(is_kept).unwrap_or(0);
@@ -169,7 +169,7 @@ impl PlanChecker<'_> {
         })
     }
 
-    /// Whose the claim is when the pod's deletion is carried out.
+    /// Returns the PVC's owner at the time that the pod's deletion is applied.
     fn claim_when_deleted(&self, ordinal: usize) -> Owner {
         let before = self.planned.writes.iter().take_while(|write| **write != Write::DeletePod(ordinal));
         let new_owners = before.filter_map(|write| match write {
@@ -179,7 +179,7 @@ impl PlanChecker<'_> {
         new_owners.last().unwrap_or(self.state.claims[ordinal].owner())
     }
 
-    /// No claim goes with anything but by its policy.
+    /// Checks that the retention policy allows this PVC owner.
     fn check_ownership(&self, ordinal: usize, owner: Owner) -> Result<(), String> {
         let allowed = match owner {
             Owner::Unowned => true,
@@ -197,7 +197,7 @@ impl PlanChecker<'_> {
         ensure(!is_used && !is_referenced, || format!("r{rev} is still needed"))
     }
 
-    /// Updates never make more replicas unavailable than may be.
+    /// Checks that an update stays within `maxUnavailable`.
     fn check_budget(&self) -> Result<(), String> {
         let spent = self.deleted().filter(|o| self.desired.contains(o) && self.available(*o)).count();
         let allowed = self.config.max_unavailable();
@@ -207,7 +207,7 @@ impl PlanChecker<'_> {
         })
     }
 
-    /// Where nothing is left to do, nothing is done; and where something is left and nothing done, it says why.
+    /// Checks that a converged state causes no actions, and that any other plan without actions has a wait reason.
     fn check_idle(&self) -> Result<(), String> {
         let is_status = |write: &Write| matches!(write, Write::Status { .. });
         let has_actions =

@@ -1,104 +1,104 @@
-//! A world in a few bytes: one set `web`, the ordinals 0, 1 and 2, their pods and claims, the set's revisions.
+//! The compact model state: the StatefulSet `web`, its revisions, and the pods and PVCs of ordinals 0, 1 and 2.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
 
-/// The ordinals that a small world has.
+/// The number of ordinals in the model.
 pub(crate) const ORDINALS: usize = 3;
-/// The most templates that a set ever has.
+/// The maximum number of templates.
 pub(crate) const TEMPLATES: usize = 3;
 
-/// A template, and the revision that holds it: 0 is the set's own now, the others were its own before. Only
-/// "the same" and "another" matter, so that the set's own can always be 0: a change of template swaps numbers.
+/// Identifies a template and its revision. 0 is the template in the spec, and the others are earlier ones. Only
+/// equality matters, so a template change swaps numbers to keep the spec's template at 0.
 pub(crate) type Rev = u8;
 
-/// How far a pod has come.
+/// The lifecycle state of a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Phase {
-    /// Made, on no node yet: a deletion takes it away at once.
+    /// Created but not scheduled. Deletion removes the pod immediately.
     Pending,
-    /// On no node yet, and none will have it.
+    /// Not scheduled, and no node fits.
     Unschedulable,
-    /// Its processes run; it is not Ready.
+    /// Running but not Ready.
     Running,
     /// Ready, but not for `minReadySeconds`.
     NewlyReady,
-    /// Ready for long enough.
+    /// Ready for at least `minReadySeconds`.
     Ready,
-    /// Its image cannot be pulled: it goes nowhere by itself.
+    /// The image cannot be pulled, so the pod makes no progress.
     Stuck,
-    /// Ended for good.
+    /// In the terminal phase Failed.
     Failed,
-    /// Deleted; its processes run, and it still says that it is Ready (the worst case for who counts pods).
+    /// Deleted, but still running and reporting Ready (the worst case for counting pods).
     Terminating,
 }
 
-/// What has a pod's name.
+/// The pod that has a replica's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pod {
-    /// Nothing.
+    /// No pod exists.
     Absent,
-    /// Somebody else's pod.
+    /// A pod that the StatefulSet does not own.
     Foreign,
-    /// The set's pod.
+    /// A pod that the StatefulSet owns.
     Owned(Rev, Phase),
 }
 
-/// Who takes a claim along.
+/// The owner with which a PVC is garbage collected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Owner {
-    /// Nobody: it stays.
+    /// No owner: the PVC is retained.
     Unowned,
-    /// The set.
+    /// The StatefulSet.
     Set,
-    /// The pod that mounts it.
+    /// The pod that mounts the PVC.
     Pod,
-    /// A pod that is gone.
+    /// A pod that no longer exists.
     DeletedPod,
 }
 
-/// A claim.
+/// The state of a PVC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Claim {
-    /// There is none.
+    /// The PVC does not exist.
     Absent,
-    /// It waits for its volume.
+    /// The PVC is unbound.
     Pending(Owner),
-    /// It has its volume.
+    /// The PVC is bound.
     Bound(Owner),
-    /// It is being deleted.
+    /// The PVC is being deleted.
     Terminating,
 }
 
-/// The true state of a small world.
+/// The actual state of the modeled cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct State {
     /// Pods by ordinal.
     pub(crate) pods: [Pod; ORDINALS],
-    /// Claims by ordinal.
+    /// PVCs by ordinal.
     pub(crate) claims: [Claim; ORDINALS],
     /// `spec.replicas`.
     pub(crate) replicas: u8,
     /// `spec.ordinals.start`.
     pub(crate) start: u8,
-    /// Whether the set is paused.
+    /// Whether the StatefulSet is paused.
     pub(crate) paused: bool,
     /// `status.currentRevision`.
     pub(crate) current: Option<Rev>,
     /// `status.updateRevision`.
     pub(crate) update: Option<Rev>,
-    /// Whether the status is about this generation of the spec.
+    /// Whether `observedGeneration` is current.
     pub(crate) observed: bool,
     /// The ControllerRevisions that exist, the oldest first.
     pub(crate) history: [Option<Rev>; TEMPLATES],
-    /// Whether the node answers.
+    /// Whether the node is reachable.
     pub(crate) node_up: bool,
 }
 
-/// How updates go.
+/// The update strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Strategy {
-    /// Somebody deletes pods.
+    /// Pods are updated only when deleted.
     OnDelete,
     /// RollingUpdate without a `rollingUpdate` section.
     Bare,
@@ -106,20 +106,20 @@ pub(crate) enum Strategy {
     Rolling(usize, usize),
 }
 
-/// What does not change in a search, and what may happen in it.
+/// The fixed settings and enabled events of a search.
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
-    /// What the test is called.
+    /// The test name.
     pub(crate) name: &'static str,
     pub(crate) parallel: bool,
     pub(crate) strategy: Strategy,
-    /// What `spec.replicas` may become.
+    /// The possible values of `spec.replicas`.
     pub(crate) replicas: &'static [u8],
-    /// What `spec.ordinals.start` may become.
+    /// The possible values of `spec.ordinals.start`.
     pub(crate) starts: &'static [u8],
     /// `stead.dev/reserve-ordinals`.
     pub(crate) reserved: &'static [u8],
-    /// How many templates there are to change between.
+    /// The number of templates to switch between.
     pub(crate) templates: u8,
     pub(crate) history_limit: i64,
     /// Whether there is a claim template.
@@ -128,24 +128,24 @@ pub(crate) struct Config {
     pub(crate) delete_when_scaled: bool,
     /// whenDeleted: Delete.
     pub(crate) delete_when_deleted: bool,
-    /// Whether Ready is not enough (`minReadySeconds`).
+    /// Whether `minReadySeconds` is set.
     pub(crate) min_ready: bool,
     /// Whether pods get stuck.
     pub(crate) stuck: bool,
     /// Whether pods fail.
     pub(crate) failures: bool,
-    /// Whether somebody takes names away.
+    /// Whether unrelated pods can take replica names.
     pub(crate) foreign: bool,
-    /// Whether somebody deletes claims.
+    /// Whether users can delete PVCs.
     pub(crate) claim_deletions: bool,
     /// Whether the node may be lost.
     pub(crate) node_loss: bool,
-    /// Whether somebody pauses the set and lets it go on.
+    /// Whether the StatefulSet can be paused and resumed.
     pub(crate) pauses: bool,
 }
 
 impl Config {
-    /// How many replicas an update may make unavailable.
+    /// Returns the number of replicas that an update may make unavailable.
     pub(crate) fn max_unavailable(&self) -> usize {
         match self.strategy {
             Strategy::Rolling(_, unavailable) => unavailable,
@@ -159,8 +159,8 @@ impl Pod {
         matches!(self, Self::Owned(_, Phase::Ready))
     }
 
-    /// Whether the pod keeps its claim from going (`kubernetes.io/pvc-protection`): from when it has a node until
-    /// it has ended.
+    /// Returns whether the pod blocks deletion of its PVC (`kubernetes.io/pvc-protection`), which it does from
+    /// scheduling until termination.
     pub(crate) fn protects_claim(self) -> bool {
         !matches!(
             self,
@@ -171,7 +171,8 @@ impl Pod {
     }
 }
 
-/// In one go: all searches together ask some ten million times, and the derived way takes a step for every byte.
+/// Hashes the state as one packed integer. The searches hash about ten million states, and the derived implementation
+/// hashes each byte separately.
 impl Hash for State {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         let pods = self.pods.iter().map(|pod| match pod {
@@ -212,7 +213,7 @@ impl Claim {
 }
 
 impl State {
-    /// Nothing but the set.
+    /// Returns the initial state, in which only the StatefulSet exists.
     pub(crate) fn new(config: &Config) -> Self {
         Self {
             pods: [Pod::Absent; ORDINALS],
@@ -228,7 +229,7 @@ impl State {
         }
     }
 
-    /// Only what the set's own object says.
+    /// Returns the state with everything reset except the StatefulSet's own fields.
     pub(crate) fn set_fields_only(&self) -> Self {
         let no_pods = [Pod::Absent; ORDINALS];
         Self {
@@ -240,13 +241,13 @@ impl State {
         }
     }
 
-    /// The wanted ordinals, upward.
+    /// Returns the desired ordinals in ascending order.
     pub(crate) fn desired_ordinals<'c>(&self, config: &'c Config) -> impl Iterator<Item = usize> + use<'c> {
         let free = (self.start..ORDINALS as u8).filter(|ordinal| !config.reserved.contains(ordinal));
         free.take(self.replicas.into()).map(usize::from)
     }
 
-    /// The wanted ordinals that an update may replace.
+    /// Returns the desired ordinals that an update may replace.
     pub(crate) fn updatable_ordinals<'c>(&self, config: &'c Config) -> impl Iterator<Item = usize> + use<'c> {
         let kept = match config.strategy {
             Strategy::OnDelete => ORDINALS,
@@ -256,12 +257,12 @@ impl State {
         self.desired_ordinals(config).skip(kept)
     }
 
-    /// How many wanted replicas are not available.
+    /// Returns the number of desired replicas that are unavailable.
     pub(crate) fn unavailable(&self, config: &Config) -> usize {
         self.desired_ordinals(config).filter(|ordinal| !self.pods[*ordinal].is_available()).count()
     }
 
-    /// The same world after the numbers of two revisions were swapped.
+    /// Returns the state with two revision numbers swapped.
     pub(crate) fn swapped(mut self, a: Rev, b: Rev) -> Self {
         for pod in &mut self.pods {
             if let Pod::Owned(rev, _) = pod {
@@ -274,7 +275,7 @@ impl State {
     }
 }
 
-/// What `rev` is called once `a` and `b` have swapped names.
+/// Returns the number of `rev` after swapping `a` and `b`.
 pub(crate) fn swap(rev: Rev, a: Rev, b: Rev) -> Rev {
     match rev {
         _ if rev == a => b,
@@ -283,8 +284,9 @@ pub(crate) fn swap(rev: Rev, a: Rev, b: Rev) -> Rev {
     }
 }
 
-/// The goal: every wanted replica is available, of its revision, with its claim; there is nothing else, and the
-/// status says so. (A claim that somebody deletes under a running pod stays until that pod goes.)
+/// Returns whether the state has converged: every desired replica is available, has the right revision and has its PVC,
+/// there are no other owned pods, and the status is current. (A PVC deleted while its pod runs remains until the pod is
+/// deleted.)
 pub(crate) fn current_state_matches(config: &Config, state: &State) -> bool {
     let desired: Vec<usize> = state.desired_ordinals(config).collect();
     let updatable: Vec<usize> =

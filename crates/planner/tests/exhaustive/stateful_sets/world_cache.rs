@@ -1,5 +1,5 @@
-//! The world that the planner sees, changed from one state to the next by what differs: making it anew for each state
-//! took a third of the search.
+//! Updates the planner's world incrementally between states. Rebuilding it for each state took a third of the search
+//! time.
 
 use std::collections::HashMap;
 
@@ -7,40 +7,40 @@ use planner::{Key, Object, World};
 
 use super::state::{Claim, ORDINALS, Phase, Pod, Rev, State, TEMPLATES};
 
-/// What stands for one object.
+/// The model's representation of one API object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum ModelObject {
-    /// The set, as it is in this state; nothing else of the state differs between two that are equal.
+    /// The StatefulSet. Fields of the state that do not affect it are normalized.
     Set(State),
     /// A revision, and its number.
     Revision(Rev, i64),
-    /// Somebody else's pod of this ordinal.
+    /// An unrelated pod with the name of this ordinal.
     Foreign(usize),
-    /// The set's pod of this ordinal.
+    /// The StatefulSet's pod with this ordinal.
     Pod(usize, Rev, Phase),
-    /// The claim of this ordinal.
+    /// The PVC of this ordinal.
     Claim(usize, Claim),
 }
 
-/// How many objects there can be.
+/// The maximum number of objects in a state.
 const MAX_OBJECTS: usize = 1 + TEMPLATES + 2 * ORDINALS;
 
-/// A world, and what it is made of.
+/// A world and the model objects that it contains.
 #[derive(Default)]
 pub(crate) struct WorldCache {
     world: World,
     current: [Option<ModelObject>; MAX_OBJECTS],
-    /// Each object is made once.
+    /// A cache, so that each object is built once.
     objects: HashMap<ModelObject, Object>,
 }
 
 impl WorldCache {
-    /// The world in this state, whose objects are as `build` makes them.
+    /// Returns the world for `state`, building uncached objects with `build`.
     pub(crate) fn world_for(&mut self, state: &State, build: impl Fn(ModelObject) -> Object) -> &World {
         let parts = parts(state);
         let differ = |(current, part): &(Option<ModelObject>, Option<ModelObject>)| current != part;
         let changes = || self.current.into_iter().zip(parts).filter(differ);
-        // All of the old first: a revision may have gone to another place.
+        // Remove all old objects first, because a revision may have moved to another slot.
         for object in changes().filter_map(|(current, _)| self.objects.get(&current?)) {
             self.world.remove(object.kind(), &Key::from_meta(object.metadata()), 0);
         }

@@ -1,4 +1,4 @@
-//! What a plan writes, and what the API makes of it, also when the world has moved on since.
+//! Models a plan's writes and how the API applies them, including when the state has changed since planning.
 
 use std::fmt;
 
@@ -35,7 +35,7 @@ impl fmt::Display for Write {
 }
 
 impl Write {
-    /// The same write once `event` has happened: a change of template gives revisions other numbers.
+    /// Returns the write with its revisions renumbered if `event` is a template change.
     pub(crate) fn renumbered(mut self, event: Event) -> Self {
         let Event::Template(other) = event else { return self };
         match &mut self {
@@ -51,7 +51,8 @@ impl Write {
         self
     }
 
-    /// What the API does with it. `observed` is what the plan saw; `is_stale`: the set has been changed since.
+    /// Applies the write as the API would. `observed` is the state that the planner observed, and `is_stale` means that
+    /// the StatefulSet has changed since.
     pub(crate) fn execute(
         self,
         observed: &State,
@@ -100,7 +101,7 @@ impl Write {
     }
 }
 
-/// What a claim's resourceVersion goes by: that its owner has gone changes nothing in the claim.
+/// Returns a stand-in for the PVC's resourceVersion. Deleting the owner does not modify the PVC.
 fn version(claim: Claim) -> Claim {
     if claim.owner() == Owner::DeletedPod { claim.owned_by(Owner::Pod) } else { claim }
 }

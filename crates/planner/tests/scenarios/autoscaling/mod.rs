@@ -1,4 +1,5 @@
-//! Stories about the autoscaler `web` of a set of that name, whose pods use what the story says.
+//! Scripted scenarios for the HorizontalPodAutoscaler `web`, which scales the StatefulSet `web`. The script sets the
+//! pods' usage.
 
 mod scaling;
 
@@ -7,13 +8,13 @@ use serde_json::{Value, json};
 use crate::script::{self, format_waits};
 use crate::sim::Sim;
 
-/// What the log tells of.
+/// Only log lines that contain one of these strings appear in the transcript.
 const LOG_FILTERS: &[&str] = &["scale ", "pod/"];
-/// What events tell that the log does not.
+/// Reasons of routine events that are omitted from the transcript.
 const IGNORED_EVENTS: &[&str] = &["SuccessfulCreate", "SuccessfulDelete", "Scheduled", "Killing"];
 
-/// Tells the story: each line of `script` is done, the planners come to rest, and what they did follows. What a line
-/// with a `~` in front leads to is not told.
+/// Runs each line of `script`, lets the planners settle, and returns a transcript of their actions. Lines that start
+/// with `~` are omitted from the transcript.
 fn run_script(script: &str) -> String {
     let mut sim = Sim::new();
     let mut output = String::new();
@@ -50,7 +51,7 @@ fn run_line(sim: &mut Sim, line: &str) {
             sim.edit("HorizontalPodAutoscaler", "web", |scaler| scaler["spec"] = spec);
         }
         "delete-hpa" => sim.remove("HorizontalPodAutoscaler", "web", &[]),
-        // `web-0=80` thousandths of a processor, `web-0=80,64` with so many MiB of memory.
+        // `web-0=80` sets CPU usage in millicores. `web-0=80,64` also sets memory in MiB.
         "use" => {
             for (pod, used) in args[1..].iter().filter_map(|word| word.split_once('=')) {
                 let (cpu, memory) = used.split_once(',').unwrap_or((used, "10"));
@@ -59,7 +60,7 @@ fn run_line(sim: &mut Sim, line: &str) {
             }
         }
         "rest" => sim.usage.clear(),
-        // `hits web-0=5 web-1=7`: what another API server says of a metric.
+        // `hits web-0=5 web-1=7` sets the values of a custom or external metric.
         "metric" => {
             let values = args[2..].iter().filter_map(|word| word.split_once('='));
             let values = values.map(|(source, amount)| (source.to_owned(), amount.to_owned())).collect();
@@ -69,7 +70,7 @@ fn run_line(sim: &mut Sim, line: &str) {
     }
 }
 
-/// An autoscaler as the API completes it.
+/// Builds a HorizontalPodAutoscaler with API defaults applied.
 fn scaler(options: &[&str]) -> Value {
     let mut spec = json!({"minReplicas": 1, "maxReplicas": 5, "metrics": [],
         "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "web"}});
@@ -97,7 +98,7 @@ fn scaler(options: &[&str]) -> Value {
                 spec["scaleTargetRef"]["name"] = value.into();
                 continue;
             }
-            // Windows of this many seconds, up and down.
+            // The stabilization windows for scale-up and scale-down, in seconds.
             "windows" => {
                 let (up, down) = value.split_once(',').expect("two numbers");
                 let seconds = |text: &str| text.parse::<i64>().expect("a number").into();
@@ -130,7 +131,7 @@ fn scaler(options: &[&str]) -> Value {
         "metadata": {"name": "web", "namespace": "default"}, "spec": spec})
 }
 
-/// `= 1 of 3: AbleToScale SucceededRescale, …; cpu 500%` from the status that was written.
+/// Summarizes the stored status: replica counts, conditions and current metrics.
 fn status(sim: &Sim) -> String {
     let Some(scaler) = sim.get("HorizontalPodAutoscaler", "default", "web") else {
         return "  no autoscaler".to_owned();

@@ -1,11 +1,11 @@
-//! The conditions of a DaemonSet: what `kubectl wait` waits for, and who has to help.
+//! Tests of DaemonSet conditions, which `kubectl wait` uses and which signal the need for user action.
 
 use serde_json::{Value, json};
 
 use super::{daemon_set, node};
 use crate::sim::Sim;
 
-/// `Type=Status Reason message`, a line each; pods are called by their numbers.
+/// Formats the conditions as `Type=Status Reason message`, one per line, with pod names replaced by numbers.
 fn conditions(sim: &Sim) -> String {
     let set = sim.get("DaemonSet", "default", "agent").expect("the set");
     let line = |stored: &Value| {

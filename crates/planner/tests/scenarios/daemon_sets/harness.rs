@@ -1,5 +1,5 @@
-//! One DaemonSet between an API that keeps its promises and a controller that hears of everything late, dies in the
-//! middle of plans and does not always get an answer. What must never be is looked at after every write.
+//! A fault-injection harness for one DaemonSet. The API is consistent, but the controller receives watch events late,
+//! crashes mid-plan and loses responses. Invariants are checked after every write.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -41,7 +41,7 @@ fn name(object: &Value) -> String {
     object["metadata"]["name"].as_str().unwrap_or_default().to_owned()
 }
 
-/// The node that a pod is for.
+/// Returns the target node from a pod's node affinity.
 pub(super) fn node_of(pod: &Value) -> String {
     let required = "/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution";
     let by_name = pod.pointer(&format!("{required}/nodeSelectorTerms/0/matchFields/0/values/0"));
@@ -113,8 +113,8 @@ impl Harness {
         object
     }
 
-    /// No second pod on any node, whatever the controller believes: two run side by side only where the set surges, and
-    /// then they are of two templates, or one is on its way out.
+    /// Asserts that each node has at most one pod, regardless of the controller's cache. With surge, pods may share a
+    /// node if their revisions differ or one is terminating.
     fn check_invariants(&self) {
         for node in self.nodes() {
             let on_node =
@@ -134,7 +134,7 @@ impl Harness {
         }
     }
 
-    /// The controller hears of the next so many changes.
+    /// Delivers the next `count` watch events to the controller.
     pub(super) fn deliver_events(&mut self, count: usize) {
         for event in self.pending_events.drain(..count.min(self.pending_events.len())) {
             match event {
@@ -144,7 +144,7 @@ impl Harness {
         }
     }
 
-    /// Plans, and carries out the first so many steps. Answers from `lost` on never arrive.
+    /// Plans and applies the first `steps` actions. Responses are dropped from index `lost` on.
     pub(super) fn plan(&mut self, steps: usize, lost: usize) -> bool {
         let key = Key::new("default", "agent");
         let plan = DaemonSetPlanner.plan(&self.world, &key, self.now);
@@ -160,7 +160,7 @@ impl Harness {
         !plan.actions.is_empty()
     }
 
-    /// The object as it is then; `None` when the API refuses.
+    /// Applies an action and returns the resulting object, or `None` if the API rejects it.
     fn apply_action(&mut self, action: &Action) -> Option<(KindName, Value)> {
         let kind_of =
             |kind: &str| KINDS.into_iter().find(|known| known.1 == kind).expect("a kind of this stage");
@@ -212,12 +212,12 @@ impl Harness {
         object
     }
 
-    /// Somebody deletes the pod.
+    /// Deletes the pod, as a user would.
     pub(super) fn delete_pod(&mut self, pod: Value) {
         self.delete(POD, pod);
     }
 
-    /// The pod has its node, and runs and is Ready there.
+    /// Binds the pod to its node and marks it Running and Ready.
     pub(super) fn run(&mut self, mut pod: Value) {
         if !is_terminal(&pod) && !is_terminating(&pod) {
             pod["spec"]["nodeName"] = node_of(&pod).into();
@@ -228,7 +228,7 @@ impl Harness {
         }
     }
 
-    /// The pod has ended.
+    /// Marks the pod Failed.
     pub(super) fn fail_pod(&mut self, mut pod: Value) {
         if !is_terminal(&pod) {
             pod["status"] = json!({"phase": "Failed"});
@@ -242,7 +242,7 @@ impl Harness {
         self.put(SET, set);
     }
 
-    /// Drives pods away from a node, or lets them come again.
+    /// Adds or removes a `NoExecute` taint on a node.
     pub(super) fn taint(&mut self, number: usize, is_tainted: bool) {
         let nodes = self.nodes();
         let mut node = nodes[number % nodes.len()].clone();

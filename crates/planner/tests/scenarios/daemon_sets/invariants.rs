@@ -1,4 +1,4 @@
-//! The checkers themselves: plans that break a rule are found out, each for its own reason.
+//! Tests that the invariant checkers detect each kind of invalid plan.
 
 use planner::daemon_set::DaemonSetPlanner;
 use planner::replica_set::ReplicaSetPlanner;
@@ -20,7 +20,7 @@ fn delete(sim: &Sim, pod: &str) -> Action {
     Action::Delete { target, resource_version: None, grace_period: None }
 }
 
-/// A pod like the one that is there, for this node.
+/// Returns a copy of an existing pod, assigned to `node`.
 fn pod_for_node(sim: &Sim, node: &str) -> Value {
     let mut pod = sim.pod(&sim.names("Pod")[0]).expect("a pod").clone();
     pod["spec"]["nodeName"] = node.into();

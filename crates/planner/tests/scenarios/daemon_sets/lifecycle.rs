@@ -1,4 +1,4 @@
-//! What becomes of a DaemonSet's pods, told.
+//! Scenarios for the lifecycle of DaemonSet pods.
 
 use serde_json::json;
 

@@ -1,5 +1,5 @@
-//! Stories about one DaemonSet `agent`: pods are called by the order in which they came, and kubelets do what the story
-//! tells them.
+//! Scripted scenarios for the DaemonSet `agent`. Pods are numbered in creation order, and the script drives the
+//! kubelets.
 
 mod conditions;
 mod harness;
@@ -12,14 +12,14 @@ use serde_json::{Value, json};
 use crate::script::format_waits;
 use crate::sim::Sim;
 
-/// What the log tells of.
+/// Only log lines that contain one of these strings appear in the transcript.
 const LOG_FILTERS: &[&str] = &["pod/", "revision "];
-/// Events that the log tells of, too.
+/// Reasons of events that are omitted from the transcript because they duplicate the log.
 const IGNORED_EVENTS: &[&str] =
     &["SuccessfulCreate", "SuccessfulDelete", "Scheduled", "FailedScheduling", "TaintManagerEviction"];
 
-/// Tells the story: each line of `script` is done, the planners come to rest, and what they did follows. What a line
-/// with a `~` in front leads to is not told.
+/// Runs each line of `script`, lets the planners settle, and returns a transcript of their actions. Lines that start
+/// with `~` are omitted from the transcript.
 fn run_script(script: &str) -> String {
     let (mut sim, mut pod_names, mut output) = (Sim::new(), Vec::new(), String::new());
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -51,7 +51,7 @@ fn run_script(script: &str) -> String {
     output
 }
 
-/// Where a new pod went.
+/// Returns the suffix that names the node if the log line creates a pod.
 fn node_suffix(sim: &Sim, line: &str) -> String {
     let pod = line.strip_prefix("create pod/").and_then(|rest| sim.pod(rest.split(' ').next()?));
     let node = pod.map(|pod| pod["spec"]["nodeName"].as_str().unwrap_or("no node yet"));
@@ -96,7 +96,7 @@ fn node(name: &str, disk: Option<&str>) -> Value {
             "conditions": [{"type": "Ready", "status": "True"}]}})
 }
 
-/// `unavailable=2 surge=1 on-delete min-ready=10 history=1 disk=ssd`.
+/// Builds a DaemonSet from options: `unavailable=2 surge=1 on-delete min-ready=10 history=1 disk=ssd`.
 fn daemon_set(options: &[&str]) -> Value {
     let mut set = json!({
         "apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": {"name": "agent", "namespace": "default"},
@@ -124,7 +124,7 @@ fn daemon_set(options: &[&str]) -> Value {
     set
 }
 
-/// `= 2 of 3 nodes, 1 updated, 1 ready, 1 available; 1 misplaced` from the status that was written.
+/// Summarizes the stored status, for example `= 2 of 3 nodes, 1 updated, 1 ready, 1 available; 1 misplaced`.
 fn status(sim: &Sim) -> String {
     let Some(set) = sim.get("DaemonSet", "default", "agent") else { return "= none".to_owned() };
     let status = &set["status"];

@@ -1,4 +1,4 @@
-//! Whatever happens in whatever order: no node has a pod too many, and in the end each has its own.
+//! Property test: under any interleaving, no node runs an excess pod, and every node eventually runs one.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::daemon_set;
 use super::harness::{Harness, node_of};
 
-/// What all histories follow from: with another one the test looks at others.
+/// The random seed from which all step sequences are generated.
 const SEED: u64 = 1;
 
 #[derive(Clone, Copy, Debug)]
@@ -51,7 +51,7 @@ fn perform(harness: &mut Harness, step: Step) {
     }
 }
 
-/// From here on all goes well: pods come up, and end when they are asked to.
+/// Stops injecting faults: pods become Ready, and deleted pods terminate.
 fn heal(harness: &mut Harness) {
     (0..harness.nodes().len()).for_each(|node| harness.taint(node, false));
     for _ in 0..200 {

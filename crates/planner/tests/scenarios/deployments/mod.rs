@@ -1,5 +1,5 @@
-//! Stories about one Deployment `web`: pods are called by the order in which they came (`web-r1-1` is the first
-//! pod, and of the first template), and a kubelet does what the story tells it.
+//! Scripted scenarios for the Deployment `web`. Pods are numbered in creation order (`web-r1-1` is the first pod, from
+//! the first template), and the script drives the kubelet.
 
 mod properties;
 mod rollouts;
@@ -9,11 +9,11 @@ use serde_json::{Value, json};
 use crate::script::format_waits;
 use crate::sim::Sim;
 
-/// What the log tells of.
+/// Only log lines that contain one of these strings appear in the transcript.
 const LOG_FILTERS: &[&str] = &["pod/", "replicaset/"];
 
-/// Tells the story: each line of `script` is done, the planners come to rest, and what they did follows. What a
-/// line with a `~` in front leads to is not told.
+/// Runs each line of `script`, lets the planners settle, and returns a transcript of their actions. Lines that start
+/// with `~` are omitted from the transcript.
 fn run_script(script: &str) -> String {
     let mut sim = Sim::new();
     let mut output = String::new();
@@ -43,14 +43,14 @@ fn run_script(script: &str) -> String {
         lines.push(status(&sim));
         output += &(lines.join("\n") + "\n");
     }
-    // Templates by the order in which they came: their hashes say nothing.
+    // Replace template hashes with numbers in creation order.
     for (index, name) in replica_set_names.iter().enumerate() {
         output = output.replace(name.as_str(), &format!("web-r{}", index + 1));
     }
     output
 }
 
-/// The pod that came as the nth; `None` when it is gone.
+/// Returns the name of the nth pod created, or `None` if it no longer exists.
 fn pod(sim: &Sim, number: &str) -> Option<String> {
     sim.names("Pod").into_iter().find(|name| name.rsplit('-').next() == Some(number))
 }
@@ -98,7 +98,7 @@ fn perform(sim: &mut Sim, line: &str) {
     }
 }
 
-/// `replicas=3 surge=1 unavailable=0 recreate min-ready=10 history=1 deadline=60`.
+/// Builds a Deployment from options: `replicas=3 surge=1 unavailable=0 recreate min-ready=10 history=1 deadline=60`.
 fn deployment(options: &[&str]) -> Value {
     let mut deployment = json!({
         "apiVersion": "apps/v1", "kind": "Deployment",
@@ -129,7 +129,7 @@ fn deployment(options: &[&str]) -> Value {
     deployment
 }
 
-/// `= 3 pods, 1 updated, 2 available; Progressing True ReplicaSetUpdated` from the status that was written.
+/// Summarizes the stored status, for example `= 3 pods, 1 updated, 2 available; Progressing True ReplicaSetUpdated`.
 fn status(sim: &Sim) -> String {
     let Some(deployment) = sim.get("Deployment", "default", "web") else { return "= none".to_owned() };
     let status = &deployment["status"];

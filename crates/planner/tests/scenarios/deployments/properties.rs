@@ -1,4 +1,4 @@
-//! Whatever people and machines do to a Deployment, in whatever order.
+//! Property tests of Deployments under arbitrary sequences of user actions and failures.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::{is_ready, is_terminating, perform, pod};
 use crate::sim::Sim;
 
-/// Rounds in which the kubelet does all it is asked to.
+/// The maximum number of fault-free kubelet rounds.
 const MAX_RECOVERY_ROUNDS: usize = 60;
 
 /// The bounds of an update, from the spec.
@@ -37,8 +37,8 @@ impl Bounds {
     }
 }
 
-/// Follows what was done since the log was last cleared: at no moment are there more pods than `most` (those that
-/// are being deleted do not count), and no deletion leaves fewer ready ones than `least`.
+/// Replays the log and asserts that the number of non-terminating pods never exceeds `most`, and that no deletion
+/// leaves fewer than `least` Ready pods.
 fn assert_within(sim: &Sim, bounds: &Bounds, before: &PodSnapshot) {
     let mut alive = before.alive.clone();
     let mut ready = before.ready.clone();
@@ -60,7 +60,7 @@ fn assert_within(sim: &Sim, bounds: &Bounds, before: &PodSnapshot) {
     }
 }
 
-/// The pods that are there, and those of them that are ready.
+/// The non-terminating pods, and the subset that is Ready.
 #[derive(Clone, Default)]
 struct PodSnapshot {
     alive: BTreeSet<String>,
@@ -106,7 +106,7 @@ fn step() -> impl Strategy<Value = String> {
     ]
 }
 
-/// Does a step that makes sense now; others are passed over.
+/// Runs a step if it applies to the current state, and otherwise skips it.
 fn perform_if_possible(sim: &mut Sim, line: &str) {
     let (verb, number) = line.split_once(' ').unwrap_or((line, ""));
     let target = pod(sim, number).and_then(|pod| sim.pod(&pod).cloned());
@@ -121,7 +121,7 @@ fn perform_if_possible(sim: &mut Sim, line: &str) {
     }
 }
 
-/// The kubelet does its work, and time passes.
+/// Runs the kubelet and advances the clock until nothing changes.
 fn heal(sim: &mut Sim) {
     perform_if_possible(sim, "resume");
     for _ in 0..MAX_RECOVERY_ROUNDS {

@@ -1,4 +1,4 @@
-//! What becomes of a Deployment, step by step.
+//! Step-by-step scenarios for Deployment rollouts.
 
 use planner::deployment::DeploymentPlanner;
 use planner::{Action, Key, Planner};
@@ -419,7 +419,7 @@ fn replica_counts_do_not_overflow() {
         perform(&mut sim, line);
         sim.settle();
     }
-    // Somebody sizes the sets by hand; their own planner is not asked.
+    // Resize the ReplicaSets directly, without running their planner.
     let mut world = sim.world.clone();
     for name in sim.names("ReplicaSet") {
         let mut set = (**world.replica_sets.get("default", &name).expect("the set")).clone();

@@ -1,4 +1,4 @@
-//! CronJobs by the clock of the simulation, which begins at midnight.
+//! Tests of CronJobs on the simulated clock, which starts at midnight.
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -27,7 +27,7 @@ fn wait(sim: &mut Sim, seconds: i64) {
     sim.settle();
 }
 
-/// Ends the pods that run.
+/// Terminates all running pods with this exit code.
 fn exit_all_pods(sim: &mut Sim, code: i64) {
     for pod in sim.names("Pod") {
         if !matches!(sim.pod(&pod).expect("it")["status"]["phase"].as_str(), Some("Succeeded" | "Failed")) {
@@ -37,14 +37,14 @@ fn exit_all_pods(sim: &mut Sim, code: i64) {
     sim.settle();
 }
 
-/// The minutes of the jobs' times.
+/// Returns the Jobs' scheduled times, in minutes since the start.
 fn times(sim: &Sim) -> Vec<i64> {
     let begin = 1_767_225_600 / 60;
     let names = sim.names("Job").into_iter();
     names.filter_map(|name| Some(name.rsplit('-').next()?.parse::<i64>().ok()? - begin)).collect()
 }
 
-/// What `stead why` says, whatever the pods are called.
+/// Returns the output of `stead why`, with pod names replaced by `POD`.
 fn explain_cron_job(sim: &Sim) -> String {
     let message = why(sim, "CronJob/backup");
     sim.names("Pod").iter().fold(message, |message, pod| message.replace(pod.as_str(), "POD"))
@@ -162,7 +162,7 @@ fn why_explains_failed_job_of_cron_job() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
-    /// However long nobody looks: each time has one job at the most, and the newest time always has one.
+    /// However long the controller is delayed, each scheduled time has at most one Job, and the latest always has one.
     #[test]
     fn no_time_has_two_jobs(pauses in prop::collection::vec(1_i64..2000, 1..12), every in 1_i64..20) {
         let mut sim = Sim::new();

@@ -1,5 +1,5 @@
-//! One job between an API that keeps its promises and a controller that hears of everything late, dies in the middle
-//! of plans and does not always get an answer. What must never be is looked at after every write.
+//! A fault-injection harness for one Job. The API is consistent, but the controller receives watch events late, crashes
+//! mid-plan and loses responses. Invariants are checked after every write.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -24,9 +24,9 @@ pub(super) struct Harness {
     pending_events: VecDeque<WatchEvent>,
     now: Timestamp,
     revision: u64,
-    /// Pods that have ever succeeded, but for those that the job had given up.
+    /// All pods that have succeeded, except those that were terminating or no longer tracked.
     pub(super) successes: BTreeSet<String>,
-    /// The most pods that ran at a time.
+    /// The maximum number of pods that ran concurrently.
     pub(super) peak: usize,
 }
 
@@ -89,7 +89,7 @@ impl Harness {
         object
     }
 
-    /// No pod too many, whatever the controller believes.
+    /// Asserts that no excess pod is running, regardless of the controller's cache.
     fn check_invariants(&mut self) {
         let pods = self.pods();
         let running: Vec<&Value> =
@@ -109,7 +109,7 @@ impl Harness {
         }
     }
 
-    /// The controller hears of the next so many changes.
+    /// Delivers the next `count` watch events to the controller.
     pub(super) fn deliver_events(&mut self, count: usize) {
         for event in self.pending_events.drain(..count.min(self.pending_events.len())) {
             match event {
@@ -119,7 +119,7 @@ impl Harness {
         }
     }
 
-    /// Plans, and carries out the first so many steps. Answers from `lost` on never arrive.
+    /// Plans and applies the first `steps` actions. Responses are dropped from index `lost` on.
     pub(super) fn plan(&mut self, steps: usize, lost: usize) -> bool {
         let plan = JobPlanner.plan(&self.world, &Key::new("default", "import"), self.now);
         let has_actions = !plan.actions.is_empty();
@@ -136,7 +136,7 @@ impl Harness {
         has_actions
     }
 
-    /// The object as it is then; `None` when the API refuses.
+    /// Applies an action and returns the resulting object, or `None` if the API rejects it.
     fn apply_action(&mut self, action: &Action) -> Option<(KindName, Value)> {
         let stored = |harness: &Self, kind: KindName, name: &str, version: &Value| {
             let stored = harness.objects.get(&(kind, name.to_owned()))?;
@@ -180,10 +180,10 @@ impl Harness {
         pod
     }
 
-    /// The pod has ended, well or not.
+    /// Moves the pod to the terminal `phase`.
     pub(super) fn finish_pod(&mut self, mut pod: Value, phase: &str) {
         if !is_terminal(&pod) {
-            // One that is being deleted may count as failed already, as upstream has it.
+            // A terminating pod may already have been counted as failed, as upstream.
             let is_tracked =
                 pod["metadata"]["finalizers"].as_array().is_some_and(|stored| !stored.is_empty());
             if phase == "Succeeded" && is_tracked && !is_terminating(&pod) {

@@ -1,5 +1,5 @@
-//! Stories about one Job `import`, and about CronJobs: pods are called by the order in which they came, and a kubelet
-//! does what the story tells it.
+//! Scripted scenarios for the Job `import`, and tests of CronJobs. Pods are numbered in creation order, and the script
+//! drives the kubelet.
 
 mod cron_jobs;
 mod harness;
@@ -11,12 +11,12 @@ use serde_json::{Value, json};
 use crate::script::format_waits;
 use crate::sim::Sim;
 
-/// What the log tells of.
+/// Only log lines that contain one of these strings appear in the transcript.
 const LOG_FILTERS: &[&str] = &["pod/", "job/"];
-/// What events tell that the log does not.
+/// Reasons of routine events that are omitted from the transcript.
 const IGNORED_EVENTS: &[&str] = &["SuccessfulCreate", "SuccessfulDelete", "Scheduled", "Killing"];
 
-/// Tells the story: each line of `script` is done, the planners come to rest, and what they did follows.
+/// Runs each line of `script`, lets the planners settle, and returns a transcript of their actions.
 fn run_script(script: &str) -> String {
     let mut sim = Sim::new();
     let mut output = String::new();
@@ -74,7 +74,7 @@ fn run_line(sim: &mut Sim, pod_names: &[String], line: &str) {
     }
 }
 
-/// The pod's container has ended with this code.
+/// Marks the pod's container as terminated with this exit code.
 fn exit_pod(sim: &mut Sim, pod: &str, code: i64) {
     let phase = if code == 0 { "Succeeded" } else { "Failed" };
     let terminated = json!({"exitCode": code, "finishedAt": sim.now.to_string()});
@@ -83,7 +83,7 @@ fn exit_pod(sim: &mut Sim, pod: &str, code: i64) {
     sim.pod_status(pod, &status);
 }
 
-/// `completions=3 parallelism=2 indexed`, and any other field of the spec with its value as JSON.
+/// Builds a Job from options such as `completions=3 parallelism=2 indexed`. Any spec field can be set to a JSON value.
 fn job(options: &[&str]) -> Value {
     let mut job = json!({
         "apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "import", "namespace": "default"},
@@ -103,7 +103,7 @@ fn job(options: &[&str]) -> Value {
     job
 }
 
-/// `= 2 active, 1 succeeded (0-2), 1 failed; Complete` from the status that was written.
+/// Summarizes the stored status, for example `= 2 active, 1 succeeded, 1 failed; Complete`.
 fn status(sim: &Sim) -> String {
     let Some(job) = sim.get("Job", "default", "import") else { return "= none".to_owned() };
     let status = &job["status"];

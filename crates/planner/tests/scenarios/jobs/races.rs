@@ -1,4 +1,4 @@
-//! Whatever happens in whatever order: no pod too many, and each that ends counts once.
+//! Property test: under any interleaving, a Job never runs excess pods and counts each finished pod once.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::harness::Harness;
 
-/// What all histories follow from: with another one the test looks at others.
+/// The random seed from which all step sequences are generated.
 const SEED: u64 = 1;
 
 #[derive(Clone, Copy, Debug)]
@@ -71,7 +71,7 @@ proptest! {
     ) {
         let mut harness = Harness::new(&spec(completions, parallelism, indexed, replaces));
         steps.into_iter().for_each(|step| perform(&mut harness, step));
-        // From here on all goes well.
+        // Stop injecting faults and let the Job complete.
         harness.suspend(false);
         for _ in 0..200 {
             harness.deliver_events(usize::MAX);
@@ -92,7 +92,7 @@ proptest! {
         for pod in harness.pods() {
             prop_assert!(pod["metadata"]["finalizers"].as_array().is_none_or(Vec::is_empty), "{pod:#}");
         }
-        // Nothing is left to do.
+        // The controller has no further actions.
         harness.deliver_events(usize::MAX);
         prop_assert!(!harness.plan(usize::MAX, usize::MAX));
         prop_assert!(harness.peak as i64 <= parallelism);

@@ -1,4 +1,4 @@
-//! What the node does with its disks: volumes that are made, grown and deleted, and their snapshots.
+//! Simulates the node's disk operations: provisioning, expansion, deletion and snapshots.
 
 use planner::snapshot::work::{self, SnapshotStep, SnapshotWork};
 use planner::volume_binder::expansion::ResizeOperation;
@@ -7,7 +7,7 @@ use planner::volume_binder::provisioner::{self, VolumeAction};
 use super::{Rejected, Sim};
 
 impl Sim {
-    /// Lets the node do what it has to do with its disks; says whether that was anything.
+    /// Runs the pending disk operations. Returns whether there were any.
     pub(crate) fn provision(&mut self) -> bool {
         let nodes = self.world.nodes.iter().filter_map(|node| node.metadata.name.clone());
         let nodes = nodes.filter(|name| !self.unreachable_nodes.contains(name));
@@ -52,7 +52,7 @@ impl Sim {
         volume.and_then(|v| v["spec"]["claimRef"]["name"].as_str()).unwrap_or(name).to_owned()
     }
 
-    /// Makes or deletes the data of a snapshot, or fails to; says whether that is news.
+    /// Simulates creating or deleting a snapshot's data, or a failure. Returns whether an object changed.
     fn snapshot(&mut self, request: SnapshotWork) -> bool {
         let content =
             self.world.snapshot_contents.get("", &request.content.name).expect("the content").clone();

@@ -1,4 +1,4 @@
-//! `/scale`, metrics.k8s.io, and what other API servers say of their metrics.
+//! Simulates `/scale`, metrics.k8s.io and the custom and external metrics APIs.
 
 use k8s_openapi::api::autoscaling::v2::MetricSpec;
 use planner::horizontal_pod_autoscaler::{MetricsResponse, is_custom_or_external};
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{Sim, metadata_str};
 
 impl Sim {
-    /// What the API says of an object's scale, and of what the autoscaler goes by.
+    /// Returns the target's scale and the metrics that the autoscaler uses.
     pub(super) fn measure(&self, autoscaler_key: &Key, target: &ObjectRef) -> MetricsResponse {
         let custom = || self.custom_metrics(autoscaler_key);
         let response = |scale, usage| MetricsResponse {

@@ -1,4 +1,4 @@
-//! PodDisruptionBudgets: which pods may be evicted, and what a budget lacks.
+//! Tests of `why` for PodDisruptionBudgets and blocked evictions.
 
 use planner::explain::survey;
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{run_steps, sim_after, why};
 use crate::sim::Sim;
 
-/// A set of three Ready pods under a budget.
+/// Creates a StatefulSet with three Ready pods and a PDB.
 fn with_budget(spec: Value) -> Sim {
     let mut sim = sim_after("set replicas=3 parallel\n ready web-0 web-1 web-2");
     add_budget(&mut sim, "web", spec);

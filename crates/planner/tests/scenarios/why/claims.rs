@@ -1,4 +1,4 @@
-//! Claims that have no volume, and volumes that have no claim.
+//! Tests of `why` for unbound PVCs and PVs.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,7 @@ use super::{run_steps, sim_after, why, with_service};
 use crate::script;
 use crate::sim::Sim;
 
-/// A set with a claim of 5Gi in the class `shared`, for which volumes are made by hand.
+/// Creates a StatefulSet with a 5Gi PVC in the statically provisioned StorageClass `shared`.
 fn with_static_volumes(volumes: &[Value]) -> Sim {
     let mut sim = with_service();
     sim.create_object(
@@ -25,7 +25,7 @@ fn with_static_volumes(volumes: &[Value]) -> Sim {
     sim
 }
 
-/// A volume that a claim of `with_static_volumes` could have, but for `change`.
+/// Builds a PV that matches the PVC from `with_static_volumes`, then applies `change`.
 fn volume(name: &str, change: impl FnOnce(&mut Value)) -> Value {
     let mut volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name},
         "spec": {"capacity": {"storage": "5Gi"}, "accessModes": ["ReadWriteMany"], "storageClassName": "shared",
@@ -34,7 +34,7 @@ fn volume(name: &str, change: impl FnOnce(&mut Value)) -> Value {
     volume
 }
 
-/// A claim made by hand.
+/// Builds a standalone PVC.
 fn claim(name: &str, spec: Value) -> Value {
     json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": name, "namespace": "default"},
         "spec": spec})

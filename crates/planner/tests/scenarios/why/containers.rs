@@ -1,4 +1,4 @@
-//! Containers that end, or do not come to start.
+//! Tests of `why` for containers that exit or fail to start.
 
 use serde_json::{Value, json};
 
@@ -241,7 +241,7 @@ fn stuck_rollout_suggests_undo() {
     → or go back: stead rollout undo sts/web
     statefulset/web: web-0 is updated once web-1 is available
     ");
-    // The template before does not help if it asks for the same image.
+    // A rollback does not help if the previous template uses the same image.
     let set = sim.get("StatefulSet", "default", "web").expect("the set");
     let revision = set["status"]["currentRevision"].as_str().expect("a name").to_owned();
     for (image, suggests_undo) in [("web:2", false), ("web:1", true)] {

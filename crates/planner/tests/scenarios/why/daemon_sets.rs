@@ -1,4 +1,4 @@
-//! DaemonSets and ReplicationControllers lead to the pods that they wait for; a set without a node says why.
+//! Tests of `why` for DaemonSets and ReplicationControllers, including DaemonSets without eligible nodes.
 
 use serde_json::{Value, json};
 

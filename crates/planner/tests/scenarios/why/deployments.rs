@@ -1,4 +1,4 @@
-//! Deployments lead to their ReplicaSets, and those to the pods that they wait for.
+//! Tests that `why` follows a Deployment through its ReplicaSets to the blocking pods.
 
 use planner::explain::survey;
 use serde_json::{Value, json};
@@ -63,7 +63,7 @@ fn reports_rejected_pod_creation() {
     sim.create_object(shop_deployment(2));
     sim.settle();
     let set = sim.names("ReplicaSet")[0].clone();
-    // As if the writes had been refused: the pods are due, and are not there.
+    // Simulate rejected creates: the pods should exist but do not.
     sim.world.pods = planner::world::Table::default();
     let event = |second, reason, message| warning(&format!("ReplicaSet/{set}"), second, reason, message);
     let failure_event = event(

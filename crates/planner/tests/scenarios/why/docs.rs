@@ -1,20 +1,20 @@
-//! The page for users lists every reason that programs see, and no other.
+//! Checks that `docs/why.md` lists exactly the machine-readable reasons that the code defines.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Where a table of reasons begins: the module's file, from `src`.
+/// The marker that starts a table of reasons. It is followed by the module's path, relative to `src`.
 const TABLE_MARKER: &str = "<!-- reasons: ";
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Modules that hold what programs see.
+/// The declarations of modules that define reasons.
 const REASON_MODULES: &[&str] = &["pub mod reasons {", "pub mod waits {"];
 
-/// The constants of each such module, by its file.
+/// Returns the reason constants of those modules, as (file, value) pairs.
 fn defined() -> BTreeSet<(String, String)> {
     let src = root().join("src");
     let mut reasons = BTreeSet::new();
@@ -46,7 +46,7 @@ fn rust_files(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// The reasons in the first column of the page's marked tables, by the file that each mark names.
+/// Returns the reasons in the first column of each marked table, as (file, value) pairs.
 fn documented() -> BTreeSet<(String, String)> {
     let page = fs::read_to_string(root().join("../../docs/why.md")).expect("the page");
     let mut reasons = BTreeSet::new();

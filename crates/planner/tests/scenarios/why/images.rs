@@ -1,11 +1,11 @@
-//! Images that a node cannot get.
+//! Tests of `why` for image pull failures.
 
 use serde_json::{Value, json};
 
 use super::{set_container_status, set_with, sim_after, why};
 use crate::sim::Sim;
 
-/// The only pod waits for its image, and its node says this.
+/// Sets the container's waiting reason and message, and explains the pod.
 fn explain_waiting(sim: &mut Sim, reason: &str, message: &str) -> String {
     set_container_status(
         sim,
@@ -15,7 +15,7 @@ fn explain_waiting(sim: &mut Sim, reason: &str, message: &str) -> String {
     why(sim, "pod/web-0")
 }
 
-/// A pull that failed with `error`, told as our node tells it the second time.
+/// Returns the backoff message that stead's node reports after a pull fails with `error`.
 fn pull_backoff_message(error: &str) -> String {
     format!(
         "Back-off pulling image \"web:1\": Failed to pull image \"web:1\": cannot pull docker.io/library/web:1: \

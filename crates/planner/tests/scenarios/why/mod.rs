@@ -1,5 +1,4 @@
-//! What `stead why` says: every state in which something waits comes out with its cause and, where it is known,
-//! with what to do.
+//! Tests that `stead why` reports the cause of every waiting state and, if known, the fix.
 
 mod budgets;
 mod claims;
@@ -26,7 +25,7 @@ use serde_json::{Value, json};
 use crate::script;
 use crate::sim::Sim;
 
-/// A cluster with the headless service `web`, after each line of a script about the set `web`.
+/// Creates a cluster with the headless Service `web` and runs a script for the StatefulSet `web`.
 fn sim_after(script: &str) -> Sim {
     let mut sim = with_service();
     run_steps(&mut sim, script);
@@ -56,7 +55,7 @@ pub(crate) fn why(sim: &Sim, target: &str) -> String {
 
 fn why_with(sim: &Sim, target: &str, events: Value) -> String {
     let (kind, name) = target.split_once('/').expect("KIND/NAME");
-    // Of these kinds the world knows no more than metadata.
+    // The world caches only metadata for these kinds.
     let kind_in_full = match kind {
         "ingress" => "Ingress",
         "podtemplate" => "PodTemplate",
@@ -70,7 +69,7 @@ fn parse_events(events: Value) -> Vec<Event> {
     serde_json::from_value(events).expect("events")
 }
 
-/// A Warning about `KIND/NAME`, told at this second of the story.
+/// Builds a Warning event for `KIND/NAME` at this second of the scenario.
 fn warning(target: &str, second: i64, reason: &str, message: &str) -> Value {
     let (kind, name) = target.split_once('/').expect("KIND/NAME, or KIND/NAME of CONTAINER");
     let (name, container) =
@@ -81,13 +80,13 @@ fn warning(target: &str, second: i64, reason: &str, message: &str) -> Value {
         "type": "Warning", "reason": reason, "message": message, "lastTimestamp": timestamp_at(second)})
 }
 
-/// This second of the story, as the API writes it.
+/// Returns the API timestamp for this second of the scenario.
 fn timestamp_at(second: i64) -> String {
     let begin: jiff::Timestamp = "2026-01-01T00:00:00Z".parse().expect("a time");
     (begin + jiff::SignedDuration::from_secs(second)).to_string()
 }
 
-/// The pod's container in this state.
+/// Sets the status of the pod's container.
 fn set_container_status(sim: &mut Sim, pod: &str, status: &Value) {
     let mut container_status =
         json!({"name": "web", "image": "web:1", "imageID": "", "ready": false, "restartCount": 0});
@@ -102,12 +101,12 @@ fn set_container_status(sim: &mut Sim, pod: &str, status: &Value) {
     sim.settle();
 }
 
-/// A state of a container that runs since the beginning of the story.
+/// Returns the status of a container that has been running since second 0.
 fn running() -> Value {
     json!({"started": true, "state": {"running": {"startedAt": timestamp_at(0)}}})
 }
 
-/// The template of the set `web` changed before its pods are made.
+/// Creates the StatefulSet `web` and changes its pod spec before any pod is created.
 fn set_with(options: &str, change: impl FnOnce(&mut Value)) -> Sim {
     let mut sim = with_service();
     script::run_line(&mut sim, options);

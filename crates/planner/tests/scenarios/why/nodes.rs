@@ -1,11 +1,11 @@
-//! Pods that no node takes, and nodes.
+//! Tests of `why` for unschedulable pods and for nodes.
 
 use serde_json::{Value, json};
 
 use super::{sim_after, timestamp_at, why};
 use crate::sim::Sim;
 
-/// A pod that asks for this, beside a set of one.
+/// Creates a pod with this spec next to a StatefulSet with one replica.
 fn pod_with(spec: Value) -> Sim {
     with_pod(sim_after("set replicas=1\n ready web-0"), spec)
 }
@@ -251,7 +251,7 @@ fn reports_node_readiness() {
     "#);
 }
 
-/// A set of one on node-a, which falls silent beside node-b, which is well.
+/// Creates a one-replica StatefulSet on node-a, which then stops sending heartbeats. node-b stays healthy.
 fn on_unreachable_node() -> Sim {
     let mut sim = sim_after("set replicas=1\n ready web-0");
     sim.edit("Pod", "web-0", |pod| {

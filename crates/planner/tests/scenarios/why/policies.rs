@@ -1,11 +1,11 @@
-//! NetworkPolicies: what each does, and which of them keep somebody away from a pod.
+//! Tests of `why` for NetworkPolicies and the pods that they isolate.
 
 use serde_json::{Value, json};
 
 use super::{sim_after, warning, why, why_with};
 use crate::sim::Sim;
 
-/// A set of two Ready pods under these policies.
+/// Creates a StatefulSet with two Ready pods, and these NetworkPolicies.
 fn with_policies<const N: usize>(policies: [(&str, Value); N]) -> Sim {
     let mut sim = sim_after("set replicas=2 parallel\n ready web-0 web-1");
     for (name, spec) in policies {

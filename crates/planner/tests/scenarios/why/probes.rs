@@ -1,11 +1,11 @@
-//! Containers that run and are not Ready, by the kind of the probe that says so.
+//! Tests of `why` for running containers that are not Ready, for each type of probe.
 
 use serde_json::{Value, json};
 
 use super::{running, set_container_status, set_with, sim_after, timestamp_at, warning, why, why_with};
 use crate::sim::Sim;
 
-/// A set of two whose first pod runs with this probe, 9 seconds after its start.
+/// Creates a two-replica StatefulSet whose first pod has been running with this probe for 9 seconds.
 fn with_probe(probe_field: &str, probe: Value) -> Sim {
     let mut sim = set_with("set replicas=2", |spec| spec["containers"][0][probe_field] = probe);
     let mut state = running();
@@ -15,7 +15,7 @@ fn with_probe(probe_field: &str, probe: Value) -> Sim {
     sim
 }
 
-/// Why the set waits, after the probe has told this.
+/// Explains the StatefulSet, given an `Unhealthy` event with this count and message.
 fn explain_probe_failure(sim: &Sim, count: i32, message: &str) -> String {
     let mut event = warning("Pod/web-0 of web", 9, "Unhealthy", message);
     event["count"] = count.into();

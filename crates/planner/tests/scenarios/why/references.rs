@@ -1,4 +1,4 @@
-//! Secrets and ConfigMaps that a pod needs and that are not there, or lack a key.
+//! Tests of `why` for pods that reference a missing Secret, ConfigMap or key.
 
 use serde_json::{Value, json};
 
@@ -97,7 +97,7 @@ fn ignores_optional_references() {
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @"pod/web-0 is being started by node node-a");
 }
 
-/// A set whose containers need the Secret `password`.
+/// Creates a StatefulSet whose containers need the Secret `password`.
 fn with_secret(options: &str) -> Sim {
     set_with(options, |spec| {
         spec["containers"][0]["env"] = json!([{"name": "PASSWORD", "valueFrom": {

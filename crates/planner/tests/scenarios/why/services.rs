@@ -1,4 +1,4 @@
-//! Services: who is behind them, and the one that gives a set's pods their names.
+//! Tests of `why` for Service backends and for the governing Service of a StatefulSet.
 
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ fn service(name: &str, spec: Value) -> Value {
     json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name, "namespace": "default"}, "spec": spec})
 }
 
-/// A set that is as it should be, with this Service or none.
+/// Explains a healthy StatefulSet with this governing Service, or without one.
 fn governed_by(spec: Option<Value>) -> String {
     let mut sim = Sim::new();
     if let Some(spec) = spec {

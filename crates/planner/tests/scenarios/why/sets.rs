@@ -1,4 +1,4 @@
-//! What sets themselves wait for.
+//! Tests of `why` for StatefulSets.
 
 use serde_json::json;
 
@@ -195,7 +195,7 @@ fn unreachable_webhook_is_reported_with_a_workaround() {
 #[test]
 fn rejected_write_shows_api_error() {
     let mut sim = sim_after("set replicas=1\n ready web-0\n delete web-0\n finish web-0");
-    // As if the last write had been refused: the pod is due, and is not there.
+    // Simulate a rejected create: the pod should exist but does not.
     sim.world.pods = planner::world::Table::default();
     let failure_event = warning(
         "StatefulSet/web",

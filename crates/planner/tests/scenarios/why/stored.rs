@@ -1,4 +1,4 @@
-//! Kinds that stead stores: who looks after them, and how to do without.
+//! Tests of `why` for kinds that stead stores but does not reconcile.
 
 use serde_json::{Value, json};
 
@@ -28,7 +28,7 @@ fn api_policy_kind_needs_no_controller() {
     insta::assert_snapshot!(why(&sim, "clusterrolebinding/admins"), @"clusterrolebinding/admins exists and waits for nothing");
 }
 
-/// An Ingress with this class and status, beside the class `traefik` or none.
+/// Explains an Ingress with this class and status. `has_class` creates the IngressClass `traefik`.
 fn ingress(has_class: bool, class: Value, status: Value) -> String {
     let mut sim = with_service();
     if has_class {

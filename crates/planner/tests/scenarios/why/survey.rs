@@ -1,4 +1,4 @@
-//! Everything that waits, each thing once.
+//! Tests that `why` without a name reports each waiting object once.
 
 use planner::explain::{render_chains, survey};
 use serde_json::json;

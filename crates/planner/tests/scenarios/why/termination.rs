@@ -1,4 +1,4 @@
-//! Pods and sets that go, and what keeps them.
+//! Tests of `why` for terminating pods and StatefulSets.
 
 use planner::fencing::{FENCE_AFTER, FENCED_ANNOTATION, LEASE_NAMESPACE};
 use planner::nodes::JOINED;
@@ -7,7 +7,7 @@ use serde_json::json;
 use super::{run_steps, sim_after, timestamp_at, warning, why, why_with};
 use crate::sim::Sim;
 
-/// The set's only pod, told at second 0 to stop within 30 seconds.
+/// Creates a StatefulSet whose only pod was deleted at second 0 with a 30-second grace period.
 fn terminating(options: &str) -> Sim {
     let mut sim = sim_after(&format!("set replicas=1 {options}\n ready web-0\n delete web-0"));
     sim.edit("Pod", "web-0", |pod| {
