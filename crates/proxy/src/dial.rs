@@ -26,7 +26,7 @@ use crate::{KeepAlive, Proxy, for_url, root_cause};
 const HEAD_START: Duration = Duration::from_millis(1500);
 /// The timeout for opening a tunnel.
 const TUNNEL_TIMEOUT: Duration = Duration::from_secs(20);
-/// The same when the proxy is only a fallback; callers then have other servers to try.
+/// The tunnel timeout when the proxy is only a fallback; callers then have other servers to try.
 const FALLBACK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Sets options on the TCP socket to the server or to the proxy.
