@@ -1,5 +1,4 @@
-//! Other API servers, whose groups this one passes on to: what APIServices say of them
-//! (upstream: `k8s.io/kube-aggregator`).
+//! Aggregated API servers, as described by APIServices (upstream: `k8s.io/kube-aggregator`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +12,7 @@ use crate::value::{boolean, items, number, text};
 
 /// The group of APIServices.
 pub const GROUP: &str = "apiregistration.k8s.io";
-/// Their plural.
+/// The resource name of APIServices.
 pub const PLURAL: &str = "apiservices";
 
 /// A server that serves one version of a group.
@@ -25,15 +24,15 @@ pub struct AggregatedServer {
     pub group: String,
     /// The version.
     pub version: String,
-    /// Where it is, and whose certificate it has.
+    /// The server's endpoint and CA bundle.
     pub client: ClientConfig,
-    /// Whether anybody may answer there.
+    /// Whether `insecureSkipTLSVerify` is set.
     pub skip_tls_verify: bool,
-    /// How the group ranks among others: the highest number comes first.
+    /// The group's priority; higher values sort first.
     pub group_priority: i64,
-    /// The same for the version within its group.
+    /// The version's priority within its group.
     pub version_priority: i64,
-    /// Why it is not available, when that is known.
+    /// The reason the server is unavailable, if it is.
     pub unavailable_reason: Option<String>,
 }
 
@@ -61,23 +60,23 @@ impl AggregatedServer {
     }
 }
 
-/// The condition that says whether a server answers; null when nobody has looked.
+/// Returns the `Available` condition, or null if no check has run.
 pub fn available_condition(service: &Value) -> &Value {
     let conditions = items(&service["status"]["conditions"]);
     conditions.iter().find(|condition| condition["type"] == "Available").unwrap_or(&Value::Null)
 }
 
-/// Whether this server has kinds of its own in the version of the group.
+/// Returns whether the group version has built-in kinds.
 pub fn is_built_in(group: &str, version: &str) -> bool {
     lookup::served().any(|kind| kind.group == group && kind.version == version)
 }
 
-/// All servers that there are. Cheap to clone.
+/// All aggregated servers. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct AggregatedServers(BTreeMap<String, Arc<AggregatedServer>>);
 
 impl AggregatedServers {
-    /// Takes over an APIService as it is; `None`: it is gone.
+    /// Adds or replaces an APIService, or removes it for `None`.
     pub fn apply(&mut self, name: &str, service: Option<&Value>) {
         match service.and_then(AggregatedServer::from_api_service) {
             Some(server) => drop(self.0.insert(name.to_owned(), Arc::new(server))),
@@ -85,17 +84,17 @@ impl AggregatedServers {
         }
     }
 
-    /// Whether there is none.
+    /// Returns whether there are no aggregated servers.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Who serves the version of the group.
+    /// Returns the server for a group version.
     pub fn serving(&self, group: &str, version: &str) -> Option<&Arc<AggregatedServer>> {
         if self.is_empty() { None } else { self.0.get(&format!("{version}.{group}")) }
     }
 
-    /// Those that serve a group, the preferred version first.
+    /// Returns the servers for a group, preferred version first.
     pub fn for_group(&self, group: &str) -> Vec<&Arc<AggregatedServer>> {
         let mut servers: Vec<_> = self.0.values().filter(|server| server.group == group).collect();
         servers.sort_by_cached_key(|server| (-server.version_priority, crate::version_rank(&server.version)));
@@ -114,7 +113,7 @@ impl AggregatedServers {
         groups.into_iter().map(|(group, _)| group).collect()
     }
 
-    /// All of them, by the names of their APIServices.
+    /// Returns all servers, ordered by APIService name.
     pub fn all(&self) -> impl Iterator<Item = &Arc<AggregatedServer>> {
         self.0.values()
     }

@@ -1,4 +1,4 @@
-//! The objects that exist from the first start on.
+//! The objects created when a cluster first starts.
 
 mod flow_control;
 
@@ -9,13 +9,13 @@ use serde_json::{Value, json};
 use crate::kinds::priority_class;
 use crate::rbac;
 
-/// The provisioner that stead's own node answers for.
+/// The provisioner implemented by stead's nodes.
 pub const PROVISIONER: &str = "stead.dev/local";
 
-/// The annotation on the StorageClass that claims without a class get.
+/// The annotation that marks the default StorageClass.
 pub const DEFAULT_CLASS_ANNOTATION: &str = "storageclass.kubernetes.io/is-default-class";
 
-/// The annotation on the VolumeSnapshotClass that snapshots without a class get.
+/// The annotation that marks the default VolumeSnapshotClass.
 const DEFAULT_SNAPSHOT_CLASS_ANNOTATION: &str = "snapshot.storage.kubernetes.io/is-default-class";
 
 /// The Service by which pods reach the API.
@@ -24,19 +24,19 @@ pub(crate) const API_SERVICE_NAME: &str = "kubernetes";
 /// The Service by which pods reach DNS.
 const DNS_SERVICE_NAME: &str = "kube-dns";
 
-/// The ConfigMap by which pods know the API.
+/// The ConfigMap with the CA that pods use to verify the API server.
 pub(crate) const ROOT_CA: &str = "kube-root-ca.crt";
 
-/// The namespaces that every store has, as upstream's have them.
+/// Returns the system namespaces, as upstream.
 pub fn namespaces() -> impl Iterator<Item = Value> {
     ["default", "kube-system", "kube-public", "kube-node-lease"]
         .into_iter()
         .map(|name| json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}))
 }
 
-/// What every store has, in the order to create it: the [`namespaces`]; the Service `kubernetes`, by which
-/// clients tell the family of addresses; the two system PriorityClasses; the default roles; the range that addresses
-/// come from; and what upstream's API server goes by when it is busy. Defaults are not filled in yet.
+/// Returns the objects that every cluster has, in creation order: the [`namespaces`], the `kubernetes` Service (from
+/// which clients infer the IP family), the two system PriorityClasses, the default roles, the ServiceCIDR, and the API
+/// Priority and Fairness configuration. Defaults are not applied yet.
 pub fn bootstrap_objects(service_cidr: &str) -> Vec<Value> {
     let mut objects: Vec<Value> = namespaces().collect();
     objects.push(api_service(service_cidr, 6443));
@@ -47,13 +47,12 @@ pub fn bootstrap_objects(service_cidr: &str) -> Vec<Value> {
     objects
 }
 
-/// One of these objects, which is there, with what it lacks of the expected one; `None` when it lacks nothing, or is
-/// somebody else's business.
+/// Reconciles an existing bootstrap object with the expected one. Returns `None` if it is up to date or user-managed.
 pub fn reconcile_object(expected: &Value, existing: &Value) -> Option<Value> {
     flow_control::reconcile(expected, existing).or_else(|| rbac::reconcile::reconcile(expected, existing))
 }
 
-/// The ServiceCIDR `kubernetes`: where the addresses of Services come from (upstream:
+/// Returns the `kubernetes` ServiceCIDR, from which cluster IPs are allocated (upstream:
 /// `pkg/controlplane/controller/defaultservicecidr`).
 fn default_service_cidr(service_cidr: &str) -> Value {
     json!({
@@ -68,8 +67,8 @@ fn default_service_cidr(service_cidr: &str) -> Value {
     })
 }
 
-/// What a new store gets besides, and whoever administers it may remove: a StorageClass and a VolumeSnapshotClass, so
-/// that claims and snapshots without a class are served.
+/// Returns the default StorageClass and VolumeSnapshotClass for PVCs and snapshots that specify no class. They are
+/// created only in a new cluster, and administrators may delete them.
 pub fn default_classes() -> [Value; 2] {
     [
         json!({
@@ -91,16 +90,15 @@ pub fn default_classes() -> [Value; 2] {
     ]
 }
 
-/// Whether one of these objects that is there can become the wanted one. A Service has its address for life,
-/// and a ServiceCIDR its ranges.
+/// Returns whether an existing bootstrap object can be updated to the desired one. A Service's cluster IP and a
+/// ServiceCIDR's ranges are immutable.
 pub fn can_update_in_place(existing: &Value, desired: &Value) -> bool {
     let is_unchanged =
         |field| desired["spec"][field].is_null() || existing["spec"][field] == desired["spec"][field];
     is_unchanged("clusterIP") && is_unchanged("cidrs")
 }
 
-/// The Service `kubernetes`, which has the first address of `service_cidr` and leads to the `port` that the API listens
-/// on.
+/// Returns the `kubernetes` Service, which has the first address of `service_cidr` and targets the API server's `port`.
 pub fn api_service(service_cidr: &str, port: u16) -> Value {
     json!({
         "apiVersion": "v1",
@@ -117,7 +115,7 @@ pub fn api_service(service_cidr: &str, port: u16) -> Value {
     })
 }
 
-/// The ConfigMap by which pods know the API: `kube-root-ca.crt`, as `kube-system` has it (upstream's
+/// Returns the `kube-root-ca.crt` ConfigMap of `kube-system`, which pods use to verify the API server (upstream's
 /// `pkg/controller/certificates/rootcacertpublisher`).
 pub fn root_ca(pem: &str) -> Value {
     let description = "Contains a CA bundle that can be used to verify the kube-apiserver when using internal \
@@ -135,7 +133,7 @@ pub fn root_ca(pem: &str) -> Value {
     })
 }
 
-/// The ConfigMap by which other servers know clients by their certificates, such as one for metrics
+/// Returns the ConfigMap that aggregated servers, such as a metrics server, use to verify client certificates
 /// (upstream's `pkg/controlplane/controller/clusterauthenticationtrust`).
 pub fn client_ca(pem: &str) -> Value {
     json!({
@@ -146,7 +144,8 @@ pub fn client_ca(pem: &str) -> Value {
     })
 }
 
-/// What that ConfigMap says besides: whose word other servers take for who asks, and in which headers it is given.
+/// Returns the front-proxy entries of `extension-apiserver-authentication`: the CA to trust and the headers that carry
+/// the user's identity.
 pub fn front_proxy_ca(pem: &str) -> Value {
     let mut object = client_ca("");
     object["data"] = json!({
@@ -160,15 +159,15 @@ pub fn front_proxy_ca(pem: &str) -> Value {
     object
 }
 
-/// Makes the Service `kubernetes` lead to the port that the API listens on.
+/// Points the `kubernetes` Service at the API server's port.
 pub fn set_api_port(service: &mut Value, port: u16) {
     if let Some(first) = service.pointer_mut("/spec/ports/0") {
         first["targetPort"] = port.into();
     }
 }
 
-/// The Service `kube-dns`, by whose name and labels manifests and `kubectl cluster-info` know DNS (upstream's add-on
-/// `cluster/addons/dns`). It gets any address.
+/// Returns the `kube-dns` Service, whose name and labels manifests and `kubectl cluster-info` use to find cluster DNS
+/// (upstream's add-on `cluster/addons/dns`). Its cluster IP is allocated dynamically.
 pub fn dns_service() -> Value {
     let port = |name: &str, protocol: &str| json!({"name": name, "port": 53, "protocol": protocol, "targetPort": 53});
     json!({
@@ -187,7 +186,7 @@ pub fn dns_service() -> Value {
     })
 }
 
-/// Where the Service `kube-dns` leads.
+/// Returns the Endpoints and EndpointSlice of the `kube-dns` Service.
 pub fn dns_endpoints(address: Ipv4Addr) -> [Value; 2] {
     let port = |name: &str, protocol: &str| json!({"name": name, "port": 53, "protocol": protocol});
     endpoints(
@@ -198,7 +197,7 @@ pub fn dns_endpoints(address: Ipv4Addr) -> [Value; 2] {
     )
 }
 
-/// Where the Service `kubernetes` leads (upstream: `pkg/controlplane/reconcilers`).
+/// Returns the Endpoints and EndpointSlice of the `kubernetes` Service (upstream: `pkg/controlplane/reconcilers`).
 pub fn api_endpoints(addresses: &[Ipv4Addr], port: u16) -> [Value; 2] {
     endpoints(
         "default",
@@ -231,7 +230,8 @@ fn endpoints(namespace: &str, service: &str, addresses: &[Ipv4Addr], ports: &Val
     ]
 }
 
-/// The address of the Service `kubernetes`: `10.43.0.1` of `10.43.0.0/16`; nothing of what is no range.
+/// Returns the cluster IP of the `kubernetes` Service, such as `10.43.0.1` for `10.43.0.0/16`, or `None` for an invalid
+/// CIDR.
 pub fn first_address(cidr: &str) -> Option<String> {
     let network: Ipv4Addr = cidr.split('/').next()?.parse().ok()?;
     Some(Ipv4Addr::from_bits(network.to_bits() + 1).to_string())

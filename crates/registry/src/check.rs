@@ -1,4 +1,4 @@
-//! The checks that validation is made of: each adds to a list what it finds wrong, in upstream's words
+//! Validation helpers. Each appends errors to a list, with upstream's messages
 //! (`k8s.io/apimachinery/pkg/util/validation`, `pkg/api/validation`).
 
 use std::net::IpAddr;
@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::value::{entries, is_empty, items, semantic_eq, text};
 
-/// What was found wrong so far.
+/// The validation errors collected so far.
 pub(crate) type Errors = Vec<FieldError>;
 
 /// The most errors that one validation records. Each takes hundreds of bytes, and a request can hold nearly a million
@@ -30,14 +30,14 @@ impl ErrorList for Errors {
     }
 }
 
-/// The text must obey the rule.
+/// Checks a string against a naming rule.
 pub(crate) fn name(errors: &mut Errors, path: &Path, value: &str, rule: impl Fn(&str) -> Result<(), String>) {
     if let Err(detail) = rule(value) {
         errors.add(FieldError::invalid(path, value, detail));
     }
 }
 
-/// The text must be there and obey the rule.
+/// Checks that a string is set and satisfies a naming rule.
 pub(crate) fn required_name(
     errors: &mut Errors,
     path: &Path,
@@ -51,14 +51,14 @@ pub(crate) fn required_name(
     }
 }
 
-/// Something must be there.
+/// Checks that a value is set.
 pub(crate) fn required(errors: &mut Errors, path: &Path, value: &Value) {
     if is_empty(value) {
         errors.add(FieldError::required(path, ""));
     }
 }
 
-/// The text must be there and be one of an enumeration's.
+/// Checks that a string is set and is one of `supported`.
 pub(crate) fn one_of(errors: &mut Errors, path: &Path, value: &Value, supported: &[&str]) {
     if is_empty(value) {
         errors.add(FieldError::required(path, ""));
@@ -67,21 +67,21 @@ pub(crate) fn one_of(errors: &mut Errors, path: &Path, value: &Value, supported:
     }
 }
 
-/// The text must be one of an enumeration's when it is there.
+/// Checks that a string, if set, is one of `supported`.
 pub(crate) fn one_of_if_set(errors: &mut Errors, path: &Path, value: &Value, supported: &[&str]) {
     if !is_empty(value) && !supported.contains(&text(value)) {
         errors.add(FieldError::not_supported(path, value.clone(), supported));
     }
 }
 
-/// The number must not be negative; absent is fine.
+/// Checks that a number, if set, is not negative.
 pub(crate) fn nonnegative(errors: &mut Errors, path: &Path, value: &Value) {
     if value.as_i64().is_some_and(|n| n < 0) {
         errors.add(FieldError::invalid(path, value.clone(), "must be greater than or equal to 0"));
     }
 }
 
-/// The number must lie in the range, ends included; absent is fine.
+/// Checks that a number, if set, is within the inclusive range.
 pub(crate) fn in_range(errors: &mut Errors, path: &Path, value: &Value, low: i64, high: i64) {
     if value.as_i64().is_some_and(|n| n < low || n > high) {
         errors.add(FieldError::invalid(
@@ -92,14 +92,14 @@ pub(crate) fn in_range(errors: &mut Errors, path: &Path, value: &Value, low: i64
     }
 }
 
-/// The number must be one of a port.
+/// Checks that a value is a valid port number.
 pub(crate) fn port_number(errors: &mut Errors, path: &Path, value: &Value) {
     if let Err(detail) = names::port_number(value.as_i64().unwrap_or_default()) {
         errors.add(FieldError::invalid(path, number_or_zero(value), detail));
     }
 }
 
-/// The value must be a port's number or name.
+/// Checks that a value is a valid port number or name.
 pub(crate) fn port_number_or_name(errors: &mut Errors, path: &Path, value: &Value) {
     match value.as_str() {
         Some(port_name) => name(errors, path, port_name, names::port_name),
@@ -112,7 +112,7 @@ fn number_or_zero(value: &Value) -> Value {
     if value.is_null() { 0.into() } else { value.clone() }
 }
 
-/// The keys and values must be those of labels.
+/// Checks the keys and values of a label map.
 pub(crate) fn labels(errors: &mut Errors, path: &Path, map: &Value) {
     for (key, value) in entries(map) {
         name(errors, path, key, names::qualified_name);
@@ -120,7 +120,7 @@ pub(crate) fn labels(errors: &mut Errors, path: &Path, map: &Value) {
     }
 }
 
-/// A `meta/v1.LabelSelector`: operators, keys and values.
+/// Checks the operators, keys and values of a `meta/v1.LabelSelector`.
 pub(crate) fn label_selector(errors: &mut Errors, path: &Path, selector: &Value) {
     labels(errors, &path.child("matchLabels"), &selector["matchLabels"]);
     for (i, term) in items(&selector["matchExpressions"]).iter().enumerate() {
@@ -149,7 +149,7 @@ pub(crate) fn label_selector(errors: &mut Errors, path: &Path, selector: &Value)
     }
 }
 
-/// The text must be an IP address.
+/// Checks that a string is an IP address.
 pub(crate) fn ip(errors: &mut Errors, path: &Path, value: &str) {
     if value.parse::<IpAddr>().is_err() {
         errors.add(FieldError::invalid(
@@ -160,14 +160,14 @@ pub(crate) fn ip(errors: &mut Errors, path: &Path, value: &str) {
     }
 }
 
-/// The value must not change.
+/// Checks that a value is unchanged.
 pub(crate) fn immutable(errors: &mut Errors, path: &Path, new: &Value, old: &Value) {
     if !semantic_eq(new, old) {
         errors.add(FieldError::invalid(path, new.clone(), "field is immutable"));
     }
 }
 
-/// A path inside something else: relative, without `..`.
+/// Checks that a path is relative and contains no `..`.
 pub(crate) fn local_descending_path(errors: &mut Errors, path: &Path, value: &str) {
     if value.starts_with('/') {
         errors.add(FieldError::invalid(path, value, "must be a relative path"));
@@ -175,14 +175,14 @@ pub(crate) fn local_descending_path(errors: &mut Errors, path: &Path, value: &st
     no_backsteps(errors, path, value);
 }
 
-/// A path without `..`.
+/// Checks that a path contains no `..`.
 pub(crate) fn no_backsteps(errors: &mut Errors, path: &Path, value: &str) {
     if value.split('/').any(|part| part == "..") {
         errors.add(FieldError::invalid(path, value, "must not contain '..'"));
     }
 }
 
-/// A number of things, or a share of them from 0 to 100 per cent; absent is fine
+/// Checks that a value, if set, is a non-negative integer or a percentage from 0 to 100
 /// (`ValidatePositiveIntOrPercent`, `IsNotMoreThan100Percent`).
 pub(crate) fn int_or_percent(errors: &mut Errors, path: &Path, value: &Value) {
     let Some(percent) = value.as_str() else { return nonnegative(errors, path, value) };
@@ -202,7 +202,7 @@ pub(crate) fn int_or_percent(errors: &mut Errors, path: &Path, value: &Value) {
 const MAX_REASON_BYTES: usize = 1024;
 const MAX_MESSAGE_BYTES: usize = 32 * 1024;
 
-/// A list of `meta/v1.Condition`, each type once (`ValidateConditions`).
+/// Checks a list of `meta/v1.Condition`, whose types must be unique (`ValidateConditions`).
 pub(crate) fn conditions(errors: &mut Errors, path: &Path, conditions: &Value) {
     for (i, condition) in items(conditions).iter().enumerate() {
         let (item_path, kind) = (path.index(i), &condition["type"]);

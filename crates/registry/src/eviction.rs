@@ -1,9 +1,8 @@
-//! Whether a pod may be evicted: what its PodDisruptionBudget says, and what an eviction costs it
+//! Decides whether a PodDisruptionBudget allows an eviction, and updates the budget
 //! (`pkg/registry/core/pod/storage/eviction.go`, KEP-85, KEP-3017).
 //!
-//! The API's handler reads and writes; the decisions are here. Order: [`evaluate`] says which budget must pay,
-//! [`check_and_decrement`] takes the payment under the budget's own version, [`set_disruption_target`] notes on the pod
-//! why it goes.
+//! The API handler does the reads and writes. It calls [`evaluate`] to find the budget, [`check_and_decrement`] to
+//! decrement it under its resource version, and [`set_disruption_target`] to record the eviction on the pod.
 
 use apimachinery::labels::Selector;
 use apimachinery::meta::ObjectExt;
@@ -16,47 +15,47 @@ use crate::kind::Kind;
 use crate::kinds::POD_DISRUPTION_BUDGET;
 use crate::value::{items, list_in, number, object, object_in, text};
 
-/// The most evictions that may stand in a budget's status without the controller having noticed
-/// (`MaxDisruptedPodSize`).
+/// The maximum number of evictions in a budget's status that the controller has not confirmed (`MaxDisruptedPodSize`).
 const MAX_DISRUPTED_PODS: usize = 2000;
-/// When to ask again while a budget's status is behind its spec, in seconds.
+/// The retry delay in seconds while a budget's status lags behind its spec.
 const PROCESSING_RETRY_SECONDS: i64 = 10;
-/// The condition that says what a budget allows.
+/// The condition that reports whether a budget allows disruptions.
 const DISRUPTION_ALLOWED: &str = "DisruptionAllowed";
 
-/// The kind whose objects [`evaluate`] asks for.
+/// Returns the PodDisruptionBudget kind, whose objects [`evaluate`] takes.
 pub fn pdb_kind() -> &'static Kind {
     POD_DISRUPTION_BUDGET
 }
 
-/// What an eviction needs before the pod goes.
+/// The effect of PodDisruptionBudgets on an eviction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Nothing: no budget covers the pod.
+    /// No budget covers the pod.
     Unprotected,
-    /// Nothing, for the pod has not begun, is ending, or has ended: no budget is asked. One that has not
-    /// begun goes only as it is now, for it may become Ready meanwhile.
+    /// Budgets are ignored because the pod is pending, terminating or finished. A pending pod is deleted only if
+    /// unchanged, since it may become Ready in the meantime.
     IgnoreBudget {
-        /// Whether the pod must not have changed since.
+        /// Whether the delete requires the pod to be unchanged.
         require_unchanged: bool,
     },
-    /// Nothing, for the pod is not Ready and this budget lets such a pod go, as long as it stays so.
+    /// The named budget allows evicting the pod without a decrement, provided it stays unready.
     Unhealthy(String),
-    /// The budget of this name must pay for it.
+    /// The named budget must be decremented.
     DecrementBudget(String),
 }
 
-/// Whether the pod may be evicted without asking any budget, by what itself says (`canIgnorePDB`).
+/// Returns a verdict if the pod's own state lets eviction ignore PodDisruptionBudgets (`canIgnorePDB`).
 pub fn can_ignore_pdb(pod: &Value) -> Option<Verdict> {
     let phase = text(&pod["status"]["phase"]);
     let is_ending = pod.is_terminating() || matches!(phase, "Succeeded" | "Failed");
     (is_ending || phase == "Pending").then_some(Verdict::IgnoreBudget { require_unchanged: !is_ending })
 }
 
-/// What the eviction of `pod` needs, by `budgets`: those of its namespace.
+/// Evaluates the eviction of `pod` against the `budgets` of its namespace.
 ///
 /// # Errors
-/// 500 when more than one budget covers the pod: which one should pay cannot be known.
+///
+/// Returns 500 if more than one budget covers the pod, because it is unclear which to decrement.
 pub fn evaluate<'b>(pod: &Value, budgets: impl IntoIterator<Item = &'b Value>) -> Result<Verdict, Status> {
     if let Some(verdict) = can_ignore_pdb(pod) {
         return Ok(verdict);
@@ -89,18 +88,18 @@ fn is_ready(pod: &Value) -> bool {
     items(&pod["status"]["conditions"]).iter().any(|c| c["type"] == "Ready" && c["status"] == "True")
 }
 
-/// Whether a pod that is not Ready goes without payment: it does not count as healthy anyway.
+/// Returns whether an unready pod can be evicted without a decrement, since it does not count as healthy.
 fn allows_unhealthy_eviction(budget: &Value) -> bool {
     let count = |field: &str| number(&budget["status"][field]);
     budget["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow"
         || (count("desiredHealthy") > 0 && count("currentHealthy") >= count("desiredHealthy"))
 }
 
-/// The budget after it has paid for the eviction of the pod `pod` (`checkAndDecrement`).
+/// Returns the budget decremented for the eviction of `pod` (`checkAndDecrement`).
 ///
 /// # Errors
-/// 429 when the budget allows no disruption now, or its status is behind its spec; 403 when its status makes no
-/// sense.
+///
+/// Returns 429 if the budget currently allows no disruption or its status is stale, and 403 if its status is invalid.
 pub fn check_and_decrement(budget: &Value, pod: &str, now: Timestamp) -> Result<Value, Status> {
     let (name, status) = (budget.name(), &budget["status"]);
     if number(&status["observedGeneration"]) < number(&budget["metadata"]["generation"]) {
@@ -147,7 +146,7 @@ fn budget_exhausted_error(name: &str, status: &Value) -> Status {
     too_many_requests(&cause, None)
 }
 
-/// 429: the budget's status, or the pod's readiness, is just changing; ask again soon
+/// Returns a 429 with a retry delay, for when the budget's status or the pod's readiness is changing
 /// (`createTooManyRequestsError`).
 pub fn still_processing_error(budget: &str) -> Status {
     let cause = format!("The disruption budget {budget} is still being processed by the server.");
@@ -164,7 +163,7 @@ fn too_many_requests(cause: &str, retry_after: Option<i64>) -> Status {
     status
 }
 
-/// The condition of a budget that has just paid for the last time
+/// Sets `DisruptionAllowed` to false once the last allowed disruption is used
 /// (`k8s.io/component-helpers/apps/poddisruptionbudget`).
 fn set_disruption_not_allowed(status: &mut Map<String, Value>, now: Timestamp) {
     let observed = status.get("observedGeneration").cloned();
@@ -181,7 +180,7 @@ fn set_disruption_not_allowed(status: &mut Map<String, Value>, now: Timestamp) {
     conditions.insert(index, condition);
 }
 
-/// Notes on a pod that it is being evicted (`addConditionAndDeletePod`, KEP-3329).
+/// Adds the `DisruptionTarget` condition to a pod being evicted (`addConditionAndDeletePod`, KEP-3329).
 pub fn set_disruption_target(pod: &mut Value, now: Timestamp) {
     let condition = json!({"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI",
         "message": "Eviction API: evicting", "lastProbeTime": null, "lastTransitionTime": time::format_seconds(now)});

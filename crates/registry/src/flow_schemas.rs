@@ -1,4 +1,4 @@
-//! The condition `Dangling` of FlowSchemas: whether the PriorityLevelConfiguration is there that one names (upstream:
+//! The `Dangling` condition of FlowSchemas, which reports a missing PriorityLevelConfiguration (upstream:
 //! `apiserver/pkg/util/flowcontrol/apf_controller.go`).
 
 use apimachinery::time;
@@ -7,14 +7,14 @@ use serde_json::{Value, json};
 
 use crate::value::{items, text};
 
-/// The group.
+/// The flow control API group.
 pub const GROUP: &str = "flowcontrol.apiserver.k8s.io";
 /// The plural of FlowSchemas.
 pub const SCHEMAS: &str = "flowschemas";
-/// The plural of what they name.
+/// The plural of PriorityLevelConfigurations.
 pub const LEVELS: &str = "prioritylevelconfigurations";
 
-/// The schema with the condition as it should be; `None` when it is so already.
+/// Returns the FlowSchema with an updated `Dangling` condition, or `None` if it is already correct.
 pub fn with_dangling_condition(schema: &Value, levels: &[&str], now: Timestamp) -> Option<Value> {
     let level = text(&schema["spec"]["priorityLevelConfiguration"]["name"]);
     let (status, reason, suffix) = match levels.contains(&level) {

@@ -1,4 +1,4 @@
-//! What the table of kinds is made of.
+//! The types that describe a kind and its strategy.
 
 use std::borrow::Cow;
 use std::sync::{Arc, LazyLock};
@@ -18,13 +18,13 @@ use crate::subresource_strategies::{FinalizeStrategy, NoSubresources, PodSubreso
 /// Whether objects of a kind live inside namespaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// One name space for the whole cluster.
+    /// Cluster-scoped.
     Cluster,
     /// Named within a namespace.
     Namespaced,
 }
 
-/// The parts of an object that have a path of their own.
+/// A subresource of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Subresource {
     /// `/status`: reads the object, writes only its status.
@@ -43,7 +43,7 @@ pub enum Subresource {
     EphemeralContainers,
     /// `/resize` of a pod: writes only the `resources` of its containers.
     Resize,
-    /// `/proxy` to what a pod or service serves, and whatever stands below it.
+    /// `/proxy`, including any subpath, to a pod or Service.
     Proxy,
     /// `/binding` of a pod to a node.
     Binding,
@@ -68,54 +68,54 @@ pub struct Column {
     pub format: &'static str,
     /// 0 is always shown, 1 only with `-o wide`.
     pub priority: i32,
-    /// What the column tells.
+    /// The column's description.
     pub description: &'static str,
 }
 
 impl Column {
-    /// As `meta/v1.TableColumnDefinition`.
+    /// Returns the `meta/v1.TableColumnDefinition`.
     pub fn definition(&self) -> Value {
         json!({"name": self.name, "type": self.column_type, "format": self.format, "description": self.description,
             "priority": self.priority})
     }
 }
 
-/// A kind of object: one line of [`crate::KINDS`].
+/// A kind of object: one entry of [`crate::KINDS`].
 pub struct Kind {
     /// The API group; empty for core.
     pub group: &'static str,
     /// The version served and stored.
     pub version: &'static str,
-    /// `StatefulSet`.
+    /// The kind name, such as `StatefulSet`.
     pub kind: &'static str,
-    /// `statefulsets`: the word in paths and storage keys.
+    /// The resource name used in paths and storage keys, such as `statefulsets`.
     pub plural: &'static str,
-    /// `statefulset`.
+    /// The singular name, such as `statefulset`.
     pub singular: &'static str,
-    /// `sts`.
+    /// The short names, such as `sts`.
     pub short_names: &'static [&'static str],
-    /// `all`.
+    /// The categories, such as `all`.
     pub categories: &'static [&'static str],
-    /// Whether names live within a namespace.
+    /// Whether the kind is namespaced or cluster-scoped.
     pub scope: Scope,
-    /// The parts with a path of their own.
+    /// The kind's subresources.
     pub subresources: &'static [Subresource],
-    /// Objects that the machine can tell again after a crash (leases, events): their writes are flushed
-    /// late. See the durability invariant in ARCHITECTURE.md.
+    /// Whether objects can be regenerated after a crash (leases, events), so that their writes need no immediate fsync.
+    /// See the durability invariant in ARCHITECTURE.md.
     pub ephemeral: bool,
-    /// Whether the machine can tell the status of these objects again after a crash (pods, nodes, Jobs): writes of the
-    /// status are flushed late, and so is what stead's own parts delete of them.
+    /// Whether the status can be recomputed after a crash (pods, nodes, Jobs). If so, status writes and deletions by
+    /// stead's own components need no immediate fsync.
     pub deferred_status_sync: bool,
     /// Whether `metadata.generation` is kept: 1 on create, raised when anything but metadata and status
     /// changes.
     pub has_generation: bool,
-    /// Where it is unlike most kinds in what the API's verbs do.
+    /// The ways in which API verbs treat this kind differently from most.
     pub semantics: Semantics,
-    /// The rules of the kind.
+    /// The kind's defaulting, validation and printing logic.
     pub strategy: &'static dyn Strategy,
 }
 
-/// A kind with these names (`Secret`, `secrets`, `secret`) of which nothing else is special.
+/// Creates a kind with default settings from its kind, plural and singular names (`Secret`, `secrets`, `secret`).
 pub(crate) const fn kind(
     group: &'static str,
     version: &'static str,
@@ -143,7 +143,7 @@ pub(crate) const fn kind(
 }
 
 impl Kind {
-    /// `v1` or `apps/v1`.
+    /// Returns the API version, such as `v1` or `apps/v1`.
     pub fn api_version(&self) -> String {
         if self.group.is_empty() {
             self.version.to_owned()
@@ -152,7 +152,7 @@ impl Kind {
         }
     }
 
-    /// `PodList`: the kind of what a list answers.
+    /// Returns the kind of list responses, such as `PodList`.
     pub fn list_kind(&self) -> String {
         self.strategy.custom().map_or_else(|| format!("{}List", self.kind), |custom| custom.list_kind.clone())
     }
@@ -163,12 +163,12 @@ impl Kind {
         self.strategy.custom().map_or_else(built_in, |custom| custom.columns())
     }
 
-    /// `pods` or `statefulsets.apps`: how refusals name the resource.
+    /// Returns the resource name used in errors, such as `pods` or `statefulsets.apps`.
     pub fn resource(&self) -> String {
         if self.group.is_empty() { self.plural.to_owned() } else { format!("{}.{}", self.plural, self.group) }
     }
 
-    /// `Pod` or `StatefulSet.apps`: how 422 answers name the kind.
+    /// Returns the kind name used in 422 responses, such as `Pod` or `StatefulSet.apps`.
     pub fn group_kind(&self) -> String {
         if self.group.is_empty() { self.kind.to_owned() } else { format!("{}.{}", self.kind, self.group) }
     }
@@ -179,94 +179,94 @@ impl Kind {
     }
 }
 
-/// The other objects that an admission decision may look at; the handlers load what
-/// [`Strategy::admission_reads`] names.
+/// The other objects available to admission. The handlers load the kinds listed by [`Strategy::admission_reads`].
 pub trait ClusterView {
-    /// All objects of a kind, by plural, in all namespaces; empty for a kind that was not asked for.
+    /// Returns all objects of a resource across namespaces; empty if the resource was not requested.
     fn list(&self, plural: &str) -> Vec<&Value>;
-    /// The addresses and node ports that are taken; none for a kind that does not
-    /// [allocate](Semantics::allocates) any.
+    /// Returns the allocated cluster IPs and node ports; empty for a kind that does not
+    /// [allocate](Semantics::allocates_addresses) any.
     fn allocations(&self) -> &Allocations {
         static NONE: LazyLock<Allocations> = LazyLock::new(Allocations::default);
         &NONE
     }
-    /// The kinds that there are, for a kind that [defines](Semantics::defines_kinds) others.
+    /// Returns the served kinds, for a kind that [defines](Semantics::defines_kinds) others.
     fn catalogue(&self) -> &Catalogue {
         static BUILT_IN: LazyLock<Catalogue> = LazyLock::new(Catalogue::default);
         &BUILT_IN
     }
-    /// The time of day.
+    /// Returns the current time.
     fn now(&self) -> Timestamp {
         Timestamp::UNIX_EPOCH
     }
     /// The range that cluster IPs come from, for instance `10.43.0.0/16`.
     fn service_cidr(&self) -> &str;
-    /// A token of a ServiceAccount that is good for as long as the Secret that holds it is there.
+    /// Issues a ServiceAccount token that is valid while its Secret exists.
     ///
     /// # Errors
-    /// When nobody here can sign one.
+    ///
+    /// Fails if no signing key is available.
     fn token(&self, _account: &Value, _secret: &Value) -> Result<String, Status> {
         Err(Status::internal("there is no key to sign tokens with"))
     }
 }
 
-/// What `/scale` tells about an object, as `autoscaling/v1.Scale` carries it.
+/// The contents of an object's `/scale` subresource (`autoscaling/v1.Scale`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scale {
-    /// `spec.replicas`: how many are wanted.
+    /// `spec.replicas`: the desired replica count.
     pub spec_replicas: i64,
-    /// `status.replicas`: how many are there.
+    /// `status.replicas`: the observed replica count.
     pub status_replicas: i64,
     /// `status.selector`: the pods, as a label selector in query form.
     pub selector: String,
 }
 
-/// The rules of one kind. The API's handlers call them in this order: `set_defaults` on every incoming
-/// object, then `prepare_for_create` or `prepare_for_update`, then `admit`, then the validation.
+/// Kind-specific API behaviour. The handlers call `set_defaults` on every incoming object, then `prepare_for_create` or
+/// `prepare_for_update`, then `admit`, then validation.
 ///
-/// What needs no look at an object is in [`Semantics`]. What all kinds share is not here but in the handlers:
-/// names, namespaces, uid, creationTimestamp, resourceVersion, generation (raised when `spec` changes), deletion, and
-/// the JSON shape (unknown fields, wrong types), which the schema facts check.
+/// Settings that do not depend on the object are in [`Semantics`]. The handlers implement the behaviour common to all
+/// kinds: names, namespaces, uid, creationTimestamp, resourceVersion, generation (incremented when `spec` changes),
+/// deletion, and schema checks for unknown fields and wrong types.
 pub trait Strategy: Sync {
     /// Fills in defaults as upstream's `SetDefaults_*` does. Must be idempotent.
     fn set_defaults(&self, _object: &mut Value) {}
 
-    /// Removes what a client may not set on create. By default `status` is dropped when the kind has a
-    /// status subresource; the handlers do that.
+    /// Clears fields that a client may not set on create. The handlers already drop `status` if the kind has a status
+    /// subresource.
     fn prepare_for_create(&self, _object: &mut Value) {}
 
-    /// Carries over what an update may not change (other than metadata and status, which the handlers
-    /// keep). For instance allocated addresses of a Service.
+    /// Carries over fields that an update may not change, such as a Service's allocated addresses. The handlers
+    /// preserve metadata and status.
     fn prepare_for_update(&self, _new: &mut Value, _old: &Value) {}
 
-    /// Writes down in a new object who makes it, as `authentication.k8s.io/v1.UserInfo` says it.
+    /// Records the requesting user, an `authentication.k8s.io/v1.UserInfo`, in a new object.
     fn set_requester(&self, _object: &mut Value, _user: &Value) {}
 
-    /// What is wrong with the object as a new one, besides what would be wrong with it at any time.
+    /// Returns the additional validation errors that apply only on create.
     fn validate_create(&self, _object: &Value) -> Vec<FieldError> {
         Vec::new()
     }
 
-    /// What is wrong with the object, all of it at once.
+    /// Returns all validation errors for the object.
     fn validate(&self, _object: &Value) -> Vec<FieldError> {
         Vec::new()
     }
 
-    /// What is wrong with changing `old` to `new`: immutable fields. `validate(new)` runs as well.
+    /// Validates the change from `old` to `new`, such as immutable fields. `validate(new)` also runs.
     fn validate_update(&self, _new: &Value, _old: &Value) -> Vec<FieldError> {
         Vec::new()
     }
 
-    /// Completes what a write of `/status` says.
+    /// Fills in fields on a `/status` write.
     fn prepare_for_status_update(&self, _new: &mut Value, _old: &Value) {}
 
-    /// What is wrong with changing the status of `old` to that of `new`: what a write of `/status` is checked for.
+    /// Validates a `/status` write.
     fn validate_status(&self, _new: &Value, _old: &Value) -> Vec<FieldError> {
         Vec::new()
     }
 
-    /// Whether the status of `new` tells only what whoever keeps it counts again after a crash, as compared to `old`:
-    /// such a write is flushed late, as those of [`Kind::deferred_status_sync`] are.
+    /// Returns whether only counters changed that the controller recomputes after a crash. Such writes need no
+    /// immediate fsync, as with [`Kind::deferred_status_sync`].
     fn is_status_recomputable(&self, _new: &Value, _old: &Value) -> bool {
         false
     }
@@ -277,28 +277,27 @@ pub trait Strategy: Sync {
         false
     }
 
-    /// Sentences for `Warning:` headers: accepted, but probably not what was meant.
+    /// Returns `Warning:` header messages for settings that are valid but probably unintended.
     fn warnings(&self, _object: &Value) -> Vec<String> {
         Vec::new()
     }
 
-    /// The same of a new object, besides what is to be said of it at any time.
+    /// Returns the additional warnings that apply only on create.
     fn create_warnings(&self, _object: &Value) -> Vec<String> {
         Vec::new()
     }
 
-    /// The same of a change of `old` to `new`, besides what is to be said of the new one by itself.
+    /// Returns the additional warnings about the change from `old` to `new`.
     fn update_warnings(&self, _new: &Value, _old: &Value) -> Vec<String> {
         Vec::new()
     }
 
-    /// Why the object of this name is never deleted, for the few of which that is so.
+    /// Returns the reason the named object may never be deleted, if it is protected.
     fn forbids_delete(&self, _name: &str) -> Option<&'static str> {
         None
     }
 
-    /// How names of this kind must look; the error's detail otherwise. Upstream's default is a DNS
-    /// subdomain.
+    /// Validates an object name, returning the error detail. As upstream, the default rule is a DNS subdomain.
     fn validate_name(&self, name: &str) -> Result<(), String> {
         names::dns1123_subdomain(name)
     }
@@ -313,14 +312,14 @@ pub trait Strategy: Sync {
         vec![print::name(object), print::age(object, now)]
     }
 
-    /// The values that field selectors may ask for, besides `metadata.name` and `metadata.namespace`. The
-    /// same fields for every object of the kind, so that an unknown one can be refused.
+    /// Returns the fields available to field selectors, besides `metadata.name` and `metadata.namespace`. Every object
+    /// of a kind must return the same fields, so that unknown ones can be rejected.
     fn selectable_fields(&self, _object: &Value) -> Vec<(&'static str, String)> {
         Vec::new()
     }
 
-    /// When the object may be forgotten, for kinds whose objects are news and not state (events: an hour after
-    /// they were last seen, upstream's `--event-ttl`). `None`: it stays until somebody deletes it.
+    /// Returns when the object expires, or `None` if it is kept until deleted. Events expire an hour after they were
+    /// last seen (upstream's `--event-ttl`).
     fn expires_at(&self, _object: &Value) -> Option<Timestamp> {
         None
     }
@@ -331,23 +330,23 @@ pub trait Strategy: Sync {
         None
     }
 
-    /// What every request for the kind is answered with as a `Warning:`, when upstream wants people to use another.
+    /// Returns the `Warning:` sent with every response if upstream has deprecated the kind.
     fn deprecation(&self) -> Option<Cow<'static, str>> {
         None
     }
 
-    /// The plurals of the kinds that [`Strategy::admit`] looks at. Handlers serialise the writes of a kind
-    /// that names any.
+    /// Returns the resources that [`Strategy::admit`] reads. If there are any, the handlers serialize writes of this
+    /// kind.
     fn admission_reads(&self) -> &'static [&'static str] {
         &[]
     }
 
-    /// What the definition of this kind says, when it is a custom one.
+    /// Returns the CRD's settings if this is a custom kind.
     fn custom(&self) -> Option<Arc<CustomVersion>> {
         None
     }
 
-    /// Fills in or refuses what depends on other objects: addresses, the default class. Runs on create
+    /// Sets or validates fields that depend on other objects, such as addresses or the default class. Runs on create
     /// (`old` is `None`) and update, after the `prepare_*` functions.
     fn admit(
         &self,
@@ -358,20 +357,20 @@ pub trait Strategy: Sync {
         Ok(())
     }
 
-    /// Whether the server writes into a new object what not everybody who may make one may know: whoever makes it
-    /// must be allowed to read it, too.
+    /// Returns whether the server writes secret data into the new object. If so, the creator must also have permission
+    /// to read it.
     fn receives_secret_data(&self, _new: &Value) -> bool {
         false
     }
 
-    /// The other objects that say how a new object is completed, by plural and name: in the same namespace, where the
-    /// kind has them, or `NAMESPACE/NAME`. Without a name all of a kind that has few.
+    /// Returns the objects needed to fill in a new object, as resource and name. A name refers to the same namespace
+    /// unless written `NAMESPACE/NAME`. No name selects all objects, for kinds that have few.
     fn referenced_objects(&self, _new: &Value) -> Vec<(&'static str, Option<String>)> {
         Vec::new()
     }
 
-    /// Completes or refuses a new object by what is there of what [`Strategy::referenced_objects`] names. They may
-    /// change meanwhile. `suffix` is five letters of chance.
+    /// Fills in or rejects a new object based on those objects from [`Strategy::referenced_objects`] that exist. They
+    /// may change concurrently. `suffix` is five random characters.
     fn apply_references(
         &self,
         _new: &mut Value,
@@ -381,20 +380,20 @@ pub trait Strategy: Sync {
         Ok(())
     }
 
-    /// What `/scale` shows; `None` for kinds without that subresource.
+    /// Returns the `/scale` subresource, or `None` if the kind has none.
     fn scale(&self, _object: &Value) -> Option<Scale> {
         None
     }
 
-    /// Writes what was put to `/scale` back. The handlers then run the usual update.
+    /// Applies a `/scale` write to the object. The handlers then run a normal update.
     fn set_replicas(&self, _object: &mut Value, _replicas: i64) {}
 
-    /// What is particular to parts that pods alone have.
+    /// Returns the hooks for pod-only subresources.
     fn pod_subresources(&self) -> &dyn PodSubresourceStrategy {
         &NoSubresources
     }
 
-    /// What is particular to how namespaces end.
+    /// Returns the hooks for namespace finalization.
     fn finalize_strategy(&self) -> &dyn FinalizeStrategy {
         &NoSubresources
     }

@@ -113,5 +113,5 @@ pub static KINDS: &[&Kind] = &[
     &declared::devices::RESOURCE_SLICE,
 ];
 
-/// What evictions ask.
+/// The PodDisruptionBudget kind, used by evictions.
 pub(crate) static POD_DISRUPTION_BUDGET: &Kind = &pod_disruption_budget::KIND;

@@ -1,9 +1,7 @@
-//! Everything about a kind of object, one file per kind: its names, scope, defaults, validation and
-//! printer columns.
+//! The definition of each kind, one file per kind: its names, scope, defaults, validation and printer columns.
 //!
-//! [`KINDS`] is THE table: routes, storage keys, discovery, OpenAPI, the printer and the CLI derive from
-//! it. It is not an API server: it never stores or serves anything. **Its one rule: a kind is one file and
-//! one line in the table**, and nothing about a kind stands outside this crate, `planner` and tests.
+//! Routes, storage keys, discovery, OpenAPI, the printer and the CLI all derive from the [`KINDS`] table. This crate
+//! never stores or serves objects. **Invariant: a kind is one file and one line in that table.**
 //!
 //! ```
 //! let sts = registry::by_word("sts").expect("a built-in kind");
@@ -39,7 +37,7 @@ pub use check::MAX_ERRORS;
 pub use custom::{Catalogue, ConversionWebhook, CustomVersion, DEFINITIONS, Definition, version_rank};
 pub use kind::{ClusterView, Column, Kind, Scale, Scope, Strategy, Subresource};
 pub use kinds::{Allocations, KINDS, METRICS_KINDS, MetricsSource, REVIEW_KINDS, SCALE};
-// What the API itself looks up.
+// The kinds that the API server itself looks up.
 pub use kinds::{ENDPOINT_SLICE, NAMESPACE, NODE, POD, SECRET, SERVICE};
 pub use lookup::{
     GC_KINDS, GcKind, by_gvk, by_name, by_resource, encrypted_prefixes, key, metrics_source,

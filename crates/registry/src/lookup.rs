@@ -1,4 +1,4 @@
-//! Finds a kind by the words of paths, objects and people, and builds storage keys.
+//! Looks up kinds by URL path, GVK or user-supplied name, and builds storage keys.
 
 use std::sync::LazyLock;
 
@@ -7,18 +7,18 @@ use crate::kinds::{KINDS, METRICS_KINDS, MetricsSource, REVIEW_KINDS};
 use crate::semantics::GarbageCollectionPolicy;
 use crate::versions::VERSIONS;
 
-/// Every kind with a path: those that are stored, their second versions, and those that are answered.
+/// Returns every served kind, including additional versions and kinds that are not stored.
 pub fn served() -> impl Iterator<Item = &'static Kind> {
     primary_kinds().chain(VERSIONS.iter().map(|version| &version.served))
 }
 
-/// The kinds that have rules of their own: those that are stored, those that are answered, those that are measured.
+/// Returns the kinds that have their own strategy: stored, review and metrics kinds.
 fn primary_kinds() -> impl Iterator<Item = &'static Kind> {
     let reviews = REVIEW_KINDS.iter().map(|reviews| &reviews.kind);
     KINDS.iter().copied().chain(reviews).chain(METRICS_KINDS.iter().map(|metrics| &metrics.kind))
 }
 
-/// What a kind is measured of; `None` for the kinds that are not.
+/// Returns the source of a metrics kind, or `None` for other kinds.
 pub fn metrics_source(kind: &Kind) -> Option<MetricsSource> {
     let entry = METRICS_KINDS.iter().find(|metrics| std::ptr::eq(&raw const metrics.kind, kind));
     entry.map(|metrics| metrics.source)
@@ -30,15 +30,14 @@ pub fn by_resource(group: &str, version: &str, plural: &str) -> Option<&'static 
     primary_kinds().find(|k| k.plural == plural && k.group == group && k.version == version)
 }
 
-/// The kind of an object that says `apiVersion` and `kind`.
+/// Returns the kind with this `apiVersion` and `kind`.
 pub fn by_gvk(api_version: &str, kind: &str) -> Option<&'static Kind> {
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
     primary_kinds().find(|k| k.kind == kind && k.group == group && k.version == version)
 }
 
-/// The kind that a person means by `pods`, `pod`, `po`, `Pod`, `statefulsets.apps` or
-/// `statefulsets.v1.apps`, in any case. A word that several kinds share means the first in the table, as
-/// kubectl prefers the earlier group.
+/// Resolves a case-insensitive name such as `pods`, `pod`, `po`, `Pod`, `statefulsets.apps` or `statefulsets.v1.apps`.
+/// An ambiguous name resolves to the first registered kind, as kubectl prefers the earlier group.
 pub fn by_name(name: &str) -> Option<&'static Kind> {
     let name = name.to_lowercase();
     let (resource, rest) =
@@ -59,12 +58,12 @@ fn is_group(kind: &Kind, text: &str) -> bool {
         || after_version.is_some_and(|rest| rest.strip_prefix('.').unwrap_or(rest) == kind.group)
 }
 
-/// A kind whose objects the garbage collector looks at.
+/// A kind that the garbage collector monitors.
 #[derive(Clone, Copy, Debug)]
 pub struct GcKind {
     /// `apiVersion` and `kind`.
     pub name: (&'static str, &'static str),
-    /// Whether its objects lie in namespaces.
+    /// Whether the kind is namespaced.
     pub is_namespaced: bool,
 }
 
@@ -73,7 +72,7 @@ pub static GC_KINDS: LazyLock<Vec<GcKind>> = LazyLock::new(|| {
     let supports_gc =
         |kind: &&&Kind| kind.semantics.garbage_collection != GarbageCollectionPolicy::Unsupported;
     let to_gc_kind = |kind: &&Kind| GcKind {
-        // Made once, and as long-lived as the table.
+        // Leaked once; it lives as long as the static.
         name: (kind.api_version().leak(), kind.kind),
         is_namespaced: kind.scope == Scope::Namespaced,
     };
@@ -86,7 +85,7 @@ pub fn storage_prefix(kind: &Kind) -> String {
     format!("/{group}/{}/", kind.plural)
 }
 
-/// The storage prefixes of the kinds whose objects lie encrypted.
+/// Returns the storage prefixes of the kinds that are encrypted at rest.
 pub fn encrypted_prefixes() -> Vec<String> {
     KINDS.iter().filter(|kind| kind.semantics.is_encrypted).map(|kind| storage_prefix(kind)).collect()
 }
@@ -96,22 +95,22 @@ pub fn namespace_prefix(kind: &Kind, namespace: &str) -> String {
     format!("{}{namespace}/", storage_prefix(kind))
 }
 
-/// The same by the name that quotas have for a kind: `/apps/deployments/default/` for `deployments.apps`.
+/// Returns the storage prefix for a quota resource name: `/apps/deployments/default/` for `deployments.apps`.
 pub fn resource_prefix(resource: &str, namespace: &str) -> String {
     let (plural, group) = resource.split_once('.').unwrap_or((resource, "core"));
     format!("/{group}/{plural}/{namespace}/")
 }
 
-/// The namespace of what lies under a storage key, and the name of its kind: `default` and `deployments.apps`. Nothing
-/// for what lies in no namespace.
+/// Parses a storage key into its namespace and resource, such as `default` and `deployments.apps`. Returns `None` for
+/// cluster-scoped objects.
 pub fn namespace_and_resource(key: &str) -> Option<(&str, String)> {
     let mut parts = key.strip_prefix('/')?.splitn(4, '/');
     let (group, plural, namespace, _name) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
     Some((namespace, if group == "core" { plural.to_owned() } else { format!("{plural}.{group}") }))
 }
 
-/// The storage key of one object: `/core/pods/default/web-0`, or `/core/nodes/n1` for a cluster-scoped kind,
-/// whatever `namespace` says.
+/// Returns an object's storage key, such as `/core/pods/default/web-0`. Cluster-scoped kinds ignore `namespace`:
+/// `/core/nodes/n1`.
 pub fn key(kind: &Kind, namespace: &str, name: &str) -> String {
     match kind.scope {
         Scope::Cluster => format!("{}{name}", storage_prefix(kind)),

@@ -1,5 +1,4 @@
-//! What is checked of every object's `metadata`, whatever its kind
-//! (`k8s.io/apimachinery/pkg/api/validation/objectmeta.go`).
+//! Validation of `metadata` for all kinds (`k8s.io/apimachinery/pkg/api/validation/objectmeta.go`).
 
 use apimachinery::annotations::{LAST_APPLIED, MAX_BYTES};
 use apimachinery::field::{FieldError, Path};
@@ -11,8 +10,8 @@ use crate::check::{self, ErrorList, Errors};
 use crate::kind::Kind;
 use crate::value::{boolean, entries, items, list_in, text};
 
-/// What is wrong with the metadata of an object of the kind: its name, labels, annotations, owners and
-/// finalizers. Whether it must have a namespace is the handlers' business: they know the path.
+/// Validates an object's name, labels, annotations, owner references and finalizers. The handlers validate the
+/// namespace, because they know the request path.
 pub fn validate_object_meta(kind: &Kind, object: &Value) -> Vec<FieldError> {
     let path = Path::new("metadata");
     let mut errors = Errors::new();
@@ -39,8 +38,7 @@ pub fn validate_object_meta(kind: &Kind, object: &Value) -> Vec<FieldError> {
     errors
 }
 
-/// What is wrong with changing the metadata of `old` to that of `new`. The handlers keep what clients
-/// cannot write; this looks at what they can.
+/// Validates a metadata update. Covers client-writable fields; the handlers preserve the others.
 pub fn validate_object_meta_update(new: &Value, old: &Value) -> Vec<FieldError> {
     let path = Path::new("metadata");
     let mut errors = Errors::new();
@@ -67,7 +65,7 @@ pub fn validate_object_meta_update(new: &Value, old: &Value) -> Vec<FieldError> 
     errors
 }
 
-/// Annotations: keys and total size. Used for objects and for pod templates.
+/// Validates annotation keys and total size, for objects and pod templates.
 pub(crate) fn validate_annotations(errors: &mut Errors, path: &Path, annotations: &Value) {
     let mut total = 0;
     for (key, value) in entries(annotations) {
@@ -109,14 +107,14 @@ fn validate_owner_references(errors: &mut Errors, path: &Path, references: &Valu
             }
         }
         if reference["apiVersion"] == "v1" && reference["kind"] == "Event" {
-            // Upstream: `BannedOwners`. Events are forgotten, and would take all with them.
+            // Upstream: `BannedOwners`. Events expire, and their dependents would be garbage collected.
             let message = "/v1, Kind=Event is disallowed from being an owner";
             errors.add(FieldError::invalid(path, reference.clone(), message));
         }
         if boolean(&reference["controller"]) {
             let name = text(&reference["name"]);
             match controller {
-                // Each would tell of the whole list again.
+                // Report this only once, because each error includes the whole list.
                 Some(_) if std::mem::replace(&mut already_reported, true) => {}
                 Some(first) => errors.add(FieldError::invalid(
                     path,
@@ -167,7 +165,7 @@ fn validate_finalizers(errors: &mut Errors, kind: &Kind, path: &Path, finalizers
     }
 }
 
-/// Adds a finalizer that is not there yet.
+/// Adds a finalizer unless it is already present.
 pub(crate) fn add_finalizer(object: &mut Value, finalizer: &str) {
     if let Some(list) = list_in(object.meta_mut(), "finalizers")
         && !list.iter().any(|f| f == finalizer)

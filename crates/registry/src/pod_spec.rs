@@ -1,5 +1,5 @@
-//! `core/v1` PodSpec, which pods and the templates of workloads share: its defaults, its validation and
-//! what stead does not act on yet.
+//! Defaulting, validation and unsupported-field warnings for the `core/v1` PodSpec, shared by pods and workload
+//! templates.
 
 mod containers;
 mod defaults;

@@ -1,4 +1,4 @@
-//! What the kinds' table rows have in common: columns, names, ages, lists that are cut short.
+//! Helpers for table output: common columns, names, ages and abbreviated lists.
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::time;
@@ -8,11 +8,11 @@ use serde_json::Value;
 use crate::kind::Column;
 use crate::value::{entries, items, text};
 
-/// What upstream prints for nothing.
+/// Upstream's placeholder for an empty value.
 pub(crate) const NONE: &str = "<none>";
-/// What upstream prints for a time that was never set.
+/// Upstream's placeholder for an unset time.
 pub(crate) const UNKNOWN: &str = "<unknown>";
-/// What upstream prints for a reference to nothing.
+/// Upstream's placeholder for an unset reference.
 pub(crate) const UNSET: &str = "<unset>";
 
 /// The columns of kinds that upstream has no printer for.
@@ -54,7 +54,7 @@ pub(crate) fn age(object: &Value, now: Timestamp) -> Value {
     since(object.meta_str("creationTimestamp"), now).into()
 }
 
-/// The time since a timestamp as people read it: `5d3h`; `<unknown>` when there is none.
+/// Formats the time since a timestamp, such as `5d3h`, or `<unknown>` if it is missing.
 pub(crate) fn since(timestamp: &str, now: Timestamp) -> String {
     time::parse(timestamp).map_or_else(|| UNKNOWN.to_owned(), |then| time::human_age(then, now))
 }

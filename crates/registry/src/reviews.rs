@@ -1,4 +1,4 @@
-//! What reviews ask and what they may not say (upstream: `pkg/registry/authorization`,
+//! Validation and status of authentication and authorization reviews (upstream: `pkg/registry/authorization`,
 //! `pkg/registry/authentication`, `pkg/apis/authorization/validation`).
 
 use apimachinery::field::{FieldError, Path};
@@ -13,41 +13,42 @@ use crate::kinds::REVIEW_KINDS;
 use crate::rbac::{Attributes, Decision, ResolvedRules, Rule};
 use crate::value::{is_empty, items, text};
 
-/// A kind that is answered and not stored.
+/// A create-only kind that returns a response and is never stored.
 pub struct ReviewKind {
-    /// Its names.
+    /// The registry entry.
     pub kind: Kind,
-    /// What it asks.
+    /// The type of review.
     pub review_type: ReviewType,
 }
 
-/// What a review asks.
+/// The type of a review request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReviewType {
-    /// Whose token it is.
+    /// TokenReview: authenticates a token.
     Token,
-    /// Who asks.
+    /// SelfSubjectReview: returns the caller's identity.
     SelfSubject,
-    /// Whether somebody may do something.
+    /// SubjectAccessReview: checks a given user's permission.
     SubjectAccess,
-    /// Whether the asker may do something.
+    /// SelfSubjectAccessReview: checks the caller's permission.
     SelfSubjectAccess,
-    /// All that the asker may do in a namespace.
+    /// SelfSubjectRulesReview: lists the caller's permissions in a namespace.
     SelfSubjectRules,
-    /// That a pod runs on a node: the same as its `/binding`, which says the pod in the path.
+    /// Binding: assigns a pod to a node, like the pod's `/binding` subresource.
     Binding,
 }
 
-/// What a kind asks; `None` for the kinds that are stored.
+/// Returns the kind's review type, or `None` for stored kinds.
 pub fn review_type(kind: &Kind) -> Option<ReviewType> {
     let same = |a: &&ReviewKind| a.kind.plural == kind.plural && a.kind.group == kind.group;
     REVIEW_KINDS.iter().find(same).map(|review| review.review_type)
 }
 
-/// Refuses a review that says too much, too little or both.
+/// Validates a review.
 ///
 /// # Errors
-/// 400 or 422, in upstream's words.
+///
+/// Returns 400 or 422 with upstream's messages.
 pub fn check(kind: &Kind, review_type: ReviewType, review: &Value, namespace: &str) -> Result<(), Status> {
     let spec = &review["spec"];
     let mut errors = Vec::new();
@@ -110,7 +111,7 @@ fn check_attributes(errors: &mut Vec<FieldError>, spec: &Value) {
     }
 }
 
-/// `validateFieldSelectorAttributes` and its like for labels.
+/// Validates a field or label selector (`validateFieldSelectorAttributes` and its label counterpart).
 fn check_selector(errors: &mut Vec<FieldError>, path: &Path, selector: &Value) {
     if !selector.is_object() {
         return;
@@ -129,7 +130,7 @@ fn check_selector(errors: &mut Vec<FieldError>, path: &Path, selector: &Value) {
         if is_empty(&requirement["key"]) {
             errors.add(FieldError::required(&field_path.child("key"), "must be specified"));
         }
-        // Operators that nobody knows yet are let through.
+        // Unknown operators are accepted.
         let (has_values, field_path) = (!is_empty(&requirement["values"]), field_path.child("values"));
         match text(&requirement["operator"]) {
             "In" | "NotIn" if !has_values => {
@@ -145,10 +146,10 @@ fn check_selector(errors: &mut Vec<FieldError>, path: &Path, selector: &Value) {
     }
 }
 
-/// The fields of which a review's field selector demands a value, with that value.
+/// Returns the equality requirements of a review's field selector, as (field, value).
 pub fn field_requirements(spec: &Value) -> Vec<(String, String)> {
     let selector = &spec["resourceAttributes"]["fieldSelector"];
-    // What cannot be read demands nothing.
+    // An invalid selector adds no requirements.
     let raw = Selector::parse(text(&selector["rawSelector"])).unwrap_or_default();
     let requirements = items(&selector["requirements"]).iter();
     let single = requirements.filter_map(|requirement| match items(&requirement["values"]) {
@@ -160,7 +161,7 @@ pub fn field_requirements(spec: &Value) -> Vec<(String, String)> {
     raw.exact_matches().into_iter().chain(single).collect()
 }
 
-/// What a review of access asks for, with its [`field_requirements`].
+/// Returns the attributes of an access review, given its [`field_requirements`].
 pub fn attributes<'a>(spec: &'a Value, fields: &'a [(String, String)]) -> Attributes<'a> {
     let (resource, non_resource) = (&spec["resourceAttributes"], &spec["nonResourceAttributes"]);
     if non_resource.is_object() {
@@ -183,7 +184,7 @@ pub fn attributes<'a>(spec: &'a Value, fields: &'a [(String, String)]) -> Attrib
     }
 }
 
-/// The status that tells a decision.
+/// Builds the status of an access review from a decision.
 pub fn access_review_status(decision: &Decision) -> Value {
     let mut status = json!({"allowed": decision.allowed});
     if !decision.reason.is_empty() {
@@ -195,7 +196,7 @@ pub fn access_review_status(decision: &Decision) -> Value {
     status
 }
 
-/// The status that tells all rules.
+/// Builds the status of a SelfSubjectRulesReview.
 pub fn rules_review_status(resolved: &ResolvedRules) -> Value {
     let select_rules = |paths: bool| -> Vec<Value> {
         let rules = resolved.rules.iter().filter(|rule| rule.non_resource_urls.is_empty() != paths);

@@ -1,41 +1,39 @@
-//! Where a kind is unlike most in what the API's verbs do: facts about the kind, which need no look at an object.
+//! Static per-kind settings for the behaviour of the API verbs.
 
-/// A kind names those that differ from [`Semantics::DEFAULT`].
+/// The REST semantics of a kind. Each kind overrides the fields that differ from [`Semantics::DEFAULT`].
 #[derive(Clone, Copy, Debug)]
 pub struct Semantics {
-    /// Whether the status that a client sends on create is kept, as upstream does for nodes, which tell
-    /// about themselves as they register.
+    /// Whether a status submitted on create is kept, as upstream does for registering nodes.
     pub keeps_status_on_create: bool,
-    /// Whether what is made of the object gets its annotations, so that a change of them raises the generation.
+    /// Whether dependents inherit the object's annotations, so that changing them increments the generation.
     pub propagates_annotations: bool,
-    /// Whether a put may leave out which version it replaces (upstream: `AllowUnconditionalUpdate`).
+    /// Whether a PUT may omit the resourceVersion (upstream: `AllowUnconditionalUpdate`).
     pub allows_unconditional_update: bool,
-    /// Whether a put makes what is not there (upstream: `AllowCreateOnUpdate`).
+    /// Whether a PUT creates a missing object (upstream: `AllowCreateOnUpdate`).
     pub allows_create_on_update: bool,
-    /// Fields that a write of the object leaves as they are, whatever it says of them, besides a status that has a
-    /// path of its own. Nobody comes to own them by it (upstream: `GetResetFields`).
+    /// Fields that an update ignores, in addition to a status subresource. The update's field manager does not gain
+    /// ownership of them (upstream: `GetResetFields`).
     pub reset_fields: &'static [&'static str],
-    /// Fields of the metadata that a write of `/status` leaves as they are, likewise.
+    /// Metadata fields that a `/status` update ignores.
     pub status_reset_metadata: &'static [&'static str],
-    /// The `Warning:` for a deletion that does not say what becomes of what the object owns.
+    /// The warning for a delete without a propagation policy.
     pub delete_warning: Option<&'static str>,
-    /// Whether objects lie encrypted in the store.
+    /// Whether objects are encrypted at rest.
     pub is_encrypted: bool,
-    /// Whether a delete is answered with the object that is gone, and not with a `Status` (upstream:
-    /// `ReturnDeletedObject`).
+    /// Whether a delete returns the deleted object rather than a `Status` (upstream: `ReturnDeletedObject`).
     pub returns_deleted_object: bool,
-    /// What becomes of the objects that this one owns (upstream: `DefaultGarbageCollectionPolicy`).
+    /// The default handling of dependents on delete (upstream: `DefaultGarbageCollectionPolicy`).
     pub garbage_collection: GarbageCollectionPolicy,
-    /// Whether [`Strategy::admit`](crate::Strategy::admit) gives addresses that no other object has. Handlers serialise
-    /// the writes of such a kind.
+    /// Whether [`Strategy::admit`](crate::Strategy::admit) allocates unique addresses. Handlers serialise the writes of
+    /// such a kind.
     pub allocates_addresses: bool,
-    /// Whether objects of this kind define kinds of their own. Handlers serialise their writes, too, and what a
-    /// definition has defined goes with it.
+    /// Whether objects of this kind define other kinds. Handlers serialise their writes, and deleting a definition
+    /// deletes its custom resources.
     pub defines_kinds: bool,
 }
 
 impl Semantics {
-    /// Those of most kinds.
+    /// The semantics of most kinds.
     pub const DEFAULT: Self = Self {
         keeps_status_on_create: false,
         propagates_annotations: false,
@@ -52,14 +50,13 @@ impl Semantics {
     };
 }
 
-/// What becomes of the objects that a deleted one owns, when who deletes it does not say
-/// (upstream: `rest.GarbageCollectionPolicy`).
+/// The handling of dependents if a delete has no propagation policy (upstream: `rest.GarbageCollectionPolicy`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GarbageCollectionPolicy {
-    /// They go afterwards.
+    /// Dependents are deleted in the background.
     DeleteDependents,
-    /// They stay.
+    /// Dependents are orphaned.
     OrphanDependents,
-    /// The garbage collector does not look at the kind: nobody owns anything through it.
+    /// The garbage collector ignores this kind.
     Unsupported,
 }

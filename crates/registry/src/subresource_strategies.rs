@@ -1,32 +1,31 @@
-//! Rules that one kind alone has, so that those of all kinds ([`crate::Strategy`]) can be read in one go.
+//! Strategies specific to one kind, kept separate so that [`crate::Strategy`] stays short.
 
 use apimachinery::field::FieldError;
 use jiff::Timestamp;
 use serde_json::Value;
 
-/// A pod's parts with a path of their own: `/ephemeralcontainers`, `/resize` and `/binding`.
+/// The pod subresources `/ephemeralcontainers`, `/resize` and `/binding`.
 pub trait PodSubresourceStrategy: Sync {
-    /// What is wrong with changing the `spec.ephemeralContainers` of `old` to those of `new`. `validate(new)` runs
-    /// as well.
+    /// Validates an update of `spec.ephemeralContainers`. `validate(new)` also runs.
     fn validate_ephemeral_containers(&self, _new: &Value, _old: &Value) -> Vec<FieldError> {
         Vec::new()
     }
 
-    /// Takes over what a write of `/resize` may change.
+    /// Copies the fields that `/resize` may change into the stored object.
     fn resize(&self, _stored: &mut Value, _submitted: &Value) {}
 
-    /// What of a spec such a write speaks of.
+    /// Returns the spec fields that a `/resize` request covers.
     fn resize_fields(&self, _submitted: &Value) -> Value {
         Value::Null
     }
 
-    /// What is wrong with changing `old` to `new` by a write of `/resize`. `validate(new)` runs as well.
+    /// Validates an update through `/resize`. `validate(new)` also runs.
     fn validate_resize(&self, _new: &Value, _old: &Value) -> Vec<FieldError> {
         Vec::new()
     }
 
-    /// Sets `spec.nodeName` and what goes with it from a `v1.Binding` and its `node`, if that is known. The error is
-    /// the sentence of a 409.
+    /// Sets `spec.nodeName` and related fields from a `v1.Binding` and its `node`, if known. The error is the message
+    /// of a 409 response.
     fn bind(
         &self,
         _object: &mut Value,
@@ -38,22 +37,21 @@ pub trait PodSubresourceStrategy: Sync {
     }
 }
 
-/// How a namespace ends: it stays until somebody has emptied it, and says so through `/finalize`.
+/// Namespace finalization: a namespace remains until a controller has deleted its contents and calls `/finalize`.
 pub trait FinalizeStrategy: Sync {
     /// Called when a delete marks the object with a deletionTimestamp: a namespace turns `Terminating`.
     fn mark_terminating(&self, _object: &mut Value) {}
 
-    /// Whether something besides `metadata.finalizers` keeps a terminating object: a namespace's
-    /// `spec.finalizers`.
+    /// Returns whether `spec.finalizers` blocks the removal of a terminating object.
     fn has_spec_finalizers(&self, _object: &Value) -> bool {
         false
     }
 
-    /// Takes over what a put to `/finalize` may write.
+    /// Copies the fields that a PUT to `/finalize` may change.
     fn finalize(&self, _stored: &mut Value, _submitted: &Value) {}
 }
 
-/// What all other kinds have.
+/// The default strategy for all other kinds.
 pub(crate) struct NoSubresources;
 
 impl PodSubresourceStrategy for NoSubresources {}

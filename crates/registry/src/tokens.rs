@@ -1,5 +1,5 @@
-//! What service-account tokens say and what they are bound to (upstream: `pkg/serviceaccount/claims.go`,
-//! `pkg/registry/core/serviceaccount/storage/token.go`). Signing is the API server's.
+//! Claims and object bindings of service account tokens (upstream: `pkg/serviceaccount/claims.go`,
+//! `pkg/registry/core/serviceaccount/storage/token.go`). The API server signs them.
 
 use apimachinery::field::{FieldError, Path};
 use apimachinery::meta::ObjectExt;
@@ -16,31 +16,30 @@ use crate::lookup::by_resource;
 use crate::rbac::service_account_user;
 use crate::value::{default_to, items, number, object, text};
 
-/// How long a token is good for when the request does not say, in seconds.
+/// The default token lifetime, in seconds.
 const DEFAULT_SECONDS: i64 = 3600;
-/// The shortest and the longest life that can be asked for, in seconds.
+/// The minimum and maximum lifetime that can be requested, in seconds.
 const MIN_SECONDS: i64 = 600;
 const MAX_SECONDS: i64 = 1 << 32;
-/// The life that admission asks for pods. Programs that read such a token once and never again are forgiven: it is
-/// good for [`EXTENDED_SECONDS`], and says since when it should have been read again (`warnafter`).
+/// The lifetime that admission requests for pod tokens. For clients that never reload them, such tokens are valid for
+/// [`EXTENDED_SECONDS`] and carry the nominal expiry in `warnafter`.
 pub const POD_SECONDS: i64 = 3607;
 const EXTENDED_SECONDS: i64 = 365 * 24 * 3600;
-/// What clocks may differ, and how long a token outlives what it is bound to.
+/// The allowed clock skew, and the time for which a token outlives its bound object's deletion timestamp.
 const LEEWAY: SignedDuration = SignedDuration::from_secs(60);
-/// The annotation of a Secret with a token, with the name of the account that it is for.
+/// The annotation that names a token Secret's service account.
 pub(crate) const ACCOUNT_NAME_ANNOTATION: &str = "kubernetes.io/service-account.name";
-/// The claim by which a token that lies in a Secret is known, with the Secret's name. Such a token is good as long as
-/// it lies there.
+/// The claim that marks a legacy token and names its Secret. The token is valid as long as the Secret contains it.
 const SECRET_NAME_CLAIM: &str = "kubernetes.io/serviceaccount/secret.name";
-/// The label of a Secret whose token is not to be good any more, and since when.
+/// The Secret label with the date on which its token was invalidated.
 const INVALID_SINCE: &str = "kubernetes.io/legacy-token-invalid-since";
-/// The claim with what is Kubernetes' own.
+/// The key of the Kubernetes-specific claims.
 const PRIVATE_CLAIM: &str = "kubernetes.io";
-/// The plurals of what a token can be bound to, with the claim that names it.
+/// The objects that a token can be bound to, as (kind, resource, claim).
 const BINDABLE_KINDS: [(&str, &str, &str); 3] =
     [("Pod", "pods", "pod"), ("Secret", "secrets", "secret"), ("Node", "nodes", "node")];
 
-/// Fills in what a TokenRequest leaves out: its audience is the API then.
+/// Applies TokenRequest defaults. The default audience is the API server.
 pub fn set_defaults(request: &mut Value, namespace: &str, name: &str, api: &str) {
     for (field, value) in [("name", name), ("namespace", namespace)] {
         default_to(request.meta_mut(), field, value);
@@ -53,10 +52,11 @@ pub fn set_defaults(request: &mut Value, namespace: &str, name: &str, api: &str)
     }
 }
 
-/// Refuses a TokenRequest that does not fit its path, or asks for too much.
+/// Validates a TokenRequest's lifetime, and its metadata against the request path.
 ///
 /// # Errors
-/// 422, in upstream's words.
+///
+/// Returns 422 with upstream's messages.
 pub fn check(request: &Value, namespace: &str, name: &str) -> Result<(), Status> {
     let metadata = Path::new("metadata");
     let mut errors = Vec::new();
@@ -84,18 +84,19 @@ pub fn check(request: &Value, namespace: &str, name: &str) -> Result<(), Status>
     Err(Status::invalid("TokenRequest.authentication.k8s.io", "", &errors))
 }
 
-/// What a token is to be bound to.
+/// The object to bind a token to.
 pub struct BindTarget {
-    /// Its kind.
+    /// The object's kind.
     pub kind: &'static Kind,
-    /// Its name.
+    /// The object's name.
     pub name: String,
 }
 
-/// What a TokenRequest binds its token to, if to anything.
+/// Resolves a TokenRequest's `boundObjectRef`, if set.
 ///
 /// # Errors
-/// 400 for what no token is bound to.
+///
+/// Returns 400 if tokens cannot be bound to that kind.
 pub fn bind_target(request: &Value) -> Result<Option<BindTarget>, Status> {
     let reference = &request["spec"]["boundObjectRef"];
     if !reference.is_object() {
@@ -111,10 +112,11 @@ pub fn bind_target(request: &Value) -> Result<Option<BindTarget>, Status> {
     Ok(Some(BindTarget { kind: target_kind, name: text(&reference["name"]).to_owned() }))
 }
 
-/// Refuses to bind a token of `account` to what is another's, or not what was meant.
+/// Checks that a token for `account` may be bound to `object`.
 ///
 /// # Errors
-/// 400 for a pod of another account, 409 for an object with another uid.
+///
+/// Returns 400 for a pod of another service account, or 409 for a UID mismatch.
 pub fn check_bound(request: &Value, account: &str, object: &Value) -> Result<(), Status> {
     let reference = &request["spec"]["boundObjectRef"];
     let kind = text(&reference["kind"]);
@@ -134,25 +136,25 @@ pub fn check_bound(request: &Value, account: &str, object: &Value) -> Result<(),
     Ok(())
 }
 
-/// What goes into a token.
+/// The inputs for issuing a token.
 pub struct TokenParams<'a> {
-    /// The TokenRequest, complete.
+    /// The defaulted TokenRequest.
     pub request: &'a Value,
     /// The ServiceAccount.
     pub account: &'a Value,
-    /// What the token is bound to.
+    /// The object that the token is bound to.
     pub bound_object: Option<&'a Value>,
-    /// The node of the pod that it is bound to.
+    /// The node of the bound pod.
     pub node: Option<&'a Value>,
-    /// The token's own id.
+    /// The token ID (`jti`).
     pub id: String,
-    /// Who signs it, which is the API's audience too.
+    /// The issuer, which is also the API server's audience.
     pub issuer: &'a str,
-    /// The time.
+    /// The time of issue.
     pub now: Timestamp,
 }
 
-/// The claims of a token, and when whoever has it is to ask for another.
+/// Returns a token's claims and the time by which the client should renew it.
 pub fn claims(params: &TokenParams<'_>) -> (Value, Timestamp) {
     let (spec, now) = (&params.request["spec"], params.now.as_second());
     let requested = number(&spec["expirationSeconds"]);
@@ -184,7 +186,7 @@ pub fn claims(params: &TokenParams<'_>) -> (Value, Timestamp) {
     (claims, renew)
 }
 
-/// The claims of a token that is good for as long as the Secret that holds it is there.
+/// Returns the claims of a legacy token, which is valid as long as its Secret exists.
 pub fn legacy_claims(account: &Value, secret: &Value, id: String, issuer: &str, now: Timestamp) -> Value {
     let bound_object = json!({"kind": "Secret", "apiVersion": "v1", "name": secret.name()});
     let spec =
@@ -196,32 +198,33 @@ pub fn legacy_claims(account: &Value, secret: &Value, id: String, issuer: &str, 
     claims
 }
 
-/// An object that must still be there for a token to be good.
+/// An object that must exist for a token to be valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BoundObjectRef {
     /// `serviceaccounts`, `pods`, `secrets` or `nodes`.
     pub plural: &'static str,
-    /// Its namespace; empty for nodes.
+    /// The object's namespace; empty for nodes.
     pub namespace: String,
-    /// Its name.
+    /// The object's name.
     pub name: String,
-    /// Its uid.
+    /// The object's UID.
     pub uid: String,
-    /// The account whose token must lie in it: of a Secret that holds one.
+    /// For a legacy token Secret, the service account whose token it must contain.
     legacy_account: Option<String>,
 }
 
-/// What a token that is signed by us says, at the time `now`: what it hangs on.
+/// Validates the claims of a verified token at `now` and returns the objects that it is bound to.
 ///
 /// # Errors
-/// Why the token is no good, in upstream's words.
+///
+/// Returns upstream's message if the token is expired or inconsistent.
 pub fn bound_object_refs(claims: &Value, now: Timestamp) -> Result<Vec<BoundObjectRef>, String> {
     let time = |claim: &str| claims[claim].as_i64().unwrap_or_default();
     if now.as_second() > time("exp") + LEEWAY.as_secs() {
         return Err("service account token has expired".to_owned());
     }
-    // One that is not good yet was made here all the same, before the clock was set back: what runs must not wait until
-    // then.
+    // Ignore `nbf`: such a token was issued here before the clock was set back, and running pods must not be locked
+    // out.
     let private = &claims[PRIVATE_CLAIM];
     let namespace = text(&private["namespace"]);
     let make_ref = |plural: &'static str, claim: &str| {
@@ -238,7 +241,7 @@ pub fn bound_object_refs(claims: &Value, now: Timestamp) -> Result<Vec<BoundObje
     };
     let mut refs = vec![make_ref("serviceaccounts", "serviceaccount")];
     for (_, plural, claim) in BINDABLE_KINDS {
-        // The node of a pod is told and not held to.
+        // The node claim of a pod-bound token is informational and not enforced.
         let is_informational = claim == "node" && private["pod"].is_object();
         if private[claim].is_object() && !is_informational {
             refs.push(make_ref(plural, claim));
@@ -253,10 +256,11 @@ pub fn bound_object_refs(claims: &Value, now: Timestamp) -> Result<Vec<BoundObje
 }
 
 impl BoundObjectRef {
-    /// Whether `stored` (`None`: nothing) is the object that `token` hangs on.
+    /// Checks that the stored object (`None` if missing) is still the one that `token` is bound to.
     ///
     /// # Errors
-    /// Why it is not, in upstream's words.
+    ///
+    /// Returns upstream's message if it was deleted or replaced.
     pub fn check(&self, stored: Option<&Value>, token: &str, now: Timestamp) -> Result<(), String> {
         let is_account = self.plural == "serviceaccounts";
         let not_found = || {
@@ -291,7 +295,7 @@ impl BoundObjectRef {
     }
 }
 
-/// What a token tells of its bearer besides name, groups and the account's uid, as a user's `extra`.
+/// Returns the user's `extra` attributes from the token's claims.
 pub fn extra(claims: &Value) -> Vec<(String, String)> {
     let private = &claims[PRIVATE_CLAIM];
     let mut extra = Vec::new();
@@ -311,7 +315,8 @@ pub fn extra(claims: &Value) -> Vec<(String, String)> {
     extra
 }
 
-/// Whether a Secret still holds the token, for the same account (upstream: `pkg/serviceaccount/legacy.go`).
+/// Checks that the Secret still contains the token for the same service account (upstream:
+/// `pkg/serviceaccount/legacy.go`).
 fn check_legacy_secret(token: &str, account: &str, secret: &Value) -> Result<(), String> {
     let stored = BASE64_STANDARD.decode(text(&secret["data"]["token"])).unwrap_or_default();
     if stored != token.as_bytes() {

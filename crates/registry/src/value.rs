@@ -1,5 +1,5 @@
-//! Reading and filling in JSON objects without ever panicking on one of the wrong shape: the schema check
-//! runs before, but nothing here relies on it. Reading goes by `value["a"]["b"]`, which is null when absent.
+//! JSON accessors and defaulting helpers that never panic on an unexpected shape, even though schema validation runs
+//! first. Indexing as in `value["a"]["b"]` yields null for absent fields.
 
 use serde_json::{Map, Value};
 
@@ -28,8 +28,8 @@ pub(crate) fn entries(value: &Value) -> impl Iterator<Item = (&String, &Value)> 
     value.as_object().into_iter().flatten()
 }
 
-/// Whether the value says nothing: absent, null, or an empty text, list or map. Upstream's omitempty drops
-/// these, and its semantic equality takes them for equal.
+/// Returns whether the value is null or an empty string, list or map. Upstream's omitempty drops these, and its
+/// semantic equality treats them as equal.
 pub(crate) fn is_empty(value: &Value) -> bool {
     match value {
         Value::Null => true,
@@ -40,12 +40,12 @@ pub(crate) fn is_empty(value: &Value) -> bool {
     }
 }
 
-/// The object under `key` to write to, made when absent; `None` when something else stands there.
+/// Returns the mutable object under `key`, creating it if absent. Returns `None` if the value has another type.
 pub(crate) fn object<'a>(parent: &'a mut Value, key: &str) -> Option<&'a mut Map<String, Value>> {
     object_in(parent.as_object_mut()?, key)
 }
 
-/// As [`object`], in a map.
+/// Like [`object`], but takes a map.
 pub(crate) fn object_in<'a>(
     parent: &'a mut Map<String, Value>,
     key: &str,
@@ -57,7 +57,7 @@ pub(crate) fn object_in<'a>(
     value.as_object_mut()
 }
 
-/// Makes `key` say what `value` says; nothing, when that is null.
+/// Sets `key` to `value`, or removes it if `value` is null.
 pub(crate) fn set_or_remove(map: &mut Map<String, Value>, key: &str, value: &Value) {
     if value.is_null() {
         map.remove(key);
@@ -66,14 +66,14 @@ pub(crate) fn set_or_remove(map: &mut Map<String, Value>, key: &str, value: &Val
     }
 }
 
-/// Sets a field, whatever stood there.
+/// Sets a field, replacing any existing value.
 pub(crate) fn set(parent: &mut Value, key: &str, value: impl Into<Value>) {
     if let Some(map) = parent.as_object_mut() {
         map.insert(key.to_owned(), value.into());
     }
 }
 
-/// The list under `key` to write to, made when absent; `None` when something else stands there.
+/// Returns the mutable list under `key`, creating it if absent. Returns `None` if the value has another type.
 pub(crate) fn list_in<'a>(parent: &'a mut Map<String, Value>, key: &str) -> Option<&'a mut Vec<Value>> {
     let value = parent.entry(key).or_insert(Value::Null);
     if value.is_null() {
@@ -82,7 +82,7 @@ pub(crate) fn list_in<'a>(parent: &'a mut Map<String, Value>, key: &str) -> Opti
     value.as_array_mut()
 }
 
-/// The items of the list under `key` that are objects, to write to.
+/// Iterates mutably over the objects in the list under `key`.
 pub(crate) fn objects_mut<'a>(
     parent: &'a mut Map<String, Value>,
     key: &str,
@@ -129,7 +129,7 @@ pub(crate) fn semantic_eq(a: &Value, b: &Value) -> bool {
     }
 }
 
-/// Whether the value holds nothing at any depth: what absence means the same as.
+/// Returns whether the value is recursively empty, and so equivalent to an absent one.
 fn is_blank(value: &Value) -> bool {
     match value {
         Value::Object(map) => map.values().all(is_blank),

@@ -1,5 +1,5 @@
-//! Kinds that upstream serves in a second version too. There is one object in the store, of the kind in
-//! [`crate::KINDS`]; it is converted as it comes and goes. A second version is one file and one line.
+//! Additional API versions of built-in kinds. Objects are stored as the kind in [`crate::KINDS`] and converted in
+//! requests and responses. Each version has one file and one entry here.
 
 use apimachinery::field::FieldError;
 use apimachinery::meta::ObjectExt;
@@ -15,16 +15,15 @@ mod events_v1;
 
 /// A second version of a kind.
 pub struct Version {
-    /// How the kind is called in this version. It has the rules of the stored kind, which never see an object of
-    /// this version.
+    /// The kind as served in this version. It uses the stored kind's strategy, which only sees converted objects.
     pub served: Kind,
     /// The kind that is stored.
     pub stored: &'static Kind,
-    /// Fields that selectors ask for in this version, and what the stored kind calls them; all that may be asked.
+    /// All field selector labels of this version, each with its name in the stored version.
     pub field_labels: &'static [(&'static str, &'static str)],
     to_stored: fn(&mut Map<String, Value>),
     from_stored: fn(&mut Map<String, Value>),
-    /// What is wrong with a new object of this version, in the form that is stored, beside the stored kind's rules.
+    /// Version-specific validation on create, applied to the converted object in addition to the stored kind's rules.
     check_new: fn(&Value) -> Vec<FieldError>,
 }
 
@@ -45,12 +44,13 @@ impl Version {
         }
     }
 
-    /// Refuses a new object as this version does. It is in the form that is stored. Of changes no version says more
-    /// than the stored kind: upstream means to keep most of an event of `events.k8s.io/v1` as it is, but compares it
-    /// with itself (`pkg/registry/core/event/strategy.go`), and clients change its note.
+    /// Applies this version's create validation to an already converted object. Updates have no extra validation:
+    /// upstream intends most of an `events.k8s.io/v1` Event to be immutable but compares it with itself
+    /// (`pkg/registry/core/event/strategy.go`), and clients do change its note.
     ///
     /// # Errors
-    /// 422.
+    ///
+    /// Returns 422 if the object is invalid.
     pub fn check(&self, new: &Value) -> Result<(), Status> {
         let errors = (self.check_new)(new);
         if errors.is_empty() {
@@ -68,7 +68,7 @@ impl Version {
     }
 }
 
-/// Gives a field another name.
+/// Renames a field.
 fn rename(fields: &mut Map<String, Value>, from: &str, to: &str) {
     if let Some(value) = fields.remove(from) {
         fields.insert(to.to_owned(), value);

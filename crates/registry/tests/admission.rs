@@ -1,5 +1,4 @@
-//! What admission plugins say of writes that are right in themselves, as data (`admission/`): what they forbid and in
-//! which words, of what they warn, and what they fill in.
+//! Data-driven tests (`admission/`) of admission plugins on valid writes: rejection messages, warnings and defaults.
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::patch::merge;
@@ -11,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::common::{created, documents, kind, sample};
 
-/// The objects that a decision may see, by plural.
+/// The objects visible to a plugin, keyed by plural resource name.
 struct FakeCluster<'a>(&'a Value, &'static [&'static str]);
 
 impl ClusterView for FakeCluster<'_> {
@@ -25,7 +24,7 @@ impl ClusterView for FakeCluster<'_> {
     }
 }
 
-/// What all plugins say together: refusals begin with `forbidden: `, and what is for the log with `log: `.
+/// Runs all plugins and returns their messages. Rejections start with `forbidden: `, and audit messages with `log: `.
 fn run_admission(
     kind: &Kind,
     subresource: &str,
@@ -72,12 +71,12 @@ struct LimitRangeSuite {
 struct RangeCase {
     #[serde(default = "pods")]
     plural: String,
-    /// What is changed of the sample, in its spec.
+    /// A merge patch for the sample's spec.
     spec: Value,
-    /// What the pod's annotation says has been filled in.
+    /// The defaults expected in the pod's LimitRanger annotation.
     #[serde(default)]
     filled: String,
-    /// The `resources` of all containers after that.
+    /// The expected `resources` of all containers after defaulting.
     #[serde(default)]
     resources: Value,
     #[serde(default)]
@@ -141,7 +140,7 @@ fn limit_range_applies_to_resize_but_not_other_updates() {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Control {
-    /// The row of the standards' table.
+    /// The name of the control in the Pod Security Standards.
     control: String,
     cases: Vec<ControlCase>,
 }
@@ -149,20 +148,20 @@ struct Control {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ControlCase {
-    /// As of which version; the latest.
+    /// The policy version. Defaults to `latest`.
     #[serde(default = "latest")]
     version: String,
-    /// What is changed of a pod that may do nothing: in its spec, in its one container, in its annotations.
+    /// Patches for a restricted pod: its spec, its only container and its annotations.
     #[serde(default)]
     spec: Value,
     #[serde(default)]
     container: Value,
     #[serde(default)]
     annotations: Value,
-    /// What baseline forbids; nothing when it is empty.
+    /// The expected violation at the baseline level, or empty for none.
     #[serde(default)]
     baseline: String,
-    /// What restricted forbids, where that is not the same.
+    /// The expected violation at the restricted level, if it differs from baseline.
     restricted: Option<String>,
 }
 
@@ -170,7 +169,7 @@ fn latest() -> String {
     "latest".to_owned()
 }
 
-/// The value with what a case says about it.
+/// Applies the merge patch `change` unless it is null.
 fn patched(mut value: Value, change: &Value) -> Value {
     if !change.is_null() {
         merge::apply(&mut value, change);
@@ -178,7 +177,7 @@ fn patched(mut value: Value, change: &Value) -> Value {
     value
 }
 
-/// A pod that the strictest standard lets in.
+/// Builds a pod that meets the restricted level, then applies the case's patches.
 fn restricted_pod(case: &ControlCase) -> Value {
     let context = json!({"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}});
     let container = json!({"name": "a", "image": "busybox", "securityContext": context});
@@ -252,7 +251,7 @@ fn each_pod_security_mode_has_its_own_label() {
         messages(json!({label("audit"): "baseline"})),
         [format!("log: would violate PodSecurity \"baseline:latest\": {host}")]
     );
-    // What cannot be read counts as the strictest.
+    // An invalid level is treated as restricted.
     let messages = messages(json!({label("enforce"): "severe"}));
     assert!(
         messages[0].starts_with("forbidden: violates PodSecurity \"restricted:latest\": host namespaces"),

@@ -1,5 +1,5 @@
-//! What is filled in, as data: each file of `defaults/` holds pairs of documents, an object as it is sent and
-//! the same as it is stored. `UPDATE_GOLDEN=1` writes the second of each pair anew; read the difference.
+//! Golden tests of defaulting. Each file in `defaults/` holds pairs of documents: an object as sent and as stored.
+//! `UPDATE_GOLDEN=1` regenerates the second of each pair; review the diff.
 
 use std::fmt::Write as _;
 use std::{env, fs};

@@ -1,4 +1,4 @@
-//! What an eviction needs and costs, case by case.
+//! Tests of how evictions check and update PodDisruptionBudgets.
 
 use apimachinery::patch::merge;
 use jiff::Timestamp;

@@ -1,4 +1,4 @@
-//! What the registry says about kinds, as data. One program: built and linked once.
+//! Data-driven tests of the registry. They share one binary, so it is built and linked once.
 
 mod admission;
 mod common;

@@ -1,4 +1,4 @@
-//! The authorizer against a naive reading of the rules, and the default roles as upstream's are known to be.
+//! Compares the authorizer with a naive reference implementation, and the default roles with upstream's.
 
 use proptest::prelude::*;
 use registry::rbac::{Attributes, Policy, Rule, Subject, defaults, reconcile::reconcile, uncovered};
@@ -27,7 +27,7 @@ fn rule() -> impl Strategy<Value = Value> {
     )
 }
 
-/// kind, namespace, name, content: an object of the group.
+/// An RBAC object: kind, namespace, name and content.
 type Object = (&'static str, String, String, Value);
 
 fn role() -> impl Strategy<Value = Object> {
@@ -78,7 +78,7 @@ fn matches_entry(list: &Value, value: &str) -> bool {
     strings(list).iter().any(|entry| *entry == "*" || *entry == value)
 }
 
-/// What the documentation says that a rule allows, read as it stands there.
+/// Returns whether a rule allows the request, following the documentation literally.
 fn naive_rule(rule: &Value, request: &Attributes<'_>) -> bool {
     if !matches_entry(&rule["verbs"], request.verb) {
         return false;
@@ -167,7 +167,7 @@ proptest! {
         let requester = Subject { name: &user, groups: &groups };
         let mut authorizer = policy(&objects);
         prop_assert_eq!(authorizer.decide(requester, &request).allowed, naive_authorize(&objects, &user, &groups, &request));
-        // All rules that somebody has say the same, and an object that goes takes its rules along.
+        // `rules_for` agrees with the decision, and deleting an object removes its rules.
         let granted = authorizer.rules_for(requester, &namespace);
         prop_assert_eq!(granted.rules.iter().any(|rule| rule.allows(&request)), authorizer.decide(requester, &request).allowed);
         if !objects.is_empty() {
@@ -225,7 +225,7 @@ fn default_roles_match_upstream_permissions() {
     assert!(!is_allowed("system:kube-scheduler", &[], "create", "", "pods"));
     assert!(is_allowed("system:kube-controller-manager", &[], "watch", "any.group", "things"));
     assert!(!is_allowed("system:kube-controller-manager", &[], "delete", "", "pods"));
-    // What nodes may do, the Node authorizer says.
+    // Nodes are authorized by the Node authorizer, not by RBAC.
     assert!(!is_allowed("system:node:n1", &["system:nodes"], "patch", "", "pods/status"));
     assert!(!is_allowed("system:node:n1", &["system:nodes"], "update", "", "secrets"));
     let controller = "system:serviceaccount:kube-system:statefulset-controller";
@@ -288,7 +288,7 @@ fn upstream_controller_roles_exist_and_stead_roles_use_own_prefix() {
     assert_eq!(reader["metadata"]["namespace"], "kube-system");
     assert_eq!(reader["subjects"].as_array().map(Vec::len), Some(2));
     assert_eq!(names("Role").len(), 7);
-    // Nobody is in it: nodes are asked about by themselves.
+    // The binding has no subjects, because the Node authorizer handles nodes.
     let nodes =
         objects.iter().find(|o| o["kind"] == "ClusterRoleBinding" && o["metadata"]["name"] == "system:node");
     assert!(nodes.expect("as upstream").get("subjects").is_none());

@@ -1,6 +1,6 @@
-//! What is refused and in which words, as data. Each document of `refusals/` names a kind and changes to make
-//! to its sample: merge patches, or JSON patches where a list's item changes. `made` are refused on create,
-//! `changed` on update of the stored sample, `reported` on a write of its status.
+//! Data-driven tests of validation errors. Each document in `refusals/` names a kind and patches for its sample: merge
+//! patches, or JSON patches to change a list item. `made` cases are validated on create, `changed` on update and
+//! `reported` on status update.
 
 use apimachinery::field::FieldError;
 use apimachinery::patch::{json as json_patch, merge};
@@ -27,12 +27,12 @@ struct Suite {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Case {
-    /// What happened to the sample before the change.
+    /// A patch applied to the sample before the change.
     #[serde(default)]
     given: Value,
     /// The change.
     when: Value,
-    /// The refusals, all of them.
+    /// All expected errors.
     then: Vec<String>,
 }
 

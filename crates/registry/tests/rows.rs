@@ -31,7 +31,7 @@ fn rows_match_upstream_printers() {
         assert_eq!(row, case.then, "{} {}", case.plural, case.given);
     }
     let covered: BTreeSet<&str> = cases.iter().map(|case| case.plural.as_str()).collect();
-    // Those with nothing but a name and an age need none.
+    // Kinds with only Name and Age columns need no test case.
     let with_custom_columns =
         KINDS.iter().filter(|kind| kind.strategy.columns().len() > 2).map(|kind| kind.plural);
     let missing: Vec<&str> = with_custom_columns.filter(|plural| !covered.contains(plural)).collect();

@@ -1,4 +1,5 @@
-//! What strategies do beside defaults and validation: deletion, binding, scale, and the default class.
+//! Tests of strategy behavior other than defaulting and validation: deletion, binding, scale and the default
+//! StorageClass.
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::patch::merge;
@@ -127,7 +128,7 @@ fn a_namespace_stays_until_its_contents_are_gone() {
     namespaces.strategy.finalize_strategy().mark_terminating(&mut namespace);
     assert_eq!(namespace["status"]["phase"], "Terminating");
     assert!(namespaces.strategy.finalize_strategy().has_spec_finalizers(&namespace));
-    // An ordinary update cannot let it go, a finalize can.
+    // Only the finalize subresource can remove spec finalizers; a normal update cannot.
     let mut update = namespace.clone();
     update["spec"]["finalizers"] = json!([]);
     namespaces.strategy.prepare_for_update(&mut update, &namespace);

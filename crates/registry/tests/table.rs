@@ -1,4 +1,4 @@
-//! What holds for every kind of the table.
+//! Invariants that hold for every registered kind.
 
 use std::collections::BTreeSet;
 
@@ -114,13 +114,13 @@ fn an_update_that_changes_nothing_is_accepted() {
         kind.strategy.prepare_for_update(&mut new, &old);
         new["metadata"] = old["metadata"].clone();
         let messages = |errors: Vec<_>| errors.iter().map(ToString::to_string).collect::<Vec<_>>();
-        // A pod's account is filled in by admission on create only, as upstream.
+        // Admission sets a pod's ServiceAccount only on create, as upstream.
         if kind.kind == "Pod" {
             for field in ["serviceAccount", "serviceAccountName"] {
                 new["spec"][field] = old["spec"][field].clone();
             }
         }
-        // A job's selector is made on create only, as upstream.
+        // A Job's selector is generated only on create, as upstream.
         if kind.kind == "Job" {
             for field in ["selector", "template"] {
                 new["spec"][field] = old["spec"][field].clone();
@@ -186,7 +186,7 @@ fn bootstrap_objects_are_valid() {
     );
 }
 
-/// Upstream's server keeps these as its release has them, for as long as nobody says otherwise.
+/// Upstream resets these objects to the defaults of its release unless auto-update is disabled.
 #[test]
 fn flow_control_defaults_are_auto_updated() {
     let objects = registry::bootstrap_objects("10.43.0.0/16");
@@ -228,7 +228,7 @@ impl ClusterView for EmptyCluster {
     }
 }
 
-/// Everything that a strategy can be asked.
+/// Calls every method of the kind's strategy.
 fn call_all_strategy_methods(kind: &Kind, object: &Value, other: &Value) {
     let now: Timestamp = "2026-01-01T12:00:00Z".parse().expect("a time");
     let strategy = kind.strategy;
@@ -236,7 +236,7 @@ fn call_all_strategy_methods(kind: &Kind, object: &Value, other: &Value) {
     strategy.set_defaults(&mut new);
     strategy.prepare_for_create(&mut new);
     strategy.prepare_for_update(&mut new, other);
-    // Refusals are as good as acceptance here.
+    // Errors are acceptable: the test checks only for panics.
     let _ = strategy.admit(&mut new, Some(other), &EmptyCluster);
     let _ = strategy.pod_subresources().bind(&mut new, other, Some(object), now);
     strategy.validate(&new);

@@ -1,4 +1,4 @@
-//! What pods and claims may ask for, and what containers get that do not say (`plugin/pkg/admission/limitranger`).
+//! Enforces LimitRanges on pods and PVCs, and applies default container resources (`plugin/pkg/admission/limitranger`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,13 +16,13 @@ use crate::value::{entries, items, object, object_in, objects_mut, text};
 pub(super) struct LimitRanger;
 
 const LIMIT_RANGES: &str = "limitranges";
-/// Says what a pod has been given.
+/// The annotation that records the defaults applied to a pod.
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
 
 impl Plugin for LimitRanger {
     fn required_resources(&self, write: &Write<'_>) -> &'static [&'static str] {
         let applies = match (write.kind.group, write.kind.plural, write.subresource) {
-            // What a pod asks for changes only where it is resized.
+            // After creation, a pod's resources change only through `resize`.
             ("", "pods", "") => write.operation == Operation::Create,
             ("", "pods", "resize") => true,
             ("", "persistentvolumeclaims", "") => true,
@@ -36,7 +36,7 @@ impl Plugin for LimitRanger {
     }
 
     fn mutate(&self, new: &mut Value, cluster: &dyn ClusterView) {
-        // Of claims nothing is filled in: they say what they want.
+        // Only pods get defaults; PVCs specify their own requests.
         if new["spec"]["containers"].is_array() {
             cluster.list(LIMIT_RANGES).into_iter().for_each(|range| apply_defaults(new, range));
         }
@@ -49,7 +49,7 @@ impl Plugin for LimitRanger {
                 "pods" => limits.flat_map(|limit| pod_violations(limit, &write.new["spec"])).collect(),
                 _ => limits.flat_map(|limit| pvc_violations(limit, write.new)).collect(),
             };
-            // Each once, as upstream has it of containers that fail alike.
+            // Deduplicate identical errors from different containers, as upstream does.
             let mut seen = BTreeSet::new();
             let errors: Vec<String> = errors.into_iter().filter(|error| seen.insert(error.clone())).collect();
             if !errors.is_empty() {
@@ -60,7 +60,7 @@ impl Plugin for LimitRanger {
     }
 }
 
-/// Gives the containers of a pod what a range has for those that do not say (`mergePodResourceRequirements`).
+/// Applies a LimitRange's defaults to containers that omit a request or limit (`mergePodResourceRequirements`).
 fn apply_defaults(pod: &mut Value, range: &Value) {
     let container_limits =
         || items(&range["spec"]["limits"]).iter().filter(|limit| limit["type"] == "Container");
@@ -121,7 +121,7 @@ fn pod_violations(limit: &Value, spec: &Value) -> Vec<String> {
     }
 }
 
-/// What is wrong with requests and limits by one entry of a range.
+/// Checks requests and limits against one LimitRange item.
 fn constraint_violations(limit: &Value, requests: &Amounts, limits: &Amounts) -> Vec<String> {
     let limit_type = text(&limit["type"]);
     let check_min = |(name, bound): (&String, &Quantity)| {
@@ -152,7 +152,7 @@ fn constraint_violations(limit: &Value, requests: &Amounts, limits: &Amounts) ->
     errors.chain(max_ratio.iter().filter_map(check_ratio)).collect()
 }
 
-/// `minConstraint`
+/// Checks a minimum (upstream: `minConstraint`).
 fn min_constraint(
     prefix: &str,
     bound: Quantity,
@@ -167,7 +167,7 @@ fn min_constraint(
     }
 }
 
-/// `limitRequestRatioConstraint`
+/// Checks the limit-to-request ratio (upstream: `limitRequestRatioConstraint`).
 #[expect(clippy::cast_precision_loss, reason = "a ratio of amounts is shown with six digits")]
 fn ratio_constraint(
     prefix: &str,
@@ -186,7 +186,7 @@ fn ratio_constraint(
         .then(|| format!("{prefix}, but provided ratio is {provided:.6}"))
 }
 
-/// A claim's request, between two bounds; limits of claims mean nothing.
+/// Checks a PVC's requests against the minimum and maximum. PVC limits are ignored.
 fn pvc_violations(limit: &Value, claim: &Value) -> Vec<String> {
     if limit["type"] != "PersistentVolumeClaim" {
         return Vec::new();
@@ -209,7 +209,7 @@ fn pvc_violations(limit: &Value, claim: &Value) -> Vec<String> {
     check_min.chain(check_max).collect()
 }
 
-/// What all of a pod asks for; its overhead does not count here.
+/// Returns a pod's total requests or limits, excluding overhead.
 fn pod_total(spec: &Value, field: &str) -> Amounts {
     let requested = |container: &Value| amounts(&container["resources"][field]);
     let init = items(&spec["initContainers"]).iter();

@@ -1,6 +1,5 @@
-//! Decisions about a write that need other objects than the one that is written: upstream's validating and mutating
-//! admission plugins, as far as they look around. **A decision is one file and one line in [`PLUGINS`]**; whoever asks
-//! hands the objects in.
+//! Upstream's validating and mutating admission plugins that read other objects than the one being written. **A plugin
+//! is one file and one line in [`PLUGINS`].** The caller supplies the objects.
 
 mod limit_ranger;
 pub(crate) mod pod_security;
@@ -11,41 +10,42 @@ use serde_json::Value;
 use crate::kind::ClusterView;
 use crate::nodes::Write;
 
-/// Every such decision, in the order in which they are asked.
+/// All plugins, in the order in which they run.
 pub static PLUGINS: &[&dyn Plugin] = &[&limit_ranger::LimitRanger, &pod_security::PodSecurity];
 
-/// What somebody should hear of a write that is allowed.
+/// Warnings about an admitted write.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AdmissionWarnings {
-    /// For whoever writes, as `Warning:` headers.
+    /// Sent to the client as `Warning:` headers.
     pub warnings: Vec<String>,
     /// For the server's log.
     pub audit: Vec<String>,
 }
 
-/// One decision. It looks at objects in the write's namespace, and at that namespace itself; for a write of a namespace
-/// that is the one that is written.
+/// An admission plugin. It can read the write's namespace and the objects in it; for a write of a Namespace, that is
+/// the one being written.
 pub trait Plugin: Sync {
-    /// The kinds, by plural, whose objects it wants to see. None: the write is none of its business, and it is not
-    /// asked.
+    /// Returns the resources (plural names) that the plugin reads. If there are none, the plugin is skipped for this
+    /// write.
     fn required_resources(&self, write: &Write<'_>) -> &'static [&'static str];
 
-    /// Whether it completes new objects, besides judging them.
+    /// Returns whether the plugin also mutates new objects.
     fn is_mutating(&self) -> bool {
         false
     }
 
-    /// Completes a new object, before it is checked.
+    /// Mutates a new object before validation.
     fn mutate(&self, _new: &mut Value, _cluster: &dyn ClusterView) {}
 
-    /// Judges a write that is right in itself.
+    /// Admits or denies a write that has passed validation.
     ///
     /// # Errors
-    /// Why it is forbidden.
+    ///
+    /// Returns the reason why the write is forbidden.
     fn validate(&self, write: &Write<'_>, cluster: &dyn ClusterView) -> Result<AdmissionWarnings, String>;
 }
 
-/// All sentences, as upstream joins several errors (`utilerrors.NewAggregate`).
+/// Joins error messages as upstream does (`utilerrors.NewAggregate`).
 fn aggregate_errors(errors: &[String]) -> String {
     match errors {
         [one] => one.clone(),

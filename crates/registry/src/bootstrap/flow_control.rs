@@ -4,13 +4,13 @@
 use apimachinery::meta::ObjectExt;
 use serde_json::{Value, json};
 
-/// The annotation that says whether a spec is kept as the release has it; anything but `true` says no.
+/// The annotation that keeps a spec in sync with the release's default. Any value other than `true` disables this.
 const AUTOUPDATE: &str = "apf.kubernetes.io/autoupdate-spec";
 
 const API_VERSION: &str = "flowcontrol.apiserver.k8s.io/v1";
 
-/// Name, nominal shares, percentage that may be lent, how many queues there are and among how many a flow chooses.
-/// Without queues, what is too much is refused.
+/// Each level's name, nominal shares, lendable percentage, queue count and hand size. A level without queues rejects
+/// excess requests.
 const PRIORITY_LEVELS: [(&str, u32, u32, [u32; 2]); 7] = [
     ("catch-all", 5, 0, [0, 0]),
     ("global-default", 20, 50, [128, 6]),
@@ -21,7 +21,7 @@ const PRIORITY_LEVELS: [(&str, u32, u32, [u32; 2]); 7] = [
     ("workload-low", 100, 90, [128, 6]),
 ];
 
-/// All of them. Defaults are not filled in yet.
+/// Returns all default flow control objects, before defaulting.
 pub(super) fn objects() -> Vec<Value> {
     let exempt = json!({"type": "Exempt", "exempt": {"nominalConcurrencyShares": 0, "lendablePercent": 0}});
     let mut objects = vec![object("PriorityLevelConfiguration", "exempt", &exempt)];
@@ -40,7 +40,7 @@ pub(super) fn objects() -> Vec<Value> {
     objects
 }
 
-/// `existing` as the release has it; `None` when it is, or when somebody keeps it otherwise.
+/// Returns `existing` with the release's spec, or `None` if it already matches or auto-update is disabled.
 pub(super) fn reconcile(expected: &Value, existing: &Value) -> Option<Value> {
     if existing.annotation(AUTOUPDATE) != Some("true") || existing["spec"] == expected["spec"] {
         return None;
@@ -131,7 +131,7 @@ fn schemas() -> Vec<Value> {
     .into()
 }
 
-/// Whatever these subjects ask for.
+/// Returns a rule that matches every request by these subjects.
 fn match_all_rule(subjects: &Value) -> Value {
     json!({"subjects": subjects, "resourceRules": [resources(&["*"], "*", &["*"], true)],
         "nonResourceRules": [{"verbs": ["*"], "nonResourceURLs": ["*"]}]})
@@ -153,7 +153,7 @@ fn user(name: &str) -> Value {
     json!({"kind": "User", "user": {"name": name}})
 }
 
-/// A service account of stead's own parts.
+/// Returns a subject for a ServiceAccount in `kube-system`.
 fn service_account(name: &str) -> Value {
     json!({"kind": "ServiceAccount", "serviceAccount": {"namespace": "kube-system", "name": name}})
 }

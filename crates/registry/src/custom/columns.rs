@@ -12,11 +12,11 @@ use crate::value::{items, text};
 #[derive(Debug)]
 pub(super) struct PrinterColumn {
     definition: Value,
-    /// `None` when the path cannot be read: its cells are empty.
+    /// The parsed JSONPath, or `None` if it is invalid, in which case the cells are empty.
     path: Option<Template>,
 }
 
-/// The columns after the name: those of the definition, or the age.
+/// Returns the columns that follow Name: those the CRD declares, or else Age.
 pub(super) fn parse(version: &Value) -> Vec<PrinterColumn> {
     let declared = items(&version["additionalPrinterColumns"]);
     if declared.is_empty() {
@@ -39,7 +39,7 @@ impl PrinterColumn {
         Self { definition, path: Template::parse(&format!("{{{path}}}")).ok() }
     }
 
-    /// As `meta/v1.TableColumnDefinition`.
+    /// Returns the `meta/v1.TableColumnDefinition`.
     pub(super) fn definition(&self) -> &Value {
         &self.definition
     }
@@ -51,7 +51,7 @@ impl PrinterColumn {
             (_, Value::Null) => Value::Null,
             ("string", _) => format_value(&first).into(),
             ("integer", Value::Number(number)) => {
-                // As Go turns a fraction into a whole number.
+                // Truncate the fraction, as Go does.
                 let truncated = || number.as_f64().map(|number| number.trunc() as i64);
                 number.as_i64().or_else(truncated).into()
             }

@@ -1,6 +1,5 @@
-//! `apiextensions.k8s.io` `ConversionReview`: what a webhook is asked that knows how the versions of a custom kind
-//! differ, and what its answer means (upstream:
-//! `apiextensions-apiserver/pkg/apiserver/conversion/webhook_converter.go`).
+//! Builds `apiextensions.k8s.io` `ConversionReview` requests for conversion webhooks and interprets the responses
+//! (upstream: `apiextensions-apiserver/pkg/apiserver/conversion/webhook_converter.go`).
 
 use apimachinery::meta::ObjectExt;
 use serde_json::{Value, json};
@@ -8,17 +7,17 @@ use serde_json::{Value, json};
 use crate::admission::webhooks::ClientConfig;
 use crate::value::{items, text};
 
-/// The webhook of a definition.
+/// A CRD's conversion webhook.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConversionWebhook {
-    /// Where it is.
+    /// The webhook's endpoint and CA bundle.
     pub client: ClientConfig,
-    /// The version of `ConversionReview` that it is sent.
+    /// The `ConversionReview` version to send.
     review_version: &'static str,
 }
 
 impl ConversionWebhook {
-    /// Reads `spec.conversion`; `None` where fields are the same in all versions.
+    /// Parses `spec.conversion`. Returns `None` unless the strategy is `Webhook`.
     pub(super) fn parse(conversion: &Value) -> Option<Self> {
         if conversion["strategy"] != "Webhook" {
             return None;
@@ -34,17 +33,18 @@ impl ConversionWebhook {
         Some(Self { client, review_version: supported.unwrap_or("v1") })
     }
 
-    /// Asks for these objects in another version.
+    /// Builds a request to convert `objects` to the `desired` version.
     pub fn build_review(&self, uid: &str, desired: &str, objects: &[Value]) -> Value {
         json!({"kind": "ConversionReview", "apiVersion": format!("apiextensions.k8s.io/{}", self.review_version),
             "request": {"uid": uid, "desiredAPIVersion": desired, "objects": objects}})
     }
 
-    /// The objects in the version that was asked for. Of their metadata a webhook converts labels and annotations
-    /// alone.
+    /// Extracts the converted objects from a response. Within metadata, a webhook may change only labels and
+    /// annotations.
     ///
     /// # Errors
-    /// What upstream says of an answer that is none, after the name of the kind.
+    ///
+    /// Returns upstream's message for a failed or invalid response, to be appended to the kind's name.
     pub fn parse_response(
         &self,
         uid: &str,
@@ -92,7 +92,7 @@ impl ConversionWebhook {
     }
 }
 
-/// Checks that it is the same object, and gives it back the metadata that is not the webhook's.
+/// Checks that the object's identity is unchanged and restores the metadata that a webhook may not modify.
 fn restore_metadata(mut new: Value, old: &Value, desired: &str) -> Result<Value, String> {
     let version = text(&new["apiVersion"]);
     if version != desired {

@@ -1,4 +1,4 @@
-//! A CustomResourceDefinition, as far as serving its kind needs it.
+//! The parts of a CustomResourceDefinition needed to serve its kind.
 
 use std::sync::Arc;
 
@@ -12,12 +12,12 @@ use crate::kind::Kind;
 use crate::lookup;
 use crate::value::{boolean, items, text};
 
-/// The condition of a definition whose names nobody else has.
+/// The condition of a CRD whose names conflict with no other.
 pub(crate) const NAMES_ACCEPTED: &str = "NamesAccepted";
-/// The condition of a definition whose kind is served.
+/// The condition of a CRD whose kind is served.
 pub(crate) const ESTABLISHED: &str = "Established";
 
-/// A definition and the kinds that it adds.
+/// A CRD and the kinds it adds.
 #[derive(Debug)]
 pub struct Definition {
     /// `<plural>.<group>`.
@@ -26,12 +26,12 @@ pub struct Definition {
     pub group: String,
     /// `status.acceptedNames`.
     pub(crate) accepted_names: Value,
-    /// One for each version that is served.
+    /// One kind per served version.
     kinds: Vec<Arc<PooledKind>>,
 }
 
 impl Definition {
-    /// Reads a definition as it is since a revision. What `old` says as well stays as it is.
+    /// Parses a CRD as of `revision`, reusing the parts of `old` that are unchanged.
     pub(super) fn parse(object: &Value, revision: u64, old: Option<&Self>) -> Self {
         let (spec, status) = (&object["spec"], &object["status"]);
         let mut definition = Self {
@@ -53,7 +53,7 @@ impl Definition {
             let names = names(spec, &definition.accepted_names, version);
             let existing = old.and_then(|old| old.kinds.iter().find(|pooled| pooled.has_names(&names)));
             let kind = match existing {
-                // The kind is in use: it has other rules from now on.
+                // The kind is already in use, so update its rules in place.
                 Some(pooled) => {
                     pooled.update_rules(rules);
                     Arc::clone(pooled)
@@ -66,13 +66,13 @@ impl Definition {
         definition
     }
 
-    /// The kinds that it adds: one for each version that is served, the preferred one first.
+    /// Returns one kind per served version, preferred version first.
     pub fn kinds(&self) -> impl Iterator<Item = &'static Kind> {
         self.kinds.iter().map(|pooled| pooled.kind())
     }
 }
 
-/// Whether stead has the kind itself: then the definition changes nothing.
+/// Returns whether the resource is built in, in which case a CRD for it has no effect.
 pub(crate) fn is_built_in(group: &str, plural: &str) -> bool {
     lookup::served().any(|kind| kind.group == group && kind.plural == plural)
 }

@@ -1,6 +1,6 @@
-//! Kinds are named by `&'static Kind` everywhere, also those that come and go. A definition is lent one that has its
-//! names; when nobody knows the definition any more, the kind waits, without rules, for the next one that is called so.
-//! What remains of a definition is so what its names take, and nothing more when it comes again.
+//! A pool of leaked `&'static Kind` values for custom kinds. A CRD borrows a kind with matching names; when the CRD is
+//! dropped, the kind returns to the pool without its rules. A deleted CRD therefore leaks only its names, and
+//! recreating it leaks nothing more.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, Mutex, PoisonError, RwLock};
@@ -9,11 +9,11 @@ use super::version::CustomVersion;
 use crate::kind::{Kind, Scope, Subresource};
 use crate::semantics::Semantics;
 
-/// Kinds that nobody has, by their names.
+/// Unused kinds, keyed by their names.
 type KindPool = HashMap<KindNames, Vec<(&'static Kind, &'static Rules)>>;
 static POOL: LazyLock<Mutex<KindPool>> = LazyLock::new(Mutex::default);
 
-/// All that a kind says of itself.
+/// The names, scope and subresources that identify a pooled kind.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct KindNames {
     pub(super) group: &'static str,
@@ -28,7 +28,7 @@ pub(super) struct KindNames {
     pub(super) has_scale: bool,
 }
 
-/// The rules of a custom kind as they are now; `None` when its definition is gone.
+/// The current rules of a custom kind; `None` once its CRD is deleted.
 #[derive(Debug, Default)]
 pub(super) struct Rules(RwLock<Option<Arc<CustomVersion>>>);
 
@@ -42,7 +42,7 @@ impl Rules {
     }
 }
 
-/// A kind, for as long as its definition is known.
+/// A kind borrowed from the pool for the lifetime of its CRD.
 pub(super) struct PooledKind {
     names: KindNames,
     kind: &'static Kind,
@@ -65,7 +65,7 @@ impl PooledKind {
         self.kind
     }
 
-    /// Gives the kind other rules, unless they are the same.
+    /// Replaces the kind's rules if they have changed.
     pub(super) fn update_rules(&self, version: CustomVersion) {
         if self.rules.current().is_none_or(|existing| !existing.is_equivalent(&version)) {
             self.rules.set(Some(Arc::new(version)));
@@ -87,7 +87,7 @@ impl std::fmt::Debug for PooledKind {
     }
 }
 
-/// A kind that there has never been.
+/// Allocates and leaks a new kind.
 fn allocate_kind(names: &KindNames) -> (&'static Kind, &'static Rules) {
     let rules: &'static Rules = Box::leak(Box::default());
     let subresources: &[Subresource] = match (names.has_status, names.has_scale) {
@@ -115,7 +115,7 @@ fn allocate_kind(names: &KindNames) -> (&'static Kind, &'static Rules) {
     (Box::leak(Box::new(kind)), rules)
 }
 
-/// How many kinds wait for a definition of these names.
+/// Returns the number of unused pooled kinds with this plural.
 #[cfg(test)]
 pub(super) fn pooled_count(plural: &str) -> usize {
     let pool = POOL.lock().unwrap_or_else(PoisonError::into_inner);

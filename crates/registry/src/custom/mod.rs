@@ -1,8 +1,8 @@
-//! Kinds that come while stead runs: those of CustomResourceDefinitions.
+//! Kinds added at runtime by CustomResourceDefinitions.
 //!
-//! A [`Catalogue`] holds all kinds that are served: the table of built-in ones is its first part, and never changes;
-//! the other follows the definitions in the store. A custom kind is a [`Kind`] like any other, with
-//! [rules](CustomVersion) that its definition says, so that it takes the same way through the API.
+//! A [`Catalogue`] holds all served kinds: the fixed table of built-in ones, plus those of the CRDs in the store. A
+//! custom kind is an ordinary [`Kind`] whose [rules](CustomVersion) come from its CRD, so it uses the same API code
+//! path.
 
 mod columns;
 mod conversion;
@@ -24,18 +24,18 @@ pub use definition::Definition;
 pub(crate) use definition::{ESTABLISHED, NAMES_ACCEPTED, condition, is_built_in};
 pub use version::CustomVersion;
 
-/// The group and plural of definitions.
+/// The group and resource name of CRDs.
 pub const DEFINITIONS: (&str, &str) = ("apiextensions.k8s.io", "customresourcedefinitions");
 
 /// Every kind that is served. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Catalogue {
-    /// By name.
+    /// The CRDs, by name.
     definitions: BTreeMap<String, Arc<Definition>>,
 }
 
 impl Catalogue {
-    /// Takes over a definition as it is since a revision of the store; `None`: it is gone.
+    /// Adds or replaces a CRD as of a store revision, or removes it for `None`.
     pub fn apply(&mut self, name: &str, definition: Option<(&Value, u64)>) {
         let old = self.definitions.remove(name);
         if let Some((object, revision)) = definition {
@@ -44,22 +44,22 @@ impl Catalogue {
         }
     }
 
-    /// The definitions, by name.
+    /// Returns the CRDs in name order.
     pub fn definitions(&self) -> impl Iterator<Item = &Definition> {
         self.definitions.values().map(AsRef::as_ref)
     }
 
-    /// The kinds that definitions add, each once for each version that it is served in.
+    /// Returns the custom kinds, once per served version.
     pub fn custom(&self) -> impl Iterator<Item = &'static Kind> {
         self.definitions().flat_map(Definition::kinds)
     }
 
-    /// Every kind with a path.
+    /// Returns all served kinds, built-in and custom.
     pub fn served(&self) -> impl Iterator<Item = &'static Kind> {
         lookup::served().chain(self.custom())
     }
 
-    /// The kind that lives under `/apis/<group>/<version>/<plural>`.
+    /// Returns the kind served at `/apis/<group>/<version>/<plural>`.
     pub fn by_resource(&self, group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
         lookup::by_resource(group, version, plural).or_else(|| {
             self.custom().find(|k| k.plural == plural && k.group == group && k.version == version)
@@ -73,8 +73,8 @@ impl Catalogue {
     }
 }
 
-/// How clients rank the versions of a custom kind: `v2`, `v1`, `v1beta2`, `v1alpha1`, then all others by name
-/// (upstream: `version.CompareKubeAwareVersionStrings`). The least comes first.
+/// Returns a sort key that puts preferred versions first: `v2`, `v1`, `v1beta2`, `v1alpha1`, then all others by name
+/// (upstream: `version.CompareKubeAwareVersionStrings`).
 pub fn version_rank(version: &str) -> impl Ord + use<> {
     let parsed = || {
         let rest = version.strip_prefix('v')?;

@@ -1,4 +1,4 @@
-//! The rules of custom resources (upstream: `apiextensions-apiserver/pkg/registry/customresource`).
+//! The strategy for custom resources (upstream: `apiextensions-apiserver/pkg/registry/customresource`).
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::kind::{Scale, Strategy};
 use crate::print;
 use crate::value::{items, text};
 
-/// Finalizers that have no domain in their names and are known all the same.
+/// Standard finalizers, which need no domain prefix.
 const STANDARD_FINALIZERS: [&str; 3] = ["orphan", "foregroundDeletion", "kubernetes"];
 
 impl Strategy for Rules {

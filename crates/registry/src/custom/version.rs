@@ -1,4 +1,4 @@
-//! What a definition says of its kind in one version.
+//! The settings that a CRD defines for one version.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -13,28 +13,28 @@ use crate::kind::Scale;
 use crate::print;
 use crate::value::{boolean, items, number, text};
 
-/// A custom kind in one version that is served.
+/// One served version of a custom kind.
 #[derive(Debug)]
 pub struct CustomVersion {
-    /// Which fields there are, and what they may hold.
+    /// The version's structural schema.
     pub schema: Structural,
-    /// `CronTabList`.
+    /// The list kind, such as `CronTabList`.
     pub list_kind: String,
-    /// Since this revision of the store it says what it says: objects that were written before may have another form.
+    /// The store revision at which these settings took effect. Objects written earlier may have a different form.
     pub since_revision: u64,
-    /// Whether the definition is being deleted: nothing new is made.
+    /// Whether the CRD is being deleted, which blocks the creation of objects.
     pub is_terminating: bool,
     api_version: String,
     columns: Vec<PrinterColumn>,
     scale: Option<ScalePaths>,
-    /// The fields that selectors may ask for, and where they are.
+    /// The selectable fields and their paths.
     selectable: Vec<(&'static str, Vec<String>)>,
     deprecation: Option<String>,
     /// The version that objects are stored in, when it is not this one.
     storage: Option<StorageVersion>,
-    /// The webhook that converts objects between versions, where there is more to it than their `apiVersion`.
+    /// The conversion webhook, if versions differ in more than `apiVersion`.
     pub conversion: Option<ConversionWebhook>,
-    /// A hash of all of this.
+    /// A hash of these settings.
     fingerprint: u64,
 }
 
@@ -63,7 +63,7 @@ fn api_version(spec: &Value, version: &Value) -> String {
     format!("{}/{}", text(&spec["group"]), text(&version["name"]))
 }
 
-/// The steps of a simple path: `.spec.replicas`.
+/// Splits a simple path such as `.spec.replicas` into segments.
 fn path_segments(path: &Value) -> Vec<String> {
     text(path).split('.').filter(|segment| !segment.is_empty()).map(str::to_owned).collect()
 }
@@ -118,20 +118,21 @@ impl CustomVersion {
         }
     }
 
-    /// Whether another definition of the same names says the same of this version.
+    /// Returns whether both versions have the same settings.
     pub(super) fn is_equivalent(&self, other: &Self) -> bool {
         self.fingerprint == other.fingerprint
     }
 
-    /// Gives an object from the store the form that this version has now. Where there is a [webhook](Self::conversion)
-    /// it has converted the fields already.
+    /// Converts a stored object to this version, with pruning and defaulting. Any conversion
+    /// [webhook](Self::conversion) has already run.
     pub fn from_storage(&self, object: &mut Value) {
         object["apiVersion"] = self.api_version.as_str().into();
         self.schema.prune(object);
         self.schema.set_defaults(object);
     }
 
-    /// The object in the version that is stored; `None` when that is this one. A webhook has converted it already.
+    /// Converts an object to the storage version, or returns `None` if that is this version. Any conversion webhook has
+    /// already run.
     pub fn to_storage(&self, object: &Value) -> Option<Value> {
         let storage = self.storage.as_ref()?;
         let mut stored = object.clone();
@@ -150,7 +151,7 @@ impl CustomVersion {
         self.stored_api_version().rsplit('/').next().unwrap_or_default()
     }
 
-    /// A number that is another one when the definition says something else of this version.
+    /// Returns a hash that changes when the CRD's settings for this version change.
     pub fn fingerprint(&self) -> u64 {
         self.fingerprint
     }
@@ -209,7 +210,7 @@ impl CustomVersion {
         current[last.as_str()] = replicas.into();
     }
 
-    /// Where `/scale` finds how many are wanted and how many there are, with what stands there.
+    /// Returns the paths and values of the spec and status replica counts used by `/scale`.
     pub(super) fn replicas<'v>(&self, object: &'v Value) -> [Option<(String, &'v Value)>; 2] {
         let display =
             |segments: &Vec<String>| (format!(".{}", segments.join(".")), value_at(object, segments));

@@ -1,4 +1,4 @@
-//! `apiregistration.k8s.io/v1` APIService: who serves a version of a group, this server or another one
+//! `apiregistration.k8s.io/v1` APIService: assigns a group version to this server or an aggregated one
 //! ([`crate::aggregation`]).
 
 use apimachinery::field::{FieldError, Path};
@@ -14,7 +14,7 @@ use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
 use crate::value::{boolean, default_nonzero, is_empty, items, number, object, object_in, set, text};
 
-/// The table's line.
+/// The registry entry for APIService.
 pub(crate) static KIND: Kind = Kind {
     group: aggregation::GROUP,
     version: "v1",
@@ -32,7 +32,7 @@ pub(crate) static KIND: Kind = Kind {
     strategy: &Rules,
 };
 
-/// How an APIService is called.
+/// The naming rule for APIServices.
 const NAME_RULE: &str = r#"must be `spec.version+"."+spec.group`"#;
 
 const COLUMNS: &[Column] = &[
@@ -55,7 +55,7 @@ impl Strategy for Rules {
         }
     }
 
-    /// What is served here is there at once.
+    /// Marks a local APIService as available immediately.
     fn prepare_for_create(&self, service: &mut Value) {
         let mut status = json!({});
         if service["spec"]["service"].is_null() {
@@ -66,7 +66,7 @@ impl Strategy for Rules {
         set(service, "status", status);
     }
 
-    /// The rest of the rule needs the whole object.
+    /// Checks the name's syntax. Comparing it with the spec needs the whole object.
     fn validate_name(&self, name: &str) -> Result<(), String> {
         names::path_segment_name(name)?;
         if name.contains('.') { Ok(()) } else { Err(NAME_RULE.to_owned()) }
@@ -142,7 +142,7 @@ fn check_server(errors: &mut Errors, path: &Path, spec: &Value) {
     let skips_verify = boolean(&spec["insecureSkipTLSVerify"]);
     if service.is_null() {
         if !is_empty(bundle) {
-            // As many as the base64 stands for.
+            // Report the decoded size.
             let bytes = format!("{} bytes", text(bundle).trim_end_matches('=').len() * 3 / 4);
             errors.add(FieldError::invalid(&bundle_path, bytes, "local APIServices may not have a caBundle"));
         }

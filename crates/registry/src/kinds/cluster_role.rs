@@ -13,7 +13,7 @@ use crate::rbac::GROUP;
 use crate::semantics::Semantics;
 use crate::value::{is_empty, items};
 
-/// The table's line.
+/// The registry entry for ClusterRole.
 pub(crate) static KIND: Kind = Kind {
     group: GROUP,
     version: "v1",

@@ -5,7 +5,7 @@ use crate::kind::{Kind, Scope};
 use crate::rbac::GROUP;
 use crate::semantics::Semantics;
 
-/// The table's line.
+/// The registry entry for ClusterRoleBinding.
 pub(crate) static KIND: Kind = Kind {
     group: GROUP,
     version: "v1",

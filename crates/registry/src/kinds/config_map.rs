@@ -11,7 +11,7 @@ use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
 use crate::value::{entries, semantic_eq, text};
 
-/// The table's line.
+/// The registry entry for ConfigMap.
 pub(crate) static KIND: Kind = Kind {
     group: "",
     version: "v1",
@@ -29,7 +29,7 @@ pub(crate) static KIND: Kind = Kind {
     strategy: &Rules,
 };
 
-/// The most that a ConfigMap or a Secret may hold, in bytes.
+/// The maximum data size of a ConfigMap or Secret, in bytes.
 pub(crate) const MAX_DATA_SIZE: usize = 1 << 20;
 
 const COLUMNS: &[Column] = &[NAME, column("Data", "string", "How many keys there are."), AGE];
@@ -72,13 +72,13 @@ impl Strategy for Rules {
     }
 }
 
-/// How many bytes a base64 text stands for.
+/// Returns the decoded length of a base64 string.
 pub(crate) fn decoded_length(base64: &str) -> usize {
     let padding = base64.bytes().rev().take_while(|b| *b == b'=').count();
     (base64.len() / 4 * 3).saturating_sub(padding)
 }
 
-/// What `immutable: true` forbids: changing the data, and taking the word back.
+/// Enforces `immutable: true`: neither the data nor the flag may change.
 pub(crate) fn validate_immutable(new: &Value, old: &Value, fields: &[&str]) -> Errors {
     const DETAIL: &str = "field is immutable when `immutable` is set";
     if old["immutable"] != true {

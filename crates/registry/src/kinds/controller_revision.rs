@@ -10,7 +10,7 @@ use crate::print::{self, AGE, NAME, NONE, column};
 use crate::semantics::Semantics;
 use crate::value::{boolean, items, number, text};
 
-/// The table's line.
+/// The registry entry for ControllerRevision.
 pub(crate) static KIND: Kind = Kind {
     group: "apps",
     version: "v1",

@@ -1,6 +1,6 @@
-//! `apiextensions.k8s.io/v1` CustomResourceDefinition: a kind that comes while stead runs ([`crate::custom`]).
+//! `apiextensions.k8s.io/v1` CustomResourceDefinition: adds a kind at runtime ([`crate::custom`]).
 //!
-//! Its names are compared with those of others as it is written, so that its kind is served from the next request on.
+//! Name conflicts are checked during the write, so the kind is served from the next request on.
 
 mod names;
 mod versions;
@@ -21,7 +21,7 @@ use crate::semantics::Semantics;
 use crate::subresource_strategies::FinalizeStrategy;
 use crate::value::{boolean, default_to, items, list_in, object, object_in, set, text};
 
-/// The table's line.
+/// The registry entry for CustomResourceDefinition.
 pub(crate) static KIND: Kind = Kind {
     group: "apiextensions.k8s.io",
     version: "v1",
@@ -39,12 +39,12 @@ pub(crate) static KIND: Kind = Kind {
     strategy: &Rules,
 };
 
-/// The finalizer of a definition whose objects are not gone yet.
+/// The finalizer that keeps a CRD until its custom resources are deleted.
 const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
-/// Says who has agreed to a group that belongs to Kubernetes.
+/// The annotation that records approval to use a protected Kubernetes API group.
 const APPROVAL_ANNOTATION: &str = "api-approved.kubernetes.io";
 
-/// How a definition is called.
+/// The naming rule for CRDs.
 const NAME_RULE: &str = "must be spec.names.plural+\".\"+spec.group";
 
 const COLUMNS: &[Column] = &[
@@ -118,7 +118,7 @@ impl Strategy for Rules {
         errors
     }
 
-    /// The rest of the rule needs the whole definition.
+    /// Checks the name's syntax. Comparing it with the spec needs the whole CRD.
     fn validate_name(&self, name: &str) -> Result<(), String> {
         rules::dns1123_subdomain(name)?;
         if name.matches('.').count() < 2 { Err(NAME_RULE.to_owned()) } else { Ok(()) }
@@ -202,13 +202,13 @@ impl FinalizeStrategy for Rules {
         names::set_condition(definition, "Terminating", true, "InstanceDeletionPending", pending, &since);
     }
 
-    /// One that is not being deleted yet is marked first, whether there are objects or not.
+    /// A CRD is always marked as terminating first, whether or not it has custom resources.
     fn has_spec_finalizers(&self, definition: &Value) -> bool {
         !definition.is_terminating()
     }
 }
 
-/// Objects may lie in the store in every version that was ever the one to store them in.
+/// Adds the storage version to `status.storedVersions`. Objects may exist in every past storage version.
 fn record_stored_version(definition: &mut Value) {
     let stored = items(&definition["spec"]["versions"]).iter().find(|version| boolean(&version["storage"]));
     let Some(name) = stored.map(|version| version["name"].clone()) else { return };

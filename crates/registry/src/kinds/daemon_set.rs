@@ -11,7 +11,7 @@ use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
 use crate::value::{default_to, number, object, object_in, semantic_eq, text};
 
-/// The table's line.
+/// The registry entry for DaemonSet.
 pub(crate) static KIND: Kind = Kind {
     group: "apps",
     version: "v1",
@@ -35,7 +35,7 @@ const ON_DELETE: &str = "OnDelete";
 /// The server keeps it.
 const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 
-/// What the status counts.
+/// The counter fields of the status.
 const COUNTS: [&str; 7] = [
     "currentNumberScheduled",
     "desiredNumberScheduled",
@@ -156,7 +156,7 @@ fn is_number_or_absent(daemon_set: &Value) -> bool {
     value.is_empty() || value.parse::<i64>().is_ok()
 }
 
-/// How often the template has changed, from 1 on.
+/// Returns the template generation, which starts at 1.
 fn template_generation(daemon_set: &Value) -> i64 {
     annotation(daemon_set).parse().unwrap_or(1).max(1)
 }
@@ -176,13 +176,13 @@ fn validate_strategy(errors: &mut Errors, path: &Path, strategy: &Value) {
             validate_rolling_update(errors, &path.child("rollingUpdate"), &strategy["rollingUpdate"]);
         }
         other => {
-            // Upstream names the whole strategy here; its type is what is wrong.
+            // Upstream reports the whole strategy; report the offending `type` field instead.
             errors.add(FieldError::not_supported(&path.child("type"), other, &[ROLLING_UPDATE, ON_DELETE]));
         }
     }
 }
 
-/// Either more pods than nodes, or fewer: not both at a time.
+/// Checks that exactly one of `maxSurge` and `maxUnavailable` is non-zero.
 fn validate_rolling_update(errors: &mut Errors, path: &Path, rolling: &Value) {
     let (unavailable, surge) = (&rolling["maxUnavailable"], &rolling["maxSurge"]);
     check::int_or_percent(errors, &path.child("maxUnavailable"), unavailable);

@@ -12,7 +12,7 @@ use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
 use crate::value::{default_to, number, object, object_in, text};
 
-/// The table's line.
+/// The registry entry for Deployment.
 pub(crate) static KIND: Kind = Kind {
     group: "apps",
     version: "v1",
@@ -27,7 +27,7 @@ pub(crate) static KIND: Kind = Kind {
     deferred_status_sync: false,
     has_generation: true,
     semantics: Semantics {
-        // Its ReplicaSets get them.
+        // Annotations are copied to its ReplicaSets.
         propagates_annotations: true,
         status_reset_metadata: &["ownerReferences", "labels"],
         ..Semantics::DEFAULT
@@ -37,7 +37,7 @@ pub(crate) static KIND: Kind = Kind {
 
 const RECREATE: &str = "Recreate";
 
-/// What the status counts; none of those after the first is more than it.
+/// The counter fields of the status. None may exceed the first.
 const COUNTS: [&str; 4] = ["replicas", "updatedReplicas", "readyReplicas", "availableReplicas"];
 
 const COLUMNS: &[Column] = &[
@@ -160,7 +160,7 @@ fn validate_strategy(errors: &mut Errors, path: &Path, strategy: &Value) {
         }
         ROLLING_UPDATE => validate_rolling_update(errors, &field_path, rolling),
         other => {
-            // Upstream names the whole strategy here; its type is what is wrong.
+            // Upstream reports the whole strategy; report the offending `type` field instead.
             let supported = &[RECREATE, ROLLING_UPDATE];
             errors.add(FieldError::not_supported(&path.child("type"), other, supported));
         }
@@ -170,7 +170,7 @@ fn validate_strategy(errors: &mut Errors, path: &Path, strategy: &Value) {
 fn validate_rolling_update(errors: &mut Errors, path: &Path, rolling: &Value) {
     let (unavailable, surge) = (&rolling["maxUnavailable"], &rolling["maxSurge"]);
     check::int_or_percent(errors, &path.child("maxUnavailable"), unavailable);
-    // More than all at once is fine: as many again may be made.
+    // `maxSurge` may exceed 100%.
     let is_percentage = |value: &str| {
         let digits = value.strip_suffix('%').unwrap_or_default();
         !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit())

@@ -15,7 +15,7 @@ use crate::print::{self, AGE, NAME, UNSET, column};
 use crate::semantics::Semantics;
 use crate::value::{default_to, is_empty, items, objects_mut, text};
 
-/// The table's line.
+/// The registry entry for EndpointSlice.
 pub static KIND: Kind = Kind {
     group: "discovery.k8s.io",
     version: "v1",

@@ -14,7 +14,7 @@ use crate::print::{self, AGE, NAME, NONE, column};
 use crate::semantics::Semantics;
 use crate::value::{default_to, is_empty, items, number, objects_mut, text};
 
-/// The table's line.
+/// The registry entry for Endpoints.
 pub(crate) static KIND: Kind = Kind {
     group: "",
     version: "v1",
@@ -32,7 +32,7 @@ pub(crate) static KIND: Kind = Kind {
     strategy: &Rules,
 };
 
-/// How many addresses a row shows.
+/// The maximum number of addresses shown in a table row.
 const MAX_DISPLAYED: usize = 3;
 
 const COLUMNS: &[Column] = &[NAME, column("Endpoints", "string", "The addresses behind the service."), AGE];
@@ -103,7 +103,7 @@ fn validate_subset(errors: &mut Errors, path: &Path, subset: &Value) {
     }
 }
 
-/// An address that can be an endpoint's (`ValidateNonSpecialIP`).
+/// Checks that an IP address is valid for an endpoint (`ValidateNonSpecialIP`).
 pub(crate) fn validate_endpoint_ip(errors: &mut Errors, path: &Path, value: &str) {
     let Ok(ip) = value.parse::<IpAddr>() else {
         check::ip(errors, path, value);
@@ -149,7 +149,7 @@ fn host_port(ip: &str, port: i64) -> String {
     if ip.contains(':') { format!("[{ip}]:{port}") } else { format!("{ip}:{port}") }
 }
 
-/// The first few words, and how many more there are; `placeholder` for none.
+/// Joins the first few values and counts the rest. Returns `placeholder` if there are no values.
 pub(crate) fn join_truncated(values: &[String], placeholder: &str) -> String {
     match values.len() {
         0 => placeholder.to_owned(),

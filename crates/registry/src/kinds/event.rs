@@ -12,7 +12,7 @@ use crate::print::{self, NAME, UNKNOWN, column, wide};
 use crate::semantics::{GarbageCollectionPolicy, Semantics};
 use crate::value::{is_empty, number, text};
 
-/// The table's line.
+/// The registry entry for Event.
 pub(crate) static KIND: Kind = Kind {
     group: "",
     version: "v1",
@@ -58,7 +58,7 @@ impl Strategy for Rules {
         let mut errors = Vec::new();
         let involved = text(&event["involvedObject"]["namespace"]);
         let namespace = event.namespace();
-        // Events about things without a namespace live in default, and new ones in kube-system as well.
+        // Events about cluster-scoped objects belong in `default`; new-style events may also use `kube-system`.
         let is_new_style = !is_empty(&event["eventTime"]);
         let is_namespace_valid = match involved {
             "" => namespace == "default" || (is_new_style && namespace == "kube-system"),
@@ -137,11 +137,11 @@ impl Strategy for Rules {
     }
 }
 
-/// The longest texts of an event that says when it happened (upstream: `pkg/apis/core/validation/events.go`).
+/// The maximum field lengths of an event with `eventTime` (upstream: `pkg/apis/core/validation/events.go`).
 const MAX_FIELD_LENGTHS: [(&str, usize); 4] =
     [("reportingInstance", 128), ("action", 128), ("reason", 128), ("message", 1024)];
 
-/// An event that says when it happened says who tells of it, too.
+/// Checks the reporter fields required of an event with `eventTime`.
 fn check_reporter(errors: &mut Errors, event: &Value) {
     let controller = text(&event["reportingComponent"]);
     let path = Path::new("reportingController");
@@ -160,7 +160,7 @@ fn check_reporter(errors: &mut Errors, event: &Value) {
     }
 }
 
-/// What is wrong with a new event of `events.k8s.io/v1`, besides.
+/// Runs the additional validation for creating an `events.k8s.io/v1` Event.
 pub(crate) fn check_new(event: &Value) -> Vec<FieldError> {
     let mut errors = check_series(event);
     if is_empty(&event["eventTime"]) {
@@ -199,7 +199,7 @@ fn check_series(event: &Value) -> Vec<FieldError> {
     errors
 }
 
-/// Who told of the event, in the old field or the new.
+/// Returns the reporting component from `source.component` or `reportingComponent`.
 fn component(event: &Value) -> &str {
     match text(&event["source"]["component"]) {
         "" => text(&event["reportingComponent"]),

@@ -10,7 +10,7 @@ use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
 use crate::value::text;
 
-/// The table's line.
+/// The registry entry for Lease.
 pub(crate) static KIND: Kind = Kind {
     group: "coordination.k8s.io",
     version: "v1",
@@ -26,7 +26,7 @@ pub(crate) static KIND: Kind = Kind {
     has_generation: false,
     semantics: Semantics {
         allows_create_on_update: true,
-        // Somebody else may have taken it meanwhile.
+        // Another holder may have acquired the lease in the meantime.
         allows_unconditional_update: false,
         ..Semantics::DEFAULT
     },

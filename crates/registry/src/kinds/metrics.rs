@@ -1,5 +1,4 @@
-//! Kinds that are looked at when somebody asks, and not stored: what nodes and pods use (metrics.k8s.io), and how the
-//! control plane's parts are.
+//! Kinds that are computed on request and never stored: node and pod metrics (metrics.k8s.io) and ComponentStatus.
 
 use std::borrow::Cow;
 
@@ -11,20 +10,20 @@ use crate::kind::{Column, Kind, Scope, Strategy, kind};
 use crate::print;
 use crate::value::text;
 
-/// A kind that is measured, and what it is measured of.
+/// A computed kind and its data source.
 pub struct MetricsKind {
-    /// Its names.
+    /// The kind's definition.
     pub kind: Kind,
-    /// Whose figures they are.
+    /// The source of its data.
     pub source: MetricsSource,
 }
 
-/// What is looked at.
+/// The data source of a computed kind.
 #[derive(Clone, Copy)]
 pub enum MetricsSource {
-    /// What objects of this kind use.
+    /// The resource usage of objects of this kind.
     Usage(&'static Kind),
-    /// How the parts of the control plane are.
+    /// The health of the control plane components.
     Components,
 }
 
@@ -33,21 +32,21 @@ const fn metrics_kind(names: [&'static str; 3], scope: Scope, source: &'static K
     MetricsKind { kind, source: MetricsSource::Usage(source) }
 }
 
-/// Upstream has given it up, and serves it still.
+/// ComponentStatus, which upstream has deprecated but still serves.
 const COMPONENT_STATUS: Kind = Kind {
     ephemeral: true,
     short_names: &["cs"],
     ..kind("", "v1", ["ComponentStatus", "componentstatuses", "componentstatus"], Scope::Cluster, &Components)
 };
 
-/// Every kind that is measured and not stored.
+/// All kinds that are computed rather than stored.
 pub static METRICS_KINDS: &[MetricsKind] = &[
     metrics_kind(["NodeMetrics", "nodes", ""], Scope::Cluster, &node::KIND),
     metrics_kind(["PodMetrics", "pods", ""], Scope::Namespaced, &pod::KIND),
     MetricsKind { kind: COMPONENT_STATUS, source: MetricsSource::Components },
 ];
 
-/// There are no rules for what is never stored.
+/// The empty strategy for kinds that are never stored.
 struct Unstored;
 
 impl Strategy for Unstored {}

@@ -13,7 +13,7 @@ use crate::semantics::Semantics;
 use crate::subresource_strategies::FinalizeStrategy;
 use crate::value::{default_to, is_empty, list_in, object, object_in, set, set_or_remove, text};
 
-/// The table's line.
+/// The registry entry for Namespace.
 pub static KIND: Kind = Kind {
     group: "",
     version: "v1",
@@ -31,14 +31,13 @@ pub static KIND: Kind = Kind {
     strategy: &Rules,
 };
 
-/// Carries the namespace's name, so that selectors can name it.
+/// The label that holds a namespace's name, for use in selectors.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 
-/// The entry of `spec.finalizers` that stands for the namespace's own contents.
+/// The `spec.finalizers` entry that blocks deletion until the namespace is empty.
 const CONTENTS_FINALIZER: &str = "kubernetes";
 
-/// The namespaces that never go, with all that is in them (upstream: the plugin `NamespaceLifecycle`, as
-/// kube-apiserver sets it up).
+/// Namespaces that cannot be deleted (upstream: the `NamespaceLifecycle` plugin, as configured by kube-apiserver).
 const PROTECTED_NAMESPACES: [&str; 3] = ["default", "kube-system", "kube-public"];
 
 const COLUMNS: &[Column] = &[NAME, column("Status", "string", "Active, or Terminating once deleted."), AGE];
@@ -60,7 +59,7 @@ impl Strategy for Rules {
     }
 
     fn prepare_for_create(&self, namespace: &mut Value) {
-        // Once more: a generated name was not known when the defaults were set.
+        // Apply defaults again, because a generated name was not known the first time.
         self.set_defaults(namespace);
         set(namespace, "status", json!({"phase": "Active"}));
         if let Some(list) = object(namespace, "spec").and_then(|spec| list_in(spec, "finalizers"))
@@ -76,7 +75,7 @@ impl Strategy for Rules {
         }
     }
 
-    /// The label cannot be lost here either.
+    /// Reapplies the defaults so that a status write cannot remove the name label.
     fn prepare_for_status_update(&self, new: &mut Value, _old: &Value) {
         self.set_defaults(new);
     }
@@ -103,7 +102,7 @@ impl Strategy for Rules {
         pod_security::validate_labels(namespace)
     }
 
-    /// A label: namespaces are part of DNS names.
+    /// Requires a DNS label, because namespaces are part of DNS names.
     fn validate_name(&self, name: &str) -> Result<(), String> {
         names::dns1123_label(name)
     }
@@ -133,7 +132,7 @@ impl FinalizeStrategy for Rules {
         if let Some(status) = object(namespace, "status") {
             status.insert("phase".into(), "Terminating".into());
         }
-        // It ends when it is empty, and by no clock.
+        // A namespace is removed once it is empty, not after a grace period.
         namespace.meta_mut().remove("deletionGracePeriodSeconds");
     }
 

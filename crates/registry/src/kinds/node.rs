@@ -15,7 +15,7 @@ use crate::print::{self, AGE, NAME, NONE, UNKNOWN, column, wide};
 use crate::semantics::Semantics;
 use crate::value::{boolean, default_to, entries, is_empty, items, object, text};
 
-/// The table's line.
+/// The registry entry for Node.
 pub static KIND: Kind = Kind {
     group: "",
     version: "v1",
@@ -33,7 +33,7 @@ pub static KIND: Kind = Kind {
     strategy: &Rules,
 };
 
-/// Labels that begin so name a role of the node.
+/// The prefix of node role labels.
 const ROLE_LABEL_PREFIX: &str = "node-role.kubernetes.io/";
 /// The label whose value names a role of the node.
 const ROLE_LABEL: &str = "kubernetes.io/role";

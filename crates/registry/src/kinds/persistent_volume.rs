@@ -17,7 +17,7 @@ use crate::print::{self, AGE, NAME, UNSET, column, wide};
 use crate::semantics::Semantics;
 use crate::value::{default_to, entries, is_empty, items, object, semantic_eq, set, text};
 
-/// The table's line.
+/// The registry entry for PersistentVolume.
 pub(crate) static KIND: Kind = Kind {
     group: "",
     version: "v1",
@@ -35,10 +35,11 @@ pub(crate) static KIND: Kind = Kind {
     strategy: &Rules,
 };
 
-/// Keeps a volume until no claim is bound to it (upstream's admission plugin StorageObjectInUseProtection).
+/// The finalizer that blocks deletion of a PV while a PVC is bound to it (upstream's StorageObjectInUseProtection
+/// admission plugin).
 pub(crate) const PROTECTION_FINALIZER: &str = "kubernetes.io/pv-protection";
 
-/// Annotations that were fields' forerunners, since when they are outdated, and which field it is now.
+/// Deprecated annotations, each with the release that deprecated it and its replacement field.
 const DEPRECATED_ANNOTATIONS: [(&str, &str, &str); 2] = [
     (BETA_CLASS_ANNOTATION, "v1.8", "storageClassName"),
     ("volume.beta.kubernetes.io/mount-options", "v1.31", "mountOptions"),
@@ -191,7 +192,7 @@ impl Strategy for Rules {
     }
 }
 
-/// The kinds of source that the spec names.
+/// Returns the volume source types set in the spec.
 fn sources(spec: &Value) -> impl Iterator<Item = &str> {
     entries(spec)
         .filter(|(field, value)| !value.is_null() && !NON_SOURCE_FIELDS.contains(&field.as_str()))
@@ -241,7 +242,7 @@ fn validate_capacity(errors: &mut Errors, path: &Path, capacity: &Value) {
     }
 }
 
-/// An amount of storage: there, and more than nothing.
+/// Checks that a storage quantity is set and positive.
 pub(crate) fn validate_storage_amount(errors: &mut Errors, path: &Path, value: &Value) {
     if value.is_null() {
         errors.add(FieldError::required(path, ""));
@@ -254,7 +255,7 @@ pub(crate) fn validate_storage_amount(errors: &mut Errors, path: &Path, value: &
     }
 }
 
-/// The access modes of a volume or a claim.
+/// Validates the access modes of a PV or PVC.
 pub(crate) fn validate_access_modes(errors: &mut Errors, path: &Path, modes: &Value) {
     const SUPPORTED: &[&str] = &["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
     for mode in items(modes) {

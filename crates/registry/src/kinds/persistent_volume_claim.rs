@@ -20,7 +20,7 @@ use crate::print::{self, AGE, NAME, UNSET, column, wide};
 use crate::semantics::Semantics;
 use crate::value::{default_to, entries, is_empty, object, semantic_eq, set, text};
 
-/// The table's line.
+/// The registry entry for PersistentVolumeClaim.
 pub(crate) static KIND: Kind = Kind {
     group: "",
     version: "v1",
@@ -38,10 +38,11 @@ pub(crate) static KIND: Kind = Kind {
     strategy: &Rules,
 };
 
-/// Keeps a claim until no pod uses it (upstream's admission plugin StorageObjectInUseProtection).
+/// The finalizer that blocks deletion of a PVC while a pod uses it (upstream's StorageObjectInUseProtection admission
+/// plugin).
 pub(crate) const PROTECTION_FINALIZER: &str = "kubernetes.io/pvc-protection";
 
-/// The annotation that was the class once.
+/// The deprecated annotation that preceded `storageClassName`.
 pub(crate) const BETA_CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 
 const COLUMNS: &[Column] = &[
@@ -86,7 +87,7 @@ impl Strategy for Rules {
         let (after, before) = (&new["spec"], &old["spec"]);
         let mut munged = after.clone();
         if let Some(map) = munged.as_object_mut() {
-            // Each may be set once; a bound claim may grow.
+            // `volumeName` and `storageClassName` may be set once; a bound PVC may be expanded.
             if is_empty(&before["volumeName"]) {
                 map.insert("volumeName".into(), before["volumeName"].clone());
             }
@@ -201,7 +202,7 @@ impl Strategy for Rules {
     }
 }
 
-/// Each of the two fields says what the other does, as far as it can (upstream: `NormalizeDataSources`).
+/// Mirrors `dataSource` and `dataSourceRef` into each other where possible (upstream: `NormalizeDataSources`).
 fn normalize_data_sources(claim: &mut Value) {
     let Some(spec) = object(claim, "spec") else { return };
     let source_in = |field: &str| spec.get(field).filter(|source| !is_empty(source)).cloned();
@@ -221,12 +222,12 @@ fn is_volume_or_snapshot(source: &Value) -> bool {
     matches!((group, kind), ("", "PersistentVolumeClaim") | ("snapshot.storage.k8s.io", "VolumeSnapshot"))
 }
 
-/// The class that a claim asks for; `Some("")` is a claim for volumes without one, `None` has not said.
+/// Returns a PVC's StorageClass. `Some("")` requests a volume without a class; `None` means unset.
 fn class_name(claim: &Value) -> Option<&str> {
     claim.annotation(BETA_CLASS_ANNOTATION).or_else(|| claim["spec"]["storageClassName"].as_str())
 }
 
-/// The newest of the classes that are marked as the default; of equally new ones the first by name.
+/// Returns the newest default StorageClass, breaking ties by name.
 fn default_class<'a>(classes: &[&'a Value]) -> Option<&'a Value> {
     classes.iter().copied().filter(|class| class.annotation(DEFAULT_CLASS_ANNOTATION) == Some("true")).min_by(
         |a, b| {
@@ -236,7 +237,7 @@ fn default_class<'a>(classes: &[&'a Value]) -> Option<&'a Value> {
     )
 }
 
-/// What a claim, or a template of one, asks for.
+/// Returns the storage request of a PVC or PVC template.
 pub(crate) fn storage_request(claim: &Value) -> &Value {
     &claim["spec"]["resources"]["requests"]["storage"]
 }
@@ -245,7 +246,7 @@ pub(crate) fn compare_quantities(a: &Value, b: &Value) -> Option<Ordering> {
     Some(Quantity::from_value(a).ok()?.cmp(&Quantity::from_value(b).ok()?))
 }
 
-/// The spec of a claim, or of a template of one (`ValidatePersistentVolumeClaimSpec`).
+/// Validates the spec of a PVC or PVC template (`ValidatePersistentVolumeClaimSpec`).
 pub(crate) fn validate_spec(errors: &mut Errors, path: &Path, spec: &Value) {
     let field_path = path.child("accessModes");
     if is_empty(&spec["accessModes"]) {

@@ -23,7 +23,7 @@ use crate::value::{
     boolean, default_to, is_empty, items, list_in, object, object_in, set, set_or_remove, text,
 };
 
-/// The table's line.
+/// The registry entry for Pod.
 pub static KIND: Kind = Kind {
     group: "",
     version: "v1",
@@ -52,15 +52,15 @@ pub static KIND: Kind = Kind {
     strategy: &Rules,
 };
 
-/// How long a pod stays on a node that is not ready or cannot be reached, in seconds
-/// (upstream's admission plugin DefaultTolerationSeconds).
+/// The default time in seconds that a pod tolerates a not-ready or unreachable node (upstream's
+/// DefaultTolerationSeconds admission plugin).
 const DEFAULT_TOLERATION_SECONDS: i64 = 300;
 
-/// The labels of its node that a pod has too, so that programs in it can read where they are
-/// (upstream's admission plugin PodTopologyLabels).
+/// The node labels copied to a pod so that its containers can read their topology (upstream's PodTopologyLabels
+/// admission plugin).
 const TOPOLOGY_LABELS: [&str; 2] = ["topology.kubernetes.io/region", "topology.kubernetes.io/zone"];
 
-/// The kind of who pods are, by its plural.
+/// The resource name of ServiceAccounts.
 const SERVICE_ACCOUNTS: &str = "serviceaccounts";
 
 /// Upstream: `pkg/registry/core/pod/strategy.go`, `pkg/apis/core/v1/defaults.go`.
@@ -98,7 +98,8 @@ impl Strategy for Rules {
         runtime_class::admit(pod, referenced.list(runtime_class::PLURAL).first().copied())
     }
 
-    /// Also what upstream's admission plugins ServiceAccount and DefaultTolerationSeconds fill in.
+    /// Initializes the status and applies the defaults of upstream's ServiceAccount and DefaultTolerationSeconds
+    /// admission plugins.
     fn prepare_for_create(&self, pod: &mut Value) {
         if let Some(spec) = object(pod, "spec") {
             default_to(spec, "serviceAccountName", "default");
@@ -116,7 +117,7 @@ impl Strategy for Rules {
         set(pod, "status", status);
     }
 
-    /// What admission filled in stays when the client leaves it out.
+    /// Preserves fields set by admission if the client omits them.
     fn prepare_for_update(&self, new: &mut Value, old: &Value) {
         if let Some(spec) = object(new, "spec") {
             for field in ["priority", "preemptionPolicy"] {
@@ -135,7 +136,8 @@ impl Strategy for Rules {
         errors
     }
 
-    /// Those that look at a pod come when it is there (upstream: `ValidatePodCreate`).
+    /// Runs create-only checks; for example, ephemeral containers can only be added later (upstream:
+    /// `ValidatePodCreate`).
     fn validate_create(&self, pod: &Value) -> Vec<FieldError> {
         let (mut errors, path) = (Vec::new(), Path::new("spec"));
         let list = "ephemeralContainers";
@@ -172,7 +174,7 @@ impl Strategy for Rules {
         errors
     }
 
-    /// Upstream: `ValidatePodStatusUpdate`, but for what its own kubelet alone can get wrong.
+    /// Upstream: `ValidatePodStatusUpdate`, without the checks that only concern its kubelet.
     fn validate_status(&self, new: &Value, _old: &Value) -> Vec<FieldError> {
         let (mut errors, path, status) = (Vec::new(), Path::new("status"), &new["status"]);
         let nominated = text(&status["nominatedNodeName"]);
@@ -192,7 +194,7 @@ impl Strategy for Rules {
         errors
     }
 
-    /// What the node does not tell stays as it is (upstream: `podStatusStrategy.PrepareForUpdate`).
+    /// Preserves status fields that the node omits (upstream: `podStatusStrategy.PrepareForUpdate`).
     fn prepare_for_status_update(&self, new: &mut Value, old: &Value) {
         if let Some(status) = object(new, "status") {
             for field in ["qosClass", "observedGeneration"] {
@@ -223,7 +225,7 @@ impl Strategy for Rules {
         let (spec, status) = (&pod["spec"], &pod["status"]);
         vec![
             ("spec.nodeName", text(&spec["nodeName"]).to_owned()),
-            // As clients of the first days call it.
+            // A legacy alias of `spec.nodeName`.
             ("spec.host", text(&spec["nodeName"]).to_owned()),
             ("spec.restartPolicy", text(&spec["restartPolicy"]).to_owned()),
             ("spec.schedulerName", text(&spec["schedulerName"]).to_owned()),
@@ -231,7 +233,7 @@ impl Strategy for Rules {
             ("spec.hostNetwork", boolean(&spec["hostNetwork"]).to_string()),
             ("status.phase", text(&status["phase"]).to_owned()),
             ("status.podIP", text(&status["podIP"]).to_owned()),
-            // Upstream knows the name, and has no value for it.
+            // Upstream accepts this selector but gives it no value.
             ("status.podIPs", String::new()),
             ("status.nominatedNodeName", text(&status["nominatedNodeName"]).to_owned()),
         ]
@@ -310,7 +312,7 @@ impl PodSubresourceStrategy for Rules {
             spec.insert("nodeName".into(), target["name"].clone());
         }
         if let Some(status) = object(pod, "status") {
-            // There is nothing to keep for it any more.
+            // A bound pod no longer needs a nomination.
             status.remove("nominatedNodeName");
         }
         set_scheduled(pod, now);
@@ -318,7 +320,7 @@ impl PodSubresourceStrategy for Rules {
     }
 }
 
-/// Tells the pod where its node is.
+/// Copies the node's topology labels to the pod.
 fn copy_topology_labels(pod: &mut Value, node: Option<&Value>) {
     let labels = node.and_then(|node| node.meta_map("labels")).into_iter().flatten();
     for (label, value) in labels.filter(|(label, _)| TOPOLOGY_LABELS.contains(&label.as_str())) {
@@ -328,12 +330,12 @@ fn copy_topology_labels(pod: &mut Value, node: Option<&Value>) {
     }
 }
 
-/// Where a pod says that it stands for one that its node made by itself.
+/// Returns the field path of the mirror pod annotation.
 fn mirror_annotation_path() -> Path {
     Path::new("metadata").child("annotations").key(MIRROR_POD)
 }
 
-/// Whether nobody may give the pod a node yet.
+/// Returns whether the pod has scheduling gates.
 fn is_gated(pod: &Value) -> bool {
     !items(&pod["spec"]["schedulingGates"]).is_empty()
 }

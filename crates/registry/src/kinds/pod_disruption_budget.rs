@@ -11,7 +11,7 @@ use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
 use crate::value::number;
 
-/// The table's line.
+/// The registry entry for PodDisruptionBudget.
 pub(crate) static KIND: Kind = Kind {
     group: "policy",
     version: "v1",
@@ -23,11 +23,11 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Namespaced,
     subresources: &[Subresource::Status],
     ephemeral: false,
-    // All of it is counted anew from the pods.
+    // The whole status is recomputed from the pods.
     deferred_status_sync: true,
     has_generation: true,
     semantics: Semantics {
-        // An eviction may have spent some of it meanwhile.
+        // An eviction may have decremented the budget in the meantime.
         allows_unconditional_update: false,
         ..Semantics::DEFAULT
     },
@@ -43,7 +43,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 /// Upstream: `pkg/registry/policy/poddisruptionbudget/strategy.go`, `pkg/apis/policy/validation`. There are no
-/// defaults: a budget that names neither bound asks for nothing.
+/// defaults: a budget with neither bound sets no requirement.
 struct Rules;
 
 impl Strategy for Rules {
@@ -72,7 +72,7 @@ impl Strategy for Rules {
         errors
     }
 
-    /// Upstream asks no more of a budget's name than that it can stand in a path.
+    /// Upstream only requires the name to be a valid path segment.
     fn validate_name(&self, name: &str) -> Result<(), String> {
         names::path_segment_name(name)
     }

@@ -12,7 +12,7 @@ use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
 use crate::value::{boolean, default_to, number, text};
 
-/// The table's line.
+/// The registry entry for PriorityClass.
 pub(crate) static KIND: Kind = Kind {
     group: "scheduling.k8s.io",
     version: "v1",
@@ -31,7 +31,7 @@ pub(crate) static KIND: Kind = Kind {
 };
 
 pub(super) const PLURAL: &str = "priorityclasses";
-/// What a pod may do to others unless its class says otherwise.
+/// The default preemption policy.
 pub(super) const PREEMPT_LOWER_PRIORITY: &str = "PreemptLowerPriority";
 /// The highest value that a user's class may have (upstream: `HighestUserDefinablePriority`).
 const MAX_USER_PRIORITY: i64 = 1_000_000_000;
@@ -57,7 +57,7 @@ const COLUMNS: &[Column] = &[
     column("PreemptionPolicy", "string", "Whether pods make others go for their room."),
 ];
 
-/// The classes that exist from the first start on.
+/// Returns the system PriorityClasses created at first start.
 pub(crate) fn system_classes() -> impl Iterator<Item = Value> {
     SYSTEM_CLASSES.iter().map(|(name, value, description)| {
         json!({"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": name},
@@ -65,7 +65,7 @@ pub(crate) fn system_classes() -> impl Iterator<Item = Value> {
     })
 }
 
-/// The class of pods that name none, if there is one; of several the least important.
+/// Returns the global default class, if any. If there are several, the lowest priority wins.
 pub(super) fn global_default<'a>(classes: &[&'a Value]) -> Option<&'a Value> {
     classes
         .iter()
@@ -158,7 +158,7 @@ impl Strategy for Rules {
     }
 }
 
-/// Whether a class with such a name is one of those that every cluster has (`IsKnownSystemPriorityClass`).
+/// Checks that a `system-` class matches a built-in one (`IsKnownSystemPriorityClass`).
 fn check_system(class: &Value) -> Result<(), String> {
     let name = class.name();
     let system_class = SYSTEM_CLASSES.iter().find(|(system, ..)| *system == name);

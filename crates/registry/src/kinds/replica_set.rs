@@ -1,4 +1,4 @@
-//! `apps/v1` ReplicaSet, and what a Deployment has in common with it.
+//! `apps/v1` ReplicaSet, and the logic it shares with Deployment.
 
 use apimachinery::field::{FieldError, Path};
 use apimachinery::labels::Selector;
@@ -12,7 +12,7 @@ use crate::print::{self, AGE, NAME, column, wide};
 use crate::semantics::Semantics;
 use crate::value::{default_object, default_to, is_empty, items, number, object, object_in, text};
 
-/// The table's line.
+/// The registry entry for ReplicaSet.
 pub(crate) static KIND: Kind = Kind {
     group: "apps",
     version: "v1",
@@ -30,7 +30,7 @@ pub(crate) static KIND: Kind = Kind {
     strategy: &Rules,
 };
 
-/// What the status counts; none of those after the first is more than it.
+/// The counter fields of the status. None may exceed the first.
 pub(super) const COUNTS: [&str; 4] =
     ["replicas", "fullyLabeledReplicas", "readyReplicas", "availableReplicas"];
 
@@ -51,7 +51,7 @@ pub(super) const CONTAINERS: Column =
 /// The images of a template's containers.
 pub(super) const IMAGES: Column =
     wide("Images", "string", "Images referenced by each container in the template.");
-/// What selects the pods.
+/// The pod selector column.
 pub(super) const SELECTOR: Column = wide("Selector", "string", "What labels the pods have.");
 
 /// Upstream: `pkg/registry/apps/replicaset/strategy.go`, `pkg/apis/apps/v1/defaults.go`,
@@ -136,10 +136,10 @@ pub(super) fn default_template(spec: &mut Map<String, Value>) {
     }
 }
 
-/// Pods of an old template go as new ones become ready.
+/// The update strategy that replaces old pods as new ones become ready.
 pub(super) const ROLLING_UPDATE: &str = "RollingUpdate";
 
-/// Fills in how an update goes: the `strategy` of a Deployment, the `updateStrategy` of a DaemonSet.
+/// Defaults a Deployment's `strategy` or a DaemonSet's `updateStrategy`.
 pub(super) fn default_rolling_update(
     strategy: &mut Map<String, Value>,
     max_unavailable: Value,
@@ -154,13 +154,13 @@ pub(super) fn default_rolling_update(
     }
 }
 
-/// The selector must be there, select something, and not everything.
+/// Checks that the selector is set, valid and not empty.
 pub(super) fn validate_selector(errors: &mut Errors, path: &Path, spec: &Value) {
-    // Upstream says so of ReplicaSets as well.
+    // Upstream's message says "deployment" for ReplicaSets too.
     validate_selector_for_kind(errors, path, spec, "deployment");
 }
 
-/// The same, in the words for another kind.
+/// Validates the selector, naming `kind` in errors.
 pub(super) fn validate_selector_for_kind(errors: &mut Errors, path: &Path, spec: &Value, kind: &str) {
     let (field_path, selector) = (path.child("selector"), &spec["selector"]);
     if selector.is_null() {
@@ -179,11 +179,11 @@ pub(super) fn validate_template(errors: &mut Errors, path: &Path, spec: &Value) 
     validate_template_for_kind(errors, path, spec, "ReplicaSet");
 }
 
-/// The same, in the words for another kind.
+/// Validates the pod template, naming `kind` in errors.
 pub(super) fn validate_template_for_kind(errors: &mut Errors, path: &Path, spec: &Value, kind: &str) {
     let (template, selector) = (&spec["template"], &spec["selector"]);
     let labels = &template["metadata"]["labels"];
-    // None selects nothing, and an empty one everything.
+    // A missing selector matches nothing; an empty one matches everything.
     let is_selective =
         selector.is_null() || !is_empty(&selector["matchLabels"]) || !is_empty(&selector["matchExpressions"]);
     let selects = |labels: &Map<String, Value>| {
@@ -198,7 +198,7 @@ pub(super) fn validate_template_for_kind(errors: &mut Errors, path: &Path, spec:
     validate_long_running_template(errors, path, template, kind);
 }
 
-/// The template must be one of pods that are there to stay.
+/// Validates a template for long-running pods: `restartPolicy: Always` and no active deadline.
 pub(super) fn validate_long_running_template(errors: &mut Errors, path: &Path, template: &Value, kind: &str) {
     pod_spec::validate_pod_template(errors, path, template, &[]);
     let path = path.child("spec");
@@ -212,8 +212,8 @@ pub(super) fn validate_long_running_template(errors: &mut Errors, path: &Path, t
     }
 }
 
-/// Whether a status differs only in `counts`, the generation, and the `conditions` that its controller works out from
-/// what is. Whatever else it says (a revision, others' conditions) is remembered nowhere but there.
+/// Returns whether the status differs only in `counts`, `observedGeneration` and `conditions`, which the controller can
+/// recompute. Other content, such as a revision or third-party conditions, is stored nowhere else.
 pub(super) fn is_status_recomputable(new: &Value, old: &Value, counts: &[&str], conditions: &[&str]) -> bool {
     let other_conditions = |object: &Value| -> Vec<Value> {
         let existing = items(&object["status"]["conditions"]);
@@ -230,7 +230,7 @@ pub(super) fn is_status_recomputable(new: &Value, old: &Value, counts: &[&str], 
     other_fields(new) == other_fields(old) && other_conditions(new) == other_conditions(old)
 }
 
-/// None of the counts is negative, nor more than the first of them, which says how many pods there are.
+/// Checks that no counter is negative or exceeds `replicas`, the first one.
 pub(super) fn validate_counts(errors: &mut Errors, status: &Value, counts: &[&str]) {
     let path = Path::new("status");
     for field in counts.iter().chain(&["terminatingReplicas", "observedGeneration"]) {
@@ -247,7 +247,7 @@ pub(super) fn validate_counts(errors: &mut Errors, status: &Value, counts: &[&st
     check_max("availableReplicas", "readyReplicas", "cannot be greater than readyReplicas");
 }
 
-/// How often names have clashed is never forgotten.
+/// Checks that `collisionCount` does not decrease.
 pub(super) fn validate_collisions(errors: &mut Errors, new: &Value, old: &Value) {
     let collisions = number(&new["collisionCount"]);
     if collisions < number(&old["collisionCount"]) {
@@ -256,7 +256,7 @@ pub(super) fn validate_collisions(errors: &mut Errors, new: &Value, old: &Value)
     }
 }
 
-/// Whether nothing, or nothing of a hundred, is meant.
+/// Returns whether the value is `0` or `0%`.
 pub(super) fn is_zero(value: &Value) -> bool {
     match value.as_str() {
         Some(percent) => percent.strip_suffix('%').and_then(|n| n.parse::<u32>().ok()) == Some(0),
@@ -264,7 +264,7 @@ pub(super) fn is_zero(value: &Value) -> bool {
     }
 }
 
-/// What is probably not meant in the pod template.
+/// Returns the warnings for a workload's pod template.
 pub(super) fn template_warnings(object: &Value) -> Vec<String> {
     pod_spec::pod_warnings(&Path::new("spec").child("template"), &object["spec"]["template"])
 }
@@ -276,7 +276,7 @@ pub(super) fn wide_cells(spec: &Value) -> [Value; 3] {
     [names.into(), images.into(), print::or_none(&selector.unwrap_or_default())]
 }
 
-/// What `/scale` shows.
+/// Returns the `/scale` subresource.
 pub(super) fn scale(object: &Value) -> Scale {
     let selector = Selector::from_label_selector(&object["spec"]["selector"]);
     Scale {
@@ -286,7 +286,7 @@ pub(super) fn scale(object: &Value) -> Scale {
     }
 }
 
-/// Takes over what was put to `/scale`.
+/// Applies a `/scale` write.
 pub(super) fn set_replicas(object: &mut Value, replicas: i64) {
     if let Some(spec) = crate::value::object(object, "spec") {
         spec.insert("replicas".into(), replicas.into());

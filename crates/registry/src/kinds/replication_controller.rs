@@ -13,7 +13,7 @@ use crate::print::{self, AGE, NAME, column};
 use crate::semantics::{GarbageCollectionPolicy, Semantics};
 use crate::value::{default_to, entries, is_empty, number, object, text};
 
-/// The table's line.
+/// The registry entry for ReplicationController.
 pub(crate) static KIND: Kind = Kind {
     group: "",
     version: "v1",
@@ -28,7 +28,7 @@ pub(crate) static KIND: Kind = Kind {
     deferred_status_sync: false,
     has_generation: true,
     semantics: Semantics {
-        // As it was before there was a garbage collector.
+        // Keeps the behaviour from before garbage collection existed.
         garbage_collection: GarbageCollectionPolicy::OrphanDependents,
         ..Semantics::DEFAULT
     },
@@ -51,7 +51,7 @@ const COLUMNS: &[Column] = &[
 struct Rules;
 
 impl Strategy for Rules {
-    /// Whoever says nothing of it gets the labels of the template, for the selector as well.
+    /// Defaults the labels and the selector to the template's labels.
     fn set_defaults(&self, controller: &mut Value) {
         let labels = default_labels(controller);
         let Some(spec) = object(controller, "spec") else { return };

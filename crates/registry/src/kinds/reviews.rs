@@ -1,5 +1,5 @@
-//! Kinds that are answered and not stored: a client creates one, and gets it back with its status filled in. What
-//! they ask and what they may not say stands in `crate::reviews`.
+//! Review kinds, which are never stored: a client creates one and receives it back with its status filled in. Their
+//! semantics and validation are in `crate::reviews`.
 
 use crate::kind::{Kind, Scope, Strategy, kind};
 use crate::reviews::{ReviewKind, ReviewType};
@@ -17,7 +17,7 @@ const fn review_kind(
 const AUTHENTICATION: &str = "authentication.k8s.io";
 const AUTHORIZATION: &str = "authorization.k8s.io";
 
-/// Every kind that is answered and not stored, in discovery order.
+/// All review kinds, in discovery order.
 pub static REVIEW_KINDS: &[ReviewKind] = &[
     review_kind("", ["Binding", "bindings", "binding"], Scope::Namespaced, ReviewType::Binding),
     review_kind(
@@ -58,7 +58,7 @@ pub static REVIEW_KINDS: &[ReviewKind] = &[
     ),
 ];
 
-/// There are no rules for what is never stored.
+/// The empty strategy for kinds that are never stored.
 struct Unstored;
 
 impl Strategy for Unstored {}

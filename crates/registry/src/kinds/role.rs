@@ -11,7 +11,7 @@ use crate::kind::{Column, Kind, Scope, Strategy};
 use crate::rbac::GROUP;
 use crate::semantics::Semantics;
 
-/// The table's line.
+/// The registry entry for Role.
 pub(crate) static KIND: Kind = Kind {
     group: GROUP,
     version: "v1",

@@ -12,7 +12,7 @@ use crate::rbac::GROUP;
 use crate::semantics::Semantics;
 use crate::value::{default_to, is_empty, items, object, objects_mut, text};
 
-/// The table's line.
+/// The registry entry for RoleBinding.
 pub(crate) static KIND: Kind = Kind {
     group: GROUP,
     version: "v1",

@@ -1,4 +1,4 @@
-//! `autoscaling/v1` Scale: how many there are and shall be of what an object keeps.
+//! `autoscaling/v1` Scale: a workload's desired and observed replica counts.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -7,7 +7,7 @@ use crate::kind::{Column, Kind, Scope, Strategy, kind};
 use crate::print::{self, AGE, NAME, column};
 use crate::value::number;
 
-/// What `/scale` of an object speaks. No line of the table: there is none without its object.
+/// The kind served by `/scale`. It is not in the table of kinds, because it exists only as a subresource.
 pub static SCALE: Kind = kind("autoscaling", "v1", ["Scale", "scales", "scale"], Scope::Namespaced, &Rules);
 
 const COLUMNS: &[Column] = &[

@@ -19,7 +19,7 @@ use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
 use crate::value::{default_to, entries, object_in, text};
 
-/// The table's line.
+/// The registry entry for Secret.
 pub static KIND: Kind = Kind {
     group: "",
     version: "v1",

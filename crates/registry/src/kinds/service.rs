@@ -16,7 +16,7 @@ use crate::print::{self, AGE, NAME, NONE, column, wide};
 use crate::semantics::Semantics;
 use crate::value::{default_to, is_empty, items, number, object, object_in, objects_mut, text};
 
-/// The table's line.
+/// The registry entry for Service.
 pub static KIND: Kind = Kind {
     group: "",
     version: "v1",
@@ -43,10 +43,10 @@ const CLUSTER_IP: &str = "ClusterIP";
 const NODE_PORT: &str = "NodePort";
 const LOAD_BALANCER: &str = "LoadBalancer";
 const EXTERNAL_NAME: &str = "ExternalName";
-/// What `clusterIP` holds when a service has no address of its own: headless.
+/// The `clusterIP` value of a headless Service.
 const HEADLESS: &str = "None";
 
-/// How long a client's affinity lasts, in seconds.
+/// The default session affinity timeout, in seconds.
 const DEFAULT_AFFINITY_SECONDS: i64 = 10_800;
 
 const COLUMNS: &[Column] = &[
@@ -155,8 +155,8 @@ impl Strategy for Rules {
         validate::validate_update(new, old)
     }
 
-    /// A label: services become the first part of a DNS name. Since 1.34 upstream takes a leading digit too
-    /// (KEP-5311).
+    /// Requires a DNS label, because the name starts the Service's DNS name. Since 1.34 upstream also allows a leading
+    /// digit (KEP-5311).
     fn validate_name(&self, name: &str) -> Result<(), String> {
         names::dns1123_label(name)
     }
@@ -202,7 +202,7 @@ fn is_external(spec: &Map<String, Value>) -> bool {
         || (kind == CLUSTER_IP && spec.get("externalIPs").is_some_and(|ips| !is_empty(ips)))
 }
 
-/// One family, as stead's networks have one; `clusterIP` and the first of `clusterIPs` are the same.
+/// Defaults the IP families for stead's single-stack networking, and `clusterIPs` from `clusterIP`.
 fn default_addresses(spec: &mut Map<String, Value>, kind: &str) {
     let cluster_ip = spec.get("clusterIP").filter(|ip| !is_empty(ip)).cloned();
     if let Some(ip) = cluster_ip
@@ -222,7 +222,7 @@ fn default_addresses(spec: &mut Map<String, Value>, kind: &str) {
     }
 }
 
-/// Whether the service is headless and has no selector: nobody gives it addresses, and it may say any family.
+/// Returns whether the Service is headless and has no selector. It gets no addresses, so it may use any IP family.
 fn is_headless_without_selector(spec: &Map<String, Value>) -> bool {
     spec.get("clusterIP").is_some_and(|ip| ip == HEADLESS) && spec.get("selector").is_none_or(is_empty)
 }
@@ -250,7 +250,7 @@ fn external_ip(service: &Value) -> String {
     }
 }
 
-/// `80/TCP,443:30443/TCP`.
+/// Formats ports as `80/TCP,443:30443/TCP`.
 fn format_ports(list: &Value) -> String {
     let formatted: Vec<String> = items(list)
         .iter()
@@ -267,7 +267,7 @@ fn format_ports(list: &Value) -> String {
     if formatted.is_empty() { NONE.to_owned() } else { formatted.join(",") }
 }
 
-/// Whether the service has no address of its own.
+/// Returns whether the Service is headless.
 fn is_headless(service: &Value) -> bool {
     service["spec"]["clusterIP"] == HEADLESS
 }

@@ -8,7 +8,7 @@ use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
 use crate::value::items;
 
-/// The table's line.
+/// The registry entry for ServiceAccount.
 pub(crate) static KIND: Kind = Kind {
     group: "",
     version: "v1",

@@ -25,7 +25,7 @@ use crate::value::{
     default_object, default_to, entries, is_empty, items, number, object, object_in, objects_mut, text,
 };
 
-/// The table's line.
+/// The registry entry for StatefulSet.
 pub(crate) static KIND: Kind = Kind {
     group: "apps",
     version: "v1",
@@ -47,7 +47,7 @@ const ORDERED_READY: &str = "OrderedReady";
 const PARALLEL: &str = "Parallel";
 const ON_DELETE: &str = "OnDelete";
 
-/// What the status counts; none of them is more than the first.
+/// The counter fields of the status. None may exceed the first.
 const COUNTS: [&str; 5] =
     ["replicas", "readyReplicas", "currentReplicas", "updatedReplicas", "availableReplicas"];
 
@@ -204,7 +204,7 @@ impl Strategy for Rules {
         warnings
     }
 
-    /// A label, as pods are named `<set>-<ordinal>` and that is their host name too.
+    /// Requires a DNS label, because pods are named `<name>-<ordinal>` and use that as their hostname.
     fn validate_name(&self, name: &str) -> Result<(), String> {
         names::dns1123_label(name)
     }
@@ -266,7 +266,7 @@ fn validate_update_strategy(errors: &mut Errors, path: &Path, strategy: &Value) 
     }
 }
 
-/// A positive number, or 1 to 100 per cent.
+/// Checks for a positive integer or a percentage from 1 to 100.
 fn validate_max_unavailable(errors: &mut Errors, path: &Path, value: &Value) {
     check::int_or_percent(errors, path, value);
     let is_zero = match value.as_str() {
@@ -278,7 +278,7 @@ fn validate_max_unavailable(errors: &mut Errors, path: &Path, value: &Value) {
     }
 }
 
-/// stead's own annotations: the planner reads them, so that a wrong one must not come so far.
+/// Validates stead's annotations so that invalid values never reach the planner.
 fn validate_stead_annotations(errors: &mut Errors, set: &Value) {
     let (path, annotations) = (Path::new("metadata").child("annotations"), &set["metadata"]["annotations"]);
     if let Some(reserved) = annotations[RESERVE_ORDINALS].as_str()
@@ -300,8 +300,8 @@ fn validate_stead_annotations(errors: &mut Errors, set: &Value) {
     }
 }
 
-/// The name of a pod is a label and a host name, too: those of a set with a very long name are refused one by one,
-/// when they are made.
+/// Warns if a pod name would be too long for a label and hostname. Such pods would be rejected individually on
+/// creation.
 fn long_name_warning(set: &Value) -> Option<String> {
     let reserved =
         ReservedOrdinals::parse(text(&set["metadata"]["annotations"][RESERVE_ORDINALS])).unwrap_or_default();
@@ -331,7 +331,7 @@ fn validate_selector(errors: &mut Errors, path: &Path, spec: &Value) {
     }
     let labels = &spec["template"]["metadata"]["labels"];
     let empty = serde_json::Map::new();
-    // None selects nothing.
+    // A missing selector matches nothing.
     let matches = !selector.is_null()
         && Selector::from_label_selector(selector)
             .is_ok_and(|selector| selector.matches(labels.as_object().unwrap_or(&empty)));
@@ -344,8 +344,8 @@ fn validate_selector(errors: &mut Errors, path: &Path, spec: &Value) {
     }
 }
 
-/// Upstream leaves most of the template to the moment when pods are made of it; here a set that could
-/// never have a pod is refused, as a Deployment's is upstream.
+/// Validates the pod template. Upstream defers most of this until pods are created; here a StatefulSet that could never
+/// create a pod is rejected, as upstream does for Deployments.
 fn validate_template(errors: &mut Errors, path: &Path, spec: &Value) {
     let template = &spec["template"];
     pod_spec::validate_pod_template(errors, path, template, items(&spec["volumeClaimTemplates"]));

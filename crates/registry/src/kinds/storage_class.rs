@@ -13,7 +13,7 @@ use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
 use crate::value::{boolean, default_to, entries, semantic_eq, text};
 
-/// The table's line.
+/// The registry entry for StorageClass.
 pub(crate) static KIND: Kind = Kind {
     group: "storage.k8s.io",
     version: "v1",
@@ -31,10 +31,10 @@ pub(crate) static KIND: Kind = Kind {
     strategy: &Rules,
 };
 
-/// The provisioner of classes whose volumes people make by hand.
+/// The provisioner of classes whose PVs are created manually.
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 
-/// The most that the parameters may hold together, in bytes.
+/// The maximum total size of the parameters, in bytes.
 const MAX_PARAMETERS_SIZE: usize = 256 << 10;
 
 const COLUMNS: &[Column] = &[

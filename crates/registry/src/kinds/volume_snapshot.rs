@@ -10,7 +10,7 @@ use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
 use crate::value::{boolean, is_empty};
 
-/// The table's line.
+/// The registry entry for VolumeSnapshot.
 pub(crate) static KIND: Kind = Kind {
     group: "snapshot.storage.k8s.io",
     version: "v1",
@@ -28,7 +28,7 @@ pub(crate) static KIND: Kind = Kind {
     strategy: &Rules,
 };
 
-/// What a snapshot is made of; neither can be changed, and only one is given.
+/// The source fields. Both are immutable, and exactly one must be set.
 const SOURCES: [&str; 2] = ["persistentVolumeClaimName", "volumeSnapshotContentName"];
 
 const COLUMNS: &[Column] = &[

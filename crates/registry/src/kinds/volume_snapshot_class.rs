@@ -11,7 +11,7 @@ use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
 use crate::value::text;
 
-/// The table's line.
+/// The registry entry for VolumeSnapshotClass.
 pub(crate) static KIND: Kind = Kind {
     group: "snapshot.storage.k8s.io",
     version: "v1",
@@ -29,7 +29,7 @@ pub(crate) static KIND: Kind = Kind {
     strategy: &Rules,
 };
 
-/// What may become of a snapshot's data when its object is deleted.
+/// The valid values of `deletionPolicy`.
 pub(super) const DELETION_POLICIES: &[&str] = &["Delete", "Retain"];
 
 const COLUMNS: &[Column] = &[

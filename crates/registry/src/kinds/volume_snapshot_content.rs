@@ -1,5 +1,4 @@
-//! `snapshot.storage.k8s.io/v1` VolumeSnapshotContent: the data of a snapshot, as a PersistentVolume is that of a
-//! claim.
+//! `snapshot.storage.k8s.io/v1` VolumeSnapshotContent, which backs a VolumeSnapshot as a PV backs a PVC.
 
 use apimachinery::field::{FieldError, Path};
 use jiff::Timestamp;
@@ -12,7 +11,7 @@ use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
 use crate::value::{boolean, is_empty};
 
-/// The table's line.
+/// The registry entry for VolumeSnapshotContent.
 pub(crate) static KIND: Kind = Kind {
     group: "snapshot.storage.k8s.io",
     version: "v1",
@@ -30,7 +29,7 @@ pub(crate) static KIND: Kind = Kind {
     strategy: &Rules,
 };
 
-/// A volume to make a snapshot of, or a snapshot that there is; neither can be changed, and only one is given.
+/// The source fields: a volume to snapshot, or an existing snapshot. Both are immutable, and exactly one must be set.
 const SOURCES: [&str; 2] = ["volumeHandle", "snapshotHandle"];
 
 const COLUMNS: &[Column] = &[

@@ -1,21 +1,21 @@
-//! Whether a node may do what it asks, in upstream's words (`node/node_authorizer.go`).
+//! The Node authorizer, with upstream's messages (`node/node_authorizer.go`).
 
 use std::sync::LazyLock;
 
 use super::graph::{Graph, Vertex};
 use crate::rbac::{Attributes, Rule, defaults};
 
-/// What every node may do, whatever it is about.
+/// The static rules that apply to every node.
 static NODE_RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| defaults::rules_of("system:node"));
 /// The namespace of nodes' leases.
 pub(super) const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
 
-/// What the Node authorizer says.
+/// A decision of the Node authorizer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeDecision {
-    /// It may be done.
+    /// The request is allowed.
     Allow,
-    /// Others may know why it may be done; from here it does not look so, and this is why. May be empty.
+    /// No opinion, with a reason that may be empty. Another authorizer may still allow the request.
     NoOpinion(String),
 }
 
@@ -23,7 +23,7 @@ fn no_opinion(reason: &str) -> NodeDecision {
     NodeDecision::NoOpinion(reason.to_owned())
 }
 
-/// Whether [`authorize`] looks at the graph for this; any other will do then.
+/// Returns whether [`authorize`] consults the graph for this request. If not, any graph may be passed.
 pub fn needs_graph(attributes: &Attributes<'_>) -> bool {
     match attributes.resource {
         "pods" => matches!(attributes.verb, "get" | "list" | "watch"),
@@ -32,10 +32,10 @@ pub fn needs_graph(attributes: &Attributes<'_>) -> bool {
     }
 }
 
-/// What nodes do most often, and no pod has a say in.
+/// Frequently requested resources that the static rules alone decide.
 const STATIC_RULE_RESOURCES: [&str; 2] = ["events", "services"];
 
-/// Whether the node may do what is asked, as the graph has it.
+/// Authorizes a node's request against the graph.
 pub fn authorize(node: &str, graph: &Graph, attributes: &Attributes<'_>) -> NodeDecision {
     if node.is_empty() {
         return NodeDecision::NoOpinion(format!("unknown node for user {:?}", crate::rbac::NODE_PREFIX));
@@ -137,7 +137,7 @@ impl NodeRequest<'_> {
                 "can only access leases in the {NODE_LEASE_NAMESPACE:?} system namespace"
             ));
         }
-        // Which one is made, admission sees.
+        // Admission checks the name on create.
         if verb != "create" && name != self.node {
             return no_opinion("can only access node lease with the same name as the requesting node");
         }
@@ -181,7 +181,7 @@ impl NodeRequest<'_> {
     fn node(&self) -> NodeDecision {
         let Attributes { verb, subresource, name, .. } = *self.attributes;
         match (subresource, verb) {
-            // Of which node, admission sees.
+            // Admission checks that the Node is the requester's own.
             ("", "create" | "update" | "patch") | ("status", "update" | "patch") => NodeDecision::Allow,
             ("", "get" | "list" | "watch") if name == self.node => NodeDecision::Allow,
             ("", "get" | "list" | "watch") if name.is_empty() => NodeDecision::NoOpinion(format!(
@@ -205,7 +205,7 @@ impl NodeRequest<'_> {
             ("", "list" | "watch") => {
                 no_opinion("can only list/watch pods with spec.nodeName field selector")
             }
-            // Of which pod, admission sees.
+            // Admission checks that the pod is bound to this node.
             ("", "create" | "delete") | ("status", "update" | "patch") | ("eviction", "create") => {
                 NodeDecision::Allow
             }
@@ -213,7 +213,7 @@ impl NodeRequest<'_> {
         }
     }
 
-    /// Whether the request's field selector demands this node in the field.
+    /// Returns whether the request's field selector requires `field` to equal this node.
     fn selects_own_node(&self, field: &str) -> bool {
         self.attributes.fields.iter().any(|(key, value)| key == field && value == self.node)
     }

@@ -1,4 +1,4 @@
-//! Which node needs which object, by the pods that are bound to it (upstream: `node/graph.go`).
+//! The graph of objects that each node may access through its pods (upstream: `node/graph.go`).
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::references;
 use crate::value::text;
 
-/// The prefixes of keys whose objects the graph wants to hear of.
+/// The storage prefixes of the objects that the graph tracks.
 pub const WATCHED_PREFIXES: &[&str] = &[
     "/core/pods/",
     "/core/persistentvolumeclaims/",
@@ -17,13 +17,13 @@ pub const WATCHED_PREFIXES: &[&str] = &[
     "/resource.k8s.io/resourceslices/",
 ];
 
-/// The annotation of a pod that a node made by itself. Such a pod needs nothing of the API.
+/// The annotation of a mirror pod. Mirror pods grant no access to API objects.
 pub(crate) const MIRROR_POD: &str = "kubernetes.io/config.mirror";
 
 /// Namespace (empty for cluster-scoped kinds) and name.
 type NamespacedName = (String, String);
 
-/// What a pod may need.
+/// The type of an object in the graph.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Vertex {
     Secret,
@@ -37,18 +37,18 @@ pub(super) enum Vertex {
     Slice,
 }
 
-/// Pods that are bound and what they need: as large as these, and no larger.
+/// Bound pods and the objects that they reference. Memory use is proportional to these.
 #[derive(Clone, Debug, Default)]
 pub struct Graph {
     pods: HashMap<NamespacedName, BoundPod>,
-    /// How many pods of which node need it.
+    /// The number of pods per node that reference each object.
     ref_counts: HashMap<(Vertex, NamespacedName), BTreeMap<String, usize>>,
     volumes: HashMap<String, Volume>,
     /// PVCs in phase Bound.
     claims: HashMap<NamespacedName, BoundClaim>,
-    /// The volumes that need a Secret.
+    /// The PVs that reference each Secret.
     volumes_by_secret: HashMap<NamespacedName, Vec<String>>,
-    /// The node that an object names itself.
+    /// The `spec.nodeName` of VolumeAttachments and ResourceSlices.
     node_by_object: HashMap<(Vertex, String), String>,
 }
 
@@ -72,7 +72,7 @@ struct Volume {
 }
 
 impl Graph {
-    /// Takes over an object as it is now; `None`: it is gone. Kinds that say nothing of nodes change nothing.
+    /// Updates the graph with an object's current state; `None` means deleted. Ignores unrelated kinds.
     pub fn apply(&mut self, plural: &str, namespace: &str, name: &str, object: Option<&Value>) {
         match plural {
             "pods" => self.apply_pod((namespace.to_owned(), name.to_owned()), object),
@@ -97,7 +97,7 @@ impl Graph {
         self.pods.insert(key, bound);
     }
 
-    /// One pod of the node less needs it.
+    /// Decrements the node's reference count for the object.
     fn remove_reference(&mut self, reference: &(Vertex, NamespacedName), node: &str) {
         let Some(nodes) = self.ref_counts.get_mut(reference) else { return };
         match nodes.get_mut(node) {
@@ -151,7 +151,7 @@ impl Graph {
         }
     }
 
-    /// Whether there is a way from the object to the node.
+    /// Returns whether the graph has a path from the object to the node.
     pub(super) fn has_path(&self, vertex: Vertex, namespace: &str, name: &str, node: &str) -> bool {
         let key = (namespace.to_owned(), name.to_owned());
         match vertex {

@@ -1,9 +1,9 @@
-//! What nodes may do: upstream's Node authorizer (`plugin/pkg/auth/authorizer/node`) and its admission plugin
-//! NodeRestriction (`plugin/pkg/admission/noderestriction`), as of 1.36, as pure functions.
+//! Node permissions: upstream's Node authorizer (`plugin/pkg/auth/authorizer/node`) and NodeRestriction admission
+//! plugin (`plugin/pkg/admission/noderestriction`), as of 1.36, as pure functions.
 //!
-//! A node is a user `system:node:NAME` in the group `system:nodes`. It reads what pods that are bound to it need, and
-//! writes what it says of itself and of them. [`Graph`] knows which pod needs what; the API server feeds it.
-//! [`authorize`] looks at a request alone, [`admit`] at the object that it would write.
+//! A node is a user `system:node:NAME` in the group `system:nodes`. It may read the objects that its pods reference,
+//! and write its own status and theirs. [`Graph`] tracks the references and is updated by the API server. [`authorize`]
+//! checks the request attributes, and [`admit`] the submitted object.
 
 mod authorizer;
 mod graph;
@@ -18,10 +18,10 @@ pub use restriction::{Operation, Write, admit, audience_permission, related_obje
 
 use crate::rbac::{NODE_PREFIX, NODES, Subject};
 
-/// Why the rules of a node cannot be told.
+/// The error returned when a node's rules are listed.
 pub const RULE_RESOLUTION_ERROR: &str = "node authorizer does not support user rule resolution";
 
-/// The name of the node that the user is, if it is one; it may be empty.
+/// Returns the node name, possibly empty, if the user is a node.
 pub fn node_identity<'a>(user: Subject<'a>) -> Option<&'a str> {
     let name = user.name.strip_prefix(NODE_PREFIX)?;
     user.groups.iter().any(|group| group == NODES).then_some(name)

@@ -1,4 +1,4 @@
-//! What a pod and a volume need besides themselves (upstream: `podutil.VisitPodSecretNames` and its like,
+//! Lists the objects that pods and PVs reference (upstream: `podutil.VisitPodSecretNames` and related functions,
 //! `pkg/api/v1/persistentvolume`).
 
 use apimachinery::meta::ObjectExt;
@@ -6,9 +6,9 @@ use serde_json::Value;
 
 use crate::value::{is_empty, items, text};
 
-/// The fields of volumes whose `secretRef` is a Secret's.
+/// The volume sources that have a `secretRef`.
 const WITH_SECRET_REF: [&str; 7] = ["cephfs", "cinder", "flexVolume", "iscsi", "rbd", "scaleIO", "storageos"];
-/// The fields of a CSI volume by which a node, not a controller, needs Secrets.
+/// The CSI Secret references used by nodes rather than controllers.
 const CSI_NODE_SECRET_FIELDS: [&str; 3] =
     ["nodePublishSecretRef", "nodeStageSecretRef", "nodeExpandSecretRef"];
 
@@ -64,7 +64,7 @@ pub(super) fn config_maps(pod: &Value) -> Vec<&str> {
     non_empty(env_references(pod, "configMapRef", "configMapKeyRef").chain(mounted))
 }
 
-/// The names of the claims of a pod's volumes, also of those that are made for it.
+/// Returns the names of a pod's PVCs, including those of generic ephemeral volumes.
 pub fn claims(pod: &Value) -> Vec<String> {
     let claim = |volume: &Value| {
         let claim_name = text(&volume["persistentVolumeClaim"]["claimName"]);
@@ -76,14 +76,14 @@ pub fn claims(pod: &Value) -> Vec<String> {
     volumes(pod).iter().map(claim).filter(|name| !name.is_empty()).collect()
 }
 
-/// The ResourceClaims of a pod: those that it names, and those that were made for it.
+/// Returns the names of a pod's ResourceClaims, including generated ones.
 pub(super) fn resource_claims(pod: &Value) -> Vec<&str> {
     let in_spec = items(&pod["spec"]["resourceClaims"]).iter();
     let generated = items(&pod["status"]["resourceClaimStatuses"]).iter();
     non_empty(in_spec.chain(generated).map(|claim| text(&claim["resourceClaimName"])))
 }
 
-/// Whether a volume of the pod is projected from a bundle of certificates.
+/// Returns whether the pod projects a ClusterTrustBundle.
 pub(super) fn has_trust_bundle(pod: &Value) -> bool {
     volumes(pod).iter().flat_map(projected).any(|source| !is_empty(&source["clusterTrustBundle"]))
 }

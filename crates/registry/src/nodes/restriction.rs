@@ -1,4 +1,4 @@
-//! What a node may write, by the object that it would write (upstream: `noderestriction/admission.go`).
+//! NodeRestriction admission, which checks the objects that a node writes (upstream: `noderestriction/admission.go`).
 
 use std::collections::BTreeSet;
 
@@ -16,8 +16,7 @@ use crate::kind::Kind;
 use crate::rbac::{Attributes, NODE_PREFIX};
 use crate::value::{boolean, entries, is_empty, items, semantic_eq, text};
 
-/// The labels of these names a node may give itself, although they are Kubernetes' (upstream:
-/// `k8s.io/kubelet/pkg/apis/well_known_labels.go`).
+/// The reserved labels that a node may set on itself (upstream: `k8s.io/kubelet/pkg/apis/well_known_labels.go`).
 const KUBELET_LABELS: [&str; 12] = [
     "kubernetes.io/hostname",
     "kubernetes.io/os",
@@ -32,7 +31,7 @@ const KUBELET_LABELS: [&str; 12] = [
     "beta.kubernetes.io/os",
     "beta.kubernetes.io/arch",
 ];
-/// And all labels in these domains.
+/// The domains in which a node may set any label.
 const KUBELET_DOMAINS: [&str; 2] = ["kubelet.kubernetes.io", "node.kubernetes.io"];
 /// The domain of labels that no node may touch.
 const RESTRICTED_DOMAIN: &str = "node-restriction.kubernetes.io";
@@ -40,14 +39,14 @@ const RESTRICTED_DOMAIN: &str = "node-restriction.kubernetes.io";
 const KUBELET_SIGNERS: [&str; 2] =
     ["kubernetes.io/kubelet-serving", "kubernetes.io/kube-apiserver-client-kubelet"];
 
-/// What a write does to an object.
+/// The operation of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// Makes it, or posts to a subresource.
+    /// Creates an object, or posts to a subresource.
     Create,
-    /// Changes it.
+    /// Updates an object.
     Update,
-    /// Deletes it.
+    /// Deletes an object.
     Delete,
 }
 
@@ -61,10 +60,10 @@ impl Operation {
     }
 }
 
-/// A write, before it is carried out.
+/// A write to be admitted.
 #[derive(Clone, Copy)]
 pub struct Write<'a> {
-    /// What it does.
+    /// The operation.
     pub operation: Operation,
     /// The object's kind.
     pub kind: &'a Kind,
@@ -74,9 +73,9 @@ pub struct Write<'a> {
     pub namespace: &'a str,
     /// The object's name.
     pub name: &'a str,
-    /// What is sent; null for a delete.
+    /// The submitted object; null for a delete.
     pub new: &'a Value,
-    /// The object as it is; null for one that is made.
+    /// The stored object; null for a create.
     pub old: &'a Value,
 }
 
@@ -86,8 +85,8 @@ fn deny(message: impl Into<String>) -> AdmitResult {
     Err(message.into())
 }
 
-/// The other object that [`admit`] wants to see, as plural and name: the pod that a token is for, the node that a
-/// mirror pod says is its owner. A pod is in the write's namespace.
+/// Returns the resource and name of the related object that [`admit`] needs: a token's bound pod (in the write's
+/// namespace), or a mirror pod's owner Node.
 pub fn related_object(node: &str, write: &Write<'_>) -> Option<(&'static str, String)> {
     match (write.kind.plural, write.subresource, write.operation) {
         ("serviceaccounts", "token", Operation::Create) => {
@@ -101,10 +100,11 @@ pub fn related_object(node: &str, write: &Write<'_>) -> Option<(&'static str, St
     }
 }
 
-/// Lets the node write, or says what it may not. `other` is what [`related_object`] asked for.
+/// Admits or denies a node's write. `other` is the object named by [`related_object`].
 ///
 /// # Errors
-/// 403.
+///
+/// Returns 403 Forbidden if the write is denied.
 pub fn admit(node: &str, write: &Write<'_>, other: &Value) -> Result<(), Status> {
     let result = if node.is_empty() {
         deny(format!("could not determine node from user {NODE_PREFIX:?}"))
@@ -151,7 +151,7 @@ fn admit_write(node: &str, write: &Write<'_>, other: &Value) -> AdmitResult {
     }
 }
 
-/// Whether the object says that it is on this node.
+/// Returns whether the object's `spec.nodeName` is this node.
 fn is_on_node(node: &str, object: &Value) -> bool {
     object["spec"]["nodeName"] == node
 }
@@ -170,7 +170,7 @@ fn admit_pod(node: &str, write: &Write<'_>, owner: &Value) -> AdmitResult {
     }
 }
 
-/// Whether the pod is one that the node itself is the owner of.
+/// Checks that the pod is a mirror pod owned by the node.
 fn check_mirror(node: &str, pod: &Value) -> AdmitResult {
     if !pod["metadata"]["annotations"][MIRROR_POD].is_string() {
         return deny(format!(
@@ -288,7 +288,7 @@ fn admit_node(node: &str, write: &Write<'_>) -> AdmitResult {
     }
 }
 
-/// The labels that differ although no node may change them, as one text.
+/// Returns a comma-separated list of the changed labels that nodes may not modify.
 fn forbidden_labels(new: &Value, old: &Value) -> String {
     let (new, old) = (&new["metadata"]["labels"], &old["metadata"]["labels"]);
     let keys = entries(new).chain(entries(old)).map(|(key, _)| key.as_str());
@@ -337,7 +337,7 @@ fn admit_claim_status(node: &str, write: &Write<'_>) -> AdmitResult {
     ))
 }
 
-/// A token that a node asks for is bound to a pod.
+/// Checks that the requested token is bound to a pod.
 fn check_bound(bound: &Value) -> AdmitResult {
     if bound["apiVersion"] != "v1" || bound["kind"] != "Pod" || is_empty(&bound["name"]) {
         return deny("node requested token not bound to a pod");
@@ -367,8 +367,8 @@ fn admit_token(node: &str, request: &Value, pod: &Value) -> AdmitResult {
     Ok(())
 }
 
-/// The right that a node must have besides, to get a token for an audience that no volume of the pod asks for: `None`
-/// when one does. `account` is the service account.
+/// Returns the additional permission that a node needs for the token's audience, or `None` if a volume of the pod
+/// requests that audience. `account` is the service account.
 pub fn audience_permission<'a>(
     request: &'a Value,
     pod: &Value,
@@ -395,7 +395,7 @@ fn admit_lease(node: &str, write: &Write<'_>) -> AdmitResult {
     Ok(())
 }
 
-/// A node asks for certificates in its own name alone.
+/// Checks that a node requests kubelet certificates only for its own name.
 fn admit_csr(node: &str, request: &Value) -> AdmitResult {
     let spec = &request["spec"];
     if !KUBELET_SIGNERS.contains(&text(&spec["signerName"])) {
@@ -410,7 +410,7 @@ fn admit_csr(node: &str, request: &Value) -> AdmitResult {
     Ok(())
 }
 
-/// The common name that a request for a certificate (PEM in base64) is about: the last one, which counts.
+/// Returns the effective (last) common name of a base64-encoded PEM CSR.
 fn common_name(request: &str) -> Option<String> {
     let pem = BASE64_STANDARD.decode(request).ok()?;
     let (_, pem) = parse_x509_pem(&pem).ok()?;

@@ -1,4 +1,4 @@
-//! What nodes may read by their pods, and write.
+//! Tests for the Node authorizer and NodeRestriction.
 
 use serde_json::{Value, json};
 
@@ -54,7 +54,7 @@ fn graph() -> Graph {
     graph
 }
 
-/// `VERB RESOURCE NAMESPACE/NAME`, with a group after an `@` of the resource.
+/// Authorizes a request written as `VERB RESOURCE[@GROUP] NAMESPACE/NAME`.
 fn decide(node: &str, graph: &Graph, request: &str) -> NodeDecision {
     let mut parts = request.split(' ');
     let (verb, target) = (parts.next().unwrap(), parts.next().unwrap());

@@ -1,4 +1,4 @@
-//! Containers: what all have in common, and what holds for init containers and for regular ones.
+//! Validation of regular and init containers.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::value::{is_empty, items, number, text};
 
 const NOT_FOR_INIT: &str = "may not be set for init containers without restartPolicy=Always";
 
-/// What containers need to know of their pod.
+/// The pod fields needed to validate its containers.
 pub(super) struct PodContext<'a> {
     /// The volumes to mount, by name.
     pub(super) volumes: Volumes<'a>,
@@ -23,7 +23,7 @@ pub(super) struct PodContext<'a> {
     pub(super) os: &'a str,
 }
 
-/// `containers` (`validateContainers`).
+/// Validates `containers` (`validateContainers`).
 pub(super) fn validate_containers(errors: &mut Errors, path: &Path, list: &Value, pod: &PodContext<'_>) {
     if is_empty(list) {
         errors.add(FieldError::required(path, ""));
@@ -44,7 +44,7 @@ pub(super) fn validate_containers(errors: &mut Errors, path: &Path, list: &Value
     validate_host_ports(errors, path, items(list));
 }
 
-/// `initContainers` (`validateInitContainers`).
+/// Validates `initContainers` (`validateInitContainers`).
 pub(super) fn validate_init_containers(
     errors: &mut Errors,
     path: &Path,
@@ -76,7 +76,7 @@ pub(super) fn validate_init_containers(
     }
 }
 
-/// What only pods, not templates, must obey.
+/// Applies the checks that hold for pods but not for templates.
 pub(super) fn validate_for_pod(errors: &mut Errors, path: &Path, list: &Value) {
     for (i, container) in items(list).iter().enumerate() {
         let image = text(&container["image"]);
@@ -141,7 +141,7 @@ fn validate_ports(errors: &mut Errors, path: &Path, list: &Value) {
     }
 }
 
-/// No two ports of the host may be the same (`AccumulateUniqueHostPorts`).
+/// Checks that host ports are unique (`AccumulateUniqueHostPorts`).
 fn validate_host_ports(errors: &mut Errors, path: &Path, containers: &[Value]) {
     let mut seen = BTreeSet::new();
     for (i, container) in containers.iter().enumerate() {

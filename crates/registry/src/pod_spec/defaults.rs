@@ -12,11 +12,11 @@ use crate::value::{
 
 type Object = Map<String, Value>;
 
-/// The mode of files in volumes made from Secrets, ConfigMaps and the downward API: 0644.
+/// The default file mode in Secret, ConfigMap and downward API volumes.
 const DEFAULT_FILE_MODE: i64 = 0o644;
 
-/// What a pod gets beyond its spec's own defaults: requests from limits, service links, host ports, and the shortest
-/// grace period for a negative one.
+/// Applies the defaults for pods but not templates: requests from limits, service links, host ports, and 1 for a
+/// negative grace period.
 pub(crate) fn default_pod(spec: &mut Object) {
     for list in ["initContainers", "containers"] {
         for container in objects_mut(spec, list) {
@@ -25,7 +25,7 @@ pub(crate) fn default_pod(spec: &mut Object) {
     }
     pod_level_resources::default_requests(spec);
     default_to(spec, "enableServiceLinks", true);
-    // Of pods alone, as upstream: a template keeps what it says, or it would seem changed.
+    // Only for pods, as upstream: rewriting a template would look like a template change.
     if spec.get("terminationGracePeriodSeconds").is_some_and(|seconds| number(seconds) < 0) {
         spec.insert("terminationGracePeriodSeconds".into(), 1.into());
     }
@@ -41,7 +41,7 @@ pub(crate) fn default_pod(spec: &mut Object) {
     }
 }
 
-/// The defaults of the spec of a pod or of a pod template.
+/// Applies the defaults shared by pods and pod templates.
 pub(crate) fn default_pod_spec(spec: &mut Object) {
     default_to(spec, "restartPolicy", "Always");
     default_to(spec, "dnsPolicy", "ClusterFirst");
@@ -64,7 +64,7 @@ pub(crate) fn default_pod_spec(spec: &mut Object) {
     }
 }
 
-/// `serviceAccount` is the old name of `serviceAccountName`; upstream keeps both alike.
+/// Keeps the deprecated `serviceAccount` in sync with `serviceAccountName`, as upstream does.
 fn mirror_service_account(spec: &mut Object) {
     let name = ["serviceAccountName", "serviceAccount"]
         .iter()
@@ -110,7 +110,7 @@ fn default_container(container: &mut Object) {
     }
 }
 
-/// Whether an image's reference means the tag `latest`: said so, or neither tag nor digest given.
+/// Returns whether the image has the tag `latest`, or neither a tag nor a digest.
 fn is_latest(image: &str) -> bool {
     let (reference, digest) = match image.split_once('@') {
         Some((reference, _)) => (reference, true),
@@ -190,7 +190,7 @@ fn default_volume(volume: &mut Object) {
     }
 }
 
-/// The defaults of storage that a pod's volume or a PersistentVolume names, also of what stead does not mount.
+/// The volume source defaults for pods and PVs, including sources that stead does not mount.
 static VOLUME_SOURCE_DEFAULTS: LazyLock<Value> = LazyLock::new(|| {
     json!({
         "azureDisk": {"cachingMode": "ReadWrite", "fsType": "ext4", "kind": "Shared", "readOnly": false},
@@ -201,7 +201,7 @@ static VOLUME_SOURCE_DEFAULTS: LazyLock<Value> = LazyLock::new(|| {
     })
 });
 
-/// Fills them in.
+/// Applies the volume source defaults.
 pub(crate) fn default_volume_source(volume: &mut Object) {
     for (source, fields) in VOLUME_SOURCE_DEFAULTS.as_object().into_iter().flatten() {
         let Some(Value::Object(source)) = volume.get_mut(source) else { continue };
@@ -222,7 +222,7 @@ fn default_projection(projection: &mut Object) {
     }
 }
 
-/// The defaults of a claim's spec, of its own, in an ephemeral volume or in a set's template.
+/// Applies the defaults of a PVC spec, whether standalone, in an ephemeral volume or in a StatefulSet's template.
 pub(crate) fn default_claim_spec(spec: &mut Object) {
     default_to(spec, "volumeMode", "Filesystem");
     if let Some(resources) = object_in(spec, "resources") {

@@ -7,10 +7,10 @@ use serde_json::Value;
 use crate::check::{self, ErrorList, Errors};
 use crate::value::{is_empty, items, text};
 
-/// Where a field of the pod is referred to from: not all fields can be had everywhere.
+/// The context of a downward API reference, which determines the allowed fields.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FieldRefContext {
-    /// A variable of a container.
+    /// An environment variable.
     EnvVar,
     /// A file of a downward API volume.
     Volume,
@@ -40,7 +40,7 @@ const RESOURCES: &[&str] = &[
     "requests.memory",
 ];
 
-/// `env` of a container.
+/// Validates a container's `env`.
 pub(super) fn validate_env(errors: &mut Errors, path: &Path, list: &Value) {
     for (i, variable) in items(list).iter().enumerate() {
         let field_path = path.index(i);
@@ -108,7 +108,7 @@ fn validate_value_from(errors: &mut Errors, path: &Path, from: &Value, value: &s
     }
 }
 
-/// Files that variables are read from lie in volumes of the pod's own (`validateFileKeyRefVolumes`).
+/// Checks that each `fileKeyRef` names an emptyDir volume of the pod (`validateFileKeyRefVolumes`).
 pub(super) fn validate_file_volumes(errors: &mut Errors, path: &Path, spec: &Value) {
     for list in ["initContainers", "containers", "ephemeralContainers"] {
         for (i, container) in items(&spec[list]).iter().enumerate() {
@@ -132,7 +132,7 @@ pub(super) fn validate_file_volumes(errors: &mut Errors, path: &Path, spec: &Val
     }
 }
 
-/// `fieldRef` (`validateObjectFieldSelector`).
+/// Validates a `fieldRef` (`validateObjectFieldSelector`).
 pub(super) fn validate_field_ref(
     errors: &mut Errors,
     path: &Path,
@@ -170,7 +170,7 @@ pub(super) fn validate_field_ref(
     }
 }
 
-/// `resourceFieldRef` (`validateContainerResourceFieldSelector`).
+/// Validates a `resourceFieldRef` (`validateContainerResourceFieldSelector`).
 pub(super) fn validate_resource_field_ref(
     errors: &mut Errors,
     path: &Path,
@@ -214,7 +214,7 @@ fn validate_divisor(errors: &mut Errors, path: &Path, resource: &str, divisor: &
     errors.add(FieldError::invalid(path, resource, message));
 }
 
-/// `envFrom` of a container.
+/// Validates a container's `envFrom`.
 pub(super) fn validate_env_from(errors: &mut Errors, path: &Path, list: &Value) {
     for (i, source) in items(list).iter().enumerate() {
         let field_path = path.index(i);

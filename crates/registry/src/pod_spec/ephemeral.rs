@@ -1,5 +1,4 @@
-//! `ephemeralContainers`: containers that join a running pod to look at it (`validateEphemeralContainers`,
-//! `ValidatePodEphemeralContainersUpdate`).
+//! Validation of `ephemeralContainers` (`validateEphemeralContainers`, `ValidatePodEphemeralContainersUpdate`).
 
 use std::collections::BTreeSet;
 
@@ -11,7 +10,7 @@ use crate::check::{ErrorList, Errors};
 use crate::value::{is_empty, items, text};
 
 const NOT_FOR_EPHEMERAL: &str = "cannot be set for an Ephemeral Container";
-/// What belongs to containers that are there to serve.
+/// The container fields that ephemeral containers may not set.
 const FORBIDDEN_FIELDS: [&str; 8] = [
     "ports",
     "resources",
@@ -59,7 +58,7 @@ pub(super) fn validate_ephemeral_containers(
     }
 }
 
-/// One that is there stays, and stays as it is.
+/// Checks that no existing ephemeral container is changed or removed.
 pub(crate) fn validate_ephemeral_containers_update(errors: &mut Errors, new: &Value, old: &Value) {
     let path = Path::new("spec").child("ephemeralContainers");
     let updated = items(&new["ephemeralContainers"]);

@@ -1,4 +1,4 @@
-//! `resources` of a whole pod, which its containers share (KEP-2837).
+//! Pod-level `resources`, shared by the pod's containers (KEP-2837).
 
 use std::collections::BTreeMap;
 
@@ -14,8 +14,8 @@ use crate::value::{entries, is_empty, items, object_in};
 /// The resources that a pod can request as a whole, as upstream's error lists them.
 const SUPPORTED: [&str; 3] = ["cpu", "hugepages-", "memory"];
 
-/// Fills in the requests of a pod that has limits: what its containers ask for together, or else as much as the limit
-/// (`defaultPodRequests`). Limits of huge pages default to the containers' total (`defaultHugePagePodLimits`).
+/// Defaults the requests of a pod with limits to the sum of its containers' requests, or else to the limit
+/// (`defaultPodRequests`). Huge page limits default to the containers' total (`defaultHugePagePodLimits`).
 pub(super) fn default_requests(spec: &mut Map<String, Value>) {
     let Some(pod_resources) = spec.get("resources") else { return };
     if is_empty(&pod_resources["limits"]) && is_empty(&pod_resources["requests"]) {
@@ -57,7 +57,7 @@ fn aggregate<'a>(init: &'a Value, regular: &'a Value, list: &str) -> BTreeMap<&'
     pod_total(items(regular).iter().map(amounts_of), init, BTreeMap::new())
 }
 
-/// `resources` of the pod (`validatePodResources`).
+/// Validates pod-level `resources` (`validatePodResources`).
 pub(super) fn validate(errors: &mut Errors, path: &Path, spec: &Value) {
     let (path, pod_resources) = (path.child("resources"), &spec["resources"]);
     if is_empty(pod_resources) {

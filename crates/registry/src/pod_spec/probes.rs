@@ -8,7 +8,7 @@ use super::stop_signal::validate_stop_signal;
 use crate::check::{self, ErrorList, Errors};
 use crate::value::{is_empty, items, number, text};
 
-/// The probes of a container.
+/// Validates a container's probes.
 pub(super) fn validate_probes(errors: &mut Errors, path: &Path, container: &Value) {
     for probe_type in ["livenessProbe", "readinessProbe", "startupProbe"] {
         let probe = &container[probe_type];
@@ -45,7 +45,7 @@ pub(super) fn validate_probes(errors: &mut Errors, path: &Path, container: &Valu
     }
 }
 
-/// The hooks of a container, and its stop signal.
+/// Validates a container's hooks and stop signal.
 pub(super) fn validate_lifecycle(errors: &mut Errors, path: &Path, lifecycle: &Value, pod: &PodContext<'_>) {
     for hook in ["postStart", "preStop"] {
         if !lifecycle[hook].is_null() {

@@ -5,11 +5,11 @@ use serde_json::Value;
 use super::resources::quantity_sign;
 use crate::value::{entries, items};
 
-/// `Guaranteed` when every container limits cpu and memory and requests as much, `BestEffort` when none
-/// asks for either, else `Burstable`. Reads a spec with its defaults filled in.
+/// Returns `Guaranteed` if every container has CPU and memory limits equal to its requests, `BestEffort` if none sets
+/// either, else `Burstable`. The spec must be defaulted.
 pub(crate) fn qos_class(spec: &Value) -> &'static str {
     let has_resources = |list: &Value| entries(list).any(|(name, value)| affects_qos(name, value));
-    // What the pod has as a whole stands for its containers.
+    // Pod-level resources take precedence over container resources.
     let is_pod_level =
         has_resources(&spec["resources"]["requests"]) || has_resources(&spec["resources"]["limits"]);
     let containers = || {

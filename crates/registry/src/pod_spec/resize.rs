@@ -1,5 +1,5 @@
-//! What of a running pod may be resized: the cpu and memory of its containers and init containers, through `/resize`
-//! (`ValidatePodResize`, `dropNonResizeUpdates`, `validateResizePolicy`).
+//! Validation of `/resize`, which may change the CPU and memory of containers and init containers (`ValidatePodResize`,
+//! `dropNonResizeUpdates`, `validateResizePolicy`).
 
 use std::collections::BTreeSet;
 
@@ -13,10 +13,10 @@ use crate::value::{entries, is_empty, items, semantic_eq, text};
 /// The lists of containers that can be resized.
 const CONTAINER_LISTS: [&str; 2] = ["containers", "initContainers"];
 
-/// What may be resized.
+/// The resizable resources.
 const RESOURCES: [&str; 2] = ["cpu", "memory"];
 
-/// Takes over from `submitted` what a resize may speak of, by the containers' names.
+/// Copies `resources` and `resizePolicy` from `submitted`, matching containers by name.
 pub(crate) fn copy_resize_fields(stored: &mut Value, submitted: &Value) {
     for list in CONTAINER_LISTS {
         let containers = stored.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
@@ -36,7 +36,7 @@ pub(crate) fn copy_resize_fields(stored: &mut Value, submitted: &Value) {
     }
 }
 
-/// What of a spec a resize speaks of: containers by their names, with what it may change of them.
+/// Returns a spec with only the container names and the fields that a resize may change.
 pub(crate) fn resized(submitted: &Value) -> Value {
     let named = CONTAINER_LISTS.into_iter().filter(|list| !is_empty(&submitted[*list])).map(|list| {
         let names = items(&submitted[list]).iter().map(|container| json!({"name": container["name"]}));
@@ -47,7 +47,7 @@ pub(crate) fn resized(submitted: &Value) -> Value {
     spec
 }
 
-/// What is wrong with resizing the pod `old` to `new`.
+/// Validates a resize of the pod from `old` to `new`.
 pub(crate) fn validate_resize(errors: &mut Errors, new: &Value, old: &Value) {
     let path = Path::new("spec");
     if !is_empty(&old["spec"]["resources"]) {
@@ -101,7 +101,7 @@ fn validate_container(
     }
 }
 
-/// The container without what may be resized.
+/// Returns the container without its CPU and memory requests and limits.
 fn without_resizable_resources(container: &Value) -> Value {
     let mut rest = container.clone();
     let Some(resources) = rest.get_mut("resources").and_then(Value::as_object_mut) else { return rest };
@@ -118,7 +118,7 @@ fn without_resizable_resources(container: &Value) -> Value {
     rest
 }
 
-/// `resizePolicy` of the containers: each resource once.
+/// Validates each container's `resizePolicy`, in which a resource may appear only once.
 pub(super) fn validate_policies(errors: &mut Errors, path: &Path, spec: &Value) {
     for list in CONTAINER_LISTS {
         for (i, container) in items(&spec[list]).iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Amounts of resources: their canonical form and the rules for requests and limits.
+//! Canonicalization and validation of resource requests and limits.
 
 use std::cmp::Ordering;
 
@@ -11,9 +11,8 @@ use serde_json::{Map, Value};
 use crate::check::{ErrorList, Errors};
 use crate::value::entries;
 
-/// Writes every amount of the list under `key` in its canonical form, as upstream's decoding does
-/// (`0.5` becomes `500m`), and in whole thousandths (`SetDefaults_ResourceList`). Text that is no amount is left for
-/// validation to refuse.
+/// Canonicalizes each quantity under `key` as upstream's decoding does (`0.5` becomes `500m`), rounding up to
+/// thousandths (`SetDefaults_ResourceList`). Invalid quantities are left for validation to reject.
 pub(crate) fn canonical_quantities(map: &mut Map<String, Value>, key: &str) {
     let Some(Value::Object(list)) = map.get_mut(key) else { return };
     for value in list.values_mut() {
@@ -23,7 +22,7 @@ pub(crate) fn canonical_quantities(map: &mut Map<String, Value>, key: &str) {
     }
 }
 
-/// 1, 0 or -1; `None` for what is no amount.
+/// Returns 1, 0 or -1, or `None` if the value is not a quantity.
 pub(super) fn quantity_sign(value: &Value) -> Option<i32> {
     let quantity = Quantity::from_value(value).ok()?;
     Some(if quantity.is_zero() {
@@ -35,12 +34,12 @@ pub(super) fn quantity_sign(value: &Value) -> Option<i32> {
     })
 }
 
-/// Whether the value is an amount of nothing.
+/// Returns whether the value is a zero quantity.
 pub(crate) fn is_zero_quantity(value: &Value) -> bool {
     quantity_sign(value) == Some(0)
 }
 
-/// Whether two amounts are the same, however they are written.
+/// Returns whether two quantities are numerically equal.
 pub(crate) fn quantities_equal(a: &Value, b: &Value) -> bool {
     compare(a, b) == Some(Ordering::Equal)
 }
@@ -49,7 +48,7 @@ fn compare(a: &Value, b: &Value) -> Option<Ordering> {
     Some(Quantity::from_value(a).ok()?.cmp(&Quantity::from_value(b).ok()?))
 }
 
-/// The value must be an amount, and not a negative one.
+/// Checks that the value is a non-negative quantity.
 pub(crate) fn validate_quantity(errors: &mut Errors, path: &Path, value: &Value) {
     match quantity_sign(value) {
         None => errors.add(FieldError::invalid(
@@ -64,7 +63,7 @@ pub(crate) fn validate_quantity(errors: &mut Errors, path: &Path, value: &Value)
     }
 }
 
-/// `resources` of a container (`ValidateContainerResourceRequirements`).
+/// Validates a container's `resources` (`ValidateContainerResourceRequirements`).
 pub(super) fn validate_container_resources(errors: &mut Errors, path: &Path, resources: &Value) {
     let (limits, requests) = (&resources["limits"], &resources["requests"]);
     for (list, map) in [("limits", limits), ("requests", requests)] {
@@ -104,7 +103,7 @@ pub(super) fn validate_huge_pages(errors: &mut Errors, path: &Path, resources: &
     }
 }
 
-/// Nothing may be asked for beyond its limit.
+/// Checks that no request exceeds its limit.
 pub(super) fn validate_requests(errors: &mut Errors, path: &Path, resources: &Value) {
     let (limits, requests) = (&resources["limits"], &resources["requests"]);
     for (resource, request) in entries(requests) {
@@ -135,17 +134,17 @@ pub(super) fn validate_requests(errors: &mut Errors, path: &Path, resources: &Va
     }
 }
 
-/// Whether more of a resource may be promised than there is: what Kubernetes itself knows, but huge pages.
+/// Returns whether the resource may be overcommitted, as all native resources except huge pages may.
 pub(crate) fn is_overcommit_allowed(resource: &str) -> bool {
     is_native(resource) && !resource.starts_with("hugepages-")
 }
 
-/// Whether Kubernetes itself knows the resource. Of others, such as devices, there are whole ones alone.
+/// Returns whether the resource is native. Extended resources, such as devices, must be integers.
 fn is_native(resource: &str) -> bool {
     !resource.contains('/') || resource.starts_with("kubernetes.io/")
 }
 
-/// The name of a resource that containers can ask for.
+/// Validates a container resource name.
 pub(crate) fn validate_resource_name(errors: &mut Errors, path: &Path, resource: &str) {
     if let Err(detail) = names::qualified_name(resource) {
         errors.add(FieldError::invalid(path, resource, detail));

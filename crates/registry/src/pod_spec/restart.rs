@@ -1,5 +1,4 @@
-//! Whether a container is started again, where it says so itself: `restartPolicy` and `restartPolicyRules`
-//! (`validateContainerRestartPolicy`).
+//! Validation of a container's `restartPolicy` and `restartPolicyRules` (`validateContainerRestartPolicy`).
 
 use apimachinery::field::{FieldError, Path};
 use serde_json::Value;
@@ -8,13 +7,13 @@ use crate::check::{self, ErrorList, Errors};
 use crate::value::{is_empty, items};
 
 const POLICIES: &[&str] = &["Always", "Never", "OnFailure"];
-/// The action that starts the container again.
+/// The action that restarts the container.
 pub(super) const RESTART: &str = "Restart";
 const ACTIONS: &[&str] = &[RESTART, "RestartAllContainers"];
 const MAX_RULES: usize = 20;
 const MAX_EXIT_CODES: usize = 255;
 
-/// The policy and the rules of the container at `path`.
+/// Validates the restart policy and rules of the container at `path`.
 pub(super) fn validate(errors: &mut Errors, path: &Path, container: &Value) {
     let (policy, rules) = (&container["restartPolicy"], items(&container["restartPolicyRules"]));
     let field_path = path.child("restartPolicy");

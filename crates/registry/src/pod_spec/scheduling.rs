@@ -1,4 +1,4 @@
-//! Where a pod may run: tolerations, affinity, spreading.
+//! Validation of tolerations, affinity and topology spread constraints.
 
 use apimachinery::field::{FieldError, Path};
 use apimachinery::names;
@@ -10,12 +10,12 @@ use crate::value::{is_empty, items, number, text};
 /// The effects of taints.
 pub(crate) const TAINT_EFFECTS: &[&str] = &["NoSchedule", "PreferNoSchedule", "NoExecute"];
 
-/// The affinities that a node must meet.
+/// The field of required affinity terms.
 pub(super) const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
-/// Those that it should rather meet.
+/// The field of preferred affinity terms.
 pub(super) const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 
-/// `tolerations` (`ValidateTolerations`).
+/// Validates `tolerations` (`ValidateTolerations`).
 pub(crate) fn validate_tolerations(errors: &mut Errors, path: &Path, list: &Value) {
     for (i, toleration) in items(list).iter().enumerate() {
         let field_path = path.index(i);
@@ -57,7 +57,7 @@ pub(crate) fn validate_tolerations(errors: &mut Errors, path: &Path, list: &Valu
     }
 }
 
-/// `affinity` (`validateAffinity`).
+/// Validates `affinity` (`validateAffinity`).
 pub(super) fn validate_affinity(errors: &mut Errors, path: &Path, affinity: &Value) {
     let node = &affinity["nodeAffinity"];
     let field_path = path.child("nodeAffinity");
@@ -116,7 +116,7 @@ fn validate_pod_affinity_term(errors: &mut Errors, path: &Path, term: &Value) {
     }
 }
 
-/// Labels whose values the selector gets from the pod itself (`validateLabelKeys`).
+/// Validates `matchLabelKeys` or `mismatchLabelKeys` (`validateLabelKeys`).
 fn validate_label_keys(errors: &mut Errors, path: &Path, list: &str, term: &Value) {
     let (field_path, keys, selector) = (path.child(list), items(&term[list]), &term["labelSelector"]);
     if keys.is_empty() {
@@ -137,7 +137,7 @@ fn validate_label_keys(errors: &mut Errors, path: &Path, list: &str, term: &Valu
     }
 }
 
-/// A `core/v1.NodeSelector`, of a pod's affinity or of a volume's (`ValidateNodeSelector`).
+/// Validates the `core/v1.NodeSelector` of a pod or a PV (`ValidateNodeSelector`).
 pub(crate) fn validate_node_selector(errors: &mut Errors, path: &Path, selector: &Value) {
     let path = path.child("nodeSelectorTerms");
     let terms = items(&selector["nodeSelectorTerms"]);
@@ -207,7 +207,7 @@ fn not_an_operator(field_path: &Path, operator: &str) -> FieldError {
     FieldError::invalid(&field_path.child("operator"), operator, "not a valid selector operator")
 }
 
-/// `topologySpreadConstraints`.
+/// Validates `topologySpreadConstraints`.
 pub(super) fn validate_topology_spread(errors: &mut Errors, path: &Path, list: &Value) {
     for (i, constraint) in items(list).iter().enumerate() {
         let field_path = path.index(i);
@@ -248,7 +248,7 @@ pub(super) fn validate_topology_spread(errors: &mut Errors, path: &Path, list: &
     }
 }
 
-/// `minDomains` (`validateMinDomains`).
+/// Validates `minDomains` (`validateMinDomains`).
 fn validate_domains(errors: &mut Errors, path: &Path, constraint: &Value) {
     let (field_path, min_domains) = (path.child("minDomains"), &constraint["minDomains"]);
     if min_domains.is_null() {

@@ -7,10 +7,10 @@ use serde_json::Value;
 use crate::check::{self, ErrorList, Errors};
 use crate::value::{boolean, is_empty, items, text};
 
-/// The highest user and group id that upstream takes.
+/// The highest user and group ID that upstream accepts.
 const MAX_ID: i64 = i32::MAX as i64;
 
-/// `securityContext` of a pod.
+/// Validates a pod's `securityContext`.
 pub(super) fn validate_pod_security_context(errors: &mut Errors, path: &Path, context: &Value) {
     for field in ["runAsUser", "runAsGroup", "fsGroup"] {
         check::in_range(errors, &path.child(field), &context[field], 0, MAX_ID);
@@ -33,7 +33,8 @@ pub(super) fn validate_pod_security_context(errors: &mut Errors, path: &Path, co
     validate_profiles(errors, path, context);
 }
 
-/// Kernel parameters, each of a namespace that is the pod's own (`validateSysctls`). The name becomes a path.
+/// Validates sysctls, which must not belong to a namespace shared with the host (`validateSysctls`). The name is later
+/// used as a path.
 pub(super) fn validate_sysctls(errors: &mut Errors, path: &Path, spec: &Value) {
     let list = items(&spec["securityContext"]["sysctls"]);
     for (i, sysctl) in list.iter().enumerate() {
@@ -57,7 +58,7 @@ pub(super) fn validate_sysctls(errors: &mut Errors, path: &Path, spec: &Value) {
     }
 }
 
-/// `securityContext` of a container.
+/// Validates a container's `securityContext`.
 pub(super) fn validate_security_context(errors: &mut Errors, path: &Path, context: &Value) {
     for field in ["runAsUser", "runAsGroup"] {
         check::in_range(errors, &path.child(field), &context[field], 0, MAX_ID);
@@ -83,7 +84,8 @@ pub(super) fn validate_security_context(errors: &mut Errors, path: &Path, contex
     validate_profiles(errors, path, context);
 }
 
-/// Seccomp and AppArmor: a type, and a file exactly with `Localhost`.
+/// Validates seccomp and AppArmor profiles: `type` is required, and `localhostProfile` is set if and only if it is
+/// `Localhost`.
 fn validate_profiles(errors: &mut Errors, path: &Path, context: &Value) {
     for (field, profile_kind) in [("seccompProfile", "seccomp"), ("appArmorProfile", "AppArmor")] {
         let profile = &context[field];

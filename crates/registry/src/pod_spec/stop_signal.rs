@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::check::{self, ErrorList, Errors};
 use crate::value::text;
 
-/// What containers on Linux may be told to end with.
+/// The valid stop signals on Linux.
 const LINUX_SIGNALS: &[&str] = &[
     "SIGABRT",
     "SIGALRM",
@@ -74,10 +74,10 @@ const LINUX_SIGNALS: &[&str] = &[
     "SIGXCPU",
     "SIGXFSZ",
 ];
-/// And on Windows.
+/// The valid stop signals on Windows.
 const WINDOWS_SIGNALS: &[&str] = &["SIGKILL", "SIGTERM"];
 
-/// The signal must be one of the system's that `spec.os.name` names.
+/// Checks that the signal is valid for `spec.os.name`.
 pub(super) fn validate_stop_signal(errors: &mut Errors, path: &Path, signal: &Value, os: &str) {
     match os {
         _ if signal.is_null() => {}

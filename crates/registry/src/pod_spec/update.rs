@@ -1,4 +1,4 @@
-//! What of a pod's spec may change (`ValidatePodUpdate`).
+//! Validation of pod spec updates (`ValidatePodUpdate`).
 
 use apimachinery::field::{FieldError, Path};
 use serde_json::Value;
@@ -11,7 +11,7 @@ const UPDATABLE: &str = "pod updates may not change fields other than `spec.cont
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
     tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 
-/// What is wrong with changing the spec of a pod from `old` to `new`.
+/// Validates a change of a pod's spec from `old` to `new`.
 pub(crate) fn validate_pod_spec_update(errors: &mut Errors, new: &Value, old: &Value) {
     let path = Path::new("spec");
     for list in ["containers", "initContainers"] {
@@ -31,7 +31,7 @@ pub(crate) fn validate_pod_spec_update(errors: &mut Errors, new: &Value, old: &V
     }
     let changed = changed_fields(new, old);
     if !changed.is_empty() {
-        // Upstream ends with a diff of its Go types; the fields' names say as much in one line.
+        // Upstream appends a diff of its Go types; the field names convey the same in one line.
         errors.add(FieldError::forbidden(
             &path,
             format!("{UPDATABLE}; this one changes {}", changed.join(", ")),
@@ -39,7 +39,7 @@ pub(crate) fn validate_pod_spec_update(errors: &mut Errors, new: &Value, old: &V
     }
 }
 
-/// The fields that differ, once all that may change is made alike.
+/// Returns the immutable fields that differ.
 fn changed_fields(new: &Value, old: &Value) -> Vec<String> {
     let mut munged = new.clone();
     let Some(spec) = munged.as_object_mut() else { return Vec::new() };
@@ -75,7 +75,7 @@ fn changed_fields(new: &Value, old: &Value) -> Vec<String> {
     changed.iter().map(|field| format!("spec.{field}")).collect()
 }
 
-/// The deadline may be set, and brought closer.
+/// Checks that `activeDeadlineSeconds` is only added or decreased.
 fn validate_deadline(errors: &mut Errors, path: &Path, new: &Value, old: &Value) {
     let field_path = path.child("activeDeadlineSeconds");
     let (new, old) = (&new["activeDeadlineSeconds"], &old["activeDeadlineSeconds"]);
@@ -124,12 +124,12 @@ fn validate_only_deleted_gates(errors: &mut Errors, path: &Path, new: &Value, ol
     }
 }
 
-/// Whether the pod waits before it is scheduled.
+/// Returns whether the pod has scheduling gates.
 fn is_gated(spec: &Value) -> bool {
     !items(&spec["schedulingGates"]).is_empty()
 }
 
-/// A gated pod may be sent to fewer nodes than it could go to; what it prefers is free
+/// Checks that a gated pod's required node constraints only become stricter; preferences may change freely
 /// (`validateNodeSelectorMutation`, `validateNodeAffinityMutation`).
 fn validate_only_narrowed(errors: &mut Errors, path: &Path, new: &Value, old: &Value) {
     let selector = &new["nodeSelector"];
@@ -152,12 +152,13 @@ fn validate_only_narrowed(errors: &mut Errors, path: &Path, new: &Value, old: &V
     }
 }
 
-/// The terms of which a node must meet one.
+/// Returns the required node affinity terms.
 fn required_terms(spec: &Value) -> &[Value] {
     items(&spec["affinity"]["nodeAffinity"][REQUIRED]["nodeSelectorTerms"])
 }
 
-/// Whether a term demands what it did, and perhaps more. One that demands nothing matches no node: more would widen it.
+/// Returns whether the new term only appends requirements. An empty term matches no node, so adding to it would widen
+/// it.
 fn has_only_additions(new: &Value, old: &Value) -> bool {
     let lists = ["matchExpressions", "matchFields"];
     if lists.iter().all(|list| items(&old[*list]).is_empty()) {

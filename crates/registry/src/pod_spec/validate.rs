@@ -1,4 +1,4 @@
-//! The spec as a whole (`ValidatePodSpec`, `ValidatePodTemplateSpec`).
+//! Top-level PodSpec validation (`ValidatePodSpec`, `ValidatePodTemplateSpec`).
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -13,28 +13,28 @@ use crate::check::{self, ErrorList, Errors};
 use crate::meta::validate_annotations;
 use crate::value::{boolean, is_empty, items, number, text};
 
-/// What the kernel takes for a host name.
+/// The kernel's limit on the hostname length.
 const MAX_HOSTNAME: usize = 64;
 const MAX_DNS_NAMESERVERS: usize = 3;
 const MAX_DNS_SEARCH_PATHS: usize = 32;
 const MAX_DNS_SEARCH_LIST_CHARS: usize = 2048;
 
-/// Whose spec it is.
+/// The type of object that contains the spec.
 #[derive(Clone, Copy)]
 pub(crate) enum SpecOwner<'a> {
-    /// A pod's own.
+    /// A pod.
     Pod,
-    /// A workload's template, with the templates of the claims that it makes volumes of.
+    /// A workload's pod template, with its PVC templates.
     Template {
         /// `volumeClaimTemplates`.
         claims: &'a [Value],
     },
 }
 
-/// What a claim made from a template is to a container: a volume like any other claim's.
+/// A placeholder volume for a PVC template, which containers mount like any other PVC.
 static CLAIM_VOLUME: LazyLock<Value> = LazyLock::new(|| json!({"persistentVolumeClaim": {}}));
 
-/// A pod template: its labels, annotations and spec.
+/// Validates a pod template's labels, annotations and spec.
 pub(crate) fn validate_pod_template(errors: &mut Errors, path: &Path, template: &Value, claims: &[Value]) {
     let meta = &template["metadata"];
     check::labels(errors, &path.child("labels"), &meta["labels"]);
@@ -48,7 +48,7 @@ pub(crate) fn validate_pod_template(errors: &mut Errors, path: &Path, template: 
     }
 }
 
-/// A pod's spec with its defaults filled in.
+/// Validates a defaulted pod spec.
 pub(crate) fn validate_pod_spec(errors: &mut Errors, path: &Path, spec: &Value, owner: SpecOwner<'_>) {
     let mut volumes = volumes::validate_volumes(errors, &path.child("volumes"), &spec["volumes"]);
     if let SpecOwner::Template { claims } = owner {
@@ -124,8 +124,8 @@ fn validate_policies(errors: &mut Errors, path: &Path, spec: &Value) {
     }
 }
 
-/// On the host's network a container's port is the host's (`validatePodHostNetworkDeps`). Templates may
-/// leave the host's port out: the pod's defaults fill it in.
+/// Checks that `hostPort` equals `containerPort` with `hostNetwork` (`validatePodHostNetworkDeps`). Templates may omit
+/// `hostPort`, which pod defaulting sets.
 fn validate_host_network_ports(errors: &mut Errors, path: &Path, spec: &Value, owner: SpecOwner<'_>) {
     if !boolean(&spec["hostNetwork"]) {
         return;
@@ -183,7 +183,7 @@ fn validate_names(errors: &mut Errors, path: &Path, spec: &Value) {
     }
 }
 
-/// What goes with `hostnameOverride` (`validatePodHostName`).
+/// Validates `hostnameOverride` against related fields (`validatePodHostName`).
 fn validate_hostname_override(errors: &mut Errors, path: &Path, spec: &Value) {
     let name = text(&spec["hostnameOverride"]);
     for field in ["setHostnameAsFQDN", "hostNetwork"] {
@@ -196,7 +196,7 @@ fn validate_hostname_override(errors: &mut Errors, path: &Path, spec: &Value) {
     }
 }
 
-/// `dnsConfig` (`validatePodDNSConfig`); the limits are libc's.
+/// Validates `dnsConfig` against libc's limits (`validatePodDNSConfig`).
 fn validate_dns(errors: &mut Errors, path: &Path, spec: &Value) {
     let config = &spec["dnsConfig"];
     let path = path.child("dnsConfig");

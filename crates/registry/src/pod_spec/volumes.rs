@@ -1,4 +1,4 @@
-//! Volumes: their sources (`ValidateVolumes`, `validateVolumeSource`).
+//! Validation of volumes and their sources (`ValidateVolumes`, `validateVolumeSource`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,10 +14,10 @@ use crate::kinds::persistent_volume_claim;
 use crate::meta::validate_annotations;
 use crate::value::{entries, is_empty, items, text};
 
-/// Volumes by name, with where each comes from. Claims of a set's templates count as volumes too.
+/// Volumes by name, including a StatefulSet's PVC templates.
 pub(super) type Volumes<'a> = BTreeMap<&'a str, &'a Value>;
 
-/// What hostPath may promise to find.
+/// The valid values of `hostPath.type`.
 const HOST_PATH_TYPES: &[&str] =
     &["", "BlockDevice", "CharDevice", "Directory", "DirectoryOrCreate", "File", "FileOrCreate", "Socket"];
 
@@ -42,7 +42,7 @@ pub(super) fn validate_volumes<'a>(errors: &mut Errors, path: &Path, list: &'a V
     volumes
 }
 
-/// Where a volume comes from: the field that is set besides the name.
+/// Returns the volume's sources: every non-null field except `name`.
 pub(super) fn sources(volume: &Value) -> impl Iterator<Item = (&str, &Value)> {
     entries(volume)
         .filter(|(key, value)| *key != "name" && !value.is_null())
@@ -96,12 +96,12 @@ fn validate_source(errors: &mut Errors, path: &Path, volume: &Value) {
             let policies = &["Always", "IfNotPresent", "Never"];
             check::one_of(errors, &path.child("pullPolicy"), &source["pullPolicy"], policies);
         }
-        // The others are of storage that stead cannot reach; `pod_warnings` says so.
+        // stead does not support the other sources; `pod_warnings` reports them.
         _ => {}
     }
 }
 
-/// What the claim of an ephemeral volume is made from (`ValidatePersistentVolumeClaimTemplate`).
+/// Validates an ephemeral volume's PVC template (`ValidatePersistentVolumeClaimTemplate`).
 fn validate_claim_template(errors: &mut Errors, path: &Path, template: &Value) {
     let (field_path, meta) = (path.child("metadata"), &template["metadata"]);
     validate_annotations(errors, &field_path.child("annotations"), &meta["annotations"]);
@@ -114,7 +114,7 @@ fn validate_claim_template(errors: &mut Errors, path: &Path, template: &Value) {
     persistent_volume_claim::validate_spec(errors, &path.child("spec"), &template["spec"]);
 }
 
-/// The claims of a pod's ephemeral volumes are called after both.
+/// Validates the generated PVC names (`POD-VOLUME`) of a pod's ephemeral volumes.
 pub(crate) fn validate_claim_names(errors: &mut Errors, path: &Path, pod: &Value) {
     for (i, volume) in items(&pod["spec"]["volumes"]).iter().enumerate() {
         let name = text(&volume["name"]);
@@ -129,7 +129,7 @@ pub(crate) fn validate_claim_names(errors: &mut Errors, path: &Path, pod: &Value
     }
 }
 
-/// `hostPath`, of a pod's volume or of a PersistentVolume.
+/// Validates the `hostPath` source of a pod volume or a PV.
 pub(crate) fn validate_host_path(errors: &mut Errors, path: &Path, source: &Value) {
     let host_path = text(&source["path"]);
     if host_path.is_empty() {
@@ -140,7 +140,7 @@ pub(crate) fn validate_host_path(errors: &mut Errors, path: &Path, source: &Valu
     check::one_of_if_set(errors, &path.child("type"), &source["type"], HOST_PATH_TYPES);
 }
 
-/// The files that a Secret's or ConfigMap's keys become.
+/// Validates the `items` and file modes of a Secret or ConfigMap volume.
 fn validate_files(errors: &mut Errors, path: &Path, source: &Value) {
     validate_mode(errors, &path.child("defaultMode"), &source["defaultMode"]);
     for (i, item) in items(&source["items"]).iter().enumerate() {
@@ -158,7 +158,7 @@ fn validate_file_path(errors: &mut Errors, field_path: &Path, item: &Value) {
         return;
     }
     check::local_descending_path(errors, &field_path.child("path"), file);
-    // Files whose name begins so are the projection's own.
+    // Names that start with `..` are reserved for the projection's internal files.
     if file.starts_with("..") && !file.split('/').any(|part| part == "..") {
         errors.add(FieldError::invalid(&field_path.child("path"), file, "must not start with '..'"));
     }
@@ -176,7 +176,7 @@ fn validate_mode(errors: &mut Errors, path: &Path, mode: &Value) {
 
 fn validate_downward_items(errors: &mut Errors, path: &Path, list: &Value) {
     for (i, item) in items(list).iter().enumerate() {
-        // Upstream leaves the index out of these paths; with it, the reader finds the line.
+        // Upstream omits the index from these paths; it is included here to help locate the error.
         let field_path = path.child("items").index(i);
         validate_file_path(errors, &field_path, item);
         validate_mode(errors, &field_path.child("mode"), &item["mode"]);

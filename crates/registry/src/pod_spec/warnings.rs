@@ -1,5 +1,5 @@
-//! What upstream's API takes and stead's node and scheduler do not act on: said when the object is
-//! written, not found out when it does not do what it says.
+//! Warnings about fields that upstream's API accepts but stead's node and scheduler ignore, so that users find out at
+//! write time.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use super::scheduling::{PREFERRED, REQUIRED};
 use super::volumes::sources;
 use crate::value::{entries, is_empty, items, number, text};
 
-/// The sources of volumes that stead's node makes.
+/// The volume sources that stead supports.
 const SUPPORTED_VOLUMES: &[&str] = &[
     "configMap",
     "downwardAPI",
@@ -26,18 +26,18 @@ const SUPPORTED_VOLUMES: &[&str] = &[
     "secret",
 ];
 
-/// The parts of projected volumes that stead's node makes.
+/// The projected volume sources that stead supports.
 const SUPPORTED_PROJECTIONS: &[&str] = &["configMap", "downwardAPI", "secret", "serviceAccountToken"];
 
-/// What the profile of a pod was set by once.
+/// The deprecated annotation for a pod's seccomp profile.
 const POD_SECCOMP: &str = "seccomp.security.alpha.kubernetes.io/pod";
-/// What the profile of one container was set by once; its name comes after this.
+/// The deprecated annotation prefix for a container's seccomp profile, followed by the container name.
 const CONTAINER_SECCOMP: &str = "container.seccomp.security.alpha.kubernetes.io/";
 
-/// What keeps a container from files by AppArmor was set by once; its name comes after this.
+/// The deprecated annotation prefix for a container's AppArmor profile, followed by the container name.
 const CONTAINER_APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 
-/// What is to be said of an annotation that was a field's forerunner, where the object has it.
+/// Returns a warning if the object has this annotation, which `field` has replaced.
 pub(crate) fn deprecated_annotation_warning(
     object: &Value,
     annotation: &str,
@@ -49,7 +49,7 @@ pub(crate) fn deprecated_annotation_warning(
     Some(format!("{field_path}: deprecated since {since}; use {field:?} attribute instead"))
 }
 
-/// What is to be said of a new object whose name becomes a host's, when other hosts could not find it.
+/// Returns a warning if a name that is used in hostnames is not a DNS label.
 pub(crate) fn name_warning(object: &Value, used_in: &str) -> Vec<String> {
     let error = names::dns1123_label(object.name()).err();
     let format_warning = |error| {
@@ -61,8 +61,7 @@ pub(crate) fn name_warning(object: &Value, used_in: &str) -> Vec<String> {
     error.map(format_warning).into_iter().collect()
 }
 
-/// What to say of a pod or a template of pods at `path`: one sentence for each field that stead does not act on, and
-/// for what is allowed and hardly ever meant.
+/// Returns warnings for the pod or pod template at `path`: one for each ignored field and each likely mistake.
 pub(crate) fn pod_warnings(path: &Path, pod: &Value) -> Vec<String> {
     let (mut warnings, spec) = (Vec::new(), &pod["spec"]);
     deprecated_annotations(&mut warnings, path, pod);
@@ -73,8 +72,8 @@ pub(crate) fn pod_warnings(path: &Path, pod: &Value) -> Vec<String> {
     warnings
 }
 
-/// Annotations that were fields' forerunners. As upstream has it, those of seccomp are told of only where the field is
-/// not set.
+/// Warns about annotations that fields have replaced. As upstream, seccomp annotations are reported only if the field
+/// is unset.
 fn deprecated_annotations(warnings: &mut Vec<String>, path: &Path, pod: &Value) {
     let annotations = path.child("metadata").child("annotations");
     for (annotation, _) in entries(&pod["metadata"]["annotations"]) {
@@ -99,7 +98,7 @@ fn deprecated_annotations(warnings: &mut Vec<String>, path: &Path, pod: &Value) 
     }
 }
 
-/// Whether what the annotation is about, a container or the pod, has its profile by the field.
+/// Returns whether the annotation's container or pod sets the `seccompProfile` field.
 fn has_seccomp_profile(spec: &Value, annotation: &str) -> bool {
     let Some(name) = annotation.strip_prefix(CONTAINER_SECCOMP) else {
         return !is_empty(&spec["securityContext"]["seccompProfile"]);
@@ -139,7 +138,7 @@ fn ignored_fields(warnings: &mut Vec<String>, path: &Path, spec: &Value) {
     );
 }
 
-/// What is allowed and hardly ever meant (upstream: `warningsForPodSpecAndMeta`).
+/// Warns about valid settings that are probably unintended (upstream: `warningsForPodSpecAndMeta`).
 fn likely_mistakes(warnings: &mut Vec<String>, path: &Path, spec: &Value) {
     deprecated_node_labels(warnings, path, spec);
     null_selectors(warnings, path, spec);
@@ -184,7 +183,7 @@ fn likely_mistakes(warnings: &mut Vec<String>, path: &Path, spec: &Value) {
     }
 }
 
-/// Amounts of bytes that are none, such as `100m`, in the `resources` of a container or a claim.
+/// Warns about fractional byte quantities, such as `100m`, in the `resources` of a container or PVC.
 fn fractional_bytes(warnings: &mut Vec<String>, path: &Path, holder: &Value, resources: &[&str]) {
     for list in ["limits", "requests"] {
         for resource in resources {
@@ -199,8 +198,7 @@ fn fractional_bytes(warnings: &mut Vec<String>, path: &Path, holder: &Value, res
     }
 }
 
-/// What to say of the spec of a claim, or of a template of claims (upstream:
-/// `GetWarningsForPersistentVolumeClaimSpec`).
+/// Returns warnings for the spec of a PVC or PVC template (upstream: `GetWarningsForPersistentVolumeClaimSpec`).
 pub(crate) fn claim_spec_warnings(path: &Path, spec: &Value) -> Vec<String> {
     let mut warnings = Vec::new();
     if !is_empty(&spec["volumeAttributesClassName"]) {
@@ -213,7 +211,7 @@ pub(crate) fn claim_spec_warnings(path: &Path, spec: &Value) -> Vec<String> {
     warnings
 }
 
-/// Labels of nodes that have had other names for long (upstream: `pkg/api/node`).
+/// Warns about deprecated node labels (upstream: `pkg/api/node`).
 fn deprecated_node_labels(warnings: &mut Vec<String>, path: &Path, spec: &Value) {
     for label in spec["nodeSelector"].as_object().into_iter().flat_map(|selector| selector.keys()) {
         if let Some(message) = label_deprecation(label) {
@@ -239,7 +237,7 @@ fn deprecated_node_labels(warnings: &mut Vec<String>, path: &Path, spec: &Value)
     }
 }
 
-/// Other pods that are to be near, to be far or to be counted, and are none, as the selector is not there.
+/// Warns about pod affinity terms and spread constraints whose null selector matches no pod.
 fn null_selectors(warnings: &mut Vec<String>, path: &Path, spec: &Value) {
     let field_path = path.child("topologySpreadConstraints");
     let constraints = items(&spec["topologySpreadConstraints"]).iter().enumerate();
@@ -268,7 +266,7 @@ fn null_selectors(warnings: &mut Vec<String>, path: &Path, spec: &Value) {
     }
 }
 
-/// What to say of a node's label that has another name now.
+/// Returns the deprecation message if the node label has been renamed.
 fn label_deprecation(label: &str) -> Option<String> {
     let (since, replacement) = match label {
         "beta.kubernetes.io/arch" => ("v1.14", "kubernetes.io/arch"),
@@ -281,7 +279,7 @@ fn label_deprecation(label: &str) -> Option<String> {
     Some(format!("deprecated since {since}; use {replacement:?} instead"))
 }
 
-/// Variables that take the place of an earlier one without naming it.
+/// Warns about environment variables that override an earlier definition without referencing it.
 fn shadowed_env_vars(warnings: &mut Vec<String>, path: &Path, variables: &[Value]) {
     let mut seen = BTreeSet::new();
     for (i, variable) in variables.iter().enumerate() {
@@ -298,7 +296,7 @@ fn shadowed_env_vars(warnings: &mut Vec<String>, path: &Path, variables: &[Value
     }
 }
 
-/// Ports of the pod's one address that are given twice.
+/// Returns a warning if two ports of the pod are duplicates or overlap.
 fn duplicate_port_warning(
     field_path: &Path,
     port: &Value,

@@ -1,4 +1,4 @@
-//! What expressions see of a request (upstream: `apiserver/pkg/admission/plugin/cel`).
+//! The variables available to admission CEL expressions (upstream: `apiserver/pkg/admission/plugin/cel`).
 
 use std::sync::LazyLock;
 
@@ -6,25 +6,25 @@ use apimachinery::cel::{AUTHORIZER, Authorizer, AuthzCheck, Env, Opaque, Scope, 
 use apimachinery::schema::Schema;
 use serde_json::Value;
 
-/// A request as policies and the `matchConditions` of webhooks see it. All but the write is null where there is none.
+/// The inputs of policy expressions and webhook `matchConditions`. Absent values are null; the request is always set.
 #[derive(Clone, Copy)]
 pub struct Activation<'a> {
-    /// `admission.k8s.io/v1.AdmissionRequest`; its `object` and `oldObject` are not looked at.
+    /// The `admission.k8s.io/v1.AdmissionRequest`; its `object` and `oldObject` are ignored.
     pub request: &'a Value,
-    /// The object as it is to be.
+    /// The submitted object.
     pub object: &'a Value,
-    /// The object as it is.
+    /// The stored object.
     pub old_object: &'a Value,
-    /// The namespace that it is in.
+    /// The object's Namespace.
     pub namespace: &'a Value,
     /// The parameters of a policy.
     pub params: &'a Value,
-    /// Who can say what the user may do.
+    /// The authorizer for checking the user's permissions.
     pub authorizer: &'a dyn Authorizer,
 }
 
 impl<'a> Activation<'a> {
-    /// The variables of expressions.
+    /// Binds the CEL variables.
     pub(super) fn scope(&self) -> Scope<'a> {
         let dynamic = |value: &'a Value| Cel::from_json(value, &Type::Dyn);
         let to_cel = |check| Cel::Opaque(Opaque::AuthzCheck(std::sync::Arc::new(check)));
@@ -49,7 +49,7 @@ impl<'a> Activation<'a> {
     }
 }
 
-/// The variables with their types; those of the object, when somebody knows it.
+/// Returns the CEL environment, given the type of the object (dynamic if unknown).
 pub(super) fn env(object: &Type, params: Option<Type>) -> Env {
     let mut env = Env::new([
         ("object", object.clone()),
@@ -68,7 +68,7 @@ fn namespace_type() -> Type {
     Schema::builtin().type_named("core.v1.Namespace").map_or(Type::Dyn, Type::BuiltIn)
 }
 
-/// `kubernetes.AdmissionRequest`: without `uid`, which says nothing here.
+/// The type `kubernetes.AdmissionRequest`, without `uid`, which has no meaning here.
 static REQUEST: LazyLock<Type> = LazyLock::new(|| {
     let text = || Type::String;
     let texts = || Type::list(Type::String);

@@ -1,4 +1,4 @@
-//! What puts a policy to use: for which objects, with which parameters, and with which consequences.
+//! Policy bindings, which set a policy's matched objects, parameters and actions.
 
 use apimachinery::labels::Selector;
 use apimachinery::meta::ObjectExt;
@@ -11,9 +11,9 @@ use crate::value::{is_empty, items, text};
 /// A ValidatingAdmissionPolicyBinding or a MutatingAdmissionPolicyBinding.
 #[derive(Debug)]
 pub struct Binding {
-    /// Its name.
+    /// The binding's name.
     pub name: String,
-    /// The policy that it binds.
+    /// The name of the bound policy.
     pub policy: String,
     /// `validationActions`: `Deny`, `Warn`, `Audit`.
     pub actions: Vec<String>,
@@ -22,14 +22,14 @@ pub struct Binding {
     params: Value,
 }
 
-/// Which parameters a binding wants.
+/// The parameter objects that a binding refers to.
 #[derive(Debug)]
 pub enum Params {
-    /// None: expressions see null.
+    /// No parameters; `params` is null in expressions.
     Null,
     /// The object of this namespace (empty at the cluster scope) and name.
     Named(String, String),
-    /// All objects of a namespace that the selector chooses.
+    /// All objects in a namespace that match the selector.
     Selected(String, Selector),
 }
 
@@ -49,10 +49,12 @@ impl Binding {
         matching::matches(&self.matching, attributes)
     }
 
-    /// The parameters for a write in this namespace; `kind` is the policy's `paramKind` (upstream: `CollectParams`).
+    /// Resolves `paramRef` for a write in this namespace. `kind` is the policy's `paramKind` (upstream:
+    /// `CollectParams`).
     ///
     /// # Errors
-    /// When the two do not fit together.
+    ///
+    /// Fails if `paramRef` is invalid or conflicts with the kind's scope.
     pub fn params(&self, kind: Option<&Kind>, namespace: &str) -> Result<Params, String> {
         let Some(kind) = kind.filter(|_| !self.params.is_null()) else { return Ok(Params::Null) };
         let ref_namespace = text(&self.params["namespace"]);
@@ -85,10 +87,11 @@ impl Binding {
         }
     }
 
-    /// What follows where there are no parameters: the policy has nothing to say, or it fails.
+    /// Applies `parameterNotFoundAction`. `Ok` means that the policy is skipped.
     ///
     /// # Errors
-    /// When `parameterNotFoundAction` is `Deny`.
+    ///
+    /// Fails if the action is `Deny`.
     pub fn check_missing_params(&self) -> Result<(), String> {
         if self.params["parameterNotFoundAction"] == "Allow" {
             return Ok(());

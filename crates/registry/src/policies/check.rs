@@ -1,4 +1,4 @@
-//! What is wrong with policies and bindings (upstream: `pkg/apis/admissionregistration/validation`).
+//! Validation of policies and bindings (upstream: `pkg/apis/admissionregistration/validation`).
 
 use std::collections::BTreeSet;
 

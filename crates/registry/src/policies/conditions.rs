@@ -1,4 +1,4 @@
-//! `matchConditions`: which requests a webhook or a policy is about, besides its rules and selectors (upstream:
+//! `matchConditions`, which filter the requests of a webhook or policy beyond its rules and selectors (upstream:
 //! `apiserver/pkg/admission/plugin/webhook/matchconditions`).
 
 use std::collections::BTreeSet;
@@ -12,15 +12,15 @@ use super::activation::{Activation, env};
 use crate::check::{self, ErrorList, Errors};
 use crate::value::{items, text};
 
-/// The most that one list may have.
+/// The maximum number of conditions in a list.
 const MAX_CONDITIONS: usize = 64;
 
-/// A list of `matchConditions`, read once and asked for each request.
+/// A list of `matchConditions`, compiled once and evaluated for each request.
 #[derive(Debug, Default)]
 pub struct MatchConditions(Vec<(String, Result<Program, String>)>);
 
 impl MatchConditions {
-    /// Reads the `matchConditions` of a webhook.
+    /// Compiles a webhook's `matchConditions`.
     pub fn for_webhook(list: &Value) -> Self {
         Self::parse(list, &env(&Type::Dyn, None))
     }
@@ -34,11 +34,11 @@ impl MatchConditions {
         Self(items(list).iter().map(compile_one).collect())
     }
 
-    /// Whether the request is one that is meant: all conditions hold. One that does not decides, whatever is wrong
-    /// with others.
+    /// Returns whether all conditions are true. A false condition takes precedence over errors in others.
     ///
     /// # Errors
-    /// Why that cannot be said: `failurePolicy` says what follows.
+    ///
+    /// Returns the evaluation errors, which the caller handles according to `failurePolicy`.
     pub fn evaluate(&self, activation: &Activation<'_>) -> Result<bool, String> {
         if self.0.is_empty() {
             return Ok(true);
@@ -63,12 +63,12 @@ impl MatchConditions {
     }
 }
 
-/// How errors of an evaluation read.
+/// Formats an evaluation error.
 pub(super) fn evaluation_error(expression: &str, cause: &str) -> String {
     format!("expression '{expression}' resulted in error: {cause}")
 }
 
-/// Reads an expression that gives one of these types; anything else only shows when it is evaluated.
+/// Compiles an expression that must return one of the given types. A dynamic result is only checked at evaluation.
 pub(super) fn compile(expression: &str, env: &Env, result_types: &[Type]) -> Result<Program, String> {
     let program =
         Program::compile(expression, env).map_err(|cause| format!("compilation failed: {cause}"))?;
@@ -83,7 +83,7 @@ pub(super) fn compile(expression: &str, env: &Env, result_types: &[Type]) -> Res
     Ok(program)
 }
 
-/// What is wrong with the `matchConditions` of a webhook (upstream: `validateMatchConditions`).
+/// Validates a webhook's `matchConditions` (upstream: `validateMatchConditions`).
 pub fn check_match_conditions(list: &Value, path: &Path) -> Vec<FieldError> {
     let mut errors = Errors::new();
     check_conditions(&mut errors, list, path, &env(&Type::Dyn, None));
@@ -105,7 +105,7 @@ pub(super) fn check_conditions(errors: &mut Errors, list: &Value, path: &Path, e
     }
 }
 
-/// The expression must be there and make sense.
+/// Checks that the expression is present and compiles.
 pub(super) fn check_expression(
     errors: &mut Errors,
     path: &Path,

@@ -1,4 +1,4 @@
-//! Which requests a policy or a binding is about: `MatchResources` (upstream:
+//! Matches requests against the `MatchResources` of a policy or binding (upstream:
 //! `apiserver/pkg/admission/plugin/policy/matching`).
 
 use apimachinery::labels::Selector;
@@ -10,7 +10,7 @@ use crate::value::{items, text};
 
 const WILDCARD: &str = "*";
 
-/// What a request is about, as policies choose by it.
+/// The request attributes that policies match on.
 #[derive(Clone, Copy)]
 pub struct MatchAttributes<'a> {
     /// The object's kind.
@@ -21,18 +21,19 @@ pub struct MatchAttributes<'a> {
     pub subresource: &'a str,
     /// The object's name.
     pub name: &'a str,
-    /// What is sent; null for a delete.
+    /// The submitted object; null for a delete.
     pub new: &'a Value,
-    /// The object as it is; null for one that is made.
+    /// The stored object; null for a create.
     pub old: &'a Value,
-    /// The namespace that it is in; null at the cluster scope.
+    /// The object's Namespace; null for cluster-scoped objects.
     pub namespace: &'a Value,
 }
 
-/// Whether the request is meant. Without `resourceRules` all are: a binding leaves them to its policy.
+/// Returns whether the request matches. Empty `resourceRules` match everything, so a binding can defer to its policy.
 ///
 /// # Errors
-/// When a selector cannot be read.
+///
+/// Fails if a selector is invalid.
 pub(super) fn matches(matching: &Value, attributes: &MatchAttributes<'_>) -> Result<bool, String> {
     if matching.is_null() {
         return Ok(true);
@@ -46,7 +47,7 @@ pub(super) fn matches(matching: &Value, attributes: &MatchAttributes<'_>) -> Res
         && selects_object(&matching["objectSelector"], attributes)?)
 }
 
-/// Whether a rule of `resourceRules`, `excludeResourceRules` or of a webhook's `rules` speaks of the request.
+/// Returns whether a rule of `resourceRules`, `excludeResourceRules` or a webhook's `rules` matches the request.
 fn rule_matches(rule: &Value, matching: &Value, attributes: &MatchAttributes<'_>) -> bool {
     let contains = |field: &str, value: &str| {
         items(&rule[field]).iter().map(text).any(|pattern| pattern == WILDCARD || pattern == value)
@@ -54,7 +55,7 @@ fn rule_matches(rule: &Value, matching: &Value, attributes: &MatchAttributes<'_>
     let is_equivalent = text(&matching["matchPolicy"]) != "Exact";
     let scope = match text(&rule["scope"]) {
         "Cluster" => attributes.kind.scope == Scope::Cluster,
-        // A namespace is in none.
+        // Namespace objects are cluster-scoped.
         "Namespaced" => attributes.kind.scope == Scope::Namespaced,
         _ => true,
     };
@@ -68,7 +69,7 @@ fn rule_matches(rule: &Value, matching: &Value, attributes: &MatchAttributes<'_>
         && (names.is_empty() || names.iter().any(|name| text(name) == attributes.name))
 }
 
-/// `pods`, `pods/status`, `pods/*`, `*/scale`, `*/*`, and `*` for whatever is no part of an object.
+/// Matches a pattern such as `pods`, `pods/status`, `pods/*`, `*/scale` or `*/*`. A plain `*` matches no subresources.
 fn resource_matches(pattern: &str, attributes: &MatchAttributes<'_>) -> bool {
     let (resource, subresource) = pattern.split_once('/').unwrap_or((pattern, ""));
     (resource == WILDCARD || resource == attributes.kind.plural)
@@ -88,7 +89,7 @@ fn selects_namespace(raw_selector: &Value, attributes: &MatchAttributes<'_>) -> 
     let is_namespace = attributes.kind.group.is_empty() && attributes.kind.plural == "namespaces";
     let labels = match attributes.kind.scope {
         Scope::Namespaced => attributes.namespace.meta_map("labels"),
-        // Of a namespace its own labels count.
+        // A Namespace is matched by its own labels.
         Scope::Cluster if is_namespace && attributes.new.is_object() => attributes.new.meta_map("labels"),
         Scope::Cluster if is_namespace => attributes.old.meta_map("labels"),
         Scope::Cluster => return Ok(true),
@@ -96,7 +97,7 @@ fn selects_namespace(raw_selector: &Value, attributes: &MatchAttributes<'_>) -> 
     Ok(selector.matches(&labels))
 }
 
-/// As it was or as it is to be.
+/// Returns whether the selector matches the old or the new object.
 fn selects_object(raw_selector: &Value, attributes: &MatchAttributes<'_>) -> Result<bool, String> {
     let Some(selector) = selector(raw_selector)? else { return Ok(true) };
     let selects = |object: &Value| object.is_object() && selector.matches(&object.meta_map("labels"));

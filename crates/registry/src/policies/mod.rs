@@ -1,8 +1,8 @@
-//! Admission policies: rules over requests that users write in CEL (upstream: `apiserver/pkg/admission/plugin/policy`).
+//! CEL admission policies (upstream: `apiserver/pkg/admission/plugin/policy`).
 //!
-//! [`Policies`] holds the policies and their bindings as the store has them. Whoever lets a request in asks which of
-//! them it [concerns](Policies::matching_bindings), loads the parameters that they name, and lets each
-//! [judge](Policy::validate) or [change](Policy::mutate) the object. Here nothing is loaded, stored or waited for.
+//! [`Policies`] mirrors the stored policies and bindings. The admission chain finds those that
+//! [match](Policies::matching_bindings) a request, loads their parameters, and has each [validate](Policy::validate) or
+//! [mutate](Policy::mutate) the object. This module performs no I/O.
 
 mod activation;
 mod binding;
@@ -26,30 +26,30 @@ pub use matching::MatchAttributes;
 pub use policy::{Denial, Policy};
 pub(crate) use type_check::type_checking;
 
-/// The group of policies.
+/// The API group of admission policies.
 const GROUP: &str = "admissionregistration.k8s.io";
 const VALIDATING: &str = "validatingadmissionpolicies";
 const VALIDATING_BINDINGS: &str = "validatingadmissionpolicybindings";
 const MUTATING: &str = "mutatingadmissionpolicies";
 const MUTATING_BINDINGS: &str = "mutatingadmissionpolicybindings";
 
-/// What a policy does with the objects that it is about.
+/// The admission phase in which a policy runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AdmissionPhase {
-    /// It judges them.
+    /// Validating admission.
     Validate,
-    /// It changes them.
+    /// Mutating admission.
     Mutate,
 }
 
-/// A policy that a binding puts to use for a request.
+/// A policy and binding that match a request.
 #[derive(Debug)]
 pub struct MatchedBinding<'p> {
     /// The policy.
     pub policy: &'p Arc<Policy>,
     /// The binding.
     pub binding: &'p Arc<Binding>,
-    /// Why it cannot be said whether the request is meant.
+    /// The error, if the match could not be evaluated.
     pub match_error: Option<String>,
 }
 
@@ -61,12 +61,12 @@ pub struct Policies {
 }
 
 impl Policies {
-    /// The prefix of the keys whose objects it is made of. Others of the group are passed over.
+    /// Returns the storage prefix to watch. Other resources of the group are ignored.
     pub fn prefix() -> String {
         format!("/{GROUP}/")
     }
 
-    /// Takes over an object as it is now; `None`: it is gone.
+    /// Updates the index with an object's current state; `None` means deleted.
     pub fn apply(&mut self, plural: &str, name: &str, object: Option<&Value>) {
         let key = |phase| (phase, name.to_owned());
         match plural {
@@ -86,18 +86,18 @@ impl Policies {
         }
     }
 
-    /// Whether nobody has bound any policy of this purpose: then no request is looked at.
+    /// Returns whether no policy of this phase is bound, so evaluation can be skipped.
     pub fn has_no_bindings(&self, phase: AdmissionPhase) -> bool {
         !self.bindings.keys().any(|(key_phase, _)| *key_phase == phase)
     }
 
-    /// The policies that are about a request, by name, each once for each binding that puts it to use.
+    /// Returns one entry per matching policy and binding, ordered by name.
     pub fn matching_bindings(
         &self,
         phase: AdmissionPhase,
         attributes: &MatchAttributes<'_>,
     ) -> Vec<MatchedBinding<'_>> {
-        // Nobody can lock themselves out of the policies.
+        // Policies and bindings are exempt, so that administrators cannot lock themselves out.
         if attributes.kind.group == GROUP && attributes.kind.plural.contains("admissionpolic") {
             return Vec::new();
         }

@@ -1,4 +1,4 @@
-//! What a MutatingAdmissionPolicy does to an object (upstream: `policy/mutating/patch`).
+//! Applies the mutations of a MutatingAdmissionPolicy (upstream: `policy/mutating/patch`).
 
 use apimachinery::apply::{self, TypeInfo};
 use apimachinery::cel::{Env, Program, Scope, Type};
@@ -14,11 +14,11 @@ use crate::value::text;
 pub(super) struct Mutation {
     expression: String,
     program: Program,
-    /// Whether the expression gives a list of JSON patch operations, and not a part of an object.
+    /// Whether the expression returns a JSON patch rather than an apply configuration.
     is_patch: bool,
 }
 
-/// The field that holds the expression, and the type that it gives.
+/// Returns the field that holds the expression, and its result type.
 pub(super) fn field_and_result_type(mutation: &Value) -> (&'static str, Type) {
     match text(&mutation["patchType"]) {
         "JSONPatch" => ("jsonPatch", Type::list(Type::Constructed("JSONPatch".into()))),

@@ -1,4 +1,4 @@
-//! A policy, with its expressions ready to be evaluated (upstream: `policy/validating/validator.go`).
+//! A policy with compiled expressions (upstream: `policy/validating/validator.go`).
 
 use apimachinery::apply::TypeInfo;
 use apimachinery::cel::{BUDGET, Env, Program, Scope, Type, Value as Cel};
@@ -11,26 +11,26 @@ use super::matching::{self, MatchAttributes};
 use super::mutation::Mutation;
 use crate::value::{items, text};
 
-/// The longest message that an expression may make, in bytes.
+/// The maximum length of a `messageExpression` result, in bytes.
 const MAX_MESSAGE_BYTES: usize = 5 * 1024;
 
 /// A ValidatingAdmissionPolicy or a MutatingAdmissionPolicy.
 #[derive(Debug)]
 pub struct Policy {
-    /// Its name.
+    /// The policy's name.
     pub name: String,
     /// `paramKind`: its `apiVersion` and `kind`.
     pub param_kind: Option<(String, String)>,
-    /// Whether what goes wrong is as if the policy were not there (`failurePolicy: Ignore`).
+    /// Whether errors are ignored (`failurePolicy: Ignore`).
     pub ignores_failures: bool,
-    /// Whether it looks again at what others have changed since (`reinvocationPolicy: IfNeeded`).
+    /// Whether the policy runs again after other mutations (`reinvocationPolicy: IfNeeded`).
     pub reinvoke_if_needed: bool,
     constraints: Value,
     conditions: MatchConditions,
     variables: Vec<(String, Program)>,
     validations: Vec<Validation>,
     mutations: Vec<Mutation>,
-    /// Why one of its expressions cannot be read. Only an older release may have stored such a policy.
+    /// The error if an expression does not compile. Only an older release can have stored such a policy.
     compile_error: Option<String>,
 }
 
@@ -43,19 +43,19 @@ struct Validation {
     reason: String,
 }
 
-/// Why a policy refuses an object.
+/// A policy's rejection of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Denial {
-    /// In words.
+    /// The message for the client.
     pub message: String,
     /// For `Status.reason`: `Invalid`, `Forbidden`, `Unauthorized`, `RequestEntityTooLarge`.
     pub reason: String,
-    /// Whether it is the policy that does not work, and not the object that it does not like.
+    /// Whether the cause is a policy error rather than a failed validation.
     pub is_failure: bool,
 }
 
 impl Denial {
-    /// The policy does not work.
+    /// Creates a denial caused by a policy error.
     pub fn new(message: String) -> Self {
         Self { message, reason: "Invalid".to_owned(), is_failure: true }
     }
@@ -118,12 +118,12 @@ impl Policy {
         matching::matches(&self.constraints, attributes)
     }
 
-    /// Whether the request is one that the policy means.
+    /// Evaluates the policy's `matchConditions`.
     fn conditions_match(&self, activation: &Activation<'_>) -> Result<bool, String> {
         self.conditions.evaluate(activation)
     }
 
-    /// What the policy has against a request.
+    /// Evaluates the validations and returns the denials.
     pub fn validate(&self, activation: &Activation<'_>) -> Vec<Denial> {
         let on_failure = |cause: String| if self.ignores_failures { None } else { Some(Denial::new(cause)) };
         match self.conditions_match(activation) {
@@ -148,10 +148,11 @@ impl Policy {
         denials
     }
 
-    /// The object as the policy wants it.
+    /// Returns the mutated object.
     ///
     /// # Errors
-    /// When an expression fails, or what it gives cannot be applied.
+    ///
+    /// Fails if an expression fails or its result cannot be applied.
     pub fn mutate(&self, activation: &Activation<'_>, types: TypeInfo<'_>) -> Result<Value, String> {
         let mut object = activation.object.clone();
         if !self.conditions_match(activation)? {
@@ -162,7 +163,7 @@ impl Policy {
         }
         let mut budget = BUDGET;
         for mutation in &self.mutations {
-            // Each sees what the one before it has made.
+            // Each mutation sees the result of the previous one.
             let changed = {
                 let activation = Activation { object: &object, ..*activation };
                 let mut scope = activation.scope().with_variables(&self.variables);

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::*;
 
-/// Lets everybody read.
+/// An authorizer that allows `get` for every user.
 struct ReadOnlyAuthorizer;
 
 impl Authorizer for ReadOnlyAuthorizer {

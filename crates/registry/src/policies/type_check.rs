@@ -1,5 +1,5 @@
-//! `status.typeChecking`: what of a policy makes no sense for the kinds that it is about (upstream:
-//! `policy/validating/typechecking.go`). It only warns: kinds of other versions may have other fields.
+//! Computes `status.typeChecking` by checking a policy's expressions against its matched kinds (upstream:
+//! `policy/validating/typechecking.go`). The results are only warnings, because other versions may have other fields.
 
 use std::collections::BTreeSet;
 
@@ -13,17 +13,17 @@ use super::policy::variables_type;
 use crate::lookup;
 use crate::value::{boolean, items, text};
 
-/// The most kinds that are looked at.
+/// The maximum number of kinds to check.
 const MAX_KINDS: usize = 10;
 
-/// A kind that a policy is about.
+/// A kind that a policy matches.
 struct MatchedKind {
     /// `apps/v1, Kind=Deployment`
     name: String,
     cel_type: Type,
 }
 
-/// `status.typeChecking` of a ValidatingAdmissionPolicy. `definitions`: the CustomResourceDefinitions that there are.
+/// Returns `status.typeChecking` for a ValidatingAdmissionPolicy, given the existing CRDs in `definitions`.
 pub(crate) fn type_checking(policy: &Value, definitions: &[&Value]) -> Value {
     let spec = &policy["spec"];
     let kinds = matched_kinds(&spec["matchConstraints"], definitions);
@@ -43,7 +43,7 @@ pub(crate) fn type_checking(policy: &Value, definitions: &[&Value]) -> Value {
     if warnings.is_empty() { json!({}) } else { json!({"expressionWarnings": warnings}) }
 }
 
-/// The kinds that the rules name, without those that an asterisk stands for.
+/// Returns the kinds that the rules name explicitly, ignoring wildcards.
 fn matched_kinds(constraints: &Value, definitions: &[&Value]) -> Vec<MatchedKind> {
     let mut gvks = BTreeSet::new();
     for rule in items(&constraints["resourceRules"]) {
@@ -72,7 +72,7 @@ fn matched_kinds(constraints: &Value, definitions: &[&Value]) -> Vec<MatchedKind
     gvks.into_iter().take(MAX_KINDS).map(matched_kind).collect()
 }
 
-/// Where nobody knows the fields, expressions may ask for any.
+/// Returns the kind's CEL type, or the dynamic type if its schema is unknown.
 fn type_of(api_version: &str, kind: &str, definitions: &[&Value]) -> Type {
     if let Some(known) = Schema::builtin().gvk(api_version, kind) {
         return Type::BuiltIn(known);

@@ -1,11 +1,11 @@
-//! Whether some rules give everything that others give: nobody hands out more than they have
-//! (upstream: `component-helpers/auth/rbac/validation/policy_comparator.go`).
+//! Checks whether one set of rules covers another, to prevent privilege escalation (upstream:
+//! `component-helpers/auth/rbac/validation/policy_comparator.go`).
 
 use std::collections::BTreeMap;
 
 use super::rule::{Rule, contains_or_wildcard, url_matches};
 
-/// What of `requested` none of `owned` gives: rules of one resource or path each.
+/// Returns the permissions in `requested` that `owned` does not grant, as one rule per resource or path.
 pub fn uncovered(owned: &[Rule], requested: &[Rule]) -> Vec<Rule> {
     let parts = requested.iter().flat_map(break_down);
     let mut merged: BTreeMap<[Vec<String>; 4], Rule> = BTreeMap::new();
@@ -21,7 +21,7 @@ pub fn uncovered(owned: &[Rule], requested: &[Rule]) -> Vec<Rule> {
     merged.into_values().collect()
 }
 
-/// The rule as rules of one verb and one resource or path each.
+/// Splits a rule into rules with one verb and one resource or path each.
 fn break_down(rule: &Rule) -> Vec<Rule> {
     let mut parts = Vec::new();
     let singleton = |value: &String| vec![value.clone()];
@@ -52,7 +52,7 @@ fn break_down(rule: &Rule) -> Vec<Rule> {
     parts
 }
 
-/// Whether `owned` gives all of a part that [`break_down`] made.
+/// Returns whether `owned` covers a rule returned by [`break_down`].
 fn covers(owned: &Rule, part: &Rule) -> bool {
     let all =
         |list: &[String], values: &[String]| values.iter().all(|value| contains_or_wildcard(list, value));

@@ -1,5 +1,5 @@
-//! Nobody grants what they do not have, unless they may `escalate` roles or `bind` them (upstream:
-//! `pkg/registry/rbac/*/policybased`, `pkg/registry/rbac/validation`).
+//! Privilege escalation prevention: users can grant only permissions that they hold, unless they have `escalate` or
+//! `bind` (upstream: `pkg/registry/rbac/*/policybased`, `pkg/registry/rbac/validation`).
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -13,11 +13,11 @@ use super::{Attributes, GROUP, Policy, Rule, Subject, uncovered};
 use crate::kind::{Kind, Scope};
 use crate::value::text;
 
-/// Refuses a Role or binding, as it is about to be written over `old`, that grants more than its author has. Objects
-/// of other kinds pass.
+/// Rejects a role or binding that grants more than the requesting user holds. Other kinds always pass.
 ///
 /// # Errors
-/// 403 with what is missing; 404 when the author would have to have the rules of a role that is not there.
+///
+/// Returns 403 with the missing permissions, or 404 if the check needs a referenced role that does not exist.
 pub fn check(
     policy: &Policy,
     user: Subject<'_>,
@@ -37,8 +37,8 @@ pub fn check(
     check_role(policy, user, kind, new, old)
 }
 
-/// Whether nothing is changed but what keeps an object from being deleted (upstream: `IsOnlyMutatingGCFields`). All
-/// else counts: a label can hand a role's rules to whoever has a role that gathers them.
+/// Returns whether only garbage collection fields changed (upstream: `IsOnlyMutatingGCFields`). Any other change
+/// matters: a label can add a role's rules to an aggregated role.
 fn is_only_mutating_gc_fields(new: &Value, old: &Value) -> bool {
     let stripped = |object: &Value| {
         let mut stripped = object.clone();
@@ -73,7 +73,7 @@ fn check_role(
     confirm_no_escalation(policy, user, namespace, &Rule::parse_all(role))
         .map_err(|message| forbidden(&message))?;
     if [Some(role), old].into_iter().flatten().any(|role| role["aggregationRule"].is_object()) {
-        // It gathers whatever will ever be labelled so.
+        // An aggregated role can gain the rules of any role that is labelled later.
         let all = |list: &[&str]| list.iter().map(|item| (*item).to_owned()).collect::<Vec<_>>();
         let everything = [
             Rule { verbs: all(&["*"]), api_groups: all(&["*"]), resources: all(&["*"]), ..Rule::default() },
@@ -108,7 +108,7 @@ fn namespace_of<'a>(kind: &Kind, object: &'a Value) -> &'a str {
     if kind.scope == Scope::Namespaced { object.namespace() } else { "" }
 }
 
-/// Whether the user has all of these rules in the namespace; the sentence of the refusal otherwise.
+/// Checks that the user holds all of these rules in the namespace. The error is the denial message.
 fn confirm_no_escalation(
     policy: &Policy,
     user: Subject<'_>,

@@ -1,9 +1,8 @@
-//! Who may do what: upstream's RBAC as pure functions (`plugin/pkg/auth/authorizer/rbac`, `pkg/registry/rbac`).
+//! Upstream's RBAC as pure functions (`plugin/pkg/auth/authorizer/rbac`, `pkg/registry/rbac`).
 //!
-//! [`Policy`] is an index over Roles, ClusterRoles and their bindings that is told of each change; asked about a
-//! [`Subject`] and [`Attributes`], it answers with a [`Decision`]. It reads no store and keeps no clock: the API
-//! server feeds it. What exists from the first start on stands in [`defaults`], and [`reconcile`] says how an older
-//! object is brought up to that.
+//! [`Policy`] indexes Roles, ClusterRoles and their bindings, and returns a [`Decision`] for a [`Subject`] and
+//! [`Attributes`]. It uses no store or clock: the API server passes in each change. [`defaults`] has the bootstrap
+//! roles and bindings, and [`reconcile`] updates existing objects to match them.
 
 mod covers;
 pub mod defaults;
@@ -16,21 +15,21 @@ pub use covers::uncovered;
 pub use policy::{Decision, Policy, ResolvedRules};
 pub use rule::{Attributes, Rule};
 
-/// The group of Roles and bindings.
+/// The RBAC API group.
 pub const GROUP: &str = "rbac.authorization.k8s.io";
 /// The group whose members may do everything (upstream: `user.SystemPrivilegedGroup`).
 pub const SYSTEM_MASTERS: &str = "system:masters";
-/// The user name that a service account has: this, the namespace, a colon, the name.
+/// The prefix of service account user names, followed by `NAMESPACE:NAME`.
 pub const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 /// The group of all service accounts.
 pub const SERVICE_ACCOUNTS: &str = "system:serviceaccounts";
 
 /// The group of all nodes (upstream: `user.NodesGroup`).
 pub const NODES: &str = "system:nodes";
-/// The user name that a node has: this, then the node's name.
+/// The prefix of node user names, followed by the node's name.
 pub const NODE_PREFIX: &str = "system:node:";
 
-/// Who asks, as far as rules look at it.
+/// The requesting user.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
     /// The user's name.
@@ -40,7 +39,7 @@ pub struct Subject<'a> {
 }
 
 impl Subject<'_> {
-    /// Whether nobody may refuse this user anything.
+    /// Returns whether the user is in `system:masters`, which bypasses authorization.
     pub fn is_master(&self) -> bool {
         self.groups.iter().any(|group| group == SYSTEM_MASTERS)
     }
@@ -56,7 +55,7 @@ pub fn service_account_groups(namespace: &str) -> [String; 2] {
     [SERVICE_ACCOUNTS.to_owned(), format!("{SERVICE_ACCOUNTS}:{namespace}")]
 }
 
-/// The namespace and the name of the service account that a user is, if it is one.
+/// Parses a service account user name into its namespace and name.
 pub fn split_service_account(user: &str) -> Option<(&str, &str)> {
     let (namespace, name) = user.strip_prefix(SERVICE_ACCOUNT_PREFIX)?.split_once(':')?;
     (!namespace.is_empty() && !name.is_empty() && !name.contains(':')).then_some((namespace, name))

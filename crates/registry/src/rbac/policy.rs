@@ -1,4 +1,4 @@
-//! All Roles and bindings, indexed by whom they speak of.
+//! All roles and bindings, indexed by subject.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -9,35 +9,35 @@ use super::rule::{Attributes, Rule};
 use super::{GROUP, Subject, service_account_user};
 use crate::value::{items, text};
 
-/// What the rules say.
+/// An authorization decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// Whether it may be done.
+    /// Whether the request is allowed.
     pub allowed: bool,
-    /// Which binding allows it; what is wrong with the bindings when none does. May be empty.
+    /// The binding that allows the request, or the resolution errors if none does. May be empty.
     pub reason: String,
 }
 
-/// All rules that a user has somewhere.
+/// The rules that apply to a user in one scope.
 #[derive(Clone, Debug, Default)]
 pub struct ResolvedRules {
     /// The rules.
     pub rules: Vec<Rule>,
-    /// Bindings that lead to no role, in words.
+    /// Errors for bindings whose role does not exist.
     pub errors: Vec<String>,
-    /// Whether there may be more that the user may do.
+    /// Whether the user may have further permissions.
     pub incomplete: bool,
 }
 
-/// A place within a kind: namespace (empty for cluster-scoped kinds) and name.
+/// An object's namespace (empty if cluster-scoped) and name.
 type NamespacedName = (String, String);
 
-/// Roles, ClusterRoles and their bindings, as they are now.
+/// The current Roles, ClusterRoles and bindings.
 #[derive(Clone, Debug, Default)]
 pub struct Policy {
     roles: HashMap<NamespacedName, Arc<[Rule]>>,
     bindings: BTreeMap<NamespacedName, Arc<Binding>>,
-    /// The bindings that name a user, a group or a service account, by who is named.
+    /// The bindings of each user, group or service account.
     bindings_by_subject: HashMap<SubjectKey, BTreeSet<NamespacedName>>,
 }
 
@@ -55,8 +55,8 @@ struct Binding {
 }
 
 impl Policy {
-    /// Takes over an object of the group as it is now; `None`: it is gone. `plural` says of which kind it is, and
-    /// other kinds change nothing.
+    /// Updates the index with an object's current state; `None` means deleted. Ignores resources other than roles and
+    /// bindings.
     pub fn apply(&mut self, plural: &str, namespace: &str, name: &str, object: Option<&Value>) {
         let key = (namespace.to_owned(), name.to_owned());
         match plural {
@@ -85,7 +85,7 @@ impl Policy {
         self.bindings.insert(key, Arc::new(binding));
     }
 
-    /// Whether `identity` may do what is `attributes`.
+    /// Authorizes a user's request.
     pub fn decide(&self, identity: Subject<'_>, attributes: &Attributes<'_>) -> Decision {
         if identity.is_master() {
             return Decision { allowed: true, reason: String::new() };
@@ -107,7 +107,7 @@ impl Policy {
         }
     }
 
-    /// Everything that `identity` may do in the namespace, or at the cluster scope when it is empty.
+    /// Returns the user's rules in the namespace, or at cluster scope if it is empty.
     pub fn rules_for(&self, identity: Subject<'_>, namespace: &str) -> ResolvedRules {
         let mut resolved = ResolvedRules::default();
         for (key, binding, _) in self.bindings_of(identity, namespace) {
@@ -119,15 +119,14 @@ impl Policy {
         resolved
     }
 
-    /// The rules of the role that a `roleRef` names, from a binding in `namespace` (empty for a ClusterRoleBinding);
-    /// what is missing otherwise, as resource and name.
+    /// Resolves the `roleRef` of a binding in `namespace` (empty for a ClusterRoleBinding). The error is the missing
+    /// role's resource and name.
     pub fn role_ref_rules(&self, role_ref: &Value, namespace: &str) -> Result<&[Rule], (String, String)> {
         let binding = Binding::new(role_ref, Vec::new());
         self.rules_of(namespace, &binding).ok_or_else(|| (binding.resource(), binding.role_name.clone()))
     }
 
-    /// The bindings that speak of the user: those of the cluster, then those of the namespace; each with the
-    /// subject by which it does.
+    /// Returns the user's ClusterRoleBindings, then its RoleBindings in the namespace, each with the matching subject.
     fn bindings_of<'a>(
         &'a self,
         identity: Subject<'a>,
@@ -143,7 +142,7 @@ impl Policy {
                 candidates.filter(|(in_namespace, _)| in_namespace.is_empty() || in_namespace == namespace),
             );
         }
-        // The empty namespace, that of the cluster's bindings, comes first.
+        // ClusterRoleBindings sort first because their namespace is empty.
         keys.into_iter().filter_map(move |key| {
             let binding = self.bindings.get(key)?;
             let (_, subject_text) = binding.subjects.iter().find(|(name, _)| names.contains(name))?;
@@ -186,7 +185,7 @@ impl Binding {
     }
 }
 
-/// Whom a subject names, and how reasons call it.
+/// Returns a subject's index key and its description for decision reasons.
 fn parse_subject(subject: &Value, namespace: &str) -> Option<(SubjectKey, String)> {
     let (kind, name) = (text(&subject["kind"]), text(&subject["name"]));
     let identity = match kind {
@@ -205,7 +204,7 @@ fn parse_subject(subject: &Value, namespace: &str) -> Option<(SubjectKey, String
     Some((identity, format!("{kind} {name:?}")))
 }
 
-/// Several errors as upstream's `errors.Aggregate` writes them.
+/// Formats errors like upstream's `errors.Aggregate`.
 pub(super) fn aggregate(errors: &[String]) -> Option<String> {
     let mut unique: Vec<&str> = Vec::new();
     for error in errors {

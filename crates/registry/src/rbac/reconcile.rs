@@ -1,5 +1,5 @@
-//! How objects that exist from the first start on are brought up to date at each start (upstream:
-//! `pkg/registry/rbac/reconciliation`): what is missing is added, and what somebody added stays.
+//! Reconciles bootstrap roles and bindings at startup (upstream: `pkg/registry/rbac/reconciliation`). Missing entries
+//! are added, and user additions are kept.
 
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
@@ -7,10 +7,10 @@ use serde_json::Value;
 use super::{Rule, uncovered};
 use crate::value::{entries, items, object};
 
-/// The annotation that says whether an object is kept up to date; anything but `true` says no.
+/// The annotation that enables reconciliation; any value but `true` disables it.
 pub const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 
-/// `existing` with what it lacks of `expected`; `None` when it lacks nothing or is not to be touched.
+/// Returns `existing` plus the missing parts of `expected`, or `None` if it is complete or has opted out.
 pub fn reconcile(expected: &Value, existing: &Value) -> Option<Value> {
     if existing.annotation(AUTOUPDATE) != Some("true") {
         return None;
@@ -26,7 +26,7 @@ pub fn reconcile(expected: &Value, existing: &Value) -> Option<Value> {
         }
     }
     if expected["aggregationRule"].is_object() {
-        // The rules are the aggregation's business.
+        // The aggregation controller manages the rules.
         if existing["aggregationRule"].is_null() {
             new["aggregationRule"] = expected["aggregationRule"].clone();
         }

@@ -1,42 +1,42 @@
-//! One rule, and whether it allows what is asked (upstream: `pkg/apis/rbac/v1/evaluation_helpers.go`).
+//! Evaluates a single rule against a request (upstream: `pkg/apis/rbac/v1/evaluation_helpers.go`).
 
 use serde_json::{Map, Value};
 
 use crate::value::items;
 
-/// What is asked for.
+/// The request attributes to authorize.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Attributes<'a> {
-    /// `get`, `list`, `create`, …; for paths the HTTP method in small letters.
+    /// The verb, such as `get`; the lowercase HTTP method for non-resource requests.
     pub verb: &'a str,
     /// The API group; empty for core.
     pub group: &'a str,
-    /// `pods`; empty when it is about a path.
+    /// The resource, such as `pods`; empty for non-resource requests.
     pub resource: &'a str,
-    /// `log`, or empty.
+    /// The subresource, such as `log`, or empty.
     pub subresource: &'a str,
     /// Empty for the cluster scope and for all namespaces.
     pub namespace: &'a str,
-    /// Empty when it is about a collection.
+    /// The object name; empty for collection requests.
     pub name: &'a str,
-    /// The path of a request that is about no resource.
+    /// The path of a non-resource request.
     pub path: Option<&'a str>,
-    /// The fields of which a list or a watch demands a value by its field selector, with that value.
+    /// The equality requirements of a list or watch field selector, as (field, value).
     pub fields: &'a [(String, String)],
 }
 
 /// A `PolicyRule`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rule {
-    /// What may be done; `*` for everything.
+    /// The allowed verbs; `*` for all.
     pub verbs: Vec<String>,
-    /// In which groups; `*` for all.
+    /// The API groups; `*` for all.
     pub api_groups: Vec<String>,
-    /// To which resources: `pods`, `pods/log`, `*/scale`, `*`.
+    /// The resources, such as `pods`, `pods/log`, `*/scale` or `*`.
     pub resources: Vec<String>,
-    /// To which objects; empty for all.
+    /// The object names; empty for all.
     pub resource_names: Vec<String>,
-    /// To which paths; a `*` at the end stands for the rest.
+    /// The non-resource paths; a trailing `*` matches any suffix.
     pub non_resource_urls: Vec<String>,
 }
 
@@ -62,7 +62,7 @@ impl Rule {
         items(&role["rules"]).iter().map(Self::from_value).collect()
     }
 
-    /// The entry of `rules` that says this; what is empty is left out.
+    /// Serializes the rule, omitting empty fields.
     pub fn to_value(&self) -> Value {
         let mut rule = Map::new();
         for (field, list) in self.fields() {
@@ -73,7 +73,7 @@ impl Rule {
         rule.into()
     }
 
-    /// Each field with its name in JSON, in the order in which refusals name them.
+    /// Returns each field with its JSON name, in the order used in error messages.
     pub(super) fn fields(&self) -> [(&'static str, &[String]); 5] {
         [
             ("apiGroups", &self.api_groups),
@@ -84,7 +84,7 @@ impl Rule {
         ]
     }
 
-    /// Whether the rule allows what is asked, wherever it is bound.
+    /// Returns whether the rule allows the request, ignoring the binding's scope.
     pub fn allows(&self, attributes: &Attributes<'_>) -> bool {
         if !contains_or_wildcard(&self.verbs, attributes.verb) {
             return false;
@@ -99,12 +99,12 @@ impl Rule {
     }
 }
 
-/// Whether a list names the word, or everything.
+/// Returns whether the list contains the value or `*`.
 pub(super) fn contains_or_wildcard(list: &[String], value: &str) -> bool {
     list.iter().any(|entry| entry == WILDCARD || entry == value)
 }
 
-/// Whether a rule's path stands for `path`.
+/// Returns whether a non-resource URL pattern matches `path`.
 pub(super) fn url_matches(url: &str, path: &str) -> bool {
     url == WILDCARD || url == path || url.strip_suffix('*').is_some_and(|prefix| path.starts_with(prefix))
 }

@@ -1,5 +1,5 @@
-//! `autoscaling/v1` HorizontalPodAutoscaler: one target for the CPU, and what it cannot say in annotations
-//! (upstream: `pkg/apis/autoscaling/v1/conversion.go`).
+//! `autoscaling/v1` HorizontalPodAutoscaler: a single CPU target, with the other v2 fields in annotations (upstream:
+//! `pkg/apis/autoscaling/v1/conversion.go`).
 
 use apimachinery::schema::{Schema, check, strict_json};
 use serde_json::{Map, Value, json};
@@ -9,7 +9,7 @@ use crate::kind::Kind;
 use crate::kinds::declared::autoscaler::HORIZONTAL_POD_AUTOSCALER as STORED;
 use crate::value::{is_empty, object_in};
 
-/// The table's line.
+/// The registry entry for this version.
 pub(super) static VERSION: Version = Version {
     served: Kind { version: "v1", ..STORED },
     stored: &STORED,
@@ -19,7 +19,7 @@ pub(super) static VERSION: Version = Version {
     check_new: |_| Vec::new(),
 };
 
-/// The field in v2, and the annotation that holds what v1 has no word for.
+/// The v2 fields that v1 lacks, and the annotations that preserve them.
 const ROUND_TRIP_ANNOTATIONS: [(&str, &str, &str); 4] = [
     ("spec", "metrics", "autoscaling.alpha.kubernetes.io/metrics"),
     ("spec", "behavior", "autoscaling.alpha.kubernetes.io/behavior"),
@@ -27,7 +27,7 @@ const ROUND_TRIP_ANNOTATIONS: [(&str, &str, &str); 4] = [
     ("status", "conditions", "autoscaling.alpha.kubernetes.io/conditions"),
 ];
 
-/// The list in v2 that the CPU's number stands in, and its field in v1.
+/// The location of CPU utilization in v2, and the corresponding v1 field.
 const CPU_FIELDS: [(&str, &str, &str, &str); 2] = [
     ("spec", "metrics", "target", "targetCPUUtilizationPercentage"),
     ("status", "currentMetrics", "current", "currentCPUUtilizationPercentage"),
@@ -58,7 +58,7 @@ fn to_stored(autoscaler: &mut Map<String, Value>) {
         let annotations = autoscaler.get_mut("metadata").and_then(|m| m.get_mut("annotations"));
         let Some(annotations) = annotations.and_then(Value::as_object_mut) else { continue };
         let Some(text) = annotations.remove(annotation) else { continue };
-        // As upstream: what cannot be read is dropped.
+        // Invalid annotations are dropped, as upstream.
         let Some(value) = decode_annotation(part, field, text.as_str().unwrap_or_default()) else { continue };
         if let Some(part) = object_in(autoscaler, part) {
             part.insert(field.to_owned(), value);

@@ -1,10 +1,10 @@
-//! `events.k8s.io/v1` Event: core's Event by other words.
+//! `events.k8s.io/v1` Event: the core Event with different field names.
 
 use super::{Version, rename};
 use crate::kind::Kind;
 use crate::kinds::event;
 
-/// The table's line.
+/// The registry entry for this version.
 pub(super) static VERSION: Version = Version {
     served: Kind { group: "events.k8s.io", ..event::KIND },
     stored: &event::KIND,
@@ -25,7 +25,7 @@ pub(super) static VERSION: Version = Version {
     check_new: event::check_new,
 };
 
-/// What both call differently: here, and in core (upstream: `pkg/apis/core/v1` and `pkg/apis/events/v1`,
+/// The fields whose names differ, as (`events.k8s.io`, core) (upstream: `pkg/apis/core/v1` and `pkg/apis/events/v1`,
 /// conversion.go).
 const RENAMED_FIELDS: [(&str, &str); 7] = [
     ("regarding", "involvedObject"),

@@ -1,4 +1,4 @@
-//! What the tests of this crate share: data in YAML files, and the way an object goes through a strategy.
+//! Shared test helpers that load YAML files and run objects through a strategy.
 
 use std::fs;
 use std::path::PathBuf;
@@ -18,7 +18,7 @@ pub(crate) fn documents<T: for<'de> Deserialize<'de>>(path: &str) -> Vec<T> {
         .collect()
 }
 
-/// The names of the YAML files in a folder and in those below it, without their ending.
+/// Lists the YAML files in a directory recursively, without their extension.
 pub(crate) fn files(dir: &str) -> Vec<String> {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests").join(dir);
     let mut names = Vec::new();
@@ -39,12 +39,12 @@ pub(crate) fn kind(plural: &str) -> &'static Kind {
     KINDS.iter().find(|kind| kind.plural == plural).unwrap_or_else(|| panic!("no kind {plural}"))
 }
 
-/// An object of the kind as somebody would write it.
+/// Returns a sample manifest of the kind.
 pub(crate) fn sample(plural: &str) -> Value {
     documents(&format!("samples/{plural}.yaml")).remove(0)
 }
 
-/// An object as it would be stored: with defaults, and prepared.
+/// Returns the object as it would be stored, after defaulting and `prepare_for_create`.
 pub(crate) fn created(kind: &Kind, mut object: Value) -> Value {
     let type_id = Schema::builtin().gvk(&kind.api_version(), kind.kind).expect("a known kind");
     let is_fresh = kind.has_subresource(Subresource::Status) && !kind.semantics.keeps_status_on_create;
@@ -56,7 +56,7 @@ pub(crate) fn created(kind: &Kind, mut object: Value) -> Value {
     object
 }
 
-/// What the object is refused for, with what is checked of every kind.
+/// Returns the object's validation errors on create, including metadata errors.
 pub(crate) fn validation_errors(kind: &Kind, object: &Value) -> Vec<String> {
     let mut errors = registry::validate_object_meta(kind, object);
     errors.extend(kind.strategy.validate(object));

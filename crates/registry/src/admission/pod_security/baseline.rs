@@ -1,4 +1,4 @@
-//! What no pod may do that could take over its node.
+//! The Baseline standard, which forbids settings that would let a pod take over its node.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::messages::{
 };
 use crate::value::{boolean, entries, is_empty, items, number, text};
 
-/// What every container has anyway, but for NET_RAW.
+/// The default container capabilities, except NET_RAW.
 const CAPABILITIES: [&str; 13] = [
     "AUDIT_WRITE",
     "CHOWN",
@@ -26,7 +26,7 @@ const CAPABILITIES: [&str; 13] = [
     "SETUID",
     "SYS_CHROOT",
 ];
-/// Parameters of the kernel that only the pod itself notices, in the order in which they were allowed.
+/// Safe sysctls, which affect only the pod, in the order in which Kubernetes allowed them.
 const SYSCTLS: [&str; 12] = [
     "kernel.shm_rmid_forced",
     "net.ipv4.ip_local_port_range",
@@ -43,7 +43,7 @@ const SYSCTLS: [&str; 12] = [
 ];
 const SE_LINUX_TYPES: [&str; 5] =
     ["", "container_t", "container_init_t", "container_kvm_t", "container_engine_t"];
-/// Profiles of seccomp and AppArmor.
+/// The allowed seccomp and AppArmor profile types.
 pub(super) const PROFILES: [&str; 2] = ["RuntimeDefault", "Localhost"];
 const APP_ARMOR_ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
 const SECCOMP_ANNOTATION: &str = "seccomp.security.alpha.kubernetes.io/pod";
@@ -78,12 +78,12 @@ pub(super) fn app_armor(pod: Pod<'_>) -> CheckResult {
     )
 }
 
-/// Containers that add capabilities that are not among these.
+/// Describes the containers that add capabilities outside `allowed`, if any.
 pub(super) fn forbidden_added_capabilities(pod: Pod<'_>, allowed: &[&str]) -> Option<String> {
     let mut added = BTreeSet::new();
     let containers = matching_containers(pod, |container| {
         let add = items(&container["securityContext"]["capabilities"]["add"]).iter();
-        // All of them are told.
+        // Use `count` rather than `any` so that every capability is recorded.
         add.filter(|capability| record_if_forbidden(capability, allowed, &mut added)).count() > 0
     });
     (!containers.is_empty()).then(|| {
@@ -129,7 +129,7 @@ pub(super) fn host_ports(pod: Pod<'_>) -> CheckResult {
     violation("hostPort", format!("{} {verb} {noun} {}", format_containers(&containers), ports.join(", ")))
 }
 
-/// Probes and hooks that ask another host than the pod.
+/// Checks for probes and lifecycle hooks that target a host other than the pod.
 pub(super) fn probed_hosts(pod: Pod<'_>) -> CheckResult {
     let mut hosts = BTreeSet::new();
     let containers = matching_containers(pod, |container| {
@@ -181,7 +181,7 @@ pub(super) fn proc_mount(pod: Pod<'_>) -> CheckResult {
     violation("procMount", format!("{offenders} must not set securityContext.procMount to {types}"))
 }
 
-/// Whether the pod's root is nobody on the node.
+/// Returns whether the pod has its own user namespace, so that its root is unprivileged on the node.
 pub(super) fn uses_user_namespace(pod: Pod<'_>) -> bool {
     pod.spec["hostUsers"] == false
 }

@@ -1,4 +1,4 @@
-//! The checks of the Pod Security Standards, with the versions that brought and changed them
+//! The Pod Security Standards checks, with the versions that introduced or changed them
 //! (`k8s.io/pod-security-admission/policy`).
 
 use super::policy::{Level, Standard};
@@ -7,7 +7,7 @@ use crate::value::items;
 
 use serde_json::Value;
 
-/// What a check looks at.
+/// The parts of a pod that the checks inspect.
 #[derive(Clone, Copy)]
 pub(super) struct Pod<'a> {
     pub(super) annotations: &'a Value,
@@ -15,37 +15,37 @@ pub(super) struct Pod<'a> {
 }
 
 impl<'a> Pod<'a> {
-    /// Of a pod or of a template.
+    /// Extracts the relevant parts of a pod or pod template.
     pub(super) fn from_object(object: &'a Value) -> Self {
         Self { annotations: &object["metadata"]["annotations"], spec: &object["spec"] }
     }
 
-    /// Every container, in the order in which they are named.
+    /// Returns all containers in reporting order.
     pub(super) fn containers(self) -> impl Iterator<Item = &'a Value> {
         let lists = ["initContainers", "containers", "ephemeralContainers"];
         lists.into_iter().flat_map(move |list| items(&self.spec[list]))
     }
 }
 
-/// What a standard forbids about a pod.
+/// A pod's violation of a standard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Violation {
-    /// In two or three words.
+    /// A summary of two or three words.
     pub(super) reason: &'static str,
-    /// Who does what.
+    /// The offending containers and settings.
     pub(super) detail: String,
 }
 
-/// Nothing, when the pod may do so.
+/// The result of a check; `None` if the pod passes.
 pub(super) type CheckResult = Option<Violation>;
 
-/// What a check looks for, from which minor version on.
+/// The implementations of a check, each with the minor version that introduced it.
 type VersionedChecks = &'static [(u32, fn(Pod<'_>) -> CheckResult)];
 
 struct Check {
     id: &'static str,
     versions: VersionedChecks,
-    /// The check that this one is stricter than.
+    /// The ID of the weaker check that this one overrides.
     overrides: &'static str,
 }
 
@@ -57,7 +57,7 @@ const fn stricter(id: &'static str, overrides: &'static str, versions: Versioned
     Check { id, versions, overrides }
 }
 
-/// In the order in which they are told.
+/// The Baseline checks, in reporting order.
 const BASELINE: &[Check] = &[
     check("appArmorProfile", &[(0, b::app_armor)]),
     check("capabilities_baseline", &[(0, b::capabilities)]),
@@ -98,7 +98,7 @@ const RESTRICTED: &[Check] = &[
 ];
 
 impl Check {
-    /// What the check looks for as of a version; nothing when that had none.
+    /// Returns the implementation for a version, or `None` if the check did not exist yet.
     fn for_version(&self, version: Option<u32>) -> Option<fn(Pod<'_>) -> CheckResult> {
         let applicable =
             self.versions.iter().rev().find(|(since, _)| version.is_none_or(|version| version >= *since));
@@ -106,7 +106,7 @@ impl Check {
     }
 }
 
-/// Everything that the standard forbids about the pod.
+/// Returns all of the pod's violations of the standard.
 pub(super) fn evaluate(standard: Standard, pod: Pod<'_>) -> Vec<Violation> {
     let restricted = if standard.level == Level::Restricted { RESTRICTED } else { &[] };
     let baseline = if standard.level == Level::Privileged { &[] } else { BASELINE };

@@ -1,4 +1,4 @@
-//! How findings name who does what.
+//! Helpers for building violation messages.
 
 use std::collections::BTreeSet;
 
@@ -7,18 +7,18 @@ use serde_json::Value;
 use super::checks::Pod;
 use crate::value::text;
 
-/// `"a", "b"`
+/// Formats a list as `"a", "b"`.
 pub(super) fn quoted<S: AsRef<str>>(values: impl IntoIterator<Item = S>) -> String {
     let values = values.into_iter().map(|value| format!("\"{}\"", value.as_ref()));
     values.collect::<Vec<_>>().join(", ")
 }
 
-/// The first word for one, the second for more.
+/// Selects the singular or plural form for `count`.
 pub(super) fn plural<'w>(count: usize, singular: &'w str, plural_form: &'w str) -> &'w str {
     if count == 1 { singular } else { plural_form }
 }
 
-/// The names of the containers that are so.
+/// Returns the names of the containers that match the predicate.
 pub(super) fn matching_containers<'p>(
     pod: Pod<'p>,
     mut predicate: impl FnMut(&'p Value) -> bool,
@@ -29,12 +29,13 @@ pub(super) fn matching_containers<'p>(
         .collect()
 }
 
-/// `container "a"`, `containers "a", "b"`
+/// Formats names as `container "a"` or `containers "a", "b"`.
 pub(super) fn format_containers(containers: &[&str]) -> String {
     format!("{} {}", plural(containers.len(), "container", "containers"), quoted(containers))
 }
 
-/// Who has a security context that is so, the pod as a whole first: `pod and container "a"`. Nothing when nobody has.
+/// Lists the pod and containers whose security context matches the predicate, as in `pod and container "a"`. Returns
+/// `None` if none does.
 pub(super) fn describe_offenders<'p>(
     pod: Pod<'p>,
     mut predicate: impl FnMut(&'p Value) -> bool,
@@ -50,7 +51,7 @@ pub(super) fn describe_offenders<'p>(
     (!offenders.is_empty()).then(|| offenders.join(" and "))
 }
 
-/// Whether a field has a value that is not among these; that value is noted.
+/// Returns whether the value is set and not in `allowed`, and if so adds it to `forbidden`.
 pub(super) fn record_if_forbidden<'p>(
     value: &'p Value,
     allowed: &[&str],

@@ -1,4 +1,4 @@
-//! The Pod Security Standards, as the labels of a namespace ask for them (`k8s.io/pod-security-admission`).
+//! Enforces the Pod Security Standards selected by a namespace's labels (`k8s.io/pod-security-admission`).
 
 mod baseline;
 mod checks;
@@ -19,12 +19,12 @@ use crate::value::{boolean, items, text};
 use checks::{Pod, Violation, evaluate};
 use policy::{Level, Policy, Standard};
 
-/// The plugin `PodSecurity`. Nobody is exempt.
+/// The `PodSecurity` plugin. There are no exemptions.
 pub(super) struct PodSecurity;
 
 const NAMESPACES: &str = "namespaces";
 const PODS: &str = "pods";
-/// How many pods are looked at when a namespace becomes stricter (`defaultNamespaceMaxPodsToCheck`).
+/// The maximum number of pods checked when a namespace becomes stricter (`defaultNamespaceMaxPodsToCheck`).
 const MAX_PODS_TO_CHECK: usize = 3000;
 
 impl Plugin for PodSecurity {
@@ -61,7 +61,7 @@ impl Plugin for PodSecurity {
             (!violations.is_empty())
                 .then(|| format!("{verb} PodSecurity \"{standard}\": {}", format_violations(&violations)))
         };
-        // Who makes pods is only told: the pods themselves are refused.
+        // Workloads only get a warning; enforcement applies to the pods themselves.
         if template.is_none()
             && let Some(message) = violation_message("violates", policy.enforce)
         {
@@ -74,12 +74,12 @@ impl Plugin for PodSecurity {
     }
 }
 
-/// What is wrong with the labels of a namespace that say how strict it is.
+/// Validates a namespace's Pod Security labels.
 pub(crate) fn validate_labels(namespace: &Value) -> Vec<FieldError> {
     Policy::from_namespace(namespace).1
 }
 
-/// Where a kind that makes pods has their template.
+/// Returns the JSON pointer to the pod template of a workload kind.
 fn pod_template_pointer(group: &str, plural: &str) -> Option<&'static str> {
     match (group, plural) {
         ("", "podtemplates") => Some("/template"),
@@ -91,7 +91,7 @@ fn pod_template_pointer(group: &str, plural: &str) -> Option<&'static str> {
     }
 }
 
-/// Whether pods that are there may not be as the namespace wants its pods from now on.
+/// Returns whether a namespace update could put existing pods in violation.
 fn becomes_stricter(write: &Write<'_>) -> bool {
     let (old, new) =
         (Policy::from_namespace(write.old).0.enforce, Policy::from_namespace(write.new).0.enforce);
@@ -100,7 +100,7 @@ fn becomes_stricter(write: &Write<'_>) -> bool {
         && (new.version != old.version || new.level > old.level)
 }
 
-/// Whether containers came, or have other images: nothing else of a pod changes that a standard speaks of
+/// Returns whether containers were added or images changed, the only pod updates relevant to the standards
 /// (`isSignificantPodUpdate`).
 fn is_significant_update(new: &Value, old: &Value) -> bool {
     let images = |pod: &Value, list: &str| -> Vec<String> {
@@ -111,15 +111,15 @@ fn is_significant_update(new: &Value, old: &Value) -> bool {
         .any(|list| images(new, list) != images(old, list))
 }
 
-/// `host namespaces (hostPID=true), privileged (…)`
+/// Formats violations as `host namespaces (hostPID=true), privileged (…)`.
 fn format_violations(violations: &[Violation]) -> String {
     let messages = violations.iter().map(|finding| format!("{} ({})", finding.reason, finding.detail));
     messages.collect::<Vec<_>>().join(", ")
 }
 
-/// Which of a namespace's pods are not as they should be from now on (`EvaluatePodsInNamespace`).
+/// Returns warnings about existing pods that violate the new standard (`EvaluatePodsInNamespace`).
 fn existing_pod_warnings(namespace: &str, standard: Standard, pods: Vec<&Value>) -> Vec<String> {
-    // One of each owner's pods first: the others are alike.
+    // Check one pod per controller first, since its other pods are alike.
     let mut owners = BTreeSet::new();
     let (first, rest): (Vec<&Value>, Vec<&Value>) = pods.into_iter().partition(|pod| {
         let mut references = items(&pod["metadata"]["ownerReferences"]).iter();

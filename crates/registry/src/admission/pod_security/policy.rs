@@ -1,4 +1,4 @@
-//! What a namespace's labels ask of its pods (`k8s.io/pod-security-admission/api`).
+//! The Pod Security policy defined by a namespace's labels (`k8s.io/pod-security-admission/api`).
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::check::ErrorList;
 use crate::value::text;
 
-/// How strict a standard is, the strictest last.
+/// A Pod Security level, ordered from least to most strict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Level {
     Privileged,
@@ -17,7 +17,7 @@ pub(super) enum Level {
     Restricted,
 }
 
-/// As of which minor version of Kubernetes a standard is meant; `None` is the latest.
+/// The Kubernetes minor version that a standard is pinned to; `None` means latest.
 pub(super) type Version = Option<u32>;
 
 /// One of the Pod Security Standards, as of one version.
@@ -41,7 +41,7 @@ impl fmt::Display for Standard {
     }
 }
 
-/// What is refused, what is written to the log, and of what people are warned.
+/// The standards for the `enforce`, `audit` and `warn` modes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Policy {
     pub(super) enforce: Standard,
@@ -52,8 +52,8 @@ pub(super) struct Policy {
 const PRIVILEGED_LATEST: Standard = Standard { level: Level::Privileged, version: None };
 
 impl Policy {
-    /// What the labels of a namespace say, and what is wrong with them. What cannot be read is taken for the strictest
-    /// that is refused, and for nothing where it would only be told (`PolicyToEvaluate`).
+    /// Parses a namespace's labels into a policy and any errors. An invalid level falls back to Restricted for
+    /// `enforce` and to Privileged for `audit` and `warn` (`PolicyToEvaluate`).
     pub(super) fn from_namespace(namespace: &Value) -> (Self, Vec<FieldError>) {
         let labels = &namespace["metadata"]["labels"];
         let mut errors = Vec::new();
@@ -87,7 +87,7 @@ impl Policy {
         let (enforce, is_enforced, ..) = parse_mode("enforce", Level::Restricted);
         let (audit, ..) = parse_mode("audit", Level::Privileged);
         let (mut warn, _, has_level, has_version) = parse_mode("warn", Level::Privileged);
-        // Who enforces something warns of it, too: workloads are not refused, and their pods will be.
+        // `warn` defaults to the enforced level, because workloads are accepted even if their pods will be rejected.
         if !has_level && is_enforced && enforce.level > warn.level {
             warn.level = enforce.level;
             if !has_version {

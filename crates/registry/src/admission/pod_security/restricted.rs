@@ -1,4 +1,4 @@
-//! What a pod gives up that has no need of it.
+//! The Restricted standard, which requires pods to drop unnecessary privileges.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use super::checks::{CheckResult, Pod, Violation};
 use super::messages::{describe_offenders, format_containers, matching_containers, plural, quoted};
 use crate::value::{entries, items, text};
 
-/// Volumes that show a pod nothing of its node.
+/// Volume types that expose nothing of the node.
 const ALLOWED_VOLUME_TYPES: [&str; 9] = [
     "configMap",
     "csi",

@@ -1,4 +1,4 @@
-//! What is wrong with a configuration (upstream: `pkg/apis/admissionregistration/validation`).
+//! Validates webhook configurations (upstream: `pkg/apis/admissionregistration/validation`).
 
 use apimachinery::field::{FieldError, Path};
 use apimachinery::names;
@@ -13,7 +13,7 @@ const REVIEW_VERSIONS: [&str; 2] = ["v1", "v1beta1"];
 const NO_SIDE_EFFECTS: [&str; 2] = ["None", "NoneOnDryRun"];
 const OPERATIONS: [&str; 5] = ["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
 
-/// Checks a configuration of either kind.
+/// Validates a mutating or validating webhook configuration.
 pub(crate) fn configuration(errors: &mut Errors, configuration: &Value) {
     let webhooks = items(&configuration["webhooks"]);
     for (i, hook) in webhooks.iter().enumerate() {
@@ -110,7 +110,7 @@ fn check_rule(errors: &mut Errors, path: &Path, rule: &Value) {
     check::one_of_if_set(errors, &path.child("scope"), &rule["scope"], &["*", "Cluster", "Namespaced"]);
 }
 
-/// A list that must not be empty, and in which `*` stands alone.
+/// Checks that a list is not empty and that `*`, if present, is its only item.
 fn check_wildcard_list(errors: &mut Errors, path: &Path, list: &Value, noun: &str) {
     check::required(errors, path, list);
     if items(list).len() > 1 && items(list).iter().any(|entry| entry == "*") {

@@ -1,4 +1,4 @@
-//! Where a webhook is: `WebhookClientConfig` of admission and of conversion (upstream: `apiserver/pkg/util/webhook`).
+//! `WebhookClientConfig`: the endpoint of an admission or conversion webhook (upstream: `apiserver/pkg/util/webhook`).
 
 use apimachinery::field::{FieldError, Path};
 use apimachinery::names;
@@ -9,20 +9,20 @@ use serde_json::Value;
 use crate::check::{ErrorList, Errors};
 use crate::value::{is_empty, number, text};
 
-/// A port that is not named is this one.
+/// The default Service port.
 const DEFAULT_PORT: u16 = 443;
 const URL_FORMAT_HINT: &str = "; desired format: https://host[/path]";
 
-/// Where a webhook is, and whose certificate it has.
+/// A webhook's endpoint and trusted CAs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ClientConfig {
-    /// Its address.
+    /// The webhook's endpoint.
     pub destination: Destination,
-    /// The authorities that its certificate may be from, as PEM; empty: those that the machine trusts.
+    /// The PEM CA bundle that verifies the webhook's certificate; if empty, the system roots are used.
     pub ca_bundle: Vec<u8>,
 }
 
-/// How a webhook is reached.
+/// A webhook endpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Destination {
     /// At a URL.
@@ -31,17 +31,17 @@ pub enum Destination {
     Service {
         /// The Service's namespace.
         namespace: String,
-        /// Its name.
+        /// The Service's name.
         name: String,
-        /// Its port.
+        /// The Service's port.
         port: u16,
-        /// The path to ask, with its slash.
+        /// The URL path, with a leading slash.
         path: String,
     },
 }
 
 impl ClientConfig {
-    /// Reads the object; one that says nothing leads to an empty URL.
+    /// Parses a `clientConfig`. An empty one yields an empty URL.
     pub fn parse(config: &Value) -> Self {
         let service = &config["service"];
         let destination = if service.is_object() {
@@ -60,7 +60,7 @@ impl ClientConfig {
         Self { destination, ca_bundle }
     }
 
-    /// The URL that is asked: that of a Service has its name in the cluster, which its certificate must have, too.
+    /// Returns the request URL. For a Service it uses the cluster DNS name, which the certificate must match.
     pub fn url(&self) -> String {
         match &self.destination {
             Destination::Url(url) => url.clone(),
@@ -71,7 +71,7 @@ impl ClientConfig {
     }
 }
 
-/// What is wrong with a client's configuration: exactly one of URL and Service, and that one right.
+/// Validates a `clientConfig`, which needs exactly one valid URL or Service.
 pub(crate) fn check(errors: &mut Errors, path: &Path, config: &Value) {
     let (url, service) = (&config["url"], &config["service"]);
     if url.is_null() == service.is_null() {

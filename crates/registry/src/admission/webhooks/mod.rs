@@ -1,6 +1,6 @@
-//! Admission webhooks (`admissionregistration.k8s.io/v1`): which of them a request is shown to, what they are told, and
-//! what their answers mean. Whoever calls them hands in the request and the answer's bytes
-//! (upstream: `apiserver/pkg/admission/plugin/webhook`).
+//! Admission webhooks (`admissionregistration.k8s.io/v1`): matching requests, building reviews and interpreting
+//! responses. The caller supplies the request and the response body (upstream:
+//! `apiserver/pkg/admission/plugin/webhook`).
 
 mod check;
 mod client;
@@ -23,28 +23,28 @@ pub use client::{ClientConfig, Destination};
 pub use reinvocation::ReinvocationContext;
 pub use review::{AdmissionRequest, AdmissionResponse, apply_patch, denied_dry_run};
 
-/// The group of the configurations, and of the policies. No webhook is asked about objects of it: one that is down
-/// could never be taken away.
+/// The API group of webhook configurations and admission policies. Its objects bypass webhooks; otherwise an
+/// unavailable webhook could never be removed.
 pub const GROUP: &str = "admissionregistration.k8s.io";
 
-/// How long a webhook may take, in seconds, when its configuration was stored without a word on that.
+/// The timeout in seconds for a webhook stored without `timeoutSeconds`.
 const DEFAULT_TIMEOUT_SECONDS: u64 = 10;
 
-/// What a request does, as rules name it.
+/// An admission operation, as named in rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// Makes an object, or posts to a part of one.
+    /// Creates an object or posts to a subresource.
     Create,
     /// Changes an object.
     Update,
     /// Deletes an object.
     Delete,
-    /// Opens a connection to it: exec, attach, port-forward, proxy.
+    /// Connects to an object: exec, attach, port-forward or proxy.
     Connect,
 }
 
 impl Operation {
-    /// `CREATE`.
+    /// Returns the API name, such as `CREATE`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Create => "CREATE",
@@ -55,41 +55,41 @@ impl Operation {
     }
 }
 
-/// A request, as far as configurations choose by it.
+/// The request attributes that webhooks match on.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestAttributes<'a> {
-    /// What it does.
+    /// The operation.
     pub operation: Operation,
-    /// `status`, `exec`; empty for the object itself.
+    /// The subresource, such as `status` or `exec`; empty for the main resource.
     pub subresource: &'a str,
-    /// The object's namespace; for a namespace its own name; empty for all that lies in none.
+    /// The object's namespace, a Namespace's own name, or empty for other cluster-scoped objects.
     pub namespace: &'a str,
-    /// What is sent; null for a delete.
+    /// The submitted object; null for a delete.
     pub new: &'a Value,
-    /// The object as it is; null for one that is made.
+    /// The existing object; null for a create.
     pub old: &'a Value,
 }
 
 /// One webhook of a configuration.
 #[derive(Debug)]
 pub struct Webhook {
-    /// Its name: `validate.example.com`.
+    /// The webhook name, such as `validate.example.com`.
     pub name: String,
     /// The name of its configuration.
     pub configuration: String,
-    /// Where it is.
+    /// The webhook's endpoint and CA bundle.
     pub client: ClientConfig,
-    /// Whether a request goes on when it does not answer.
+    /// Whether `failurePolicy` is `Ignore`, so that a request proceeds if the call fails.
     pub ignores_failure: bool,
-    /// Whether it wants to see what later ones have changed.
+    /// Whether the webhook is called again after later mutations (`reinvocationPolicy: IfNeeded`).
     pub is_reinvoked: bool,
-    /// Whether it may be asked about a request that is not carried out.
+    /// Whether the webhook may be called for dry-run requests.
     pub supports_dry_run: bool,
-    /// How long it may take, in seconds.
+    /// The call timeout in seconds.
     pub timeout_seconds: u64,
-    /// The version of `AdmissionReview` that it is sent: the first of its list that there is.
+    /// The `AdmissionReview` version to send: the first supported one in the webhook's list.
     pub review_version: &'static str,
-    /// What must hold besides, in CEL; `None` where nothing must.
+    /// The CEL `matchConditions`, if any.
     pub conditions: Option<MatchConditions>,
     rules: Vec<Rule>,
     is_exact_match: bool,
@@ -110,7 +110,7 @@ impl Webhook {
     fn parse(configuration: &str, webhook: &Value) -> Self {
         let selector = |field: &str| match &webhook[field] {
             Value::Null => Selector::everything(),
-            // What cannot be read leaves nothing out: better one question too many.
+            // An invalid selector matches everything: an extra call is safer than a missed one.
             configured => {
                 Selector::from_label_selector(configured).unwrap_or_else(|_| Selector::everything())
             }
@@ -142,9 +142,8 @@ impl Webhook {
         }
     }
 
-    /// In which of its forms the request is shown to the webhook; `None`: not at all. The first form is the one that
-    /// the request has; the others are the same kind in other versions. `namespace` has the labels of the subject's
-    /// namespace.
+    /// Returns the version of the kind to send to the webhook, or `None` if it does not match. `versions` holds the
+    /// requested version followed by its equivalents. `namespace` provides the labels for the namespace selector.
     pub fn matching_kind(
         &self,
         request: &RequestAttributes<'_>,
@@ -191,7 +190,7 @@ impl Rule {
         let any = |strings: &[String], value: &str| {
             strings.iter().any(|configured| configured == "*" || configured == value)
         };
-        // Namespaces lie in none, although they are asked about as if in themselves.
+        // Namespaces are cluster-scoped, although their requests carry their own name as the namespace.
         let is_namespaced = !request.namespace.is_empty() && !is_namespace(kind);
         let is_in_scope = match &*self.scope {
             "Namespaced" => is_namespaced,
@@ -210,12 +209,12 @@ impl Rule {
     }
 }
 
-/// Whether the kind is that of namespaces.
+/// Returns whether the kind is Namespace.
 pub fn is_namespace(kind: &Kind) -> bool {
     kind.group.is_empty() && kind.plural == "namespaces"
 }
 
-/// All webhooks that there are. Cheap to clone.
+/// All configured webhooks. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Webhooks {
     mutating: BTreeMap<String, Arc<[Webhook]>>,
@@ -223,7 +222,7 @@ pub struct Webhooks {
 }
 
 impl Webhooks {
-    /// Takes over a configuration as it is; `None`: it is gone. Other kinds of the group are passed over.
+    /// Adds or replaces a configuration, or removes it for `None`. Other kinds in the group are ignored.
     pub fn apply(&mut self, plural: &str, name: &str, configuration: Option<&Value>) {
         let configured_webhooks = match plural {
             "mutatingwebhookconfigurations" => &mut self.mutating,
@@ -240,12 +239,12 @@ impl Webhooks {
         }
     }
 
-    /// Those that may change a request, by the names of their configurations.
+    /// Returns the mutating webhooks, ordered by configuration name.
     pub fn mutating(&self) -> impl Iterator<Item = &Webhook> {
         self.mutating.values().flat_map(|configured_webhooks| configured_webhooks.iter())
     }
 
-    /// Those that judge it afterwards.
+    /// Returns the validating webhooks.
     pub fn validating(&self) -> impl Iterator<Item = &Webhook> {
         self.validating.values().flat_map(|configured_webhooks| configured_webhooks.iter())
     }

@@ -1,24 +1,24 @@
-//! Who among the mutating webhooks is asked a second time (upstream: `mutating/reinvocationcontext.go`).
+//! Tracks which mutating webhooks to reinvoke (upstream: `mutating/reinvocationcontext.go`).
 
 use std::collections::BTreeSet;
 
-/// What has become of a request so far. Webhooks go by their place in the order.
+/// The reinvocation state of one request. Webhooks are identified by index.
 #[derive(Debug, Default)]
 pub struct ReinvocationContext {
-    /// Who wants to hear of later changes, and has been asked since the last one.
+    /// Reinvocable webhooks that have been called since the last mutation.
     invoked: BTreeSet<usize>,
-    /// Who must be asked again.
+    /// Webhooks that must be called again.
     to_reinvoke: BTreeSet<usize>,
     is_reinvoking: bool,
 }
 
 impl ReinvocationContext {
-    /// Whether the webhook is asked now. In the second round only who was asked in the first is.
+    /// Returns whether to call the webhook. The second round calls only those marked for reinvocation.
     pub fn should_invoke(&self, webhook: usize) -> bool {
         !self.is_reinvoking || self.to_reinvoke.contains(&webhook)
     }
 
-    /// Notes that a webhook was asked, and whether it has changed the request.
+    /// Records a webhook call and whether it mutated the object.
     pub fn record_invocation(&mut self, webhook: usize, is_reinvoked: bool, has_changed: bool) {
         if has_changed {
             self.record_mutation();
@@ -28,7 +28,7 @@ impl ReinvocationContext {
         }
     }
 
-    /// Notes that the request is not what those have seen who were asked.
+    /// Records a mutation, marking previously called reinvocable webhooks for reinvocation.
     pub fn record_mutation(&mut self) {
         self.to_reinvoke.append(&mut self.invoked);
     }

@@ -1,5 +1,5 @@
-//! `admission.k8s.io` `AdmissionReview`: the question, and what an answer means
-//! (upstream: `plugin/webhook/request/admissionreview.go`, `plugin/webhook/errors/statuserror.go`).
+//! Builds `admission.k8s.io` `AdmissionReview` requests and interprets the responses (upstream:
+//! `plugin/webhook/request/admissionreview.go`, `plugin/webhook/errors/statuserror.go`).
 
 use apimachinery::patch::json;
 use apimachinery::schema::strict_json;
@@ -12,7 +12,7 @@ use super::{RequestAttributes, Webhook};
 use crate::kind::Kind;
 use crate::value::{boolean, items, text};
 
-/// The reasons that there are (`meta/v1.StatusReason`).
+/// The known values of `meta/v1.StatusReason`.
 const REASONS: [&str; 20] = [
     "Unauthorized",
     "Forbidden",
@@ -36,25 +36,25 @@ const REASONS: [&str; 20] = [
     "Unknown",
 ];
 
-/// A request as a webhook is told of it.
+/// The request sent to an admission webhook.
 #[derive(Clone, Copy)]
 pub struct AdmissionRequest<'a> {
-    /// The request; its objects in the form that the webhook wants.
+    /// The request attributes, with objects converted to the webhook's version.
     pub attributes: RequestAttributes<'a>,
-    /// That form.
+    /// The kind in the webhook's version.
     pub kind: &'a Kind,
-    /// The form that the request has.
+    /// The kind in the originally requested version.
     pub requested_kind: &'a Kind,
-    /// `apiVersion` and `kind` of what is sent, where that is another kind than the resource's: `autoscaling/v1`,
+    /// The `apiVersion` and `kind` of the body if they differ from the resource's, such as `autoscaling/v1` and
     /// `Scale`.
     pub subresource_kind: Option<(&'a str, &'a str)>,
-    /// The object's name; empty when the server is to choose one.
+    /// The object's name; empty if the server will generate it.
     pub name: &'a str,
-    /// Who asks, as `authentication.k8s.io/v1.UserInfo`.
+    /// The requesting user, as `authentication.k8s.io/v1.UserInfo`.
     pub user: &'a Value,
-    /// Whether nothing is carried out.
+    /// Whether this is a dry run.
     pub dry_run: bool,
-    /// The request's options; null for who connects.
+    /// The request's options; null for CONNECT.
     pub options: &'a Value,
 }
 
@@ -90,20 +90,21 @@ impl AdmissionRequest<'_> {
     }
 }
 
-/// What a webhook says.
+/// An admission webhook's response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AdmissionResponse {
-    /// For whoever asked, as `Warning:` headers.
+    /// Warnings returned to the client as `Warning:` headers.
     pub warnings: Vec<String>,
-    /// What to make of the object, as a JSON patch; or the refusal.
+    /// The optional JSON patch if the request is allowed, or the denial.
     pub verdict: Result<Option<Vec<u8>>, Status>,
 }
 
 impl AdmissionResponse {
-    /// Reads the answer to the review of this uid.
+    /// Parses the response to the review with this UID.
     ///
     /// # Errors
-    /// When it is none: that is a failure to call, not a refusal.
+    ///
+    /// Fails if the response is malformed, which counts as a call failure rather than a denial.
     pub fn parse(webhook: &Webhook, uid: &str, mutates: bool, review: &Value) -> Result<Self, String> {
         let response = &review["response"];
         if !response.is_object() {
@@ -165,15 +166,16 @@ fn denied(webhook: &Webhook, result: &Value) -> Status {
     status
 }
 
-/// The refusal of a request that only tries, where a webhook would do something all the same.
+/// Returns the error for a dry run that matches a webhook with side effects.
 pub fn denied_dry_run(webhook: &Webhook) -> Status {
     Status::bad_request(format!("admission webhook {:?} does not support dry run", webhook.name))
 }
 
-/// The object with a webhook's patch applied.
+/// Returns the object with a webhook's patch applied.
 ///
 /// # Errors
-/// 500 for a patch that cannot be.
+///
+/// Returns 500 if the patch cannot be applied.
 pub fn apply_patch(webhook: &Webhook, object: &Value, patch: &[u8]) -> Result<Value, Status> {
     let patch = strict_json::parse(patch).map_err(Status::internal)?.value;
     if items(&patch).is_empty() && patch.is_array() {

@@ -118,7 +118,7 @@ fn reinvocable_webhook_is_called_again_after_mutation() {
     reinvocation.record_invocation(2, true, false);
     reinvocation.begin_reinvocation();
     assert_eq!([0, 1, 2].map(|webhook| reinvocation.should_invoke(webhook)), [true, false, false]);
-    // The first changes something again: now the third has to look, too.
+    // The first webhook mutates again, so the third must be reinvoked too.
     reinvocation.record_invocation(0, true, true);
     assert!(reinvocation.should_invoke(2));
 }

@@ -1,5 +1,4 @@
-//! The names of a kind: how they must look, and whether they are free (upstream:
-//! `controller/status/naming_controller.go`).
+//! Validates a CRD's names and checks them for conflicts (upstream: `controller/status/naming_controller.go`).
 
 use std::collections::BTreeSet;
 
@@ -44,8 +43,8 @@ pub(super) fn check(errors: &mut Errors, path: &Path, names: &Value) {
     }
 }
 
-/// Gives a definition the names that it asks for and nobody else of its group has, and says so in its status. A kind
-/// whose names are all accepted is served from now on.
+/// Accepts the requested names that no other CRD in the group uses and records the result in the status. Once all names
+/// are accepted, the kind is served.
 pub(super) fn accept_names(definition: &mut Value, catalogue: &Catalogue, now: Timestamp) {
     let group = text(&definition["spec"]["group"]).to_owned();
     let others =
@@ -116,7 +115,7 @@ pub(super) fn accept_names(definition: &mut Value, catalogue: &Catalogue, now: T
     }
 }
 
-/// Sets a condition; one that is so already keeps its time.
+/// Sets a condition, keeping `lastTransitionTime` if its status is unchanged.
 pub(super) fn set_condition(
     definition: &mut Value,
     kind: &str,

@@ -1,4 +1,4 @@
-//! The versions of a kind (upstream: `validateCustomResourceDefinitionSpec` and what it calls).
+//! Validates a CRD's versions (upstream: `validateCustomResourceDefinitionSpec` and its callees).
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ const COLUMN_FORMATS: [&str; 9] =
     ["binary", "byte", "date", "date-time", "double", "float", "int32", "int64", "password"];
 /// Upstream: `MaxSelectableFields`.
 const MAX_SELECTABLE: usize = 8;
-/// What the top of a schema may not say of a kind with a status of its own.
+/// Keywords that are forbidden at the schema root if the status subresource is enabled.
 const FORBIDDEN_ROOT_KEYWORDS: [&str; 9] = [
     "enum",
     "default",
@@ -47,7 +47,7 @@ pub(super) fn check(errors: &mut Errors, spec: &Value) {
     }
 }
 
-/// Whether rules in CEL could cost too much, of the versions whose schemas are not as they were: what is in use stays.
+/// Checks the estimated CEL rule costs of new or changed schemas. Unchanged schemas remain valid.
 pub(super) fn check_costs(errors: &mut Errors, spec: &Value, old: &Value) {
     let path = Path::new("spec").child("versions");
     for (location, version) in items(&spec["versions"]).iter().enumerate() {

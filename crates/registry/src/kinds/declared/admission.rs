@@ -1,4 +1,4 @@
-//! What rules over requests: `admissionregistration.k8s.io` and `flowcontrol.apiserver.k8s.io`.
+//! Admission and flow control kinds: `admissionregistration.k8s.io` and `flowcontrol.apiserver.k8s.io`.
 
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
@@ -17,7 +17,7 @@ const GROUP: &str = "admissionregistration.k8s.io";
 const FLOW_CONTROL: &str = "flowcontrol.apiserver.k8s.io";
 const API_EXTENSIONS: &[&str] = &["api-extensions"];
 
-/// A port that is not named is this one.
+/// The default port of a webhook's Service.
 const DEFAULT_WEBHOOK_PORT: i64 = 443;
 
 pub(crate) static VALIDATING_WEBHOOK_CONFIGURATION: Kind = kind(

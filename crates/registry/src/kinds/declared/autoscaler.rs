@@ -35,7 +35,7 @@ pub(crate) static HORIZONTAL_POD_AUTOSCALER: Kind = kind(
 )
 .with_short_names(&["hpa"])
 .with_status()
-// What is measured is measured again.
+// The status is recomputed from metrics after a crash.
 .with_deferred_status_sync()
 .in_categories(&["all"]);
 
@@ -57,7 +57,7 @@ fn default_autoscaler(autoscaler: &mut Value) {
     }
 }
 
-/// Who says how fast one way is scaled gets the rest said, too (upstream:
+/// Fills in the defaults for both directions if any `behavior` is set (upstream:
 /// `SetDefaults_HorizontalPodAutoscalerBehavior`).
 fn default_behavior(behavior: &mut Map<String, Value>) {
     let percent_policy = json!({"type": "Percent", "value": 100, "periodSeconds": 15});
@@ -91,7 +91,7 @@ fn autoscaler_row(autoscaler: &Value, now: Timestamp) -> Vec<Value> {
     ]
 }
 
-/// Each metric as it is and as it should be, the first two in full (`formatHPAMetrics`).
+/// Formats the current and target values of the first two metrics and counts the rest (`formatHPAMetrics`).
 fn format_metrics(metrics: &Value, current: &Value) -> Value {
     const MAX_DISPLAYED: usize = 2;
     let mut formatted: Vec<String> =
@@ -106,7 +106,7 @@ fn format_metrics(metrics: &Value, current: &Value) -> Value {
 }
 
 fn format_metric(metric: &Value, current: &Value) -> String {
-    // The source's own part stands under its type, in small letters: `resource`, `containerResource`.
+    // The source's field is its type in lower camel case: `resource`, `containerResource`.
     let source = entries(metric).find(|(name, _)| *name != "type").map_or("", |(name, _)| name);
     let (desired, actual) = (&metric[source]["target"], &current[source]["current"]);
     let display = |value: &Value| match value {
@@ -134,7 +134,7 @@ fn format_metric(metric: &Value, current: &Value) -> String {
     }
 }
 
-/// What is said of an average over something that is not the pods themselves.
+/// Returns the ` (avg)` suffix for object and external metrics.
 fn average_suffix(source: &str) -> &'static str {
     if matches!(source, "object" | "external") { " (avg)" } else { "" }
 }

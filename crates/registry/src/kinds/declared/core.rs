@@ -86,7 +86,7 @@ pub(super) fn default_template(parent: Option<&mut Map<String, Value>>) {
     }
 }
 
-/// What makes pods and has no labels gets those of its pods. Answers with these.
+/// Defaults a workload's labels to those of its pod template, and returns the template's labels.
 pub(crate) fn default_labels(controller: &mut Value) -> Value {
     let labels = controller["spec"]["template"]["metadata"]["labels"].clone();
     if !is_empty(&labels)
@@ -98,7 +98,7 @@ pub(crate) fn default_labels(controller: &mut Value) -> Value {
     labels
 }
 
-/// What is used of each thing that has a bound, by the names of the bounds.
+/// Returns a quota's table row, with usage per resource in name order.
 fn quota_row(quota: &Value, now: Timestamp) -> Vec<Value> {
     let (used, hard) = (&quota["status"]["used"], &quota["status"]["hard"]);
     let mut names: Vec<&String> = entries(hard).map(|(name, _)| name).collect();
@@ -116,8 +116,8 @@ fn quota_row(quota: &Value, now: Timestamp) -> Vec<Value> {
     vec![print::name(quota), usage(false), usage(true), print::age(quota, now)]
 }
 
-/// Upstream: `SetDefaults_LimitRangeItem`: what a container may use at the most is what it gets, and what it gets
-/// is what it asks for.
+/// Defaults a container's limit to the maximum, and its request to the default limit or else the minimum (upstream:
+/// `SetDefaults_LimitRangeItem`).
 fn default_limits(range: &mut Value) {
     super::for_each_object(range, "spec.limits", |limit| {
         if limit.get("type").and_then(Value::as_str) != Some("Container") {

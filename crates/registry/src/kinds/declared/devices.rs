@@ -1,4 +1,4 @@
-//! `resource.k8s.io`: devices, and claims of them.
+//! `resource.k8s.io`: the Dynamic Resource Allocation kinds.
 
 use serde_json::Value;
 

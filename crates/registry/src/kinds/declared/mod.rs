@@ -1,8 +1,7 @@
-//! Kinds that are declared as rows: what upstream's API server does with their objects is little enough for a table.
-//! Whether anybody acts on a kind is no matter of its declaration: that is the planners' to say (`planner::actors`).
+//! Kinds whose API behaviour is simple enough to declare as data. Whether a controller acts on a kind is defined
+//! separately (`planner::actors`).
 //!
-//! A row is a `Kind` made by [`kind`] and, where upstream does more than to store, a [`DeclarativeStrategy`] that says
-//! what: defaults, checks, columns.
+//! Each entry is a `Kind` built by [`kind`], plus a [`DeclarativeStrategy`] with its defaults, validation and columns.
 
 use apimachinery::field::{FieldError, Path};
 use apimachinery::names;
@@ -47,7 +46,7 @@ impl Kind {
         self
     }
 
-    /// Upstream keeps `metadata.generation` of these.
+    /// Enables `metadata.generation`, for kinds where upstream maintains it.
     const fn with_generation(mut self) -> Self {
         self.has_generation = true;
         self
@@ -70,51 +69,49 @@ impl Kind {
         self
     }
 
-    /// With a status, and a generation that the status can speak of.
+    /// Enables the status subresource and `metadata.generation`.
     const fn with_status_and_generation(self) -> Self {
         self.with_status().with_generation()
     }
 }
 
-/// What upstream does with objects of a kind besides storing them; [`DeclarativeStrategy::DEFAULT`] where that is
-/// nothing.
+/// A strategy assembled from hooks. Kinds that upstream only stores use [`DeclarativeStrategy::DEFAULT`].
 struct DeclarativeStrategy {
     name: fn(&str) -> Result<(), String>,
     defaults: fn(&mut Value),
-    /// What the server fills in when the object is made, beside the defaults.
+    /// Sets server-assigned fields on create, in addition to the defaults.
     prepare: fn(&mut Value),
-    /// What the server says in the status of an object that is made, or changed from what it was.
+    /// Updates the status on create or update.
     update_status: fn(&mut Value, Option<&Value>, &dyn ClusterView),
-    /// The kinds, as plurals, whose objects [`Self::admit_create`] and [`Self::update_status`] see. Without any,
-    /// neither runs.
+    /// The resources that [`Self::admit_create`] and [`Self::update_status`] read. If empty, neither runs.
     admission_reads: &'static [&'static str],
-    /// Fills in what depends on them when the object is made.
+    /// On create, fills in fields that depend on those resources.
     admit_create: fn(&mut Value, &dyn ClusterView),
-    /// Writes down who makes the object.
+    /// Records the requesting user in a new object.
     record_requester: fn(&mut Value, &Value),
-    /// What selectors may ask for besides the metadata.
+    /// Returns the fields available to field selectors, besides metadata.
     selectable: fn(&Value) -> Vec<(&'static str, String)>,
-    /// Fields that must be there, as paths with dots.
+    /// Required fields, as dotted paths.
     required: &'static [&'static str],
     checks: fn(&mut Errors, &Value),
-    /// What only a new object may not be, besides [`Self::checks`].
+    /// Create-only validation, in addition to [`Self::checks`].
     create_checks: fn(&mut Errors, &Value),
-    /// What a change makes of an object (first) that it may not, besides [`Self::immutable`].
+    /// Update validation of the new and old object, in addition to [`Self::immutable`].
     update_checks: fn(&mut Errors, &Value, &Value),
-    /// The same of a write of the status.
+    /// Status update validation of the new and old object.
     status_checks: fn(&mut Errors, &Value, &Value),
     /// See [`Strategy::create_warnings`].
     create_warnings: fn(&Value) -> Vec<String>,
     /// See [`Strategy::warnings`].
     warnings: fn(&Value) -> Vec<String>,
-    /// Fields that never change, as paths with dots.
+    /// Immutable fields, as dotted paths.
     immutable: &'static [&'static str],
     columns: &'static [Column],
     row: fn(&Value, Timestamp) -> Vec<Value>,
 }
 
 impl DeclarativeStrategy {
-    /// Names as upstream has most of them, DNS subdomains; a name and an age to show.
+    /// The default strategy: DNS subdomain names, and Name and Age columns.
     const DEFAULT: Self = Self {
         name: names::dns1123_subdomain,
         defaults: |_| {},
@@ -219,7 +216,7 @@ impl Strategy for DeclarativeStrategy {
     }
 }
 
-/// The value at a path with dots, and the path.
+/// Returns the field path and value at a dotted path.
 fn field_at<'v>(object: &'v Value, dotted: &str) -> (Path, &'v Value) {
     let mut path = Path::root();
     let mut value = object;
@@ -230,14 +227,14 @@ fn field_at<'v>(object: &'v Value, dotted: &str) -> (Path, &'v Value) {
     (path, value)
 }
 
-/// Every object in the list at a path with dots, to write to.
+/// Calls `fill` on each object in the list at a dotted path.
 fn for_each_object(object: &mut Value, dotted: &str, fill: impl Fn(&mut Map<String, Value>)) {
     let pointer = format!("/{}", dotted.replace('.', "/"));
     let list = object.pointer_mut(&pointer).and_then(Value::as_array_mut);
     list.into_iter().flatten().filter_map(Value::as_object_mut).for_each(fill);
 }
 
-/// The words of the list joined by commas, or `<none>`; those after the first three are counted.
+/// Joins the first three items with commas and counts the rest. Returns `<none>` if there are none.
 fn join_truncated(list: &Value, display: impl Fn(&Value) -> String) -> Value {
     const MAX_DISPLAYED: usize = 3;
     let values: Vec<String> = items(list).iter().map(display).filter(|display| !display.is_empty()).collect();
@@ -250,7 +247,7 @@ fn join_truncated(list: &Value, display: impl Fn(&Value) -> String) -> Value {
     }
 }
 
-/// The text, or what upstream prints for a pointer to nothing.
+/// Returns the value, or `<unset>`, which upstream prints for a nil pointer.
 fn or_unset(value: &Value) -> Value {
     if is_empty(value) { print::UNSET.into() } else { value.clone() }
 }

@@ -1,4 +1,4 @@
-//! What a NetworkPolicy may say (upstream: `ValidateNetworkPolicySpec`).
+//! Validates NetworkPolicies (upstream: `ValidateNetworkPolicySpec`).
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -11,10 +11,10 @@ use crate::value::{items, text};
 const TYPES: &[&str] = &["Ingress", "Egress"];
 const PROTOCOLS: &[&str] = &["TCP", "UDP", "SCTP"];
 
-/// The lists of a direction's rules, and of their peers.
+/// The field names of each direction's rules and peers.
 const DIRECTIONS: [(&str, &str); 2] = [("ingress", "from"), ("egress", "to")];
 
-/// What holds for old and new policies.
+/// Runs the validation that applies to both existing and new policies.
 pub(super) fn check(errors: &mut Errors, policy: &Value) {
     let (path, spec) = (Path::new("spec"), &policy["spec"]);
     check::label_selector(errors, &path.child("podSelector"), &spec["podSelector"]);
@@ -112,14 +112,14 @@ fn parse_cidr(errors: &mut Errors, path: &Path, text: &str) -> Option<Cidr> {
     range
 }
 
-/// What is wrong with a range that must be written in the one way that everybody understands alike.
+/// Checks that a CIDR is valid and unambiguous.
 pub(super) fn check_strict_cidr(errors: &mut Errors, path: &Path, text: &str) {
     if let Some(detail) = parse_cidr(errors, path, text).and_then(|range| range.ambiguity(text)) {
         errors.add(FieldError::invalid(path, text, detail));
     }
 }
 
-/// What holds for ranges that are new: which ones those of older policies mean is not everywhere understood alike
+/// Strictly validates newly added CIDRs. Existing ones may keep forms that parsers interpret differently
 /// (`StrictIPCIDRValidation`).
 pub(super) fn check_new_cidrs(errors: &mut Errors, new: &Value, old: &Value) {
     let existing: Vec<&str> = cidrs(old).into_iter().map(|(_, range)| range).collect();
@@ -130,7 +130,7 @@ pub(super) fn check_new_cidrs(errors: &mut Errors, new: &Value, old: &Value) {
     }
 }
 
-/// All ranges of a policy, and where they stand.
+/// Returns all CIDRs in a policy with their field paths.
 fn cidrs(policy: &Value) -> Vec<(Path, &str)> {
     let mut collected = Vec::new();
     for (direction, peers) in DIRECTIONS {
@@ -147,7 +147,7 @@ fn cidrs(policy: &Value) -> Vec<(Path, &str)> {
     collected
 }
 
-/// A range of addresses, as Go reads it: numbers may begin with zeros.
+/// A CIDR parsed leniently as in Go, allowing leading zeros.
 struct Cidr {
     ip: IpAddr,
     prefix_len: u8,
@@ -168,7 +168,7 @@ impl Cidr {
         Some(Self { ip, prefix_len: number(len).filter(|len| *len <= max_len)? })
     }
 
-    /// The first address of the range of this length that has `ip`.
+    /// Masks `ip` to this prefix length.
     fn masked(&self, ip: IpAddr) -> IpAddr {
         match ip {
             IpAddr::V4(ip) => {
@@ -182,7 +182,7 @@ impl Cidr {
         }
     }
 
-    /// Why others may read the text in another way.
+    /// Returns the reason other parsers could interpret the text differently, if any.
     fn ambiguity(&self, text: &str) -> Option<&'static str> {
         let (ip, len) = text.split_once('/')?;
         let has_zeros = ip.parse::<IpAddr>().is_err() || (len.len() > 1 && len.starts_with('0'));

@@ -19,8 +19,8 @@ use crate::value::{default_object, default_to, is_empty, items, object, objects_
 const GROUP: &str = "networking.k8s.io";
 const INGRESS_CLASSES: &str = "ingressclasses";
 
-/// An ingress that names no class gets the default one; of several the one that came last, and of those the first by
-/// name (the admission plugin DefaultIngressClass).
+/// Assigns the default IngressClass to an Ingress without one. The newest default wins, with ties broken by name (the
+/// DefaultIngressClass admission plugin).
 fn default_ingress_class(ingress: &mut Value, cluster: &dyn ClusterView) {
     let is_default = |class: &&Value| {
         class.annotation("ingressclass.kubernetes.io/is-default-class").is_some_and(|value| value == "true")
@@ -270,7 +270,7 @@ fn ingress_row(ingress: &Value, now: Timestamp) -> Vec<Value> {
     ]
 }
 
-/// The name is the address as it is written canonically (upstream: `ValidateIPAddressName`).
+/// Checks that the name is an IP address in canonical form (upstream: `ValidateIPAddressName`).
 fn ip_name(name: &str) -> Result<(), String> {
     match name.parse::<IpAddr>() {
         Ok(address) if address.to_string() == name => Ok(()),

@@ -1,4 +1,4 @@
-//! What pods and nodes refer to: RuntimeClass, CertificateSigningRequest.
+//! The RuntimeClass and CertificateSigningRequest kinds.
 
 use apimachinery::field::{FieldError, Path};
 use apimachinery::names;
@@ -49,7 +49,7 @@ fn check_runtime_class(errors: &mut Errors, class: &Value) {
     validate_tolerations(errors, &path.child("tolerations"), &scheduling["tolerations"]);
 }
 
-/// Who asks for a certificate is who sends the request, whatever it says (upstream: `csrStrategy.PrepareForCreate`).
+/// Overwrites a CSR's requester fields with the authenticated user (upstream: `csrStrategy.PrepareForCreate`).
 fn set_requester(request: &mut Value, user: &Value) {
     if let Some(spec) = object(request, "spec") {
         for field in ["username", "uid", "groups", "extra"] {
@@ -64,7 +64,7 @@ pub(crate) static CERTIFICATE_SIGNING_REQUEST: Kind = kind(
     ["CertificateSigningRequest", "certificatesigningrequests", "certificatesigningrequest"],
     Cluster,
     &DeclarativeStrategy {
-        // Upstream asks nothing of the names.
+        // Upstream does not restrict CSR names.
         name: names::path_segment_name,
         prepare: |request| set(request, "status", json!({})),
         record_requester: set_requester,
@@ -113,7 +113,7 @@ fn check_conditions(errors: &mut Errors, conditions: &Value) {
     }
 }
 
-/// Who may write the status alone decides nothing (upstream: `validateCertificateSigningRequestUpdate`).
+/// Prevents `/status` writes from approving or denying a request (upstream: `validateCertificateSigningRequestUpdate`).
 fn check_approval_unchanged(errors: &mut Errors, new: &Value, old: &Value) {
     let path = Path::new("status").child("conditions");
     let has_condition = |conditions: &Value, kind: &str| items(conditions).iter().any(|c| c["type"] == kind);

@@ -1,4 +1,4 @@
-//! What ResourceQuotas and LimitRanges may say (`ValidateResourceQuota`, `ValidateLimitRange`).
+//! Validates ResourceQuotas and LimitRanges (`ValidateResourceQuota`, `ValidateLimitRange`).
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use crate::check::{ErrorList, Errors};
 use crate::pod_spec::{is_overcommit_allowed, validate_quantity, validate_resource_name};
 use crate::value::{entries, is_empty, items, text};
 
-/// What quotas bound by a plain name.
+/// The standard quota resources, which need no domain prefix.
 const STANDARD_QUOTA_RESOURCES: [&str; 19] = [
     "configmaps",
     "cpu",
@@ -34,7 +34,7 @@ const STANDARD_QUOTA_RESOURCES: [&str; 19] = [
     "services.loadbalancers",
     "services.nodeports",
 ];
-/// Of those, what there are whole ones of alone.
+/// The standard resources whose quantities must be integers.
 const INTEGER_RESOURCES: [&str; 9] = [
     "configmaps",
     "persistentvolumeclaims",
@@ -46,10 +46,10 @@ const INTEGER_RESOURCES: [&str; 9] = [
     "services.loadbalancers",
     "services.nodeports",
 ];
-/// Of those, what pods ask for.
+/// The standard compute resources of pods.
 const COMPUTE_RESOURCES: [&str; 6] =
     ["cpu", "limits.cpu", "limits.memory", "memory", "requests.cpu", "requests.memory"];
-/// Which pods and claims a quota can be about.
+/// The supported quota scopes.
 const SCOPES: [&str; 7] = [
     "BestEffort",
     "CrossNamespacePodAffinity",
@@ -59,7 +59,7 @@ const SCOPES: [&str; 7] = [
     "Terminating",
     "VolumeAttributesClass",
 ];
-/// Scopes that say nothing together.
+/// Pairs of mutually exclusive scopes.
 const CONFLICTING_SCOPES: [[&str; 2]; 2] =
     [["BestEffort", "NotBestEffort"], ["NotTerminating", "Terminating"]];
 
@@ -104,7 +104,7 @@ pub(super) fn check_quota(errors: &mut Errors, quota: &Value) {
     }
 }
 
-/// What a status says, likewise.
+/// Validates the quantities in a ResourceQuota's status.
 pub(super) fn check_quota_status(errors: &mut Errors, quota: &Value, _old: &Value) {
     for list in ["hard", "used"] {
         check_amounts(errors, &Path::new("status").child(list), &quota["status"][list]);
@@ -180,7 +180,7 @@ fn is_standard(name: &str) -> bool {
         || name.starts_with("requests.hugepages-")
 }
 
-/// Whether objects in the scope have any of the resource (`IsResourceQuotaScopeValidForResource`).
+/// Returns whether the resource can be tracked in the scope (`IsResourceQuotaScopeValidForResource`).
 fn is_scope_valid_for_resource(scope: &str, name: &str) -> bool {
     match scope {
         "BestEffort" => name == "pods",
@@ -237,10 +237,10 @@ fn check_limit(errors: &mut Errors, path: &Path, limit: &Value, kind: &str) {
     names.into_iter().for_each(|name| check_order(errors, path, limit, name));
 }
 
-/// What an entry says of one resource must fit together.
+/// Checks that a LimitRange item's minimum, maximum and defaults for one resource are consistent.
 fn check_order(errors: &mut Errors, path: &Path, limit: &Value, name: &str) {
     let amount = |list: &str| Quantity::from_value(&limit[list][name]).ok();
-    // Where it stands, whose value is shown, and which two are compared.
+    // Each entry holds the error's field, the field whose value is reported, and the lower and upper values.
     let order = [
         ("min", "min", ("min", "min value"), ("max", "max value")),
         (

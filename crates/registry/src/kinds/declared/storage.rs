@@ -1,4 +1,4 @@
-//! `storage.k8s.io`: what storage drivers and their attachments are described by.
+//! `storage.k8s.io`: the kinds that describe CSI drivers and volume attachments.
 
 use serde_json::Value;
 

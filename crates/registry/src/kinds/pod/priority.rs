@@ -1,4 +1,4 @@
-//! How important a pod is, by its PriorityClass (upstream: `plugin/pkg/admission/priority`).
+//! Priority admission: resolves a pod's priority from its PriorityClass (upstream: `plugin/pkg/admission/priority`).
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
@@ -13,8 +13,8 @@ pub(super) fn class_name(pod: &Value) -> Option<String> {
     (!name.is_empty()).then(|| name.to_owned())
 }
 
-/// Completes a new pod. `classes` has the one that it names, if that exists, or all when it names none. What somebody
-/// has written there already must be the same.
+/// Sets a new pod's priority and preemption policy; values already set must match. `classes` holds the pod's class if
+/// it exists, or all classes if the pod names none.
 pub(super) fn admit(pod: &mut Value, classes: &[&Value]) -> Result<(), Status> {
     let name = pod.name().to_owned();
     let forbidden = |message: &str| Status::forbidden("pods", &name, message);

@@ -60,7 +60,7 @@ fn readiness_gates(pod: &Value) -> String {
     format!("{satisfied}/{}", gates.len())
 }
 
-/// What the containers' statuses add up to.
+/// A summary of a pod's container statuses.
 struct Summary {
     ready: usize,
     containers: usize,
@@ -102,8 +102,8 @@ impl Summary {
         summary
     }
 
-    /// Reads the init containers in order up to the first that is not done. When the pod has got past them,
-    /// returns the restarts of those that keep running beside the regular ones.
+    /// Reads the init container statuses up to the first unfinished one. If the pod is initialized, returns the
+    /// sidecars' restart count and last restart time.
     fn read_init_containers(&mut self, pod: &Value) -> Option<(i64, Option<Timestamp>)> {
         let (spec, status) = (&pod["spec"], &pod["status"]);
         let init = items(&spec["initContainers"]);
@@ -169,12 +169,12 @@ impl Summary {
     }
 }
 
-/// When the run before the present one ended.
+/// Returns the time at which the container's previous run finished.
 fn last_finished(container: &Value) -> Option<Timestamp> {
     time::parse(text(&container["lastState"]["terminated"]["finishedAt"]))
 }
 
-/// Why a container ended: its reason, else its signal, else its exit code.
+/// Returns a container's termination reason, or else its signal, or else its exit code.
 fn exit_reason(terminated: &Value) -> String {
     let reason = text(&terminated["reason"]);
     if !reason.is_empty() {
@@ -195,7 +195,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    /// Ready, status and restarts of a pod with this much of a spec and status, at noon.
+    /// Checks a pod's Ready, Status and Restarts cells, with the current time fixed at noon.
     fn check(pod: &Value, expect: [&str; 3]) {
         let now = "2026-01-01T12:00:00Z".parse().expect("a time");
         let cells = row(pod, now);

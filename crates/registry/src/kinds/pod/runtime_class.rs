@@ -1,5 +1,5 @@
-//! What a pod gets of its RuntimeClass: what running it costs besides its containers, and which nodes can
-//! (upstream: `plugin/pkg/admission/runtimeclass`).
+//! RuntimeClass admission: applies a class's overhead and scheduling constraints to pods (upstream:
+//! `plugin/pkg/admission/runtimeclass`).
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::pod_spec::quantities_equal;
 use crate::value::{entries, is_empty, items, list_in, object, object_in, text};
 
-/// The kind by its plural.
+/// The resource name of RuntimeClasses.
 pub(super) const PLURAL: &str = "runtimeclasses";
 
 /// The name of the pod's class, if it names one.
@@ -17,7 +17,7 @@ pub(super) fn class_name(pod: &Value) -> Option<String> {
     (!name.is_empty()).then(|| name.to_owned())
 }
 
-/// Completes a new pod by the class that it names, if that exists.
+/// Applies a new pod's RuntimeClass; `runtime_class` is that class if it exists.
 pub(super) fn admit(pod: &mut Value, runtime_class: Option<&Value>) -> Result<(), Status> {
     let name = pod.name().to_owned();
     let forbidden = |message: &str| Status::forbidden("pods", &name, message);
@@ -80,7 +80,7 @@ mod tests {
 
     use super::*;
 
-    /// What becomes of a pod with this spec, when its class is like this.
+    /// Checks the result of admitting a pod with the given spec and class.
     fn check(spec: &Value, class: &Value, expect: Result<Value, &str>) {
         let mut pod = json!({"metadata": {"name": "db"}, "spec": spec});
         let class = Some(class).filter(|class| !class.is_null());

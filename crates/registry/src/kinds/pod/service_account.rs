@@ -1,5 +1,5 @@
-//! What a pod gets of its service account: its image pull secrets, and the volume by which it reaches the API
-//! (upstream: `plugin/pkg/admission/serviceaccount`).
+//! ServiceAccount admission: adds image pull secrets and the API token volume to pods (upstream:
+//! `plugin/pkg/admission/serviceaccount`).
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
@@ -9,11 +9,11 @@ use crate::bootstrap::ROOT_CA;
 use crate::tokens::POD_SECONDS;
 use crate::value::{is_empty, items, list_in, objects_mut, text};
 
-/// Every namespace has this one, soon after it was made.
+/// The ServiceAccount created in every namespace shortly after the namespace itself.
 const DEFAULT_ACCOUNT: &str = "default";
-/// What the volume's name begins with.
+/// The name prefix of the token volume.
 const TOKEN_VOLUME_PREFIX: &str = "kube-api-access-";
-/// Where programs look for the token.
+/// The standard mount path of the token.
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// The name of the pod's service account.
@@ -21,8 +21,8 @@ pub(super) fn account_name(pod: &Value) -> String {
     text(&pod["spec"]["serviceAccountName"]).to_owned()
 }
 
-/// Completes a new pod by its service account; `suffix` makes the volume's name its own. `default` may be missing:
-/// it is made a moment after its namespace.
+/// Applies the ServiceAccount to a new pod; `suffix` makes the volume name unique. `default` may be missing, because it
+/// is created shortly after its namespace.
 pub(super) fn admit(pod: &mut Value, account: Option<&Value>, suffix: &str) -> Result<(), Status> {
     let name = account_name(pod);
     if account.is_none() && name != DEFAULT_ACCOUNT {

@@ -11,18 +11,18 @@ use crate::kind::ClusterView;
 pub(super) use crate::tokens::ACCOUNT_NAME_ANNOTATION;
 use crate::value::{list_in, object, object_in, text};
 
-/// The type of such a Secret.
+/// The type of ServiceAccount token Secrets.
 pub(super) const TYPE: &str = "kubernetes.io/service-account-token";
 const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
 
 const SERVICE_ACCOUNTS: &str = "serviceaccounts";
 const CONFIG_MAPS: &str = "configmaps";
 
-/// What completes the Secret, unless it came with a token.
+/// Returns the objects needed to populate the Secret, unless it already has a token.
 pub(super) fn referenced_objects(secret: &Value) -> Vec<(&'static str, Option<String>)> {
     match secret.annotation(ACCOUNT_NAME_ANNOTATION) {
         Some(account) if secret["type"] == TYPE && secret["data"]["token"].is_null() => {
-            // Its own namespace gets a copy a moment after it was made.
+            // Read the CA from `kube-system`, because a new namespace receives its copy with a delay.
             let certificates = format!("kube-system/{ROOT_CA}");
             vec![(SERVICE_ACCOUNTS, Some(account.to_owned())), (CONFIG_MAPS, Some(certificates))]
         }
@@ -30,7 +30,8 @@ pub(super) fn referenced_objects(secret: &Value) -> Vec<(&'static str, Option<St
     }
 }
 
-/// Fills in the token, and what a program needs besides it. The Secret goes with its account.
+/// Fills in the token, namespace and CA certificate. An owner reference deletes the Secret together with its
+/// ServiceAccount.
 pub(super) fn populate(secret: &mut Value, referenced: &dyn ClusterView) -> Result<(), Status> {
     let name = secret.annotation(ACCOUNT_NAME_ANNOTATION).unwrap_or_default();
     let Some(account) = referenced.list(SERVICE_ACCOUNTS).first().copied() else {

@@ -1,8 +1,8 @@
-//! Addresses and node ports: given once, kept for the service's life, free again when it goes.
+//! Allocates cluster IPs and node ports, which a Service keeps until it is deleted.
 //!
-//! What is taken is read off the other services as they are stored ([`Allocations`]), so there is no list of
-//! allocations that could disagree with them. Which free one is taken is decided by the service's name, and for node
-//! ports by the range of addresses, too: the same manifest gets the same ones on a fresh machine.
+//! The allocated values are derived from the stored Services ([`Allocations`]), so there is no separate record that
+//! could diverge. The choice depends on the Service's name and, for node ports, on the Service CIDR, so the same
+//! manifest gets the same values in a fresh cluster.
 
 mod allocations;
 mod ports;
@@ -26,15 +26,15 @@ use crate::check::ErrorList;
 use crate::kind::ClusterView;
 use crate::value::{boolean, is_empty, items, number, object, objects_mut, set_or_remove, text};
 
-/// The first addresses of the range are left to those who ask for one by name (the API's, the DNS server's):
-/// upstream's static band (KEP-3070) holds between 16 and 256 of them.
+/// The size bounds of upstream's static band (KEP-3070): the first 16 to 256 addresses, left for Services that request
+/// a specific IP, such as the API server and DNS.
 const STATIC_BAND: (u32, u32) = (16, 256);
 
-/// An update that leaves allocated values out keeps them, and one that changes the type drops what the new
-/// type cannot have (upstream's `patchAllocatedValues`, `dropTypeDependentFields`).
+/// Preserves allocated values that an update omits, and drops those that a new Service type cannot have (upstream's
+/// `patchAllocatedValues`, `dropTypeDependentFields`).
 pub(super) fn preserve_allocations(new: &mut Value, old: &Value) {
     let needs_ip = needs_cluster_ip(new);
-    // A balancer that is not to get any keeps those that it has.
+    // A LoadBalancer with node port allocation disabled keeps its existing ports.
     let (needed_ports, needs_ports) = (may_have_node_ports(old), may_have_node_ports(new));
     let old_spec = &old["spec"];
     let Some(spec) = object(new, "spec") else { return };
@@ -78,13 +78,13 @@ fn keep_addresses(spec: &mut Map<String, Value>, old_spec: &Value) {
             set_or_remove(spec, field, &old_spec[field]);
         }
     } else if cluster_ip != old_spec["clusterIP"] && spec.get("clusterIPs") == old_spec.get("clusterIPs") {
-        // The client changed the one field only; the list follows.
+        // The client changed only `clusterIP`, so update `clusterIPs` to match.
         spec.insert("clusterIPs".into(), json!([cluster_ip]));
     }
 }
 
-/// A service that turns into an ExternalName gives up its addresses, where the client did not ask for others: of
-/// those, validation speaks.
+/// Releases the cluster IPs of a Service that becomes an ExternalName. Values that the client changed are left for
+/// validation to reject.
 fn drop_addresses(spec: &mut Map<String, Value>, old_spec: &Value) {
     let is_unchanged = |spec: &Map<String, Value>, field| {
         spec.get(field).is_none_or(|value| is_empty(value) || *value == old_spec[field])
@@ -100,7 +100,7 @@ fn drop_addresses(spec: &mut Map<String, Value>, old_spec: &Value) {
     }
 }
 
-/// By the ports' names: whatever else of a port changes, clients outside find it where it was.
+/// Preserves node ports by port name, so that external clients are unaffected by other changes to a port.
 fn keep_node_ports(spec: &mut Map<String, Value>, old_ports: &Value) {
     let node_port = |port: &Map<String, Value>| port.get("nodePort").map(number).unwrap_or_default();
     let requested: BTreeSet<i64> = objects_mut(spec, "ports").map(|port| node_port(port)).collect();
@@ -119,7 +119,7 @@ fn keep_node_ports(spec: &mut Map<String, Value>, old_ports: &Value) {
     }
 }
 
-/// A type without node ports gives them up, where the client did not ask for a new one: of that, validation speaks.
+/// Releases node ports when the new type has none. Newly requested ones are left for validation to reject.
 fn drop_node_ports(spec: &mut Map<String, Value>, old_ports: &Value) {
     let old_node_ports: Vec<i64> = items(old_ports).iter().map(|port| number(&port["nodePort"])).collect();
     let current = objects_mut(spec, "ports").filter_map(|port| port.get("nodePort").map(number));
@@ -128,7 +128,7 @@ fn drop_node_ports(spec: &mut Map<String, Value>, old_ports: &Value) {
     }
 }
 
-/// Gives the service what it needs and has not got; refuses what another one has.
+/// Allocates missing cluster IPs and node ports, and rejects those that another Service uses.
 pub(super) fn allocate(
     service: &mut Value,
     old: Option<&Value>,
@@ -140,7 +140,7 @@ pub(super) fn allocate(
     if let Some(error) = allocate_cluster_ip(service, old, others, cluster.service_cidr(), salt) {
         errors.add(error);
     }
-    // A machine's steads have ranges of their own, and share its ports.
+    // stead instances on one host share its ports but have distinct CIDRs, so include the CIDR in the salt.
     let salt = salt ^ hash("", cluster.service_cidr());
     allocate_node_ports(service, old, others, salt, &mut errors);
     allocate_health_check_port(service, old, others, salt, &mut errors);
@@ -155,7 +155,7 @@ fn may_have_node_ports(service: &Value) -> bool {
     service["spec"]["type"] == NODE_PORT || service["spec"]["type"] == LOAD_BALANCER
 }
 
-/// A load balancer may do without, and has those alone that it asks for.
+/// Returns whether node ports are allocated automatically. A LoadBalancer can opt out and use only those it requests.
 fn needs_node_ports(service: &Value) -> bool {
     let spec = &service["spec"];
     spec["type"] == NODE_PORT
@@ -174,7 +174,7 @@ fn allocate_cluster_ip(
         return None;
     }
     let requested = text(&service["spec"]["clusterIP"]).to_owned();
-    // It has its address for life; of another one validation speaks.
+    // The cluster IP is immutable; validation rejects a change.
     let has_cluster_ip = old.is_some_and(|old| !is_empty(&old["spec"]["clusterIP"]));
     if requested == HEADLESS || (has_cluster_ip && !was_external_name && !requested.is_empty()) {
         return None;
@@ -192,7 +192,7 @@ fn allocate_cluster_ip(
             format!("the service range {cidr:?} is no IPv4 range"),
         ));
     };
-    // Those that were added are for who asks, and for when the first is full.
+    // Additional ServiceCIDRs are used for explicit requests and when the primary range is full.
     let mut ranges = [range].into_iter().chain(others.ranges().filter_map(ServiceRange::parse));
     let address = if requested.is_empty() {
         ranges.find_map(|range| range.pick(salt, |address| others.contains_address(address)))
@@ -201,7 +201,7 @@ fn allocate_cluster_ip(
             let detail = format!("failed to allocate IP {requested}: {reason}");
             Some(FieldError::invalid(&path, json!([requested]), detail))
         };
-        // Validation tells what is no address at all.
+        // Validation reports malformed addresses.
         let address = requested.parse::<Ipv4Addr>().ok()?;
         if !ranges.any(|range| range.contains(address)) {
             return reject(format!(
@@ -222,7 +222,7 @@ fn allocate_cluster_ip(
     };
     if let Some(spec) = object(service, "spec") {
         spec.insert("clusterIP".into(), address.to_string().into());
-        // Of a list that says something else, validation speaks.
+        // Validation reports a mismatched `clusterIPs`.
         if spec.get("clusterIPs").is_none_or(is_empty) {
             spec.insert("clusterIPs".into(), json!([address.to_string()]));
         }
@@ -245,13 +245,13 @@ impl ServiceRange {
         Some(Self { first: address & !(size - 1), size })
     }
 
-    /// Whether the address can be a service's: in the range, and neither its first nor its last.
+    /// Returns whether the address is in the range and is neither the network nor the broadcast address.
     fn contains(&self, address: Ipv4Addr) -> bool {
         let offset = u32::from(address).wrapping_sub(self.first);
         offset > 0 && offset < self.size - 1
     }
 
-    /// A free address, searched from where `salt` points, first above the static band and then in it.
+    /// Finds a free address, starting at an offset derived from `salt`. The static band is used last.
     fn pick(&self, salt: u32, is_taken: impl Fn(Ipv4Addr) -> bool) -> Option<Ipv4Addr> {
         let usable = self.size - 2;
         let band = (self.size / 16).clamp(STATIC_BAND.0, STATIC_BAND.1).min(usable);

@@ -1,4 +1,4 @@
-//! What a Service must obey (`ValidateService`, `ValidateServiceUpdate`).
+//! Validates Services (`ValidateService`, `ValidateServiceUpdate`).
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -15,7 +15,7 @@ use crate::check::{self, ErrorList, Errors};
 use crate::kinds::endpoints::validate_endpoint_ip;
 use crate::value::{is_empty, items, number, text};
 
-/// The longest that a client's affinity may last: a day, in seconds.
+/// The maximum session affinity timeout: one day, in seconds.
 const MAX_AFFINITY_SECONDS: i64 = 86_400;
 
 pub(super) fn validate(service: &Value) -> Errors {
@@ -207,7 +207,7 @@ fn validate_health_check_port(errors: &mut Errors, path: &Path, spec: &Value) {
     }
 }
 
-/// `ValidateLoadBalancerSourceRanges`: upstream trims them before it looks.
+/// Validates source ranges, ignoring surrounding whitespace as upstream does (`ValidateLoadBalancerSourceRanges`).
 fn validate_source_ranges(errors: &mut Errors, path: &Path, spec: &Value) {
     for (i, range) in items(&spec["loadBalancerSourceRanges"]).iter().enumerate() {
         let range = text(range);
@@ -221,7 +221,7 @@ fn validate_source_ranges(errors: &mut Errors, path: &Path, spec: &Value) {
     }
 }
 
-/// Where a load balancer is reached (`ValidateLoadBalancerStatus`).
+/// Validates the load balancer's ingress addresses (`ValidateLoadBalancerStatus`).
 pub(super) fn validate_status(service: &Value) -> Errors {
     let (mut errors, path) = (Errors::new(), Path::new("status").child("loadBalancer").child("ingress"));
     let ingress = items(&service["status"]["loadBalancer"]["ingress"]);

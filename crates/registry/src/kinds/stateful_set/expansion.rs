@@ -1,6 +1,6 @@
-//! What a set's claims ask for may change: `spec.volumeClaimTemplates[].spec.resources.requests.storage`. Upstream
-//! forbids every change there (kubernetes 68737, KEP-4650). Claims grow with their template. They never shrink, but a
-//! template may ask for less again: an upgrade that has failed must have a way back.
+//! Allows changes to `spec.volumeClaimTemplates[].spec.resources.requests.storage`, which upstream forbids (kubernetes
+//! 68737, KEP-4650). PVCs are expanded to match their template. They never shrink, but the template's request may be
+//! lowered so that a failed upgrade can be rolled back.
 
 use std::cmp::Ordering;
 
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::kinds::persistent_volume_claim::{compare_quantities, storage_request};
 use crate::value::{items, text};
 
-/// What is to be said of templates that ask for less than before.
+/// Returns warnings for templates whose storage request was lowered.
 pub(super) fn warnings(new: &Value, old: &Value) -> Vec<String> {
     let path = Path::new("spec").child("volumeClaimTemplates");
     let pairs = templates(&new["spec"]).iter().zip(templates(&old["spec"])).enumerate();
@@ -27,7 +27,7 @@ pub(super) fn warnings(new: &Value, old: &Value) -> Vec<String> {
         .collect()
 }
 
-/// Puts the sizes of `old` into the templates of `spec`, so that what else has changed can be seen.
+/// Copies the storage requests of `old` into the templates of `spec`, so that only other changes remain.
 pub(super) fn restore_storage_requests(spec: &mut Value, old: &Value) {
     let before = templates(&old["spec"]);
     let Some(after) = spec.get_mut("volumeClaimTemplates").and_then(Value::as_array_mut) else { return };

@@ -1,4 +1,4 @@
-//! What of a set cannot be changed, and how to have it changed all the same.
+//! Rejects changes to a StatefulSet's immutable fields and suggests a workaround.
 
 use apimachinery::field::{FieldError, Path};
 use serde_json::Value;
@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::expansion;
 use crate::value::{entries, items, semantic_eq};
 
-/// The fields of the spec that may change, in the order that the refusal names them.
+/// The mutable spec fields, in the order that the error message lists them.
 const MUTABLE_FIELDS: [&str; 7] = [
     "replicas",
     "ordinals",
@@ -17,7 +17,7 @@ const MUTABLE_FIELDS: [&str; 7] = [
     "minReadySeconds",
 ];
 
-/// Upstream's words, which programs know.
+/// Upstream's message, which clients match on.
 const FORBIDDEN_UPDATE_MESSAGE: &str = "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', \
                      'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and \
                      'minReadySeconds' are forbidden";
@@ -25,8 +25,8 @@ const FORBIDDEN_UPDATE_MESSAGE: &str = "updates to statefulset spec for fields o
 const RECREATE_HINT: &str = ": to have it so, delete the set with --cascade=orphan, which leaves its pods and volumes as they \
                        are, and apply it again";
 
-/// Refuses what may not change. A set that is made anew adopts the pods of the old one, unless they are not what it
-/// selects.
+/// Rejects changes to immutable fields. A recreated StatefulSet adopts the old pods, unless its selector no longer
+/// matches them.
 pub(super) fn validate(new: &Value, old: &Value) -> Option<FieldError> {
     let mut after = new["spec"].clone();
     expansion::restore_storage_requests(&mut after, old);
@@ -42,7 +42,7 @@ pub(super) fn validate(new: &Value, old: &Value) -> Option<FieldError> {
     ))
 }
 
-/// The fields that differ and may not; of a claim's template, those of its metadata and its spec.
+/// Returns the paths of changed immutable fields, descending into the metadata and spec of PVC templates.
 fn changed_immutable_fields(new: &Value, old: &Value) -> Vec<String> {
     let path = Path::new("spec");
     let mut paths = Vec::new();

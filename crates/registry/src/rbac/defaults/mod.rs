@@ -1,8 +1,8 @@
-//! The roles and bindings that every cluster has, read from tables in upstream's order: those of Kubernetes 1.36 with
-//! its default feature gates (`plugin/pkg/auth/authorizer/rbac/bootstrappolicy`), and stead's own (`additions.txt`).
+//! The bootstrap roles and bindings, parsed from tables in upstream's order: those of Kubernetes 1.36 with default
+//! feature gates (`plugin/pkg/auth/authorizer/rbac/bootstrappolicy`), and stead's own (`additions.txt`).
 //!
-//! Source: controller_roles.txt and roles.txt are as `testdata` has them on the branch of 1.36; of cluster_roles.txt
-//! the last that could be read in full is of 1.35, with what 1.36 is known to add for nodes and the scheduler.
+//! Source: controller_roles.txt and roles.txt match `testdata` on the 1.36 branch. cluster_roles.txt is from 1.35, the
+//! latest complete copy available, plus the known 1.36 additions for nodes and the scheduler.
 
 use apimachinery::meta::ObjectExt;
 use serde_json::{Value, json};
@@ -15,14 +15,14 @@ const CONTROLLER_ROLES: &str = include_str!("controller_roles.txt");
 const ADDITIONS: &str = include_str!("additions.txt");
 const ROLES: &str = include_str!("roles.txt");
 const BINDINGS: &str = include_str!("cluster_role_bindings.txt");
-/// Before the name of a controller's role.
+/// The name prefix of controller roles.
 const CONTROLLER_ROLE_PREFIX: &str = "system:controller:";
-/// Where controllers' service accounts live.
+/// The namespace of the controllers' service accounts.
 const CONTROLLERS_NAMESPACE: &str = "kube-system";
-/// The label of everything that is here.
+/// The label on every bootstrap object.
 const BOOTSTRAPPING: &str = "kubernetes.io/bootstrapping";
 
-/// All of them, roles before the bindings that speak of them.
+/// Returns all bootstrap objects, roles before bindings.
 pub fn objects() -> Vec<Value> {
     let roles = read_roles(CLUSTER_ROLES, "");
     let controllers = read_roles(CONTROLLER_ROLES, CONTROLLER_ROLE_PREFIX);
@@ -38,7 +38,7 @@ pub fn objects() -> Vec<Value> {
     roles.chain(bindings).chain(inline_bindings(ADDITIONS)).chain(inline_bindings(ROLES)).collect()
 }
 
-/// The bindings that a table of roles names beside them.
+/// Returns the bindings declared in the header lines of a role table.
 fn inline_bindings(table: &str) -> impl Iterator<Item = Value> {
     lines(table).filter(|line| !line.starts_with(' ')).filter_map(|header| {
         let mut tokens = header.split_whitespace();
@@ -55,12 +55,12 @@ fn inline_bindings(table: &str) -> impl Iterator<Item = Value> {
     })
 }
 
-/// Namespace and name of a role as tables write them: cluster-scoped ones have no namespace.
+/// Splits `NAMESPACE/NAME`. The namespace is empty for cluster-scoped roles.
 fn split_namespaced_name(header: &str) -> (&str, &str) {
     header.split_once('/').unwrap_or(("", header))
 }
 
-/// Puts an object into a namespace, if it has any.
+/// Sets the object's namespace unless `namespace` is empty.
 fn set_namespace(object: &mut Value, namespace: &str) {
     if !namespace.is_empty() {
         object["metadata"]["namespace"] = namespace.into();
@@ -73,7 +73,7 @@ pub fn rules_of(name: &str) -> Vec<Rule> {
     roles.iter().filter(|role| role["metadata"]["name"] == name).flat_map(Rule::parse_all).collect()
 }
 
-/// The lines of a table that say something.
+/// Returns the table's lines, skipping blank lines and comments.
 fn lines(table: &str) -> impl Iterator<Item = &str> {
     table.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#'))
 }
@@ -154,7 +154,7 @@ fn read_bindings() -> Vec<Value> {
     lines(BINDINGS).map(read).collect()
 }
 
-/// Binds a role, by its kind and name.
+/// Builds a binding for the role with this kind and name.
 fn binding((kind, role): (&str, &str), name: &str, subjects: &[&str]) -> Value {
     let subjects = subjects.iter().map(|subject| {
         let (kind, subject_name) = subject.split_once(':').unwrap_or(("user", subject));

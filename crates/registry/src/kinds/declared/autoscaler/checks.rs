@@ -1,4 +1,4 @@
-//! What is wrong with an autoscaler (`pkg/apis/autoscaling/validation`).
+//! Validates HorizontalPodAutoscalers (`pkg/apis/autoscaling/validation`).
 
 use apimachinery::field::{FieldError, Path};
 use apimachinery::names;
@@ -16,7 +16,7 @@ const MAX_STABILIZATION_WINDOW_SECONDS: i64 = 3600;
 
 type Check = fn(&mut Errors, &Path, &Value);
 
-/// What metrics come from: the type, the field that says more, and how to check that.
+/// The metric source types, each with its field name and validator.
 const SOURCES: [(&str, &str, Check); 5] = [
     ("ContainerResource", "containerResource", check_container_source),
     ("External", "external", check_external),
@@ -173,7 +173,7 @@ fn check_identifier(errors: &mut Errors, path: &Path, source: &Value) {
     }
 }
 
-/// Upstream: `validateMetricTarget`. Answers with the target's path.
+/// Validates a metric target and returns its path (upstream: `validateMetricTarget`).
 fn check_target(errors: &mut Errors, path: &Path, source: &Value) -> Path {
     let (path, target) = (path.child("target"), &source["target"]);
     let kind = text(&target["type"]);

@@ -1,4 +1,4 @@
-//! What is wrong with a CronJob (`validateCronJobSpec`).
+//! Validates CronJobs (`validateCronJobSpec`).
 
 use apimachinery::field::{FieldError, Path};
 use apimachinery::schedule::{self, Schedule};

@@ -1,9 +1,10 @@
-//! Lists of completion indexes, `1,3-5`, as people and controllers write them (`validateIndexesFormat`).
+//! Parses lists of completion indexes, such as `1,3-5` (`validateIndexesFormat`).
 
-/// The ranges of the list, both ends included.
+/// Parses the list into inclusive ranges.
 ///
 /// # Errors
-/// What is wrong with it.
+///
+/// Fails if an index is malformed, too large or out of order.
 pub(super) fn parse_ranges(text: &str, completions: i64) -> Result<Vec<(i64, i64)>, String> {
     let mut parsed: Vec<(i64, i64)> = Vec::new();
     for part in text.split(',').filter(|_| !text.is_empty()) {

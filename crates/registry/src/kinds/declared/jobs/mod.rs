@@ -25,7 +25,7 @@ use crate::value::{
     boolean, default_object, default_to, items, number, object, object_in, objects_mut, set, text,
 };
 
-/// Category of what runs something.
+/// The `all` category, which includes workloads.
 const ALL_CATEGORY: &[&str] = &["all"];
 
 pub(crate) static JOB: Kind = kind(
@@ -128,12 +128,12 @@ fn default_job(job: &mut Value) {
     default_template(Some(spec));
 }
 
-/// Whether a job gives its pods this label itself.
+/// Returns whether the label is one that is generated for a Job's pods.
 fn is_generated_label(label: &str) -> bool {
     matches!(label.strip_prefix("batch.kubernetes.io/").unwrap_or(label), "controller-uid" | "job-name")
 }
 
-/// A job selects its own pods by its uid (upstream: `generateSelector` of the job's strategy).
+/// Generates a selector that matches the Job's pods by its UID (upstream: `generateSelector` of the Job strategy).
 fn prepare_job(job: &mut Value) {
     set(job, "status", json!({}));
     // A Job with `generateName` is prepared again once it has a name.
@@ -142,7 +142,7 @@ fn prepare_job(job: &mut Value) {
     }
     let (uid, name) = (job.uid().to_owned(), job.name().to_owned());
     let Some(spec) = object(job, "spec") else { return };
-    // A job that was read from another place brings the selector and the labels that it had there.
+    // A Job copied from elsewhere still has its old generated selector and labels.
     if let Some(selector) =
         object_in(spec, "selector").and_then(|selector| object_in(selector, "matchLabels"))
     {
@@ -157,7 +157,7 @@ fn prepare_job(job: &mut Value) {
     }
 }
 
-/// What is probably not meant in the pods' template, and when there are very many of them.
+/// Returns warnings about the pod template and about very large indexed Jobs.
 fn template_warnings(path: &Path, spec: &Value) -> Vec<String> {
     let mut warnings = pod_spec::pod_warnings(&path.child("template"), &spec["template"]);
     let (completions, parallelism) = (number(&spec["completions"]), number(&spec["parallelism"]));
@@ -199,14 +199,14 @@ fn job_row(job: &Value, now: Timestamp) -> Vec<Value> {
     row
 }
 
-/// The names of the jobs add eleven letters (upstream: `ValidateCronJobCreate`).
+/// Validates a CronJob name, leaving 11 characters for the suffix of its Jobs (upstream: `ValidateCronJobCreate`).
 fn cron_job_name(name: &str) -> Result<(), String> {
     const MAX_NAME_LEN: usize = 63 - 11;
     names::dns1123_subdomain(name)?;
     if name.len() > MAX_NAME_LEN { Err("must be no more than 52 characters".to_owned()) } else { Ok(()) }
 }
 
-/// Upstream: `SetDefaults_CronJob`; of the job only the pods' template is completed.
+/// Upstream: `SetDefaults_CronJob`. Within the Job template, only the pod template is defaulted.
 fn default_cron_job(job: &mut Value) {
     let Some(spec) = object(job, "spec") else { return };
     default_to(spec, "concurrencyPolicy", "Allow");

@@ -1,4 +1,4 @@
-//! What is wrong with a job's policies: which failures count, when it has succeeded, when pods are replaced.
+//! Validates a Job's pod failure, success and pod replacement policies.
 
 use apimachinery::field::{FieldError, Path};
 use apimachinery::names;
@@ -44,7 +44,7 @@ fn check_max_items(errors: &mut Errors, path: &Path, count: usize, max: usize) {
     }
 }
 
-/// A word of an enumeration that must be there; upstream lists what it may be.
+/// Checks a required enum value. As upstream, the error lists the valid values.
 fn check_required_enum(errors: &mut Errors, path: &Path, value: &Value, supported: &[&str]) {
     if is_empty(value) {
         let quoted: Vec<String> = supported.iter().map(|option| format!("{option:?}")).collect();

@@ -1,4 +1,4 @@
-//! What is wrong with the spec of a Job (`validateJobSpec`), and with changing it (`ValidateJobSpecUpdate`).
+//! Validates a Job's spec (`validateJobSpec`) and updates to it (`ValidateJobSpecUpdate`).
 
 use apimachinery::field::{FieldError, Path};
 use apimachinery::labels::Selector;
@@ -27,7 +27,7 @@ const COUNTS: [&str; 7] = [
     "maxFailedIndexes",
 ];
 
-/// A whole job.
+/// Validates a Job.
 pub(super) fn check_job(errors: &mut Errors, job: &Value) {
     let (path, spec) = (Path::new("spec"), &job["spec"]);
     check_spec(errors, &path, spec);
@@ -56,7 +56,7 @@ pub(super) fn check_job(errors: &mut Errors, job: &Value) {
     }
 }
 
-/// A spec at `path`, of a job or of a CronJob's template.
+/// Validates the spec at `path` in a Job or in a CronJob's template.
 pub(super) fn check_spec(errors: &mut Errors, path: &Path, spec: &Value) {
     for field in COUNTS {
         check::nonnegative(errors, &path.child(field), &spec[field]);
@@ -149,7 +149,7 @@ fn check_mode(errors: &mut Errors, path: &Path, spec: &Value) {
     }
 }
 
-/// What a change may not touch.
+/// Rejects updates to immutable fields.
 pub(super) fn check_update(errors: &mut Errors, new: &Value, old: &Value) {
     let (path, new_spec, old_spec) = (Path::new("spec"), &new["spec"], &old["spec"]);
     let completions = &new_spec["completions"];
@@ -182,8 +182,8 @@ pub(super) fn check_update(errors: &mut Errors, new: &Value, old: &Value) {
     }
 }
 
-/// Of a suspended job whose pods are gone it may still change where its pods go, and what they ask for
-/// (KEP-2926, KEP-5440).
+/// Copies the template fields that are mutable while a Job is suspended with no active pods: scheduling directives and
+/// resources (KEP-2926, KEP-5440).
 fn copy_mutable_fields(old_template: &mut Value, template: &Value) {
     let copy_field = |parent: Option<&mut Map<String, Value>>, from: &Value, field: &str| {
         if let Some(parent) = parent {
@@ -214,7 +214,7 @@ fn copy_mutable_fields(old_template: &mut Value, template: &Value) {
     }
 }
 
-/// The pods of a generated selector are this job's alone.
+/// Checks that a generated selector matches only this Job's pods.
 pub(super) fn check_generated_selector(errors: &mut Errors, job: &Value) {
     let spec = &job["spec"];
     if boolean(&spec["manualSelector"]) {
@@ -235,7 +235,7 @@ pub(super) fn check_generated_selector(errors: &mut Errors, job: &Value) {
     }
 }
 
-/// How many indexes a list of them has, as statuses and policies write it.
+/// Counts the indexes in a list as used in statuses and policies.
 pub(super) fn count_indexes(text: &str, completions: i64) -> Result<i64, String> {
     Ok(indexes::parse_ranges(text, completions)?.iter().map(|(first, last)| last - first + 1).sum())
 }

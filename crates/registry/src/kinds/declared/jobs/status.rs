@@ -1,5 +1,5 @@
-//! What a job's controller, ours or somebody else's, may write into its status (`ValidateJobStatusUpdate`): clients
-//! rely on what it says, and a job that has ended stays so.
+//! Validates Job status updates from the built-in or an external controller (`ValidateJobStatusUpdate`). Clients rely
+//! on the status, and a finished Job must stay finished.
 
 use apimachinery::field::{FieldError, Path};
 use apimachinery::time;
@@ -49,7 +49,7 @@ pub(super) fn check_status(errors: &mut Errors, new: &Value, old: &Value) {
     }
     let spec = &new["spec"];
     let is_indexed = text(&spec["completionMode"]) == "Indexed";
-    // An indexed job can become smaller with its number of completions.
+    // Scaling down an elastic indexed Job can reduce its succeeded count.
     let may_shrink = is_indexed && spec["completions"] == spec["parallelism"];
     if number(&status["failed"]) < number(&old_status["failed"]) {
         reject("failed", "cannot decrease the failed counter".to_owned());
@@ -115,7 +115,7 @@ fn check_times(errors: &mut Errors, path: &Path, new: &Value, old: &Value) {
     {
         reject("completionTime", "must be equal to or after `startTime`");
     }
-    // A job that goes on after a pause begins anew.
+    // Resuming a suspended Job resets its start time.
     let is_resuming = has_condition(old, "Suspended") && !has_condition(new, "Suspended");
     let is_start_changed = !old_status["startTime"].is_null() && *start != old_status["startTime"];
     if is_start_changed && !boolean(&new["spec"]["suspend"]) && !is_resuming {

@@ -1,4 +1,4 @@
-//! Which addresses and node ports are taken.
+//! Tracks allocated cluster IPs and node ports.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::Hash;
@@ -13,26 +13,25 @@ use super::ports::node_ports_of;
 use crate::bootstrap;
 use crate::value::{items, text};
 
-/// The prefixes of the keys whose objects say what can be given, besides those of services: ranges that were added, and
-/// addresses that somebody keeps.
+/// The storage prefixes of the other kinds that affect allocation: ServiceCIDRs and IPAddresses.
 const NETWORKING_PREFIXES: [&str; 2] =
     ["/networking.k8s.io/servicecidrs/", "/networking.k8s.io/ipaddresses/"];
 
-/// The addresses and node ports that services have. It is told of one service after the other, so that nobody has to
-/// read all of them to make another one.
+/// The cluster IPs and node ports in use. Updated incrementally, so creating a Service does not require reading all
+/// others.
 #[derive(Clone, Debug, Default)]
 pub struct Allocations {
     by_service: HashMap<String, ServiceAllocation>,
-    /// How many services have an address: more than one, should an older release have given it twice.
+    /// The number of Services using each address. It exceeds one only if an older release allocated it twice.
     addresses: HashMap<Ipv4Addr, usize>,
     node_ports: HashMap<i64, usize>,
-    /// The ranges of each ServiceCIDR that is to stay.
+    /// The ranges of each ServiceCIDR that is not terminating.
     ranges: BTreeMap<String, Vec<String>>,
-    /// The addresses that somebody has made an IPAddress for by hand.
+    /// Addresses reserved by manually created IPAddress objects.
     reserved: BTreeSet<Ipv4Addr>,
 }
 
-/// What one service has.
+/// The cluster IP and node ports of one Service.
 #[derive(Clone, Debug, Default)]
 struct ServiceAllocation {
     address: Option<Ipv4Addr>,
@@ -40,13 +39,13 @@ struct ServiceAllocation {
 }
 
 impl Allocations {
-    /// The prefixes of the keys of all objects that it is to be told of.
+    /// Returns the storage prefixes of all objects that affect allocation.
     pub fn prefixes() -> impl Iterator<Item = String> {
         let allocating_kinds = crate::KINDS.iter().filter(|kind| kind.semantics.allocates_addresses);
         allocating_kinds.map(|kind| crate::storage_prefix(kind)).chain(NETWORKING_PREFIXES.map(str::to_owned))
     }
 
-    /// Takes over an object as it is now; `None`: it is gone.
+    /// Records an object's current state, or its deletion for `None`.
     pub fn apply(&mut self, plural: &str, namespace: &str, name: &str, object: Option<&Value>) {
         match plural {
             "servicecidrs" => self.apply_range(name, object),
@@ -55,8 +54,8 @@ impl Allocations {
         }
     }
 
-    /// The first range, which upstream calls after the API's Service, is what the server was started with, whatever an
-    /// earlier start has left there.
+    /// Records a ServiceCIDR. The default `kubernetes` one is ignored, because the server's configured range overrides
+    /// any value stored by an earlier run.
     fn apply_range(&mut self, name: &str, range: Option<&Value>) {
         if name == bootstrap::API_SERVICE_NAME {
             return;
@@ -70,7 +69,7 @@ impl Allocations {
         }
     }
 
-    /// Those that stand for services say nothing that the services do not.
+    /// Records an IPAddress. Those that mirror Services are redundant and ignored.
     fn apply_address(&mut self, name: &str, address: Option<&Value>) {
         let Ok(ip) = name.parse() else { return };
         match address.filter(|address| address.label(IP_ADDRESS_MANAGED_BY) != Some(IP_ALLOCATOR)) {
@@ -95,7 +94,7 @@ impl Allocations {
         self.by_service.insert(key, allocation);
     }
 
-    /// What others have than this service.
+    /// Returns the allocations of all other Services.
     pub(super) fn excluding(&self, namespace: &str, name: &str) -> OtherAllocations<'_> {
         OtherAllocations { allocations: self, excluded: self.by_service.get(&key(namespace, name)) }
     }
@@ -114,7 +113,7 @@ fn release<T: Eq + Hash>(counts: &mut HashMap<T, usize>, value: &T) {
     }
 }
 
-/// What all services but one have.
+/// A view of the allocations that excludes one Service.
 #[derive(Clone, Copy)]
 pub(super) struct OtherAllocations<'a> {
     allocations: &'a Allocations,
@@ -128,7 +127,7 @@ impl OtherAllocations<'_> {
             || self.allocations.addresses.get(&address).is_some_and(|count| *count > usize::from(excluded))
     }
 
-    /// The ranges that ServiceCIDRs name, by their names.
+    /// Returns the additional ranges, ordered by ServiceCIDR name.
     pub(super) fn ranges(&self) -> impl Iterator<Item = &str> {
         self.allocations.ranges.values().flatten().map(String::as_str)
     }

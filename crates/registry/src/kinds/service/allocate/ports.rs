@@ -1,4 +1,4 @@
-//! The ports of the node that services have: by which they are reached, and where their health is asked for.
+//! Allocates node ports and health check node ports.
 
 use std::collections::BTreeSet;
 
@@ -11,13 +11,13 @@ use crate::check::ErrorList;
 use crate::kinds::service::LOAD_BALANCER;
 use crate::value::{items, number, object, objects_mut};
 
-/// The ports of the node that services may get: upstream's default `--service-node-port-range`.
+/// The node port range: upstream's default `--service-node-port-range`.
 pub(super) const NODE_PORT_RANGE: std::ops::RangeInclusive<i64> = 30_000..=32_767;
-/// The first of them are left to those who ask for one by its number (KEP-3668): a 32nd of the range.
+/// The size of the static band left for explicit requests (KEP-3668): the first 1/32 of the range.
 const STATIC_PORTS: i64 = 86;
 
-/// Node ports are numbers, whatever their protocol. In a new service the ports of one number over several protocols
-/// have one node port (`initNodePorts`).
+/// Allocates node ports, each for all protocols. In a new Service, ports that differ only in protocol share a node port
+/// (`initNodePorts`).
 pub(super) fn allocate_node_ports(
     service: &mut Value,
     old: Option<&Value>,
@@ -26,11 +26,11 @@ pub(super) fn allocate_node_ports(
     errors: &mut Vec<FieldError>,
 ) {
     if !may_have_node_ports(service) {
-        // A service that no longer has node ports gives them up; of a ClusterIP that asks for one,
-        // validation speaks.
+        // Old node ports have been released; validation rejects a ClusterIP Service that requests one.
         return;
     }
-    // What it has, it keeps, also where an older stead gave the number to another one for another protocol.
+    // A Service keeps its node ports, even if an older release gave the same number to another Service for a different
+    // protocol.
     let previous: BTreeSet<i64> = old.into_iter().flat_map(node_ports_of).collect();
     let path = Path::new("spec").child("ports");
     let needs_all = needs_node_ports(service);
@@ -75,7 +75,7 @@ pub(super) fn allocate_node_ports(
     }
 }
 
-/// Why a port that is asked for cannot be had.
+/// Returns the reason a requested node port cannot be allocated, if any.
 fn unavailable_reason(number: i64, others: OtherAllocations<'_>, used: &BTreeSet<i64>) -> Option<String> {
     let (first, last) = (NODE_PORT_RANGE.start(), NODE_PORT_RANGE.end());
     if !NODE_PORT_RANGE.contains(&number) {
@@ -86,13 +86,13 @@ fn unavailable_reason(number: i64, others: OtherAllocations<'_>, used: &BTreeSet
         .then(|| "provided port is already allocated".to_owned())
 }
 
-/// The ports of the node that a service has, that of its health check among them.
+/// Returns a Service's node ports, including its health check port.
 pub(super) fn node_ports_of(service: &Value) -> impl Iterator<Item = i64> {
     let ports = items(&service["spec"]["ports"]).iter().map(|port| number(&port["nodePort"]));
     ports.chain([number(&service["spec"]["healthCheckNodePort"])]).filter(|number| *number != 0)
 }
 
-/// A free one, searched from where `start` points, first above the static band and then in it.
+/// Finds a free node port, starting at an offset derived from `start`. The static band is used last.
 fn free_node_port(start: i64, others: OtherAllocations<'_>, used: &BTreeSet<i64>) -> Option<i64> {
     let band = NODE_PORT_RANGE.start() + STATIC_PORTS;
     let size = NODE_PORT_RANGE.end() - band + 1;
@@ -102,8 +102,7 @@ fn free_node_port(start: i64, others: OtherAllocations<'_>, used: &BTreeSet<i64>
         .find(|number| !others.contains_port(*number) && !used.contains(number))
 }
 
-/// A port where other machines may ask whether there is an endpoint on this node: a load balancer that sends
-/// traffic only to nodes with one (`allocHealthCheckNodePort`).
+/// Allocates the port on which a load balancer checks whether a node has local endpoints (`allocHealthCheckNodePort`).
 pub(super) fn allocate_health_check_port(
     service: &mut Value,
     old: Option<&Value>,

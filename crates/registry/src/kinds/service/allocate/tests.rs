@@ -1,4 +1,4 @@
-//! What services get, keep and give up.
+//! Tests the allocation, preservation and release of cluster IPs and node ports.
 
 use apimachinery::labels::{IP_ADDRESS_MANAGED_BY, IP_ALLOCATOR};
 
@@ -111,7 +111,7 @@ fn node_ports_are_allocated_preserved_and_unique() {
     assert!(error.ends_with("provided port is already allocated"), "{error}");
     let error = allocate(&mut service("c", &spec(80)), None, &cluster).expect_err("low").message;
     assert!(error.ends_with("The range of valid ports is 30000-32767"), "{error}");
-    // A load balancer that wants none has those that it names, and they are its own all the same.
+    // With allocation disabled, a LoadBalancer gets only the node ports it requests, which must still be free.
     let balancer = |node_port: i64| {
         let ports = json!([{"port": 80, "protocol": "TCP", "nodePort": node_port}]);
         service("d", &json!({"type": LOAD_BALANCER, "allocateLoadBalancerNodePorts": false, "ports": ports}))
@@ -121,7 +121,7 @@ fn node_ports_are_allocated_preserved_and_unique() {
     let mut without = balancer(0);
     allocate(&mut without, None, &cluster).expect("an address");
     assert_eq!(without["spec"]["ports"][0]["nodePort"], 0);
-    // A put of the original manifest keeps both.
+    // A PUT of the original manifest keeps the node port and the cluster IP.
     let mut update = service("a", &json!({"type": NODE_PORT, "ports": [{"port": 80, "protocol": "TCP"}]}));
     preserve_allocations(&mut update, &first);
     allocate(&mut update, Some(&first), &cluster).expect("its own");
@@ -204,7 +204,7 @@ fn local_load_balancer_gets_health_check_node_port() {
     let error =
         allocate(&mut service("c", &spec(json!({"healthCheckNodePort": 30080}))), None, &empty_cluster);
     assert!(error.is_err_and(|error| error.message.contains("HealthCheck NodePort 30080")), "its own");
-    // A put of the original manifest keeps it, and another policy gives it up.
+    // A PUT of the original manifest keeps the port; changing the traffic policy releases it.
     let mut update = service("a", &spec(json!({})));
     preserve_allocations(&mut update, &first);
     assert_eq!(update["spec"]["healthCheckNodePort"], port);
@@ -278,7 +278,7 @@ fn extra_service_cidr_serves_explicit_requests_and_overflow() {
     let extra_cidr = json!({"metadata": {"name": "more"}, "spec": {"cidrs": ["203.0.113.8/30"]}});
     cluster.0.apply("servicecidrs", "", "more", Some(&extra_cidr));
     assert!(try_allocate(&cluster, "a", requested()).is_ok());
-    // Somebody keeps it for something else; one that stands for a service says what the service says.
+    // A manually created IPAddress reserves the address; one managed by the allocator does not.
     let mut address = json!({"metadata": {"name": "203.0.113.9"}, "spec": {}});
     cluster.0.apply("ipaddresses", "", "203.0.113.9", Some(&address));
     assert!(
