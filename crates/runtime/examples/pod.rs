@@ -1,5 +1,5 @@
-//! One pod from nothing to its exit code, with the time of every step: `cargo run --example pod`, as root,
-//! with busybox-static installed. It is its own shim, as stead is.
+//! Runs a pod through its lifecycle and times each step. Run `cargo run --example pod` as root, with busybox-static
+//! installed. Like stead, the binary re-executes itself as the shim.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

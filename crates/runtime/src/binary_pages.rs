@@ -1,25 +1,24 @@
-//! The pages of this program's file that are mapped, and not needed at rest.
+//! Releases mapped pages of this binary that an idle process does not need.
 #![allow(unsafe_code)]
 
 use rustix::mm::{Advice, madvise};
 
 unsafe extern "C" {
-    /// Where the linker has put the program's first byte.
+    /// The linker symbol for the start of the executable.
     #[link_name = "__executable_start"]
     static START: u8;
-    /// The end of its code. What is written to lies behind it.
+    /// The end of the text segment. Writable data follows it.
     #[link_name = "etext"]
     static END: u8;
 }
 
-/// Gives back what the kernel keeps mapped of the program because it was needed once, and counts as this process's.
-/// Whoever needs a page again finds it in the page cache, or in the file.
+/// Drops the binary's read-only pages from this process's RSS. They are faulted back in from the page cache or the file
+/// when needed.
 pub fn release_binary_pages() {
     let (start, end) = (&raw const START, &raw const END);
     let length = end.addr().saturating_sub(start.addr());
-    // SAFETY: from the first byte to the end of the code there are headers, constants and code, all mapped from the
-    // file and never written: what is relocated lies with the data. Dropping such pages changes nothing but the time
-    // that the next look at them takes.
+    // SAFETY: the range holds only headers, constants and code, all file-backed and never written; relocated data is in
+    // the data segment. Dropping these pages only slows down the next access.
     let dropped = unsafe { madvise(start.cast_mut().cast(), length, Advice::LinuxDontNeed) };
     if let Err(error) = dropped {
         tracing::debug!("the program's own pages stay: {error}");

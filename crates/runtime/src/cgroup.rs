@@ -1,7 +1,7 @@
-//! The cgroups of one path, in every hierarchy that the machine has: version 1, version 2, or both (hybrid).
+//! Manages a cgroup path across all of the host's hierarchies: v1, v2 or hybrid.
 //!
-//! Whoever writes a pid to v1's `cgroup.procs` waits 10 to 15 ms in the kernel for a grace period. A single-threaded
-//! process that writes `0` to `tasks`, or is cloned straight into a v2 group, waits for nothing.
+//! Writing a PID to v1's `cgroup.procs` blocks for 10 to 15 ms on a kernel grace period. A single-threaded process
+//! avoids that by writing `0` to `tasks`, or by being cloned directly into a v2 cgroup.
 
 mod devices;
 mod freeze;
@@ -22,22 +22,21 @@ use std::time::Duration;
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 
-/// Controllers of version 1 that pods have groups of their own for. Java runs without its limits where it finds no
-/// `cpuset`.
+/// The v1 controllers with per-pod cgroups. Java ignores its limits if it finds no `cpuset`.
 const PER_POD_CONTROLLERS: [&str; 7] = ["cpu", "cpuacct", "cpuset", "devices", "hugetlb", "memory", "pids"];
 
-/// How often a group is tried to be removed while the kernel still counts a dead process in it.
+/// The number of attempts to remove a cgroup that the kernel still counts a dead process in.
 const MAX_REMOVE_ATTEMPTS: u32 = 11;
 
 /// One mounted v1 hierarchy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct V1 {
-    /// Where the host has it.
+    /// The mount point on the host.
     pub(crate) mount: PathBuf,
-    /// Its controllers, or `name=…`.
+    /// The hierarchy's controllers, or `name=…`.
     pub(crate) controllers: Vec<String>,
-    /// Nothing is set or read there, so pods stay in the group of their shims: each group of their own would cost time.
-    /// Earlier steads made one in every hierarchy, and did not say.
+    /// Whether pods stay in their shim's cgroup, to save time in a hierarchy that stead does not use. Absent in records
+    /// of older releases, which created cgroups in every hierarchy.
     #[serde(default)]
     pub(crate) is_shared: bool,
 }
@@ -47,24 +46,24 @@ impl V1 {
         self.controllers.iter().any(|c| c == controller)
     }
 
-    /// Moves the calling process there.
+    /// Moves the calling process into the cgroup `path`.
     fn join(&self, path: &str) -> io::Result<()> {
         let tasks = cgroup_dir(&self.mount, path).join("tasks");
         fs::write(&tasks, "0").map_err(|e| path_error(&tasks, &e))
     }
 }
 
-/// All cgroup hierarchies of the machine.
+/// All cgroup hierarchies of the host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hierarchies {
-    /// Version 1, in the order of mountinfo.
+    /// The v1 hierarchies, in mountinfo order.
     pub(crate) v1: Vec<V1>,
-    /// The one of version 2.
+    /// The v2 mount point.
     pub(crate) v2: Option<PathBuf>,
 }
 
 impl Hierarchies {
-    /// Reads them from mountinfo.
+    /// Detects the hierarchies from mountinfo.
     pub(crate) fn detect() -> io::Result<Self> {
         let hierarchies = Self::parse(&fs::read_to_string("/proc/self/mountinfo")?);
         if hierarchies.v1.is_empty() && hierarchies.v2.is_none() {
@@ -73,8 +72,7 @@ impl Hierarchies {
         Ok(hierarchies.mark_shared())
     }
 
-    /// Leaves pods without groups of their own where nobody needs them. Version 2 holds processes still and ends them
-    /// wherever it is mounted.
+    /// Marks the hierarchies that need no per-pod cgroups. If v2 is mounted, it handles freezing and killing.
     fn mark_shared(mut self) -> Self {
         let is_per_pod = |hierarchy: &V1| {
             PER_POD_CONTROLLERS.iter().any(|controller| hierarchy.has(controller))
@@ -121,7 +119,7 @@ impl Hierarchies {
         hierarchies
     }
 
-    /// Version 2 alone, with the controllers in it.
+    /// Returns whether only cgroup v2 is mounted.
     pub(crate) fn unified(&self) -> bool {
         self.v1.is_empty()
     }
@@ -130,39 +128,39 @@ impl Hierarchies {
         self.v1.iter().map(|h| h.mount.as_path()).chain(self.v2.as_deref())
     }
 
-    /// The folder of `path` in the v1 hierarchy that holds `controller`.
+    /// Returns the directory of `path` in the v1 hierarchy of `controller`.
     pub(crate) fn v1_dir(&self, controller: &str, path: &str) -> Option<PathBuf> {
         self.v1.iter().find(|h| h.has(controller)).map(|h| cgroup_dir(&h.mount, path))
     }
 
-    /// The folder of `path` in version 2.
+    /// Returns the directory of `path` in the v2 hierarchy.
     pub(crate) fn v2_dir(&self, path: &str) -> Option<PathBuf> {
         self.v2.as_deref().map(|mount| cgroup_dir(mount, path))
     }
 
-    /// Whether there may be processes in `path`. Where version 2 is mounted, each is born there, and that group is
+    /// Returns whether `path` may contain processes. If v2 is mounted, every process starts in its cgroup, which is
     /// removed last.
     pub(crate) fn may_have_processes(&self, path: &str) -> bool {
         self.v2_dir(path).is_none_or(|dir| dir.try_exists().unwrap_or(true))
     }
 
-    /// As earlier steads took them: with groups of each pod in every hierarchy.
+    /// Returns the layout of older releases, with per-pod cgroups in every hierarchy.
     pub(crate) fn unshared(mut self) -> Self {
         self.v1.iter_mut().for_each(|hierarchy| hierarchy.is_shared = false);
         self
     }
 
-    /// Those of version 1 in which pods have groups of their own.
+    /// Returns the v1 hierarchies with per-pod cgroups.
     pub(crate) fn per_pod_v1(&self) -> impl Iterator<Item = &V1> {
         self.v1.iter().filter(|hierarchy| !hierarchy.is_shared)
     }
 
-    /// Makes `path` and what is above it, everywhere, ready to be joined.
+    /// Creates and initializes `path` and its parents in every hierarchy.
     pub(crate) fn create(&self, path: &str) -> io::Result<()> {
         self.create_in(self.v1.iter(), path)
     }
 
-    /// Makes the group of a pod or a container, and what is above it, ready to be joined.
+    /// Creates and initializes a pod or container cgroup and its parents.
     pub(crate) fn create_per_pod(&self, path: &str) -> io::Result<()> {
         self.create_in(self.per_pod_v1(), path)
     }
@@ -188,8 +186,8 @@ impl Hierarchies {
         Ok(())
     }
 
-    /// Makes `path` where it is enough to find and to end its processes: in one hierarchy, which is version 2 where
-    /// that is mounted. Its limits are those of the group above it.
+    /// Creates `path` in a single hierarchy (v2 if mounted), which is enough to list and kill its processes. The
+    /// parent's limits apply.
     pub(crate) fn create_for_processes(&self, path: &str) -> io::Result<()> {
         let Some(mount) = self.v2.as_deref().or_else(|| self.first_v1().map(|first| &*first.mount)) else {
             return Ok(());
@@ -198,9 +196,8 @@ impl Hierarchies {
         fs::create_dir_all(&dir).map_err(|e| path_error(&dir, &e))
     }
 
-    /// Moves the calling process, which must have one thread only, into `path`, which was made
-    /// [for processes](Self::create_for_processes) alone, and otherwise into the group above it. In version 2 it is
-    /// already.
+    /// Moves the single-threaded calling process into `path` where [`Self::create_for_processes`] created it, and into
+    /// its parent in other v1 hierarchies. The process is already in the v2 cgroup.
     pub(crate) fn join_v1_for_processes(&self, path: &str) -> io::Result<()> {
         let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
         let tracking = self.first_v1().filter(|_| self.v2.is_none());
@@ -208,25 +205,24 @@ impl Hierarchies {
         self.v1.iter().try_for_each(|hierarchy| hierarchy.join(group(hierarchy)))
     }
 
-    /// One that can be joined as it was made.
+    /// Returns the first per-pod v1 hierarchy whose cgroups need no initialization.
     fn first_v1(&self) -> Option<&V1> {
         self.per_pod_v1().find(|hierarchy| !hierarchy.has("cpuset"))
     }
 
-    /// The v2 folder of `path`, open, for `clone3` to put a child into.
+    /// Opens the v2 directory of `path`, for `clone3` to start a child in.
     pub(crate) fn open_v2(&self, path: &str) -> io::Result<Option<OwnedFd>> {
         let Some(dir) = self.v2_dir(path) else { return Ok(None) };
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         Ok(Some(rustix::fs::open(&dir, flags, Mode::empty()).map_err(|e| path_error(&dir, &e.into()))?))
     }
 
-    /// Moves the calling process, which must have one thread only, into the v1 groups of `path`, which are those of a
-    /// container.
+    /// Moves the single-threaded calling process into a container's v1 cgroups.
     pub(crate) fn join_v1(&self, path: &str) -> io::Result<()> {
         self.per_pod_v1().try_for_each(|hierarchy| hierarchy.join(path))
     }
 
-    /// Removes `path` and all groups below it, everywhere. Nothing may run in them any more.
+    /// Removes `path` and its descendants from every hierarchy. They must have no processes.
     pub(crate) fn remove(&self, path: &str) -> io::Result<()> {
         self.mounts().try_for_each(|mount| remove_tree(&cgroup_dir(mount, path)))
     }
@@ -236,12 +232,12 @@ fn cgroup_dir(mount: &Path, path: &str) -> PathBuf {
     mount.join(path.trim_start_matches('/'))
 }
 
-/// An error that names the file: io::Error does not.
+/// Adds the file path to an I/O error.
 pub(crate) fn path_error(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
-/// Lets the groups below the v2 group `dir` have what it has itself of the controllers that we use.
+/// Enables the available controllers that stead uses for the children of the v2 cgroup `dir`.
 fn enable_controllers(dir: &Path) -> io::Result<()> {
     let list = |file: &str| fs::read_to_string(dir.join(file)).map_err(|e| path_error(&dir.join(file), &e));
     let (available, enabled) = (list("cgroup.controllers")?, list("cgroup.subtree_control")?);
@@ -255,8 +251,8 @@ fn enable_controllers(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// A new v1 cpuset has no processors and no memory nodes, and cannot be joined before it has. Those below one that was
-/// filled here are filled by the kernel.
+/// Copies CPUs and memory nodes from the parent, because a new v1 cpuset has none and cannot be joined. The kernel then
+/// initializes its children.
 fn init_cpuset(mount: &Path, path: &str) -> io::Result<()> {
     let is_set = |file| {
         fs::read_to_string(cgroup_dir(mount, path).join(file)).is_ok_and(|setting| !setting.trim().is_empty())
@@ -291,8 +287,8 @@ fn remove_tree(dir: &Path) -> io::Result<()> {
             remove_tree(&entry.path())?;
         }
     }
-    // Up to 2 s: the kernel lets go of a dead process some time after it told its parent, and says when only
-    // on v2.
+    // Retry for up to 2 s: a dead process leaves its cgroup some time after its parent is notified, and only v2 reports
+    // when.
     for attempt in 0..MAX_REMOVE_ATTEMPTS {
         match fs::remove_dir(dir) {
             Ok(()) => return Ok(()),

@@ -1,7 +1,7 @@
-//! Containers in memory, for tests of what stands above: nothing runs, and all goes as the test says.
+//! An in-memory runtime for testing callers. It runs no processes and is scripted by the test.
 //!
-//! A started container runs until it is signalled or [`Fake::exit`] ends it. [`Fake::script`] makes
-//! containers end by themselves, refuse to start, or ignore SIGTERM.
+//! A started container runs until it is signalled or [`Fake::exit`] is called. [`Fake::script`] makes containers exit
+//! immediately, fail to start, or ignore SIGTERM.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,26 +15,26 @@ use crate::{
     Runtime, RuntimeEvent, SandboxConfig, SandboxStatus,
 };
 
-/// How many events a slow receiver may be behind.
+/// The capacity of the event channel.
 const EVENT_BACKLOG: usize = 1024;
 
-/// What a container does when it is started or signalled.
+/// A container's behaviour on start and on signals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Script {
-    /// Cannot be started, for this reason ([`Error::BadCommand`]).
+    /// Fails to start with this message ([`Error::BadCommand`]).
     pub bad_command: Option<String>,
-    /// Ends with this code as soon as it is started.
+    /// Exits with this code immediately after starting.
     pub exits_with: Option<i32>,
-    /// Does not end on SIGTERM; SIGKILL ends everything.
+    /// Ignores SIGTERM but not SIGKILL.
     pub ignores_sigterm: bool,
-    /// Does not even end on SIGKILL, as a process whose storage does not answer.
+    /// Survives SIGKILL, like a process blocked on unresponsive storage.
     pub ignores_sigkill: bool,
 }
 
-/// What a command inside a container does: its exit code. It may write to the descriptors it is given.
+/// Simulates an exec and returns its exit code. It may write to the given descriptors.
 pub type ExecHandler = dyn Fn(&ContainerConfig, &ExecConfig) -> i32 + Send + Sync;
 
-/// What a container does, by its configuration.
+/// Chooses a container's script from its configuration.
 pub type ScriptHandler = dyn Fn(&ContainerConfig) -> Script + Send + Sync;
 
 /// The fake backend.
@@ -48,9 +48,9 @@ struct Inner {
     next_pid: u32,
     script: Arc<ScriptHandler>,
     exec: Arc<ExecHandler>,
-    /// Why limits of containers cannot be changed, when they cannot.
+    /// The error to return from container resource updates, if any.
     fail_resize: Option<String>,
-    /// What pods use, by sandbox; nothing where it is not said.
+    /// Pod usage by sandbox; zero if unset.
     usage: BTreeMap<String, PodUsage>,
     /// (sandbox, container, signal), in order.
     signals: Vec<(String, String, i32)>,
@@ -63,8 +63,7 @@ struct FakeSandbox {
 }
 
 impl Fake {
-    /// A machine with nothing on it, whose containers run until they are signalled and whose commands
-    /// succeed.
+    /// Creates an empty runtime whose containers run until signalled and whose execs succeed.
     #[must_use]
     pub fn new() -> Arc<Self> {
         Arc::new(Self {
@@ -82,31 +81,31 @@ impl Fake {
         })
     }
 
-    /// Says what containers do from now on.
+    /// Sets the behaviour of containers.
     pub fn script(&self, script: impl Fn(&ContainerConfig) -> Script + Send + Sync + 'static) {
         self.lock().script = Arc::new(script);
     }
 
-    /// Says what commands inside containers do from now on.
+    /// Sets the exec handler.
     pub fn on_exec(&self, exec: impl Fn(&ContainerConfig, &ExecConfig) -> i32 + Send + Sync + 'static) {
         self.lock().exec = Arc::new(exec);
     }
 
-    /// Says from now on why limits of containers cannot be changed, or that they can.
+    /// Sets or clears the error for container resource updates.
     pub fn fail_resize(&self, cause: Option<&str>) {
         self.lock().fail_resize = cause.map(str::to_owned);
     }
 
-    /// Says what a pod uses from now on.
+    /// Sets the usage reported for a pod.
     pub fn set_usage(&self, sandbox: &str, usage: PodUsage) {
         self.lock().usage.insert(sandbox.to_owned(), usage);
     }
 
-    /// Ends a running container.
+    /// Makes a running container exit.
     ///
     /// # Errors
     ///
-    /// When there is no such container, or it does not run.
+    /// Fails if the container does not exist or is not running.
     pub fn exit(&self, sandbox: &str, container: &str, exit_code: i32) -> Result<(), Error> {
         self.update_container(sandbox, container, |status| match status.state {
             ContainerState::Running { started_at, .. } => {
@@ -117,7 +116,7 @@ impl Fake {
         })
     }
 
-    /// Ends a sandbox as if its holder had been killed.
+    /// Stops a sandbox as if its shim had been killed.
     pub fn kill_sandbox(&self, sandbox: &str) {
         if let Some(entry) = self.lock().sandboxes.get_mut(sandbox) {
             kill_all(entry);
@@ -131,7 +130,7 @@ impl Fake {
         self.lock().signals.clone()
     }
 
-    /// What [`Runtime::set_cpu_shares`] was told last.
+    /// Returns the last argument of [`Runtime::set_cpu_shares`].
     #[must_use]
     pub fn cpu_shares(&self) -> BTreeMap<String, u64> {
         self.lock().cpu_shares.clone()
@@ -142,7 +141,7 @@ impl Fake {
     }
 
     fn notify(&self, sandbox: &str) {
-        // Nobody may be listening.
+        // There may be no subscribers.
         let _ = self.events.send(RuntimeEvent { sandbox: sandbox.to_owned() });
     }
 

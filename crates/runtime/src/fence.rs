@@ -1,31 +1,30 @@
-//! Until when pods may run on a machine that cannot say that it lives.
+//! The self-fencing deadline, after which a node that has lost contact must stop its pods.
 //!
-//! Whoever gives out a node's pods anew after a silence must know that none of them runs any more. So the node promises
-//! to end them by itself, and writes down here until when they may run; each time it has been heard, that is later.
-//! The shims look at the file, and end their pods when its time is over: no stead needs to live for that. Without the
-//! file there is no promise.
+//! Before replacing an unreachable node's pods, the control plane must know that they have stopped. The node therefore
+//! writes a deadline to a file and extends it after each acknowledged heartbeat. The shims kill their pods when it
+//! passes, even if stead is not running. Without the file, fencing is disabled.
 //!
-//! The time is that since the machine's boot, as /proc/uptime has it: nobody sets it, and it goes on while the machine
-//! sleeps.
+//! The deadline is a time since boot, as in /proc/uptime: that clock cannot be set and keeps running during suspend.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::time::Duration;
 
-/// The file's name, beside the shims' sockets.
+/// The name of the deadline file in the shims' socket directory.
 pub const FILE: &str = "fence";
 
-/// The time since the machine's boot.
+/// Returns the time since boot.
 ///
 /// # Errors
-/// When the kernel does not say.
+///
+/// Fails if /proc/uptime cannot be read or parsed.
 pub fn uptime() -> io::Result<Duration> {
     let text = std::fs::read_to_string("/proc/uptime")?;
     seconds(text.split_whitespace().next().unwrap_or_default())
         .ok_or_else(|| io::Error::other(format!("/proc/uptime says {text:?}")))
 }
 
-/// Until when pods may run. `None` where nobody has promised to end them. What cannot be read has no time left.
+/// Returns the deadline, or `None` if fencing is disabled. An unreadable deadline counts as expired.
 pub fn read(file: &Path) -> Option<Duration> {
     match std::fs::read_to_string(file) {
         Err(error) if error.kind() == ErrorKind::NotFound => None,
@@ -33,12 +32,13 @@ pub fn read(file: &Path) -> Option<Duration> {
     }
 }
 
-/// Lets pods run until then.
+/// Writes the deadline.
 ///
 /// # Errors
-/// When the file cannot be written: what it said before holds.
+///
+/// Fails if the file cannot be written; the previous deadline then stays in effect.
 pub fn write(file: &Path, deadline: Duration) -> io::Result<()> {
-    // The first promise comes before the first pod.
+    // The first deadline is written before any pod has created the directory.
     file.parent().map_or(Ok(()), std::fs::create_dir_all)?;
     let text = format!("{}.{:09}", deadline.as_secs(), deadline.subsec_nanos());
     atomic_file::write_unsynced(file, text.as_bytes(), 0o644)

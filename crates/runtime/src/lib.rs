@@ -1,9 +1,8 @@
-//! Pods as containers: the verbs of Kubernetes' CRI over backends.
+//! The container runtime: an interface modelled on Kubernetes' CRI, and its backends.
 //!
-//! Backends: [`native`] runs real containers, each pod under a shim process of its own that outlives stead; [`fake`]
-//! answers from memory, for tests of what stands above. Both pass the same contract tests. It is not a kubelet: it
-//! decides nothing. **Its one rule: what it says about processes is what the kernel said; a container is gone when its
-//! processes are.**
+//! [`native`] runs real containers, with one shim process per pod that outlives stead. [`fake`] is an in-memory backend
+//! for testing callers. Both pass the same contract tests. The runtime makes no policy decisions. **Reported process
+//! state always comes from the kernel: a container has exited only when all its processes have.**
 
 mod binary_pages;
 mod cgroup;
@@ -39,41 +38,40 @@ pub struct Resources {
     pub cpu_quota: Option<i64>,
     /// The period, in microseconds.
     pub cpu_period: Option<u64>,
-    /// Bytes.
+    /// The memory limit in bytes.
     pub memory_limit: Option<i64>,
-    /// Processes and threads.
+    /// The maximum number of processes and threads.
     pub pids_limit: Option<i64>,
-    /// -1000 to 1000; what may not be lowered is clamped.
+    /// The OOM score adjustment, -1000 to 1000; clamped if it may not be lowered that far.
     pub oom_score_adj: Option<i32>,
     /// Bytes of huge pages by page size in bytes; other sizes are limited to 0. Updates do not change them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub huge_page_limits: BTreeMap<u64, u64>,
 }
 
-/// What the processes of a cgroup use (CRI's `ContainerStats`).
+/// The resource usage of a cgroup (CRI's `ContainerStats`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// Processor time since the group was made, in nanoseconds.
+    /// The CPU time since the cgroup was created, in nanoseconds.
     pub cpu_nanoseconds: u64,
     /// Bytes of memory.
     pub memory: u64,
-    /// Of these, what the kernel could not take back at once: without what was read from files and lies idle.
-    /// Upstream's `workingSetBytes`.
+    /// Memory usage minus inactive file cache (upstream's `workingSetBytes`).
     pub memory_working_set: u64,
-    /// Processes and threads.
+    /// The number of processes and threads.
     pub pids: u64,
 }
 
-/// What a pod uses.
+/// The resource usage of a pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodUsage {
-    /// All of it.
+    /// The total usage.
     pub pod: Usage,
-    /// Its running containers, by id.
+    /// The usage of running containers, by ID.
     pub containers: BTreeMap<String, Usage>,
 }
 
-/// A pod's surroundings: namespaces, hostname, address space for its containers.
+/// The configuration of a pod sandbox: the namespaces, hostname and network that its containers share.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SandboxConfig {
     /// The pod's uid: the sandbox's id.
@@ -82,14 +80,14 @@ pub struct SandboxConfig {
     pub namespace: String,
     /// For messages and process titles only.
     pub name: String,
-    /// What `hostname` says inside.
+    /// The hostname inside the sandbox.
     pub hostname: String,
     /// Share the host's network instead of a namespace of its own.
     pub host_network: bool,
     /// Share the host's System V objects and message queues instead of a namespace of its own.
     #[serde(default)]
     pub host_ipc: bool,
-    /// Whose processes the containers see.
+    /// The PID namespace mode.
     #[serde(default)]
     #[serde(rename = "processes")]
     pub pid_namespace: PidNamespaceMode,
@@ -99,34 +97,34 @@ pub struct SandboxConfig {
     pub cgroup_parent: String,
     /// Limits of the pod's cgroup.
     pub resources: Resources,
-    /// Anything that the caller wants back from [`Runtime::list_pod_sandboxes`] after a restart.
+    /// Caller metadata, returned by [`Runtime::list_pod_sandboxes`] even after a restart.
     pub annotations: BTreeMap<String, String>,
 }
 
-/// Whose processes a container sees (CRI's `NamespaceMode` for pids).
+/// The PID namespace of a container (CRI's `NamespaceMode`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PidNamespaceMode {
-    /// Its own.
+    /// Each container has its own PID namespace.
     #[default]
     Container,
-    /// Those of all containers of the pod.
+    /// The pod's containers share one PID namespace.
     Pod,
-    /// All of the machine.
+    /// Containers use the host's PID namespace.
     Host,
 }
 
-/// A running (or ended) sandbox.
+/// The status of a running or stopped sandbox.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SandboxStatus {
-    /// As it was asked for.
+    /// The requested configuration.
     pub config: SandboxConfig,
     /// The process that holds the namespaces (the shim); `None` when it is gone.
     pub pid: Option<u32>,
-    /// When it was made.
+    /// The creation time.
     pub created_at: Timestamp,
 }
 
-/// What the container may do.
+/// The security settings of a container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Security {
     /// Numeric user.
@@ -135,7 +133,7 @@ pub struct Security {
     pub gid: u32,
     /// Supplementary groups.
     pub additional_gids: Vec<u32>,
-    /// Everything allowed, no masking.
+    /// Grants all privileges and masks no paths.
     pub privileged: bool,
     /// `CAP_NET_BIND_SERVICE`, …: the whole set of the container, after add and drop.
     pub capabilities: Vec<String>,
@@ -143,9 +141,9 @@ pub struct Security {
     pub no_new_privileges: bool,
     /// The root file system cannot be written.
     pub read_only_root: bool,
-    /// The default seccomp profile, or none.
+    /// Whether to apply the default seccomp profile.
     pub seccomp_default: bool,
-    /// A profile of its own instead, as OCI's `LinuxSeccomp` in JSON.
+    /// A custom profile that replaces the default, as OCI `LinuxSeccomp` JSON.
     #[serde(default)]
     pub seccomp_profile: Option<String>,
 }
@@ -153,32 +151,32 @@ pub struct Security {
 /// A mount into a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mount {
-    /// A file or folder on the host; with [`Mount::layers`], a relative path in the image, or nothing for all of it.
+    /// A host file or directory. With [`Mount::layers`], a relative path in the image, or empty for the whole image.
     pub source: PathBuf,
-    /// Absolute path inside.
+    /// The absolute path in the container.
     pub destination: PathBuf,
-    /// May not be written.
+    /// Whether the mount is read-only.
     pub read_only: bool,
-    /// Nor may what is mounted below it.
+    /// Whether submounts are read-only too.
     #[serde(default)]
     pub recursive_read_only: bool,
-    /// Whether mounts that are made later, on one side, are seen on the other.
+    /// The mount propagation mode.
     #[serde(default)]
     pub propagation: Propagation,
-    /// The layers of an image, bottom first, whose files these are: nobody can write them, or run them as programs.
+    /// For an image volume, the image's layers, bottom first. They are mounted read-only and noexec.
     #[serde(default)]
     pub layers: Vec<PathBuf>,
 }
 
-/// Who sees the mounts that are made below a mount later (CRI's `MountPropagation`).
+/// The propagation of submounts (CRI's `MountPropagation`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Propagation {
-    /// Whoever makes them.
+    /// Mounts do not propagate.
     #[default]
     Private,
-    /// The container sees those of the host.
+    /// Host mounts propagate into the container.
     HostToContainer,
-    /// Both see those of each other.
+    /// Mounts propagate in both directions.
     Bidirectional,
 }
 
@@ -187,13 +185,13 @@ pub enum Propagation {
 pub struct Device {
     /// The device on the host.
     pub source: PathBuf,
-    /// Absolute path inside.
+    /// The absolute path in the container.
     pub destination: PathBuf,
-    /// May not be written.
+    /// Whether the device is read-only.
     pub read_only: bool,
 }
 
-/// A container to be.
+/// The configuration of a container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerConfig {
     /// Unique within its sandbox, for instance `postgres.0` (name and attempt).
@@ -202,14 +200,13 @@ pub struct ContainerConfig {
     pub layers: Vec<PathBuf>,
     /// The command and its arguments, complete.
     pub argv: Vec<String>,
-    /// `KEY=value`.
+    /// Environment variables, as `KEY=value`.
     pub env: Vec<String>,
-    /// Absolute.
+    /// The absolute working directory.
     pub cwd: PathBuf,
     /// Volumes and generated files (/etc/hosts, /etc/resolv.conf, …).
     pub mounts: Vec<Mount>,
-    /// Folders that the image wants to be written to, also when the root cannot be. What is mounted there, or above,
-    /// goes first.
+    /// The image's `VOLUME` directories, writable even with a read-only root. A mount at or above one takes precedence.
     #[serde(default)]
     pub image_volumes: Vec<PathBuf>,
     /// Volumes that are block devices.
@@ -217,29 +214,29 @@ pub struct ContainerConfig {
     pub devices: Vec<Device>,
     /// Users, capabilities and so on.
     pub security: Security,
-    /// Limits.
+    /// The resource limits.
     pub resources: Resources,
-    /// Where output goes, in CRI's format (`2016-10-06T00:17:09.669794202Z stdout F text`).
+    /// The log file, in CRI's format (`2016-10-06T00:17:09.669794202Z stdout F text`).
     pub log_path: PathBuf,
-    /// Give it a terminal as stdin, stdout and stderr.
+    /// Whether to allocate a terminal for stdin, stdout and stderr.
     pub tty: bool,
-    /// Keep its input open for [`Runtime::attach`]; without, it reads /dev/null.
+    /// Whether to keep stdin open for [`Runtime::attach`]; otherwise it is /dev/null.
     #[serde(default)]
     pub stdin: bool,
-    /// The input ends with the first that has attached to it.
+    /// Whether to close stdin when the first attached client disconnects.
     #[serde(default)]
     pub stdin_once: bool,
-    /// The id of a container of the same sandbox: the two see each other's processes. When that one ends, this one's
-    /// processes end with it.
+    /// The ID of a container in the same sandbox whose PID namespace to join. If it exits, this container's processes
+    /// are killed too.
     #[serde(default)]
     #[serde(rename = "joins_processes_of")]
     pub pid_namespace_target: Option<String>,
-    /// Anything that the caller wants back from [`Runtime::containers`] after a restart.
+    /// Caller metadata, returned by [`Runtime::containers`] even after a restart.
     pub annotations: BTreeMap<String, String>,
 }
 
 impl Resources {
-    /// Takes over the limits that `other` has.
+    /// Overwrites the limits that are set in `other`.
     pub(crate) fn update(&mut self, other: &Self) {
         self.cpu_shares = other.cpu_shares.or(self.cpu_shares);
         self.cpu_quota = other.cpu_quota.or(self.cpu_quota);
@@ -251,55 +248,55 @@ impl Resources {
 }
 
 impl ContainerConfig {
-    /// The layers of all images that it needs: its own, and those that are mounted into it.
+    /// Returns the layers of the container's image and of its image volumes.
     pub fn all_layers(&self) -> impl Iterator<Item = &PathBuf> {
         self.layers.iter().chain(self.mounts.iter().flat_map(|mount| &mount.layers))
     }
 
-    /// Takes over other limits and annotations.
+    /// Merges in new limits and annotations.
     pub(crate) fn update(&mut self, resources: &Resources, annotations: BTreeMap<String, String>) {
         self.resources.update(resources);
         self.annotations.extend(annotations);
     }
 }
 
-/// Where a container is in its life.
+/// The lifecycle state of a container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ContainerState {
-    /// Made, not started.
+    /// Created but not started.
     Created,
-    /// Its first process runs.
+    /// The main process is running.
     Running {
-        /// Since when.
+        /// The start time.
         started_at: Timestamp,
-        /// The first process, in the host's numbering.
+        /// The host PID of the main process.
         pid: u32,
     },
-    /// Its first process has ended and all others were killed.
+    /// The main process has exited and all others were killed.
     Exited {
-        /// When it was started; the same as `finished_at` if it never was.
+        /// The start time; equal to `finished_at` if the container never started.
         started_at: Timestamp,
-        /// When it ended.
+        /// The exit time.
         finished_at: Timestamp,
         /// The exit code; 128 plus the signal's number when a signal ended it.
         exit_code: i32,
-        /// The signal that ended it.
+        /// The signal that killed the main process.
         signal: Option<i32>,
-        /// The kernel killed it for memory.
+        /// Whether the container was OOM-killed.
         oom_killed: bool,
-        /// Why it could not be started, when it could not.
+        /// The start error, if any.
         message: String,
     },
 }
 
-/// A container as it is.
+/// The status of a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContainerStatus {
-    /// As it was asked for.
+    /// The requested configuration.
     pub config: ContainerConfig,
-    /// When it was made.
+    /// The creation time.
     pub created_at: Timestamp,
-    /// Where it is in its life.
+    /// The lifecycle state.
     pub state: ContainerState,
 }
 
@@ -308,51 +305,51 @@ pub struct ContainerStatus {
 pub struct ExecConfig {
     /// The command and its arguments.
     pub argv: Vec<String>,
-    /// Standard input; /dev/null when `None`. With `tty`, one end of a terminal stands in all three.
+    /// Standard input; /dev/null if `None`. With `tty`, all three streams are the same terminal.
     pub stdin: Option<OwnedFd>,
     /// Standard output.
     pub stdout: Option<OwnedFd>,
     /// Standard error.
     pub stderr: Option<OwnedFd>,
-    /// The three are a terminal (a pty's slave side), to be made the controlling one.
+    /// Whether the streams are a pty slave, which becomes the controlling terminal.
     pub tty: bool,
 }
 
-/// What of a running container is to be joined.
+/// The streams of a running container to attach to.
 #[derive(Debug)]
 pub struct AttachConfig {
-    /// Its input, if it has one.
+    /// Whether to attach to stdin, if the container has it open.
     pub stdin: bool,
-    /// Where its output goes from now on, besides the log; a pipe.
+    /// A pipe that receives further stdout, in addition to the log.
     pub stdout: Option<OwnedFd>,
-    /// Where its errors go; a pipe.
+    /// A pipe that receives further stderr.
     pub stderr: Option<OwnedFd>,
 }
 
-/// A container that is joined, until `exited` is dropped.
+/// An attach session, which lasts until `exited` is dropped.
 pub struct AttachSession {
-    /// Its input: a pipe, or the near side of its terminal. Does not block. With a terminal it is there even when
-    /// no input was asked for: it has the size.
+    /// The non-blocking stdin pipe or pty master. With a terminal it is present even if stdin was not requested, for
+    /// resizing.
     pub input: Option<OwnedFd>,
     /// Resolves when the container has ended.
     pub exited: BoxFuture<'static, ()>,
 }
 
-/// A sandbox whose processes are held still. They go on when this is dropped, and also when whoever holds it dies.
+/// A guard for a frozen sandbox. The processes resume when it is dropped or its owning process dies.
 pub struct FreezeGuard {
-    /// Resolves if they go on before: the sandbox is being stopped.
+    /// Resolves if the sandbox is thawed early because it is being stopped.
     pub thawed: BoxFuture<'static, ()>,
 }
 
-/// Something happened to a sandbox; ask for its state. Events may be repeated, never missed: a receiver that
-/// lagged must look at everything.
+/// A notification that a sandbox has changed and should be queried. Events may be duplicated but are never silently
+/// lost; a lagged receiver must relist all sandboxes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuntimeEvent {
     /// The sandbox.
     pub sandbox: String,
 }
 
-/// Why a verb failed.
+/// An error from a runtime operation.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// No such sandbox or container.
@@ -360,60 +357,59 @@ pub enum Error {
     NotFound {
         /// `sandbox` or `container`.
         kind: &'static str,
-        /// Its id.
+        /// The sandbox or container ID.
         id: String,
     },
-    /// The container is not in the state that the verb needs.
+    /// The container is in the wrong state for the operation.
     #[error("container {id} is {state}")]
     WrongState {
-        /// Its id.
+        /// The container ID.
         id: String,
-        /// The state in words.
+        /// A description of the current state.
         state: String,
     },
-    /// The command to start is not there or cannot be executed: the manifest's fault, not the machine's.
+    /// The command is missing or not executable: an error in the manifest, not on the node.
     #[error("{0}")]
     BadCommand(String),
-    /// The kernel, the disk or the shim refused.
+    /// A kernel, disk or shim operation failed.
     #[error("{operation}: {cause}")]
     System {
-        /// What was being done.
+        /// The operation that failed.
         operation: String,
-        /// What went wrong.
+        /// The underlying error.
         cause: String,
     },
 }
 
-/// The verbs, as CRI names them. Every verb is idempotent.
+/// The runtime operations, named as in CRI. All are idempotent.
 #[async_trait]
 pub trait Runtime: Send + Sync + 'static {
-    /// Makes the pod's surroundings and the process that holds them.
+    /// Creates the pod sandbox and starts its shim.
     async fn run_pod_sandbox(&self, config: SandboxConfig) -> Result<SandboxStatus, Error>;
-    /// Kills whatever still runs in the sandbox and ends its holder. Returns when all of it is gone.
+    /// Kills all processes in the sandbox and stops its shim. Returns once they have exited.
     async fn stop_pod_sandbox(&self, sandbox: &str) -> Result<(), Error>;
     /// Removes every trace of a stopped sandbox: files, mounts, cgroups.
     async fn remove_pod_sandbox(&self, sandbox: &str) -> Result<(), Error>;
-    /// All sandboxes, also those found after a restart of stead or of the machine.
+    /// Lists all sandboxes, including those recovered after a restart of stead or a reboot.
     async fn list_pod_sandboxes(&self) -> Result<Vec<SandboxStatus>, Error>;
-    /// One of them; `None` when there is none with this id.
+    /// Returns the status of a sandbox, or `None` if it does not exist.
     async fn pod_sandbox_status(&self, sandbox: &str) -> Result<Option<SandboxStatus>, Error> {
         Ok(self.list_pod_sandboxes().await?.into_iter().find(|status| status.config.id == sandbox))
     }
 
-    /// Makes a container.
+    /// Creates a container.
     async fn create_container(&self, sandbox: &str, config: ContainerConfig) -> Result<(), Error>;
-    /// Starts a made one.
+    /// Starts a created container.
     async fn start_container(&self, sandbox: &str, container: &str) -> Result<(), Error>;
-    /// Sends a signal to its first process; with SIGKILL to all of them.
+    /// Signals the container's main process. SIGKILL goes to all its processes.
     async fn signal_container(&self, sandbox: &str, container: &str, signal: i32) -> Result<(), Error>;
-    /// Removes an exited one (or one never started): mounts, cgroup, state. Its log stays.
+    /// Removes the mounts, cgroup and state of an exited or unstarted container. The log is kept.
     async fn remove_container(&self, sandbox: &str, container: &str) -> Result<(), Error>;
     /// All containers of a sandbox.
     async fn containers(&self, sandbox: &str) -> Result<Vec<ContainerStatus>, Error>;
 
-    /// Gives a container that is there other limits, and these annotations in place of those of the same names
-    /// (CRI's `UpdateContainerResources`). Limits that are `None` stay as they are. A limit of memory below what is
-    /// in use is refused.
+    /// Updates a container's limits and merges in the annotations (CRI's `UpdateContainerResources`). `None` limits are
+    /// unchanged. A memory limit below current usage is rejected.
     async fn update_container_resources(
         &self,
         sandbox: &str,
@@ -421,29 +417,29 @@ pub trait Runtime: Send + Sync + 'static {
         resources: Resources,
         annotations: BTreeMap<String, String>,
     ) -> Result<(), Error>;
-    /// Gives the cgroup of a whole pod other limits (CRI's `UpdatePodSandboxResources`), by the same rules.
+    /// Updates the pod cgroup's limits by the same rules as for containers (CRI's `UpdatePodSandboxResources`).
     async fn update_pod_sandbox_resources(&self, sandbox: &str, resources: Resources) -> Result<(), Error>;
-    /// Makes all sandboxes mind the time in [`fence::FILE`], which has been written. Those to come do anyway. Answers
-    /// which pods cannot, because an older stead has started them. A backend without processes has nothing to end.
+    /// Makes existing sandboxes enforce the deadline already written to [`fence::FILE`]; new ones always do. Returns
+    /// the pods whose shims are too old to do so. A no-op for backends without processes.
     async fn enforce_fence_deadline(&self) -> Result<Vec<String>, Error> {
         Ok(Vec::new())
     }
 
-    /// Gives the cgroups above those of pods their weights, in v1's unit (2 to 262144), by path: what a pod's
-    /// [`SandboxConfig::cgroup_parent`] begins with (`burstable`), and `""` for the runtime's own. That holds for those
-    /// that are there and those to come. A backend that shares nothing out has nothing to do.
+    /// Sets the CPU shares (v1 units, 2 to 262144) of existing and future parent cgroups. Keys are prefixes of
+    /// [`SandboxConfig::cgroup_parent`], such as `burstable`, or `""` for the runtime's root. A no-op for backends
+    /// without cgroups.
     async fn set_cpu_shares(&self, groups: BTreeMap<String, u64>) -> Result<(), Error> {
         let _ = groups;
         Ok(())
     }
-    /// What a pod and its containers use now (CRI's `PodSandboxStats`).
+    /// Returns the current usage of a pod and its containers (CRI's `PodSandboxStats`).
     async fn pod_sandbox_stats(&self, sandbox: &str) -> Result<PodUsage, Error>;
 
-    /// Holds all processes of a sandbox still; returns when none of them runs.
+    /// Freezes all processes of a sandbox. Returns once they are frozen.
     async fn freeze_pod_sandbox(&self, sandbox: &str) -> Result<FreezeGuard, Error>;
 
-    /// Where the containers of a sandbox write what lies in no volume, by id (CRI's `writable_layer`). A backend that
-    /// keeps nothing on disk has none.
+    /// Returns the writable layer directories by container ID (CRI's `writable_layer`). Empty for backends without disk
+    /// state.
     async fn writable_layers(&self, sandbox: &str) -> Result<BTreeMap<String, PathBuf>, Error> {
         let _ = sandbox;
         Ok(BTreeMap::new())
@@ -452,7 +448,7 @@ pub trait Runtime: Send + Sync + 'static {
     /// Runs a command inside a running container and waits for its exit code.
     async fn exec(&self, sandbox: &str, container: &str, config: ExecConfig) -> Result<i32, Error>;
 
-    /// Joins a running container: its output from now on, its input.
+    /// Attaches to a running container's stdin and further output.
     async fn attach(
         &self,
         sandbox: &str,
@@ -470,6 +466,6 @@ pub trait Runtime: Send + Sync + 'static {
         Err(Error::System { operation, cause: "this backend has no network".to_owned() })
     }
 
-    /// Hears of changes from now on.
+    /// Subscribes to sandbox change events.
     fn events(&self) -> tokio::sync::broadcast::Receiver<RuntimeEvent>;
 }

@@ -1,8 +1,7 @@
-//! The layer below every image: what containers get mounted on, and images may lack.
+//! A shared bottom layer with the mount points that images may lack.
 //!
-//! Without it these are made in every container's own layer, which copies /etc up first: six new
-//! files on the disk for each start. An image that brings its own, or hides them, is not changed by it. (Docker
-//! has an "init" layer for the same purpose.)
+//! Without it they would be created in each container's writable layer, which copies up /etc and creates six files per
+//! start. Images that provide or hide these paths are unaffected. Docker's "init" layer has the same purpose.
 
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -15,11 +14,11 @@ const NAME: &str = ".mountpoints";
 const DIRECTORIES: [&str; 5] = ["", "dev", "etc", "proc", "sys"];
 const FILES: [&str; 3] = ["etc/hostname", "etc/hosts", "etc/resolv.conf"];
 
-/// Makes the layer below `root`, the folder of all sandboxes. No sandbox's id begins with a dot.
+/// Creates the layer in `root`, the parent of all sandbox directories. Sandbox IDs never start with a dot.
 pub(crate) fn create(root: &Path) -> io::Result<()> {
     let layer = root.join(NAME);
     let set_mode = |path: &Path, mode: u32, created: io::Result<()>| {
-        // Whatever our umask is: containers see this.
+        // Set the mode regardless of the umask, because containers see it.
         created
             .and_then(|()| fs::set_permissions(path, Permissions::from_mode(mode)))
             .map_err(|e| path_error(path, &e))
@@ -33,7 +32,7 @@ pub(crate) fn create(root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The layer for the container whose folder is `container`; none when nobody made it.
+/// Returns the layer for the container directory `container`, if it exists.
 pub(crate) fn layer_for(container: &Path) -> Option<PathBuf> {
     // <root>/<sandbox>/containers/<id>
     let layer = container.ancestors().nth(3)?.join(NAME);

@@ -1,8 +1,8 @@
-//! Real containers, behind one [`crate::shim`] per pod.
+//! The runtime backend for real containers, with one [`crate::shim`] per pod.
 //!
-//! The daemon's part. It prepares folders and cgroups, starts shims, asks them, and keeps nothing that it could not
-//! find again: a new [`NativeRuntime`] over the same folders finds all sandboxes, connects to their shims, and proves
-//! of those without one that nothing of them runs.
+//! This is the daemon side. It prepares directories and cgroups, starts shims and sends them requests. All its state is
+//! recoverable: a new [`NativeRuntime`] on the same directories finds all sandboxes, reconnects to their shims, and
+//! verifies that those without a shim have no processes.
 
 mod cleanup;
 mod client;
@@ -37,32 +37,33 @@ use fork_server::ForkServer;
 use sandbox::{Sandbox, blocking, system_error};
 use shares::CpuShares;
 
-/// How many events a slow receiver may be behind before it has to look at everything.
+/// The capacity of the event channel. A receiver that lags further must relist.
 const EVENT_BACKLOG: usize = 1024;
 
-/// How long the first look at what ran before waits for shims that do not answer.
+/// The time that startup recovery waits for unresponsive shims.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often is looked whether shims are stopped: nobody tells.
+/// The interval between checks for stopped shims, for which there is no notification.
 const SHIM_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The longest path of a unix socket: `sun_path`, less its NUL (unix(7)).
 const SOCKET_PATH_LIMIT: usize = 107;
 
-/// Where things are.
+/// The paths and the shim command of the backend.
 #[derive(Clone, Debug)]
 pub struct NativeConfig {
-    /// A folder per sandbox: `DIR/pods`.
+    /// The parent of the sandbox directories: `DIR/pods`.
     pub root: PathBuf,
-    /// The shims' sockets: `/run/stead/<id>`. Short, see unix(7): with a pod's uid in it, under 108 bytes.
+    /// The directory of the shims' sockets: `/run/stead/<id>`. With a pod UID appended, the path must be under 108
+    /// bytes (unix(7)).
     pub run_dir: PathBuf,
-    /// The cgroup above all others, absolute: `/stead-<id>`.
+    /// The absolute root cgroup: `/stead-<id>`.
     pub cgroup_root: String,
-    /// What runs [`crate::shim::main`] with the arguments that are added: `["/proc/self/exe", "shim"]`.
+    /// The command that runs [`crate::shim::main`], such as `["/proc/self/exe", "shim"]`. Arguments are appended.
     pub shim_command: Vec<OsString>,
 }
 
-/// The OCI backend.
+/// The backend that runs real containers.
 pub struct NativeRuntime {
     inner: Arc<Inner>,
 }
@@ -70,10 +71,10 @@ pub struct NativeRuntime {
 struct Inner {
     config: NativeConfig,
     sandboxes: Mutex<BTreeMap<String, Arc<Sandbox>>>,
-    /// Held while a sandbox is made or removed, by its id.
+    /// Locks by sandbox ID, held during creation and removal.
     locks: Mutex<BTreeMap<String, Weak<Mutex<()>>>>,
     loaded: OnceCell<Hierarchies>,
-    /// Read while a sandbox is being made, written while shared cgroups are taken away.
+    /// Read-locked while creating a sandbox; write-locked while removing the shared cgroups.
     cgroup_tree: RwLock<()>,
     shares: CpuShares,
     shims: ForkServer,
@@ -81,7 +82,7 @@ struct Inner {
 }
 
 impl NativeRuntime {
-    /// A backend; it looks at the disk when it is first asked for something.
+    /// Creates the backend. State is loaded from disk on first use.
     #[must_use]
     pub fn new(config: NativeConfig) -> Arc<Self> {
         let inner = Inner {
@@ -97,7 +98,7 @@ impl NativeRuntime {
         Arc::new(Self { inner: Arc::new(inner) })
     }
 
-    /// Does what must not be left half done when the caller stops waiting for it.
+    /// Runs `work` in its own task, so that it completes even if the caller is cancelled.
     async fn run_to_completion<T, F>(&self, work: impl FnOnce(Arc<Inner>) -> F) -> Result<T, Error>
     where
         T: Send + 'static,
@@ -133,7 +134,7 @@ impl Inner {
         })
         .await?;
         let recovered = recovered.into_iter().map(|(dir, record)| {
-            // Its shim goes by these.
+            // Use the hierarchies that the sandbox's shim uses.
             let existing = record.hierarchies.clone().unwrap_or_else(|| hierarchies.clone().unshared());
             Arc::new(Sandbox::new(dir, record, existing, self.events.clone()))
         });
@@ -148,13 +149,13 @@ impl Inner {
                 }
             })
         });
-        // One that does not answer must not hold up the others: whoever asks for it connects again.
+        // An unresponsive shim must not block the others; the next request for it reconnects.
         let _ = tokio::time::timeout(RECOVERY_TIMEOUT, futures::future::join_all(connecting)).await;
         self.sandboxes.lock().await.extend(recovered);
         Ok(hierarchies)
     }
 
-    /// Looks after all shims for as long as somebody has this backend.
+    /// Checks all shims periodically until the backend is dropped.
     async fn monitor_shims(inner: Weak<Self>) {
         loop {
             tokio::time::sleep(SHIM_CHECK_INTERVAL).await;
@@ -164,7 +165,7 @@ impl Inner {
         }
     }
 
-    /// A sandbox that can be asked.
+    /// Returns the sandbox after connecting to its shim.
     async fn connected(self: &Arc<Self>, id: &str) -> Result<Arc<Sandbox>, Error> {
         let sandbox = self.sandbox(id).await?;
         sandbox.connect().await?;
@@ -178,7 +179,7 @@ impl Inner {
         entry.ok_or_else(|| Error::NotFound { kind: "sandbox", id: id.to_owned() })
     }
 
-    /// One at a time per sandbox.
+    /// Acquires the per-sandbox lock.
     async fn lock(&self, id: &str) -> OwnedMutexGuard<()> {
         let lock = {
             let mut locks = self.locks.lock().await;
@@ -220,7 +221,7 @@ impl Inner {
         };
         if let Err(e) = created {
             drop(keep_shared_cgroups);
-            // Somebody may have taken them away.
+            // The parent cgroups may have been removed externally.
             self.shares.invalidate();
             self.tear_down(&sandbox).await?;
             return Err(e);
@@ -230,8 +231,8 @@ impl Inner {
         Ok(status)
     }
 
-    /// Makes folders, cgroups and the shim. What may still run in the pod's cgroup ends first: there is one of each
-    /// pod.
+    /// Creates the directories, cgroups and shim. Kills leftover processes in the pod's cgroup first, so that the pod
+    /// never runs twice.
     fn create_sandbox(&self, sandbox: &Sandbox) -> Result<(), Error> {
         let Sandbox { dir, record, hierarchies, .. } = sandbox;
         let operation = || format!("making the sandbox of pod {}", sandbox.pod());
@@ -247,7 +248,7 @@ impl Inner {
             hierarchies.create_per_pod(&record.pod_cgroup())?;
             self.shares.prepare(record.pod_cgroup(), || {
                 self.shares.apply(hierarchies, &record.cgroup_root)?;
-                // Whatever all pods do, others can still begin processes.
+                // Reserve a quarter of the host's PIDs for processes outside pods.
                 hierarchies.set_pids_limit(&record.cgroup_root, host_pid_limit() / 4 * 3)?;
                 hierarchies.create(&record.shims_cgroup())
             })?;
@@ -278,7 +279,7 @@ impl Inner {
         self.tear_down(&sandbox).await
     }
 
-    /// Ends whatever runs of a sandbox, removes all traces of it and forgets it.
+    /// Kills a sandbox's processes, deletes its state and unregisters it.
     async fn tear_down(self: &Arc<Self>, sandbox: &Sandbox) -> Result<(), Error> {
         let hierarchies = self.ensure_loaded().await?.clone();
         let (tree, dir, record) = (hierarchies.clone(), sandbox.dir.clone(), sandbox.record.clone());
@@ -291,7 +292,7 @@ impl Inner {
         self.remove_shared_cgroups(hierarchies).await
     }
 
-    /// The last sandbox to go takes along what all have shared.
+    /// Removes the shared parent cgroups if no sandbox remains.
     async fn remove_shared_cgroups(&self, hierarchies: Hierarchies) -> Result<(), Error> {
         if !self.sandboxes.lock().await.is_empty() {
             return Ok(());
@@ -333,8 +334,8 @@ impl Inner {
     }
 }
 
-/// All sandboxes on disk. A record that makes no sense is of one whose making was cut short by a failure of the
-/// machine: nothing of it runs. One that cannot be read says nothing, and nobody may go on without it.
+/// Loads all sandbox records. A corrupt record is skipped: the host crashed during creation, so no process is running.
+/// Other read errors are fatal, because the sandbox's state is unknown.
 fn find_sandboxes(root: &Path) -> io::Result<Vec<(PathBuf, SandboxRecord)>> {
     fs::create_dir_all(root)?;
     let mut sandboxes = Vec::new();
@@ -352,11 +353,12 @@ fn find_sandboxes(root: &Path) -> io::Result<Vec<(PathBuf, SandboxRecord)>> {
     Ok(sandboxes)
 }
 
-/// The layers of all containers that there are below an [`NativeConfig::root`], ended ones included: what must
-/// stay when images are removed. Reads the disk alone, so it may be asked beside a running stead.
+/// Returns the layers of all containers under an [`NativeConfig::root`], including exited ones. Image removal must keep
+/// these. Only reads the disk, so it is safe while stead is running.
 ///
 /// # Errors
-/// When a folder or a container's record cannot be read.
+///
+/// Fails if a directory or a container record cannot be read.
 pub fn layers_in_use(root: &Path) -> io::Result<HashSet<PathBuf>> {
     let mut layers = HashSet::new();
     let sandboxes = match fs::read_dir(root) {
@@ -374,14 +376,14 @@ pub fn layers_in_use(root: &Path) -> io::Result<HashSet<PathBuf>> {
     Ok(layers)
 }
 
-/// Whether there is any sandbox below an [`NativeConfig::root`], running or ended: what the next start finds. Reads the
-/// disk alone, as [`layers_in_use`] does.
+/// Returns whether any running or stopped sandbox exists under an [`NativeConfig::root`]. Only reads the disk, like
+/// [`layers_in_use`].
 pub fn has_sandboxes(root: &Path) -> bool {
     let entries = fs::read_dir(root).into_iter().flatten().flatten();
     entries.map(|entry| sandbox_file(&entry.path())).any(|file| file.exists())
 }
 
-/// Removes all traces of a sandbox of which nothing runs. The record goes last: what is left of it is found
+/// Deletes a stopped sandbox's cgroups and files. The record is deleted last, so that an interrupted removal is found
 /// again.
 fn remove_sandbox_state(hierarchies: &Hierarchies, dir: &Path, record: &SandboxRecord) -> Result<(), Error> {
     let ignore_missing = |result: io::Result<()>| match result {
@@ -399,7 +401,7 @@ fn remove_sandbox_state(hierarchies: &Hierarchies, dir: &Path, record: &SandboxR
     let operation =
         || format!("removing the sandbox of pod {}/{}", record.config.namespace, record.config.name);
     remove().map_err(|e| system_error(operation(), e))?;
-    // Logs and volumes beside ours are the caller's, and keep the folder.
+    // The directory remains if it still contains the caller's logs or volumes.
     let _ = fs::remove_dir(dir);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What is kept on disk about a sandbox and its containers, and where.
+//! The on-disk records of a sandbox and its containers.
 //!
 //! ```text
 //! <root>/<sandbox>/sandbox.json                      what the daemon asked for
@@ -25,23 +25,23 @@ use crate::{ContainerConfig, SandboxConfig};
 /// Contents of `sandbox.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SandboxRecord {
-    /// As it was asked for.
+    /// The requested configuration.
     pub(crate) config: SandboxConfig,
-    /// When it was made.
+    /// The creation time.
     pub(crate) created_at: Timestamp,
-    /// The boot of the machine in which it was made: /proc/sys/kernel/random/boot_id.
+    /// The boot ID at creation, from /proc/sys/kernel/random/boot_id.
     pub(crate) boot_id: String,
     /// The runtime's own cgroup, absolute.
     pub(crate) cgroup_root: String,
-    /// Where the shim listens.
+    /// The path of the shim's socket.
     pub(crate) socket: PathBuf,
-    /// What the shim speaks: [`crate::shim::protocol::PROTOCOL`] of the stead that started it. The first did not say.
+    /// The shim's [`crate::shim::protocol::PROTOCOL`] version. Absent in records of version 1.
     #[serde(default = "first_protocol")]
     pub(crate) protocol: u32,
-    /// The machine's cgroups, so that the shim need not look for them among all mounts. Earlier steads did not say.
+    /// The host's cgroup hierarchies, so that the shim need not scan all mounts. Absent in records of older releases.
     #[serde(default)]
     pub(crate) hierarchies: Option<Hierarchies>,
-    /// What says until when the pod may run: [`crate::fence`]. Shims of earlier steads did not ask.
+    /// The deadline file of [`crate::fence`]. Absent for older shims, which do not enforce it.
     #[serde(default)]
     pub(crate) fence: Option<PathBuf>,
 }
@@ -66,7 +66,7 @@ impl SandboxRecord {
         format!("{}/shims", self.cgroup_root)
     }
 
-    /// The cgroup of its shim, for its processes alone.
+    /// Returns the cgroup that tracks this sandbox's shim processes.
     pub(crate) fn shim_cgroup(&self) -> String {
         format!("{}/{}", self.shims_cgroup(), self.config.id)
     }
@@ -75,9 +75,9 @@ impl SandboxRecord {
 /// Contents of `container.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ContainerRecord {
-    /// As it was asked for.
+    /// The requested configuration.
     pub(crate) config: ContainerConfig,
-    /// When it was made.
+    /// The creation time.
     pub(crate) created_at: Timestamp,
 }
 
@@ -86,7 +86,7 @@ pub(crate) fn sandbox_file(sandbox: &Path) -> PathBuf {
     sandbox.join("sandbox.json")
 }
 
-/// Folder of a container.
+/// Returns a container's directory.
 pub(crate) fn container_dir(sandbox: &Path, id: &str) -> PathBuf {
     sandbox.join("containers").join(id)
 }
@@ -100,13 +100,12 @@ pub(crate) fn read<T: DeserializeOwned>(file: &Path) -> io::Result<Option<T>> {
     }
 }
 
-/// Writes a record whole or not at all. It may be lost when the machine fails: then what it speaks of is gone
-/// too.
+/// Writes a record atomically without fsync. A host crash may lose it, but also ends the processes that it describes.
 pub(crate) fn write<T: Serialize>(file: &Path, record: &T) -> io::Result<()> {
     atomic_file::write_unsynced(file, &serde_json::to_vec(record)?, 0o644).map_err(|e| path_error(file, &e))
 }
 
-/// Writes a record and returns when it will be found after a failure of the machine.
+/// Writes a record atomically and syncs it to disk.
 pub(crate) fn write_durably<T: Serialize>(file: &Path, record: &T) -> io::Result<()> {
     atomic_file::write(file, &serde_json::to_vec(record)?, 0o644).map_err(|e| path_error(file, &e))
 }

@@ -1,8 +1,9 @@
-//! The default seccomp profile: what containerd and Docker allow, by the container's capabilities.
+//! The default seccomp profile: the syscalls that containerd and Docker allow, depending on the container's
+//! capabilities.
 //!
-//! Source: containerd `contrib/seccomp/seccomp_default.go`, github.com/moby/profiles `seccomp/default.json`. 32-bit
-//! programs may run, and can reach address families that `socket` refuses through `socketcall`, as there: its arguments
-//! lie where no filter looks.
+//! Source: containerd `contrib/seccomp/seccomp_default.go`, github.com/moby/profiles `seccomp/default.json`. As in
+//! those, 32-bit programs may run and can reach blocked address families through `socketcall`, whose arguments a filter
+//! cannot inspect.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ mod syscalls;
 pub(crate) use profile::profile;
 use program::{Argument, SyscallAction, Table, program};
 
-/// Namespaces that `clone` may not make without CAP_SYS_ADMIN.
+/// The namespaces that `clone` may not create without CAP_SYS_ADMIN.
 const CLONE_NAMESPACES: i32 = libc::CLONE_NEWNS
     | libc::CLONE_NEWUTS
     | libc::CLONE_NEWIPC
@@ -25,24 +26,24 @@ const CLONE_NAMESPACES: i32 = libc::CLONE_NEWNS
     | libc::CLONE_NEWNET
     | libc::CLONE_NEWCGROUP;
 
-/// `personality` values that are allowed: Linux, 32-bit uname, "tell me" and their combinations.
+/// The allowed `personality` values: PER_LINUX, PER_LINUX32, each with UNAME26, and the query value.
 const PERSONALITIES: &[u32] = &[0x0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
 
-/// Address families whose sockets are refused: AF_ALG (38), the kernel's cryptography, of no use to containers and the
-/// way in of CVE-2026-31431; and AF_VSOCK (40), which leads to the host of a virtual machine.
+/// The blocked address families: AF_ALG (38), the kernel crypto API, which containers do not need and which is the
+/// vector of CVE-2026-31431; and AF_VSOCK (40), which reaches a VM's host.
 const BLOCKED_FAMILIES: &[u32] = &[38, 40];
 
-/// How many system calls newer than this list are answered with "not implemented" instead of "not allowed":
-/// programs try new calls first and fall back on ENOSYS only.
+/// The number of syscalls beyond the known ones that return ENOSYS instead of EPERM. Programs try new syscalls first
+/// and fall back only on ENOSYS.
 const FUTURE_SYSCALLS: u32 = 64;
 
-/// A kind of machine that there is a profile for.
+/// A CPU architecture that has a profile.
 struct Architecture {
-    /// As Rust calls it.
+    /// The name in `std::env::consts::ARCH`.
     name: &'static str,
     /// `AUDIT_ARCH_…` of linux/audit.h.
     architecture: u32,
-    /// The same for the 32-bit programs that it runs as well, and the table of their calls.
+    /// The audit architecture and syscall table of the 32-bit compat ABI.
     compat: Option<(u32, &'static str)>,
 }
 
@@ -52,7 +53,7 @@ const ARCHITECTURES: &[Architecture] = &[
     Architecture { name: "riscv64", architecture: 0xc000_00f3, compat: None },
 ];
 
-/// The numbers of calls that are not simply allowed.
+/// The numbers of the conditionally allowed syscalls.
 struct ConditionalSyscalls {
     clone: u32,
     clone3: u32,
@@ -60,11 +61,11 @@ struct ConditionalSyscalls {
     socket: u32,
 }
 
-/// The filter for a container with these capabilities (`CAP_…`).
+/// Returns the filter for a container with these capabilities (`CAP_…`).
 ///
 /// # Errors
 ///
-/// A sentence, on a machine of an architecture that there is no profile for.
+/// Fails if the host's architecture has no profile.
 pub(crate) fn default_profile(capabilities: &[String]) -> Result<BpfProgram, String> {
     let host_arch = std::env::consts::ARCH;
     let arch = ARCHITECTURES.iter().find(|arch| arch.name == host_arch);
@@ -86,7 +87,7 @@ pub(crate) fn allow_only(calls: &[libc::c_long]) -> Option<BpfProgram> {
     Some(program(&[Table { architecture: arch.architecture, actions: actions.collect() }]))
 }
 
-/// For programs of the machine's own architecture.
+/// Returns the action for each native syscall.
 fn native_actions(capabilities: &[String]) -> BTreeMap<u32, SyscallAction> {
     let by_capability = syscalls::BY_CAPABILITY.iter().filter(|(name, _)| has_capability(capabilities, name));
     let calls = syscalls::ALWAYS.iter().chain(by_capability.flat_map(|(_, calls)| *calls));
@@ -100,7 +101,7 @@ fn native_actions(capabilities: &[String]) -> BTreeMap<u32, SyscallAction> {
     build_actions(calls.map(|call| number(*call)), &special, capabilities)
 }
 
-/// For the 32-bit programs whose calls are in the table.
+/// Returns the action for each 32-bit syscall in `table`.
 fn compat_actions(table: &str, capabilities: &[String]) -> BTreeMap<u32, SyscallAction> {
     let by_name: BTreeMap<&str, u32> = compat::allowed(table, |section| section == "conditional").collect();
     let number = |name| by_name.get(name).copied().unwrap_or(u32::MAX);
@@ -134,7 +135,7 @@ fn build_actions(
     let (clone, clone3) = if has_capability(capabilities, "CAP_SYS_ADMIN") {
         (SyscallAction::Allowed, SyscallAction::Allowed)
     } else {
-        // `clone3` hides its flags from a filter: it is "not there", and C libraries use `clone` instead.
+        // A filter cannot read the flags of `clone3`, so return ENOSYS and let libc fall back to `clone`.
         let namespaces = Argument::Without(CLONE_NAMESPACES.unsigned_abs());
         (SyscallAction::AllowedIf(0, namespaces), SyscallAction::NotImplemented)
     };
@@ -149,7 +150,7 @@ mod tests {
     const X86_64: u32 = ARCHITECTURES[0].architecture;
     const I386: u32 = 0x4000_0003;
 
-    /// What a call comes to for a container with these capabilities: an errno, or 0.
+    /// Returns the filter's errno for a syscall, or 0 if it is allowed.
     fn call(capabilities: &[&str], architecture: u32, number: u32, arguments: [u32; 2]) -> u32 {
         let capabilities: Vec<String> = capabilities.iter().map(|name| (*name).to_owned()).collect();
         let tables = [

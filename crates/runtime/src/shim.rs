@@ -1,9 +1,8 @@
-//! The shim: one small process per pod that holds its namespaces, makes its containers, takes their output,
-//! waits for them and writes down how they ended. It outlives the daemon and serves the next one.
+//! The shim: one small process per pod that holds its namespaces, creates and reaps its containers, collects their
+//! output and records their exits. It survives daemon restarts.
 //!
-//! One thread, one loop over poll(2), no runtime. Processes in containers make themselves what they are to be:
-//! [`worker`].
-//! What it says about a container is written to disk first. All shims are forks of one process: [`fork_server`].
+//! It is a single-threaded poll(2) loop without an async runtime. Container processes set themselves up in [`worker`].
+//! Container state is written to disk before it is reported. All shims are forked from one process: [`fork_server`].
 
 mod attach;
 pub(crate) mod channel;
@@ -58,10 +57,10 @@ use title::ProcessTitle;
 /// remaining connections are reserved for probes, hooks and control requests. This must fit released shims too.
 pub const SESSION_LIMIT: usize = server::CONNECTION_LIMIT - 56;
 
-/// The life of shims, for the argument that [`crate::oci`] gives after `shim_command`: it keeps a place in lists of
-/// processes, where each shim has the sandbox's folder and the pod's name.
+/// The shim entry point. The last argument, which [`crate::oci`] appends to `shim_command`, reserves space for each
+/// shim's process title: its sandbox directory and pod name.
 ///
-/// Call it before anything else in `main`: the process must have one thread.
+/// Call this first in `main`, while the process is single-threaded.
 #[must_use]
 pub fn main(args: &[OsString]) -> ExitCode {
     let Some(last) = args.last() else {
@@ -78,7 +77,7 @@ pub fn main(args: &[OsString]) -> ExitCode {
     }
 }
 
-/// The life of one shim.
+/// Sets up and runs one shim.
 fn run_shim(forked: ForkedShim) -> ExitCode {
     let ForkedShim { dir, record, hierarchies, empty_mounts, ready_pipe } = forked;
     let context = setup::set_up(&dir, record, hierarchies, empty_mounts);
@@ -93,7 +92,7 @@ fn run_shim(forked: ForkedShim) -> ExitCode {
     }
 }
 
-/// Writes a line into the shim's log. `eprintln` would panic when the disk is full, and take the pod along.
+/// Writes a line to the shim's log. `eprintln` would panic on a full disk, which would kill the pod.
 fn log_line(line: &str) {
     let _ = writeln!(io::stderr(), "{line}");
 }

@@ -1,4 +1,4 @@
-//! Joining running containers, and connections to what listens on a pod's loopback. Needs root and busybox-static.
+//! Tests of attach and port forwarding. Requires root and busybox-static.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -14,7 +14,7 @@ fn pipe() -> (fs::File, OwnedFd) {
     (read.into(), write)
 }
 
-/// A sandbox `a` with a running container `c.0`.
+/// Starts sandbox `a` with container `c.0`.
 async fn running(host: &TestHost, runtime: &NativeRuntime, config: ContainerConfig) {
     runtime.run_pod_sandbox(host.sandbox("a")).await.unwrap();
     runtime.create_container("a-uid", config).await.unwrap();
@@ -41,7 +41,7 @@ async fn attach_forwards_stdin_and_output_is_still_logged() {
     let attachment = runtime.attach("a-uid", "c.0", attachment).await.unwrap();
     let mut input = fs::File::from(attachment.input.unwrap());
     input.write_all(b"hello\nthe rest\n").unwrap();
-    // With the first who had it, the input ends.
+    // With `stdin_once`, stdin closes when the first client detaches.
     drop((input, attachment.exited));
     let exited = wait_exit(&*runtime, "a-uid", "c.0").await;
     assert_eq!(code(&exited), 4);
@@ -93,7 +93,7 @@ async fn port_forward_reaches_pod_loopback() {
                 loop {
                     match runtime.port_forward("a-uid", 8080).await {
                         Ok(connection) => return connection,
-                        // Until it listens.
+                        // Retry until the server listens.
                         Err(_) => tokio::task::yield_now().await,
                     }
                 }

@@ -1,4 +1,4 @@
-//! What every backend must do, over all of them.
+//! Contract tests that run against every runtime backend.
 
 use std::sync::Arc;
 

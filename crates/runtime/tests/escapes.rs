@@ -1,4 +1,4 @@
-//! What an image, a volume or a name says while a container is made reaches nothing of the machine.
+//! Tests that malicious images, volumes and names cannot reach the host during container creation.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -8,7 +8,7 @@ use runtime::{ContainerState, Mount, Runtime};
 
 use crate::common::{TestHost, state, wait_exit};
 
-/// A folder of the machine, with a file that container runtimes replace in `/dev`.
+/// Creates a host directory with a file that container runtimes replace in `/dev`.
 fn canary_dir(host: &TestHost) -> std::path::PathBuf {
     let dir = host.path("precious");
     fs::create_dir(&dir).unwrap();
@@ -47,7 +47,7 @@ async fn volume_over_root_creates_nothing_on_host() {
     let volume = host.path("volume");
     fs::create_dir(&volume).unwrap();
     symlink(&dir, volume.join("dev")).unwrap();
-    // Whatever the path looks like: it leads to the root.
+    // A symlink to the root must be rejected too.
     symlink("/", host.path("layers/base/here")).unwrap();
     let runtime = host.daemon();
     runtime.run_pod_sandbox(host.sandbox("a")).await.unwrap();
@@ -92,7 +92,7 @@ async fn host_isolation_preserves_volume_access() {
 
 #[tokio::test]
 async fn working_directory_cannot_escape_to_host() {
-    // What who makes the container has open would lead out of it (CVE-2024-21626).
+    // The worker's open descriptors could lead out of the container (CVE-2024-21626).
     let host = TestHost::new();
     let dir = canary_dir(&host);
     let runtime = host.daemon();
@@ -117,7 +117,7 @@ async fn chroot_escape_stays_in_container() {
     let host = TestHost::new();
     let runtime = host.daemon();
     runtime.run_pod_sandbox(host.sandbox("a")).await.unwrap();
-    // Its root becomes a folder that the shell is not in: then no root stops `..` on the way up from the shell's.
+    // Chroot into a directory that the shell is outside of, so that the new root does not stop `..`.
     let script = "mkdir -p /jail/bin /jail/proc && busybox cp /bin/busybox /jail/bin/ && \
                   mount -t proc proc /jail/proc && busybox chroot /jail busybox ls /proc/1/cwd/../../../../; true";
     let mut config = host.shell("c.0", script);
@@ -152,7 +152,7 @@ async fn shim_binary_is_read_only() {
     let shim = runtime.list_pod_sandboxes().await.unwrap()[0].pid.unwrap();
     let program = format!("/proc/{shim}/exe");
     let permissions = fs::metadata(&program).unwrap().permissions();
-    // To write to a program that runs is refused for another reason, by most kernels.
+    // Use chmod, because most kernels reject writes to a running binary anyway.
     let error = fs::set_permissions(&program, permissions).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::ReadOnlyFilesystem);
     runtime.remove_pod_sandbox("a-uid").await.unwrap();

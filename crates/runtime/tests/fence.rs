@@ -1,4 +1,4 @@
-//! Pods that end by themselves on a machine that nobody has heard for too long.
+//! Tests for self-fencing on a node that has lost contact.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -20,7 +20,7 @@ async fn start_sleeper(host: &TestHost, runtime: &runtime::native::NativeRuntime
     }
 }
 
-/// The file that says until when the machine's pods may run.
+/// Returns the path of the fence deadline file.
 fn fence_file(host: &TestHost) -> PathBuf {
     std::fs::create_dir_all(host.path("run")).unwrap();
     host.path("run").join(fence::FILE)
@@ -35,12 +35,12 @@ async fn shim_enforces_deadline_without_daemon() {
     let host = TestHost::new();
     let first = host.daemon();
     let pid = start_sleeper(&host, &first).await;
-    // The promise is made while the pod runs.
+    // Enable fencing while the pod is running.
     let file = fence_file(&host);
     let deadline = fence::uptime().unwrap() + Duration::from_secs(3);
     fence::write(&file, deadline).unwrap();
     assert_eq!(first.enforce_fence_deadline().await.unwrap(), Vec::<String>::new());
-    // As when the daemon is killed: nobody is there who could do it.
+    // Simulate a killed daemon, so that only the shim can enforce the deadline.
     drop(first);
     assert!(is_running(pid));
     wait_until("it is ended", || !is_running(pid)).await;
@@ -50,7 +50,7 @@ async fn shim_enforces_deadline_without_daemon() {
     let second = host.daemon();
     wait_exit(&*second, "a-uid", "c.0").await;
     second.remove_pod_sandbox("a-uid").await.unwrap();
-    // The machine is still not heard: nothing begins here.
+    // The deadline is still expired, so no new pod may start.
     let result = second.run_pod_sandbox(host.sandbox("b")).await;
     let started = result.is_ok()
         && second.create_container("b-uid", host.shell("c.0", "sleep 1000")).await.is_ok()
@@ -67,11 +67,11 @@ async fn pod_keeps_running_while_deadline_is_extended() {
     let start = fence::uptime().unwrap();
     fence::write(&file, start + Duration::from_secs(2)).unwrap();
     let pid = start_sleeper(&host, &runtime).await;
-    // It is heard; the shim finds out when the first time is over.
+    // Extend the deadline; the shim rereads it when the first one expires.
     fence::write(&file, start + Duration::from_secs(1000)).unwrap();
     wait_until("the first time is over", || fence::uptime().unwrap() > start + Duration::from_secs(3)).await;
     assert!(is_running(pid));
-    // Nobody promises anything any more.
+    // Disable fencing.
     std::fs::remove_file(&file).unwrap();
     assert_eq!(runtime.enforce_fence_deadline().await.unwrap(), Vec::<String>::new());
     assert!(is_running(pid));

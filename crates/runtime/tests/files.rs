@@ -1,4 +1,4 @@
-//! What containers find in their file system, and what becomes of what they write. Needs root and busybox-static.
+//! Tests of container file systems and mounts. Needs root and busybox-static.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -150,7 +150,7 @@ async fn unprivileged_container_has_default_mounts() {
         .map(|line| {
             let (left, right) = line.split_once(" - ").unwrap();
             let fields: Vec<&str> = left.split(' ').collect();
-            // Nobody is told of what is mounted here, and nobody tells it.
+            // No optional fields: every mount has private propagation.
             assert_eq!(fields.len(), 6, "{line}");
             (fields[4], format!("{} {}", right.split(' ').next().unwrap(), fields[5]))
         })

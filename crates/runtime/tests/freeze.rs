@@ -1,4 +1,4 @@
-//! Pods that are held still, and whoever holds them.
+//! Tests for freezing and thawing pods.
 
 use std::fs;
 
@@ -8,7 +8,7 @@ use crate::common::{TestHost, wait_exit, wait_until};
 
 const COUNT: &str = "i=0; while true; do i=$((i+1)); echo $i > /flag/now; done";
 
-/// How far the container has counted.
+/// Returns the container's current counter value.
 fn counter(host: &TestHost) -> String {
     fs::read_to_string(host.path("flag/now")).unwrap_or_default()
 }
@@ -38,7 +38,7 @@ async fn frozen_pod_writes_nothing_until_thawed() {
     let second_guard = runtime.freeze_pod_sandbox("a-uid").await.unwrap();
     let before = counter(&host);
     drop(frozen);
-    // The shim answers, and one of the two still holds the pod.
+    // The shim still responds, and the second guard keeps the pod frozen.
     assert_eq!(runtime.containers("a-uid").await.unwrap().len(), 1);
     assert_eq!(counter(&host), before);
     drop(second_guard);
@@ -52,7 +52,7 @@ async fn frozen_pod_thaws_on_daemon_exit_and_on_stop() {
     let first = host.daemon();
     start_counter(&host, &first).await;
     let frozen = first.freeze_pod_sandbox("a-uid").await.unwrap();
-    // As when the daemon is killed: its connections end.
+    // Simulate a killed daemon by closing its connections.
     drop((frozen, first));
     wait_for_progress(&host).await;
     let second = host.daemon();

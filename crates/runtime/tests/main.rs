@@ -1,4 +1,4 @@
-//! The runtime from outside: real containers, and what becomes of them. One program: built and linked once.
+//! Integration tests of the runtime with real containers. They share one binary, so it is built and linked once.
 
 mod attach;
 mod backends;

@@ -1,4 +1,4 @@
-//! Images as volumes, and who sees what is mounted below a volume. Needs root and busybox-static.
+//! Tests of image volumes and mount propagation. Needs root and busybox-static.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -35,7 +35,7 @@ async fn image_volumes_support_sub_paths_and_are_read_only_noexec() {
     runtime.remove_pod_sandbox("a-uid").await.unwrap();
 }
 
-/// Something that is mounted for a test.
+/// A mount that is unmounted on drop.
 struct MountGuard(PathBuf);
 
 impl MountGuard {
@@ -44,7 +44,7 @@ impl MountGuard {
         Self(path)
     }
 
-    /// A folder whose mounts are told to others.
+    /// Creates a bind mount with shared propagation.
     fn shared(path: PathBuf) -> Self {
         fs::create_dir_all(path.join("below")).unwrap();
         mount_bind(&path, &path).unwrap();

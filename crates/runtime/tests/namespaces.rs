@@ -1,5 +1,4 @@
-//! What containers share with each other and with the machine, and profiles of their own. Needs root and
-//! busybox-static.
+//! Tests of namespace sharing and custom seccomp profiles. Needs root and busybox-static.
 
 use std::fs;
 
@@ -10,14 +9,14 @@ use crate::common::{TestHost, code, wait_exit, wait_until};
 
 const FOREVER: &str = "while true; do sleep 1000; done";
 
-/// Makes and starts a container in a sandbox that is there.
+/// Creates and starts a container in the existing sandbox.
 async fn start(runtime: &NativeRuntime, config: ContainerConfig) {
     let id = config.id.clone();
     runtime.create_container("a-uid", config).await.unwrap();
     runtime.start_container("a-uid", &id).await.unwrap();
 }
 
-/// Runs a container to its end in a sandbox that is there; what it said.
+/// Runs a container to completion in the existing sandbox and returns its output.
 async fn output_in_sandbox(host: &TestHost, runtime: &NativeRuntime, config: ContainerConfig) -> String {
     let id = config.id.clone();
     start(runtime, config).await;
@@ -31,12 +30,12 @@ fn sandbox_with_pid_mode(host: &TestHost, pid_namespace: PidNamespaceMode) -> Sa
     SandboxConfig { pid_namespace, ..host.sandbox("a") }
 }
 
-/// A command that waits for long, and that no other test on this machine runs.
+/// Returns a long sleep command that is unique among tests on this host.
 fn sleeper(seconds: u32) -> String {
     format!("sleep {seconds}.{}", std::process::id())
 }
 
-/// Processes of the machine by their command line, without those that end.
+/// Returns the PIDs of host processes with this command line, excluding exiting ones.
 fn processes(command: &str) -> Vec<i32> {
     let expected = command.replace(' ', "\0") + "\0";
     let entries = fs::read_dir("/proc").unwrap().flatten();
@@ -53,7 +52,7 @@ async fn containers_in_shared_pid_namespace_see_each_other_and_exit_independentl
     let host = TestHost::new();
     let runtime = host.daemon();
     runtime.run_pod_sandbox(sandbox_with_pid_mode(&host, PidNamespaceMode::Pod)).await.unwrap();
-    // What it leaves behind is nobody's zombie, and ends with it.
+    // The orphaned child must die with the container and leave no zombie.
     let child = sleeper(4711);
     start(&runtime, host.shell("c.0", &format!("({child} &); {FOREVER}"))).await;
     wait_until("its child runs", || processes(&child).len() == 1).await;

@@ -1,4 +1,4 @@
-//! Real containers: what they may and may not do. Needs root and busybox-static.
+//! Tests of the behaviour and confinement of real containers. Needs root and busybox-static.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -77,7 +77,7 @@ async fn an_exited_container_has_no_processes() {
     let runtime = host.daemon();
     running(&host, &runtime, "sleep 1000 & sleep 1000 & exit 0").await;
     wait_exit(&*runtime, "a-uid", "c.0").await;
-    // Not in every hierarchy has it a group.
+    // The container has a cgroup in only some hierarchies.
     let groups = host.cgroups().into_iter().map(|dir| dir.join("burstable/poda-uid/c-c.0"));
     let groups: Vec<_> = groups.filter(|dir| dir.exists()).collect();
     assert!(!groups.is_empty());
@@ -240,7 +240,7 @@ async fn devices_and_sysctls_are_restricted() {
     assert_eq!(output, "Operation not permitted\n\nnull is open\n0\nsysctl is read-only\n0\n0\n");
 }
 
-/// A program of 32-bit x86 that writes `32` and ends: its ELF header, one segment, code, text.
+/// Builds a 32-bit x86 binary that prints `32` and exits: ELF header, one segment, code and data.
 #[cfg(target_arch = "x86_64")]
 fn i386_binary() -> Vec<u8> {
     const HEADERS: u32 = 52 + 32;
@@ -428,7 +428,7 @@ async fn abandoned_exec_is_killed() {
     .unwrap();
     assert_eq!(&greeting, b"begun\n");
     caller.abort();
-    // The pipe ends when the process does.
+    // The pipe reaches EOF when the process exits.
     let rest = tokio::task::spawn_blocking(move || out.read_to_end(&mut Vec::new()).unwrap()).await.unwrap();
     assert_eq!(rest, 0);
     runtime.remove_pod_sandbox("a-uid").await.unwrap();
@@ -450,7 +450,7 @@ async fn no_descriptors_leak_into_containers_or_pile_up_in_the_shim() {
     let runtime = host.daemon();
     let many: Vec<_> = (0..300).map(|_| fs::File::open("/dev/null").unwrap()).collect();
     running(&host, &runtime, &format!("ls /proc/self/fd | wc -l; {FOREVER}")).await;
-    // 0, 1, 2, and the folder that ls reads.
+    // Descriptors 0, 1 and 2, plus the directory that ls reads.
     wait_until("the container has looked", || host.log("c.0") == "4\n").await;
     drop(many);
     let shim = runtime.list_pod_sandboxes().await.unwrap()[0].pid.unwrap();

@@ -1,4 +1,4 @@
-//! Daemons and shims that die, and what the next daemon finds.
+//! Tests of recovery after daemon and shim crashes.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -47,7 +47,7 @@ async fn new_daemon_recovers_running_pods() {
     second.remove_pod_sandbox("a-uid").await.unwrap();
 }
 
-/// Who has forked a process, while that one runs.
+/// Returns the parent PID of a running process.
 fn parent(pid: u32) -> u32 {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
     stat.rsplit_once(") ").unwrap().1.split(' ').nth(1).unwrap().parse().unwrap()
@@ -156,7 +156,7 @@ async fn containers_are_exited_after_reboot() {
     let first = host.daemon();
     let shim = running(&host, &first, FOREVER).await;
     drop(first);
-    // A reboot, as far as the daemon can see one: no shim, and another boot id.
+    // Simulate a reboot: no shim and a different boot ID.
     kill(shim, Signal::KILL);
     let file = host.path("pods/a-uid/sandbox.json");
     let record = fs::read_to_string(&file).unwrap();
@@ -177,7 +177,7 @@ async fn container_unknown_to_shim_is_discarded() {
     let first = host.daemon();
     running(&host, &first, FOREVER).await;
     drop(first);
-    // A daemon that died after it wrote the record, before it asked the shim.
+    // Simulate a daemon that crashed after writing the record but before the request to the shim.
     let containers = host.path("pods/a-uid/containers");
     fs::create_dir(containers.join("half.0")).unwrap();
     let record = fs::read_to_string(containers.join("c.0/container.json")).unwrap();
@@ -223,7 +223,7 @@ async fn shim_survives_invalid_request() {
     let host = TestHost::new();
     let runtime = host.daemon();
     let shim = running(&host, &runtime, FOREVER).await;
-    // What a daemon of another version might send: the shim hangs up, and goes on.
+    // Send an invalid request, as another version might. The shim closes the connection and keeps running.
     let mut socket = std::os::unix::net::UnixStream::connect(host.path("run/a-uid.sock")).unwrap();
     socket.write_all(b"\x04\0\0\0{{{{").unwrap();
     assert_eq!(socket.read(&mut [0]).unwrap(), 0);
@@ -237,7 +237,7 @@ async fn missing_reply_is_an_error_and_kills_nothing() {
     let host = TestHost::new();
     let runtime = host.daemon();
     running(&host, &runtime, FOREVER).await;
-    // Somebody else answers at the shim's address, and hangs up on everybody.
+    // Replace the shim's socket with a listener that closes the connection.
     let address = host.path("run/a-uid.sock");
     fs::rename(&address, host.path("run/aside")).unwrap();
     let other = std::os::unix::net::UnixListener::bind(&address).unwrap();
@@ -257,7 +257,7 @@ async fn unreachable_shim_does_not_block_others() {
     let shim = running(&host, &first, FOREVER).await;
     first.run_pod_sandbox(host.sandbox("b")).await.unwrap();
     drop(first);
-    // A link to itself: connecting fails, for a reason that says nothing about the shim.
+    // A symlink loop makes connecting fail for a reason unrelated to the shim.
     let address = host.path("run/a-uid.sock");
     fs::rename(&address, host.path("run/aside")).unwrap();
     std::os::unix::fs::symlink("a-uid.sock", &address).unwrap();
@@ -286,7 +286,7 @@ async fn v1_shim_is_supported_and_newer_shim_is_left_running() {
     drop(first);
     let file = host.path("pods/a-uid/sandbox.json");
     let record = fs::read_to_string(&file).unwrap();
-    // The first did not say which protocol it spoke.
+    // Version 1 records have no protocol field.
     let set_protocol = |protocol: Option<u32>| {
         let mut record: serde_json::Value = serde_json::from_str(&record).unwrap();
         let fields = record.as_object_mut().unwrap();
@@ -318,7 +318,7 @@ async fn pod_with_corrupt_record_is_killed_before_recreation() {
     let first = host.daemon();
     let shim = running(&host, &first, FOREVER).await;
     drop(first);
-    // As after a failure of the machine that has cut it short.
+    // Simulate a record truncated by a host crash.
     let file = host.path("pods/a-uid/sandbox.json");
     fs::write(&file, "").unwrap();
     let second = host.daemon();
@@ -328,7 +328,7 @@ async fn pod_with_corrupt_record_is_killed_before_recreation() {
     assert_ne!(created.pid, Some(shim));
     assert_eq!(processes(&host), "");
     second.remove_pod_sandbox("a-uid").await.unwrap();
-    // What cannot even be read may be of a pod that runs.
+    // An unreadable record may belong to a running pod.
     fs::create_dir_all(&file).unwrap();
     assert!(host.daemon().list_pod_sandboxes().await.is_err());
     fs::remove_dir(&file).unwrap();
@@ -347,7 +347,7 @@ async fn stopped_shim_is_resumed_without_affecting_containers() {
     runtime.remove_pod_sandbox("a-uid").await.unwrap();
 }
 
-/// A file system of its own, full at will.
+/// A small tmpfs that the test can fill.
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
@@ -378,7 +378,7 @@ async fn full_disk_neither_kills_pods_nor_blocks_removal() {
     let shim = running(&host, &runtime, FOREVER).await;
     runtime.create_container("a-uid", host.shell("other.0", "exit 7")).await.unwrap();
     disk.fill();
-    // Neither that it runs can be recorded, nor how it ended.
+    // Neither the start nor the exit can be recorded.
     runtime.start_container("a-uid", "other.0").await.unwrap();
     assert_eq!(code(&wait_exit(&*runtime, "a-uid", "other.0").await), 7);
     assert!(!host.path("pods/a-uid/containers/other.0/exit.json").exists());

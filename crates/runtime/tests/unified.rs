@@ -1,6 +1,5 @@
-//! Other tests again, on a machine that has cgroup version 2 only, as far as processes can see: in a mount namespace
-//! where nothing else is mounted at /sys/fs/cgroup. Controllers may all belong to version 1, so limits are left out;
-//! devices are not.
+//! Reruns other tests in a mount namespace with only cgroup v2 at /sys/fs/cgroup. Tests of limits are skipped, because
+//! the controllers may all be bound to v1; device tests are included.
 
 use std::process::Command;
 

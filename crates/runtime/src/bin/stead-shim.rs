@@ -1,4 +1,4 @@
-//! The shim alone, as this crate's tests start it. stead itself starts its own binary again.
+//! A standalone shim binary for this crate's tests. In production, stead re-executes its own binary.
 
 use std::process::ExitCode;
 

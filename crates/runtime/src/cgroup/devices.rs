@@ -1,6 +1,6 @@
-//! Which devices a container may open: runc's default list (`libcontainer/specconv`, AllowedDevices).
+//! The device allowlist for containers: runc's defaults (`libcontainer/specconv`, AllowedDevices).
 //!
-//! Version 1 takes lines of text, version 2 a BPF program; both are made from [`ALLOWED`].
+//! cgroup v1 takes text rules and v2 a BPF program; both are generated from [`ALLOWED`].
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -11,7 +11,7 @@ use std::path::Path;
 use super::{Hierarchies, path_error};
 use crate::Device;
 
-/// Character devices that may be read and written: major, and minor if not all of them.
+/// The allowed character devices, as (major, minor). `None` matches any minor.
 const ALLOWED: [(u32, Option<u32>); 10] = [
     (1, Some(3)),    // null
     (1, Some(5)),    // zero
@@ -26,8 +26,8 @@ const ALLOWED: [(u32, Option<u32>); 10] = [
 ];
 
 impl Hierarchies {
-    /// Closes all devices but the usual ones and `blocks` to the group at `path`. Nodes may still be made: a node
-    /// alone opens nothing.
+    /// Denies the cgroup at `path` all devices except the defaults and `blocks`. mknod stays allowed, because a device
+    /// node alone grants no access.
     pub(crate) fn restrict_devices(&self, path: &str, blocks: &[Device]) -> io::Result<()> {
         let blocks = blocks.iter().map(BlockDevice::from_device).collect::<io::Result<Vec<_>>>()?;
         if self.unified() {
@@ -68,7 +68,7 @@ fn restrict_v1(dir: &Path, blocks: &[BlockDevice]) -> io::Result<()> {
         format!("b {major}:{minor} {}", if *read_only { "rm" } else { "rwm" })
     });
     let mut rules = ["c *:* m", "b *:* m"].map(str::to_owned).into_iter().chain(defaults).chain(blocks);
-    // One rule a write.
+    // The kernel accepts one rule per write.
     let allow = |mut file: File| rules.try_for_each(|rule| file.write_all(rule.as_bytes()));
     File::create(&allowed).and_then(allow).map_err(|e| path_error(&allowed, &e))
 }
@@ -94,8 +94,8 @@ const TYPE_CHAR: u32 = 2; // BPF_DEVCG_DEV_CHAR
 const ACCESS_MKNOD: u32 = 1; // BPF_DEVCG_ACC_MKNOD
 const ACCESS_WRITE: u32 = 4; // BPF_DEVCG_ACC_WRITE
 
-/// The rules as a program of type BPF_PROG_TYPE_CGROUP_DEVICE. Its context (r1) is `bpf_cgroup_dev_ctx`:
-/// access above type, major, minor, 32 bits each.
+/// Compiles the rules into a BPF_PROG_TYPE_CGROUP_DEVICE program. Its context (r1) is `bpf_cgroup_dev_ctx`, with three
+/// 32-bit fields: `access << 16 | type`, major and minor.
 fn program(blocks: &[BlockDevice]) -> Vec<u64> {
     let mut code = vec![
         insn(LDX_W, 2, 1, 0, 0),
@@ -135,7 +135,7 @@ fn program(blocks: &[BlockDevice]) -> Vec<u64> {
     code
 }
 
-/// The two forms of bpf(2) that no safe library at hand offers.
+/// Wrappers for the two bpf(2) commands that no safe dependency provides.
 #[allow(unsafe_code)]
 mod bpf {
     use std::io;
@@ -168,7 +168,7 @@ mod bpf {
         attach_flags: u32,
     }
 
-    /// Loads `program` and lets it decide for the cgroup `group`, as long as that exists.
+    /// Loads `program` and attaches it to the cgroup for the cgroup's lifetime.
     pub(super) fn attach(group: BorrowedFd<'_>, program: &[u64]) -> io::Result<()> {
         let license = c"Apache-2.0";
         let load = Load {

@@ -1,4 +1,4 @@
-//! Holding all processes of a group still, and letting them go on.
+//! Freezing and thawing cgroups.
 
 use std::fs;
 use std::io;
@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use super::{Hierarchies, path_error};
 
 impl Hierarchies {
-    /// Begins to hold the processes of `path` and of all groups below it, or lets them go on. The freezer of version 2
-    /// is taken wherever that is mounted, also without controllers: frozen processes can be killed there.
+    /// Starts freezing, or thaws, `path` and its descendants. Prefers the v2 freezer whenever v2 is mounted, even
+    /// without controllers, because it allows killing frozen processes.
     pub(crate) fn freeze(&self, path: &str, frozen: bool) -> io::Result<()> {
         let write = |file: &Path, value: &str| fs::write(file, value).map_err(|e| path_error(file, &e));
         if let Some(file) =
@@ -21,11 +21,11 @@ impl Hierarchies {
         write(&dir.join("freezer.state"), if frozen { "FROZEN" } else { "THAWED" })
     }
 
-    /// Waits until none of the processes runs any more.
+    /// Waits until all processes are frozen.
     ///
     /// # Errors
     ///
-    /// When one of them still does after `timeout`: it waits for a disk, say.
+    /// Fails after `timeout`, for example if a process is blocked on disk I/O.
     pub(crate) fn wait_frozen(&self, path: &str, timeout: Duration) -> io::Result<()> {
         let deadline = Instant::now() + timeout;
         let mut backoff = Duration::from_micros(100);
@@ -34,7 +34,7 @@ impl Hierarchies {
                 let message = format!("its processes do not stand still within {} s", timeout.as_secs());
                 return Err(io::Error::new(io::ErrorKind::TimedOut, message));
             }
-            // Only version 2 tells when they do.
+            // Poll, because only v2 has a notification.
             std::thread::sleep(backoff);
             backoff = (backoff * 2).min(Duration::from_millis(10));
         }
@@ -61,7 +61,7 @@ mod tests {
 
     use super::*;
 
-    /// The processor time of a process, in ticks.
+    /// Returns a process's CPU time in clock ticks.
     fn cpu_ticks(pid: u32) -> u64 {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
         let fields: Vec<&str> = stat.rsplit_once(')').unwrap().1.split_whitespace().collect();
@@ -98,7 +98,7 @@ mod tests {
             version.freeze(&path, true).unwrap();
             version.wait_frozen(&path, Duration::from_secs(10)).unwrap();
             let frozen = cpu_ticks(child.id());
-            // Another process gets as far as a clock tick meanwhile, and this one does not.
+            // Spin for one clock tick; the frozen child must not advance.
             let own_ticks = cpu_ticks(std::process::id());
             while cpu_ticks(std::process::id()) == own_ticks {}
             assert_eq!(cpu_ticks(child.id()), frozen);

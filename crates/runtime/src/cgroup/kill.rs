@@ -1,4 +1,4 @@
-//! Ending all that runs in a group, and proof that it ended.
+//! Kills all processes of a cgroup and verifies that they have exited.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,13 +12,12 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use super::{Hierarchies, path_error};
 
-/// How many dying processes are waited for at a time, a descriptor each: a container may have more processes than
-/// its shim may open files. When these are dead the rest are looked at again.
+/// The number of killed processes to wait for at a time, with one pidfd each. A container may have more processes than
+/// the shim's open file limit, so the rest are listed again afterwards.
 const MAX_PIDFDS: usize = 64;
 
 impl Hierarchies {
-    /// The processes of `path` and of the groups below it. Those that are dead but not yet waited for are not
-    /// among them.
+    /// Returns the PIDs in `path` and its descendants, excluding zombies.
     pub(crate) fn processes(&self, path: &str) -> io::Result<BTreeSet<i32>> {
         let mut pids = BTreeSet::new();
         for dir in self.mounts().map(|mount| super::cgroup_dir(mount, path)) {
@@ -27,8 +26,8 @@ impl Hierarchies {
         Ok(pids)
     }
 
-    /// Kills everything in `path` and below, and hands out what tells when they are dead; of many processes, when
-    /// some of them are. Nothing comes back only when nothing is left.
+    /// Kills all processes in `path` and its descendants, and returns pidfds for up to `MAX_PIDFDS` of them. An empty
+    /// result means that none remain.
     pub(crate) fn kill(&self, path: &str) -> io::Result<Vec<OwnedFd>> {
         // One write kills all of them at once, also those that are just being forked.
         if let Some(dir) = self.v2_dir(path) {
@@ -36,7 +35,7 @@ impl Hierarchies {
         }
         let mut alive = Vec::new();
         for pid in self.processes(path)? {
-            // A pid of 0 is a process outside our pid namespace, which is none of ours.
+            // PID 0 denotes an unrelated process outside this PID namespace.
             let Some(pid) = Pid::from_raw(pid) else { continue };
             match pidfd_open(pid, PidfdFlags::empty()) {
                 Ok(fd) => {
@@ -52,11 +51,11 @@ impl Hierarchies {
         Ok(alive)
     }
 
-    /// Kills everything in `path` and below and returns when nothing of it runs.
+    /// Kills all processes in `path` and its descendants and waits for them to exit.
     ///
     /// # Errors
     ///
-    /// When something is still alive after `timeout` (a process in an uninterruptible wait).
+    /// Fails if a process is still alive after `timeout`, as in uninterruptible sleep.
     pub(crate) fn kill_and_wait(&self, path: &str, timeout: Duration) -> io::Result<()> {
         let deadline = Instant::now() + timeout;
         loop {
@@ -109,7 +108,7 @@ mod tests {
     fn many_processes_are_killed_with_few_descriptors() {
         let hierarchies = Hierarchies::detect().unwrap();
         if hierarchies.unified() {
-            // Version 2 kills all at once: none is left that would have to be watched.
+            // cgroup v2 kills all processes at once, which leaves none to wait for.
             return;
         }
         let hierarchies = Hierarchies { v2: None, ..hierarchies };

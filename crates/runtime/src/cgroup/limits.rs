@@ -1,4 +1,4 @@
-//! Limits and counters.
+//! cgroup resource limits and OOM counters.
 
 use std::fs;
 use std::io;
@@ -9,8 +9,8 @@ use super::{Hierarchies, path_error};
 use crate::Resources;
 
 impl Hierarchies {
-    /// Writes `limits` to the group at `path`, in which processes run. Memory that is in use is not taken away: version
-    /// 1 refuses that itself, and version 2 would kill for it.
+    /// Updates the limits of a cgroup with running processes. Rejects a memory limit below current usage: v1 would
+    /// reject it too, and v2 would OOM-kill.
     pub(crate) fn update(&self, path: &str, limits: &Resources) -> io::Result<()> {
         if let Some(limit) = limits.memory_limit.and_then(|limit| u64::try_from(limit).ok()) {
             let used = self.usage(path)?.memory_working_set;
@@ -35,7 +35,7 @@ impl Hierarchies {
         }
     }
 
-    /// Gives the group at `path` its weight among those beside it, if there is such a group.
+    /// Sets the CPU shares of the cgroup at `path`, if it exists.
     pub(crate) fn set_cpu_shares(&self, path: &str, shares: u64) -> io::Result<()> {
         match self.apply(path, &Resources { cpu_shares: Some(shares), ..Resources::default() }) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -43,7 +43,7 @@ impl Hierarchies {
         }
     }
 
-    /// Bounds how many processes the group at `path` and those below it have together, where cgroups count them.
+    /// Sets `pids.max` of the cgroup at `path`, if the pids controller is available.
     pub(crate) fn set_pids_limit(&self, path: &str, limit: i64) -> io::Result<()> {
         let dir = if self.unified() { self.v2_dir(path) } else { self.v1_dir("pids", path) };
         dir.map_or(Ok(()), |dir| write_if_exists(&dir.join("pids.max"), &limit.to_string()))
@@ -68,9 +68,9 @@ impl Hierarchies {
         }
     }
 
-    /// Makes the kernel, when it kills one process of the group at `path` for memory, kill all: a database without one
-    /// of its processes is worse than none. For containers, as the kubelet does (`memory.oom.group`), and not for pods,
-    /// whose other containers are to live. Version 1 has no such thing.
+    /// Sets `memory.oom.group`, so that an OOM kill takes all processes: a database that has lost one is worse than a
+    /// stopped one. Like the kubelet, this applies to containers, not pods, whose other containers should survive.
+    /// cgroup v1 has no equivalent.
     pub(crate) fn enable_oom_group(&self, path: &str) -> io::Result<()> {
         match self.v2_dir(path).filter(|_| self.unified()) {
             Some(dir) => write_if_exists(&dir.join("memory.oom.group"), "1"),
@@ -78,7 +78,7 @@ impl Hierarchies {
         }
     }
 
-    /// How many processes of the group the kernel has killed for memory.
+    /// Returns the cgroup's OOM kill count.
     pub(crate) fn oom_kills(&self, path: &str) -> u64 {
         let file = if self.unified() {
             self.v2_dir(path).map(|dir| dir.join("memory.events"))
@@ -93,17 +93,18 @@ impl Hierarchies {
     }
 }
 
-/// How many processes and threads there could be on the machine when that was first asked.
+/// Returns the host's limit on processes and threads, cached on first use.
 pub fn host_pid_limit() -> i64 {
     static LIMIT: OnceLock<i64> = OnceLock::new();
     let read =
         |name: &str| fs::read_to_string(Path::new("/proc/sys/kernel").join(name)).ok()?.trim().parse().ok();
-    // What every kernel has at the least.
+    // Fall back to the kernel's default.
     *LIMIT.get_or_init(|| ["pid_max", "threads-max"].into_iter().filter_map(read).min().unwrap_or(32_768))
 }
 
-/// Memory, and memory and swap together: no swap, as containerd does. The second file is there only with swap
-/// accounting; the kernel refuses whatever would make it the lesser of the two.
+/// Sets the memory and memory+swap limits to the same value, which disables swap as containerd does. The second file
+/// exists only with swap accounting. Order matters, because the kernel rejects a memory+swap limit below the memory
+/// limit.
 fn apply_v1_memory(dir: &Path, limit: i64) -> io::Result<()> {
     let files = ["memory.limit_in_bytes", "memory.memsw.limit_in_bytes"].map(|file| dir.join(file));
     let Ok(memsw) = fs::read_to_string(&files[1]) else { return write(&files[0], &limit.to_string()) };
@@ -130,9 +131,9 @@ fn apply_v2(dir: &Path, limits: &Resources) -> io::Result<()> {
     Ok(())
 }
 
-/// v1's shares (2 to 262144) as v2's weight (1 to 10000), so that one processor (1024) is the 100 that the kernel gives
-/// every other group: `ConvertCPUSharesToCgroupV2Value` of opencontainers/cgroups, since runc 1.3.2 and crun 1.23. The
-/// straight line of KEP-2254, before that, made it 39.
+/// Converts v1 shares (2 to 262144) to a v2 weight (1 to 10000), so that one CPU (1024) maps to the default weight of
+/// 100: `ConvertCPUSharesToCgroupV2Value` of opencontainers/cgroups, since runc 1.3.2 and crun 1.23. The earlier linear
+/// formula of KEP-2254 gave 39.
 #[expect(clippy::cast_sign_loss, reason = "a power is positive")]
 fn weight(shares: u64) -> u64 {
     match u32::try_from(shares) {
@@ -207,7 +208,7 @@ mod tests {
     fn v1_limits_reach_the_kernel() {
         let hierarchies = Hierarchies::detect().unwrap();
         if hierarchies.unified() {
-            // The kernel has no v1 files to read back; the v2 test above speaks for such a machine.
+            // There are no v1 files to read; the v2 test above covers such hosts.
             return;
         }
         let path = format!("/stead-limits-test-{}", std::process::id());

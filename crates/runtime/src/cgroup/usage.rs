@@ -1,4 +1,4 @@
-//! What the processes of a group use, as cAdvisor counts it for upstream's kubelet.
+//! cgroup resource usage, computed as cAdvisor does for the kubelet.
 
 use std::fs;
 use std::io;
@@ -8,7 +8,7 @@ use super::{Hierarchies, path_error};
 use crate::Usage;
 
 impl Hierarchies {
-    /// What the group at `path` uses, with all groups below it.
+    /// Returns the usage of the cgroup at `path`, including its descendants.
     pub(crate) fn usage(&self, path: &str) -> io::Result<Usage> {
         if self.unified() {
             let dir = self.v2_dir(path).ok_or_else(|| not_mounted("unified"))?;
@@ -29,7 +29,7 @@ impl Hierarchies {
 }
 
 fn usage_v2(dir: &Path) -> io::Result<Usage> {
-    // Without a controller its files are not there, and nothing is counted.
+    // A disabled controller has no files; report zero.
     let optional = |file: &str| match read_u64(&dir.join(file)) {
         Err(e) if e.kind() == io::ErrorKind::NotFound && dir.exists() => Ok(0),
         other => other,
@@ -56,7 +56,7 @@ fn read_u64(file: &Path) -> io::Result<u64> {
     read(file)?.trim().parse().map_err(|e| path_error(file, &io::Error::other(e)))
 }
 
-/// The number behind `name` in a list of them; 0 when it is not there.
+/// Returns the value of `name` in a stat file, or 0 if it is absent.
 fn stat_value(list: &str, name: &str) -> u64 {
     let line = list.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     line.and_then(|value| value.trim().parse().ok()).unwrap_or(0)

@@ -1,4 +1,4 @@
-//! Making sure that dead shims have left nothing running.
+//! Cleans up the processes and records of dead shims.
 
 use std::fs;
 use std::io;
@@ -11,19 +11,19 @@ use crate::cgroup::Hierarchies;
 use crate::record::{self, ContainerRecord, SandboxRecord};
 use crate::{ContainerState, Error};
 
-/// How long killed processes may take to be gone.
+/// The time to wait for killed processes to exit.
 pub(super) const KILL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// 128 + SIGKILL.
 const SIGKILL_EXIT_CODE: i32 = 137;
 
-/// The boot that the machine is in.
+/// Returns the kernel's boot ID.
 pub(super) fn boot_id() -> io::Result<String> {
     Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
 }
 
-/// Kills whatever a sandbox has left running and proves that it is gone; then, and only then, writes down
-/// that its containers have ended, as far as the shim has not.
+/// Kills a sandbox's remaining processes and verifies that they have exited. Only then records the container exits that
+/// the shim did not.
 pub(super) fn clean_up_dead_sandbox(
     hierarchies: &Hierarchies,
     dir: &Path,
@@ -49,9 +49,9 @@ pub(super) fn clean_up_dead_sandbox(
 
 /// Kills the pod and its shim and returns when neither runs.
 pub(super) fn kill_processes(hierarchies: &Hierarchies, record: &SandboxRecord) -> Result<(), Error> {
-    // It may have been held still when its shim died.
+    // The pod may have been frozen when its shim died.
     let _ = hierarchies.freeze(&record.pod_cgroup(), false);
-    // The shim first: it could fork.
+    // Kill the shim first, because it could fork.
     for cgroup in [record.shim_cgroup(), record.pod_cgroup()] {
         hierarchies.kill_and_wait(&cgroup, KILL_TIMEOUT).map_err(|e| Error::System {
             operation: format!(
@@ -85,7 +85,7 @@ fn record_killed(container_dir: &Path, cause: &str) -> io::Result<()> {
     record::write_durably(&exit, &state)
 }
 
-/// The containers that have a folder.
+/// Returns the sorted IDs of the containers that have a directory.
 pub(super) fn container_ids(dir: &Path) -> Vec<String> {
     let entries = fs::read_dir(dir.join("containers")).into_iter().flatten().flatten();
     let mut ids: Vec<String> = entries.filter_map(|e| e.file_name().into_string().ok()).collect();
@@ -93,12 +93,12 @@ pub(super) fn container_ids(dir: &Path) -> Vec<String> {
     ids
 }
 
-/// A container's record, if it is whole.
+/// Returns a container's record, if it is intact.
 pub(super) fn container_record(dir: &Path, id: &str) -> Option<ContainerRecord> {
     record::read(&record::container_dir(dir, id).join("container.json")).ok().flatten()
 }
 
-/// How a container has ended, if it has.
+/// Returns a container's exit record, if it has exited.
 pub(super) fn exit_record(dir: &Path, id: &str) -> io::Result<Option<ContainerState>> {
     record::read(&record::container_dir(dir, id).join("exit.json"))
 }

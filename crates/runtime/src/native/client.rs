@@ -1,4 +1,4 @@
-//! Talking to a shim.
+//! The client side of the shim protocol.
 
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
@@ -17,21 +17,21 @@ use tokio::net::UnixStream;
 use crate::shim::channel::receive;
 use crate::shim::protocol::{Reply, Request, STDIO, decode, encode};
 
-/// How long a shim may take to answer what it answers by itself. Making a container takes some 10 ms.
+/// The timeout for requests that depend only on the shim. Creating a container takes about 10 ms.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How much is read at once.
+/// The read buffer size, in bytes.
 const READ_SIZE: usize = 16 << 10;
 
-/// Why there is no reply.
+/// The cause of a failed shim request.
 #[derive(Debug)]
 pub(super) enum RequestError {
-    /// Nobody listens there.
+    /// No process is listening on the socket.
     NoListener,
-    /// The connection ended. That happens when a shim dies, but proves nothing: one of another version may
-    /// not understand us.
+    /// The connection was closed. This does not prove that the shim died: a shim of another version may have rejected
+    /// the request.
     Closed,
-    /// Something else.
+    /// Any other I/O error.
     Other(io::Error),
 }
 
@@ -55,17 +55,17 @@ impl From<io::Error> for RequestError {
     }
 }
 
-/// A shim's process, by a descriptor that tells when it is dead (pidfd_open(2)).
+/// A shim process, tracked by a pidfd (pidfd_open(2)).
 #[derive(Clone)]
 pub(super) struct Process {
-    /// Its number.
+    /// The PID.
     pub(super) pid: u32,
-    /// The descriptor.
+    /// The pidfd.
     pub(super) fd: Arc<OwnedFd>,
 }
 
 impl Process {
-    /// The one of these processes that leads a session, as shims do; `None` when none does or it is dead.
+    /// Returns the session leader among `pids`, which is the shim, or `None` if there is no live one.
     pub(super) fn session_leader(pids: &BTreeSet<i32>) -> io::Result<Option<Self>> {
         let is_leader = |pid: &Pid| getsid(Some(*pid)).is_ok_and(|session| session == *pid);
         let Some(pid) = pids.iter().filter_map(|pid| Pid::from_raw(*pid)).find(is_leader) else {
@@ -82,19 +82,19 @@ impl Process {
         Ok(Self { pid: pid.as_raw_nonzero().get().unsigned_abs(), fd: Arc::new(fd) })
     }
 
-    /// Whether it is stopped: proc_pid_stat(5), the field behind the name.
+    /// Returns whether the process is stopped, from the state field of proc_pid_stat(5).
     pub(super) fn is_stopped(&self) -> bool {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid)).unwrap_or_default();
         let state = stat.rsplit_once(") ").map(|(_, rest)| rest.as_bytes()[0]);
         matches!(state, Some(b'T' | b't'))
     }
 
-    /// Lets it go on when it is stopped.
+    /// Resumes the process with SIGCONT.
     pub(super) fn resume(&self) -> io::Result<()> {
         Ok(pidfd_send_signal(&*self.fd, Signal::CONT)?)
     }
 
-    /// Whether it is dead, or dies within `timeout`.
+    /// Returns whether the process has exited or exits within `timeout`.
     pub(super) async fn exits_within(&self, timeout: Duration) -> bool {
         let fd = Arc::clone(&self.fd);
         let waited = tokio::task::spawn_blocking(move || {
@@ -112,12 +112,12 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// Connects.
+    /// Connects to a shim's socket.
     pub(super) async fn connect(socket: &Path) -> Result<Self, RequestError> {
         Ok(Self { stream: UnixStream::connect(socket).await?, buffer: Vec::new() })
     }
 
-    /// The shim's process. While we are connected to it, its number cannot be another's.
+    /// Returns the peer process. Its PID cannot be reused while the connection is open.
     pub(super) fn process(&self) -> io::Result<Process> {
         let unknown = || io::Error::other("the shim's process cannot be known from here");
         let pid = self.stream.peer_cred()?.pid().and_then(Pid::from_raw).ok_or_else(unknown)?;
@@ -144,7 +144,7 @@ impl Client {
         Ok(self.stream.write_all(&bytes[sent..]).await?)
     }
 
-    /// The next reply, however long it takes, with the descriptor that came with it.
+    /// Receives the next reply and its descriptor, without a timeout.
     pub(super) async fn receive_with_fd(&mut self) -> Result<(Reply, Option<OwnedFd>), RequestError> {
         let mut fd = None;
         loop {
@@ -162,7 +162,7 @@ impl Client {
         }
     }
 
-    /// The next reply, however long it takes.
+    /// Receives the next reply, without a timeout.
     pub(super) async fn receive(&mut self) -> Result<Reply, RequestError> {
         loop {
             if let Some(reply) = decode(&mut self.buffer)? {
@@ -176,7 +176,7 @@ impl Client {
     }
 }
 
-/// Asks, and waits for the answer as long as a healthy shim may take.
+/// Sends a request and waits for the reply, with a timeout.
 pub(super) async fn call(socket: &Path, request: &Request) -> Result<Reply, RequestError> {
     let exchange = async {
         let mut client = Client::connect(socket).await?;

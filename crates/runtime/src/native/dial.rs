@@ -1,4 +1,4 @@
-//! Connections into a pod's network, made where its loopback is.
+//! Connects to loopback ports inside a pod's network namespace.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
@@ -12,11 +12,11 @@ use tokio::sync::oneshot;
 use super::sandbox::system_error;
 use crate::Error;
 
-/// How long a connection may take to come about: it never leaves the machine.
+/// The timeout for a loopback connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Connects to `port` on the loopback of the network namespace that the process of this pidfd is in. A thread of its
-/// own goes there, and does not come back: one of the runtime's would carry others into that namespace.
+/// Connects to a loopback port in the network namespace of the pidfd's process. Uses a dedicated thread, because a
+/// tokio thread would run other tasks in that namespace.
 pub(super) async fn loopback(process: Arc<OwnedFd>, port: u16) -> Result<TcpStream, Error> {
     let operation = || format!("connecting to port {port} of the pod");
     let (sender, receiver) = oneshot::channel();
@@ -30,7 +30,7 @@ pub(super) async fn loopback(process: Arc<OwnedFd>, port: u16) -> Result<TcpStre
     connected.map_err(|e| system_error(operation(), e))
 }
 
-/// By IPv4, and when nobody listens there by IPv6, as upstream has it. The first failure is told.
+/// Connects over IPv4, then IPv6, as upstream does. Returns the first error if both fail.
 fn connect(port: u16) -> io::Result<TcpStream> {
     let dial = |address: SocketAddr| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT);
     dial((Ipv4Addr::LOCALHOST, port).into())

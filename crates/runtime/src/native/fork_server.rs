@@ -1,7 +1,8 @@
-//! Starting shims: [`crate::shim::main`] is one process that forks for each pod, so that none has to load the program.
+//! Starts shims through a fork server: [`crate::shim::main`] forks once per pod, which avoids loading the binary each
+//! time.
 //!
-//! It is started with the first pod, and anew when somebody has killed it; the shims do not need it. It ends when this
-//! process does.
+//! The server starts with the first pod, is restarted if killed, and exits with this process. Running shims do not
+//! depend on it.
 
 use std::ffi::OsString;
 use std::io::{self, Read};
@@ -18,20 +19,19 @@ use crate::Error;
 use crate::shim::protocol::{ForkRequest, ShimError};
 use crate::shim::{ReadOnlyBinary, channel};
 
-/// How often a shim is asked for: whom it was asked of may just have been killed.
+/// The number of attempts to start a shim, since the server may just have been killed.
 const MAX_ATTEMPTS: usize = 3;
 
-/// Room for the words that differ in the command lines of shims, besides the folder of all sandboxes: an id, a
-/// namespace and a name.
+/// The command line space reserved for a shim's ID, namespace and name, in addition to the sandbox root.
 const TITLE_BYTES: usize = 512;
 
-/// Who starts shims.
+/// A handle to the process that forks shims.
 #[derive(Default)]
 pub(super) struct ForkServer(Mutex<Option<ServerProcess>>);
 
 struct ServerProcess {
     process: Child,
-    /// Its end is the server's.
+    /// The request socket. Closing it stops the server.
     socket: Option<OwnedFd>,
 }
 
@@ -56,7 +56,7 @@ impl ForkServer {
         }
     }
 
-    /// What the shim says when it is ready or has failed; nothing when it, or the server, was killed.
+    /// Requests a shim and returns its startup response, which is empty if the shim or the server was killed.
     fn request_shim(&self, command: &[OsString], dir: &Path, request: &[u8]) -> io::Result<Vec<u8>> {
         let (response, write_end) = pipe_with(PipeFlags::CLOEXEC)?;
         {
@@ -70,12 +70,12 @@ impl ForkServer {
             };
             let sent = running.socket.as_ref().map(|socket| channel::send(socket, request, Some(&write_end)));
             if let Some(Err(e)) = sent {
-                // It is ending, which is waited for: the next attempt starts another one.
+                // The server is exiting. Dropping it waits for that, and the next attempt starts a new one.
                 *server = None;
                 return Err(e);
             }
         }
-        // Ours must be closed for the end to be seen.
+        // Close this copy of the write end so that the read sees EOF.
         drop(write_end);
         let mut bytes = Vec::new();
         std::fs::File::from(response).read_to_end(&mut bytes)?;
@@ -100,7 +100,7 @@ impl ServerProcess {
             .stdin(child_socket)
             .stdout(Stdio::null())
             .stderr(Stdio::inherit())
-            // What a terminal tells stead is not for shims.
+            // Keep terminal signals for stead from reaching the shims.
             .process_group(0)
             .spawn()?;
         Ok(Self { process, socket: Some(socket) })
@@ -114,7 +114,7 @@ impl ServerProcess {
 impl Drop for ServerProcess {
     fn drop(&mut self) {
         self.socket = None;
-        // It hears that at once.
+        // The server exits as soon as the socket closes.
         let _ = self.process.wait();
     }
 }

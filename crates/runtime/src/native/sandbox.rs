@@ -1,4 +1,4 @@
-//! One sandbox, as the daemon sees it: what it asked for, and a shim to talk to while there is one.
+//! The daemon's view of one sandbox: its requested configuration and the connection to its shim.
 
 mod freeze;
 mod health;
@@ -22,38 +22,38 @@ use crate::{
     ContainerConfig, ContainerState, ContainerStatus, Error, PodUsage, Resources, RuntimeEvent, SandboxStatus,
 };
 
-/// How long a shim that has closed a connection may take to be dead, if that is why.
+/// The time to wait for a shim to exit after it has closed a connection.
 const SHIM_EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A sandbox.
 pub(super) struct Sandbox {
-    /// Its folder.
+    /// The sandbox directory.
     pub(super) dir: PathBuf,
-    /// What is on disk about it.
+    /// The on-disk record.
     pub(super) record: SandboxRecord,
     pub(super) hierarchies: Hierarchies,
-    /// True while the shim is listened to, and once it is buried. Held while it is being looked for.
+    /// True while subscribed to the shim, and after cleanup. Locked while connecting.
     connected: tokio::sync::Mutex<bool>,
-    /// The shim's process; nothing once its end is proven.
+    /// The shim's process; `None` once its exit is verified.
     shim: Mutex<Option<Process>>,
-    /// Held while the shim's end is being proven; true once it is.
+    /// Locked during cleanup after the shim's exit; true once that is complete.
     cleaned_up: tokio::sync::Mutex<bool>,
     containers: Mutex<BTreeMap<String, ContainerRecord>>,
     events: broadcast::Sender<RuntimeEvent>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // What is guarded is replaced whole: a panic elsewhere leaves it as it was.
+    // Guarded values are replaced as a whole, so a panic cannot leave them inconsistent.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// An error of the machine.
+/// Builds an `Error::System`.
 #[expect(clippy::needless_pass_by_value, reason = "errors come by value, out of map_err")]
 pub(super) fn system_error(operation: impl Into<String>, cause: impl ToString) -> Error {
     Error::System { operation: operation.into(), cause: cause.to_string() }
 }
 
-/// Runs what waits for the disk or the kernel where it may.
+/// Runs blocking work on tokio's blocking thread pool.
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
@@ -64,7 +64,7 @@ pub(super) async fn blocking<T: Send + 'static>(
 }
 
 impl Sandbox {
-    /// A sandbox whose shim is not known yet.
+    /// Creates a handle that is not yet connected to a shim.
     pub(super) fn new(
         dir: PathBuf,
         record: SandboxRecord,
@@ -83,19 +83,19 @@ impl Sandbox {
         }
     }
 
-    /// Its id.
+    /// Returns the sandbox ID.
     pub(super) fn id(&self) -> &str {
         &self.record.config.id
     }
 
-    /// As the caller is told.
+    /// Returns the sandbox's status.
     pub(super) fn status(&self) -> SandboxStatus {
         let pid = lock(&self.shim).as_ref().map(|shim| shim.pid);
         SandboxStatus { config: self.record.config.clone(), pid, created_at: self.record.created_at }
     }
 
-    /// Finds the shim and listens to it; or finds that there is none, and makes sure that nothing runs. To be
-    /// called before anything is asked: what failed before is tried again.
+    /// Subscribes to the shim, or cleans up the sandbox if the shim has exited. Call this before every request, so that
+    /// earlier failures are retried.
     pub(super) async fn connect(self: &Arc<Self>) -> Result<(), Error> {
         let mut connected = self.connected.lock().await;
         if *connected {
@@ -119,8 +119,7 @@ impl Sandbox {
         Ok(())
     }
 
-    /// Looks for the shim's process. From then on it is known whether the pod lives, however long the shim itself takes
-    /// to say anything.
+    /// Finds the shim's process through its cgroup, so that liveness is known even if the shim does not respond.
     pub(super) async fn find_shim(&self) -> Result<(), Error> {
         let (hierarchies, cgroup) = (self.hierarchies.clone(), self.record.shim_cgroup());
         let leader = blocking(move || {
@@ -131,7 +130,7 @@ impl Sandbox {
         Ok(())
     }
 
-    /// Whether the shim is dead, where it did not answer: a connection that failed proves nothing.
+    /// Returns whether an unresponsive shim has exited. A failed connection does not prove that.
     async fn has_shim_exited(&self) -> Result<bool, Error> {
         if !self.is_alive() {
             self.find_shim().await?;
@@ -146,7 +145,7 @@ impl Sandbox {
         Ok(client)
     }
 
-    /// Passes on what the shim tells, until it dies.
+    /// Forwards the shim's notifications until it exits.
     fn forward_events(self: &Arc<Self>, mut client: Client) {
         let sandbox = Arc::downgrade(self);
         tokio::spawn(async move {
@@ -163,7 +162,7 @@ impl Sandbox {
                     Err(e) => {
                         tracing::error!(sandbox = sandbox.id(), "{e}");
                         *sandbox.connected.lock().await = false;
-                        // Who hears it asks, and that connects again.
+                        // Subscribers then query the sandbox, which reconnects.
                         return sandbox.notify();
                     }
                 }
@@ -171,13 +170,13 @@ impl Sandbox {
         });
     }
 
-    /// The subscription has ended: the shim is dead and buried (`None`), or there is another one.
+    /// Renews a closed subscription. If the shim has exited, cleans up and returns `None`.
     async fn resubscribe(&self) -> Result<Option<Client>, Error> {
         if self.is_dead().await {
             return self.clean_up().await.map(|()| None);
         }
         let subscription = self.subscribe().await;
-        // Something may have changed between the two.
+        // A change may have been missed between the subscriptions.
         self.notify();
         subscription.map(Some).map_err(|e| system_error(format!("listening to pod {}", self.pod()), e))
     }
@@ -196,7 +195,7 @@ impl Sandbox {
     }
 
     fn notify(&self) {
-        // Nobody may be listening.
+        // There may be no subscribers.
         let _ = self.events.send(RuntimeEvent { sandbox: self.id().to_owned() });
     }
 
@@ -207,7 +206,7 @@ impl Sandbox {
         *lock(&self.containers) = records.collect();
     }
 
-    /// Drops containers that the shim was never told of: a daemon died in the middle of making them.
+    /// Removes containers unknown to the shim, left by a daemon that crashed while creating them.
     async fn discard_orphans(&self) -> Result<(), Error> {
         let known = self.states().await?;
         let unknown: Vec<String> =
@@ -218,11 +217,11 @@ impl Sandbox {
         Ok(())
     }
 
-    /// Proves that nothing of the sandbox runs, records it, and tells.
+    /// Kills any remaining processes, records the exits and notifies subscribers.
     async fn clean_up(&self) -> Result<(), Error> {
         let mut cleaned_up = self.cleaned_up.lock().await;
         if *cleaned_up {
-            // What is on disk may be being removed already.
+            // Do not touch the files again: removal may be in progress.
             return Ok(());
         }
         let (hierarchies, dir, record) = (self.hierarchies.clone(), self.dir.clone(), self.record.clone());
@@ -237,7 +236,7 @@ impl Sandbox {
         lock(&self.shim).is_some()
     }
 
-    /// Asks the shim; `None` when there is none any more.
+    /// Sends a request to the shim. Returns `None` if the shim has exited.
     async fn call_shim(&self, request: &Request) -> Result<Option<Reply>, Error> {
         if !self.is_alive() {
             return Ok(None);
@@ -258,14 +257,14 @@ impl Sandbox {
         system_error(format!("using the sandbox of pod {}", self.pod()), "it has ended")
     }
 
-    /// Ends the sandbox and returns when nothing of it runs.
+    /// Stops the sandbox and waits for all its processes to exit.
     pub(super) async fn stop(&self) -> Result<(), Error> {
         if let Err(e) = self.call_shim(&Request::Stop).await {
-            // It is killed, then.
+            // The cleanup below kills the shim instead.
             tracing::warn!(sandbox = self.id(), "{e}");
         }
         match self.clean_up().await {
-            // How its containers ended can wait for room on the disk; that they are gone is what was asked for.
+            // The processes are gone, as requested. Writing the exit records can wait for free disk space.
             Err(e) if self.has_no_processes().await? => {
                 tracing::warn!(sandbox = self.id(), "{e}");
                 Ok(())
@@ -274,7 +273,7 @@ impl Sandbox {
         }
     }
 
-    /// Whether there is no process of it, nor of its shim.
+    /// Returns whether the pod's and the shim's cgroups are both empty.
     async fn has_no_processes(&self) -> Result<bool, Error> {
         let (hierarchies, record) = (self.hierarchies.clone(), self.record.clone());
         blocking(move || {
@@ -287,7 +286,7 @@ impl Sandbox {
         .await
     }
 
-    /// Makes a container.
+    /// Creates a container.
     pub(super) async fn create(&self, config: ContainerConfig) -> Result<(), Error> {
         let id = config.id.clone();
         let same_config = lock(&self.containers).get(&id).map(|record| record.config == config);
@@ -354,7 +353,7 @@ impl Sandbox {
         self.discard(id).await
     }
 
-    /// Gives a container other limits, and remembers them.
+    /// Updates and persists a container's limits.
     pub(super) async fn update(
         &self,
         id: &str,
@@ -380,7 +379,7 @@ impl Sandbox {
         Ok(())
     }
 
-    /// Gives the whole pod other limits.
+    /// Updates the pod cgroup's limits.
     pub(super) async fn update_pod(&self, resources: Resources) -> Result<(), Error> {
         let (hierarchies, cgroup) = (self.hierarchies.clone(), self.record.pod_cgroup());
         let operation = format!("resizing pod {}", self.pod());
@@ -388,7 +387,7 @@ impl Sandbox {
             .await
     }
 
-    /// What it and its running containers use.
+    /// Returns the usage of the pod and its running containers.
     pub(super) async fn usage(&self) -> Result<PodUsage, Error> {
         let states = self.states().await?;
         let running = states.into_iter().filter(|(_, s)| matches!(s, ContainerState::Running { .. }));
@@ -397,7 +396,7 @@ impl Sandbox {
         let operation = format!("counting what pod {} uses", self.pod());
         blocking(move || {
             let pod = hierarchies.usage(&pod_cgroup).map_err(|e| system_error(operation, e))?;
-            // One that has ended since has no figures any more.
+            // Skip containers that have exited in the meantime.
             let per_container =
                 cgroups.into_iter().filter_map(|(path, id)| Some((id, hierarchies.usage(&path).ok()?)));
             Ok(PodUsage { pod, containers: per_container.collect() })
@@ -405,7 +404,8 @@ impl Sandbox {
         .await
     }
 
-    /// Whether it minds the fence, or nothing of it runs. Shims look at the file whenever they are asked something.
+    /// Returns whether the shim enforces the fence deadline or has exited. Any request makes a shim reread the deadline
+    /// file.
     pub(super) async fn enforce_fence_deadline(self: &Arc<Self>) -> bool {
         if self.connect().await.is_err() {
             return false;
@@ -413,13 +413,13 @@ impl Sandbox {
         !self.is_alive() || (self.record.fence.is_some() && self.call_shim(&Request::State).await.is_ok())
     }
 
-    /// Where its containers write.
+    /// Returns each container's writable layer directory.
     pub(super) fn writable_layers(&self) -> BTreeMap<String, PathBuf> {
         let containers = lock(&self.containers);
         containers.keys().map(|id| (id.clone(), container_dir(&self.dir, id).join("upper"))).collect()
     }
 
-    /// All containers.
+    /// Returns the statuses of all containers.
     pub(super) async fn statuses(&self) -> Result<Vec<ContainerStatus>, Error> {
         let states = self.states().await?;
         let containers = lock(&self.containers);
@@ -433,9 +433,9 @@ impl Sandbox {
         Ok(known.collect())
     }
 
-    /// What the shim says, or, when it is gone, what is on disk.
+    /// Returns the container states from the shim, or from disk if it has exited.
     async fn states(&self) -> Result<BTreeMap<String, ContainerState>, Error> {
-        // It is told of none that is not known here.
+        // The shim has no containers that the daemon does not know.
         if lock(&self.containers).is_empty() {
             return Ok(BTreeMap::new());
         }
@@ -459,7 +459,7 @@ impl Sandbox {
         }
     }
 
-    /// Removes what is on disk and in cgroups of a container of which nothing runs.
+    /// Removes a stopped container's files and cgroups.
     async fn discard(&self, id: &str) -> Result<(), Error> {
         let (hierarchies, cgroup) = (self.hierarchies.clone(), self.record.container_cgroup(id));
         let dir = container_dir(&self.dir, id);
@@ -477,7 +477,7 @@ impl Sandbox {
     }
 }
 
-/// Makes what a container needs before the shim hears of it.
+/// Creates a container's directories, record and cgroup before the request to the shim.
 fn prepare(
     hierarchies: &Hierarchies,
     cgroup: &str,
@@ -489,7 +489,7 @@ fn prepare(
         for part in ["upper", "work"] {
             fs::create_dir_all(dir.join(part))?;
         }
-        // The root folder of the container: everybody may look into it.
+        // This becomes the container's root directory, which must be world-readable.
         let permissions = std::os::unix::fs::PermissionsExt::from_mode(0o755);
         fs::set_permissions(dir.join("upper"), permissions)?;
         if let Some(logs) = config.log_path.parent() {

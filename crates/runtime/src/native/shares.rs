@@ -1,4 +1,4 @@
-//! What the cgroups weigh that sandboxes share: see [`crate::Runtime::set_cpu_shares`].
+//! CPU shares of the parent cgroups of pods: see [`crate::Runtime::set_cpu_shares`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -6,12 +6,12 @@ use std::sync::{Mutex, PoisonError};
 
 use crate::cgroup::Hierarchies;
 
-/// By path below the runtime's own cgroup, in v1's unit. They are kept for cgroups yet to come: those go with the last
-/// sandbox, and come back with the next one.
+/// CPU shares in v1 units, by path under the runtime's cgroup. They are kept in memory because the cgroups are removed
+/// with the last sandbox and recreated with the next.
 #[derive(Default)]
 pub(super) struct CpuShares {
     groups: Mutex<BTreeMap<String, u64>>,
-    /// The groups of pods that are there with all that goes with them.
+    /// The parent cgroups that are fully set up.
     initialized: Mutex<BTreeSet<String>>,
 }
 
@@ -20,7 +20,7 @@ impl CpuShares {
         *self.groups.lock().unwrap_or_else(PoisonError::into_inner) = groups;
     }
 
-    /// Does what the first pod needs in the group that this pod's is in.
+    /// Runs `work` unless the parent of this pod cgroup is already set up.
     pub(super) fn prepare(&self, mut pod: String, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let initialized = || self.initialized.lock().unwrap_or_else(PoisonError::into_inner);
         pod.truncate(pod.rfind('/').unwrap_or_default());
@@ -31,14 +31,14 @@ impl CpuShares {
         Ok(())
     }
 
-    /// What pods have in common may be gone.
+    /// Marks all parent cgroups as uninitialized, because they may have been removed.
     pub(super) fn invalidate(&self) {
         self.initialized.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    /// Gives those cgroups their weights that are there.
+    /// Applies the shares to the cgroups that exist.
     pub(super) fn apply(&self, hierarchies: &Hierarchies, root: &str) -> io::Result<()> {
-        // Held until that is done, so that who reads them last also writes last.
+        // Hold the lock while writing, so that the newest values are written last.
         let groups = self.groups.lock().unwrap_or_else(PoisonError::into_inner);
         groups.iter().try_for_each(|(group, shares)| match group.as_str() {
             "" => hierarchies.set_cpu_shares(root, *shares),

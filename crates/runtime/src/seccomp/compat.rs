@@ -1,12 +1,12 @@
-//! The system calls of 32-bit programs, which have numbers of their own: the tables beside this file.
+//! Syscall number tables for the 32-bit ABIs.
 
-/// The table of 32-bit x86, for machines of 64 bits that run its programs.
+/// The syscall table of 32-bit x86.
 pub(super) const X86: &str = include_str!("x86.txt");
-/// That of 32-bit ARM.
+/// The syscall table of 32-bit ARM.
 pub(super) const ARM: &str = include_str!("arm.txt");
 
-/// The calls of a table with their names and numbers: those that are allowed to every container and to who has the
-/// capabilities (`CAP_…`).
+/// Returns the names and numbers of the syscalls that are always allowed or in a section (`CAP_…`) that
+/// `includes_section` accepts.
 pub(super) fn allowed(
     table: &str,
     includes_section: impl Fn(&str) -> bool,

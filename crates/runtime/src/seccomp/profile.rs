@@ -1,9 +1,9 @@
-//! Profiles from files (`seccompProfile.type: Localhost`), in OCI's format: `LinuxSeccomp` of the runtime
-//! specification, as libseccomp reads it.
+//! Compiles `Localhost` seccomp profiles in the OCI runtime specification's `LinuxSeccomp` format, with libseccomp's
+//! semantics.
 //!
-//! A filter of ours knows two answers, a profile any number of them. The kernel asks all filters and takes the
-//! strictest answer, so a profile becomes one filter that lets pass what any rule speaks of, and one more for each
-//! answer that is no permission.
+//! Each compiled filter has only two actions, but a profile can have many. The kernel runs all filters and takes the
+//! strictest result, so a profile becomes one filter that allows everything matched by any rule, plus one for each
+//! action other than allow.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use seccompiler::{BpfProgram, TargetArch, compile_from_json};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// As much of OCI's `LinuxSeccomp` as says what is allowed.
+/// The supported subset of OCI's `LinuxSeccomp`.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Profile {
@@ -78,11 +78,11 @@ enum Operator {
     MaskedEq,
 }
 
-/// The filters that do what the profile says, in the order of their installation.
+/// Compiles a profile into filters, in installation order.
 ///
 /// # Errors
 ///
-/// A sentence that says what is wrong with the profile.
+/// Fails if the profile is invalid or unsupported.
 pub(crate) fn profile(text: &str) -> Result<Vec<BpfProgram>, String> {
     let profile: Profile =
         serde_json::from_str(text).map_err(|e| format!("the seccomp profile is not in OCI's format: {e}"))?;
@@ -111,7 +111,7 @@ pub(crate) fn profile(text: &str) -> Result<Vec<BpfProgram>, String> {
     Ok(filters)
 }
 
-/// Which names are system calls of this machine: libseccomp passes over the others, and so do we.
+/// A cache of which syscall names exist on this architecture. Unknown names are skipped, as in libseccomp.
 struct KnownSyscalls {
     arch: TargetArch,
     names: BTreeMap<String, bool>,
@@ -129,7 +129,7 @@ impl KnownSyscalls {
     }
 }
 
-/// What a filter matches: by system call, the conditions of which one must hold; none at all means always.
+/// The syscalls that a filter matches, either always or if any one set of conditions holds.
 #[derive(Default)]
 struct Rules {
     always: BTreeSet<String>,
@@ -144,7 +144,7 @@ impl Rules {
             return;
         }
         let indices: BTreeSet<usize> = conditions.iter().map(|condition| condition.index).collect();
-        // Conditions on one argument that stand twice are alternatives (runc's `matchCall`).
+        // Several conditions on the same argument are alternatives (runc's `matchCall`).
         if indices.len() < conditions.len() {
             let alternatives = conditions.iter().map(|c| (name.to_owned(), vec![condition(c)]));
             self.conditional.extend(alternatives);

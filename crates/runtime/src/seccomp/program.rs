@@ -1,50 +1,50 @@
-//! Answers to system calls as one BPF program for seccomp(2).
+//! Compiles per-syscall actions into one BPF program for seccomp(2).
 //!
-//! The kernel runs through the program for each call that there is whenever a container starts, to remember which are
-//! always allowed (`seccomp_cache_prepare`), and for the others whenever they are made. It compiles the program each
-//! time, too. So it is a binary search, in which calls that follow each other and have the same answer count as one.
+//! At each container start the kernel compiles the program and evaluates it for every syscall, to cache those that are
+//! always allowed (`seccomp_cache_prepare`). Others are evaluated on each call. The program is therefore a binary
+//! search over ranges of consecutive syscalls with the same action.
 
 use std::collections::BTreeMap;
 
 use libc::{BPF_ABS, BPF_JA, BPF_JEQ, BPF_JGE, BPF_JMP, BPF_JSET, BPF_K, BPF_LD, BPF_RET, BPF_W};
 use seccompiler::{BpfProgram, sock_filter};
 
-/// Where `struct seccomp_data` has the number of the call, whose numbers these are, and the arguments.
+/// The offsets of the syscall number, architecture and arguments in `struct seccomp_data`.
 const NUMBER: u32 = 0;
 const ARCHITECTURE: u32 = 4;
 const ARGUMENTS: u32 = 16;
 
-/// What a program hears that makes a system call.
+/// The filter's action for a syscall.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum SyscallAction {
-    /// The call is made.
+    /// Allow the syscall.
     Allowed,
-    /// "Function not implemented": programs then try an older call.
+    /// Return ENOSYS, so that programs fall back to an older syscall.
     NotImplemented,
-    /// The call is made if the lower half of this argument is as it should be.
+    /// Allow the syscall if the low 32 bits of this argument meet the condition.
     AllowedIf(u32, Argument),
 }
 
-/// What an argument has to be.
+/// A condition on a syscall argument.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Argument {
-    /// One of these.
+    /// Equals one of these values.
     OneOf(&'static [u32]),
-    /// None of these.
+    /// Equals none of these values.
     NoneOf(&'static [u32]),
     /// Without any of these bits.
     Without(u32),
 }
 
-/// The answers for programs of one architecture. What is not in it is not permitted.
+/// The actions for one architecture. Unlisted syscalls return EPERM.
 pub(super) struct Table {
     /// `AUDIT_ARCH_…` of linux/audit.h.
     pub(super) architecture: u32,
-    /// By number.
+    /// The actions by syscall number.
     pub(super) actions: BTreeMap<u32, SyscallAction>,
 }
 
-/// The program. Whoever calls the kernel as another architecture than these is killed.
+/// Builds the program. A syscall from an unlisted architecture kills the process.
 pub(super) fn program(tables: &[Table]) -> BpfProgram {
     let mut code = vec![load(ARCHITECTURE)];
     for table in tables {
@@ -59,17 +59,17 @@ pub(super) fn program(tables: &[Table]) -> BpfProgram {
 
 fn section(actions: &BTreeMap<u32, SyscallAction>) -> Vec<sock_filter> {
     let mut code = ReverseAssembler::default();
-    // Its first comparison is written last.
+    // The first comparison of the search is emitted last.
     code.search(&to_ranges(actions));
     code.0.push(load(NUMBER));
     code.0.reverse();
     code.0
 }
 
-/// Calls that follow each other and have the same answer, by the first of them. Without one they are not permitted.
+/// A range of consecutive syscalls, as its first number and its action. `None` means EPERM.
 type SyscallRange<'a> = (u32, Option<&'a SyscallAction>);
 
-/// The rows of all numbers that there are.
+/// Partitions all syscall numbers into ranges.
 fn to_ranges(actions: &BTreeMap<u32, SyscallAction>) -> Vec<SyscallRange<'_>> {
     let mut ranges: Vec<SyscallRange<'_>> = vec![(0, None)];
     for (number, action) in actions {
@@ -82,12 +82,12 @@ fn to_ranges(actions: &BTreeMap<u32, SyscallAction>) -> Vec<SyscallRange<'_>> {
     ranges
 }
 
-/// Code that is written from its end, since jumps only go forward. Places in it are counted from there.
+/// Assembles code in reverse, because BPF only jumps forward. Positions count from the end.
 #[derive(Default)]
 struct ReverseAssembler(Vec<sock_filter>);
 
 impl ReverseAssembler {
-    /// A binary search among the rows; answers with where it begins.
+    /// Emits a binary search over the ranges and returns its position.
     fn search(&mut self, ranges: &[SyscallRange<'_>]) -> usize {
         if let [(_, action)] = ranges {
             return self.emit_action(*action);
@@ -98,7 +98,7 @@ impl ReverseAssembler {
         self.prepend([jump(BPF_JGE, high[0].0, if_high, if_low)])
     }
 
-    /// Where a call gets its answer. One that does not look at arguments stands once.
+    /// Emits an action and returns its position. Unconditional returns are reused.
     fn emit_action(&mut self, action: Option<&SyscallAction>) -> usize {
         let instruction = match action {
             Some(SyscallAction::AllowedIf(argument, condition)) => {
@@ -114,7 +114,8 @@ impl ReverseAssembler {
             .unwrap_or_else(|| self.prepend([instruction]))
     }
 
-    /// A place that leads to this one, and that a comparison can jump to: also over one more of the kind.
+    /// Returns a position that a conditional jump can reach, adding a trampoline if needed. Leaves space for one more
+    /// trampoline.
     fn jump_target(&mut self, position: usize) -> usize {
         match self.0.len() - position - 1 {
             near if near < usize::from(u8::MAX) => position,
@@ -122,7 +123,7 @@ impl ReverseAssembler {
         }
     }
 
-    /// Puts code in front of what is there; answers with where it begins.
+    /// Prepends code and returns its position.
     fn prepend(
         &mut self,
         code: impl IntoIterator<Item = sock_filter, IntoIter: DoubleEndedIterator>,
@@ -133,7 +134,7 @@ impl ReverseAssembler {
 }
 
 fn check(argument: u32, condition: &Argument) -> Vec<sock_filter> {
-    // Of all machines that have a table the lower half comes first.
+    // All supported architectures are little-endian.
     let mut code = vec![load(ARGUMENTS + 8 * argument)];
     let (on_match, else_) = match condition {
         Argument::OneOf(_) => (allow(), deny(libc::EPERM)),
@@ -161,7 +162,7 @@ fn load(offset: u32) -> sock_filter {
     statement(BPF_LD | BPF_W | BPF_ABS, offset)
 }
 
-/// Compares, and passes over so many instructions when that is true or false.
+/// Returns a conditional jump that skips `if_true` or `if_false` instructions.
 fn jump(test: u32, operand: u32, if_true: u8, if_false: u8) -> sock_filter {
     sock_filter { jt: if_true, jf: if_false, ..statement(BPF_JMP | test | BPF_K, operand) }
 }
@@ -174,7 +175,7 @@ fn deny(errno: i32) -> sock_filter {
     statement(BPF_RET | BPF_K, libc::SECCOMP_RET_ERRNO | errno.unsigned_abs())
 }
 
-/// What the kernel does with the program.
+/// Interprets the program as the kernel would.
 #[cfg(test)]
 pub(super) fn run(program: &BpfProgram, architecture: u32, number: u32, arguments: [u32; 2]) -> u32 {
     let (mut pc, mut accumulator) = (0, 0);
@@ -213,7 +214,8 @@ mod tests {
 
     const ARCH: u32 = 7;
 
-    /// The answer to each call below 3,000 is drawn; `repeat_percent` in a hundred have that of the one before.
+    /// Returns random actions for syscalls below 3,000, with a `repeat_percent` percent chance of repeating the
+    /// previous one.
     fn random_actions(seed: u64, repeat_percent: u64) -> BTreeMap<u32, SyscallAction> {
         let checked = SyscallAction::AllowedIf(1, Argument::OneOf(&[5]));
         let kinds = [None, Some(SyscallAction::Allowed), Some(SyscallAction::NotImplemented), Some(checked)];

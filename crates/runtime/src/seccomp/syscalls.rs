@@ -1,9 +1,9 @@
-//! Which system calls are allowed, by name. Those whose number libc does not have yet stand with the number
-//! that all architectures share (calls since 424 have one number everywhere).
+//! The syscall allowlists. Syscalls that libc does not define yet are listed by number, which is the same on all
+//! architectures from 424 on.
 
 use libc::*;
 
-/// The newest system call that this list has judged (`removexattrat`, Linux 6.13).
+/// The newest syscall considered for these lists (`removexattrat`, Linux 6.13).
 pub(super) const NEWEST: u32 = 466;
 
 /// Allowed to every container.

@@ -1,4 +1,4 @@
-//! Those who have joined a running container: copies of its output, and its input.
+//! Attach sessions: copies a container's output to clients and passes them its stdin.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -6,7 +6,7 @@ use super::container::Phase;
 use super::protocol::{Reply, STDIO, ShimError};
 use super::server::Shim;
 
-/// Somebody who has joined a container.
+/// A client attached to a container.
 pub(super) struct Attachment {
     /// The connection.
     connection_id: u64,
@@ -14,7 +14,7 @@ pub(super) struct Attachment {
     container: String,
 }
 
-/// Where copies of output go.
+/// The output streams of all attached clients.
 #[derive(Default)]
 pub(super) struct Taps(Vec<Tap>);
 
@@ -25,14 +25,14 @@ struct Tap {
     /// `stdout` or `stderr`, as in the log.
     stream: &'static str,
     fd: OwnedFd,
-    /// What the reader has not taken yet: at most what was read at once, as nothing more is read before.
+    /// Output that the client has not read yet. It holds at most one read, because reading pauses until it is drained.
     pending: Vec<u8>,
-    /// There is no more to come.
+    /// Whether the stream has reached EOF.
     ended: bool,
 }
 
 impl Taps {
-    /// Copies what has come out of a stream to those who listen.
+    /// Copies a stream's output to all attached clients.
     pub(super) fn broadcast(&mut self, container: &str, stream: &str, bytes: &[u8]) {
         for tap in self.0.iter_mut().filter(|tap| tap.container == container && tap.stream == stream) {
             tap.pending.extend_from_slice(bytes);
@@ -40,31 +40,31 @@ impl Taps {
         self.flush();
     }
 
-    /// Writes what can be written; whoever has gone is forgotten, and whoever has all at the end.
+    /// Writes pending output without blocking, and drops disconnected or finished taps.
     pub(super) fn flush(&mut self) {
         self.0.retain_mut(|tap| tap.write() && !(tap.ended && tap.pending.is_empty()));
     }
 
-    /// The container says nothing more.
+    /// Marks the container's streams as ended.
     pub(super) fn end(&mut self, container: &str) {
         self.0.iter_mut().filter(|tap| tap.container == container).for_each(|tap| tap.ended = true);
         self.flush();
     }
 
-    /// Whether somebody has yet to take what this stream said last.
+    /// Returns whether any client has pending output from this stream.
     pub(super) fn has_pending(&self, container: &str, stream: &str) -> bool {
         let is_for_stream = |tap: &&Tap| tap.container == container && tap.stream == stream;
         self.0.iter().filter(is_for_stream).any(|tap| !tap.pending.is_empty())
     }
 
-    /// What to wait for, until it can be written to.
+    /// Returns the descriptors to poll for writability.
     pub(super) fn blocked_fds(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         self.0.iter().filter(|tap| !tap.pending.is_empty()).map(|tap| tap.fd.as_fd())
     }
 }
 
 impl Tap {
-    /// False when nobody reads any more.
+    /// Writes pending output. Returns false if the reader has disconnected.
     fn write(&mut self) -> bool {
         while !self.pending.is_empty() {
             match rustix::io::write(&self.fd, &self.pending) {
@@ -79,7 +79,7 @@ impl Tap {
 }
 
 impl Shim {
-    /// Joins a running container: from now on its output is copied.
+    /// Attaches a connection to a running container and starts copying its output.
     pub(super) fn attach(
         &mut self,
         connection_id: u64,
@@ -112,13 +112,13 @@ impl Shim {
         Ok(())
     }
 
-    /// Somebody has left.
+    /// Removes a connection's attach session.
     pub(super) fn detach(&mut self, connection_id: u64) {
         self.taps.0.retain(|tap| tap.connection_id != connection_id);
         self.attachments.retain(|attachment| attachment.connection_id != connection_id);
     }
 
-    /// A container has ended: those who had joined it hear of it.
+    /// Notifies attached clients that the container has exited.
     pub(super) fn end_attachments(&mut self, id: &str) {
         let ended: Vec<Attachment> = self.attachments.extract_if(.., |a| a.container == id).collect();
         ended.into_iter().for_each(|attachment| self.reply(attachment.connection_id, &Reply::Done));

@@ -1,4 +1,4 @@
-//! Messages with descriptors (SCM_RIGHTS), within the shim and from outside.
+//! Sends and receives messages with file descriptors (SCM_RIGHTS).
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -21,7 +21,7 @@ pub(crate) fn send(socket: impl AsFd, bytes: &[u8], fd: Option<&OwnedFd>) -> io:
     Ok(())
 }
 
-/// Receives what is there, with its descriptors.
+/// Receives the available bytes and their descriptors.
 pub(crate) fn receive(socket: impl AsFd, buffer: &mut [u8]) -> io::Result<(usize, Vec<OwnedFd>)> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(STDIO))];
     let mut control = RecvAncillaryBuffer::new(&mut space);

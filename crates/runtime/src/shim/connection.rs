@@ -1,4 +1,4 @@
-//! One connection of a daemon.
+//! A connection from the daemon to the shim.
 
 use std::io::{self, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -7,39 +7,39 @@ use std::os::unix::net::UnixStream;
 use super::channel::{receive, send};
 use super::protocol::{Reply, Request, decode, encode};
 
-/// How much is read at once.
+/// The read buffer size, in bytes.
 const READ_SIZE: usize = 16 << 10;
 
-/// A connection: a request comes in, a reply goes out.
+/// A request-reply connection.
 pub(super) struct Connection {
     stream: UnixStream,
     buffer: Vec<u8>,
     fds: Vec<OwnedFd>,
 }
 
-/// What came in.
+/// The result of a read.
 pub(super) enum Incoming {
-    /// Nothing complete yet.
+    /// No complete request has arrived yet.
     Incomplete,
     /// A request, with the descriptors that came with it.
     Request(Request, Vec<OwnedFd>),
-    /// The other side is gone, or talks nonsense.
+    /// The peer disconnected or sent an invalid request.
     Closed,
 }
 
 impl Connection {
-    /// Takes over a fresh connection.
+    /// Wraps an accepted connection.
     pub(super) fn new(stream: UnixStream) -> io::Result<Self> {
         stream.set_nonblocking(true)?;
         Ok(Self { stream, buffer: Vec::new(), fds: Vec::new() })
     }
 
-    /// What to wait for.
+    /// Returns the descriptor to poll.
     pub(super) fn fd(&self) -> BorrowedFd<'_> {
         self.stream.as_fd()
     }
 
-    /// Takes what is there.
+    /// Reads the available bytes without blocking.
     pub(super) fn read(&mut self) -> Incoming {
         let mut chunk = [0; READ_SIZE];
         match receive(&self.stream, &mut chunk) {
@@ -60,13 +60,13 @@ impl Connection {
         }
     }
 
-    /// Sends a reply with a descriptor. False when the other side does not take it.
+    /// Sends a reply with a descriptor. Returns false on failure.
     pub(super) fn send_with(&mut self, reply: &Reply, fd: Option<&OwnedFd>) -> bool {
         encode(reply).is_ok_and(|bytes| send(&self.stream, &bytes, fd).is_ok())
     }
 
-    /// Sends a reply. False when the other side does not take it: it is gone, or has left so many unread that
-    /// the socket is full, which for `Changed` is as good as one more.
+    /// Sends a reply. Returns false if the peer is gone or the socket is full, except that a `Changed` may be dropped
+    /// because unread ones are queued.
     pub(super) fn send(&mut self, reply: &Reply) -> bool {
         let Ok(bytes) = encode(reply) else { return false };
         match self.stream.write(&bytes) {

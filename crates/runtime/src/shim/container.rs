@@ -1,4 +1,4 @@
-//! One container's life.
+//! The lifecycle of one container in the shim.
 
 use std::fs::File;
 use std::io;
@@ -17,77 +17,77 @@ use crate::{ContainerState, record};
 /// The exit code of a container whose command could not be started (containerd's StartError).
 const START_ERROR: i32 = 128;
 
-/// A container and who waits for it.
+/// A container and its pending requests.
 pub(super) struct Container {
-    /// Its id.
+    /// The container ID.
     pub(super) id: String,
-    /// Its folder.
+    /// The container's directory.
     pub(super) dir: PathBuf,
-    /// Its cgroup.
+    /// The container's cgroup path.
     pub(super) cgroup: String,
-    /// Its output.
+    /// The container's output log.
     pub(super) log: Log,
-    /// Its input.
+    /// The container's stdin.
     pub(super) input: Input,
-    /// Where it is in its life.
+    /// The lifecycle phase.
     pub(super) phase: Phase,
-    /// Connections that wait for what is going on (create, start, remove).
+    /// Connections waiting for the current create, start or remove.
     pub(super) waiters: Vec<u64>,
-    /// It is to be removed as soon as it has ended.
+    /// Whether to remove the container as soon as it exits.
     pub(super) removing: bool,
 }
 
-/// The gate and the status of a process that waits to run its program: see [`super::executor::Launcher`].
+/// The start pipe and status pipe of a process that is waiting to exec: see [`super::executor::Launcher`].
 pub(super) struct StartGate {
     open: File,
     pub(super) status: OwnedFd,
 }
 
-/// Where a container is in its life.
+/// The lifecycle phase of a container.
 pub(super) enum Phase {
-    /// A worker makes it.
+    /// A worker is creating the container.
     Creating(Worker, StartGate),
-    /// Its first process waits at the gate.
+    /// The main process is blocked on the start pipe.
     Created(i32, StartGate),
-    /// The gate is open; whether the program runs is not known yet.
+    /// The process was released; the result of exec is not known yet.
     Starting(i32, OwnedFd),
     /// The program could not be started, and its process is about to end.
     StartFailed(i32, ShimError),
     /// The program runs.
     Running(i32, Timestamp),
-    /// The first process has ended; others die.
+    /// The main process has exited, and the remaining ones are being killed.
     Exiting(ExitInfo, Vec<OwnedFd>),
-    /// All of it has ended, and this is on disk.
+    /// All processes have exited, and the exit is recorded on disk.
     Exited(ContainerState),
 }
 
-/// How a first process ended.
+/// The exit of a container's main process.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ExitInfo {
-    /// Which process it was.
+    /// The PID.
     pub(super) pid: i32,
-    /// When it was started, if it was.
+    /// The start time, if the container started.
     pub(super) started_at: Option<Timestamp>,
-    /// Its exit code.
+    /// The exit code.
     pub(super) exit_code: i32,
-    /// The signal that ended it.
+    /// The signal that killed the process.
     pub(super) signal: Option<i32>,
-    /// Why the program could not be started.
+    /// The start error, if any.
     pub(super) message: Option<String>,
 }
 
-/// What a container reads, from our side.
+/// The shim's end of a container's stdin.
 #[derive(Default)]
 pub(super) struct Input {
-    /// The pipe that it reads, for those who attach.
+    /// The write end of the stdin pipe, for attaching clients.
     pub(super) pipe: Option<OwnedFd>,
-    /// The terminal that it has, which is its input as well.
+    /// The container's terminal, which is also its stdin.
     pub(super) terminal: Option<OwnedFd>,
-    /// The pipe ends with the first who had it.
+    /// Whether stdin closes when the first client disconnects (`stdinOnce`).
     pub(super) once: bool,
 }
 
-/// The pipes of a container to be made: our ends, and its. One with a terminal needs none for its streams.
+/// Creates a new container's pipes and returns both sides' ends. A container with a terminal needs no stdio pipes.
 pub(super) fn pipes(tty: bool, stdin: bool, log: &mut Log) -> io::Result<(StartGate, CreateFds, Input)> {
     let pipe = || rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC);
     let (gate, open) = pipe()?;
@@ -117,8 +117,8 @@ pub(super) fn pipes(tty: bool, stdin: bool, log: &mut Log) -> io::Result<(StartG
 }
 
 impl Input {
-    /// What somebody who attaches gets. A terminal has the size, also for those who do not write. A pipe that is for
-    /// one is theirs from now on, and ends when they close it.
+    /// Returns the descriptor for an attaching client. A terminal is returned even without `stdin`, for resizing. With
+    /// `once`, the client takes ownership of the pipe and closes it.
     pub(super) fn attach(&mut self, stdin: bool) -> io::Result<Option<OwnedFd>> {
         if let Some(terminal) = &self.terminal {
             return terminal.try_clone().map(Some);
@@ -133,7 +133,7 @@ impl Input {
 }
 
 impl StartGate {
-    /// Lets the program start; what comes of it is told by the status.
+    /// Releases the process to exec, and returns the pipe that reports the result.
     pub(super) fn open(mut self) -> io::Result<OwnedFd> {
         io::Write::write_all(&mut self.open, b"1")?;
         Ok(self.status)
@@ -141,7 +141,7 @@ impl StartGate {
 }
 
 impl Container {
-    /// The first process, while there is one.
+    /// Returns the PID of the main process, if it exists.
     pub(super) fn pid(&self) -> Option<i32> {
         match self.phase {
             Phase::Created(pid, _)
@@ -152,7 +152,7 @@ impl Container {
         }
     }
 
-    /// As the daemon is told; nothing while it is being made.
+    /// Returns the state to report to the daemon, or `None` during creation.
     pub(super) fn state(&self) -> Option<ContainerState> {
         match &self.phase {
             Phase::Creating(..) => None,
@@ -162,7 +162,7 @@ impl Container {
             Phase::Running(pid, started_at) => {
                 Some(ContainerState::Running { started_at: *started_at, pid: pid.unsigned_abs() })
             }
-            // Its processes are not gone yet, so it is not said to have ended.
+            // Do not report the exit until all processes are gone.
             Phase::Exiting(exit, _) => Some(match exit.started_at {
                 Some(started_at) => ContainerState::Running { started_at, pid: exit.pid.unsigned_abs() },
                 None => ContainerState::Created,
@@ -171,7 +171,7 @@ impl Container {
         }
     }
 
-    /// The state in words.
+    /// Returns the state's name for error messages.
     pub(super) fn state_name(&self) -> &'static str {
         match self.phase {
             Phase::Creating(..) => "being made",
@@ -181,12 +181,12 @@ impl Container {
         }
     }
 
-    /// The fault for a request that this state does not allow.
+    /// Returns the error for a request that this state does not allow.
     pub(super) fn wrong_state(&self) -> ShimError {
         ShimError::WrongState { id: self.id.clone(), state: self.state_name().to_owned() }
     }
 
-    /// Opens the gate.
+    /// Starts a created container.
     pub(super) fn start(&mut self) -> Result<(), ShimError> {
         let phase = std::mem::replace(&mut self.phase, Phase::Exiting(ExitInfo::default(), Vec::new()));
         let Phase::Created(pid, gate) = phase else {
@@ -198,7 +198,7 @@ impl Container {
                 self.phase = Phase::Starting(pid, status);
                 Ok(())
             }
-            // The process is dead, and its end will be told.
+            // The process has died; its exit is reported when it is reaped.
             Err(e) => {
                 self.phase = Phase::Running(pid, Timestamp::now());
                 Err(ShimError::system("starting the container", e))
@@ -206,8 +206,7 @@ impl Container {
         }
     }
 
-    /// Reads whether the program runs; to be called when the status can be read. On a fault the process ends
-    /// by itself.
+    /// Reads the result of exec once the status pipe is readable. On failure, the process exits by itself.
     pub(super) fn read_start_result(&mut self) -> Result<(), ShimError> {
         let Phase::Starting(pid, status) = &self.phase else { return Ok(()) };
         let pid = *pid;
@@ -223,20 +222,20 @@ impl Container {
         let started_at = Timestamp::now();
         self.phase = Phase::Running(pid, started_at);
         let state = ContainerState::Running { started_at, pid: pid.unsigned_abs() };
-        // For the case that this shim is killed: then it is known at least when the container was started. It runs
-        // also where a full disk does not take that.
+        // Record the start time in case the shim is killed. Ignore errors, so that the container runs even on a full
+        // disk.
         let _ = record::write(&self.dir.join("running.json"), &state);
         Ok(())
     }
 
-    /// The program cannot be started; its process ends, and this is why.
+    /// Records why the container failed to start.
     pub(super) fn fail_start(&mut self, fault: ShimError) {
         if let Phase::Starting(pid, _) = self.phase {
             self.phase = Phase::StartFailed(pid, fault);
         }
     }
 
-    /// The first process has ended: kills what it left behind.
+    /// Handles the main process's exit and kills the remaining processes.
     pub(super) fn on_exit(&mut self, exit_code: i32, signal: Option<i32>, hierarchies: &Hierarchies) {
         let pid = self.pid().unwrap_or_default();
         let mut exit = ExitInfo { pid, exit_code, signal, ..ExitInfo::default() };
@@ -251,19 +250,19 @@ impl Container {
         self.kill_remaining(hierarchies);
     }
 
-    /// Kills what is left in the container's cgroup, and looks again whenever some of it has died.
+    /// Kills the remaining processes in the cgroup. Called again whenever one of them exits.
     pub(super) fn kill_remaining(&mut self, hierarchies: &Hierarchies) {
         let Phase::Exiting(_, leftovers) = &mut self.phase else { return };
-        // A cgroup that cannot be read is one that is gone.
+        // An unreadable cgroup has been removed.
         *leftovers = hierarchies.kill(&self.cgroup).unwrap_or_default();
     }
 
-    /// Whether all has ended but was not recorded yet.
+    /// Returns whether all processes have exited but the exit is not yet recorded.
     pub(super) fn is_ready_to_finish(&self) -> bool {
         matches!(&self.phase, Phase::Exiting(_, leftovers) if leftovers.is_empty())
     }
 
-    /// Takes the last output and writes down how it ended.
+    /// Drains the remaining output and writes the exit record.
     pub(super) fn finish(&mut self, hierarchies: &Hierarchies, taps: &mut Taps) {
         let Phase::Exiting(exit, _) = &self.phase else { return };
         let exit = exit.clone();

@@ -1,8 +1,7 @@
-//! What a container finds mounted besides its root and its volumes, and what of that is hidden from it: as containerd's
-//! CRI plugin has it (`internal/cri/opts`, `oci/spec.go`).
+//! A container's default mounts and masked paths, as in containerd's CRI plugin (`internal/cri/opts`, `oci/spec.go`).
 //!
-//! All of it is made without a place, by the calls of fsopen(2), and then put where it belongs by [`safe_path`], so
-//! that nothing of the machine is ever looked for or changed by a path that an image or a volume has a say in.
+//! Each mount is created detached with fsopen(2) and then attached by [`safe_path`], so that no host file is accessed
+//! through a path that an image or volume controls.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -19,7 +18,7 @@ use super::{proc_mounts, safe_path, sys};
 use crate::cgroup::{Hierarchies, path_error};
 use crate::{ContainerConfig, Propagation};
 
-/// Paths that tell or do too much: containerd's list.
+/// The masked paths, from containerd's list.
 const MASKED: [&str; 12] = [
     "/proc/acpi",
     "/proc/asound",
@@ -35,10 +34,10 @@ const MASKED: [&str; 12] = [
     "/sys/firmware",
 ];
 
-/// Paths that may be read only: containerd's list.
+/// The read-only paths, from containerd's list.
 const READ_ONLY: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
-/// Links in `/dev`, and where they lead.
+/// The symlinks in `/dev` and their targets.
 const LINKS: [(&str, &str); 5] = [
     ("fd", "/proc/self/fd"),
     ("stdin", "/proc/self/fd/0"),
@@ -47,30 +46,30 @@ const LINKS: [(&str, &str); 5] = [
     ("ptmx", "pts/ptmx"),
 ];
 
-/// Nothing in there is a program or a device.
+/// The mount flags nosuid, nodev and noexec.
 const NOSUID_NODEV_NOEXEC: MountAttrFlags = MountAttrFlags::MOUNT_ATTR_NOSUID
     .union(MountAttrFlags::MOUNT_ATTR_NODEV)
     .union(MountAttrFlags::MOUNT_ATTR_NOEXEC);
 
-/// What a container gets of the machine besides its volumes: taken while that is in reach.
+/// The host resources that a container needs besides volumes, opened before leaving the host's mount namespace.
 pub(super) struct HostResources {
     cgroups: Cgroups,
     shared_memory: OwnedFd,
     devices: Vec<DeviceNode>,
-    /// The machine's `/dev/null`, where the container mounts something of its own in that place.
+    /// The host's `/dev/null`, if a volume covers that path in the container.
     null: Option<OwnedFd>,
 }
 
-/// The container's own groups.
+/// Detached mounts of the container's cgroups.
 enum Cgroups {
-    /// There is only version 2.
+    /// The cgroup on a v2-only host.
     Unified(Option<OwnedFd>),
-    /// By the names of their controllers.
+    /// The v1 cgroups, by controller name.
     V1(Vec<(String, OwnedFd)>),
 }
 
 impl HostResources {
-    /// Takes them for a container with this cgroup, of a pod with this memory.
+    /// Opens the resources for a container, given its cgroup and the pod's `/dev/shm`.
     pub(super) fn open(
         config: &ContainerConfig,
         hierarchies: &Hierarchies,
@@ -96,25 +95,25 @@ impl HostResources {
     }
 }
 
-/// Whether a container mounts something of its own there, or above.
+/// Returns whether a volume is mounted at or above `path`.
 fn is_covered_by_volume(config: &ContainerConfig, path: &str) -> bool {
     config.mounts.iter().any(|volume| Path::new(path).starts_with(&volume.destination))
 }
 
-/// A container whose file systems are being put together, in mounts of its own.
+/// Assembles a container's file systems in its own mount namespace.
 pub(super) struct RootfsBuilder<'a> {
-    /// Its root.
+    /// The container's root.
     pub(super) root: &'a OwnedFd,
     pub(super) config: &'a ContainerConfig,
 }
 
 impl RootfsBuilder<'_> {
-    /// Mounts the root over that of this process, which is empty.
+    /// Mounts the container's root over this process's empty root.
     pub(super) fn attach_root(&self) -> io::Result<()> {
         safe_path::attach(&root()?, self.root)
     }
 
-    /// Mounts what the kernel tells, and `/dev`.
+    /// Mounts `/proc`, `/sys` and `/dev` with their submounts.
     pub(super) fn mount_defaults(&self, host: &HostResources) -> io::Result<()> {
         for name in ["dev", "proc", "sys"] {
             self.reject_symlink(name)?;
@@ -153,7 +152,7 @@ impl RootfsBuilder<'_> {
         Ok(LINKS.iter().try_for_each(|(name, destination)| symlinkat(*destination, &dev, *name))?)
     }
 
-    /// The image cannot say that one of the kernel's file systems lies elsewhere, for instance in a volume.
+    /// Rejects a symlink with which the image could redirect a kernel file system, for example into a volume.
     fn reject_symlink(&self, name: &str) -> io::Result<()> {
         match statat(self.root, name, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(stat) if FileType::from_raw_mode(stat.st_mode) == FileType::Symlink => {
@@ -163,7 +162,7 @@ impl RootfsBuilder<'_> {
         }
     }
 
-    /// A new file system, unless the container brings something for that place.
+    /// Mounts a new file system, unless a volume covers that path.
     fn mount(
         &self,
         destination: &str,
@@ -179,7 +178,7 @@ impl RootfsBuilder<'_> {
         Ok(Some(tree))
     }
 
-    /// The container's own groups, where programs look for them: of version 1 each controller by its name.
+    /// Mounts the container's cgroups at `/sys/fs/cgroup`; for v1, one directory per controller.
     fn mount_cgroups(&self, cgroups: &Cgroups, access: MountAttrFlags) -> io::Result<()> {
         let cgroup_root = Path::new("/sys/fs/cgroup");
         let attach = |parent: &OwnedFd, group: &OwnedFd, path: &Path| {
@@ -200,11 +199,11 @@ impl RootfsBuilder<'_> {
         let tmpfs = file_system("tmpfs", &[("mode", "755")], NOSUID_NODEV_NOEXEC)?;
         safe_path::attach_at(self.root, &tmpfs, cgroup_root)?;
         groups.iter().try_for_each(|(controller, group)| attach(&tmpfs, group, Path::new(controller)))?;
-        // It had to be writable to take them.
+        // The tmpfs had to stay writable until the mount points existed.
         sys::set_mount_attributes(&tmpfs, false, access, MountPropagationFlags::empty())
     }
 
-    /// Mounts the volumes, those inside others after them.
+    /// Mounts the volumes, parents before nested ones.
     pub(super) fn mount_volumes(&self, volumes: &[Volume]) -> io::Result<()> {
         let mut in_order: Vec<&Volume> = volumes.iter().collect();
         in_order.sort_by_key(|volume| volume.mount.destination.components().count());
@@ -226,7 +225,7 @@ impl RootfsBuilder<'_> {
         Ok(())
     }
 
-    /// Does what has to wait until everything is mounted.
+    /// Masks paths, creates the working directory and applies a read-only root. Must run after all mounts.
     pub(super) fn finish(&self, host: HostResources) -> io::Result<()> {
         let ContainerConfig { cwd, security, .. } = self.config;
         if !security.privileged {
@@ -241,13 +240,13 @@ impl RootfsBuilder<'_> {
         Ok(())
     }
 
-    /// Makes the container's root that of this process. Who breaks out of it finds nothing: it is the root of its
-    /// namespace, too, and only an empty folder lies below it.
+    /// Changes root into the container. Escaping the chroot gains nothing: this is also the namespace's root, mounted
+    /// over an empty directory.
     pub(super) fn enter(&self) -> io::Result<()> {
         rustix::process::fchdir(self.root)?;
         nix::unistd::chroot(".")?;
         if self.config.mounts.iter().any(|mount| mount.propagation == Propagation::Bidirectional) {
-            // Such a container finds that its mounts are told to others, as runc makes it.
+            // Make the root a shared mount, as runc does for bidirectional propagation.
             sys::set_mount_attributes(
                 self.root,
                 false,
@@ -258,7 +257,7 @@ impl RootfsBuilder<'_> {
         Ok(())
     }
 
-    /// Hides what is not for containers, and closes what they may only read.
+    /// Applies the masked and read-only paths.
     fn mask_paths(&self, host_null: Option<OwnedFd>) -> io::Result<()> {
         let clone =
             OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_EMPTY_PATH;
@@ -305,7 +304,7 @@ impl RootfsBuilder<'_> {
         Ok(paths)
     }
 
-    /// What is there, without following links; nothing where this kernel has no such thing.
+    /// Opens `path` without following symlinks. Returns `None` if it does not exist.
     fn open_no_symlinks(&self, path: &str) -> io::Result<Option<OwnedFd>> {
         let path = path.trim_start_matches('/');
         let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS;
@@ -316,12 +315,12 @@ impl RootfsBuilder<'_> {
     }
 }
 
-/// Something that is mounted over several places.
+/// A mount that masks several paths.
 enum MaskMount {
     None,
-    /// It has no place yet.
+    /// Not attached yet.
     New(OwnedFd),
-    /// It has one: others get copies of it.
+    /// Already attached; further paths get clones.
     Used(OwnedFd),
 }
 
@@ -350,19 +349,19 @@ pub(super) fn root() -> io::Result<OwnedFd> {
     Ok(rustix::fs::open("/", OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?)
 }
 
-/// Changes to a folder of the container that this process is in. What somebody has open leads nowhere.
+/// Changes the working directory within the container, without following magic links to open descriptors.
 pub(super) fn enter_dir(dir: &Path) -> io::Result<()> {
     rustix::process::fchdir(safe_path::open_in_root(&root()?, dir, OFlags::PATH | OFlags::DIRECTORY)?)?;
-    // CVE-2024-21626: of a folder outside, the kernel says that it cannot be reached.
+    // CVE-2024-21626: getcwd reports a directory outside the root as unreachable.
     match std::env::current_dir()? {
         cwd if cwd.is_absolute() => Ok(()),
         cwd => Err(io::Error::other(format!("{} is not in the container", cwd.display()))),
     }
 }
 
-/// Standard streams that are the machine's `/dev/null` become the container's.
+/// Reopens standard streams that refer to the host's `/dev/null` with the container's.
 pub(super) fn reopen_null() -> io::Result<()> {
-    // Something else may be there, whose opening would wait.
+    // The path could be another type of file that blocks on open.
     let flags = OFlags::RDWR | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     let Ok(null) = rustix::fs::open("/dev/null", flags, Mode::empty()) else { return Ok(()) };
     if !is_null(&null)? {

@@ -1,4 +1,4 @@
-//! Devices in a container: the usual ones, those that it asks for, and of a privileged one all of the machine.
+//! A container's device nodes: the defaults, the requested ones, and all host devices if it is privileged.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,11 +13,11 @@ use super::safe_path;
 use crate::cgroup::path_error;
 use crate::{ContainerConfig, Device};
 
-/// What every container finds in `/dev` (runc's `AllowedDevices`): name, major, minor.
+/// The default devices in `/dev`, as (name, major, minor) (runc's `AllowedDevices`).
 const DEFAULT_DEVICES: [(&str, u32, u32); 6] =
     [("null", 1, 3), ("zero", 1, 5), ("full", 1, 7), ("random", 1, 8), ("urandom", 1, 9), ("tty", 5, 0)];
 
-/// A device to be made.
+/// A device node to create.
 pub(super) struct DeviceNode {
     path: PathBuf,
     kind: FileType,
@@ -26,7 +26,7 @@ pub(super) struct DeviceNode {
     owner: Option<(Uid, Gid)>,
 }
 
-/// All devices of a container; `has_dev_mount` means that it brings a `/dev` of its own, with the usual ones.
+/// Returns a container's device nodes. With `has_dev_mount`, a volume provides `/dev` and the default devices.
 pub(super) fn nodes(config: &ContainerConfig, has_dev_mount: bool) -> io::Result<Vec<DeviceNode>> {
     let requested = |requested: &Device| {
         let meta = fs::metadata(&requested.source).map_err(|e| path_error(&requested.source, &e))?;
@@ -49,7 +49,7 @@ pub(super) fn nodes(config: &ContainerConfig, has_dev_mount: bool) -> io::Result
     Ok(nodes)
 }
 
-/// All devices of the machine (containerd's `WithHostDevices`), but those that each container has for itself.
+/// Returns all host devices except the per-container ones (containerd's `WithHostDevices`).
 fn host_devices() -> Vec<DeviceNode> {
     let mut nodes = Vec::new();
     let mut dirs = vec![PathBuf::from("/dev")];
@@ -77,7 +77,7 @@ fn host_devices() -> Vec<DeviceNode> {
 }
 
 impl DeviceNode {
-    /// A device under a name of the container's, as the machine has it.
+    /// Returns a node at `path` with a host device's number, mode and owner.
     fn from_metadata(path: &Path, kind: FileType, meta: &fs::Metadata) -> Self {
         let owner = Some((Uid::from_raw(meta.uid()), Gid::from_raw(meta.gid())));
         let mode = Mode::from_raw_mode(meta.mode() & 0o7777);
@@ -90,7 +90,7 @@ impl DeviceNode {
         Self { path: Path::new("/dev").join(name), kind, device, mode, owner: None }
     }
 
-    /// Makes it in the container with this root. The process must have no umask.
+    /// Creates the node under the container's root. The umask must be 0.
     pub(super) fn create(&self, root: &OwnedFd) -> io::Result<()> {
         let create = || -> io::Result<()> {
             let (Some(dir), Some(name)) = (self.path.parent(), self.path.file_name()) else {

@@ -1,7 +1,7 @@
-//! The environment that a container's program finds beyond what it was given.
+//! Default environment variables of containers.
 
-/// What every container finds in its environment if nobody says otherwise: containerd's `WithDefaultPathEnv`,
-/// CRI's HOSTNAME, runc's HOME, TERM with a terminal.
+/// Adds the missing defaults: PATH (containerd's `WithDefaultPathEnv`), HOSTNAME (CRI), HOME (runc), and TERM with a
+/// terminal.
 pub(super) fn complete_env(given: &[String], home: Option<&str>, hostname: &str, tty: bool) -> Vec<String> {
     let mut env = given.to_vec();
     add_if_absent(&mut env, "PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
@@ -13,7 +13,7 @@ pub(super) fn complete_env(given: &[String], home: Option<&str>, hostname: &str,
     env
 }
 
-/// Adds `name=value` unless `name` is there.
+/// Adds `name=value` unless `name` is already set.
 pub(super) fn add_if_absent(env: &mut Vec<String>, name: &str, value: &str) {
     let is_set = env.iter().any(|e| e.split_once('=').is_some_and(|(n, _)| n == name));
     if !is_set {

@@ -1,4 +1,4 @@
-//! A command under way in a container, and the connection that waits for it.
+//! Tracks exec sessions and the connections waiting for them.
 
 use std::os::fd::OwnedFd;
 use std::time::Duration;
@@ -11,12 +11,12 @@ use super::server::Shim;
 use super::sys;
 use super::worker::Worker;
 
-/// How often the processes of an abandoned command are killed, until its supervisor has exited.
+/// The interval at which an abandoned command's processes are killed, until its supervisor exits.
 const KILL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A command.
+/// An exec session.
 pub(super) struct Exec {
-    /// The connection.
+    /// The requesting connection.
     pub(super) connection_id: u64,
     stage: Stage,
     abandoned: bool,
@@ -33,7 +33,7 @@ enum Stage {
 }
 
 impl Exec {
-    /// One that is being made.
+    /// Creates a session whose worker is still starting the command.
     pub(super) fn new(connection_id: u64, worker: Worker, status: OwnedFd, tty: bool) -> Self {
         Self {
             connection_id,
@@ -45,7 +45,7 @@ impl Exec {
         }
     }
 
-    /// What makes it, while it does.
+    /// Returns the worker while the command is starting.
     pub(super) fn worker(&self) -> Option<&Worker> {
         match &self.stage {
             Stage::Starting(worker) => Some(worker),
@@ -66,7 +66,7 @@ impl Exec {
         processes.iter().find(|process| self.command.is_some() && process.pid_in_container() == self.command)
     }
 
-    /// It runs.
+    /// Marks the command as running under the supervisor `pid`.
     pub(super) fn set_running(&mut self, pid: i32) {
         self.stage = Stage::Running(pid);
         self.command = self.status.as_ref().and_then(read_number);

@@ -1,16 +1,17 @@
-//! Why the kernel does not run a file that is there. It has one word for each case, and that is about another file.
+//! Explains why execve fails for an existing file. The errno alone is misleading, because it often refers to the
+//! interpreter or loader.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// As much of a file as tells what it is: its first line, or where its parts are. Linux reads 256 bytes of a script.
+/// The number of bytes read to find the shebang or the ELF program headers. Linux reads 256 bytes of a script.
 const HEADER_BYTES: u64 = 4096;
 const ELF: &[u8] = b"\x7fELF";
-/// `PT_INTERP`: the part of a program that names its loader.
+/// The type of the ELF segment that names the dynamic loader.
 const PT_INTERP: u32 = 3;
 
-/// The reason, for an error of execve(2); `None` where the error says it all.
+/// Explains an execve(2) error, or returns `None` if there is nothing to add.
 pub(super) fn reason(file: &Path, error: &io::Error) -> Option<String> {
     // Opening a FIFO would block.
     if !file.is_file() {
@@ -52,7 +53,7 @@ pub(super) fn reason(file: &Path, error: &io::Error) -> Option<String> {
     }
 }
 
-/// What is wrong with the interpreter that a script names in its first line, which is there itself.
+/// Diagnoses the interpreter in an existing script's shebang line.
 fn diagnose_interpreter(head: &[u8]) -> Option<String> {
     let line = head.strip_prefix(b"#!")?.split(|byte| *byte == b'\n').next()?;
     let shebang = String::from_utf8_lossy(line);
@@ -67,7 +68,7 @@ fn diagnose_interpreter(head: &[u8]) -> Option<String> {
     }
 }
 
-/// The path of the loader that a program of 64 bits names (elf(5)).
+/// Returns the dynamic loader path of a 64-bit ELF binary (elf(5)).
 fn loader(head: &[u8]) -> Option<String> {
     let bytes = |offset: usize, count: usize| head.get(offset..offset.checked_add(count)?);
     let read_u16 = |offset| bytes(offset, 2).map(|b| usize::from(u16::from_le_bytes([b[0], b[1]])));

@@ -21,9 +21,9 @@ use crate::Security;
 
 /// Starts the program of a container or of an exec.
 pub(super) struct Launcher {
-    /// What the program may do.
+    /// The security settings.
     pub(super) security: Security,
-    /// Its seccomp filters.
+    /// The seccomp filters.
     pub(super) filters: Vec<BpfProgram>,
     /// Standard input is a terminal that becomes the controlling one.
     pub(super) controlling_terminal: bool,
@@ -33,12 +33,12 @@ pub(super) struct Launcher {
 pub(super) struct Program {
     /// The command and its arguments.
     pub(super) argv: Vec<String>,
-    /// All of its environment, in this order.
+    /// The complete environment, in order.
     pub(super) env: Vec<String>,
 }
 
 impl Launcher {
-    /// Makes this process the program. Comes back only when that cannot be started.
+    /// Execs the program. Returns only on failure.
     pub(super) fn run(&self, Program { argv, env }: &Program) -> ShimError {
         let path = env.iter().find_map(|e| e.strip_prefix("PATH=")).unwrap_or_default();
         let program = match argv.first() {
@@ -60,8 +60,8 @@ impl Launcher {
             return ShimError::BadCommand("exec: the command or its environment contains a NUL".to_owned());
         };
         sys::reset_signals();
-        // stead does without for itself, and for shims; what the machine allows is the container's. A kernel that has
-        // none refuses.
+        // stead disables transparent huge pages for itself and its shims; containers get the host's setting. This fails
+        // on kernels without THP.
         let _ = disable_transparent_huge_pages(false);
         if let Err(e) = self.confine() {
             return ShimError::system("giving up privileges", e);
@@ -99,7 +99,7 @@ impl Launcher {
     }
 }
 
-/// `CAP_CHOWN`, … as a set; what this machine does not know cannot be had.
+/// Parses names such as `CAP_CHOWN` into a set, ignoring unknown ones.
 fn capability_set(names: &[String]) -> CapabilitySet {
     names
         .iter()
@@ -107,7 +107,7 @@ fn capability_set(names: &[String]) -> CapabilitySet {
         .collect()
 }
 
-/// Finds the program as runc does (Go's `exec.LookPath`), with its sentences.
+/// Resolves the executable as runc does (Go's `exec.LookPath`), with the same error messages.
 fn look_path(name: &str, path: &str) -> Result<String, String> {
     if name.contains('/') {
         return match executable(Path::new(name)) {
@@ -144,7 +144,7 @@ fn executable(file: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The C library's words for an error, in lower case as Go has them and without Rust's number.
+/// Formats an error as Go does: the lowercase errno description, without the number.
 fn errno_text(error: &io::Error) -> String {
     match error.raw_os_error() {
         Some(number) => nix::errno::Errno::from_raw(number).desc().to_lowercase(),
@@ -185,7 +185,7 @@ mod tests {
         use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
         let filter = crate::seccomp::default_profile(&[]).unwrap();
         let open = |family| socket(family, SockType::SeqPacket, SockFlag::empty(), None).map(drop);
-        // It holds for the thread that installs it, and ends with that.
+        // The filter applies only to the installing thread.
         let results = std::thread::spawn(move || {
             sys::install_filter(&filter).unwrap();
             [open(AddressFamily::Unix), open(AddressFamily::Alg)]

@@ -1,15 +1,15 @@
-//! Whether a process is still there to be joined.
+//! Detects exiting processes, whose namespaces cannot be joined.
 
 /// `PF_EXITING` of linux/sched.h.
 const EXITING: u64 = 0x4;
 
-/// Whether a process is on its way out, or gone. Nothing can join its namespaces any more, although its number is there
-/// until it has been waited for.
+/// Returns whether a process is exiting or gone. Its namespaces can no longer be joined, although its PID exists until
+/// it is reaped.
 pub fn is_exiting(pid: i32) -> bool {
     std::fs::read_to_string(format!("/proc/{pid}/stat")).map_or(true, |stat| has_flag(&stat, EXITING))
 }
 
-/// Whether a process has a flag of the kernel's: the seventh field behind its name (proc_pid_stat(5)).
+/// Tests a kernel flag in the seventh field after the name (proc_pid_stat(5)).
 fn has_flag(stat: &str, flag: u64) -> bool {
     let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
     let flags = fields.split_whitespace().nth(6).and_then(|flags| flags.parse::<u64>().ok());

@@ -1,4 +1,4 @@
-//! Ends the pod when its machine has been cut off for too long: [`crate::fence`].
+//! Kills the pod when its node has been out of contact for too long: see [`crate::fence`].
 
 use std::os::fd::OwnedFd;
 
@@ -7,7 +7,7 @@ use super::{log_line, sys};
 use crate::fence;
 
 impl Shim {
-    /// Looks until when the pod may run. When that is over it is killed, and so is whatever is made after that.
+    /// Reads the fence deadline and arms a timer. If it has passed, kills the pod and stops the sandbox.
     pub(super) fn enforce_fence_deadline(&mut self) {
         self.fence_timer = None;
         let deadline = self.record.fence.as_deref().and_then(fence::read);
@@ -16,7 +16,7 @@ impl Shim {
             .ok()
             .and_then(|now| deadline.checked_sub(now))
             .filter(|remaining| !remaining.is_zero());
-        // Who cannot wait for the time does not let it pass.
+        // Fail safe: without a timer, treat the deadline as expired.
         let timer: Option<OwnedFd> = remaining.and_then(|remaining| sys::timer(remaining).ok());
         if timer.is_none() {
             log_line(

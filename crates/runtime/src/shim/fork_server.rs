@@ -1,7 +1,7 @@
-//! The process that all shims are forks of: it has loaded the program once, and does nothing else.
+//! The fork server, which loads the binary once and forks all shims.
 //!
-//! It reads orders from its standard input, a socket that ends with stead. With each comes a pipe, by which the new
-//! shim tells how it went.
+//! It reads requests from stdin, a socket that closes when stead exits. Each request carries a pipe on which the new
+//! shim reports its startup result.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -18,24 +18,24 @@ use super::{setup, sys};
 use crate::cgroup::Hierarchies;
 use crate::record::{self, SandboxRecord, sandbox_file};
 
-/// The longest order, in bytes: a path and the name of a pod.
+/// The maximum size of a request, which holds a path and a pod name.
 const MAX_REQUEST_BYTES: usize = 16 << 10;
 
-/// A process that is to become a shim.
+/// The initial state of a newly forked shim.
 pub(super) struct ForkedShim {
-    /// The sandbox's folder.
+    /// The sandbox directory.
     pub(super) dir: PathBuf,
-    /// What the daemon asked for.
+    /// The sandbox record written by the daemon.
     pub(super) record: SandboxRecord,
-    /// The machine's cgroups.
+    /// The host's cgroup hierarchies.
     pub(super) hierarchies: Hierarchies,
-    /// Mounts with nothing in them.
+    /// An empty mount namespace.
     pub(super) empty_mounts: MountNamespace,
-    /// Where it tells how it went.
+    /// The pipe for reporting the startup result.
     pub(super) ready_pipe: OwnedFd,
 }
 
-/// Forks for each order. Comes back in the new processes, and with nothing when there is no stead any more.
+/// Forks once per request. Returns `Some` in each child, and `None` in the server when stead has exited.
 pub(super) fn serve(title: &ProcessTitle) -> io::Result<Option<ForkedShim>> {
     sys::close_others(&[])?;
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
@@ -44,7 +44,7 @@ pub(super) fn serve(title: &ProcessTitle) -> io::Result<Option<ForkedShim>> {
     let mut buffer = vec![0; MAX_REQUEST_BYTES];
     let empty_mounts = match MountNamespace::empty() {
         Ok(empty_mounts) => empty_mounts,
-        // The pod that this process was started for is told why; for the next one another process tries.
+        // Report the error to the first request and exit; the next pod starts a new server.
         Err(e) => {
             let (_, mut fds) = receive(rustix::stdio::stdin(), &mut buffer)?;
             let error = ShimError::system("making a mount namespace", e);
@@ -67,7 +67,7 @@ pub(super) fn serve(title: &ProcessTitle) -> io::Result<Option<ForkedShim>> {
             Ok(Some((request, record, hierarchies))) => {
                 title.set(&[request.dir.as_os_str().as_encoded_bytes(), request.pod.as_bytes()]);
                 sys::restore_sigchld();
-                // The socket is not ours.
+                // The request socket belongs to the server, not the shim.
                 setup::detach_stdio()?;
                 sys::close_others(&[ready_pipe.as_raw_fd(), empty_mounts.as_raw_fd()])?;
                 return Ok(Some(ForkedShim {
@@ -84,13 +84,13 @@ pub(super) fn serve(title: &ProcessTitle) -> io::Result<Option<ForkedShim>> {
     }
 }
 
-/// Waits until there is an order, or none for a while.
+/// Waits for a request. Returns true on timeout.
 fn is_idle() -> io::Result<bool> {
     let mut poll_fds = [PollFd::new(rustix::stdio::stdin(), PollFlags::POLLIN)];
     Ok(poll(&mut poll_fds, PollTimeout::from(IDLE_TIMEOUT_MS))? == 0)
 }
 
-/// Forks into the cgroup of the pod's shim. Answers in the new process.
+/// Forks into the shim's cgroup. Returns `Some` in the child.
 fn fork(request: &[u8]) -> io::Result<Option<(ForkRequest, SandboxRecord, Hierarchies)>> {
     let request: ForkRequest = serde_json::from_slice(request)?;
     let record: Option<SandboxRecord> = record::read(&sandbox_file(&request.dir))?;

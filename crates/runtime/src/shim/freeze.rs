@@ -1,10 +1,10 @@
-//! The pod's processes, held still for as long as somebody asks for it.
+//! Keeps the pod frozen while any connection requests it.
 
 use super::protocol::{Reply, ShimError};
 use super::server::Shim;
 
 impl Shim {
-    /// Begins to hold the containers still, until the connection ends.
+    /// Starts freezing the containers. They stay frozen until the connection closes.
     pub(super) fn freeze(&mut self, connection_id: u64) -> Result<(), ShimError> {
         if self.stopping.is_some() {
             return Err(ShimError::system("holding the pod still", "it is being stopped"));
@@ -22,7 +22,7 @@ impl Shim {
         Ok(())
     }
 
-    /// Somebody has left: with the last who wanted the containers held, they go on.
+    /// Releases a connection's freeze, and thaws the pod if it was the last.
     pub(super) fn thaw(&mut self, connection_id: u64) {
         let before = self.frozen_by.len();
         self.frozen_by.retain(|holder| *holder != connection_id);
@@ -31,7 +31,7 @@ impl Shim {
         }
     }
 
-    /// The containers are to end, which they can only when they run. Those who wanted them held hear of it.
+    /// Thaws the pod so that its containers can exit, and notifies the connections that froze it.
     pub(super) fn thaw_all(&mut self) {
         for connection_id in self.frozen_by.clone() {
             self.reply(connection_id, &Reply::Done);

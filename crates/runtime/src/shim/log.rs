@@ -1,9 +1,9 @@
-//! A container's output, into a file of CRI's format: `<RFC3339Nano> <stream> <F|P> <text>`.
+//! Writes a container's output in CRI's log format: `<RFC3339Nano> <stream> <F|P> <text>`.
 //!
 //! Source: kubernetes design proposal `kubelet-cri-logging.md`; containerd `internal/cri/io/logger.go`.
 //!
-//! A file that is full is moved aside, to `<file>.1`, that one to `<file>.2`, and so on, and a new one begun: what a
-//! container says takes at most [`MAX_FILES`] such files, however long it runs.
+//! A full file is rotated to `<file>.1`, that one to `<file>.2`, and so on. At most [`MAX_FILES`] files are kept per
+//! container.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -13,23 +13,23 @@ use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
 
-/// The longest text in one line of the file; what is longer is split, all pieces but the last marked `P`.
+/// The maximum text length of a log line. Longer lines are split, and all parts but the last are tagged `P`.
 const LINE_LIMIT: usize = 16 << 10;
 
-/// How large a file may become, in bytes: the kubelet's default for `containerLogMaxSize`.
+/// The maximum file size in bytes: the kubelet's default for `containerLogMaxSize`.
 const SIZE_LIMIT: u64 = 10 << 20;
 
-/// How many files there are at most: the kubelet's default for `containerLogMaxFiles`.
+/// The maximum number of files: the kubelet's default for `containerLogMaxFiles`.
 const MAX_FILES: u32 = 5;
 
-/// How much is read from a pipe at once.
+/// The pipe read buffer size, in bytes.
 const READ_SIZE: usize = 64 << 10;
 
-/// The most that a container can have left in a pipe when it ends (`fs.pipe-max-size`). Whoever else has hold of the
-/// pipe may go on to fill it.
+/// The most that an exited container can leave in a pipe (`fs.pipe-max-size`). Draining stops there, because another
+/// process may keep writing.
 const MAX_DRAIN_BYTES: usize = 1 << 20;
 
-/// Where one container's output goes.
+/// The log writer of one container.
 pub(super) struct Log {
     path: PathBuf,
     file: File,
@@ -46,25 +46,25 @@ struct Stream {
 }
 
 impl Log {
-    /// Opens (or goes on with) the file at `path`.
+    /// Opens the file at `path` for appending, creating it if needed.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         let file = open(path)?;
         let size = file.metadata()?.len();
         Ok(Self { path: path.to_owned(), file, size, size_limit: SIZE_LIMIT, streams: Vec::new() })
     }
 
-    /// Logs what comes out of `fd`, which does not block, as `name`.
+    /// Adds the non-blocking `fd` as the stream `name`.
     pub(super) fn add(&mut self, name: &'static str, fd: OwnedFd) {
         self.streams.push(Stream { fd, name, line: Vec::new() });
     }
 
-    /// What to wait for, by the streams' names.
+    /// Returns the descriptors to poll, with their stream names.
     pub(super) fn fds(&self) -> impl Iterator<Item = (&'static str, BorrowedFd<'_>)> {
         self.streams.iter().map(|s| (s.name, s.fd.as_fd()))
     }
 
-    /// Takes what is there, and gives it to `tee` too, by the stream's name. With `is_final`, whatever was begun is
-    /// finished and all streams end: for when nobody is left to write.
+    /// Logs the available output and passes it to `tee`. With `is_final`, used after the container exits, drains and
+    /// closes all streams and flushes partial lines.
     pub(super) fn read(&mut self, is_final: bool, tee: &mut dyn FnMut(&'static str, &[u8])) {
         let mut buffer = vec![0; READ_SIZE];
         let mut out = Vec::new();
@@ -92,7 +92,7 @@ impl Log {
                     }
                     Err(rustix::io::Errno::INTR) => {}
                     Err(rustix::io::Errno::AGAIN) if !is_final => return true,
-                    // EIO is how a terminal says that its last user is gone.
+                    // A pty returns EIO once its slave side is closed.
                     Err(_) => break,
                 }
             }
@@ -109,15 +109,15 @@ impl Log {
         if self.size > 0 && self.size + len > self.size_limit {
             self.rotate();
         }
-        // A full disk must not stop the container: what cannot be written is lost.
+        // A full disk must not stop the container, so output is dropped on write errors.
         self.size += match self.file.write_all(out) {
             Ok(()) => len,
             Err(_) => self.keep_whole_lines(out),
         };
     }
 
-    /// Takes back the part of a line that a failed write of `out` has left, lest the next one is glued to it. Answers
-    /// with how many bytes of `out` stay.
+    /// Truncates the partial line left by a failed write, so that the next line is not appended to it. Returns the
+    /// number of bytes of `out` that were kept.
     fn keep_whole_lines(&self, out: &[u8]) -> u64 {
         let written = self.file.metadata().map_or(0, |meta| meta.len().saturating_sub(self.size));
         let written = usize::try_from(written).map_or(out, |written| &out[..written.min(out.len())]);
@@ -126,7 +126,7 @@ impl Log {
         whole
     }
 
-    /// Begins a new file. If that is not possible, the old one goes on, and it is tried again with the next line.
+    /// Rotates the log. On failure, keeps the current file and retries on the next write.
     fn rotate(&mut self) {
         if let Ok(file) = rotate_files(&self.path) {
             (self.file, self.size) = (file, 0);
@@ -134,8 +134,7 @@ impl Log {
     }
 }
 
-/// Puts a new file in the place of a full one. There is one at any time: a reader who hears that the old one has
-/// another name (IN_ATTRIB) finds the new one.
+/// Replaces a full log file with a new one. The path always exists, so a reader notified by IN_ATTRIB can reopen it.
 fn rotate_files(path: &Path) -> io::Result<File> {
     let ignore_missing = |result: io::Result<()>| match result {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -144,7 +143,7 @@ fn rotate_files(path: &Path) -> io::Result<File> {
     let (rotated, fresh) = (rotated_paths(path), with_suffix(path, "new"));
     ignore_missing(std::fs::remove_file(&fresh))?;
     let file = open(&fresh)?;
-    // The oldest goes, each other one takes the next place, and the first place is free.
+    // Shift each file up by one, overwriting the oldest.
     for pair in rotated.windows(2).rev() {
         ignore_missing(std::fs::rename(&pair[0], &pair[1]))?;
     }
@@ -157,12 +156,12 @@ fn open(path: &Path) -> io::Result<File> {
     OpenOptions::new().append(true).create(true).mode(0o640).open(path)
 }
 
-/// Where a log goes when it is full, the youngest first. There are none before that.
+/// Returns the paths of a log's rotated files, newest first. They may not exist yet.
 pub fn rotated_paths(log: &Path) -> Vec<PathBuf> {
     (1..MAX_FILES).map(|number| with_suffix(log, &number.to_string())).collect()
 }
 
-/// `<path>.<more>`.
+/// Appends a dot and a suffix to the path.
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".");
@@ -170,7 +169,7 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     name.into()
 }
 
-/// Appends `text` to what `line` has begun, and writes out whatever is complete.
+/// Appends `text` to the buffered `line` and writes out all complete lines.
 fn format_lines(out: &mut Vec<u8>, now: &Timestamp, stream: &str, line: &mut Vec<u8>, text: &[u8]) {
     for piece in text.split_inclusive(|b| *b == b'\n') {
         let (piece, complete) = match piece.strip_suffix(b"\n") {
@@ -282,7 +281,7 @@ mod tests {
             files.filter(|file| file.exists()).map(|file| text(&file)).collect()
         };
         assert_eq!(all(), ["four\nfive\n", "one two three\n"]);
-        // Also by a shim that goes on with a file that it found.
+        // Rotation also works after reopening an existing file.
         let mut log = Log::open(&path).unwrap();
         log.size_limit = 10;
         log.write(b"six\n");
@@ -317,7 +316,7 @@ mod tests {
         let mut log = Log::open(&path).unwrap();
         log.size_limit = 10;
         log.write(b"one two three\n");
-        // A folder that is not empty is in the way.
+        // A non-empty directory blocks the rename.
         let blocked_path = &rotated_paths(&path)[3];
         std::fs::write(&rotated_paths(&path)[2], "").unwrap();
         std::fs::create_dir_all(blocked_path.join("mine")).unwrap();

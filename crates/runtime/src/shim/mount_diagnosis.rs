@@ -1,4 +1,4 @@
-//! Why a container's mounts cannot be made, in the words of its manifest: the kernel says only that it failed.
+//! Explains mount failures in terms of the manifest, since the kernel returns only an errno.
 
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -9,7 +9,7 @@ use rustix::io::Errno;
 use super::protocol::ShimError;
 use crate::Mount;
 
-/// The first mount that has no place in the container, whose root is at `root` without any of them, and the cause.
+/// Returns an error for the first mount with an unusable mount point. `root` is the container's root without volumes.
 pub(super) fn diagnose_mounts(root: &Path, mounts: &[Mount]) -> Option<ShimError> {
     let mut in_order: Vec<&Mount> = mounts.iter().collect();
     in_order.sort_by_key(|mount| mount.destination.components().count());
@@ -24,7 +24,7 @@ pub(super) fn diagnose_mounts(root: &Path, mounts: &[Mount]) -> Option<ShimError
 
 fn diagnose_mount(root: &Path, mounts: &[Mount], mount: &Mount) -> Option<String> {
     let target = &mount.destination;
-    // What it is mounted into, where that is no part of the image.
+    // Find the enclosing volume, if any.
     let parent =
         mounts.iter().filter(|other| other.destination != *target && target.starts_with(&other.destination));
     let parent = parent.max_by_key(|other| other.destination.components().count());
@@ -56,7 +56,7 @@ fn diagnose_mount(root: &Path, mounts: &[Mount], mount: &Mount) -> Option<String
     }
 }
 
-/// What is at a path below `base`, with links as the container would follow them.
+/// Opens a path under `base`, resolving symlinks as the container would.
 fn open_in_root(base: &Path, relative: &Path) -> Result<OwnedFd, Errno> {
     let flags = OFlags::PATH | OFlags::CLOEXEC;
     let base = rustix::fs::open(base, flags, Mode::empty())?;

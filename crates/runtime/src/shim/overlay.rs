@@ -1,7 +1,7 @@
-//! The layers of an image as one file system, which has no place yet.
+//! Builds detached overlay mounts from image layers.
 //!
-//! Layers are named by the numbers of descriptors, as `/proc/self/fd` has them: the kernel takes few letters of
-//! options, and Linux 6.1 does not take layers one by one.
+//! Layers are named by descriptor number relative to `/proc/self/fd`, because mount options are limited in length and
+//! Linux 6.1 cannot add layers one at a time.
 
 use std::ffi::CString;
 use std::fs;
@@ -16,18 +16,18 @@ use super::mount_namespace::in_private_copy;
 use super::{rootfs, safe_path};
 use crate::cgroup::path_error;
 
-/// Of so many layers the names surely fit into the 256 bytes of an option of fsconfig(2). mount(2) takes a page, which
-/// is enough for the 127 that images have at most, and needs a place.
+/// The number of layers that always fit in a 256-byte fsconfig(2) option. More need mount(2), which takes a page of
+/// options (enough for the maximum of 127 layers) but requires a mount point.
 const MAX_FSCONFIG_LAYERS: usize = 50;
 
-/// `layers`, the top one first, as one that is written to in `dir`, the container's folder.
+/// Returns a writable overlay of `layers` (top first), with its upper layer in the container directory `dir`.
 pub(super) fn writable(dir: &Path, layers: &[&Path]) -> io::Result<OwnedFd> {
     let fits_fsconfig = layers.len() <= MAX_FSCONFIG_LAYERS;
     let create = || {
         let (lower, upper, work) = (open_all(layers)?, open(&dir.join("upper"))?, open(&dir.join("work"))?);
         let (lower, upper, work) = (&lowerdir_option(&lower), &fd_name(&upper), &fd_name(&work));
-        // No container is started twice, so nothing of this has to outlive the machine. Without `volatile` the end of
-        // each container waits until all that anybody has written to that disk is on it.
+        // A container is never started twice, so this data need not survive a crash. Without `volatile`, each container
+        // exit would sync the whole underlying file system.
         let options = [("lowerdir", &**lower), ("upperdir", upper), ("workdir", work), ("volatile", "")];
         let tree = in_fd_dir(|| {
             if fits_fsconfig {
@@ -41,15 +41,15 @@ pub(super) fn writable(dir: &Path, layers: &[&Path]) -> io::Result<OwnedFd> {
     if fits_fsconfig { create() } else { in_private_copy(create) }
 }
 
-/// What `layers`, the bottom one first, have at `sub_path`, to be read; `mount_point` becomes an empty folder to mount
-/// them on meanwhile.
+/// Returns a read-only mount of a path in `layers` (bottom first). The first argument is created as a temporary mount
+/// point.
 pub(super) fn read_only_subtree(
     mount_point: &Path,
     layers: &[PathBuf],
     sub_path: &Path,
 ) -> io::Result<OwnedFd> {
     fs::create_dir_all(mount_point).map_err(|e| path_error(mount_point, &e))?;
-    // There must be two at least.
+    // A read-only overlay needs at least two layers.
     let layers: Vec<&Path> = layers.iter().map(PathBuf::as_path).rev().chain([mount_point]).collect();
     in_private_copy(|| {
         let lower = open_all(&layers)?;
@@ -72,7 +72,7 @@ fn mount_at(mount_point: &Path, flags: MountFlags, options: &[(&str, &str)]) -> 
     Ok(mount("overlay", mount_point, "overlay", flags, Some(options.as_c_str()))?)
 }
 
-/// Does something where the number of a descriptor is a path to what is open.
+/// Runs `work` in `/proc/self/fd`, where descriptor numbers are valid relative paths.
 fn in_fd_dir<T>(work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     std::env::set_current_dir("/proc/self/fd")?;
     let result = work();

@@ -1,6 +1,5 @@
-//! The process that holds a process namespace for all containers of a pod (`shareProcessNamespace`): number 1 in
-//! it, as upstream's `pause`. It does nothing, may do nothing, and sees no file of the machine: whoever in the pod
-//! may look into it (CAP_SYS_PTRACE) finds nothing there.
+//! The pause process: PID 1 of a pod's shared PID namespace (`shareProcessNamespace`), as upstream. It is idle and
+//! unprivileged and sees no host files, so a container with CAP_SYS_PTRACE gains nothing from it.
 
 use std::fs::File;
 use std::io;
@@ -12,10 +11,10 @@ use nix::sys::signal::Signal;
 use super::mount_namespace::MountNamespace;
 use super::sys;
 
-/// The user that upstream's image of it names.
+/// The UID of upstream's pause image.
 pub(super) const NOBODY: u32 = 65535;
 
-/// Starts it in the shim's own cgroup; answers with its number. It ends with the shim.
+/// Starts the pause process in the shim's cgroup and returns its PID. It exits with the shim.
 pub(super) fn start(empty: &MountNamespace) -> io::Result<i32> {
     match sys::fork_into(None, sys::ForkPidNamespace::New)? {
         sys::Fork::Parent(pid) => Ok(pid),
@@ -32,7 +31,7 @@ pub(super) fn start(empty: &MountNamespace) -> io::Result<i32> {
 }
 
 fn confine(empty: &MountNamespace) -> io::Result<()> {
-    // Orphans of all containers are its children.
+    // Orphans from all containers are reparented to this process.
     sys::ignore_sigchld();
     let null: OwnedFd = File::options().read(true).write(true).open("/dev/null")?.into();
     empty.enter_copy()?;
@@ -43,7 +42,7 @@ fn confine(empty: &MountNamespace) -> io::Result<()> {
     prctl::set_no_new_privs()?;
     prctl::set_dumpable(false)?;
     prctl::set_name(c"pause")?;
-    // After the change of user, which would undo it.
+    // Set this after changing the user, which would clear it.
     prctl::set_pdeathsig(Signal::SIGKILL)?;
     Ok(())
 }

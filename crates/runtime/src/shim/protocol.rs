@@ -1,10 +1,9 @@
-//! What daemon and shim say to each other: one request per connection, as JSON after its length (four bytes,
-//! little endian), answered by one reply; `Subscribe` is answered by `Changed` for as long as it lasts.
-//! Descriptors of `Exec` and `Attach` travel with the first byte (SCM_RIGHTS).
+//! The protocol between daemon and shim: one request and one reply per connection, as JSON with a four-byte
+//! little-endian length prefix. `Subscribe` streams `Changed` replies. The descriptors of `Exec` and `Attach` are sent
+//! with the first byte (SCM_RIGHTS).
 //!
-//! A shim lives as long as its pod, and stead is upgraded meanwhile: what is said here, and written in
-//! [`crate::record`], must be understood by shims and steads of other versions. `tests/protocol` has what each version
-//! says, and [`super::versions`] reads it.
+//! Shims keep running across upgrades of stead, so these messages and [`crate::record`] must stay compatible between
+//! versions. `tests/protocol` has fixtures for each version, which [`super::versions`] checks.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ContainerState, Error};
 
-/// The version of all this. A new kind of request makes a new one, with a folder in `tests/protocol`; a new field with
-/// a default does not.
+/// The protocol version. A new request type needs a new version and a directory in `tests/protocol`; a new field with a
+/// default does not.
 pub(crate) const PROTOCOL: u32 = 2;
 
 /// The longest message, in bytes.
@@ -25,88 +24,87 @@ pub(crate) const MESSAGE_LIMIT: usize = 4 << 20;
 /// Standard streams of an exec.
 pub(crate) const STDIO: usize = 3;
 
-/// What the process that forks shims is asked for: it is always of the same version. The answer is a [`ShimError`] or
-/// `null`.
+/// A request to the fork server, which always has the daemon's version. The response is a [`ShimError`] or `null`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ForkRequest {
-    /// The sandbox's folder.
+    /// The sandbox directory.
     pub(crate) dir: PathBuf,
-    /// `<namespace>/<name>`, for the readers of process lists.
+    /// `<namespace>/<name>`, for the process title.
     pub(crate) pod: String,
 }
 
-/// What is asked of a shim.
+/// A request to a shim.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// Make the container whose `container.json` is written.
+    /// Create a container from its `container.json`.
     Create {
-        /// Its id.
+        /// The container ID.
         id: String,
-        /// Where its output goes.
+        /// The path of the log file.
         log_path: PathBuf,
-        /// Whether it gets a terminal.
+        /// Whether to allocate a terminal.
         tty: bool,
-        /// Whether it gets an input.
+        /// Whether to keep stdin open.
         #[serde(default)]
         stdin: bool,
-        /// Whether that ends with the first who attaches to it.
+        /// Whether stdin closes when the first attached client disconnects.
         #[serde(default)]
         stdin_once: bool,
-        /// The container whose process namespace it joins.
+        /// The container whose PID namespace to join.
         #[serde(default)]
         joins: Option<String>,
     },
-    /// Start it.
+    /// Start a container.
     Start {
-        /// Its id.
+        /// The container ID.
         id: String,
     },
-    /// Send its first process a signal.
+    /// Signal a container's main process.
     Signal {
-        /// Its id.
+        /// The container ID.
         id: String,
-        /// The number.
+        /// The signal number.
         signal: i32,
     },
-    /// Forget it.
+    /// Remove a container.
     Remove {
-        /// Its id.
+        /// The container ID.
         id: String,
     },
-    /// Run a command in it. Closing the connection kills the command.
+    /// Run a command in a container. Closing the connection kills the command.
     Exec {
-        /// Its id.
+        /// The container ID.
         id: String,
         /// The command.
         argv: Vec<String>,
         /// The streams are a terminal.
         tty: bool,
-        /// Which of the three streams travel with this message, in their order.
+        /// Whether the stdin, stdout and stderr descriptors are sent with this message, in that order.
         stdio: [bool; STDIO],
     },
-    /// Join it. Answered by `Attached`, with the input's descriptor if there is one, and by `Done` when the
-    /// container has ended. Closing the connection leaves the container.
+    /// Attach to a container. The shim replies `Attached`, with the stdin descriptor if any, and `Done` when the
+    /// container exits. Closing the connection detaches.
     Attach {
-        /// Its id.
+        /// The container ID.
         id: String,
-        /// Whether the input is wanted.
+        /// Whether to attach to stdin.
         stdin: bool,
-        /// Which of the three streams travel with this message, in their order.
+        /// Whether the stdin, stdout and stderr descriptors are sent with this message, in that order.
         stdio: [bool; STDIO],
     },
-    /// Hold all containers still. Answered by `Frozen` once that has begun, and by `Done` if they go on before the
-    /// connection is closed, which lets them.
+    /// Freeze all containers until the connection closes. The shim replies `Frozen` once freezing has started, and
+    /// `Done` if it thaws them early.
     Freeze,
-    /// Tell the state of all containers.
+    /// Return the state of all containers.
     State,
-    /// Say `Changed` whenever one of them changes.
+    /// Send `Changed` whenever a container changes state.
     Subscribe,
-    /// Kill all containers and end.
+    /// Kill all containers and exit.
     Stop,
 }
 
 impl Request {
-    /// The version since which shims know it.
+    /// Returns the first protocol version that supports this request.
     pub(crate) fn min_protocol(&self) -> u32 {
         match self {
             Self::Create { .. }
@@ -123,56 +121,56 @@ impl Request {
     }
 }
 
-/// What a shim answers.
+/// A reply from a shim.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Reply {
-    /// It is done.
+    /// The request succeeded.
     Done,
-    /// To `State`.
+    /// The reply to `State`: container states by ID.
     State(BTreeMap<String, ContainerState>),
-    /// To `Exec`: how the command ended.
+    /// The reply to `Exec`: the exit code.
     Exited(i32),
-    /// To `Subscribe`.
+    /// A notification for `Subscribe`.
     Changed,
-    /// To `Attach`: the streams are joined.
+    /// The reply to `Attach`: the streams are connected.
     Attached,
-    /// To `Freeze`: the containers are being held.
+    /// The reply to `Freeze`: freezing has started.
     Frozen,
-    /// It is not done.
+    /// The request failed.
     Failed(ShimError),
 }
 
-/// [`Error`], as it travels.
+/// The wire form of [`Error`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ShimError {
     /// No such container.
     NotFound(String),
     /// The container is not in the state that the request needs.
     WrongState {
-        /// Its id.
+        /// The container ID.
         id: String,
-        /// The state in words.
+        /// A description of the current state.
         state: String,
     },
-    /// The command is at fault.
+    /// The command cannot be executed.
     BadCommand(String),
-    /// The machine is.
+    /// A system operation failed.
     System {
-        /// What was being done.
+        /// The operation that failed.
         doing: String,
-        /// What went wrong.
+        /// The underlying error.
         why: String,
     },
 }
 
 impl ShimError {
-    /// A fault of the machine.
+    /// Builds a system error.
     #[expect(clippy::needless_pass_by_value, reason = "errors come by value, out of map_err")]
     pub(crate) fn system(doing: impl Into<String>, cause: impl ToString) -> Self {
         Self::System { doing: doing.into(), why: cause.to_string() }
     }
 
-    /// The sentence for humans.
+    /// Returns the human-readable message.
     pub(crate) fn message(self) -> String {
         Error::from(self).to_string()
     }
@@ -189,7 +187,7 @@ impl From<ShimError> for Error {
     }
 }
 
-/// A message with its length in front.
+/// Encodes a length-prefixed message.
 pub(crate) fn encode<T: Serialize>(message: &T) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; 4];
     serde_json::to_writer(&mut bytes, message).map_err(io::Error::other)?;

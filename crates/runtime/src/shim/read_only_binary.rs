@@ -1,8 +1,8 @@
-//! stead's own program, as containers may come across it.
+//! Protects stead's binary from being overwritten by containers.
 //!
-//! What becomes a container's program is stead until then, and an image can name `/proc/self/exe` as its program: so a
-//! container can have stead's file open (CVE-2019-5736). Most kernels let nobody write to a program that runs, but some
-//! did (Linux 6.11). A shim, and all that it makes, is therefore started from a mount that can only be read.
+//! A container process runs stead's binary until exec, and an image can use `/proc/self/exe` as its command, so a
+//! container can open that file (CVE-2019-5736). Most kernels deny writes to a running binary, but Linux 6.11 did not.
+//! Shims and their children therefore run from a read-only mount.
 
 use std::ffi::OsStr;
 use std::io;
@@ -13,13 +13,15 @@ use rustix::mount::{MountAttrFlags, MountPropagationFlags, OpenTreeFlags};
 
 use super::{rootfs, sys};
 
-/// A program on a mount of its own, which is there for as long as somebody has it open or runs it.
+/// A binary on a detached read-only mount, which lasts while it is open or running.
 pub(crate) struct ReadOnlyBinary(OwnedFd);
 
 impl ReadOnlyBinary {
+    /// Creates a read-only mount of the binary.
+    ///
     /// # Errors
     ///
-    /// When there is no such program, or the kernel refuses.
+    /// Fails if the binary does not exist or cannot be mounted.
     pub(crate) fn open(program: &OsStr) -> io::Result<Self> {
         let tree = rootfs::clone_tree(Path::new(program), OpenTreeFlags::empty())?;
         let read_only = MountAttrFlags::MOUNT_ATTR_RDONLY;
@@ -27,7 +29,7 @@ impl ReadOnlyBinary {
         Ok(Self(tree))
     }
 
-    /// What starts it, for this process and its children.
+    /// Returns a path to execute, valid in this process and its children.
     pub(crate) fn path(&self) -> PathBuf {
         format!("/proc/self/fd/{}", self.0.as_raw_fd()).into()
     }

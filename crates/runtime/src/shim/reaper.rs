@@ -1,40 +1,40 @@
-//! Waiting for children: containers' first processes, execs, workers, and strangers that were left to us.
+//! Reaps child processes: container main processes, execs, workers and reparented orphans.
 
 use std::collections::BTreeMap;
 
 use rustix::process::WaitOptions;
 
-/// How a process ended.
+/// The exit status of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Exit {
-    /// Its exit code; 128 plus the number of the signal that ended it.
+    /// The exit code, or 128 plus the signal number.
     pub(super) code: i32,
-    /// That signal.
+    /// The signal that killed the process.
     pub(super) signal: Option<i32>,
 }
 
-/// Ends that nobody has asked for yet: a process can die before its worker has told its pid.
+/// Exits of processes that died before their worker reported their PID.
 #[derive(Default)]
 pub(super) struct EarlyExits(BTreeMap<i32, Exit>);
 
 impl EarlyExits {
-    /// Remembers an end.
+    /// Records an exit.
     pub(super) fn insert(&mut self, pid: i32, exit: Exit) {
         self.0.insert(pid, exit);
     }
 
-    /// Takes out the end of `pid`.
+    /// Removes and returns the exit of `pid`.
     pub(super) fn take(&mut self, pid: i32) -> Option<Exit> {
         self.0.remove(&pid)
     }
 
-    /// Forgets all: no worker is under way that could ask.
+    /// Discards all exits. Call this when no worker is running.
     pub(super) fn clear(&mut self) {
         self.0.clear();
     }
 }
 
-/// The next child that has ended, if any.
+/// Reaps the next exited child, if any, without blocking.
 pub(super) fn reap_next() -> Option<(i32, Exit)> {
     loop {
         match rustix::process::wait(WaitOptions::NOHANG) {

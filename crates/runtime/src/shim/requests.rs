@@ -1,4 +1,4 @@
-//! What is done for each request. All are idempotent.
+//! The shim's request handlers. All are idempotent.
 
 use std::fs::File;
 use std::os::fd::OwnedFd;
@@ -18,17 +18,17 @@ use super::worker::{self, ExecParams, PidNamespace, WorkerContext};
 use crate::PidNamespaceMode;
 use crate::record::container_dir;
 
-/// What kind of container is to be made, as far as the shim needs to know.
+/// The container options that the shim itself needs.
 struct CreateOptions {
     tty: bool,
     stdin: bool,
     stdin_once: bool,
-    /// Whose process namespace it joins.
+    /// The container whose PID namespace to join.
     pid_target: Option<String>,
 }
 
 impl Shim {
-    /// Does what is asked. The answer is given now, or when what is asked is done.
+    /// Handles a request, and replies immediately or when the operation completes.
     pub(super) fn handle_request(&mut self, connection_id: u64, request: Request, fds: Vec<OwnedFd>) {
         let result = match request {
             Request::Create { id, log_path, tty, stdin, stdin_once, joins: pid_target } => {
@@ -115,7 +115,7 @@ impl Shim {
         Ok(None)
     }
 
-    /// Whose processes a new container sees: the pod says, or the container that it is to look at.
+    /// Chooses a new container's PID namespace from the pod's mode and the target container.
     fn pid_namespace_for(&mut self, target: Option<&str>) -> Result<PidNamespace, ShimError> {
         match (self.record.config.pid_namespace, target) {
             (PidNamespaceMode::Host, _) => Ok(PidNamespace::Host),
@@ -128,8 +128,7 @@ impl Shim {
         }
     }
 
-    /// The process that holds what the pod's containers share, made when it is first needed, and anew after its
-    /// end.
+    /// Returns the PID of the pause process, starting it if it is not running.
     fn ensure_pause(&mut self) -> Result<i32, ShimError> {
         if let Some(pid) = self.pause.filter(|pid| !is_exiting(*pid)) {
             return Ok(pid);
@@ -158,7 +157,7 @@ impl Shim {
     }
 
     fn signal(&mut self, id: &str, signal: i32) -> Result<(), ShimError> {
-        // A process that has ended hears nothing, and that is as good.
+        // Signalling an exited container is a no-op.
         let Some(pid) = self.container(id)?.pid() else { return Ok(()) };
         let parsed = Signal::try_from(signal);
         if parsed == Ok(Signal::SIGKILL) {

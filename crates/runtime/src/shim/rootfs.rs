@@ -1,7 +1,7 @@
-//! The root of a container and its volumes, as mounts that have no place yet.
+//! Creates a container's root and volumes as detached mounts.
 //!
-//! They are taken from the machine at the moment when the container is made, and get their places in a namespace that
-//! is the container's own: they are gone with its last process, and nothing is left behind, whoever dies.
+//! They are cloned from the host when the container is created and attached only in its own mount namespace. They
+//! disappear with its last process, so no crash can leak a mount.
 
 use std::fs;
 use std::io::{self, Read};
@@ -22,9 +22,9 @@ use crate::{ContainerConfig, Mount, Propagation, mountpoints};
 /// The largest `/etc/passwd` that is read, in bytes.
 const MAX_PASSWD: u64 = 4 << 20;
 
-/// A volume, as a mount that has no place yet.
+/// A volume as a detached mount.
 pub(super) struct Volume {
-    /// What is to become of it; its source is the tree.
+    /// The mount configuration; its source refers to `tree`.
     pub(super) mount: Mount,
     pub(super) tree: OwnedFd,
 }
@@ -49,27 +49,27 @@ pub(super) fn volumes(dir: &Path, mounts: &[Mount]) -> io::Result<Vec<Volume>> {
     mounts.iter().map(volume).collect()
 }
 
-/// The root of the container in `dir`: its image, writable, above the common [`mountpoints`].
+/// Returns the container's root: a writable overlay of its image over the shared [`mountpoints`] layer.
 pub(super) fn root(dir: &Path, config: &ContainerConfig) -> io::Result<OwnedFd> {
     let lowest = mountpoints::layer_for(dir);
     let layers: Vec<&Path> = config.layers.iter().rev().chain(&lowest).map(PathBuf::as_path).collect();
     overlay::writable(dir, &layers)
 }
 
-/// A copy of what is mounted at a path. Where the machine shares that, each hears what is mounted in the other.
+/// Returns a detached clone of the mount at `path`. If the host mount is shared, mounts propagate in both directions.
 pub(super) fn clone_tree(path: &Path, flags: OpenTreeFlags) -> io::Result<OwnedFd> {
     let flags = flags | OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
     open_tree(CWD, path, flags).map_err(|e| path_error(path, &e.into()))
 }
 
-/// The same, but nothing flows into it or out of it.
+/// Returns a detached clone of the mount at `path` with private propagation.
 pub(super) fn clone_private_tree(path: &Path, flags: OpenTreeFlags) -> io::Result<OwnedFd> {
     let tree = clone_tree(path, flags)?;
     sys::set_mount_attributes(&tree, true, MountAttrFlags::empty(), MountPropagationFlags::PRIVATE)?;
     Ok(tree)
 }
 
-/// A new file system without a place.
+/// Creates a detached file system.
 pub(super) fn file_system(
     kind: &str,
     options: &[(&str, &str)],
@@ -77,7 +77,7 @@ pub(super) fn file_system(
 ) -> io::Result<OwnedFd> {
     let create = || -> Result<OwnedFd, Errno> {
         let fs_context = fsopen(kind, FsOpenFlags::FSOPEN_CLOEXEC)?;
-        // What lists of mounts call it.
+        // The source name shown in mount tables.
         fsconfig_set_string(&fs_context, "source", kind)?;
         for (name, value) in options {
             match *value {
@@ -91,13 +91,13 @@ pub(super) fn file_system(
     create().map_err(|e| io::Error::new(io::Error::from(e).kind(), format!("mounting {kind}: {e}")))
 }
 
-/// A path to what is open, where `/proc` is mounted.
+/// Returns the descriptor's path under `/proc/self/fd`.
 pub(super) fn fd_path(tree: &OwnedFd) -> PathBuf {
     format!("/proc/self/fd/{}", tree.as_raw_fd()).into()
 }
 
-/// The home folder of `uid` in the container's own /etc/passwd, if it says so. Read here, because a C library
-/// that looks it up inside the container would load what it finds there.
+/// Returns the home directory of `uid` from the container's /etc/passwd. The file is parsed here because a libc lookup
+/// could load libraries from the container.
 pub(super) fn home_dir(root: &OwnedFd, uid: u32) -> Option<String> {
     let open = |flags| {
         let file = fs::File::from(safe_path::open_in_root(root, Path::new("etc/passwd"), flags).ok()?);
@@ -121,9 +121,9 @@ fn parse_home_dir(passwd: &str, uid: u32) -> Option<String> {
     })
 }
 
-/// The folders that the image calls volumes: they are there, and can be written to even where the root cannot. Each
-/// lies in the container's own layer, with what the image has in it (containerd makes a copy of that). What the pod
-/// mounts there, or above it, hides them: data that is meant to stay must not land in a container.
+/// Creates the image's `VOLUME` directories and keeps them writable under a read-only root. Each stays in the
+/// container's writable layer with the image's contents (containerd copies them). A pod volume at or above one takes
+/// precedence, so that persistent data never lands in the container.
 pub(super) fn image_volumes(root: &OwnedFd, config: &ContainerConfig) -> io::Result<Vec<Volume>> {
     let mut volumes = Vec::new();
     let is_hidden = |dir: &Path| config.mounts.iter().any(|mount| dir.starts_with(&mount.destination));

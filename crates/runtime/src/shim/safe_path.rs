@@ -1,5 +1,5 @@
-//! Paths of a container while it is made: followed as the container would follow them, whatever links its image and its
-//! volumes have, and whoever changes those meanwhile. None leads out of it.
+//! Resolves paths inside a container's root during setup. Symlinks in the image or volumes cannot escape the root, even
+//! if changed concurrently.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -11,10 +11,10 @@ use rustix::mount::{MoveMountFlags, move_mount};
 
 use crate::cgroup::path_error;
 
-/// How often a path is followed again when somebody has moved a part of it meanwhile.
+/// The number of attempts to resolve a path that is being renamed concurrently.
 const MAX_ATTEMPTS: usize = 100;
 
-/// Opens what is at `path` below `root`.
+/// Opens `path`, resolving it within `root`.
 pub(super) fn open_in_root(root: &OwnedFd, path: &Path, flags: OFlags) -> Result<OwnedFd, Errno> {
     let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
     let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
@@ -27,7 +27,7 @@ pub(super) fn open_in_root(root: &OwnedFd, path: &Path, flags: OFlags) -> Result
     }
 }
 
-/// Makes a folder below `root` if it is missing, with those above it, as runc does; answers with it.
+/// Opens a directory under `root`, creating it and its parents if needed, as runc does.
 pub(super) fn ensure_dir(root: &OwnedFd, dir_path: &Path) -> io::Result<OwnedFd> {
     let flags = OFlags::PATH | OFlags::DIRECTORY;
     match open_in_root(root, dir_path, flags) {
@@ -49,7 +49,7 @@ pub(super) fn ensure_dir(root: &OwnedFd, dir_path: &Path) -> io::Result<OwnedFd>
     Ok(current)
 }
 
-/// Makes an empty file below `root` if nothing is there; answers with what is.
+/// Opens a path under `root`, creating an empty file if it is missing.
 fn ensure_file(root: &OwnedFd, file: &Path) -> io::Result<OwnedFd> {
     match open_in_root(root, file, OFlags::PATH) {
         Err(Errno::NOENT) => {}
@@ -62,7 +62,7 @@ fn ensure_file(root: &OwnedFd, file: &Path) -> io::Result<OwnedFd> {
     Ok(openat(ensure_dir(root, dir_path)?, name, flags, Mode::from_raw_mode(0o644))?)
 }
 
-/// Mounts a tree, which has no place yet, at `path` below `root`.
+/// Attaches a detached mount at `path` under `root`.
 pub(super) fn attach_at(root: &OwnedFd, tree: &OwnedFd, path: &Path) -> io::Result<()> {
     attach(&mount_point(root, tree, path)?, tree).map_err(|e| path_error(path, &e))
 }
@@ -81,7 +81,7 @@ pub(super) fn mount_point(root: &OwnedFd, tree: &OwnedFd, path: &Path) -> io::Re
     Ok(target)
 }
 
-/// Mounts a tree, which has no place yet, on what is open.
+/// Attaches a detached mount on an open mount point.
 pub(super) fn attach(target: &OwnedFd, tree: &OwnedFd) -> io::Result<()> {
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
     Ok(move_mount(tree, "", target, "", flags)?)

@@ -1,4 +1,4 @@
-//! The shim's loop: what can happen, and what is done about it.
+//! The shim's event loop.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,19 +24,19 @@ use super::worker::Worker;
 use crate::cgroup::Hierarchies;
 use crate::record::SandboxRecord;
 
-/// How many connections are served at once; more wait in the socket's queue.
+/// The maximum number of concurrent connections; others wait in the listen backlog.
 pub(super) const CONNECTION_LIMIT: usize = 256;
 
-/// How long nothing happens before a shim gives back what it needed to start a container.
+/// The idle time, in milliseconds, after which a shim releases the pages used to start a container.
 pub(super) const IDLE_TIMEOUT_MS: u16 = 1000;
 
-/// All of a shim.
+/// The state of a shim.
 pub(super) struct Shim {
     pub(super) dir: PathBuf,
     pub(super) record: SandboxRecord,
     pub(super) hierarchies: Hierarchies,
     pub(super) shared_memory: SharedMemory,
-    /// What the mounts of its containers begin with.
+    /// The empty mount namespace that containers copy.
     pub(super) empty_mounts: MountNamespace,
     listener: UnixListener,
     signals: SignalFd,
@@ -49,20 +49,20 @@ pub(super) struct Shim {
     pub(super) subscribers: Vec<u64>,
     pub(super) attachments: Vec<Attachment>,
     pub(super) taps: Taps,
-    /// Connections that hold the containers still.
+    /// The connections that keep the pod frozen.
     pub(super) frozen_by: Vec<u64>,
-    /// Connections that wait for all to end.
+    /// Set during shutdown: the connections waiting for all containers to exit.
     pub(super) stopping: Option<Vec<u64>>,
     early_exits: EarlyExits,
-    /// The first process of what the pod's containers share, while there is one.
+    /// The PID of the pause process, if it is running.
     pub(super) pause: Option<i32>,
     /// A container was started a moment ago.
     was_busy: bool,
-    /// Told when the pod may not run any longer, where that has been promised.
+    /// A timer for the fence deadline, if fencing is enabled.
     pub(super) fence_timer: Option<OwnedFd>,
 }
 
-/// What poll(2) can tell.
+/// An event from poll(2).
 enum Event {
     Connect,
     Signals,
@@ -108,7 +108,7 @@ impl Shim {
         }
     }
 
-    /// Serves until it is told to stop and everything has ended.
+    /// Runs the event loop until a stop is requested and all containers have exited.
     pub(super) fn serve(mut self) -> io::Result<()> {
         self.enforce_fence_deadline();
         loop {
@@ -149,7 +149,7 @@ impl Shim {
         }
         for container in self.containers.values() {
             let id = || container.id.clone();
-            // Whoever is attached and does not read makes the container wait, as a pipe would.
+            // An attached client that stops reading blocks the container, like a pipe.
             let read = container.log.fds().filter(|(name, _)| !self.taps.has_pending(&container.id, name));
             watched.extend(read.map(|(_, fd)| (fd, Event::Log(id()))));
             match &container.phase {
@@ -177,7 +177,7 @@ impl Shim {
         Ok(watched.into_iter().zip(ready).filter(|(_, ready)| *ready).map(|((_, event), _)| event).collect())
     }
 
-    /// An event may be about something that an earlier one of the same round has ended.
+    /// Handles an event. An earlier event of the same batch may have removed its subject.
     fn handle(&mut self, event: Event) {
         match event {
             Event::Connect => self.accept(),
@@ -230,18 +230,18 @@ impl Shim {
         self.subscribers.retain(|c| *c != id);
         self.detach(id);
         self.thaw(id);
-        // Nobody waits for this command any more: a probe that took too long, or a daemon that died.
+        // The client of this exec is gone: a probe timed out or the daemon died.
         self.abandon_exec(id);
     }
 
-    /// Answers and ends the connection.
+    /// Sends the reply and closes the connection.
     pub(super) fn reply(&mut self, connection: u64, reply: &Reply) {
         if let Some(mut connection) = self.connections.remove(&connection) {
             connection.send(reply);
         }
     }
 
-    /// Tells everybody that something is different now.
+    /// Sends `Changed` to all subscribers.
     pub(super) fn notify_subscribers(&mut self) {
         let connections = &mut self.connections;
         self.subscribers.retain(|id| {
@@ -264,8 +264,8 @@ impl Shim {
         }
     }
 
-    /// The machine is shutting down, or somebody wants us gone: our containers hear the same, and when the
-    /// last has ended, and that is written down, so do we.
+    /// Handles SIGTERM, as on host shutdown, by forwarding it to the containers. The shim exits once their exits are
+    /// recorded.
     fn terminate(&mut self) {
         self.stopping.get_or_insert_default();
         self.thaw_all();
@@ -277,13 +277,13 @@ impl Shim {
         }
     }
 
-    /// Kills whatever is there of a container, in any phase.
+    /// Kills a container's processes in any phase.
     pub(super) fn kill(&self, container: &Container) {
         if let Some(pid) = container.pid() {
             send_signal(pid, Signal::SIGKILL);
         }
         if matches!(container.phase, Phase::Creating(..)) {
-            // Its worker and what that has made.
+            // Kill the worker and its children.
             let _ = self.hierarchies.kill(&container.cgroup);
         }
     }
@@ -295,7 +295,7 @@ impl Shim {
             return;
         }
         if let Some(id) = self.containers.values().find(|c| c.pid() == Some(pid)).map(|c| c.id.clone()) {
-            // The end may be heard of before the start; the answer to the start comes first.
+            // The exit may be observed before the start result; reply to the start first.
             self.on_started(&id);
             if let Some(container) = self.containers.get_mut(&id) {
                 container.on_exit(exit.code, exit.signal, &self.hierarchies);
@@ -349,7 +349,7 @@ impl Shim {
                 }
             }
             Err(error) => {
-                // What the worker had begun ends with it.
+                // Kill any processes that the worker left.
                 let _ = self.hierarchies.kill(&container.cgroup);
                 let failed = Reply::Failed(error);
                 waiters.into_iter().for_each(|connection| self.reply(connection, &failed));
@@ -383,7 +383,7 @@ impl Shim {
         }
         let reply = match container.read_start_result() {
             Ok(()) => Reply::Done,
-            // Its end, with the reason, comes with SIGCHLD; until then it stays as it is.
+            // The exit is recorded with this error when SIGCHLD arrives.
             Err(error) => {
                 let waiters = std::mem::take(&mut container.waiters);
                 container.fail_start(error.clone());
@@ -398,7 +398,7 @@ impl Shim {
         self.was_busy = true;
     }
 
-    /// Records the end of a container of which nothing is left, and tells it.
+    /// Records a container's exit and notifies clients, once all its processes are gone.
     pub(super) fn finish(&mut self, id: &str) {
         let Some(container) = self.containers.get_mut(id) else { return };
         if !container.is_ready_to_finish() {
@@ -415,7 +415,7 @@ impl Shim {
     }
 }
 
-/// Signals a process that is our child and not waited for yet, so that its number cannot be another's.
+/// Signals an unreaped child, whose PID cannot have been reused.
 pub(super) fn send_signal(pid: i32, signal: Signal) {
     let _ = kill(Pid::from_raw(pid), signal);
 }

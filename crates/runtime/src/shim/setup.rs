@@ -1,4 +1,4 @@
-//! How a shim comes to be: out of the daemon's session, cgroups and descriptors, into the pod's namespaces.
+//! Shim startup: leaves the daemon's session, cgroups and descriptors, and creates the pod's namespaces.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -23,19 +23,19 @@ use crate::SandboxConfig;
 use crate::cgroup::Hierarchies;
 use crate::record::SandboxRecord;
 
-/// What a shim has when it is ready to serve.
+/// The resources of a shim that is ready to serve.
 pub(super) struct ShimContext {
-    /// What the daemon asked for.
+    /// The sandbox record written by the daemon.
     pub(super) record: SandboxRecord,
-    /// The machine's cgroups.
+    /// The host's cgroup hierarchies.
     pub(super) hierarchies: Hierarchies,
-    /// Where requests come in.
+    /// The request socket.
     pub(super) listener: UnixListener,
     /// SIGCHLD and SIGTERM.
     pub(super) signals: SignalFd,
-    /// The pod's.
+    /// The pod's `/dev/shm`.
     pub(super) shared_memory: SharedMemory,
-    /// Mounts with nothing in them.
+    /// An empty mount namespace.
     pub(super) empty_mounts: MountNamespace,
 }
 
@@ -65,7 +65,7 @@ pub(super) fn set_up(
     enter_namespaces(&record)?;
     let shared_memory = SharedMemory::new(&empty_mounts, record.config.host_ipc)
         .map_err(context("making the pod's shared memory"))?;
-    // A leftover of a shim that died; the daemon made sure that it did.
+    // Remove a stale socket; the daemon has verified that its shim is dead.
     let _ = fs::remove_file(&record.socket);
     let listener = UnixListener::bind(&record.socket)
         .and_then(|listener| listener.set_nonblocking(true).map(|()| listener))
@@ -73,27 +73,27 @@ pub(super) fn set_up(
     Ok(ShimContext { record, hierarchies, listener, signals, shared_memory, empty_mounts })
 }
 
-/// Tells the daemon, which reads `ready_pipe` to its end, how it went.
+/// Writes the startup result to the pipe, which the daemon reads until EOF.
 pub(super) fn report(ready_pipe: OwnedFd, result: Result<(), &ShimError>) -> io::Result<()> {
     File::from(ready_pipe).write_all(&serde_json::to_vec(&result.err())?)
 }
 
-/// Has nothing to read, and nobody to write to but the log.
+/// Redirects stdin and stdout to /dev/null.
 pub(super) fn detach_stdio() -> io::Result<()> {
     let null: OwnedFd = File::options().read(true).write(true).open("/dev/null")?.into();
     sys::redirect(&null, 0)?;
     sys::redirect(&null, 1)
 }
 
-/// Puts this process, which was forked into the v2 group of `cgroup`, in a session and cgroups of its own. It adopts
-/// what its children leave behind.
+/// Moves this process, already in the v2 `cgroup`, into its own session and v1 cgroups, and makes it a subreaper.
 fn detach(hierarchies: &Hierarchies, cgroup: &str) -> io::Result<()> {
     unistd::setsid()?;
-    // In lists of processes; the kernel knows only a number as the name that it was started by.
+    // Set the process name, which would otherwise be the descriptor number that it was executed from.
     prctl::set_name(c"stead-shim")?;
     hierarchies.join_v1_for_processes(cgroup)?;
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
-    // The shim is small and must outlive what it watches. Not every root may do this.
+    // Protect the small shim from the OOM killer, so that it outlives its containers. Root may lack the capability for
+    // this.
     let _ = fs::write("/proc/self/oom_score_adj", "-998");
     Ok(())
 }
@@ -116,15 +116,15 @@ fn enter_namespaces(record: &SandboxRecord) -> Result<(), ShimError> {
     set_sysctls(&config.sysctls, config)
 }
 
-/// What every program may do in a pod's own network, whoever it runs as: listen on ports below 1024, and ping. So do
-/// containerd 2 (`enable_unprivileged_ports`, `enable_unprivileged_icmp`) and Docker.
+/// Default sysctls that let any user in a pod's network namespace bind ports below 1024 and ping, as in containerd 2
+/// (`enable_unprivileged_ports`, `enable_unprivileged_icmp`) and Docker.
 const DEFAULT_SYSCTLS: [(&str, &str); 2] =
     [("net.ipv4.ip_unprivileged_port_start", "0"), ("net.ipv4.ping_group_range", "0 2147483647")];
 
-/// Sets kernel parameters of the pod's own namespaces; those of the machine are refused.
+/// Sets the pod's namespaced sysctls and rejects host-wide ones.
 fn set_sysctls(sysctls: &BTreeMap<String, String>, config: &SandboxConfig) -> Result<(), ShimError> {
     let defaults = DEFAULT_SYSCTLS.iter().filter(|_| !config.host_network).copied();
-    // The pod's own word comes last.
+    // The pod's sysctls come last, to override the defaults.
     for (name, value) in defaults.chain(sysctls.iter().map(|(name, value)| (&**name, &**value))) {
         let operation = || format!("setting the sysctl {name}");
         let file = namespaced_sysctl_path(name, config.host_network, config.host_ipc)
@@ -134,8 +134,8 @@ fn set_sysctls(sysctls: &BTreeMap<String, String>, config: &SandboxConfig) -> Re
     Ok(())
 }
 
-/// The file of a kernel parameter that the pod has for itself. The daemon has looked at the name before; this is the
-/// last place where it can be kept from leading elsewhere.
+/// Returns the path of a sysctl in one of the pod's own namespaces. The daemon has already validated the name; this is
+/// the final check against path traversal.
 fn namespaced_sysctl_path(name: &str, host_network: bool, host_ipc: bool) -> Option<PathBuf> {
     let is_namespaced = match sysctl::namespace(name)? {
         Namespace::Network => !host_network,

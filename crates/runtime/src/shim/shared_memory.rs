@@ -1,8 +1,8 @@
-//! The pod's `/dev/shm`: one file system for all its containers, also for those that come later. POSIX shared memory
-//! lies there, by which the processes of a pod may talk (upstream: containerd's `getSandboxDevShm`).
+//! The pod's `/dev/shm`: one file system for POSIX shared memory, shared by all current and future containers
+//! (containerd's `getSandboxDevShm`).
 //!
-//! It is mounted in a namespace of its own, which the shim holds open: the machine has no mount of it, and it is gone
-//! with the pod, whoever dies.
+//! It is mounted in a separate namespace that the shim holds open, so it never appears on the host and cannot leak
+//! after a crash.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
@@ -13,19 +13,19 @@ use rustix::mount::{MountFlags, OpenTreeFlags, mount};
 use super::mount_namespace::MountNamespace;
 use super::rootfs::clone_private_tree;
 
-/// As large as Docker and containerd make it.
+/// The tmpfs options, with the default size of Docker and containerd.
 const OPTIONS: &std::ffi::CStr = c"size=65536k,mode=1777";
 
-/// Where a pod's shared memory lies.
+/// The source of a pod's `/dev/shm`.
 pub(super) enum SharedMemory {
-    /// At the root of these mounts.
+    /// A tmpfs at the root of this mount namespace.
     Private(MountNamespace),
-    /// It is the machine's (`hostIPC`).
+    /// The host's `/dev/shm` (`hostIPC`).
     Host,
 }
 
 impl SharedMemory {
-    /// Makes it for a pod.
+    /// Creates a pod's shared memory.
     pub(super) fn new(empty: &MountNamespace, host_ipc: bool) -> io::Result<Self> {
         if host_ipc {
             return Ok(Self::Host);
@@ -34,7 +34,7 @@ impl SharedMemory {
         empty.copy_with(|| Ok(mount("tmpfs", "/", "tmpfs", flags, Some(OPTIONS))?)).map(Self::Private)
     }
 
-    /// A mount of it without a place, for a container.
+    /// Returns a detached mount for a container.
     pub(super) fn tree(&self) -> io::Result<OwnedFd> {
         let tree = |path| clone_private_tree(Path::new(path), OpenTreeFlags::empty());
         match self {
@@ -43,7 +43,7 @@ impl SharedMemory {
         }
     }
 
-    /// What must stay open for it.
+    /// Returns the descriptor that must stay open, if any.
     pub(super) fn fd(&self) -> Option<RawFd> {
         match self {
             Self::Private(mounts) => Some(mounts.as_raw_fd()),

@@ -9,11 +9,11 @@ use std::time::Duration;
 use rustix::mount::{MountAttrFlags, MountPropagationFlags};
 use seccompiler::BpfProgram;
 
-/// What [`fork_into`] returns.
+/// The result of [`fork_into`].
 pub(super) enum Fork {
     /// In the new process.
     Child,
-    /// In the calling one: the new one's number.
+    /// In the parent, with the child's PID.
     Parent(i32),
 }
 
@@ -37,12 +37,12 @@ struct CloneArgs {
 /// `CLONE_INTO_CGROUP` of linux/sched.h.
 const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
 
-/// Whose processes a new one sees.
+/// The PID namespace of a forked child.
 #[derive(Clone, Copy)]
 pub(super) enum ForkPidNamespace {
-    /// Those that the calling one sees.
+    /// The caller's PID namespace.
     Same,
-    /// None but its own: it is the first.
+    /// A new PID namespace, in which the child is PID 1.
     New,
 }
 
@@ -79,7 +79,7 @@ fn fork(group: Option<BorrowedFd<'_>>, flags: u64) -> io::Result<Fork> {
     }
 }
 
-/// Ends the process without running destructors or exit handlers: what they would tidy up is the parent's.
+/// Exits without running destructors or exit handlers, whose resources belong to the parent.
 pub(super) fn exit_now(code: i32) -> ! {
     // SAFETY: _exit has no preconditions.
     unsafe { libc::_exit(code) }
@@ -87,8 +87,7 @@ pub(super) fn exit_now(code: i32) -> ! {
 
 /// Closes all descriptors from 3 up, except those in `keep`.
 ///
-/// Only for the start of a process's life (after exec or fork): whoever thinks to own a closed descriptor
-/// must not use or drop it any more.
+/// Call this only right after exec or fork. Values that own a closed descriptor must not be used or dropped afterwards.
 pub(super) fn close_others(keep: &[RawFd]) -> io::Result<()> {
     let mut keep: Vec<u32> = keep.iter().filter(|fd| **fd >= 3).map(|fd| fd.unsigned_abs()).collect();
     keep.sort_unstable();
@@ -96,7 +95,7 @@ pub(super) fn close_others(keep: &[RawFd]) -> io::Result<()> {
     for end in keep.into_iter().chain([u32::MAX]) {
         let last = if end == u32::MAX { end } else { end - 1 };
         if first <= last {
-            // SAFETY: closing descriptors touches no memory; see above for who may have owned them.
+            // SAFETY: closing descriptors touches no memory; the doc comment covers their ownership.
             if unsafe { libc::syscall(libc::SYS_close_range, first, last, 0) } != 0 {
                 return Err(io::Error::last_os_error());
             }
@@ -108,11 +107,11 @@ pub(super) fn close_others(keep: &[RawFd]) -> io::Result<()> {
 
 /// Makes `from` the process's descriptor `to` (0, 1 or 2), which stays open over exec.
 pub(super) fn redirect(from: &OwnedFd, to: RawFd) -> io::Result<()> {
-    // SAFETY: dup2 touches no memory; 0 to 2 are owned by nobody in Rust's sense.
+    // SAFETY: dup2 touches no memory, and no Rust value owns descriptors 0 to 2.
     if unsafe { libc::dup2(from.as_raw_fd(), to) } < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Gives every signal its default disposition and lets all of them through.
+/// Resets all signal dispositions and unblocks all signals.
 pub(super) fn reset_signals() {
     // SAFETY: the set is initialised before it is used, and SIG_DFL is a valid disposition everywhere; the
     // kernel refuses it for SIGKILL, SIGSTOP and libc's own signals, which is fine.
@@ -126,20 +125,19 @@ pub(super) fn reset_signals() {
     }
 }
 
-/// Lets the kernel clear away children that have ended: nobody waits for them.
+/// Ignores SIGCHLD, so that the kernel reaps children automatically.
 pub(super) fn ignore_sigchld() {
     // SAFETY: SIG_IGN is a valid disposition for SIGCHLD.
     unsafe { libc::signal(libc::SIGCHLD, libc::SIG_IGN) };
 }
 
-/// Takes that back.
+/// Restores the default disposition of SIGCHLD.
 pub(super) fn restore_sigchld() {
     // SAFETY: SIG_DFL is a valid disposition for SIGCHLD.
     unsafe { libc::signal(libc::SIGCHLD, libc::SIG_DFL) };
 }
 
-/// Makes the process that of a user, in these groups and no others. Of any but root, that takes away all capabilities,
-/// unless it is told to keep them.
+/// Sets the UID, GID and supplementary groups. A non-root UID drops all capabilities unless keepcaps is set.
 pub(super) fn become_user(user: u32, group: u32, groups: &[u32]) -> io::Result<()> {
     // SAFETY: the kernel reads as many groups as the list has, and nothing else.
     let result = unsafe {
@@ -150,7 +148,7 @@ pub(super) fn become_user(user: u32, group: u32, groups: &[u32]) -> io::Result<(
     if result { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Lets all descriptors from 3 up end when the process becomes another program.
+/// Marks all descriptors from 3 up as close-on-exec.
 pub(super) fn close_on_exec() -> io::Result<()> {
     // SAFETY: no descriptor is closed now, and no memory touched.
     let result =
@@ -158,7 +156,7 @@ pub(super) fn close_on_exec() -> io::Result<()> {
     if result != 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Adds attributes to a mount, with those below it if it is `recursive`, and says who hears of later ones.
+/// Adds attributes to a mount and sets its propagation, including submounts if `recursive`.
 pub(super) fn set_mount_attributes(
     mount: &OwnedFd,
     recursive: bool,
@@ -173,7 +171,7 @@ pub(super) fn set_mount_attributes(
     };
     let flags = libc::AT_EMPTY_PATH | if recursive { libc::AT_RECURSIVE } else { 0 };
     let (fd, size) = (mount.as_raw_fd(), size_of::<libc::mount_attr>());
-    // SAFETY: the path is an empty string, and `change` as long as is said; both outlive the call.
+    // SAFETY: the path is an empty C string and `size` is the size of `change`; both pointers outlive the call.
     let result =
         unsafe { libc::syscall(libc::SYS_mount_setattr, fd, c"".as_ptr(), flags, &raw const change, size) };
     if result != 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
@@ -195,7 +193,7 @@ pub(super) fn install_filter(program: &BpfProgram) -> io::Result<()> {
     if result != 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Replaces the process by `path`; returns only the reason why that failed.
+/// Calls execve(2). Returns only on failure.
 pub(super) fn exec(path: &CString, argv: &[CString], env: &[CString]) -> io::Error {
     let pointers = |strings: &[CString]| {
         strings.iter().map(|s| s.as_ptr()).chain([std::ptr::null()]).collect::<Vec<_>>()
@@ -212,8 +210,7 @@ pub(super) fn kill(pid: i32, signal: i32) -> io::Result<()> {
     if unsafe { libc::kill(pid, signal) } != 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Gives the process, and those that it makes, a session keyring of its own, in the place of that of whoever started
-/// stead.
+/// Gives the process and its children a new session keyring instead of the one that stead inherited.
 pub(super) fn join_new_keyring() -> io::Result<()> {
     /// `KEYCTL_JOIN_SESSION_KEYRING` of linux/keyctl.h.
     const JOIN: libc::c_long = 1;
@@ -225,7 +222,7 @@ pub(super) fn join_new_keyring() -> io::Result<()> {
     }
 }
 
-/// A timer that can be read from after so much time, in which the machine may have slept.
+/// Returns a timerfd that fires after the given duration, including time in suspend.
 pub(super) fn timer(after: Duration) -> io::Result<OwnedFd> {
     let flags = libc::TFD_CLOEXEC | libc::TFD_NONBLOCK;
     // SAFETY: timerfd_create touches no memory.
@@ -233,17 +230,17 @@ pub(super) fn timer(after: Duration) -> io::Result<OwnedFd> {
     if timer < 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: the descriptor is new, and nobody else's.
+    // SAFETY: the descriptor is new and has no other owner.
     let timer = unsafe { OwnedFd::from_raw_fd(timer) };
     let never = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // Zero would be never.
+    // A zero value would disarm the timer.
     let after = after.max(Duration::from_nanos(1));
     let after = libc::timespec {
         tv_sec: after.as_secs().try_into().map_err(io::Error::other)?,
         tv_nsec: after.subsec_nanos().into(),
     };
     let when = libc::itimerspec { it_interval: never, it_value: after };
-    // SAFETY: `when` outlives the call, and what was set before is not asked for.
+    // SAFETY: `when` outlives the call, and the pointer for the old value is null.
     let set = unsafe { libc::timerfd_settime(timer.as_raw_fd(), 0, &raw const when, std::ptr::null_mut()) };
     if set != 0 { Err(io::Error::last_os_error()) } else { Ok(timer) }
 }

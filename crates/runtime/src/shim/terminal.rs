@@ -1,4 +1,4 @@
-//! The terminal of a container that has one.
+//! The pseudo-terminal of a container with `tty`.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -15,14 +15,14 @@ const DEVPTS: FsWord = 0x1cd1;
 
 /// Both ends of a terminal.
 pub(super) struct Terminal {
-    /// The one for whoever talks to the container.
+    /// The master side, for the shim and attached clients.
     pub(super) master: OwnedFd,
-    /// The container's.
+    /// The slave side, for the container.
     pub(super) slave: OwnedFd,
 }
 
 impl Terminal {
-    /// Makes one in the container with this root, where it is the console, too.
+    /// Opens a pty under the container's root and mounts it at `/dev/console`.
     pub(super) fn open(root: &OwnedFd) -> io::Result<Self> {
         let master =
             safe_path::open_in_root(root, Path::new("/dev/pts/ptmx"), OFlags::RDWR | OFlags::NOCTTY)?;
@@ -39,7 +39,7 @@ impl Terminal {
         Ok(Self { master, slave })
     }
 
-    /// Makes it the three streams of this process, which leads a session, and what controls that.
+    /// Makes the pty this session leader's stdio and controlling terminal.
     pub(super) fn make_controlling(&self) -> io::Result<()> {
         (0..=2).try_for_each(|stream| sys::redirect(&self.slave, stream))?;
         Ok(rustix::process::ioctl_tiocsctty(rustix::stdio::stdin())?)

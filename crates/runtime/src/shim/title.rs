@@ -1,20 +1,19 @@
-//! The words by which a fork is found in lists of processes: they lie where the kernel has put the arguments of the
-//! program, and there is as much room as those take.
+//! Sets the process title shown by `ps` by overwriting argv. The title cannot be longer than the original arguments.
 #![allow(unsafe_code)]
 
 use std::ffi::OsStr;
 
-/// Where the last argument lies.
+/// The region of argv to overwrite.
 pub(super) struct ProcessTitle {
     start: usize,
     len: usize,
 }
 
 impl ProcessTitle {
-    /// The place of this program's last argument, which is `last`.
+    /// Returns the region of the last argument, whose value is `last`.
     pub(super) fn last_argument(last: &OsStr) -> Self {
         let (_, end) = arguments();
-        // With its NUL.
+        // Include the terminating NUL.
         let len = last.len() + 1;
         match end.checked_sub(len) {
             Some(start) => Self { start, len },
@@ -22,24 +21,24 @@ impl ProcessTitle {
         }
     }
 
-    /// The place of all arguments.
+    /// Returns the region of all arguments.
     pub(super) fn all_arguments() -> Self {
         let (start, end) = arguments();
         Self { start, len: end.saturating_sub(start) }
     }
 
-    /// Puts these words there, each with a NUL behind it, as far as there is room.
+    /// Writes NUL-terminated arguments to the region, truncating them to fit.
     pub(super) fn set(&self, args: &[&[u8]]) {
         let mut text: Vec<u8> = args.iter().flat_map(|arg| arg.iter().copied().chain([0])).collect();
-        // The last byte stays a NUL: so the kernel knows the end, and whoever reads the arguments.
+        // The last byte must stay NUL, so that the kernel and other readers find the end.
         text.resize(self.len, 0);
         if let Some(last) = text.last_mut() {
             *last = 0;
         }
         let destination = std::ptr::with_exposed_provenance_mut::<u8>(self.start);
-        // SAFETY: the kernel has put the arguments there, in memory of this process that can be written to and stays
-        // for as long as it lives; the text is no longer than they are. There is one thread, and nobody holds a
-        // reference to them: the standard library copies them whenever it is asked.
+        // SAFETY: the region is argv, which is writable and valid for the life of the process, and the text has the
+        // region's length. The process is single-threaded and holds no reference to argv: the standard library copies
+        // it on each access.
         unsafe { std::ptr::copy_nonoverlapping(text.as_ptr(), destination, self.len) };
     }
 }

@@ -1,7 +1,7 @@
-//! Pods run on while stead is upgraded: their shims are of the version that started them, and so are the records.
+//! Compatibility tests. Pods keep running across upgrades, with the shims and records of the version that started them.
 //!
-//! `tests/protocol/<version>` has what that version says and writes. It is never changed: where one of these tests
-//! fails, the pods that run out there would be lost by the next stead.
+//! `tests/protocol/<version>` has that version's messages and records. Never edit them: a failure here means that the
+//! next release would lose running pods.
 
 use std::path::PathBuf;
 
@@ -19,7 +19,7 @@ fn golden(version: u32, name: &str) -> Value {
     serde_json::from_slice(&text).unwrap()
 }
 
-/// Reads what an older version wrote, and writes it again: all that it says must still be said, in the same words.
+/// Parses a version's fixture and asserts that serializing it again preserves every field.
 fn round_trip<T: DeserializeOwned + Serialize>(version: u32, name: &str) -> T {
     let old = golden(version, name);
     let parsed: T = serde_json::from_value(old.clone())
@@ -33,7 +33,7 @@ fn round_trip<T: DeserializeOwned + Serialize>(version: u32, name: &str) -> T {
     parsed
 }
 
-/// The first place where `new` does not say what `old` says; more may be in it.
+/// Describes the first field of `old` that is missing or different in `new`. Additional fields are allowed.
 fn first_difference(old: &Value, new: &Value, path: &str) -> String {
     let parts: Vec<String> = match (old, new) {
         (Value::Object(old), Value::Object(new)) => {

@@ -1,8 +1,7 @@
-//! Making processes in containers: the first one, and those of commands that are run in it.
+//! Starts a container's main process and its exec processes.
 //!
-//! Each is a fork of the shim, created in the container's cgroup (see also [`pid_namespace`]). It makes
-//! itself what it has to be and then becomes the program. What goes wrong before it tells the shim, which waits for it
-//! as for any child.
+//! Each is forked from the shim into the container's cgroup (see also [`pid_namespace`]), sets itself up and then
+//! execs. It reports setup errors to the shim, which reaps it like any other child.
 
 use std::fs;
 use std::io;
@@ -31,75 +30,75 @@ use crate::cgroup::Hierarchies;
 use crate::record::{self, ContainerRecord};
 use crate::{ContainerConfig, Mount, seccomp};
 
-/// What an exec does, for whom it fails.
+/// The operation named in exec errors.
 const EXEC_OPERATION: &str = "running a command in the container";
 
-/// What a first process says when it waits at its gate. A terminal's near end may come with it.
+/// The message that a main process sends when it is ready to start. It may carry the pty master.
 const CREATED: &[u8] = b"made";
 
-/// The longest fault, in bytes.
+/// The maximum size of a serialized error, in bytes.
 const MAX_ERROR_BYTES: usize = 64 << 10;
 
-/// A process that is about to become what it has to be.
+/// A forked process that is setting itself up before exec.
 pub(super) struct Worker {
-    /// Its number.
+    /// The worker's PID.
     pid: i32,
     /// Set if it forks again to join a PID namespace.
     joined: Option<JoinedPid>,
-    /// Readable when it has done so, or has failed.
+    /// Readable once setup has finished or failed.
     pub(super) outcome: OwnedFd,
-    /// The container's first process, where it joins that one.
+    /// For an exec, the PID of the container's main process.
     target_pid: Option<i32>,
 }
 
-/// The process namespace of a container.
+/// The PID namespace of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PidNamespace {
-    /// One of its own.
+    /// A new namespace.
     Private,
-    /// That of this process.
+    /// The namespace of the process with this PID.
     SharedWith(i32),
-    /// The machine's.
+    /// The host's namespace.
     Host,
 }
 
-/// What is common to all work.
+/// The inputs shared by create and exec workers.
 pub(super) struct WorkerContext<'a> {
-    /// The machine's cgroups.
+    /// The host's cgroup hierarchies.
     pub(super) hierarchies: &'a Hierarchies,
     /// The container's cgroup.
     pub(super) cgroup: &'a str,
-    /// The container's folder.
+    /// The container's directory.
     pub(super) dir: &'a Path,
-    /// What HOSTNAME says.
+    /// The value of HOSTNAME.
     pub(super) hostname: &'a str,
-    /// The pod's.
+    /// The pod's `/dev/shm`.
     pub(super) shared_memory: &'a SharedMemory,
-    /// What a container's mounts begin with.
+    /// The empty mount namespace that containers copy.
     pub(super) empty_mounts: &'a MountNamespace,
 }
 
-/// The ends of a new container's descriptors that are its own.
+/// The container's ends of its pipes.
 pub(super) struct CreateFds {
-    /// Input, if it has one and no terminal.
+    /// Stdin, if requested and there is no terminal.
     pub(super) input: Option<OwnedFd>,
-    /// Output, unless it has a terminal.
+    /// Stdout and stderr, unless there is a terminal.
     pub(super) output: Option<[OwnedFd; 2]>,
-    /// Readable when the program is to start; ended without a byte when it is never to.
+    /// The start pipe: one byte starts the program, and EOF cancels it.
     pub(super) gate: OwnedFd,
-    /// Takes the [`ShimError`] when the program cannot be started. It closes when it has been.
+    /// Receives the [`ShimError`] if exec fails, and closes if it succeeds.
     pub(super) status: OwnedFd,
 }
 
-/// What an exec is.
+/// The parameters of an exec.
 pub(super) struct ExecParams {
     /// The command.
     pub(super) argv: Vec<String>,
-    /// The three streams, in order.
+    /// Stdin, stdout and stderr.
     pub(super) stdio: [OwnedFd; STDIO],
-    /// They are a terminal.
+    /// Whether the streams are a terminal.
     pub(super) tty: bool,
-    /// The container's first process.
+    /// The PID of the container's main process.
     pub(super) init: i32,
     /// Where the [`supervisor`] reports the exit code.
     pub(super) status: OwnedFd,
@@ -111,8 +110,8 @@ impl Worker {
         self.joined.as_ref().and_then(JoinedPid::take).unwrap_or(self.pid)
     }
 
-    /// What came of it, when that can be read: the process waits at its gate, or runs. With it comes the near end of
-    /// its terminal, if it has one.
+    /// Reads the setup result once it is available. On success, the process is ready to start or already running;
+    /// returns its pty master, if any.
     pub(super) fn outcome(&self) -> Result<Option<OwnedFd>, ShimError> {
         let operation = "making the process";
         let mut buffer = vec![0; MAX_ERROR_BYTES];
@@ -120,11 +119,11 @@ impl Worker {
             receive(&self.outcome, &mut buffer).map_err(|e| ShimError::system(operation, e))?;
         match (&buffer[..len], self.target_pid) {
             (CREATED, _) => Ok(fds.pop()),
-            // Whatever went wrong: there was nothing left to join.
+            // The container has exited, which explains any other error.
             (_, Some(init)) if is_exiting(init) => {
                 Err(ShimError::system(EXEC_OPERATION, "the container has ended"))
             }
-            // The descriptor ended as the process became the program.
+            // A successful exec closed the socket.
             ([], Some(_)) => Ok(None),
             ([], None) => Err(ShimError::system(operation, "what was to make it was killed")),
             (bytes, _) => {
@@ -134,7 +133,7 @@ impl Worker {
     }
 }
 
-/// Begins to make the container whose record is in `context`.
+/// Forks a worker that creates the container from its record.
 pub(super) fn create(context: &WorkerContext<'_>, pids: PidNamespace, fds: &CreateFds) -> io::Result<Worker> {
     let streams = fds.output.iter().flatten().chain(&fds.input);
     let mut keep: Vec<_> = streams.map(AsRawFd::as_raw_fd).collect();
@@ -160,7 +159,7 @@ pub(super) fn create(context: &WorkerContext<'_>, pids: PidNamespace, fds: &Crea
         if retry_on_intr(|| read(&fds.gate, &mut [0])) == Ok(1)
             && let Ok(bytes) = serde_json::to_vec(&launcher.run(&program))
         {
-            // Whoever reads this may be gone; the exit code still tells.
+            // The reader may be gone; the exit code still shows the failure.
             let _ = write(&fds.status, &bytes);
         }
         sys::exit_now(1)
@@ -168,7 +167,7 @@ pub(super) fn create(context: &WorkerContext<'_>, pids: PidNamespace, fds: &Crea
     Ok(Worker { pid, joined, outcome, target_pid: None })
 }
 
-/// Begins to run a command in a running container.
+/// Forks a worker that runs a command in a running container.
 pub(super) fn exec(context: &WorkerContext<'_>, params: &ExecParams) -> Result<Worker, ShimError> {
     let begin = || {
         let (init, joined) = pid_namespace::open(params.init)?;
@@ -191,8 +190,8 @@ pub(super) fn exec(context: &WorkerContext<'_>, params: &ExecParams) -> Result<W
     }
 }
 
-/// Forks, and does `work` in the child with no descriptors but 0 to 2, `keep` and the one that tells the outcome. It
-/// only comes back when it fails.
+/// Forks and runs `work` in the child, with only stdio, `keep` and the outcome socket open. `work` returns only on
+/// failure.
 fn spawn(
     context: &WorkerContext<'_>,
     pid_mode: ForkPidNamespace,
@@ -206,7 +205,7 @@ fn spawn(
         None,
     )?;
     let group = context.hierarchies.open_v2(context.cgroup)?;
-    // Others may be among the processes that it is born to: they must not look into it.
+    // Prevent other processes in the child's PID namespace from inspecting it.
     prctl::set_dumpable(false)?;
     let forked = sys::fork_into(group.as_ref().map(AsFd::as_fd), pid_mode);
     if let Ok(sys::Fork::Child) = forked {
@@ -226,7 +225,7 @@ fn spawn(
     }
 }
 
-/// Makes this process the first of a container, but for its program.
+/// Sets this process up as a container's main process, up to the exec.
 fn set_up_container(
     context: &WorkerContext<'_>,
     fds: &CreateFds,
@@ -265,7 +264,7 @@ fn set_up_container(
     Ok((launcher, program, terminal.map(|terminal| terminal.master)))
 }
 
-/// Mounts everything that the container sees, in mounts of its own; answers with its root.
+/// Creates all of the container's mounts in a new namespace and returns its root.
 fn mount(
     context: &WorkerContext<'_>,
     config: &ContainerConfig,
@@ -292,7 +291,7 @@ fn mount(
     let builder = RootfsBuilder { root: &root, config };
     builder.mount_volumes(&volumes).map_err(|e| {
         let mounts: Vec<Mount> = volumes.iter().map(|volume| volume.mount.clone()).collect();
-        // No container comes of it: this process only says why, and ends.
+        // Creation has failed; enter the root only to diagnose the error before exiting.
         let diagnosis = builder.enter().ok().and_then(|()| diagnose_mounts(&rootfs::fd_path(&root), &mounts));
         diagnosis.unwrap_or_else(|| mount_error(e))
     })?;
@@ -300,7 +299,7 @@ fn mount(
     Ok(root)
 }
 
-/// Makes this process one of the container whose first one is `init`, but for its program.
+/// Sets this process up in the container of `init`, up to the exec.
 fn set_up_exec(
     context: &WorkerContext<'_>,
     params: &ExecParams,
@@ -330,8 +329,8 @@ fn set_up_exec(
     Ok((launcher, Program { argv: params.argv.clone(), env }))
 }
 
-/// Gives this process the container's user, groups and working directory, and lets go of what it has open. It can still
-/// do what root can.
+/// Switches to the container's user, groups and working directory, and marks descriptors close-on-exec. Capabilities
+/// are kept.
 fn become_user(config: &ContainerConfig) -> Result<(), ShimError> {
     let security = &config.security;
     let operation = || format!("changing to the working directory {}", config.cwd.display());
@@ -350,7 +349,7 @@ fn become_user(config: &ContainerConfig) -> Result<(), ShimError> {
     };
     change().map_err(|e| ShimError::system("becoming the container's user", e))?;
     match entered {
-        // Some file systems let in only whom a folder belongs to.
+        // Retry as the user: some file systems allow access only to a directory's owner.
         Err(e) if e.kind() == io::ErrorKind::PermissionDenied => default_mounts::enter_dir(&config.cwd),
         entered => entered,
     }
@@ -380,8 +379,8 @@ fn launcher(config: &ContainerConfig, controlling_terminal: bool) -> Result<Laun
     Ok(Launcher { security, filters, controlling_terminal })
 }
 
-/// Programs that do not run as root open /dev/stdout again, which asks for permission (runc's
-/// fixStdioPermissions). /dev/null and files, which are not only theirs, stay as they are.
+/// Chowns a stream to the container's user, so that non-root programs can reopen /dev/stdout (runc's
+/// fixStdioPermissions). Skips /dev/null and regular files, which are shared.
 fn chown_stdio(config: &ContainerConfig, fd: &OwnedFd) {
     let Ok(stat) = rustix::fs::fstat(fd) else { return };
     let null = stat.st_rdev == rustix::fs::makedev(1, 3);
@@ -391,8 +390,8 @@ fn chown_stdio(config: &ContainerConfig, fd: &OwnedFd) {
     }
 }
 
-/// Never the shim's own score, which is low. A lower one than the daemon's needs a capability that not every
-/// root has: then it stays.
+/// Sets the OOM score so that the shim's low one is not inherited. Going below the daemon's needs a capability that
+/// root may lack; the score is then unchanged.
 fn adjust_oom_score(config: &ContainerConfig) {
     let score = config.resources.oom_score_adj.unwrap_or(0).clamp(-1000, 1000);
     let _ = fs::write("/proc/self/oom_score_adj", score.to_string());

@@ -1,4 +1,4 @@
-//! A machine for tests: folders, a root file system of busybox, and both backends.
+//! Test fixtures: temporary directories, a busybox root file system and both backends.
 #![allow(unreachable_pub, missing_docs, reason = "helpers of tests")]
 
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use runtime::{
 
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
-/// A machine of its own per test; everything is gone when it is dropped.
+/// An isolated environment for one test, cleaned up on drop.
 pub struct TestHost {
     dir: tempfile::TempDir,
     number: u32,
@@ -30,12 +30,12 @@ impl TestHost {
         host
     }
 
-    /// A daemon over this machine; a second one is a restarted daemon.
+    /// Returns a runtime for this environment. Calling it again simulates a daemon restart.
     pub fn daemon(&self) -> Arc<NativeRuntime> {
         self.daemon_with(&[env!("CARGO_BIN_EXE_stead-shim")])
     }
 
-    /// The same, whose shims are started by this command.
+    /// Returns a runtime that starts its shims with this command.
     pub fn daemon_with(&self, shim_command: &[&str]) -> Arc<NativeRuntime> {
         NativeRuntime::new(NativeConfig {
             root: self.path("pods"),
@@ -53,7 +53,7 @@ impl TestHost {
         self.dir.path().join(name)
     }
 
-    /// Two layers: programs below, some files above.
+    /// Creates an image with two layers: binaries in the base and some files on top.
     fn create_image(&self) {
         let bin = self.path("layers/base/bin");
         fs::create_dir_all(&bin).unwrap();
@@ -130,7 +130,7 @@ impl TestHost {
         }
     }
 
-    /// The text that a container has written so far, without stamps.
+    /// Returns a container's output so far, without the log prefixes.
     pub fn log(&self, id: &str) -> String {
         let raw = fs::read_to_string(self.path("logs").join(format!("{id}.log"))).unwrap();
         raw.lines()
@@ -138,7 +138,7 @@ impl TestHost {
             .fold(String::new(), |all, l| all + l + "\n")
     }
 
-    /// All cgroup folders that are this machine's.
+    /// Returns this environment's root cgroup directory in each hierarchy.
     pub fn cgroups(&self) -> Vec<PathBuf> {
         let root = self.cgroup_root();
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
@@ -147,7 +147,7 @@ impl TestHost {
         dirs.filter(|d| d.exists()).collect()
     }
 
-    /// Pids of processes whose command line names this machine's folders: its shims.
+    /// Returns the PIDs of this environment's shims, found by their command lines.
     pub fn shims(&self) -> Vec<i32> {
         let root_dir = self.dir.path().to_str().unwrap().to_owned();
         let entries = fs::read_dir("/proc").unwrap().flatten();
@@ -162,7 +162,7 @@ impl TestHost {
 }
 
 impl Drop for TestHost {
-    /// A test that failed may have left processes: they go with their cgroups.
+    /// Removes the cgroups, killing any processes left by a failed test.
     fn drop(&mut self) {
         for dir in self.cgroups() {
             remove_cgroup(&dir);
@@ -187,7 +187,7 @@ fn remove_cgroup(dir: &Path) {
     }
 }
 
-/// What containerd gives to every container.
+/// containerd's default capabilities.
 pub const DEFAULT_CAPABILITIES: [&str; 14] = [
     "CAP_CHOWN",
     "CAP_DAC_OVERRIDE",
@@ -211,7 +211,7 @@ pub async fn state(runtime: &dyn Runtime, sandbox: &str, id: &str) -> ContainerS
     all.into_iter().find(|c| c.config.id == id).unwrap_or_else(|| panic!("no container {id}")).state
 }
 
-/// Waits, by events, until the container's state is as `predicate` wants it.
+/// Waits on runtime events until the container's state satisfies the predicate.
 pub async fn wait(
     runtime: &dyn Runtime,
     sandbox: &str,
@@ -233,7 +233,7 @@ pub async fn wait_exit(runtime: &dyn Runtime, sandbox: &str, id: &str) -> Contai
     wait(runtime, sandbox, id, |s| matches!(s, ContainerState::Exited { .. })).await
 }
 
-/// Waits until a condition that no event tells of is true, for instance what a program writes to a file.
+/// Polls a condition that has no event, such as the contents of a file.
 pub async fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
     let waited = async {
         while !condition() {
@@ -252,7 +252,7 @@ pub fn code(state: &ContainerState) -> i32 {
     }
 }
 
-/// Runs a container to its end in a sandbox of its own; its code and what it said.
+/// Runs a container to completion in a new sandbox and returns its exit code and output.
 pub async fn run(host: &TestHost, runtime: &NativeRuntime, config: ContainerConfig) -> (i32, String) {
     let id = config.id.clone();
     let pod = format!("{}-uid", id.replace('.', "-"));
@@ -264,7 +264,7 @@ pub async fn run(host: &TestHost, runtime: &NativeRuntime, config: ContainerConf
     (code(&exited), host.log(&id))
 }
 
-/// The same for a script that is to succeed.
+/// Runs a container, asserts that it succeeds and returns its output.
 pub async fn output_of(host: &TestHost, runtime: &NativeRuntime, config: ContainerConfig) -> String {
     let (code, output) = run(host, runtime, config).await;
     assert_eq!(code, 0, "{output}");

@@ -1,4 +1,4 @@
-//! A sandbox that is held still.
+//! Freezing a sandbox.
 
 use std::time::Duration;
 
@@ -7,11 +7,11 @@ use crate::native::client::{Client, RequestError};
 use crate::shim::protocol::{Reply, Request};
 use crate::{Error, FreezeGuard};
 
-/// How long processes may take to stand still: those that wait for a disk do not before it answers.
+/// The time to wait for processes to freeze. Those blocked on disk I/O freeze only when it completes.
 const FREEZE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Sandbox {
-    /// Holds all its processes still. The shim lets them go when the connection ends, and so also when we do.
+    /// Freezes all processes. The shim thaws them when the connection closes, including when the daemon exits.
     pub(in crate::native) async fn freeze(&self) -> Result<FreezeGuard, Error> {
         self.check_supported(&Request::Freeze)?;
         let operation = || format!("holding pod {} still", self.pod());
@@ -34,7 +34,7 @@ impl Sandbox {
             hierarchies.wait_frozen(&cgroup, FREEZE_TIMEOUT).map_err(|e| system_error(context, e))
         })
         .await?;
-        // However the connection ends, they go on.
+        // The processes are thawed however the connection ends.
         Ok(FreezeGuard { thawed: Box::pin(async move { drop(client.receive().await) }) })
     }
 }

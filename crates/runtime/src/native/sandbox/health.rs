@@ -1,4 +1,4 @@
-//! Shims that do not do what one may expect of them: of another version, or stopped.
+//! Handles shims that have another protocol version or were stopped by a signal.
 
 use std::time::Duration;
 
@@ -6,11 +6,11 @@ use super::{RequestError, Sandbox, call, lock, system_error};
 use crate::Error;
 use crate::shim::protocol::{PROTOCOL, Request};
 
-/// How long a shim that was told to go on may take to answer.
+/// The time that a shim has to respond after SIGCONT.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Sandbox {
-    /// That this stead can talk to the shim: one that is newer may say what we would misunderstand.
+    /// Rejects a shim with a newer protocol, whose replies could be misinterpreted.
     pub(super) fn check_protocol(&self) -> Result<(), Error> {
         let version = self.record.protocol;
         if version <= PROTOCOL {
@@ -22,7 +22,7 @@ impl Sandbox {
         Err(system_error(format!("connecting to pod {}", self.pod()), cause))
     }
 
-    /// That the shim knows what it is asked: it may be of an older stead.
+    /// Checks that the shim, which may be from an older release, supports the request.
     pub(super) fn check_supported(&self, request: &Request) -> Result<(), Error> {
         if request.min_protocol() <= self.record.protocol {
             return Ok(());
@@ -32,9 +32,8 @@ impl Sandbox {
         Err(system_error(format!("asking the shim of pod {}", self.pod()), cause))
     }
 
-    /// Looks whether the shim is stopped (SIGSTOP, a debugger): then nobody hears of its containers, whose output
-    /// nobody takes. It is told to go on. One that does not is killed, and its containers with it, so that the pod can
-    /// be started again.
+    /// Resumes a shim stopped by SIGSTOP or a debugger, which would neither report exits nor read container output. If
+    /// it stays unresponsive, kills it and its containers so that the pod can restart.
     pub(in crate::native) async fn resume_if_stopped(&self) {
         let Some(shim) = lock(&self.shim).clone() else { return };
         if !shim.is_stopped() {

@@ -1,8 +1,7 @@
-//! What has streams: commands, the container's own input and output, connections.
+//! Streaming operations: exec, attach and port forwarding.
 //!
-//! Whoever attaches and does not read makes the container wait, as a pipe would: nothing of what it says is dropped.
-//! Forwarded ports are dialled from inside the pod's network namespace, so that what listens on 127.0.0.1 alone is
-//! reached.
+//! An attached client that stops reading blocks the container, like a pipe, so no output is dropped. Forwarded ports
+//! are dialled from inside the pod's network namespace, which reaches servers bound only to 127.0.0.1.
 
 use super::{Client, RequestError, Sandbox, lock, system_error};
 use crate::native::dial;
@@ -26,7 +25,7 @@ impl Sandbox {
         let response = async {
             let mut client = Client::connect(&self.record.socket).await?;
             client.send(&request, &fds).await?;
-            // Ours must be closed for the other ends to see the end.
+            // Close these copies so that the peers see EOF.
             drop(fds);
             client.receive().await
         };
@@ -42,7 +41,7 @@ impl Sandbox {
         }
     }
 
-    /// Joins a running container.
+    /// Attaches to a running container.
     pub(in crate::native) async fn attach(
         &self,
         id: &str,
@@ -64,7 +63,7 @@ impl Sandbox {
         };
         match response.await.map_err(|e| system_error(operation(), e))? {
             (mut client, Reply::Attached, input) => {
-                // However it ends, the streams have ended.
+                // Any reply or error means that the streams have ended.
                 let exited = Box::pin(async move { drop(client.receive().await) });
                 Ok(AttachSession { input, exited })
             }
@@ -73,7 +72,7 @@ impl Sandbox {
         }
     }
 
-    /// Connects to a port on its loopback.
+    /// Connects to a port on the pod's loopback interface.
     pub(in crate::native) async fn port_forward(&self, port: u16) -> Result<std::net::TcpStream, Error> {
         let shim = lock(&self.shim).clone();
         let shim =
