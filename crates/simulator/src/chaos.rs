@@ -1,4 +1,4 @@
-//! What happens by itself: containers crash, lose their readiness, nodes throw pods out, the API is restarted.
+//! Background faults: container crashes, lost readiness, pod evictions and API server restarts.
 
 use std::sync::Arc;
 
@@ -8,14 +8,14 @@ use tokio::time::sleep;
 use crate::faults::Fault;
 use crate::sim::Sim;
 
-/// The longest that a container is not ready, in milliseconds.
+/// The maximum time that a container stays unready, in milliseconds.
 const MAX_UNREADY_MS: u64 = 60_000;
-/// The longest that there is no API, in milliseconds.
+/// The maximum API server outage, in milliseconds.
 const MAX_OUTAGE_MS: u64 = 20_000;
-/// The longest that a server believes that it leads while another one does, in milliseconds.
+/// The maximum time that a deposed leader keeps acting as leader, in milliseconds.
 const MAX_STALE_LEADER_MS: u64 = 60_000;
 
-/// Strikes now and then, for ever.
+/// Injects faults at random intervals, indefinitely.
 pub(crate) async fn run(sim: Arc<Sim>) {
     loop {
         sleep(sim.rng.millis(100, 30_000)).await;

@@ -1,5 +1,5 @@
-//! The planners, with a judge at their side: no plan may break a rule, none may be made on a world that is older
-//! than the last answer, and none may panic. In every build, whatever the planners assert themselves.
+//! Wraps the planners to check that no plan violates an invariant, uses a cache older than the last write response, or
+//! panics. The checks run in every build, independently of debug assertions.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -12,18 +12,18 @@ use planner::{Key, Object, PLANNERS, Plan, Planner, World};
 use crate::sim::Sim;
 
 thread_local! {
-    /// The run of this thread.
+    /// The simulation running on this thread.
     static CURRENT: RefCell<Option<Arc<Sim>>> = const { RefCell::new(None) };
 }
 
-/// All planners, judged by the run of the thread that they are called on.
+/// All planners, wrapped to report violations to the current thread's simulation.
 pub(crate) static CHECKED_PLANNERS: LazyLock<Vec<&'static dyn Planner>> = LazyLock::new(|| {
     let checked =
         PLANNERS.iter().map(|planner| &*Box::leak(Box::new(CheckedPlanner(*planner))) as &dyn Planner);
     checked.collect()
 });
 
-/// The run that judges on this thread, for as long as this lives.
+/// A guard that sets the current thread's simulation until it is dropped.
 pub(crate) struct SimGuard;
 
 impl SimGuard {
@@ -113,10 +113,10 @@ mod tests {
                 let attributes = Attributes { verb, resource, namespace: "default", ..Attributes::default() };
                 policy.decide(user, &attributes).allowed
             };
-            // Some are at work in one namespace alone.
+            // Some planners have permissions in only one namespace.
             let has_rules = |namespace| !policy.rules_for(user, namespace).rules.is_empty();
             assert!(has_rules("default") || has_rules("kube-system"), "{}", planner.user());
-            // Only who cleans up after others may touch all there is.
+            // Only the garbage collector and the namespace controller may delete everything.
             let collectors = ["generic-garbage-collector", "namespace-controller"];
             let expected = collectors.iter().any(|name| planner.user().ends_with(name));
             assert_eq!(is_allowed("delete", "secrets"), expected, "{}", planner.user());

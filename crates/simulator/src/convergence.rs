@@ -1,4 +1,4 @@
-//! Whether everything is as it was asked for, by what the store holds.
+//! Checks whether the stored state has converged to the desired state.
 
 use apimachinery::annotations::{PAUSED, RESERVE_ORDINALS};
 use apimachinery::meta::ObjectExt;
@@ -8,7 +8,7 @@ use store::Store;
 use crate::invariants::{desired_ordinals, has_ready_condition};
 use crate::sim::Sim;
 
-/// What is not yet as it was asked for; `None` when all is.
+/// Describes the first difference from the desired state, or returns `None` if converged.
 pub(crate) async fn first_mismatch(sim: &Sim) -> Option<String> {
     let sets = list_all(sim, "apps/v1", "StatefulSet").await;
     let pods = list_all(sim, "v1", "Pod").await;
@@ -25,8 +25,8 @@ pub(crate) async fn first_mismatch(sim: &Sim) -> Option<String> {
     sets.iter().find_map(|set| current_state_mismatch(set, &pods, &claims).err())
 }
 
-/// The set's goal: the wanted pods and no others, each Ready for long enough, at the right revision, with its
-/// claims bound; and a status that says so.
+/// Checks that the StatefulSet has exactly its desired pods, each available, at the right revision and with bound PVCs,
+/// and that its status agrees.
 fn current_state_mismatch(set: &Value, pods: &[Value], claims: &[Value]) -> Result<(), String> {
     let (spec, status) = (&set["spec"], &set["status"]);
     let set_name = set.name();

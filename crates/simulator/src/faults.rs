@@ -1,49 +1,49 @@
-//! What goes wrong in a run, and how often.
+//! The injected faults and their rates.
 
 use crate::rng::SimRng;
 
-/// The kinds of faults. Their names are what summaries count.
+/// The kinds of faults. Summaries count them by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
-    /// The API says 429, 500 or 503 and does nothing.
+    /// The API responds with 429, 500 or 503 without applying the request.
     Refused,
-    /// The API says 409 and does nothing.
+    /// The API responds with 409 without applying the request.
     Conflicted,
     /// The connection breaks before the request arrives.
     RequestLost,
-    /// The request takes effect, and the client hears of an error.
+    /// The request is applied, but the client gets an error.
     AnswerLost,
-    /// The request arrives late, or its answer does.
+    /// The request or its response is delayed.
     Late,
-    /// The API ends, and is there again a moment later. What it has acknowledged stays.
+    /// The API server restarts. Acknowledged writes survive.
     ApiRestarted,
-    /// Another server leads, and the former leader goes on for a while, with its controllers and those who ask it.
+    /// Leadership changes, but the former leader keeps running its controllers and serving its clients for a while.
     LeaderUnaware,
-    /// A watch ends: in good order, in the middle of a line, or with an error.
+    /// A watch ends cleanly, in the middle of a line, or with an error.
     WatchCut,
-    /// A watch says that its place is too old.
+    /// A watch reports that its resourceVersion is too old.
     WatchExpired,
-    /// A watch tells late, and all that follows too.
+    /// A watch event is delayed, and so are all later ones.
     WatchDelayed,
-    /// A watch tells an event twice.
+    /// A watch delivers an event twice.
     EventRepeated,
-    /// The controllers die, right before or after a write of theirs took effect.
+    /// The controllers crash just before or after one of their writes is applied.
     ControllersKilled,
-    /// A kubelet dies, right before or after a write of its took effect. Pods run on.
+    /// A kubelet crashes just before or after one of its writes is applied. Pods keep running.
     KubeletKilled,
-    /// A kubelet is gone for a while. Pods run on.
+    /// A kubelet is down for a while. Pods keep running.
     NodeAway,
-    /// A machine loses its power: all of its processes end.
+    /// A node loses power, which kills all its processes.
     NodeCrashed,
-    /// A container ends by itself.
+    /// A container crashes.
     ContainerCrashed,
     /// A container is not ready for a while.
     ReadinessLost,
-    /// A node throws a pod out: it has Failed.
+    /// A node evicts a pod, which becomes Failed.
     PodFailed,
 }
 
-/// All kinds, with the highest share (in a thousand) at which each strikes when it can.
+/// Each fault with its maximum probability per opportunity, in thousandths.
 const MAX_RATES: &[(Fault, u64)] = &[
     (Fault::Refused, 100),
     (Fault::Conflicted, 60),
@@ -65,8 +65,8 @@ const MAX_RATES: &[(Fault, u64)] = &[
     (Fault::PodFailed, 150),
 ];
 
-/// How often each fault strikes in one run. Some never do: faults that are always there would hide what only
-/// happens in their absence ("swarm testing", Groce and others, 2012).
+/// The fault rates of one run. Some are zero, because constant faults would hide bugs that occur only in their absence
+/// ("swarm testing", Groce et al., 2012).
 #[derive(Clone, Debug)]
 pub(crate) struct FaultProfile(Vec<u64>);
 
@@ -80,7 +80,7 @@ impl FaultProfile {
         Self(MAX_RATES.iter().map(rate).collect())
     }
 
-    /// In a thousand.
+    /// Returns the fault's probability in thousandths.
     pub(crate) fn rate(&self, fault: Fault) -> u64 {
         MAX_RATES.iter().position(|(kind, _)| *kind == fault).map_or(0, |index| self.0[index])
     }

@@ -1,5 +1,4 @@
-//! The machines under the nodes: which processes live, which directories exist. This is the truth that
-//! everything else only hears of; it outlives kubelets.
+//! The simulated hosts: the ground truth about processes and directories. This state survives kubelet restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,14 +7,14 @@ use jiff::{SignedDuration, Timestamp};
 use planner::Key;
 use planner::pod_actions::{ContainerId, Record, RecordState};
 
-/// What one run of a container will do.
+/// The scripted behaviour of one container run.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Script {
-    /// Its readiness probe succeeds after so long.
+    /// The time until the readiness probe succeeds.
     pub(crate) ready_after: Duration,
-    /// It ends by itself after so long, with a failure.
+    /// The time until the container fails, if it does.
     pub(crate) fails_after: Option<Duration>,
-    /// It ends so long after it was asked to; `None`: never.
+    /// The time from SIGTERM to exit; `None` if the signal is ignored.
     pub(crate) stops_after: Option<Duration>,
 }
 
@@ -24,9 +23,9 @@ struct ContainerRun {
     script: Script,
     backoff_step: u32,
     started_at: Timestamp,
-    /// When it ends and with which code, as far as that is decided.
+    /// The exit time and code, once determined.
     end: Option<(Timestamp, i32)>,
-    /// Not ready until then.
+    /// The time until which the container is unready.
     unready_until: Timestamp,
 }
 
@@ -42,7 +41,7 @@ impl ContainerRun {
     }
 }
 
-/// A pod's surroundings on a machine.
+/// A simulated pod sandbox.
 #[derive(Clone, Debug)]
 struct Sandbox {
     key: Key,
@@ -52,36 +51,36 @@ struct Sandbox {
     runs: BTreeMap<ContainerId, ContainerRun>,
 }
 
-/// All machines.
+/// The state of all hosts.
 #[derive(Debug, Default)]
 pub(crate) struct Hosts {
-    /// By the pod's uid.
+    /// Sandboxes by pod UID.
     sandboxes: BTreeMap<String, Sandbox>,
     /// Volumes that are mounted, by the pod's uid.
     mounts: BTreeMap<String, Vec<String>>,
     /// Directories of volumes, by the volume's name.
     directories: BTreeSet<String>,
-    /// Images that are there: node and name.
+    /// The pulled images, as (node, image).
     images: BTreeSet<(String, String)>,
-    /// Pods that their node is to throw out.
+    /// The pods that their node should evict.
     pub(crate) evicted: BTreeSet<String>,
     addresses: u32,
 }
 
-/// What a kubelet sees of a pod.
+/// A pod's runtime state as the kubelet observes it.
 #[derive(Clone, Debug)]
 pub(crate) struct ObservedPod {
-    /// `None` when there is no sandbox; else its address, when it lives.
+    /// `None` without a sandbox; otherwise its IP, if it is running.
     pub(crate) sandbox: Option<Option<String>>,
     pub(crate) records: Vec<Record>,
-    /// By container.
+    /// Readiness by container name.
     pub(crate) ready: BTreeMap<String, bool>,
-    /// When any of this changes by itself.
+    /// The time of the next scripted state change.
     pub(crate) next_change: Option<Timestamp>,
 }
 
 impl Hosts {
-    /// What there is of a pod.
+    /// Returns a pod's runtime state.
     pub(crate) fn observe(&self, uid: &str, now: Timestamp) -> ObservedPod {
         let mut observed =
             ObservedPod { sandbox: None, records: Vec::new(), ready: BTreeMap::new(), next_change: None };
@@ -135,7 +134,7 @@ impl Hosts {
         self.sandboxes.insert(uid.to_owned(), sandbox);
     }
 
-    /// All processes of the pod end now.
+    /// Kills all of the pod's processes.
     pub(crate) fn stop_sandbox(&mut self, uid: &str, now: Timestamp) {
         let Some(sandbox) = self.sandboxes.get_mut(uid) else { return };
         sandbox.alive = false;
@@ -150,7 +149,7 @@ impl Hosts {
         self.mounts.insert(uid.to_owned(), volumes);
     }
 
-    /// Starts a run. What must never be comes back as an error.
+    /// Starts a container. Returns an error if that violates an invariant.
     pub(crate) fn start(
         &mut self,
         uid: &str,
@@ -189,7 +188,7 @@ impl Hosts {
         result
     }
 
-    /// Asks a run to end.
+    /// Simulates SIGTERM.
     pub(crate) fn terminate(&mut self, uid: &str, id: &ContainerId, now: Timestamp) {
         let Some(run) = self.run(uid, id) else { return };
         if let Some(delay) = run.script.stops_after {
@@ -197,7 +196,7 @@ impl Hosts {
         }
     }
 
-    /// Ends a run.
+    /// Simulates SIGKILL.
     pub(crate) fn kill(&mut self, uid: &str, id: &ContainerId, now: Timestamp) {
         if let Some(run) = self.run(uid, id) {
             run.exit_by(now, 137);
@@ -214,7 +213,7 @@ impl Hosts {
         self.sandboxes.get_mut(uid)?.runs.get_mut(id)
     }
 
-    /// The runs that live now: pod and container.
+    /// Returns the running containers, with their pod UIDs.
     pub(crate) fn running_containers(&self, now: Timestamp) -> Vec<(String, ContainerId)> {
         let runs =
             self.sandboxes.iter().flat_map(|(uid, sandbox)| sandbox.runs.iter().map(move |run| (uid, run)));
@@ -238,7 +237,7 @@ impl Hosts {
         }
     }
 
-    /// The machine of a node loses its power.
+    /// Simulates a power loss on a node.
     pub(crate) fn power_off(&mut self, node: &str, now: Timestamp) {
         for sandbox in self.sandboxes.values_mut().filter(|sandbox| sandbox.node == node) {
             sandbox.alive = false;
@@ -266,7 +265,7 @@ impl Hosts {
         user.map(|(_, sandbox)| sandbox.key.name.as_str())
     }
 
-    /// Deletes a volume's data. What must never be comes back as an error.
+    /// Deletes a volume's data. Returns an error if a pod is still using it.
     pub(crate) fn delete_directory(&mut self, volume: &str, now: Timestamp) -> Result<(), String> {
         self.directories.remove(volume);
         match self.user_of(volume, now) {

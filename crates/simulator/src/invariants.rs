@@ -1,4 +1,4 @@
-//! Sees every write in the store's order, and says what must never be.
+//! Checks safety invariants on every write, in store order.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -13,48 +13,48 @@ use tokio::time::Instant;
 use crate::process::ObjectKey;
 use crate::sim::Sim;
 
-/// A set as it once was.
+/// A historical version of a StatefulSet.
 #[derive(Clone, Debug)]
 struct SetVersion {
     spec: Value,
     annotations: Value,
     /// `status.currentRevision`.
     current: String,
-    /// The write that made it so.
+    /// The store revision of this version.
     revision: u64,
 }
 
-/// The longest that a request is on the wire, and what it was planned on may be older still.
+/// An upper bound on a request's time in flight. The state that it was planned from may be older still.
 const PLAN_HISTORY_TTL: Duration = Duration::from_secs(120);
 
-/// What the judge remembers.
+/// The history needed to check the invariants.
 #[derive(Debug, Default)]
 pub(crate) struct InvariantChecker {
-    /// What exists: uid and revision.
+    /// The UID of each existing object.
     objects: BTreeMap<ObjectKey, String>,
-    /// All that sets have ever been, by name.
+    /// All versions of each StatefulSet, by name.
     versions: BTreeMap<String, Vec<SetVersion>>,
-    /// When plans were made for a set, and on which revision of it.
+    /// The time and observed revision of recent plans, by StatefulSet.
     plans: BTreeMap<String, VecDeque<(Instant, u64)>>,
-    /// Sets that were ever being deleted, by name.
+    /// The names of StatefulSets that have ever been deleted.
     deleted_sets: BTreeSet<String>,
     /// Pods that have ever been Ready, by name.
     were_ready: BTreeSet<String>,
-    /// Revisions at which a set's spec changed.
+    /// The revisions at which a StatefulSet's spec changed.
     spec_changes: BTreeSet<u64>,
-    /// Revisions that the user was answered with.
+    /// The revisions returned to the user's writes.
     user_writes: BTreeSet<u64>,
-    /// Claims that the user deleted, by uid.
+    /// The UIDs of PVCs that the user deleted.
     pub(crate) user_deleted_claims: BTreeSet<String>,
-    /// Pods that the user has forced off the API, by uid.
+    /// The UIDs of pods that the user force-deleted.
     pub(crate) force_deleted: BTreeSet<String>,
-    /// Writes of anything but leases.
+    /// The number of writes, excluding Leases.
     pub(crate) writes: u64,
-    /// The last such write.
+    /// A description of the last counted write.
     pub(crate) last_write: String,
 }
 
-/// Looks at one write.
+/// Checks one write and fails the run on a violation.
 pub(crate) fn check_write(sim: &Sim, event: &Event) {
     sim.log().writes += 1;
     let key_suffix = |kind: &&'static Kind| event.key().strip_prefix(&storage_prefix(kind));
@@ -65,7 +65,7 @@ pub(crate) fn check_write(sim: &Sim, event: &Event) {
         return;
     }
     let (namespace, name) = rest.split_once('/').unwrap_or(("", rest));
-    // Most kinds are not compared with what they were.
+    // Parse the previous version lazily; most kinds do not need it.
     let old = || event.previous.as_ref().map(parsed);
     let new = event.current.as_ref().map(parsed);
     let violation = {
@@ -93,7 +93,7 @@ pub(crate) fn check_write(sim: &Sim, event: &Event) {
 type CheckResult = Result<(), String>;
 
 impl InvariantChecker {
-    /// Whether this very object exists.
+    /// Returns whether the object with this UID exists.
     pub(crate) fn exists(&self, key: &ObjectKey, uid: &str) -> bool {
         self.objects.get(key).is_some_and(|stored| stored == uid)
     }
@@ -102,7 +102,7 @@ impl InvariantChecker {
         self.user_writes.insert(revision);
     }
 
-    /// Nobody but the user changes what a set asks for.
+    /// Returns the first revision at which a client other than the user changed a StatefulSet's spec.
     pub(crate) fn first_non_user_spec_change(&self) -> Option<u64> {
         self.spec_changes.difference(&self.user_writes).next().copied()
     }
@@ -165,7 +165,7 @@ impl InvariantChecker {
         }
     }
 
-    /// A plan for the set is made from its version of this revision.
+    /// Records that the StatefulSet was planned at this revision.
     pub(crate) fn record_plan(&mut self, set: &str, revision: u64) {
         let plans = self.plans.entry(set.to_owned()).or_default();
         plans.push_back((Instant::now(), revision));
@@ -174,7 +174,8 @@ impl InvariantChecker {
         }
     }
 
-    /// What a set is, and what it was when the controllers last planned for it: they can know no better.
+    /// Returns the StatefulSet versions that the controllers may be acting on: from the oldest recent plan to the
+    /// present.
     fn known_versions(&self, set: &str) -> &[SetVersion] {
         let versions = self.versions.get(set).map(Vec::as_slice).unwrap_or_default();
         let plans = self.plans.get(set).into_iter().flatten();
@@ -183,8 +184,8 @@ impl InvariantChecker {
         &versions[first..]
     }
 
-    /// A pod is made when it is wanted, in order when those before it have been Ready, and below the partition at
-    /// the current revision.
+    /// Checks that a new pod is desired, that its predecessors have been Ready if ordered, and that it has the current
+    /// revision if below the partition.
     fn check_new_pod(&self, name: &str, new: &Value) -> CheckResult {
         let Some((set, ordinal)) = planner::stateful_set::parent_and_ordinal(name) else { return Ok(()) };
         let revision = &new["metadata"]["labels"]["controller-revision-hash"];
@@ -211,7 +212,7 @@ impl InvariantChecker {
         if message.is_empty() { Ok(()) } else { Err(message) }
     }
 
-    /// A claim goes when the user says so, or a policy.
+    /// Checks that a PVC is deleted only by the user or a retention policy.
     fn check_claim(&mut self, name: &str, old: Option<&Value>, new: Option<&Value>) -> CheckResult {
         let Some(old) = old.filter(|old| !old.is_terminating()) else { return Ok(()) };
         let is_deleted = new.is_none_or(ObjectExt::is_terminating);
@@ -237,7 +238,7 @@ impl InvariantChecker {
         Err(format!("claim {name} is deleted, and neither the user nor a policy asked for it"))
     }
 
-    /// A volume goes when its claim is gone.
+    /// Checks that a PV is deleted only after its PVC.
     fn check_volume(&self, name: &str, old: Option<&Value>, new: Option<&Value>) -> CheckResult {
         let (Some(old), None) = (old, new) else { return Ok(()) };
         let claim = &old["spec"]["claimRef"];
@@ -250,24 +251,24 @@ impl InvariantChecker {
     }
 }
 
-/// The object, as the store holds it.
+/// Parses a stored object.
 fn parsed(versioned: &store::Versioned) -> Value {
     serde_json::from_slice(&versioned.value).expect("the store holds JSON")
 }
 
-/// Whether the pod's status says that it is Ready.
+/// Returns whether the pod's Ready condition is True.
 pub(crate) fn has_ready_condition(pod: &Value) -> bool {
     let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
     conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }
 
-/// The ordinals that a set wants.
+/// Returns the desired ordinals of a StatefulSet version.
 fn version_ordinals(version: &SetVersion) -> Vec<i64> {
     let reserved = version.annotations[RESERVE_ORDINALS].as_str().unwrap_or_default();
     desired_ordinals(&version.spec, reserved)
 }
 
-/// The ordinals that a set with this spec wants, without those that are reserved: `1,4-6`.
+/// Returns the desired ordinals of a spec, skipping the `reserved` ones, such as `1,4-6`.
 pub(crate) fn desired_ordinals(spec: &Value, reserved: &str) -> Vec<i64> {
     let start = spec["ordinals"]["start"].as_i64().unwrap_or(0);
     let replicas = usize::try_from(spec["replicas"].as_i64().unwrap_or(1)).unwrap_or(0);

@@ -1,5 +1,5 @@
-//! A node: its object, its pods, its volumes. It decides with the real `planner::pod_actions` and the real
-//! provisioner, and acts on a machine that is made up.
+//! A simulated kubelet that manages a Node, its pods and its volumes. It applies the real `planner::pod_actions` and
+//! provisioner to a simulated host.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -23,15 +23,15 @@ use crate::process::Process;
 use crate::sim::{Sim, lock};
 use crate::worker::{self, Worker};
 
-/// How often the lease is renewed.
+/// The interval between lease renewals.
 const LEASE_RENEW_INTERVAL: Duration = Duration::from_secs(10);
-/// The pause after a failure.
+/// The delay before retrying a failure.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Whose eyes the node uses.
+/// The user that informers authenticate as.
 pub(crate) const INFORMER_USER: &str = "system:kube-controller-manager";
-/// Who makes volumes.
+/// The user that provisions volumes.
 const PROVISIONER_USER: &str = "system:serviceaccount:kube-system:stead-provisioner";
-/// Where nodes renew their leases.
+/// The API path of node leases.
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 
 /// A kubelet.
@@ -42,19 +42,19 @@ pub(crate) struct Kubelet {
     pub(crate) executor: Executor,
     provisioner: Executor,
     client: Client,
-    /// By the pod's uid.
+    /// Pod workers by pod UID.
     workers: Mutex<BTreeMap<String, Arc<Worker>>>,
     next_worker: AtomicU64,
     storage_changed: Notify,
 }
 
-/// What a kubelet is told of.
+/// A change reported by the informers.
 enum Notification {
     Pod(Key),
     Storage,
 }
 
-/// Runs the node, through deaths and absences, for ever.
+/// Runs the kubelet indefinitely, restarting it after crashes and outages.
 pub(crate) async fn run(sim: Arc<Sim>, node: String) {
     loop {
         let process = Arc::new(Process::new(&node, Some(Fault::KubeletKilled)));
@@ -76,7 +76,7 @@ pub(crate) async fn run(sim: Arc<Sim>, node: String) {
     }
 }
 
-/// Resolves when the node is to be away, with how long.
+/// Waits for the next node outage and returns its duration.
 async fn next_outage(sim: &Sim) -> Duration {
     loop {
         sleep(sim.rng.millis(5_000, 120_000)).await;
@@ -88,7 +88,7 @@ async fn next_outage(sim: &Sim) -> Duration {
 
 async fn run_once(sim: Arc<Sim>, process: &Arc<Process>, node: &str) {
     let client = sim.client(process, &format!("system:node:{node}"));
-    // As in stead: what the node looks at is the process's, and what it writes is its own.
+    // As in stead, the node reads through the process's shared informers and writes under its own identity.
     let informers = Informers::new(sim.client(process, INFORMER_USER), sim.clock());
     let recorder = Recorder::new(client.clone(), "kubelet", node, sim.clock());
     let (sender, mut notification) = mpsc::unbounded_channel();
@@ -121,7 +121,7 @@ async fn run_once(sim: Arc<Sim>, process: &Arc<Process>, node: &str) {
     tasks.spawn(async move { watcher.watch_runtime().await });
     tasks.spawn(async move { heartbeat.heartbeat().await });
     tasks.spawn(async move { provisioner.provision().await });
-    // Former pods come first: a successor of the same name must know of them before it begins.
+    // Start workers for old pods first, so that a replacement of the same name sees its predecessor.
     let sandboxes = kubelet.sim.hosts().sandboxes_of(node);
     for (uid, key) in sandboxes.iter().filter(|(uid, key)| !kubelet.is_current(uid, key)) {
         kubelet.start_worker(uid, key, &mut tasks);
@@ -153,7 +153,7 @@ fn to_notification(change: &Change) -> Option<Notification> {
 }
 
 impl Kubelet {
-    /// Wakes whoever works on a pod of this name, and begins with one that is new.
+    /// Wakes the workers for this pod name, and starts one if the pod is new.
     fn sync_pod(self: &Arc<Self>, key: &Key, tasks: &mut JoinSet<()>) {
         let local = {
             let world = self.informers.world();
@@ -171,7 +171,7 @@ impl Kubelet {
         self.storage_changed.notify_one();
     }
 
-    /// Whether the API has this very pod.
+    /// Returns whether the API has the pod with this UID.
     fn is_current(&self, uid: &str, key: &Key) -> bool {
         let world = self.informers.world();
         let cached = world.pods.get(&key.namespace, &key.name);
@@ -196,7 +196,7 @@ impl Kubelet {
         });
     }
 
-    /// Whether a former pod of this name is still worked on.
+    /// Returns whether an earlier pod of the same name still has a worker.
     pub(crate) fn has_predecessor(&self, worker: &Worker) -> bool {
         let workers = lock(&self.workers);
         workers.values().any(|other| other.key == worker.key && other.sequence < worker.sequence)
@@ -227,7 +227,7 @@ impl Kubelet {
         self.send_with_retry(Method::POST, LEASES, &lease).await;
     }
 
-    /// Sends until it is done, or was done before.
+    /// Retries the request until it succeeds or returns AlreadyExists.
     async fn send_with_retry(&self, method: Method, path: &str, body: &serde_json::Value) {
         loop {
             match send_json(&self.client, method.clone(), path, body).await {
@@ -238,7 +238,7 @@ impl Kubelet {
         }
     }
 
-    /// What the node says of itself.
+    /// Returns the status patch that marks the node Ready.
     fn ready_status(&self) -> serde_json::Value {
         json!({"status": {"conditions": [{
             "type": "Ready", "status": "True", "reason": "KubeletReady", "message": "the simulated kubelet is well",
@@ -246,7 +246,7 @@ impl Kubelet {
         }]}})
     }
 
-    /// Whether it is written of the node that it is not well.
+    /// Returns whether the Node's Ready condition is False or Unknown.
     fn is_marked_not_ready(&self) -> bool {
         self.informers
             .world()
@@ -264,7 +264,7 @@ impl Kubelet {
             }
             let at = apimachinery::time::format_micros(self.sim.now());
             let path = format!("{LEASES}/{}", self.node);
-            // A beat that fails is made up for by the next.
+            // Ignore a failed heartbeat; the next one replaces it.
             let _ = send_json(&self.client, Method::PATCH, &path, &json!({"spec": {"renewTime": at}})).await;
         }
     }
@@ -284,7 +284,7 @@ impl Kubelet {
         }
     }
 
-    /// Whether it needs not be tried again.
+    /// Executes a volume action. Returns false if it must be retried.
     async fn act_on_volume(&self, action: VolumeAction) -> bool {
         let writes = match action {
             VolumeAction::ProvisionVolume { volume, .. } => {
@@ -294,7 +294,7 @@ impl Kubelet {
             }
             VolumeAction::DeleteVolume { volume, .. } => {
                 let now = self.sim.now();
-                // A pod that was forced off the API may still write.
+                // A force-deleted pod may still be writing.
                 if self.sim.hosts().user_of(&volume.name, now).is_some() {
                     return false;
                 }
@@ -302,9 +302,9 @@ impl Kubelet {
                 deleted.unwrap_or_else(|violation| self.sim.fail(violation));
                 vec![Action::Delete { target: volume, resource_version: None, grace_period: None }]
             }
-            // Directories have room for anything.
+            // Simulated directories have unlimited capacity.
             VolumeAction::Expand(expansion) => expansion.on_success,
-            // Nobody takes any here.
+            // Snapshots are not simulated.
             VolumeAction::Snapshot(_) => Vec::new(),
         };
         for write in &writes {

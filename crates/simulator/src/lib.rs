@@ -1,10 +1,9 @@
-//! The whole cluster in one thread, on a fake clock, from a seed, with faults.
+//! A deterministic, single-threaded cluster simulation with a fake clock and fault injection.
 //!
-//! The API, the store, the informers, the executor and all planners are the real ones. What stands around them
-//! is made up: a wire between every client and the API that refuses, delays, loses and cuts; kubelets whose
-//! machines know the truth about processes; a user who does what users do; and a judge who sees every write.
-//! It is not a test of containers. **Its one rule: everything follows from the seed**, so that a run that
-//! failed can be run again, with all that led to it told in words.
+//! The API server, store, informers, executor and planners are real. The rest is simulated: a network that rejects,
+//! delays and drops requests and cuts watches; kubelets whose hosts track the true process state; a user who performs
+//! typical operations; and an invariant checker that sees every write. Containers are not tested. **A run depends only
+//! on its random seed**, so a failure can be replayed with a full trace.
 //!
 //! ```
 //! use simulator::{Extent, simulate};
@@ -38,6 +37,6 @@ pub use log::{Failure, Outcome};
 pub use run::{RunLength, simulate, simulate_broken, simulate_verbose};
 pub use sabotage::Sabotage;
 
-/// As in stead: a run makes and drops many small objects.
+/// The same allocator as in stead: a run allocates many small objects.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

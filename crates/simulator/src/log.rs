@@ -1,4 +1,4 @@
-//! What a run has done: its trace, its counts, and the first thing that was wrong.
+//! The record of a run: its trace, counters and first failure.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -9,36 +9,36 @@ use apimachinery::hash::{FNV1A_64_OFFSET_BASIS, extend_fnv1a_64};
 use crate::faults::Fault;
 use crate::run::RunLength;
 
-/// How many lines of the trace a failure shows.
+/// The number of trace lines kept for a failure report.
 const MAX_TRACE_LINES: usize = 120;
 
-/// What was wrong.
+/// An invariant violation.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// One sentence.
+    /// A description of the violation.
     pub message: String,
-    /// The last lines of the trace, in plain words.
+    /// The last lines of the trace.
     pub lines: Vec<String>,
 }
 
-/// How a run went.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// What it followed from.
+    /// The random seed.
     pub seed: u64,
-    /// And how much was to happen.
+    /// The length of the run.
     pub extent: RunLength,
-    /// Of every request, answer and event, in order: equal for equal runs.
+    /// A hash of all requests, responses and events, in order. Identical runs have the same hash.
     pub trace_hash: u64,
-    /// How long it took on the fake clock.
+    /// The elapsed simulated time.
     pub simulated: Duration,
     /// Requests of all clients.
     pub requests: u64,
-    /// Writes that the store took.
+    /// The number of writes committed to the store.
     pub writes: u64,
-    /// How often each kind of fault struck.
+    /// The number of injected faults, by kind.
     pub faults: BTreeMap<String, u64>,
-    /// The first thing that was wrong, if any.
+    /// The first failure, if any.
     pub failure: Option<Failure>,
 }
 
@@ -56,7 +56,7 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// The log of a run under way.
+/// The log of a run in progress.
 #[derive(Debug)]
 pub(crate) struct Log {
     hash: u64,
@@ -79,7 +79,7 @@ impl Log {
         }
     }
 
-    /// Takes bytes into the hash.
+    /// Adds bytes to the trace hash.
     pub(crate) fn digest(&mut self, bytes: &[u8]) {
         self.hash = extend_fnv1a_64(self.hash, bytes.iter().copied());
     }
@@ -97,7 +97,7 @@ impl Log {
         *self.faults.entry(fault).or_default() += 1;
     }
 
-    /// Only the first counts: what comes after it may come of it.
+    /// Records the first failure only, since later ones may result from it.
     pub(crate) fn fail(&mut self, message: String) {
         if self.failure.is_none() {
             self.failure = Some(Failure { message, lines: self.lines.iter().cloned().collect() });

@@ -1,4 +1,4 @@
-//! `simulate`: many seeds, on all cores, for the night; or one seed, told in words.
+//! `simulate`: runs many seeds on all cores, or one seed with a full trace.
 //!
 //! `cargo xtask simulate` builds and runs it.
 
@@ -11,28 +11,28 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use simulator::{Outcome, RunLength, simulate, simulate_verbose};
 
-/// How often progress is told.
+/// The interval between progress reports.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Run whole clusters from seeds, with faults.
+/// Run deterministic cluster simulations with fault injection.
 #[derive(Parser)]
 #[command(name = "simulate", max_term_width = 110)]
 struct Args {
-    /// How many seeds to run
+    /// Number of seeds to run
     #[arg(long, default_value_t = 300)]
     seeds: u64,
-    /// The first of them
+    /// First seed to run
     #[arg(long, default_value_t = 0)]
     from: u64,
-    /// Run this one alone, and tell all that happens
+    /// Run only this seed and print its full trace
     #[arg(long, conflicts_with_all = ["seeds", "from"])]
     seed: Option<u64>,
-    /// Let less happen in each, as the tests do
+    /// Run shorter simulations, as the tests do
     #[arg(long)]
     brief: bool,
 }
 
-/// What all runs together came to.
+/// The aggregated results of all runs.
 #[derive(Default)]
 struct Totals {
     runs: u64,
@@ -102,7 +102,7 @@ fn main() -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// One simulation per thread, and a thread for each core. After a few failures no more are begun.
+/// Runs the seeds with one thread per core. Stops starting new runs after a few failures.
 fn run_all(seeds: std::ops::Range<u64>, extent: RunLength, started: Instant) -> Totals {
     const MAX_FAILURES: usize = 5;
     let next = AtomicU64::new(seeds.start);

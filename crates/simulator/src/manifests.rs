@@ -1,4 +1,4 @@
-//! What the user writes.
+//! Random manifests and patches for the simulated user.
 
 use serde_json::{Value, json};
 
@@ -6,22 +6,22 @@ use crate::rng::SimRng;
 
 /// Images that run.
 const WORKING_IMAGES: &[&str] = &["app:1", "app:2", "app:3"];
-/// Images that cannot be had, or end at once.
+/// Images that cannot be pulled or that crash immediately.
 const BROKEN_IMAGES: &[&str] = &["missing:1", "crashing:1"];
 
-/// Which habits a user has in a run.
+/// The user's behaviour in one run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UserBehavior {
-    /// Deletes claims, and lets policies delete them.
+    /// Whether the user deletes PVCs and uses Delete retention policies.
     pub(crate) deletes_claims: bool,
     /// Uses images that do not run.
     pub(crate) uses_broken_images: bool,
-    /// Deletes pods without grace, and makes pods that have none.
+    /// Whether the user force-deletes pods and sets zero grace periods.
     pub(crate) force_deletes: bool,
 }
 
 impl UserBehavior {
-    /// Forcing is safe only where one node knows of all processes.
+    /// Picks a random behaviour. Force deletion is safe only with a single node, which sees all processes.
     pub(crate) fn random(rng: &SimRng, nodes: u64) -> Self {
         Self {
             deletes_claims: rng.with_probability(500),
@@ -31,7 +31,7 @@ impl UserBehavior {
     }
 }
 
-/// A new set.
+/// Returns a random StatefulSet.
 pub(crate) fn stateful_set(rng: &SimRng, behavior: UserBehavior, name: &str) -> Value {
     let policy = if rng.with_probability(600) { "OrderedReady" } else { "Parallel" };
     let mut set = json!({
@@ -63,7 +63,7 @@ pub(crate) fn stateful_set(rng: &SimRng, behavior: UserBehavior, name: &str) -> 
     set
 }
 
-/// The Service that names the pods.
+/// Returns the StatefulSet's headless Service.
 pub(crate) fn service(name: &str) -> Value {
     json!({
         "apiVersion": "v1", "kind": "Service", "metadata": {"name": name, "namespace": "default"},
@@ -71,7 +71,7 @@ pub(crate) fn service(name: &str) -> Value {
     })
 }
 
-/// A budget for a set's pods.
+/// Returns a PodDisruptionBudget for the StatefulSet's pods.
 pub(crate) fn budget(rng: &SimRng, name: &str) -> Value {
     json!({
         "apiVersion": "policy/v1", "kind": "PodDisruptionBudget",
@@ -94,7 +94,7 @@ fn containers(rng: &SimRng, image: &str) -> Value {
 
 fn strategy(rng: &SimRng) -> Value {
     if rng.with_probability(150) {
-        // In a merge patch, null takes the field away.
+        // In a merge patch, null removes the field.
         return json!({"type": "OnDelete", "rollingUpdate": null});
     }
     let partition = if rng.with_probability(300) { rng.between(0, 4) } else { 0 };
@@ -108,7 +108,7 @@ fn retention(rng: &SimRng, behavior: UserBehavior) -> Value {
     json!({"whenDeleted": policy(), "whenScaled": policy()})
 }
 
-/// A merge patch that changes what a set asks for; whether it may have made it one that cannot run.
+/// Returns a random merge patch for a StatefulSet, and whether it sets a broken image.
 pub(crate) fn random_patch(rng: &SimRng, behavior: UserBehavior) -> (Value, bool) {
     let patch = match rng.between(0, 8) {
         0..=1 => json!({"spec": {"replicas": rng.between(0, 5)}}),
@@ -141,7 +141,7 @@ fn template(rng: &SimRng, image: &str) -> Value {
     json!({"spec": {"template": {"spec": {"containers": containers(rng, image)}}}})
 }
 
-/// A merge patch that makes a set one that can run, whatever was done to it.
+/// Returns a merge patch that lets a StatefulSet converge from any state.
 pub(crate) fn repair(rng: &SimRng) -> Value {
     let mut patch = template(rng, good_image(rng));
     patch["spec"]["updateStrategy"] =

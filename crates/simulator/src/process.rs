@@ -1,4 +1,4 @@
-//! A program that can die at any moment and be started again.
+//! A simulated process that can crash at any time and restart.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -15,19 +15,19 @@ use crate::sim::lock;
 /// Kind, namespace and name.
 pub(crate) type ObjectKey = (String, String, String);
 
-/// One life of a program. What it has sent when it dies still arrives; what is answered it never hears.
+/// One incarnation of a process. After a crash, its in-flight requests still arrive, but it receives no responses.
 #[derive(Debug)]
 pub(crate) struct Process {
     pub(crate) name: String,
-    /// What kills it at its writes, if anything does.
+    /// The fault that can kill the process during a write, if any.
     pub(crate) crash_fault: Option<Fault>,
-    /// Whether the wire is bad for it.
+    /// Whether network faults apply to the process.
     pub(crate) faulty: bool,
-    /// The server that it has asked last, by its number.
+    /// The number of the server that the process last contacted.
     pub(crate) server: AtomicU64,
     dead: AtomicBool,
     died: Notify,
-    /// The newest version of each object that it was answered with, and when, until its world holds it.
+    /// The latest write response for each object, kept until it is checked against the cache.
     acknowledged: Mutex<BTreeMap<ObjectKey, AcknowledgedWrite>>,
 }
 
@@ -39,7 +39,7 @@ struct AcknowledgedWrite {
 }
 
 impl Process {
-    /// A process on a bad wire.
+    /// Creates a process that is subject to network faults.
     pub(crate) fn new(name: &str, crash_fault: Option<Fault>) -> Self {
         Self {
             name: name.to_owned(),
@@ -52,7 +52,7 @@ impl Process {
         }
     }
 
-    /// A person, who has a good wire and lives.
+    /// Creates a process without network faults or crashes, for the user.
     pub(crate) fn reliable(name: &str) -> Self {
         Self { faulty: false, ..Self::new(name, None) }
     }
@@ -66,12 +66,12 @@ impl Process {
         self.dead.load(Ordering::Relaxed)
     }
 
-    /// Resolves when it has died.
+    /// Resolves when the process has crashed.
     pub(crate) async fn wait_dead(&self) {
         self.died.notified().await;
     }
 
-    /// It hears now that one of its writes made this of an object.
+    /// Records the object returned by one of the process's writes.
     pub(crate) fn record_response(&self, object: &Value) {
         let meta_field = |field: &str| object["metadata"][field].as_str().unwrap_or_default().to_owned();
         let kind = object["kind"].as_str().unwrap_or_default();
@@ -84,8 +84,8 @@ impl Process {
         lock(&self.acknowledged).insert(key, newest);
     }
 
-    /// What its world is older in than an answer that it has had: nothing may be planned on that.
-    /// `exists` says whether there still is such an object (kind, namespace, name, uid).
+    /// Describes each object whose cached version is older than a write response, which must never be planned on.
+    /// `exists` returns whether the object with that key and UID still exists.
     pub(crate) fn stale_reads(
         &self,
         world: &World,
@@ -93,7 +93,7 @@ impl Process {
     ) -> Vec<String> {
         let mut violations = Vec::new();
         lock(&self.acknowledged).retain(|key, write| {
-            // What is answered at this very moment may be on its way to the world still.
+            // A response from this very instant may not have reached the cache yet.
             if write.at >= Instant::now() {
                 return true;
             }

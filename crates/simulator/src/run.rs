@@ -1,4 +1,4 @@
-//! A run from its seed to its outcome.
+//! Runs one simulation from its seed to its outcome.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -20,24 +20,24 @@ use crate::sim::{CONTROLLERS, Options, Sim};
 use crate::user::User;
 use crate::{chaos, convergence, invariants, kubelet};
 
-/// How often the goal is looked for.
+/// The interval between convergence checks.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
-/// How many rounds it may take: two hours, more than all back-offs together.
+/// The maximum number of checks: two hours, longer than all backoffs combined.
 const MAX_POLLS: u32 = 240;
-/// A cluster that has reached its goal may take this long to come to rest.
+/// The time that a converged cluster has to stop writing.
 const SETTLE_PERIOD: Duration = Duration::from_secs(900);
 
-/// How much happens in a run.
+/// The length of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RunLength {
-    /// A user who does a dozen things at the most, and ten minutes without a write at the end: for every day.
+    /// Up to 12 user operations and a final ten minutes without writes, for regular tests.
     Brief,
-    /// Up to thirty things, and an hour without a write: for the night.
+    /// Up to 30 user operations and a final hour without writes, for nightly runs.
     Full,
 }
 
 impl RunLength {
-    /// How many things the user does: at the least, and at the most.
+    /// Returns the minimum and maximum number of user operations.
     pub(crate) fn steps(self) -> (u64, u64) {
         match self {
             Self::Brief => (4, 12),
@@ -45,7 +45,7 @@ impl RunLength {
         }
     }
 
-    /// Nobody writes for so long when all is done.
+    /// Returns the final period in which no write may occur.
     fn quiet_period(self) -> Duration {
         match self {
             Self::Brief => Duration::from_secs(600),
@@ -54,18 +54,20 @@ impl RunLength {
     }
 }
 
-/// Runs a whole cluster from `seed`.
+/// Simulates a cluster from `seed`.
 ///
 /// # Panics
-/// When tokio cannot make a runtime.
+///
+/// Panics if the tokio runtime cannot be created.
 pub fn simulate(seed: u64, extent: RunLength) -> Outcome {
     start(seed, extent, Options::default())
 }
 
-/// As [`simulate`], and tells every line of the trace as it happens.
+/// Like [`simulate`], but passes each trace line to a callback.
 ///
 /// # Panics
-/// When tokio cannot make a runtime.
+///
+/// Panics if the tokio runtime cannot be created.
 pub fn simulate_verbose(
     seed: u64,
     extent: RunLength,
@@ -74,11 +76,12 @@ pub fn simulate_verbose(
     start(seed, extent, Options { on_trace: Some(Box::new(on_trace)), ..Options::default() })
 }
 
-/// As [`simulate`], with a planner that is broken on purpose. With `checked`, every plan is looked at before it is
-/// carried out; without, only what comes of it counts.
+/// Like [`simulate`], with a deliberately broken planner. With `checked`, each plan is validated before execution;
+/// otherwise only its effects are.
 ///
 /// # Panics
-/// When tokio cannot make a runtime.
+///
+/// Panics if the tokio runtime cannot be created.
 pub fn simulate_broken(seed: u64, extent: RunLength, sabotage: Sabotage, checked: bool) -> Outcome {
     start(seed, extent, Options { sabotage: Some(sabotage), unchecked: !checked, ..Options::default() })
 }
@@ -116,14 +119,14 @@ async fn run(seed: u64, extent: RunLength, options: Options) -> Outcome {
     if !sim.has_failed() {
         check_quiescence(&sim, extent.quiet_period()).await;
     }
-    // What runs beside the user runs for ever.
+    // Background tasks must never finish.
     if let Some(ended) = tasks.try_join_next() {
         sim.fail(format!("a part of the run is over before the run: {ended:?}"));
     }
     sim.log().outcome(seed, extent, sim.elapsed())
 }
 
-/// The judge hears of every write.
+/// Passes every write to the invariant checker.
 async fn watch_all(sim: Arc<Sim>) {
     if let Ok(mut watch) = sim.store.watch("/", sim.store.revision()) {
         while let Some(Ok(event)) = watch.next().await {
@@ -133,8 +136,8 @@ async fn watch_all(sim: Arc<Sim>) {
     sim.fail("the judge has lost the store's history");
 }
 
-/// Runs the controllers, through deaths, for ever. When another server leads, its controllers begin, and those of the
-/// former leader go on until that finds out.
+/// Runs the controllers indefinitely, restarting them after crashes. After a leader change, the former leader's
+/// controllers run alongside the new ones until it steps down.
 async fn controllers(sim: Arc<Sim>) {
     let mut running = JoinSet::new();
     loop {
@@ -153,7 +156,7 @@ async fn controllers(sim: Arc<Sim>) {
                 Ok((id, ())) if id != newest => continue,
                 Ok(_) => {}
             }
-            // A server that takes over meanwhile has the next ones: there are never two for one leader.
+            // A takeover during the delay replaces this restart, so a leader never has two sets of controllers.
             tokio::select! {
                 biased;
                 () = sim.taken_over.notified() => break,
@@ -163,7 +166,7 @@ async fn controllers(sim: Arc<Sim>) {
     }
 }
 
-/// One life of the controllers.
+/// Runs the controllers until they crash or their server steps down.
 async fn run_controllers_once(sim: Arc<Sim>, process: Arc<Process>) {
     let server = sim.server();
     let informers = Informers::new(sim.client(&process, kubelet::INFORMER_USER), sim.clock());
@@ -203,7 +206,7 @@ async fn wait_for_convergence(sim: &Sim) {
     sim.fail(format!("the goal is not reached: {}", mismatch.unwrap_or_default()));
 }
 
-/// When there is nothing left to do, nothing is done.
+/// Checks that a converged cluster performs no writes and stays converged.
 async fn check_quiescence(sim: &Sim, quiet: Duration) {
     sleep(SETTLE_PERIOD).await;
     let before = sim.checker().writes;

@@ -1,21 +1,21 @@
-//! Planners broken on purpose: who shows that a run finds what is wrong must first have something wrong.
+//! Deliberately broken planners, to verify that the simulator detects bugs.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::apps::v1::StatefulSetPersistentVolumeClaimRetentionPolicy as Retention;
 use planner::{Action, Plan, World};
 
-/// A way to break the planner of StatefulSets.
+/// A bug to inject into the StatefulSet planner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sabotage {
-    /// It takes a pod that is terminating for one that is gone.
+    /// Treats terminating pods as deleted.
     ForgetsTermination,
-    /// It updates pods below the partition.
+    /// Updates pods below the partition.
     ForgetsPartition,
-    /// It makes and takes down pods out of order.
+    /// Creates and deletes pods out of order.
     ForgetsOrder,
-    /// It lets claims go with their pods and sets, whatever the policy says.
+    /// Deletes PVCs regardless of the retention policy.
     ForgetsRetention,
-    /// It deletes pods without grace.
+    /// Deletes pods with a zero grace period.
     ForgetsGrace,
 }
 
@@ -55,7 +55,7 @@ impl Sabotage {
         }
     }
 
-    /// The plan as the broken planner gives it.
+    /// Returns the plan with the bug applied.
     pub(crate) fn plan(self, mut plan: Plan) -> Plan {
         if self == Self::ForgetsGrace {
             for action in &mut plan.actions {

@@ -1,6 +1,5 @@
-//! The state as one of several servers has it, by the rules that `store::Election` keeps: from the moment that another
-//! server leads, what this one writes is refused, what it reads waits, and its watches are silent. It finds out later,
-//! and believes until then that it leads.
+//! One server's view of the store, following the rules of `store::Election`. Once another server is leader, this one's
+//! writes are rejected, its reads block and its watches deliver nothing. It acts as leader until it detects the change.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,13 +9,13 @@ use futures::future::{BoxFuture, FutureExt, ready};
 use store::{Error, Event, Memory, Page, Revision, Store, Versioned, Watch, Write};
 use tokio::sync::Notify;
 
-/// No other server has led yet.
+/// The sentinel revision for a server that has not been deposed.
 const STILL_LEADER: u64 = u64::MAX;
 
-/// See the module.
+/// A store wrapper that simulates losing leadership.
 pub(crate) struct Server {
     state: Arc<Memory>,
-    /// The last revision before another one led.
+    /// The last revision before another server became leader.
     last_revision: Arc<AtomicU64>,
     has_stepped_down: AtomicBool,
     stepped_down: Notify,
@@ -33,18 +32,18 @@ impl Server {
         })
     }
 
-    /// Another one leads from now on.
+    /// Revokes this server's leadership without notifying it.
     pub(crate) fn depose(&self) {
         self.last_revision.store(self.state.revision(), Ordering::Relaxed);
     }
 
-    /// It hears of that.
+    /// Notifies the server that it has lost leadership.
     pub(crate) fn step_down(&self) {
         self.has_stepped_down.store(true, Ordering::Relaxed);
         self.stepped_down.notify_waiters();
     }
 
-    /// Resolves when it has heard of it.
+    /// Resolves when the server has stepped down.
     pub(crate) async fn wait_step_down(&self) {
         let notified = self.stepped_down.notified();
         if !self.has_stepped_down.load(Ordering::Relaxed) {

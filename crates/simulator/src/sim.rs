@@ -1,4 +1,4 @@
-//! What all parts of a run share.
+//! The shared state of a simulation.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,49 +22,49 @@ use crate::sabotage::Sabotage;
 use crate::server::Server;
 use crate::transport::FaultyTransport;
 
-/// When every run begins, in seconds since 1970: a day in 2026.
+/// The start time of every run, in Unix seconds: 2026-01-01.
 const EPOCH: i64 = 1_767_225_600;
 
-/// What the process of all planners is called.
+/// The name of the controller process.
 pub(crate) const CONTROLLERS: &str = "controllers";
 
-/// Hears every line of the trace.
+/// A callback for each trace line.
 pub(crate) type TraceCallback = Box<dyn Fn(&str) + Send + Sync>;
 
-/// What a run may differ in, beside its seed.
+/// The options of a run, other than its seed.
 #[derive(Default)]
 pub(crate) struct Options {
     pub(crate) on_trace: Option<TraceCallback>,
-    /// How the planner of sets is broken.
+    /// The bug to inject into the StatefulSet planner.
     pub(crate) sabotage: Option<Sabotage>,
-    /// Plans are not looked at.
+    /// Whether to skip validating plans.
     pub(crate) unchecked: bool,
 }
 
-/// A server that believes that it leads.
+/// A deposed server that still acts as leader.
 struct DeposedLeader {
     number: u64,
     server: Arc<Server>,
     api: ApiServer,
 }
 
-/// A run.
+/// One simulation run.
 pub(crate) struct Sim {
     pub(crate) rng: SimRng,
     pub(crate) profile: FaultProfile,
     pub(crate) store: Arc<Memory>,
     hosts: Mutex<Hosts>,
-    /// Something happened to a machine that its kubelet did not do.
+    /// Notified when a fault changes a host's state.
     pub(crate) host_changed: Notify,
     checker: Mutex<InvariantChecker>,
     log: Mutex<Log>,
-    /// Who leads.
+    /// The current leader and its number.
     server: Mutex<(u64, Arc<Server>)>,
-    /// `None` while it is being restarted.
+    /// The API server; `None` during a restart.
     api: Mutex<Option<ApiServer>>,
-    /// The server that led before, as long as it does not know that it leads no more.
+    /// The former leader, until it steps down.
     former: Mutex<Option<DeposedLeader>>,
-    /// Told when another server leads.
+    /// Notified when the leader changes.
     pub(crate) taken_over: Notify,
     random: Random,
     clock: Clock,
@@ -75,7 +75,7 @@ pub(crate) struct Sim {
 }
 
 impl Sim {
-    /// A cluster in which nothing runs yet. Needs a runtime with a paused clock around it.
+    /// Creates an empty cluster. Requires a tokio runtime with a paused clock.
     pub(crate) fn new(seed: u64, options: Options) -> Arc<Self> {
         let random = Random::seeded(seed);
         let rng = SimRng::new(random.clone());
@@ -106,13 +106,13 @@ impl Sim {
         Arc::new(sim)
     }
 
-    /// The API, when there is one.
+    /// Returns the API server, if it is running.
     pub(crate) fn api(&self) -> Option<ApiServer> {
         lock(&self.api).clone()
     }
 
-    /// The API that a process reaches. Those who have asked the former leader may be still with it, and its controllers
-    /// are.
+    /// Returns the API server that a process reaches. The former leader keeps its controllers and may keep its other
+    /// clients.
     pub(crate) fn api_for(&self, process: &Process) -> Option<ApiServer> {
         let last_server = process.server.load(Ordering::Relaxed);
         if let Some(former) = &*lock(&self.former)
@@ -126,12 +126,12 @@ impl Sim {
         self.api()
     }
 
-    /// Who leads.
+    /// Returns the current leader.
     pub(crate) fn server(&self) -> Arc<Server> {
         Arc::clone(&lock(&self.server).1)
     }
 
-    /// Another server leads, and the one that has does not know.
+    /// Makes another server leader without notifying the current one.
     pub(crate) fn take_over(&self) {
         let Some(api) = lock(&self.api).take() else { return };
         {
@@ -145,7 +145,7 @@ impl Sim {
         self.taken_over.notify_one();
     }
 
-    /// The former leader finds out, and answers nobody any more.
+    /// Makes the former leader step down and stop serving.
     pub(crate) fn step_down_former(&self) {
         if let Some(former) = lock(&self.former).take() {
             former.server.step_down();
@@ -153,7 +153,7 @@ impl Sim {
         }
     }
 
-    /// Ends the API: its watches end, and nobody answers.
+    /// Stops the API server and ends its watches.
     pub(crate) fn stop_api(&self) {
         if let Some(api) = lock(&self.api).take() {
             api.end_streams();
@@ -185,13 +185,13 @@ impl Sim {
         self.started.elapsed()
     }
 
-    /// A client of a user's, whose requests go over a wire of its process.
+    /// Returns a client for `user` over the process's simulated network.
     pub(crate) fn client(self: &Arc<Self>, process: &Arc<Process>, user: &str) -> Client {
         let user = UserInfo::component(user);
         Client::new(FaultyTransport::new(Arc::clone(self), Arc::clone(process), user), "default")
     }
 
-    /// A client that may do everything.
+    /// Returns a client with full permissions.
     pub(crate) fn admin(self: &Arc<Self>, process: &Arc<Process>) -> Client {
         let user = UserInfo::internal(&process.name);
         Client::new(FaultyTransport::new(Arc::clone(self), Arc::clone(process), user), "default")
@@ -218,7 +218,7 @@ impl Sim {
         self.log().trace(line);
     }
 
-    /// Something is wrong that must never be.
+    /// Records an invariant violation.
     pub(crate) fn fail(&self, message: impl Into<String>) {
         let message = message.into();
         self.trace(&format!("WRONG: {message}"));
@@ -229,7 +229,7 @@ impl Sim {
         self.log().has_failed()
     }
 
-    /// Whether a fault strikes now; counted when it does.
+    /// Randomly decides whether to inject a fault, and counts it if so.
     pub(crate) fn should_inject(&self, fault: Fault) -> bool {
         let injected = self.is_faulty() && self.rng.with_probability(self.profile.rate(fault));
         if injected {
@@ -242,12 +242,12 @@ impl Sim {
         self.faulty.load(Ordering::Relaxed)
     }
 
-    /// From now on nothing goes wrong any more.
+    /// Stops injecting faults.
     pub(crate) fn stop_faults(&self) {
         self.faulty.store(false, Ordering::Relaxed);
     }
 
-    /// The controllers that run now; `None` while there are two.
+    /// Returns the controller process, or `None` while a former leader's is running too.
     pub(crate) fn controllers(&self) -> Option<Arc<Process>> {
         lock(&self.controllers).clone().filter(|_| lock(&self.former).is_none())
     }
@@ -261,8 +261,8 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The fake time of day. It never says the same moment twice, as a real one does not: tokio's fake clock moves
-/// by milliseconds.
+/// Returns a strictly increasing simulated wall clock. tokio's paused clock alone advances only in milliseconds and
+/// would repeat timestamps.
 fn clock_from(started: Instant) -> Clock {
     let last = AtomicI64::new(0);
     Clock::new(move || {

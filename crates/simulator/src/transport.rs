@@ -1,4 +1,4 @@
-//! The wire between a client and the API: it refuses, delays and loses.
+//! The simulated network between a client and the API server. It rejects, delays and drops requests.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -22,12 +22,12 @@ use crate::process::Process;
 use crate::sim::Sim;
 use crate::watch;
 
-/// How long a person waits before asking once more.
+/// The interval at which the user retries while the API server is down.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 type ApiResponse = Response<Body>;
 
-/// What becomes of a request.
+/// The simulated outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Delivery {
     Delivered,
@@ -38,7 +38,7 @@ enum Delivery {
     CrashAfter,
 }
 
-/// The API as one user in a process reaches it.
+/// The API transport of one user in one process.
 #[derive(Clone)]
 pub(crate) struct FaultyTransport {
     sim: Arc<Sim>,
@@ -80,7 +80,7 @@ impl FaultyTransport {
         if late { self.sim.rng.millis(100, 30_000) } else { self.sim.rng.millis(0, 3) }
     }
 
-    /// The API that this process reaches, if one is there. A person waits for it.
+    /// Returns the API server that this process reaches, if any. The simulated user waits until there is one.
     async fn reach_api(&self) -> Option<ApiServer> {
         loop {
             let api = self.sim.api_for(&self.process);
@@ -91,7 +91,7 @@ impl FaultyTransport {
         }
     }
 
-    /// Takes a request to the API and its answer back.
+    /// Delivers a request and returns the response, injecting faults.
     async fn round_trip(self, request: Request<kube::client::Body>) -> io::Result<ApiResponse> {
         let (parts, body) = request.into_parts();
         let bytes = body.collect().await.map(http_body_util::Collected::to_bytes).unwrap_or_default();
@@ -153,7 +153,7 @@ impl FaultyTransport {
         log.digest(bytes);
         drop(log);
         let line = format!("{label}: {}", response.status().as_u16());
-        // What is read, and that nodes live, would hide the rest from people.
+        // Reads and lease renewals would flood the trace, so only hash them.
         if label.contains(" GET ") || label.contains("/leases") {
             self.sim.log().digest(line.as_bytes());
         } else {
@@ -178,7 +178,7 @@ impl Service<Request<kube::client::Body>> for FaultyTransport {
             if process.is_dead() {
                 return pending().await;
             }
-            // Whoever asks may die meanwhile: what is on the wire still arrives.
+            // Spawn a task, so that the request arrives even if the client crashes.
             let result = tokio::spawn(this.round_trip(request)).await;
             if let Err(panic) = &result {
                 sim.fail(format!("the API panicked over a request of {}: {panic}", process.name));

@@ -1,4 +1,4 @@
-//! A user: applies sets, changes them, deletes pods, evicts, deletes sets and makes them anew.
+//! A simulated user that creates, updates, deletes and recreates StatefulSets, and deletes and evicts pods.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,16 +16,16 @@ use crate::process::Process;
 use crate::run::RunLength;
 use crate::sim::Sim;
 
-/// The sets of a run.
+/// The names of the StatefulSets.
 const NAMES: &[&str] = &["web", "db"];
 
-/// A user.
+/// The simulated user.
 pub(crate) struct User {
     sim: Arc<Sim>,
     client: Client,
     behavior: UserBehavior,
     steps: u64,
-    /// Sets that may have been given an image that does not run.
+    /// The StatefulSets that may have a broken image.
     broken_sets: BTreeSet<&'static str>,
 }
 
@@ -44,7 +44,7 @@ impl User {
         }
     }
 
-    /// Does what users do, until it has done enough or something is wrong.
+    /// Performs random operations until all steps are done or the run fails.
     pub(crate) async fn run(&mut self) {
         for name in NAMES {
             self.post("v1", "Service", &manifests::service(name)).await;
@@ -58,12 +58,12 @@ impl User {
         }
     }
 
-    /// Leaves sets behind that can run.
+    /// Repairs broken StatefulSets so that the cluster can converge.
     pub(crate) async fn repair(&mut self) {
         for name in std::mem::take(&mut self.broken_sets) {
             self.patch(name, &manifests::repair(&self.sim.rng)).await;
         }
-        // Pods that lost their set may run such an image, too, and nobody replaces them.
+        // Orphaned pods may also have a broken image, and no controller replaces them.
         for pod in self.list("Pod").await.iter().filter(|pod| pod.owner_references().is_empty()) {
             self.send(Method::DELETE, &pod_path(pod.name()), &delete_options(pod)).await;
         }
@@ -160,7 +160,7 @@ impl User {
         send_json(&self.client, Method::GET, &set_path(name), &Value::Null).await.is_ok()
     }
 
-    /// One of the objects of a kind.
+    /// Returns a random object of the kind.
     async fn pick_random(&self, kind: &str) -> Option<Value> {
         let items = self.list(kind).await;
         self.sim.rng.pick(&items).cloned()
@@ -172,8 +172,7 @@ impl User {
         list["items"].as_array().cloned().unwrap_or_default()
     }
 
-    /// Sends. What a user must put up with is that something is gone, there already, has changed, or has no
-    /// budget.
+    /// Sends a request. Any error other than 404, 409 or 429 fails the run.
     async fn send(&self, method: Method, path: &str, body: &Value) {
         self.sim.trace(&format!("the user: {method} {path} {body}"));
         match send_json(&self.client, method, path, body).await {
@@ -192,8 +191,8 @@ fn pod_path(name: &str) -> String {
     format!("/api/v1/namespaces/default/pods/{name}")
 }
 
-/// Options for the deletion of this very object: what the judge lets pass because the user asked for it must be what
-/// the user saw, and not a successor of that name.
+/// Returns delete options with a UID precondition, so that the deletion that the checker exempts cannot hit a
+/// replacement of the same name.
 fn delete_options(object: &Value) -> Value {
     json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": object.uid()}})
 }

@@ -1,4 +1,4 @@
-//! A watch over a bad wire: told late, told twice, cut off. Order is kept, as the API promises.
+//! Injects faults into watches: delays, duplicates and disconnects. Event order is preserved, as the API guarantees.
 
 use std::io;
 use std::pin::Pin;
@@ -16,14 +16,14 @@ use crate::faults::Fault;
 use crate::process::Process;
 use crate::sim::Sim;
 
-/// A watch that is to be cut lives at most so long, in milliseconds.
+/// The maximum lifetime of a watch chosen to be cut, in milliseconds.
 const MAX_LIFETIME_MS: u64 = 120_000;
-/// The longest that a watch tells late, in milliseconds.
+/// The maximum event delay, in milliseconds.
 const MAX_LAG_MS: u64 = 30_000;
-/// For ever.
+/// An effectively infinite duration.
 const NEVER: Duration = Duration::from_secs(365 * 86_400);
 
-/// What is said of an event in the trace.
+/// The fields of a watch event that go into the trace.
 #[derive(Deserialize)]
 struct WatchEvent {
     #[serde(rename = "type")]
@@ -48,13 +48,13 @@ struct FaultyWatch {
     process: Arc<Process>,
     resource: String,
     body: Body,
-    /// The newest revision that the API has told here.
+    /// The latest revision delivered on this watch.
     last_revision: u64,
     cut: Pin<Box<Sleep>>,
     is_closed: bool,
 }
 
-/// The body of a watch as it comes out of the wire.
+/// Wraps a watch response body with fault injection.
 pub(crate) fn inject_faults(sim: Arc<Sim>, process: Arc<Process>, request: &str, body: Body) -> Body {
     let is_cut = process.faulty && sim.should_inject(Fault::WatchCut);
     let lifetime = if is_cut { sim.rng.millis(0, MAX_LIFETIME_MS) } else { NEVER };
@@ -112,7 +112,7 @@ impl FaultyWatch {
         Some(Ok(chunk))
     }
 
-    /// Cuts the watch: in good order, in the middle of a line, or with an error.
+    /// Ends the watch cleanly, in the middle of a line, or with an error.
     fn end(&mut self, chunk: Option<Bytes>) -> Option<io::Result<Bytes>> {
         self.is_closed = true;
         self.sim.trace(&format!("{}: the watch of {} is cut", self.process.name, self.resource));
@@ -123,7 +123,7 @@ impl FaultyWatch {
         }
     }
 
-    /// A watch never goes back.
+    /// Checks that revisions never go backwards.
     fn check(&mut self, chunk: &[u8]) {
         for line in chunk.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
             let Ok(line) = serde_json::from_slice::<WatchEvent>(line) else { continue };

@@ -1,4 +1,4 @@
-//! One task for each pod of a kubelet: look, plan, write the status, act, wait.
+//! The simulated kubelet's pod worker: one task per pod that observes, plans, writes the status, acts and waits.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -22,17 +22,17 @@ use crate::sim::lock;
 
 /// The address of every node.
 const HOST_IP: &str = "192.0.2.1";
-/// The first pause after a failed step; it doubles up to [`MAX_BACKOFF`].
+/// The initial backoff after a failed step. Doubles up to [`MAX_BACKOFF`].
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
-/// The first pause after a failed pull; it doubles up to five minutes.
+/// The initial backoff after a failed pull. Doubles up to five minutes.
 const INITIAL_PULL_BACKOFF: SignedDuration = SignedDuration::from_secs(10);
 
-/// One pod of a kubelet.
+/// The kubelet's worker for one pod.
 pub(crate) struct Worker {
     pub(crate) uid: String,
     pub(crate) key: Key,
-    /// Grows from one worker to the next.
+    /// A sequence number that increases with each new worker.
     pub(crate) sequence: u64,
     wake: Notify,
     state: Mutex<State>,
@@ -44,21 +44,21 @@ struct State {
     pod: Arc<Pod>,
     volumes: Option<Volumes>,
     images: BTreeMap<String, ImagePull>,
-    /// Runs that are being stopped, and when they are killed.
+    /// Terminating containers and their kill deadlines.
     killing: BTreeMap<ContainerId, Timestamp>,
 }
 
-/// An image that is not here yet.
+/// The pull state of an image that is not on the node yet.
 #[derive(Clone, Copy)]
 struct ImagePull {
     attempts: u32,
-    /// Being pulled until then; then it is here or failed.
+    /// The time at which the current pull succeeds or fails.
     pulling_until: Option<Timestamp>,
-    /// To be tried again then.
+    /// The time of the next retry.
     retry_at: Option<Timestamp>,
 }
 
-/// Looks after a pod until it is gone.
+/// Syncs a pod until it is deleted.
 pub(crate) async fn run(kubelet: &Kubelet, worker: &Worker) {
     let mut failures = 0_u32;
     loop {
@@ -74,7 +74,7 @@ pub(crate) async fn run(kubelet: &Kubelet, worker: &Worker) {
                 delay
             }
         };
-        // Waking early is as good: the loop looks at everything again.
+        // An early wake-up is harmless: each iteration observes the full state.
         let _ = timeout(delay, worker.wake.notified()).await;
     }
 }
@@ -89,7 +89,7 @@ impl Worker {
         self.wake.notify_one();
     }
 
-    /// A claim or a volume is what the pod may wait for.
+    /// Wakes the worker if the pod is waiting for a PVC or PV.
     pub(crate) fn storage_changed(&self) {
         let mut state = lock(&self.state);
         if matches!(state.volumes, Some(Volumes::Waiting { .. })) {
@@ -98,7 +98,7 @@ impl Worker {
         }
     }
 
-    /// The pod, and whether the API has it no more.
+    /// Returns the pod and whether it has been removed from the API.
     fn pod(&self, kubelet: &Kubelet) -> (Arc<Pod>, bool) {
         let world = kubelet.informers.world();
         let cached = world.pods.get(&self.key.namespace, &self.key.name);
@@ -108,7 +108,7 @@ impl Worker {
             return (Arc::clone(pod), false);
         }
         if state.pod.metadata.uid.is_none() {
-            // It was gone before this kubelet began: only its sandbox tells of it.
+            // The pod was deleted before this kubelet started. Only its sandbox remains.
             let pod = json!({"metadata": {"name": self.key.name, "namespace": self.key.namespace,
                 "uid": self.uid}, "spec": {"containers": []}});
             state.pod = Arc::new(serde_json::from_value(pod).unwrap_or_default());
@@ -116,7 +116,7 @@ impl Worker {
         (Arc::clone(&state.pod), true)
     }
 
-    /// Looks, plans and acts once. `None` when the pod is gone for good; else how long to wait at the most.
+    /// Observes, plans and acts once. Returns the maximum delay until the next step, or `None` once the pod is deleted.
     async fn step(&self, kubelet: &Kubelet) -> Result<Option<Duration>, ()> {
         let (pod, removed) = self.pod(kubelet);
         self.kill_overdue_containers(kubelet);
@@ -214,7 +214,7 @@ impl Worker {
         kubelet.executor.patch_status(&object_ref(pod), &patch).await.map_err(drop)
     }
 
-    /// The node has no room for the pod any more (`pkg/kubelet/eviction`): its processes end, then it has Failed.
+    /// Evicts the pod under node pressure (`pkg/kubelet/eviction`): stops its processes, then marks it Failed.
     async fn evict(&self, kubelet: &Kubelet, pod: &Pod) -> Result<Option<Duration>, ()> {
         let mut status = pod.status.clone().unwrap_or_default();
         if !matches!(status.phase.as_deref(), Some("Failed" | "Succeeded")) {
@@ -235,7 +235,7 @@ impl Worker {
         let target = object_ref(pod);
         let delete = Action::Delete { target, resource_version: None, grace_period: Some(0) };
         match kubelet.executor.execute_action(&delete).await {
-            // A conflict does not say that it is gone.
+            // A conflict does not mean that the pod was deleted.
             Err(error) if !error.is_not_found() => Err(()),
             _ => Ok(None),
         }
@@ -243,7 +243,7 @@ impl Worker {
 
     async fn execute(&self, kubelet: &Kubelet, pod: &Pod, action: &PodAction) -> Result<(), ()> {
         let sim = &kubelet.sim;
-        // What a machine does takes a moment, too.
+        // Simulate the latency of the runtime.
         sleep(sim.rng.millis(0, 20)).await;
         let now = sim.now();
         match action {
@@ -259,7 +259,7 @@ impl Worker {
                 lock(&self.state).killing.insert(id.clone(), now + SignedDuration::from_secs(*grace));
                 sim.hosts().terminate(&self.uid, id, now);
             }
-            // There are no cgroups here: a run has what its spec asks for.
+            // The simulator has no cgroups: a container always has the resources in its spec.
             PodAction::ResizeContainer { .. } => {}
             PodAction::RemoveContainer { id } => sim.hosts().remove_run(&self.uid, id),
             PodAction::StopSandbox => sim.hosts().stop_sandbox(&self.uid, now),
@@ -268,13 +268,13 @@ impl Worker {
                 sim.hosts().mount(&self.uid, Vec::new());
                 lock(&self.state).volumes = None;
             }
-            // No pod here has such a volume.
+            // Simulated pods have no image volumes.
             PodAction::PullVolumeImage { .. } | PodAction::Finish => {}
         }
         Ok(())
     }
 
-    /// Mounts what is bound; waits for the rest.
+    /// Mounts the pod's volumes if all PVCs are bound, and otherwise marks them as waiting.
     fn prepare_volumes(&self, kubelet: &Kubelet, pod: &Pod) {
         let world = kubelet.informers.world();
         let spec = pod.spec.as_ref();
@@ -309,7 +309,7 @@ impl State {
         image.pulling_until = Some(now + delay);
     }
 
-    /// How it stands with a container's image. An image whose name begins with `missing` cannot be had.
+    /// Returns the state of a container's image. Pulls fail for images whose name starts with `missing`.
     fn image_state(&mut self, kubelet: &Kubelet, container: &Container, now: Timestamp) -> ImageState {
         let name = container.image.as_deref().unwrap_or_default();
         let mut hosts = kubelet.sim.hosts();
@@ -347,7 +347,7 @@ fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
     pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers))
 }
 
-/// What a run does, by its image: one whose name begins with `crashing` ends soon.
+/// Returns the simulated behaviour of a container. Images whose name starts with `crashing` exit soon.
 fn script(kubelet: &Kubelet, pod: &Pod, id: &ContainerId) -> Script {
     let rng = &kubelet.sim.rng;
     let container = containers(pod).find(|container| container.name == id.name);
@@ -360,7 +360,7 @@ fn script(kubelet: &Kubelet, pod: &Pod, id: &ContainerId) -> Script {
     }
 }
 
-/// The runs, with the resources that the pod's spec asks for.
+/// Returns the container records with the resources from the pod's spec.
 fn with_resources(pod: &Pod, records: &[Record]) -> Vec<Record> {
     let requested = |name: &str| {
         let container = resizable_containers(pod).find(|container| container.name == name);

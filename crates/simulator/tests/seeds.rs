@@ -1,16 +1,16 @@
-//! Many seeds, and one seed twice.
+//! Runs many seeds, and checks that a seed is reproducible.
 
 use std::num::NonZero;
 use std::thread;
 
 use simulator::{RunLength, Sabotage, simulate, simulate_broken};
 
-/// How many seeds every test run tries; `cargo xtask simulate --seeds N` goes on with others for as long as one likes.
+/// The number of seeds per test run. Use `cargo xtask simulate --seeds N` for more.
 const SEEDS: u64 = 60;
 
 #[test]
 fn stateful_sets_converge_after_any_faults() {
-    // Each run keeps to its thread.
+    // Each simulation stays on one thread.
     let threads = thread::available_parallelism().map_or(1, NonZero::get);
     thread::scope(|scope| {
         for first in 0..threads as u64 {
@@ -33,7 +33,7 @@ fn a_seed_reproduces_a_run_exactly() {
     }
 }
 
-/// What the first of some seeds that goes wrong says, with a planner broken on purpose.
+/// Returns the message of the first failing seed with a deliberately broken planner.
 fn first_failure(sabotage: Sabotage, checked: bool) -> String {
     let outcomes = (0..60).map(|seed| simulate_broken(seed, RunLength::Brief, sabotage, checked));
     let failure = outcomes.into_iter().find_map(|outcome| outcome.failure);
@@ -50,7 +50,8 @@ fn invalid_plan_is_detected_before_execution() {
 
 #[test]
 fn planner_bug_is_detected_by_its_effects() {
-    // Nothing comes of a second pod of one name (the API has one at the most), and little of a partition.
+    // Two bugs are omitted: the API rejects a second pod of the same name, and an ignored partition rarely has a
+    // visible effect.
     for (sabotage, expected) in [
         (Sabotage::ForgetsOrder, "before those in front of it were ever Ready"),
         (Sabotage::ForgetsRetention, "neither the user nor a policy asked for it"),
