@@ -1,8 +1,7 @@
-//! Links stead at a fixed address, as Go links containerd and the kubelet, and tells it how it is built.
+//! Links stead at a fixed address, as Go links containerd and the kubelet, and passes it build information.
 //!
-//! A pod's shim is this program too, and a position-independent one begins by writing relocations: into pages that
-//! are then each process's own, and before it can do anything else. Heap, stack and libraries stay where chance puts
-//! them.
+//! Each pod's shim runs this binary too. A position-independent executable must apply relocations at startup, which
+//! delays it and makes those pages private to each process. Heap, stack and library addresses are still randomised.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

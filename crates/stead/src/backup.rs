@@ -1,6 +1,6 @@
-//! `stead backup`: everything that stead keeps, in a repository elsewhere, and back again.
+//! `stead backup`: backs up all of stead's data to an external repository, and restores it.
 //!
-//! What is stored is made for whoever comes without stead, too: a tree of files that restic can read.
+//! A backup is a file tree that restic can read, so it is usable without stead.
 //!
 //! ```text
 //! /about.json                 whose it is, and which data it lacks
@@ -31,7 +31,7 @@ use volumes::VolumeSpec;
 use crate::instance::Instance;
 use password::Password;
 
-/// The form of what is stored. Another one is not understood.
+/// The version of the backup format. Other versions are rejected.
 const FORMAT_VERSION: u32 = 1;
 const METADATA_PATH: &str = "/about.json";
 const IMAGES_PATH: &str = "/images";
@@ -40,11 +40,11 @@ const PKI_PATH: &str = "/pki";
 const VOLUMES_PATH: &str = "/volumes";
 const SPEC_FILE: &str = "volume.json";
 
-/// Whose a backup is.
+/// Metadata about the origin of a backup.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct BackupMetadata {
     format: u32,
-    /// The stead that made it.
+    /// The stead version that created the backup.
     version: String,
     /// The node's name; empty when there is none.
     node: String,
@@ -75,7 +75,7 @@ enum BackupCommand {
     Create {
         #[command(flatten)]
         repository: RepositoryArgs,
-        /// Begin a new repository when there is none: for the first backup
+        /// Initialize the repository if it does not exist (for the first backup)
         #[arg(long)]
         init: bool,
         /// Store the backup even if it lacks volumes, such as those on other nodes, and record which
@@ -94,20 +94,20 @@ enum BackupCommand {
     Restore {
         #[command(flatten)]
         repository: RepositoryArgs,
-        /// The backup; by default the last one
+        /// Backup to restore (default: the latest)
         backup: Option<String>,
-        /// The node's new name; by default the host's name
+        /// New name of the node (default: the hostname)
         #[arg(long, value_name = "NAME")]
         node_name: Option<String>,
     },
 }
 
-/// Where backups are, and what opens them.
+/// The location and password of a backup repository.
 #[derive(Clone, Debug, clap::Args)]
 struct RepositoryArgs {
-    /// Where the backups are: a folder, s3://BUCKET/FOLDER or s3:HOST/BUCKET/FOLDER
+    /// Backup repository: a directory, s3://BUCKET/FOLDER or s3:HOST/BUCKET/FOLDER
     repository: String,
-    /// A file with the password of the backups; by default `STEAD_BACKUP_PASSWORD` has it
+    /// File containing the repository password (default: `$STEAD_BACKUP_PASSWORD`)
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
 }
@@ -122,16 +122,16 @@ impl RepositoryArgs {
     }
 }
 
-/// Carries out `stead backup …`.
+/// Runs `stead backup …`.
 pub(crate) fn run(backup: &Backup, data_dir: &Path) -> Result<()> {
-    // The repository asks from threads of its own, and is answered by these.
+    // The repository makes requests from its own threads. These workers drive them.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     match &backup.verb {
         BackupCommand::Create { repository, init, allow_partial } => {
             let instance = Instance::find(data_dir)?;
             let _lock = create::acquire_lock(&instance)?;
             let (opened, notice) = open_or_create(repository, *init, &runtime, &instance)?;
-            // Before what takes long, and may fail.
+            // Print the password notice before the backup, which is slow and may fail.
             print!("{}", notice.unwrap_or_default());
             let (stored, gaps) = create::run(&instance, &opened, *allow_partial, &runtime)?;
             say!("{}", output::format_summary(&stored, &gaps));
@@ -149,8 +149,8 @@ pub(crate) fn run(backup: &Backup, data_dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The repository, and what its user must know when it is a new one. Nobody gets a new one without asking: a disk that
-/// is not mounted looks like an empty folder, and backups would fill the disk that they are to outlive.
+/// Opens the repository, or creates it and also returns a notice for the user. Creation requires `init`: an unmounted
+/// disk looks like an empty directory, and backups would then fill the very disk they should protect.
 fn open_or_create(
     repository: &RepositoryArgs,
     init: bool,
@@ -181,7 +181,7 @@ fn open_or_create(
     Ok((created, Some(password.notice(&repository.repository))))
 }
 
-/// For whoever sits before it: large volumes take their time.
+/// Prints progress if stderr is a terminal, since large volumes are slow.
 fn print_progress(action: &str, volume: &VolumeSpec) {
     if std::io::stderr().is_terminal() {
         eprintln!("{action} {} of claim {}/{}", volume.name, volume.namespace, volume.claim);

@@ -14,13 +14,13 @@ use crate::instance::instance_id;
 
 /// Holds one record for each data directory that is not entirely on the root file system.
 const RECORDS_DIR: &str = "/var/lib/stead-mounts";
-/// The folders of a data directory that may have a disk of their own.
+/// The subdirectories of a data directory that may be on a separate disk.
 const SUBDIRS: [&str; 3] = ["volumes", "etcd", "images"];
 
-/// Maps folders to the mount points that they were on.
+/// Maps directories to the mount points that they were on.
 type Record = BTreeMap<PathBuf, PathBuf>;
 
-/// Fails if `dir`, which need not exist, or one of its folders belongs on a file system that is not mounted.
+/// Fails if `dir`, which need not exist, or one of its subdirectories belongs on a file system that is not mounted.
 pub(crate) fn check(dir: &Path) -> Result<()> {
     let Some(mounted) = mount_points() else { return Ok(()) };
     let dir = resolve(dir);
@@ -34,7 +34,7 @@ pub(crate) fn check(dir: &Path) -> Result<()> {
     }
     let path = record_path(&dir);
     let record: Record = serde_json::from_slice(&fs::read(&path).unwrap_or_default()).unwrap_or_default();
-    // A folder with contents was moved to another disk on purpose.
+    // A non-empty directory was moved to another disk on purpose.
     if let Some((directory, mount)) =
         record.iter().find(|(directory, mount)| !mounted.contains(mount) && is_empty(directory))
     {

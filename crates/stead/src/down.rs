@@ -1,4 +1,4 @@
-//! `stead down`: stops the pods, then stead; with `--purge` nothing of it stays.
+//! `stead down`: stops the pods, then stead. With `--purge` it also deletes all data.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -19,7 +19,7 @@ use crate::instance::Instance;
 use crate::join::Membership;
 use crate::{shutdown, state, stop};
 
-/// How long another server may take to answer.
+/// The timeout for connecting to another server.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Flags of `stead down`.
@@ -33,7 +33,7 @@ pub(crate) struct Down {
     yes: bool,
 }
 
-/// Stops the pods of `data_dir`, then its stead.
+/// Stops the pods of `data_dir`, then the stead process.
 pub(crate) fn run(down: &Down, data_dir: &Path) -> Result<()> {
     let instance = Instance::find(data_dir)?;
     if down.purge && !down.yes && !confirm_purge(&instance)? {
@@ -47,7 +47,7 @@ pub(crate) fn run(down: &Down, data_dir: &Path) -> Result<()> {
         );
     }
     let is_member = instance.has_joined() || instance.is_ha_server();
-    // A purge deletes the data that the order protects, except for that of peers on other nodes.
+    // A purge deletes the data that an ordered shutdown protects, except for the data of peers on other nodes.
     let is_graceful = !down.purge || is_member && instance.lock_holder().is_some();
     if is_graceful
         && has_running_pods(&instance)
@@ -80,19 +80,19 @@ pub(crate) fn run(down: &Down, data_dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Whether another server of the same state answers.
+/// Returns whether another server of the cluster accepts connections.
 fn other_servers_reachable(instance: &Instance) -> Result<bool> {
     if !instance.is_ha_server() {
         return Ok(false);
     }
     let addresses = instance.servers()?;
-    // Only an address of this machine can be listened at.
+    // Only local addresses can be bound.
     let is_remote = |addr: &SocketAddr| TcpListener::bind((addr.ip(), 0)).is_err();
     let mut others = addresses.iter().filter_map(|address| address.parse().ok()).filter(is_remote);
     Ok(others.any(|addr| TcpStream::connect_timeout(&addr, CONNECT_TIMEOUT).is_ok()))
 }
 
-/// Tells the server that this machine has joined that no pod runs here any more, or that the machine is gone for good.
+/// Notifies the server that this node no longer runs pods, or that it is leaving permanently.
 async fn notify_server(instance: &Instance, is_permanent: bool) -> Result<()> {
     let membership = Membership::open(instance).await?;
     let result = async {
@@ -100,13 +100,13 @@ async fn notify_server(instance: &Instance, is_permanent: bool) -> Result<()> {
         if is_permanent { membership.leave().await } else { Ok(()) }
     };
     match result.await {
-        // There is no trace of it there any more.
+        // The node was already removed from the cluster.
         Err(_) if membership.removed.is_cancelled() => Ok(()),
         result => result,
     }
 }
 
-/// What a purge has left in the data directory, and what it is good for.
+/// Describes the files that a purge left in the data directory, and their purpose.
 fn describe_leftovers(dir: &Path, others: &[OsString]) -> String {
     let password = Instance::backup_password(dir);
     let unrelated = others.iter().map(|name| dir.join(name)).filter(|path| *path != password);
@@ -135,8 +135,8 @@ fn has_running_pods(instance: &Instance) -> bool {
     instance.has_sandboxes() && instance.run_dir().exists()
 }
 
-/// Stops the remaining pods, and removes everything of them but their data. A failure is reported and does not
-/// affect the other pods.
+/// Stops the remaining pods and cleans up everything but their data. A failure is reported and does not affect the
+/// other pods.
 async fn stop_pods(instance: &Instance, order: Order) -> Result<()> {
     let container_runtime: Arc<dyn Runtime> = NativeRuntime::new(instance.runtime());
     let failures = AtomicUsize::new(0);
@@ -152,11 +152,11 @@ async fn stop_pods(instance: &Instance, order: Order) -> Result<()> {
     if failures > 0 {
         bail!("{failures} pods could not be ended: see above, and try again");
     }
-    // Without a range it never had a node, and perhaps nobody who may touch the network.
+    // Without a pod CIDR the instance never ran a node, and the user may lack permission to change the network.
     if instance.pod_cidr()?.is_some() {
         Network::remove(&instance.id, &Instance::sysctl_records())?;
     }
-    // Their files stay: a pod that the next start begins anew finds them.
+    // Keep the pods' files, so that pods restarted by the next start find them.
     volumes::unmount_below(&instance.dir.join("pods"))?;
     Volumes::open(&instance.dir.join("volumes"))?.close_all()?;
     let run_dir = instance.run_dir();

@@ -1,12 +1,12 @@
-//! Small files beside the state.
+//! Helpers for small files in the data directory.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-/// Writes a file in place of the old one, durably: whatever comes between, it holds the one text or the other. One that
-/// says the same already is left alone: a full disk is no reason not to start.
+/// Replaces a file atomically and durably. Skips the write if the file is unchanged, so that a full disk does not
+/// prevent startup.
 pub(crate) fn replace(path: &Path, text: &str, mode: u32) -> Result<()> {
     let has_mode = |meta: std::fs::Metadata| meta.permissions().mode() & 0o7777 == mode;
     if std::fs::symlink_metadata(path).is_ok_and(has_mode)
@@ -18,7 +18,7 @@ pub(crate) fn replace(path: &Path, text: &str, mode: u32) -> Result<()> {
         .with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Returns a file after the temporary files that a crash of this release or an earlier one can leave beside it.
+/// Returns the temporary files that a crash of this or an earlier release can leave next to `path`, followed by `path`.
 pub(crate) fn with_leftovers(path: PathBuf) -> [PathBuf; 3] {
     [atomic_file::temporary_path(&path), path.with_extension("next"), path]
 }

@@ -1,4 +1,4 @@
-//! `stead image`: the images of this machine.
+//! `stead image`: manages the images on this node.
 
 mod docker;
 mod output;
@@ -29,7 +29,7 @@ enum ImageCommand {
     /// Import images from a `docker save` archive or an OCI layout
     #[command(after_help = "Example: docker save app | stead image import -")]
     Import {
-        /// A tar file, plain or compressed by gzip or zstd, or a folder; by default, and with -, standard input
+        /// Tar file (plain, gzip or zstd) or directory; - means standard input (the default)
         file: Option<PathBuf>,
         /// Name for the image, instead of its own
         #[arg(long = "name", value_name = "NAME")]
@@ -39,10 +39,10 @@ enum ImageCommand {
     Pull {
         /// The image, for instance postgres:14
         reference: String,
-        /// Mirror to try before a registry; by default those of the stead in this data directory
+        /// Mirror to try before a registry (default: the mirrors configured for this data directory)
         #[arg(long, value_name = "HOST=URL")]
         registry_mirror: Vec<Mirror>,
-        /// Registry login; by default from docker's configuration
+        /// Registry credentials (default: from Docker's configuration)
         #[arg(long, value_name = "USER:PASSWORD", value_parser = parse_credentials)]
         creds: Option<Auth>,
     },
@@ -66,9 +66,9 @@ enum ImageCommand {
     },
 }
 
-/// Carries out `stead image …`.
+/// Runs `stead image …`.
 pub(crate) fn run(image: Image, data_dir: &Path) -> Result<()> {
-    // Only what brings images in makes a data directory.
+    // Only import and pull create the data directory.
     let instance = match image.verb {
         ImageCommand::Import { .. } | ImageCommand::Pull { .. } => Instance::open(data_dir)?,
         _ => Instance::find(data_dir)?,
@@ -103,7 +103,7 @@ pub(crate) fn run(image: Image, data_dir: &Path) -> Result<()> {
     }
 }
 
-/// What containers run from stays, whatever its name.
+/// Returns the layers that containers use. These are kept regardless of image name.
 fn used_layers(instance: &Instance) -> Result<HashSet<PathBuf>> {
     runtime::native::layers_in_use(&instance.runtime().root).context("cannot tell which images are in use")
 }

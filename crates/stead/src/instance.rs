@@ -1,4 +1,4 @@
-//! One stead among others on a machine: its data directory, and the names derived from it.
+//! One of the stead instances on a host: its data directory, and the names derived from it.
 
 use std::ffi::OsString;
 use std::fs::{File, Permissions};
@@ -15,17 +15,17 @@ use runtime::native::NativeConfig;
 
 use crate::{data_disk, files};
 
-/// The file below the data directory that holds the pods' range.
+/// The file in the data directory that stores the pod CIDR.
 const POD_CIDR: &str = "pod-cidr";
-/// The file below the data directory that holds the services' range.
+/// The file in the data directory that stores the service CIDR.
 const SERVICE_CIDR: &str = "service-cidr";
-/// The file below the data directory that holds the node's name.
+/// The file in the data directory that stores the node name.
 const NODE_NAME: &str = "node-name";
-/// The file below the data directory that holds all else that flags of `stead up` said.
+/// The file in the data directory that stores the remaining flags of `stead up`.
 const SETTINGS: &str = "settings.yaml";
-/// Folders below the data directory. They hold Secrets, keys and set-user-id programs: root's alone.
+/// Subdirectories of the data directory. Only root may access them: they hold Secrets, keys and setuid binaries.
 const SUBDIRS: [&str; 6] = ["images", "network", "pki", "pods", "sandboxes", "volumes"];
-/// The data of an etcd that stead looks after; only there while the state is in it.
+/// The data directory of the managed etcd. Exists only while the state is stored there.
 const ETCD: &str = "etcd";
 /// Files below the data directory.
 const FILES: [&str; 16] = [
@@ -47,19 +47,18 @@ const FILES: [&str; 16] = [
     RESTORE_MARKER,
 ];
 const LOCK: &str = "lock";
-/// How long a stead that was killed may keep its lock: the processes that it had just begun have it until they run
-/// their own program.
+/// The maximum wait for the lock of a killed instance. Children that it had just forked hold the lock until they exec.
 const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Is there while a backup is brought back: without the end of that all is worth nothing.
+/// Marker file that exists during a restore. If it remains, the data directory is incomplete.
 const RESTORE_MARKER: &str = "restoring";
-/// The password of backups that this machine made up. A purge leaves it: the backups are elsewhere, and stay.
+/// The generated backup password. A purge keeps it, because the backups outlive the data directory.
 const BACKUP_PASSWORD: &str = "backup-password";
-/// What is gone after a reboot.
+/// The runtime directory, which a reboot clears.
 const RUN_DIR: &str = "/run/stead";
-/// What the node of a server asks with that is one of several; there, `kubeconfig` is the admin's.
+/// The node's kubeconfig on an HA server, where `kubeconfig` holds the admin credentials.
 const NODE_KUBECONFIG: &str = "node-kubeconfig";
-/// Where the servers are that this machine knows, one a line.
+/// The addresses of the known servers, one per line.
 const SERVERS: &str = "servers";
 /// The log of a detached stead.
 const LOG: &str = "stead.log";
@@ -68,19 +67,19 @@ const PREVIOUS_LOG: &str = "stead.log.1";
 const KEYS: &str = "encryption-keys";
 /// The store's file.
 const STATE: &str = "state.redb";
-/// Says where the state is, when it is not in that file or has not always been.
+/// Records the storage backend, if the state is or ever was outside the embedded store.
 const STORE: &str = "store.json";
-/// The store's journal, which it puts beside it.
+/// The store's journal, next to the store file.
 const STATE_JOURNAL: &str = "state.redb-journal";
-/// And the room that it keeps for deletions.
+/// The disk space that the store reserves for deletions.
 const STATE_RESERVE: &str = "state.redb-reserve";
 
-/// The places and names of one instance.
+/// The paths and names of one instance.
 #[derive(Clone)]
 pub(crate) struct Instance {
     /// The data directory, absolute.
     pub(crate) dir: PathBuf,
-    /// Sixteen hexadecimal digits from the data directory's path.
+    /// A hash of the data directory's path, as 16 hexadecimal digits.
     pub(crate) id: String,
 }
 
@@ -90,7 +89,7 @@ pub(crate) fn instance_id(dir: &Path) -> String {
 }
 
 impl Instance {
-    /// The instance whose data is in `dir`, which is made if it is missing.
+    /// Opens the instance in `dir`, creating the directory if necessary.
     pub(crate) fn open(dir: &Path) -> Result<Self> {
         data_disk::check(dir)?;
         let create_private_dir = |path: &Path| {
@@ -105,14 +104,14 @@ impl Instance {
         create_private_dir(dir)?;
         for directory in SUBDIRS.map(|name| dir.join(name)) {
             create_private_dir(&directory)?;
-            // One that an older stead made, or that the user's umask opened.
+            // An older release or the user's umask may have left wider permissions.
             std::fs::set_permissions(&directory, Permissions::from_mode(0o700))
                 .with_context(|| format!("cannot use {}", directory.display()))?;
         }
         Self::find(dir)
     }
 
-    /// The instance whose data is in `dir`, which exists.
+    /// Opens the existing instance in `dir`.
     pub(crate) fn find(dir: &Path) -> Result<Self> {
         let display_path = dir.display();
         let dir = dir.canonicalize().map_err(|error| match error.kind() {
@@ -131,14 +130,13 @@ impl Instance {
         Ok(Self { id: instance_id(&dir), dir })
     }
 
-    /// Removes a data directory in which nothing has been kept yet, as after a start that was refused at
-    /// the door.
+    /// Removes the data directory if it holds no data yet, for example after a start that failed its initial checks.
     pub(crate) fn remove_if_unused(&self) {
         if self.has_state() || self.has_joined() {
             return;
         }
         data_disk::remove_record(&self.dir);
-        // Only what is empty goes: what fails to go holds something.
+        // Only empty directories are removed, so errors are expected.
         for directory in SUBDIRS.map(|name| self.dir.join(name)) {
             let _ = std::fs::remove_dir(directory);
         }
@@ -148,10 +146,10 @@ impl Instance {
         }
     }
 
-    /// Removes all of stead's in the data directory, volumes' data included, and the directory itself when
-    /// nothing else is in it. Answers what else is.
+    /// Deletes all of stead's files, including volume data, and the data directory if it is then empty. Returns the
+    /// remaining entries.
     pub(crate) fn purge(&self) -> Result<Vec<OsString>> {
-        // The lock goes last: what is left of it is found again.
+        // Remove the lock last, so that an interrupted purge can be found again.
         let files = FILES.iter().filter(|name| **name != LOCK).map(|name| self.dir.join(name));
         let files = files.flat_map(files::with_leftovers);
         for path in SUBDIRS.iter().chain([&ETCD]).map(|name| self.dir.join(name)).chain(files) {
@@ -164,14 +162,14 @@ impl Instance {
         let others = others.with_context(|| format!("cannot read {}", self.dir.display()))?;
         if others.is_empty() {
             std::fs::remove_dir(&self.dir)
-                // A mount point stays.
+                // A mount point cannot be removed.
                 .or_else(|error| if error.kind() == ErrorKind::ResourceBusy { Ok(()) } else { Err(error) })
                 .with_context(|| format!("cannot remove {}", self.dir.display()))?;
         }
         Ok(others)
     }
 
-    /// Refuses a directory in which a restore was cut short.
+    /// Fails if a restore into this directory was interrupted.
     pub(crate) fn reject_incomplete_restore(&self) -> Result<()> {
         if !self.dir.join(RESTORE_MARKER).exists() {
             return Ok(());
@@ -179,8 +177,8 @@ impl Instance {
         bail!("a restore into {} was cut short: run it again, or {}", self.dir.display(), self.purge_advice())
     }
 
-    /// Marks the directory as one that is being filled from a backup. Nothing of another one may be in it; what is left
-    /// of a restore that was cut short is removed. It is this process's, as long as the lock lives.
+    /// Marks the directory as being restored, and locks it. The directory must be empty, apart from the remains of an
+    /// interrupted restore, which are removed.
     pub(crate) fn begin_restore(dir: &Path) -> Result<(Self, Flock<File>)> {
         data_disk::check(dir)?;
         if dir.join(RESTORE_MARKER).exists() {
@@ -210,7 +208,7 @@ impl Instance {
         Ok((instance, lock))
     }
 
-    /// All is there, and on the disk.
+    /// Syncs the restored data to disk and removes the restore marker.
     pub(crate) fn end_restore(&self) -> Result<()> {
         let finish = || {
             let directory = File::open(&self.dir)?;
@@ -221,7 +219,7 @@ impl Instance {
         finish().with_context(|| format!("cannot finish {}", self.dir.display()))
     }
 
-    /// The password that was made up for backups.
+    /// Returns the path of the generated backup password.
     pub(crate) fn backup_password(dir: &Path) -> PathBuf {
         dir.join(BACKUP_PASSWORD)
     }
@@ -231,12 +229,12 @@ impl Instance {
         self.dir.join(STATE)
     }
 
-    /// Whether it has objects, here or in an etcd.
+    /// Returns whether the instance has cluster state, locally or in etcd.
     pub(crate) fn has_state(&self) -> bool {
         [STATE, STORE].iter().any(|name| self.dir.join(name).exists())
     }
 
-    /// Removes the store's file with all that belongs to it.
+    /// Removes the store file, its journal and its reserve file.
     pub(crate) fn remove_state(&self) -> Result<()> {
         for path in [STATE, STATE_JOURNAL, STATE_RESERVE].map(|name| self.dir.join(name)) {
             match std::fs::remove_file(&path) {
@@ -249,12 +247,12 @@ impl Instance {
         Ok(())
     }
 
-    /// What says where the state is.
+    /// Returns the path of the file that records the storage backend.
     pub(crate) fn store_record(&self) -> PathBuf {
         self.dir.join(STORE)
     }
 
-    /// The data of an etcd that stead looks after.
+    /// Returns the data directory of the managed etcd.
     pub(crate) fn etcd_data(&self) -> PathBuf {
         self.dir.join(ETCD)
     }
@@ -264,7 +262,7 @@ impl Instance {
         self.dir.join(KEYS)
     }
 
-    /// The certificates of registries for which no public authority vouches.
+    /// Returns the directory of certificates for registries that do not use a public CA.
     pub(crate) fn registry_certs(&self) -> PathBuf {
         self.dir.join("certs.d")
     }
@@ -279,12 +277,12 @@ impl Instance {
         self.dir.join(PREVIOUS_LOG)
     }
 
-    /// Sockets and locks; gone after a reboot.
+    /// Returns the directory for sockets and locks, which a reboot clears.
     pub(crate) fn run_dir(&self) -> PathBuf {
         PathBuf::from(RUN_DIR).join(&self.id)
     }
 
-    /// What all instances of this machine know of its settings.
+    /// Returns the path of the sysctl records that all instances on this host share.
     pub(crate) fn sysctl_records() -> PathBuf {
         PathBuf::from(RUN_DIR).join("sysctls")
     }
@@ -294,7 +292,7 @@ impl Instance {
         format!("/stead-{}", &self.id[..8])
     }
 
-    /// Where containers run, and as whose children.
+    /// Returns the container runtime's configuration: directories, cgroup root and shim command.
     pub(crate) fn runtime(&self) -> NativeConfig {
         NativeConfig {
             root: self.dir.join("sandboxes"),
@@ -304,8 +302,8 @@ impl Instance {
         }
     }
 
-    /// The pods' network, where services have the range of this start. One that somebody chose, or that pods know, may
-    /// be another's too. Pods need `host_ports` of this machine.
+    /// Returns the pod network configuration, with the current service CIDR. That CIDR may overlap another instance's
+    /// if the user chose it or pods already use it. `host_ports` are the host's ports that pods must reach.
     pub(crate) fn network(
         &self,
         pod_cidr: Ipv4Cidr,
@@ -324,27 +322,27 @@ impl Instance {
         })
     }
 
-    /// Keeps the pods' range for the next start, and for `stead down`, which is not told it again.
+    /// Saves the pod CIDR for the next start and for `stead down`, which has no flag for it.
     pub(crate) fn save_pod_cidr(&self, pod_cidr: Ipv4Cidr) -> Result<()> {
         self.save(POD_CIDR, &pod_cidr.to_string())
     }
 
-    /// The pods' range; `None` when this instance never had a node.
+    /// Returns the pod CIDR, or `None` if this instance never ran a node.
     pub(crate) fn pod_cidr(&self) -> Result<Option<Ipv4Cidr>> {
         self.load_cidr(POD_CIDR)
     }
 
-    /// Keeps the services' range for the next start: pods know services by their addresses.
+    /// Saves the service CIDR for the next start, because pods rely on Service IPs.
     pub(crate) fn save_service_cidr(&self, service_cidr: Ipv4Cidr) -> Result<()> {
         self.save(SERVICE_CIDR, &service_cidr.to_string())
     }
 
-    /// The services' range at the last start; `None` when there was none, or an older stead made it.
+    /// Returns the service CIDR of the last start, or `None` before the first start or after one by an older release.
     pub(crate) fn service_cidr(&self) -> Result<Option<Ipv4Cidr>> {
         self.load_cidr(SERVICE_CIDR)
     }
 
-    /// Keeps the node's name for the next start: the host's may change, and pods are bound to this one.
+    /// Saves the node name for the next start: pods are bound to it, and the hostname may change.
     pub(crate) fn save_node_name(&self, name: &str) -> Result<()> {
         self.save(NODE_NAME, name)
     }
@@ -367,19 +365,19 @@ impl Instance {
     fn load(&self, name: &str) -> Result<Option<String>> {
         let path = self.dir.join(name);
         match std::fs::read_to_string(&path) {
-            // An empty one is what a full disk has left of an older stead's.
+            // Older releases could leave an empty file when the disk was full.
             Ok(text) => Ok(Some(text.trim().to_owned()).filter(|text| !text.is_empty())),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
         }
     }
 
-    /// Whether pods run, or have left something that a start would find.
+    /// Returns whether there are running or leftover pod sandboxes.
     pub(crate) fn has_sandboxes(&self) -> bool {
         runtime::native::has_sandboxes(&self.runtime().root)
     }
 
-    /// How somebody runs `stead VERB` for this stead and no other.
+    /// Returns the `stead VERB` command line that targets this instance.
     pub(crate) fn command(&self, verb: &str) -> String {
         cli::command_line(verb, &self.dir)
     }
@@ -392,22 +390,22 @@ impl Instance {
         )
     }
 
-    /// What flags said at earlier starts.
+    /// Returns the path of the flags saved by earlier starts.
     pub(crate) fn settings(&self) -> PathBuf {
         self.dir.join(SETTINGS)
     }
 
-    /// Whether this machine runs pods for a stead elsewhere: it has a kubeconfig, and no state.
+    /// Returns whether this is a worker node of a remote server: it has a kubeconfig but no state.
     pub(crate) fn has_joined(&self) -> bool {
         self.kubeconfig().exists() && !self.has_state()
     }
 
-    /// Whether this machine is one of several servers: it has a state, and a node's kubeconfig besides the admin's.
+    /// Returns whether this is one of several servers: it has state, and a node kubeconfig in addition to the admin's.
     pub(crate) fn is_ha_server(&self) -> bool {
         self.node_kubeconfig().exists() && self.has_state()
     }
 
-    /// This machine runs pods for nobody any more.
+    /// Removes this node's cluster credentials and server list.
     pub(crate) fn remove_membership(&self) -> Result<()> {
         for path in [self.kubeconfig(), self.node_kubeconfig(), self.dir.join(SERVERS)] {
             volumes::tear_down(&path)?;
@@ -415,23 +413,23 @@ impl Instance {
         Ok(())
     }
 
-    /// This machine is the only server from now on.
+    /// Marks this instance as the only server.
     pub(crate) fn become_standalone(&self) -> Result<()> {
         volumes::tear_down(&self.node_kubeconfig())?;
         Ok(())
     }
 
-    /// What the node asks with, on a machine that has an API besides.
+    /// Returns the path of the node's kubeconfig on a host that also runs an API server.
     pub(crate) fn node_kubeconfig(&self) -> PathBuf {
         self.dir.join(NODE_KUBECONFIG)
     }
 
-    /// Keeps where servers are, each an address and a port.
+    /// Saves the server addresses, each as `host:port`.
     pub(crate) fn save_servers(&self, servers: &[String]) -> Result<()> {
         self.save(SERVERS, &servers.join("\n"))
     }
 
-    /// Where servers were when this machine heard of them last.
+    /// Returns the last known server addresses.
     pub(crate) fn servers(&self) -> Result<Vec<String>> {
         Ok(self.load(SERVERS)?.iter().flat_map(|text| text.lines()).map(str::to_owned).collect())
     }
@@ -441,7 +439,7 @@ impl Instance {
         self.dir.join("kubeconfig")
     }
 
-    /// Claims the data directory for this process, for as long as the answer lives.
+    /// Locks the data directory until the returned guard is dropped.
     pub(crate) fn lock(&self) -> Result<Flock<File>> {
         let deadline = Instant::now() + LOCK_RELEASE_TIMEOUT;
         self.lock_when_free(|| {
@@ -450,7 +448,8 @@ impl Instance {
         })
     }
 
-    /// The same, where `wait` says whether to look again while only what a killed stead had begun has the lock.
+    /// Locks the data directory. While only children of a killed instance hold the lock, retries as long as `wait`
+    /// returns true.
     fn lock_when_free(&self, mut wait: impl FnMut() -> bool) -> Result<Flock<File>> {
         let path = self.lock_path();
         let mut file = File::options()
@@ -464,7 +463,7 @@ impl Instance {
         loop {
             file = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
                 Ok(mut lock) => {
-                    // In place and as long as ever: a full disk has no room for another one.
+                    // Overwrite in place at a fixed length, so that this works on a full disk.
                     write!(lock, "{:<10}", std::process::id())?;
                     return Ok(lock);
                 }
@@ -482,7 +481,7 @@ impl Instance {
         }
     }
 
-    /// The process that holds the data directory, when one does.
+    /// Returns the PID of the process that holds the lock, if any.
     pub(crate) fn lock_holder(&self) -> Option<i32> {
         let mut file = File::open(self.lock_path()).ok()?;
         let mut text = String::new();

@@ -1,9 +1,9 @@
-//! `stead join`: this machine runs pods for a stead elsewhere, and may become a server besides.
+//! `stead join`: adds this host to a cluster as a node, and optionally as a server.
 //!
-//! [`join_config`] is what `stead node token` prints. With that, [`ca_discovery`] finds out whether the server is the
-//! right one, before anything secret is said; [`bootstrap`] gets the node its certificate; [`membership`] keeps it.
-//! From then on the machine starts as any other does (`up::worker`), or is given by the others what makes it a server
-//! ([`server`]). It asks whichever server answers ([`connector`]).
+//! [`join_config`] parses the output of `stead node token`. [`ca_discovery`] uses it to verify the server before any
+//! secret is sent. [`bootstrap`] obtains the node's certificate, and [`membership`] stores it. The node then starts
+//! like any other (`up::worker`), or receives the credentials that make it a server ([`server`]). Requests go to any
+//! reachable server ([`connector`]).
 
 mod bootstrap;
 mod ca_discovery;
@@ -31,20 +31,20 @@ use crate::up::{self, Up};
 /// Flags of `stead join`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Join {
-    /// The server's address, as `stead node token` prints it; the first start needs it
+    /// Server address, as printed by `stead node token` (required on the first start)
     #[arg(value_name = "URL", requires = "token")]
     server: Option<String>,
-    /// What `stead node token` prints
+    /// Join token, as printed by `stead node token`
     #[arg(long, value_name = "TOKEN", requires = "server")]
     token: Option<String>,
-    /// Have the API here, too: any of the servers can then be lost
+    /// Also run the control plane on this node, for high availability
     #[arg(long, requires = "server")]
     control_plane: bool,
     #[command(flatten)]
     up: Up,
 }
 
-/// Joins, or starts a machine again that has joined before.
+/// Joins a cluster, or restarts a node that has already joined.
 pub(crate) fn run(join: &Join, data_dir: &Path) -> Result<()> {
     let invitation = match (&join.server, &join.token) {
         (Some(server), Some(token)) => Some(JoinConfig::parse(server, token)?),

@@ -1,8 +1,8 @@
 //! stead: StatefulSets without the cluster.
 //!
-//! This is the top of the house: it picks implementations and starts them, and nothing else.
+//! This top-level crate only selects implementations and starts them.
 
-/// Prints a line, for as long as somebody reads: what was asked for is done also when nobody does any more.
+/// Prints a line and ignores write errors, so that a command completes even if stdout is closed.
 macro_rules! say {
     ($($words:tt)*) => {{
         use std::io::Write as _;
@@ -51,33 +51,33 @@ struct Args {
 enum Command {
     /// Start stead: the API, the controllers, the node and DNS
     Up(up::Up),
-    /// Join a stead on another machine, and run pods for it
+    /// Join an existing cluster as a node
     Join(join::Join),
-    /// Stop stead, wait until it has ended, and leave its pods running
+    /// Stop stead and wait for it to exit, leaving its pods running
     Stop,
     /// Stop stead and its pods; with --purge remove its state and volumes, too
     Down(down::Down),
     /// Import, pull, list and remove images
     Image(image::Image),
-    /// List, snapshot, copy, enlarge, delete and restore volumes
+    /// List, snapshot, copy, expand, delete and restore volumes
     Volume(volume::Volume),
-    /// Back up all objects and this node's volumes, encrypted, to a folder or an S3 bucket, and restore them
+    /// Back up all objects and this node's volumes, encrypted, to a directory or an S3 bucket, and restore them
     Backup(backup::Backup),
-    /// Change the key that encrypts Secrets
+    /// Rotate the key that encrypts Secrets
     Secrets(secrets::Secrets),
-    /// Show where the state is kept, or move it to etcd and back
+    /// Show where the state is stored, or migrate it to or from etcd
     Store(state::StoreArgs),
     #[command(flatten)]
     Client(cli::Command),
 }
 
-/// With glibc's allocator, or jemalloc, a pod that is replaced takes more processor time.
+/// Replacing a pod takes less CPU time with mimalloc than with glibc's allocator or jemalloc.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let argv: Vec<OsString> = std::env::args_os().collect();
-    // A pod's shim is this program too. It must be alone in its process: no threads, no runtime, no TLS.
+    // This binary is also the pod shim, which must start before any threads, async runtime or TLS.
     if argv.get(1).is_some_and(|arg| arg == "shim") {
         return runtime::shim::main(&argv[2..]);
     }
@@ -86,7 +86,7 @@ fn main() -> ExitCode {
     }
     #[cfg(target_env = "gnu")]
     nss::disable_nss_plugins();
-    // Fails only when a provider is installed already: then there is one.
+    // Fails only if a provider is already installed, which is fine.
     let _ = tls::provider().install_default();
     if let Some(exit_code) = cli::run_hidden_command(argv.get(1..).unwrap_or_default(), Args::command) {
         return exit_code;
@@ -128,7 +128,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// How this program was built: `cargo xtask package` says so, for all others the compiler's settings do.
+/// Returns the build type, as set by `cargo xtask package` or else derived from the compiler settings.
 fn build_info() -> cli::Build {
     let is_unoptimised = cfg!(debug_assertions) || matches!(env!("STEAD_OPT_LEVEL"), "0" | "1");
     let (name, description) = match option_env!("STEAD_BUILD") {
@@ -139,7 +139,7 @@ fn build_info() -> cli::Build {
     cli::Build { name, meaning: description }
 }
 
-/// An error with its causes, in one line. Of an answer of the API, its sentence: the rest says that again.
+/// Formats an error and its causes on one line. For an API error only the message is used, as the rest repeats it.
 fn format_error(error: &anyhow::Error) -> String {
     let mut messages = Vec::new();
     for cause in error.chain() {

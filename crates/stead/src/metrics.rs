@@ -1,4 +1,4 @@
-//! Joins what the parts of this process count to the API that shows it.
+//! Connects the metrics of this process's components to the API server that exposes them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -10,19 +10,19 @@ use serde_json::Value;
 
 use crate::node_link::NodeLink;
 
-/// The parts that count.
+/// The components that produce metrics.
 pub(crate) struct Metrics {
-    /// What the planners see. They ask the API, which has this: it would never end.
+    /// The controllers' caches. Weak to avoid a cycle: they reference the API server, which owns this struct.
     pub(crate) informers: Weak<Informers>,
-    /// The planners.
+    /// Controller metrics.
     pub(crate) controllers: Arc<controllers::Metrics>,
-    /// DNS, when this process serves it.
+    /// DNS metrics, if this process serves DNS.
     pub(crate) dns: Option<Arc<dns::Metrics>>,
-    /// The node of this process.
+    /// Metrics of the local node.
     pub(crate) node: Option<NodeMetrics>,
 }
 
-/// What a node counts, itself and of its pods.
+/// The metrics of a node and its pods.
 pub(crate) struct NodeMetrics(pub(crate) NodeLink);
 
 impl MetricsSource for Metrics {

@@ -1,4 +1,4 @@
-//! Joins the API server's streaming requests to the node agent of this process.
+//! Routes the API server's streaming requests to the node agent in this process.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,27 +20,27 @@ use tunnel::Handler;
 
 use crate::metrics::NodeMetrics;
 
-/// How long a pod may take to take a connection.
+/// The timeout for connecting to a pod.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
-/// How many changes of a terminal's size may wait.
+/// The maximum number of queued terminal resize events.
 const RESIZE_QUEUE_SIZE: usize = 8;
 
-/// A link to a node that may not have been started yet, or may have ended.
+/// A handle to a node that may not have started yet, or may have stopped.
 #[derive(Clone, Default)]
 pub(crate) struct NodeLink(Arc<RwLock<Option<Node>>>);
 
 impl NodeLink {
-    /// The node is there.
+    /// Attaches the running node.
     pub(crate) fn connect(&self, node: Node) {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = Some(node);
     }
 
-    /// The node has ended. It asks the API, which has this: each would keep the other.
+    /// Detaches the stopped node. This breaks the reference cycle between the node and the API server.
     pub(crate) fn disconnect(&self) {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
-    /// The node, while it is there.
+    /// Returns the node if it is running.
     pub(crate) fn get(&self) -> Option<Node> {
         self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -53,7 +53,7 @@ impl NodeLink {
     }
 }
 
-/// Lets a server elsewhere ask the node for logs, commands, connections and figures, for ever.
+/// Serves a remote server's requests for logs, exec, connections and metrics. Never returns.
 pub(crate) async fn serve_tunnel(server: Client, node: Node) {
     let link = NodeLink::default();
     link.connect(node);

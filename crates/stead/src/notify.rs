@@ -1,4 +1,4 @@
-//! Tells the service manager how far stead is, for units of `Type=notify` (`sd_notify(3)`).
+//! Reports stead's status to the service manager, for units of `Type=notify` (`sd_notify(3)`).
 
 use std::ffi::OsStr;
 use std::io;
@@ -7,24 +7,24 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-/// Where the service manager listens: a path, or a name behind `@` that is in no file system.
+/// The variable that holds the service manager's socket: a path, or an abstract name after `@`.
 const SOCKET_ENV: &str = "NOTIFY_SOCKET";
-/// How long a service manager that reads nothing may hold stead up.
+/// The maximum time that an unresponsive service manager may block stead.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// stead answers at `url`.
+/// Reports that the API is ready at `url`.
 pub(crate) fn ready(url: &str) {
     notify(&format!("READY=1\nSTATUS=The API answers at {url}"));
 }
 
-/// stead was told to end.
+/// Reports that stead is shutting down.
 pub(crate) fn stopping() {
     notify("STOPPING=1\nSTATUS=Stopping; pods run on");
 }
 
 fn notify(state: &str) {
     let Some(socket) = std::env::var_os(SOCKET_ENV).filter(|socket| !socket.is_empty()) else { return };
-    // Whoever waits for this says so; pods need none of it.
+    // Not fatal: the service manager reports a missing notification, and pods do not depend on it.
     if let Err(error) = send(&socket, state) {
         tracing::warn!("cannot tell the service manager at {}: {error}", socket.display());
     }

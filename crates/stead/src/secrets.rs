@@ -13,9 +13,9 @@ use crate::join;
 use crate::state::State;
 use crate::up::keys::{Progress, ROTATION};
 
-/// How long servers may take to get a new key that run.
+/// The timeout for running servers to receive a new key.
 const KEY_DISTRIBUTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long it may take until one of several servers leads.
+/// The timeout for a leader to be elected.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -28,12 +28,11 @@ pub(crate) struct Secrets {
 
 #[derive(Clone, Debug, clap::Subcommand)]
 enum SecretsCommand {
-    /// Encrypt all Secrets with a new key and delete the old one; a stead without other servers is to be stopped first,
-    /// and its pods keep running
+    /// Re-encrypt all Secrets with a new key and delete the old one; stop a single server first (its pods keep running)
     RotateKey,
 }
 
-/// Carries out `stead secrets …`.
+/// Runs `stead secrets …`.
 pub(crate) fn run(secrets: &Secrets, data_dir: &Path) -> Result<()> {
     let SecretsCommand::RotateKey = secrets.verb;
     let instance = Instance::find(data_dir)?;
@@ -73,7 +72,7 @@ fn rotate_standalone(instance: &Instance, runtime: &tokio::runtime::Runtime) -> 
     })
 }
 
-/// Has the server that leads change the key, and waits until it has.
+/// Requests a key rotation from the leader and waits for it to complete.
 async fn rotate_on_all(instance: &Instance) -> Result<()> {
     let client = join::local_first_client(instance).await?;
     let (path, started) = (format!("/servers/{ROTATION}"), Instant::now());
@@ -97,7 +96,7 @@ async fn rotate_on_all(instance: &Instance) -> Result<()> {
             Err(error) if started.elapsed() > LEADER_TIMEOUT => {
                 return Err(error).context("no server answers: start one");
             }
-            // Another one begins to lead, and goes on with it.
+            // A new leader is taking over and will continue the rotation.
             Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
         }
     }

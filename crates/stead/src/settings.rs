@@ -1,8 +1,8 @@
-//! How a stead is to run: where it listens, which addresses it gives out, which mirrors it asks.
+//! The settings of an instance, such as its listen address, CIDRs and registry mirrors.
 //!
-//! Four places say so, and for each setting the first that names it counts: the flags of `stead up`, the settings file,
-//! what flags said at earlier starts, the defaults. All of them speak in the names and values of the flags, so that one
-//! parser reads them, and a new setting is one field of [`Settings`].
+//! There are four sources, in order of precedence: the flags of `stead up`, the settings file, flags saved from earlier
+//! starts, and the defaults. All use the flags' names and values, so one parser reads them, and a new setting is one
+//! field of [`Settings`].
 
 mod effective;
 mod file;
@@ -23,31 +23,31 @@ pub(crate) use self::effective::{EffectiveSettings, mirrors};
 use self::pressure::Pressure;
 use crate::state;
 
-/// Names a settings file; not a setting that one could hold.
+/// The flag that selects a settings file. It cannot be set in the file itself.
 const CONFIG: &str = "config";
 const NODE_NAME: &str = "node-name";
 const POD_CIDR: &str = "pod-cidr";
 const SERVICE_CIDR: &str = "service-cidr";
-/// Forgets all that can be forgotten.
+/// The `--forget` value that clears all settings that can be cleared.
 const ALL: &str = "all";
 
-/// Settings of a stead, as flags of `stead up`.
+/// The settings of an instance, as flags of `stead up`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Settings {
-    // The first: whoever reads a value takes it away.
+    // Must be the first field: parsing the others removes their values from the matches.
     #[command(flatten)]
     pub(crate) said: RawSettings,
-    /// Settings file; by default /etc/stead/stead.yaml for the default data directory
+    /// Settings file (default: /etc/stead/stead.yaml for the default data directory)
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Address and port of the API
     #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:6443", value_parser = parse_address)]
     pub(crate) listen: SocketAddr,
-    /// The node's name; by default the host's name
+    /// Node name (default: the hostname)
     #[arg(long, value_name = "NAME")]
     pub(crate) node_name: Option<String>,
-    /// The address at which other machines reach this one; by default the one that the API listens on, or that leads to
-    /// the server that this machine has joined
+    /// Address at which other nodes reach this one (default: the API's listen address, or the local address used to
+    /// reach the server)
     #[arg(long, value_name = "ADDR")]
     pub(crate) node_ip: Option<Ipv4Addr>,
     /// Run only the control plane: nodes register through the API
@@ -69,13 +69,13 @@ pub(crate) struct Settings {
     /// Address range of services
     #[arg(long, value_name = "CIDR", default_value = "10.43.0.0/16")]
     pub(crate) service_cidr: Ipv4Cidr,
-    /// How pods of several machines reach each other: wireguard (encrypted), vxlan, or routes (machines of one network)
+    /// Pod network backend between nodes: wireguard (encrypted), vxlan, or routes (nodes on the same network)
     #[arg(long, value_name = "HOW")]
     pub(crate) links: Option<Transport>,
-    /// Another address and port for DNS, for the host to use
+    /// Additional address and port to serve DNS on, for use by the host
     #[arg(long, value_name = "ADDR:PORT", value_parser = parse_address)]
     pub(crate) dns_listen: Option<SocketAddr>,
-    /// Mirror to ask first for the images of a registry
+    /// Mirror to try first for a registry's images
     #[arg(long, value_name = "HOST=URL")]
     pub(crate) registry_mirror: Vec<Mirror>,
     #[command(flatten)]
@@ -85,12 +85,13 @@ pub(crate) struct Settings {
     /// Kernel parameters that pods may set besides the safe ones; a trailing * matches any ending (kernel.msg*)
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub(crate) allowed_unsafe_sysctls: Vec<SysctlPattern>,
-    /// End this node's pods when the API has not heard it for so long (30s), so that they can run elsewhere
+    /// Stop this node's pods when it has been out of contact with the API this long (e.g. 30s), so that they can run
+    /// elsewhere
     #[arg(long, value_name = "TIME", value_parser = fence_after)]
     pub(crate) fence_after: Option<Duration>,
 }
 
-/// Less than a few renewals would end pods for a hiccup.
+/// Parses `--fence-after`. The minimum spans a few lease renewals, so that a brief outage does not stop pods.
 fn fence_after(text: &str) -> Result<Duration, &'static str> {
     let hint = "write a time of 10s or more, like 30s or 2m";
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
@@ -122,13 +123,13 @@ fn setting_names() -> Vec<String> {
     flags().iter().filter_map(|flag| flag.get_long().map(str::to_owned)).collect()
 }
 
-/// What a settings file may name.
+/// Returns the settings that a settings file may contain.
 fn file_setting_names() -> Vec<String> {
     setting_names().into_iter().filter(|name| name != CONFIG).collect()
 }
 
-/// Reads a name for `stead up --forget`. The node keeps its own: volumes are bound to it. And the state stays where it
-/// is.
+/// Parses a name for `stead up --forget`. The node name is excluded because volumes are bound to it, and so are the
+/// store settings.
 pub(crate) fn parse_forget_name(name: &str) -> Result<String, String> {
     let mut known = setting_names();
     known.retain(|name| name != NODE_NAME && !state::FLAG_NAMES.contains(&name.as_str()));
@@ -139,12 +140,12 @@ pub(crate) fn parse_forget_name(name: &str) -> Result<String, String> {
     Err(format!("write {}", known.join(", ")))
 }
 
-/// What one place says: values by the names of flags.
+/// The unparsed values from one source of settings, by flag name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RawSettings(BTreeMap<String, Vec<String>>);
 
 impl FromArgMatches for RawSettings {
-    /// Keeps what the user has written, and no defaults.
+    /// Collects the flags given on the command line, without defaults.
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let values = |flag: &Arg| {
             let id = flag.get_id().as_str();
@@ -172,12 +173,12 @@ impl Args for RawSettings {
 }
 
 impl RawSettings {
-    /// Whether it names this setting.
+    /// Returns whether this source sets `name`.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.0.contains_key(name)
     }
 
-    /// The settings that these words ask for.
+    /// Parses the raw values into settings.
     fn parse(&self) -> Result<Settings, clap::Error> {
         let flag = |name: &str, value: &String| format!("--{name}={value}");
         let flags =

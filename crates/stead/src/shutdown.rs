@@ -23,7 +23,7 @@ use crate::instance::Instance;
 use crate::stop;
 
 const ACCEPTED: &str = "stopping";
-/// How long the daemon may take to start, or to accept the request.
+/// The timeout for the daemon to start, or to accept the request.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn socket(instance: &Instance) -> PathBuf {
@@ -107,7 +107,7 @@ fn follow(instance: &Instance, daemon: &UnixStream) -> Result<()> {
 struct TemporaryDaemon(Child);
 
 impl TemporaryDaemon {
-    /// Starts it with the settings of the last start, and waits until it is ready.
+    /// Starts the daemon with the settings of the last start, and waits until it is ready.
     fn start(instance: &Instance) -> Result<Self> {
         let log = File::options().create(true).append(true).mode(0o600).open(instance.log());
         let (output, stdout) = UnixStream::pair()?;

@@ -1,9 +1,9 @@
-//! Where the state lives: in a file of the data directory, in an etcd that stead looks after, or in somebody's.
+//! The storage backend of the cluster state: a file in the data directory, a managed etcd, or an external etcd.
 //!
-//! `DIR/store.json` says which ([`record`]); without it, it is the file. It is changed by `stead store move` alone
-//! ([`migration`]): the flags of `stead up` speak for a data directory that is new.
+//! `DIR/store.json` records the backend ([`record`]); without it, the file is used. Only `stead store move` changes it
+//! ([`migration`]). The flags of `stead up` apply only to a new data directory.
 //!
-//! Several servers can share a state in etcd ([`shared_store`]), and move it together ([`tracker`]).
+//! Several servers can share a state in etcd ([`shared_store`]) and migrate it together ([`tracker`]).
 
 mod etcd_ca;
 mod flags;
@@ -38,27 +38,27 @@ pub(crate) use self::shared_store::SharedStore;
 pub(crate) use self::tracker::{MigrationTarget, StoreTracker};
 use crate::instance::Instance;
 
-/// How long before what could not be removed from an etcd is tried again.
+/// The interval between attempts to remove leftovers from etcd.
 const CLEANUP_RETRY_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The state of a running stead.
 pub(crate) struct State {
     store: Arc<Movable>,
     opened: Mutex<OpenStore>,
-    /// Told when somebody else has taken the state, or it is lost in another way.
+    /// Notified when another process takes over the state, or ownership is otherwise lost.
     lost: Arc<Notify>,
-    /// Only where other servers use it, too.
+    /// Set only if other servers share the state.
     shared: Option<Arc<StoreTracker>>,
 }
 
-/// What is open, and has to be closed.
+/// An open storage backend, which must be closed.
 enum OpenStore {
     Embedded(Arc<Embedded>),
     Etcd { store: Arc<Etcd>, term: Option<Term>, _managed: Option<ManagedEtcd> },
 }
 
 impl State {
-    /// Opens the state for a server that is alone, and begins one where the data directory is new.
+    /// Opens the state of a single server, creating it if the data directory is new.
     pub(crate) async fn open(instance: &Instance, flags: Option<&Flags>) -> Result<Arc<Self>> {
         let saved = StoreRecord::read(instance)?;
         if saved.as_ref().is_some_and(|saved| saved.shared.is_some()) {
@@ -97,12 +97,12 @@ impl State {
         Ok(state)
     }
 
-    /// What everybody reads and writes.
+    /// Returns the store that all components use.
     pub(crate) fn store(&self) -> Arc<dyn Store> {
         Arc::clone(&self.store) as _
     }
 
-    /// Moves the state when somebody asks for it, and removes what moves have left, for ever.
+    /// Serves migration requests and removes the leftovers of earlier migrations. Never completes.
     pub(crate) fn maintain(self: &Arc<Self>, instance: Instance) -> impl Future<Output = ()> + Send + use<> {
         let state = Arc::clone(self);
         async move {
@@ -110,9 +110,9 @@ impl State {
         }
     }
 
-    /// Removes what moves have left elsewhere; waits for an etcd that does not answer.
+    /// Removes the leftovers of earlier migrations, retrying while etcd is unreachable.
     async fn clean_up(&self, instance: &Instance) {
-        // Where several servers share it, others may have to read there still.
+        // With shared state, other servers may still need to read the old store.
         if self.shared.is_some() {
             return;
         }
@@ -130,7 +130,7 @@ impl State {
         }
     }
 
-    /// Waits until this process may not write any more: another one uses the state.
+    /// Waits until another process takes over the state and this one must stop writing.
     pub(crate) async fn lost(&self) -> anyhow::Error {
         self.lost.notified().await;
         match self.shared {
@@ -143,12 +143,12 @@ impl State {
         }
     }
 
-    /// All that was acknowledged is durable, and nothing is open any more. Another server may lead at once.
+    /// Makes all acknowledged writes durable and closes the store. Another server may become the leader immediately.
     pub(crate) async fn close(&self) -> Result<()> {
         self.opened.lock().await.close().await
     }
 
-    /// Notices when the etcd that is open now is taken, and not when it was left for another place.
+    /// Signals `lost` when the current etcd store is taken over, unless the state has been migrated away from it.
     fn watch_ownership(self: &Arc<Self>, lost: Option<(Weak<Etcd>, BoxFuture<'static, ()>)>) {
         let Some((store, lost)) = lost else { return };
         let state = Arc::downgrade(self);
@@ -163,12 +163,12 @@ impl State {
     }
 }
 
-/// Whether other servers can use the state, too: it is not in a file of this machine.
+/// Returns whether the state is in etcd, where other servers can share it.
 pub(crate) fn is_shared(instance: &Instance) -> Result<bool> {
     Ok(StoreRecord::read(instance)?.is_some_and(|record| record.state.location.backend != Backend::Embedded))
 }
 
-/// Removes what this server has of a state that others go on with. Nothing of it runs.
+/// Removes this server's local part of a state that other servers keep using. Its etcd must be stopped.
 pub(crate) fn remove_local(instance: &Instance) -> Result<()> {
     managed_etcd::remove(instance)?;
     etcd_ca::remove(instance)?;
@@ -177,7 +177,7 @@ pub(crate) fn remove_local(instance: &Instance) -> Result<()> {
     Ok(())
 }
 
-/// Removes what there is of the state outside the data directory.
+/// Removes the state that is stored outside the data directory.
 pub(crate) async fn remove_external(instance: &Instance) -> Result<()> {
     let Some(record) = StoreRecord::read(instance)? else { return Ok(()) };
     if record.shared.is_some() && shared_store::has_other_servers(instance, &record.state).await? {
@@ -202,7 +202,7 @@ impl OpenStore {
         }
     }
 
-    /// Makes a state for what is at `source`, and brings everything there.
+    /// Creates a store and copies everything from `source` into it.
     async fn create_from(instance: &Instance, config: &StoreConfig, source: &dyn Store) -> Result<Self> {
         let newest = source.revision();
         if config.location.backend == Backend::Embedded {
@@ -220,7 +220,7 @@ impl OpenStore {
         Ok(Self::Etcd { store: Arc::new(Etcd::open(&options).await?), term: None, _managed: managed })
     }
 
-    /// The end of an etcd's use by us.
+    /// For etcd, returns the store and a future that completes when ownership is lost.
     fn ownership_lost(&self) -> Option<(Weak<Etcd>, BoxFuture<'static, ()>)> {
         let Self::Etcd { store, .. } = self else { return None };
         Some((Arc::downgrade(store), store.ownership_lost().boxed()))
@@ -247,7 +247,7 @@ impl OpenStore {
     }
 }
 
-/// How to speak to the etcd that has a state; one of our own is started for that.
+/// Returns the connection options for the state's etcd, starting the managed etcd if needed.
 fn prepare_etcd(instance: &Instance, config: &StoreConfig) -> Result<(Option<ManagedEtcd>, EtcdOptions)> {
     let (managed, endpoints) = match &config.location.backend {
         Backend::Embedded => bail!("a file is no etcd"),

@@ -1,4 +1,4 @@
-//! `stead stop`: ends stead and waits until it has; its pods run on.
+//! `stead stop`: stops stead and waits for it to exit. Its pods keep running.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,13 +10,13 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use crate::instance::Instance;
 
-/// How long stead may take to stop.
+/// The timeout for stead to exit.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Stops the stead of `data_dir`, and says what became of it.
+/// Stops the instance in `data_dir` and prints the outcome.
 pub(crate) fn run(data_dir: &Path) -> Result<()> {
-    // On a machine where stead was never started there is nothing to stop. A directory that somebody names must exist:
-    // with a typing error in it, another stead would run on.
+    // If stead was never started on this host, there is nothing to stop. An explicit directory must exist, or a typo
+    // would leave the intended instance running.
     if data_dir == Path::new(cli::DEFAULT_DATA_DIR) && !data_dir.exists() {
         say!("stead does not run: there is no {} yet", data_dir.display());
         return Ok(());
@@ -33,8 +33,7 @@ pub(crate) fn run(data_dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Ends the stead that uses this data directory, and waits until it has ended. Answers with its process, or `None` when
-/// none runs.
+/// Sends SIGTERM to the instance and waits for it to exit. Returns its PID, or `None` if it was not running.
 pub(crate) fn terminate(instance: &Instance) -> Result<Option<i32>> {
     let Some(pid) = instance.lock_holder() else { return Ok(None) };
     let process = match pidfd_open(Pid::from_raw(pid).context("no such process")?, PidfdFlags::empty()) {
@@ -42,7 +41,7 @@ pub(crate) fn terminate(instance: &Instance) -> Result<Option<i32>> {
         Err(Errno::SRCH) => return Ok(None),
         Err(error) => return Err(error).with_context(|| format!("cannot watch stead (process {pid}) end")),
     };
-    // While it is looked up, a process may end and another one get its number.
+    // The process may have exited in the meantime, and its PID been reused.
     if instance.lock_holder() != Some(pid) {
         return Ok(None);
     }

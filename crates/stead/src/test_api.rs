@@ -10,18 +10,18 @@ use kube::Client;
 
 use crate::node_link::NodeLink;
 
-/// See the module. It listens nowhere: `admin` calls it directly.
+/// An in-memory API server without a listener. `admin` calls it directly.
 pub(crate) struct TestApi {
     pub(crate) api: ApiServer,
     pub(crate) pki: Arc<Pki>,
     pub(crate) admin: Client,
-    /// Where its certificates are.
+    /// The directory that holds the certificates.
     pub(crate) dir: tempfile::TempDir,
 }
 
 impl TestApi {
     pub(crate) async fn start() -> Self {
-        // Fails when another test has done it.
+        // Fails if another test has already installed the provider.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let dir = tempfile::tempdir().expect("a folder");
         let pki = Arc::new(Pki::load_or_create(dir.path(), &[]).expect("certificates"));

@@ -38,13 +38,13 @@ use crate::settings::{self, EffectiveSettings, Settings};
 use crate::state::{self, SharedStore, State};
 use crate::{data_disk, notify};
 
-/// How long work that cannot be interrupted may go on when all else has ended.
+/// The time that blocking work may continue after everything else has stopped.
 const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
-/// The pause of a machine whose servers were lost while it started.
+/// The retry delay for a node whose servers became unreachable during startup.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Where a server listens that is told nothing else (`--listen`).
+/// The default API port (`--listen`).
 const API_PORT: u16 = 6443;
-/// What is logged when nobody says otherwise. Of a server that does not answer, or ends, those tell who ask it.
+/// The default log filter. It silences the client's connection errors, which its callers report.
 const DEFAULT_LOG: &str = "info,kube_client::client=error,kube_client::client::builder=off";
 
 /// Flags of `stead up`.
@@ -55,13 +55,13 @@ pub(crate) struct Up {
     files: Vec<PathBuf>,
     #[command(flatten)]
     settings: Settings,
-    /// Forget flags of earlier starts, by name (listen), or all of them (all)
+    /// Clear flags saved by earlier starts: by name (e.g. listen), or all
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = settings::parse_forget_name)]
     forget: Vec<String>,
     /// Return once stead is ready, and leave it running; its log is DIR/stead.log
     #[arg(long)]
     detach: bool,
-    /// What `--detach` starts
+    /// Run as the background process of `--detach`
     #[arg(long, hide = true, conflicts_with = "detach")]
     in_background: bool,
     /// Generate new keys for those missing from DIR/pki; credentials signed by the lost keys stop working
@@ -73,7 +73,7 @@ pub(crate) struct Up {
 }
 
 impl Up {
-    /// Listens where another server reaches this machine, at the usual port.
+    /// Sets the listen address to the local address that routes to `server`, with the default port.
     pub(crate) fn listen_towards(&mut self, server: (&str, u16)) -> Result<()> {
         let address = network::address_towards(server).context(
             "this machine has no address that the server reaches: name it with --listen ADDR:PORT",
@@ -82,7 +82,7 @@ impl Up {
         Ok(())
     }
 
-    /// A flag that is for a machine with an API, if there is one.
+    /// Returns the first given flag that applies only to servers.
     pub(crate) fn server_only_flag(&self) -> Option<&'static str> {
         let flag =
             ["listen", "no-node", "service-cidr"].into_iter().find(|name| self.settings.said.has(name));
@@ -90,11 +90,11 @@ impl Up {
     }
 }
 
-/// Starts stead and runs it until it is told to end. With an invitation the machine joins another one's, and without
-/// it does as it did before.
+/// Runs stead until it is signalled to stop. With `join_config` the node joins that cluster; otherwise it keeps its
+/// previous role.
 pub(crate) fn run(up: &Up, join_config: Option<&JoinConfig>, data_dir: &Path) -> Result<()> {
-    // Where every process gets them, they would double what this one takes, and cost each pod's shim some megabytes. A
-    // kernel that has none refuses.
+    // If always enabled, transparent huge pages would double this process's memory and add a few megabytes to each
+    // shim. The call fails on kernels without them.
     let _ = disable_transparent_huge_pages(true);
     if let Err(error) = runtime::raise_soft_limits() {
         eprintln!("stead: cannot raise the limits on open files and processes: {error}");
@@ -107,7 +107,7 @@ pub(crate) fn run(up: &Up, join_config: Option<&JoinConfig>, data_dir: &Path) ->
     }
     let effective = EffectiveSettings::resolve(&up.settings.said, data_dir, &up.forget)?;
     check(up, &effective.settings)?;
-    // What others must be able to read (a container's /etc/hosts) does not depend on who starts stead.
+    // Files that others must read (a container's /etc/hosts) must not depend on the caller's umask.
     umask(Mode::S_IWGRP | Mode::S_IWOTH);
     let is_new = !data_dir.exists();
     let instance = Instance::open(data_dir)?;
@@ -136,23 +136,23 @@ pub(crate) fn run(up: &Up, join_config: Option<&JoinConfig>, data_dir: &Path) ->
             tracing_subscriber::EnvFilter::try_from_env("STEAD_LOG").unwrap_or_else(|_| DEFAULT_LOG.into()),
         )
         .with_writer(std::io::stderr)
-        // On a full disk the log cannot be written, and to say so there, too, would panic: not being heard is no
-        // reason to end.
+        // On a full disk the log cannot be written, and reporting that error would panic. A logging failure must not
+        // stop stead.
         .log_internal_errors(false)
         .init();
     let _lock = instance.lock()?;
     prepare_data_dir(up, &instance)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
-        // As the main thread has. The usual 2 MiB are too few for one of several servers in a debug build; only
-        // what is used takes memory.
+        // The same size as the main thread's. The default 2 MiB is too small for an HA server in a debug build. Only
+        // touched pages use memory.
         .thread_stack_size(8 << 20)
         .on_thread_park(memory::on_thread_park)
         .enable_all()
         .build()
         .context("cannot start the async runtime")?;
     let outcome = runtime.block_on(serve(up, &effective, &instance, join_config));
-    // A thread may be unpacking an image, or reading a terminal: what it does survives a crash, too.
+    // A thread may be unpacking an image or reading a terminal. That work is crash-safe, so it can be abandoned.
     runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
     if outcome.is_err() && is_new {
         instance.remove_if_unused();
@@ -175,7 +175,7 @@ fn prepare_data_dir(up: &Up, instance: &Instance) -> Result<()> {
     Ok(())
 }
 
-/// What can be seen to be wrong before anything is made.
+/// Runs the checks that are possible before anything is created.
 fn check(up: &Up, settings: &Settings) -> Result<()> {
     if !settings.no_node {
         preflight::check()?;
@@ -188,7 +188,7 @@ fn check(up: &Up, settings: &Settings) -> Result<()> {
     Ok(())
 }
 
-/// Running pods know services by their addresses, so their range must stay what it was.
+/// Validates the CIDRs. The service CIDR cannot change while pods run, because they rely on Service IPs.
 fn check_cidrs(settings: &Settings, instance: &Instance) -> Result<()> {
     let (pods, services) = (settings.pod_cidr, settings.service_cidr);
     if let Some(previous) = instance.service_cidr()?
@@ -210,7 +210,7 @@ fn check_cidrs(settings: &Settings, instance: &Instance) -> Result<()> {
     Ok(())
 }
 
-/// What runs, in the order in which it is ended.
+/// The running components, in shutdown order.
 #[derive(Default)]
 struct Components {
     /// Controllers, node and DNS.
@@ -218,7 +218,7 @@ struct Components {
     /// The API on its socket, and its housekeeping.
     server: TaskGroup,
     api: OnceLock<(ApiServer, Arc<State>)>,
-    /// The pods' network, which stays.
+    /// The pod network, which outlives the process.
     network: OnceLock<Arc<Network>>,
     /// The state that several servers share.
     shared_store: OnceLock<Arc<SharedStore>>,
@@ -228,15 +228,15 @@ struct Components {
     pods_stopped: CancellationToken,
 }
 
-/// What becomes of a stead whose parts have ended by themselves.
+/// The action to take after the components have stopped on their own.
 enum ExitAction {
-    /// It ends, too.
+    /// Exit the process.
     Exit,
-    /// It starts again as what its data directory says now: it has become one of several servers.
+    /// Restart in the role that the data directory now records, for example as one of several servers.
     Restart,
-    /// It is none of the servers any more, and does not need what it had of the state.
+    /// This server was removed from the cluster, and its local state can be deleted.
     Removed {
-        /// It was so already when it started: somebody may have started it to join again.
+        /// Whether it was already removed at startup. The user may have started it to rejoin.
         at_start: bool,
     },
 }
@@ -266,7 +266,7 @@ async fn serve(
             closed = components.shutdown() => closed,
             () = signals.recv() => Err(anyhow!("told to end twice: what was under way was cut off")),
         };
-        // Of a failed start nothing stays that nobody uses.
+        // After a failed start, tear down the network unless pods use it.
         if let (Err(_), false, Some(network)) = (&outcome, instance.has_sandboxes(), components.network.get())
         {
             network.teardown().unwrap_or_else(|error| tracing::warn!("{error}"));
@@ -300,7 +300,7 @@ async fn serve(
     }
 }
 
-/// Starts what belongs to this machine, and runs it until it ends by itself.
+/// Starts the components for this node's role and runs them until they stop.
 async fn run_components(
     up: &Up,
     effective: &EffectiveSettings,
@@ -317,7 +317,7 @@ async fn run_components(
     };
     let is_member = instance.is_ha_server() || instance.has_joined();
     match result {
-        // Another server may take over just now: a machine that is switched on comes back without anybody's help.
+        // A failover may be in progress. Retry, so that a rebooted node recovers unattended.
         Err(error) if is_member && join::is_retriable(&error) => {
             tracing::warn!("{error:#}: trying again");
             tokio::time::sleep(RETRY_DELAY).await;
@@ -327,17 +327,17 @@ async fn run_components(
     }
 }
 
-/// Says that stead is ready, to the service manager and to whoever has started it.
+/// Reports readiness to the service manager and on stdout.
 fn announce_ready(in_background: bool, components: &Components, url: &str, message: &str) {
     notify::ready(url);
     if in_background {
         warn_of_firewalls(components);
     }
-    // Whoever does not want to read it (any more) does not keep stead from running.
+    // A closed stdout does not stop stead.
     say!("ready {message}");
 }
 
-/// Tells who started stead in the background which firewalls are in the way of pods. In the foreground that is logged.
+/// Reports firewalls that block pod traffic to the `--detach` parent. In the foreground they are logged.
 fn warn_of_firewalls(components: &Components) {
     let obstacles = components.network.get().map(|network| network.obstacles()).unwrap_or_default();
     for obstacle in obstacles {
@@ -345,18 +345,18 @@ fn warn_of_firewalls(components: &Components) {
     }
 }
 
-/// Tells something to whoever has started stead in the background.
+/// Sends a warning to the `--detach` parent process.
 pub(crate) fn warn(message: &str) {
     say!("{}{message}", detach::WARNING_PREFIX);
 }
 
-/// Tells something to whoever has started stead, who in the foreground reads its log.
+/// Warns the user: through the `--detach` parent in the background, or in the log otherwise.
 fn warn_user(in_background: bool, message: &str) {
     if in_background { warn(message) } else { tracing::warn!("{message}") }
 }
 
 impl Components {
-    /// Ends those who ask before the one who answers, and closes the store last.
+    /// Stops the API's clients, then the API server, and closes the store last.
     async fn shutdown(&self) -> Result<()> {
         self.clients.shutdown().await;
         if let Some((api, _)) = self.api.get() {
@@ -374,7 +374,7 @@ impl Components {
     }
 }
 
-/// The signals that end stead.
+/// The signals that stop stead.
 struct ShutdownSignals {
     terminate: Signal,
     interrupt: Signal,
@@ -394,13 +394,13 @@ impl ShutdownSignals {
     }
 }
 
-/// Applies the manifests that `-f` names, as `stead apply` does. stead runs on, whatever becomes of them.
+/// Applies the `-f` manifests, as `stead apply` does. stead keeps running if that fails.
 async fn apply_files(files: &[PathBuf], kubeconfig: &Path) -> Result<()> {
     if files.is_empty() {
         return Ok(());
     }
     let (files, kubeconfig) = (files.to_owned(), kubeconfig.to_owned());
-    // A task of its own: it may wait for standard input, and a signal must be heard meanwhile.
+    // Use a separate task: it may block on stdin, and signals must still be handled.
     let applied = tokio::spawn(async move { cli::apply_files(&files, &kubeconfig).await }).await?;
     applied.map_err(|error| {
         let reason = format!("{error:#}");

@@ -1,9 +1,8 @@
-//! `stead volume`: the volumes of this machine, those that were deleted and those that have no objects.
+//! `stead volume`: manages this node's volumes, including deleted and orphaned ones.
 //!
-//! What lies on the disk is moved here, by whoever may write the data directory; objects are made by the API, as
-//! everybody's are. So a volume comes out of the trash while stead is stopped, too, and only its objects wait. Each
-//! step leaves something that the next `ls` shows: a volume that was brought back and has no objects yet is one to
-//! adopt.
+//! The command moves data on disk itself, which needs write access to the data directory, and creates objects through
+//! the API. So a volume can be restored from the trash while stead is stopped, and get its objects later. Every
+//! intermediate state shows in `ls`: a restored volume without objects is one to adopt.
 
 mod objects;
 mod output;
@@ -43,7 +42,7 @@ enum VolumeCommand {
     Snapshot {
         /// The PVC
         claim: String,
-        /// The snapshot's name; by default the PVC's name and the time
+        /// Name of the snapshot (default: the PVC's name and a timestamp)
         #[arg(long, value_name = "NAME")]
         name: Option<String>,
     },
@@ -53,7 +52,7 @@ enum VolumeCommand {
         snapshot: String,
         /// The PVC to create
         claim: String,
-        /// Its size; by default that of the snapshot
+        /// Size of the new PVC (default: the snapshot's size)
         #[arg(long, value_name = "QUANTITY")]
         size: Option<String>,
     },
@@ -63,11 +62,11 @@ enum VolumeCommand {
         from: String,
         /// The PVC to create
         claim: String,
-        /// Its size; by default that of the original
+        /// Size of the new PVC (default: the source's size)
         #[arg(long, value_name = "QUANTITY")]
         size: Option<String>,
     },
-    /// Enlarge a PVC, also while pods use it
+    /// Expand a PVC, even while pods use it
     Resize {
         /// The PVC
         claim: String,
@@ -91,20 +90,20 @@ enum VolumeCommand {
         /// The volume
         name: String,
     },
-    /// Return a volume to its PVC, or give it to another
+    /// Bind a volume to its original PVC, or to another
     Adopt {
         /// The volume
         name: String,
-        /// The PVC to give it to; by default the one that had it
+        /// PVC to bind the volume to (default: its original PVC)
         #[arg(long, value_name = "NAMESPACE/NAME")]
         claim: Option<String>,
-        /// Its size, if there is no record of it
+        /// Size of the volume, if none is recorded
         #[arg(long, value_name = "QUANTITY")]
         size: Option<String>,
     },
 }
 
-/// Carries out `stead volume …`.
+/// Runs `stead volume …`.
 pub(crate) fn run(volume: &Volume, data_dir: &Path, namespace: &str) -> Result<()> {
     let instance = Instance::find(data_dir)?;
     let volumes = Volumes::open(&instance.dir.join("volumes"))?;
@@ -213,7 +212,7 @@ async fn undelete(
     adopt(instance, volumes, objects, &spec).await
 }
 
-/// What is written down about a volume that is on the disk, as far as the user does not say otherwise.
+/// Returns the recorded spec of a volume on disk, with the user's overrides applied.
 fn resolve_spec(
     volumes: &Volumes,
     name: &str,
@@ -245,7 +244,7 @@ fn resolve_spec(
     Ok(spec)
 }
 
-/// Whether the volume's object is kept for the claim, which it has never been bound to.
+/// Returns whether the PV is reserved for the PVC but has never been bound to it.
 fn is_prebound(volume: &PersistentVolume, spec: &VolumeSpec) -> bool {
     let claim = volume.spec.as_ref().and_then(|volume| volume.claim_ref.as_ref());
     claim.is_some_and(|claim| {
@@ -255,12 +254,12 @@ fn is_prebound(volume: &PersistentVolume, spec: &VolumeSpec) -> bool {
     })
 }
 
-/// Whether the volume keeps the data of a claim that is gone.
+/// Returns whether the PV retains the data of a deleted PVC.
 fn is_released(volume: &PersistentVolume) -> bool {
     volume.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Released")
 }
 
-/// Makes the objects of a volume: its own, and those of its claim where that is missing.
+/// Creates the volume's PV, and its PVC if that is missing.
 async fn adopt(
     instance: &Instance,
     volumes: &Volumes,
@@ -272,7 +271,7 @@ async fn adopt(
     }
     let (name, claim) = (&spec.name, format!("{}/{}", spec.namespace, spec.claim));
     let existing = objects.world.volumes.get("", name);
-    // One that waits for a claim is what an attempt has left that could not make that, too.
+    // A pre-bound PV is left over from an attempt that failed to create the PVC.
     if existing.is_some_and(|volume| !is_prebound(volume, spec) && !is_released(volume)) {
         bail!("volume {name} is in use: `stead why pv/{name}` shows by what");
     }

@@ -1,4 +1,4 @@
-//! `stead backup create`: the objects, then one volume after the other, each as it is at one moment.
+//! `stead backup create`: stores the objects, then a point-in-time copy of each volume in turn.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -25,10 +25,10 @@ use super::{
 use crate::instance::Instance;
 use crate::volume::ClusterView;
 
-/// A volume that is to be read.
+/// A volume to back up.
 struct SourceVolume {
     volume: Volume,
-    /// Whose it is now. Nobody writes to one that is nobody's.
+    /// The PVC that is bound to the volume. An unbound volume has no writers.
     claim: Option<(String, String)>,
 }
 
@@ -59,9 +59,9 @@ pub(super) fn run(
         cleanup_tasks: cleanup_tasks.clone(),
     };
     runtime.block_on(snapshotter.remove_leftovers())?;
-    // The stored objects before the disk: every volume that they refer to exists by then.
+    // List the objects before the volumes on disk, so that every volume they refer to already exists.
     let (objects, revision) = runtime.block_on(objects::list_all(&client))?;
-    // The disk before the claims: a volume that is made meanwhile must not be taken for nobody's.
+    // List the volumes before the PVCs, so that a volume created in between does not appear unbound.
     let local_volumes = volumes.list()?;
     let cluster = runtime.block_on(ClusterView::load(instance))?.context("stead has ended")?;
     let sources: Vec<SourceVolume> = local_volumes
@@ -108,7 +108,8 @@ pub(super) fn run(
     Ok((stored?, metadata.gaps))
 }
 
-/// One backup at a time is made of a stead that runs: each removes what others have left.
+/// Checks that stead is running and takes the backup lock. Backups cannot overlap, because each one deletes leftover
+/// snapshots.
 pub(super) fn acquire_lock(instance: &Instance) -> Result<Flock<File>> {
     if instance.has_joined() {
         bail!(
@@ -144,7 +145,7 @@ fn to_json_lines(objects: &[Value]) -> Result<Vec<u8>> {
     Ok(lines)
 }
 
-/// The images that no registry has.
+/// Returns the backup parts for imported images, which cannot be pulled from a registry.
 fn image_parts(instance: &Instance) -> Result<Vec<Part>> {
     let store = ImageStore::open(&instance.dir.join("images"))?;
     let (names, files) = store.imported()?;
@@ -158,7 +159,7 @@ fn image_parts(instance: &Instance) -> Result<Vec<Part>> {
     Ok(parts)
 }
 
-/// What is in a volume, and what is written down about it.
+/// Returns the backup parts for a volume's data and spec.
 fn volume_parts(snapshotter: &Snapshotter, source: &SourceVolume) -> Result<Vec<Part>> {
     let (name, base) = (&source.volume.name, Path::new(VOLUMES_PATH).join(&source.volume.name));
     let spec = VolumeSpec { name: name.clone(), ..source.volume.spec.clone().unwrap_or_default() };

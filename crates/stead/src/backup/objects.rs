@@ -1,4 +1,4 @@
-//! All objects of a stead that runs, as of one revision.
+//! Lists all objects of a running instance at a single revision.
 
 use anyhow::{Context, Result, bail};
 use apimachinery::meta::ObjectExt;
@@ -7,11 +7,12 @@ use kube::Client;
 use registry::{Catalogue, DEFINITIONS, KINDS, Kind};
 use serde_json::Value;
 
-/// The API remembers some thousand changes; so often is begun anew when there were more meanwhile.
+/// The API server retains a few thousand changes. If the revision expires, the listing restarts, up to this many
+/// attempts.
 const MAX_ATTEMPTS: usize = 5;
 
-/// The objects with their kinds and names of versions, and the revision that they are of. What only tells how things
-/// are at the moment (events, leases) is left out.
+/// Returns all objects, with `kind` and `apiVersion` set, and their revision. Ephemeral kinds (Events, Leases) are
+/// omitted.
 pub(super) async fn list_all(client: &Client) -> Result<(Vec<Value>, u64)> {
     for _ in 0..MAX_ATTEMPTS {
         match list_at_one_revision(client).await {
@@ -38,8 +39,8 @@ async fn list_at_one_revision(client: &Client) -> kube::Result<(Vec<Value>, u64)
     Ok((all, revision))
 }
 
-/// The objects of a kind as of the revision; of the newest one, which is then the revision, when it is 0. Custom
-/// resources are in the versions that they are stored in: a webhook that is down keeps nobody from a backup.
+/// Lists the objects of a kind at `revision`. If that is 0, lists at the latest revision and stores it there. Custom
+/// resources keep their stored version, so an unavailable conversion webhook does not block a backup.
 async fn list_kind(client: &Client, kind: &Kind, revision: &mut u64) -> kube::Result<Vec<Value>> {
     let mut path = list_path(kind) + "?asStored=true";
     if *revision != 0 {

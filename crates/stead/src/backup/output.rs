@@ -1,4 +1,4 @@
-//! Backups as text.
+//! Formats backups for output.
 
 use std::fmt::Write;
 
@@ -8,16 +8,16 @@ use serde_json::{Value, json};
 use super::gaps::{self, Gap, Kind};
 use crate::volume::format_bytes;
 
-/// How to show backups.
+/// The output format for backups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Format {
-    /// All fields, for programs
+    /// All fields, machine-readable
     Json,
     /// Names only
     Name,
 }
 
-/// What has become of a backup.
+/// Formats the summary of a completed backup.
 pub(super) fn format_summary(backup: &Backup, gaps: &[Gap]) -> String {
     format!(
         "{}backup {} is stored: {}, {} in all, of which {} are new{}",
@@ -30,7 +30,7 @@ pub(super) fn format_summary(backup: &Backup, gaps: &[Gap]) -> String {
     )
 }
 
-/// The backups as text, with a line break at the end of each line.
+/// Formats a list of backups. Each line ends with a newline.
 pub(super) fn format_list(backups: &[Backup], format: Option<Format>) -> String {
     match format {
         None => table(backups),

@@ -1,4 +1,4 @@
-//! The password of backups: given, or made up and kept, and then told to whoever can write it down.
+//! The backup password: either provided by the user, or generated, saved and printed for the user to record.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -7,23 +7,23 @@ use anyhow::{Context, Result, bail};
 
 use crate::instance::Instance;
 
-/// How to give it.
+/// A hint on how to provide the password.
 pub(super) const USAGE_HINT: &str = "give it with --password-file FILE, or in STEAD_BACKUP_PASSWORD";
 const ENV_VAR: &str = "STEAD_BACKUP_PASSWORD";
-/// Letters and digits that nobody takes for others when a password is copied from paper.
+/// Letters and digits that are unambiguous when copied from paper.
 const ALPHABET: &[u8] = b"abcdefghjkmnpqrstuvwxyz23456789";
-/// In groups of four, with a line between them: 118 bits.
+/// The number of hyphen-separated groups of four characters, for 118 bits in total.
 const GROUPS: usize = 6;
 
 /// A password, and where it comes from.
 pub(super) struct Password {
     text: String,
-    /// The file that it was made up for.
+    /// The file that stores the password, if it was generated.
     saved_path: Option<PathBuf>,
 }
 
 impl Password {
-    /// The password that the user gives, or the one that was made up here before.
+    /// Returns the password provided by the user, or else the previously generated one.
     pub(super) fn find(file: Option<&Path>, data_dir: &Path) -> Result<Option<Self>> {
         if let Some(file) = file {
             let text = std::fs::read_to_string(file);
@@ -49,7 +49,7 @@ impl Password {
         Ok(Self { text: text.to_owned(), saved_path: None })
     }
 
-    /// Makes one up, and keeps it in the data directory.
+    /// Generates a password and saves it in the data directory.
     pub(super) fn generate(data_dir: &Path) -> Result<Self> {
         let letter = |_| char::from(ALPHABET[rand::random_range(0..ALPHABET.len())]);
         let groups: Vec<String> = (0..GROUPS).map(|_| (0..4).map(letter).collect()).collect();
@@ -65,7 +65,7 @@ impl Password {
         &self.text
     }
 
-    /// What whoever begins a repository must know, with a line break at the end of each line.
+    /// Returns the notice to print when a repository is created. Each line ends with a newline.
     pub(super) fn notice(&self, repository: &str) -> String {
         let warning = "without it nobody can read them";
         match &self.saved_path {
@@ -93,7 +93,7 @@ mod tests {
         assert!(generated.notice("/mnt/b").contains(generated.text()));
         assert_eq!(Password::find(None, dir.path()).unwrap().unwrap().text(), generated.text());
         assert!(Password::generate(dir.path()).is_err(), "a password is never replaced");
-        // What the user gives comes first, without the line break that editors leave.
+        // A provided password takes precedence. The trailing newline that editors add is stripped.
         let file = dir.path().join("mine");
         std::fs::write(&file, "correct horse\n").unwrap();
         let provided = Password::find(Some(&file), dir.path()).unwrap().unwrap();

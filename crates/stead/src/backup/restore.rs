@@ -1,4 +1,4 @@
-//! `stead backup restore`: a new data directory, as the old machine's was.
+//! `stead backup restore`: recreates the original host's data directory from a backup.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -22,13 +22,13 @@ use super::{
 };
 use crate::instance::Instance;
 
-/// The old machine went on counting after the backup, and its clients with it: revisions begin so far above the
-/// backup's (as `etcdutl snapshot restore --bump-revision` is told to).
+/// The offset added to the backup's revision, because clients may have seen later revisions on the original host (like
+/// `etcdutl snapshot restore --bump-revision`).
 const REVISION_BUMP: u64 = 1_000_000_000;
-/// Writes that wait for the disk at a time.
+/// The maximum number of store writes in flight.
 const MAX_CONCURRENT_WRITES: usize = 256;
 
-/// Brings a backup back, as a whole or not at all.
+/// Restores a backup, either completely or not at all.
 pub(super) fn run(
     data_dir: &Path,
     repository: &Repository,
@@ -124,7 +124,7 @@ fn mark_unready(pod: &mut Value) {
     containers.into_iter().flatten().for_each(|container| container["ready"] = false.into());
 }
 
-/// Makes the volumes with what was in them; answers with where each has its data.
+/// Creates the volumes and restores their contents. Returns the data path of each.
 fn restore_volumes(instance: &Instance, contents: &Contents) -> Result<BTreeMap<String, String>> {
     let volumes = Volumes::open(&instance.dir.join("volumes"))?;
     let mut data_paths = BTreeMap::new();
@@ -135,7 +135,7 @@ fn restore_volumes(instance: &Instance, contents: &Contents) -> Result<BTreeMap<
         super::print_progress("restoring", &spec);
         let data_path = volumes.provision(&spec)?;
         contents.restore(&base.join(if spec.is_device() { "image" } else { "data" }), &data_path)?;
-        // Unmounting it would not tell what could not be written.
+        // Unmounting would not report write errors.
         volumes.sync(&name)?;
         data_paths.insert(name, data_path.display().to_string());
     }
@@ -144,7 +144,7 @@ fn restore_volumes(instance: &Instance, contents: &Contents) -> Result<BTreeMap<
     Ok(data_paths)
 }
 
-/// Makes the store's file with these objects in it. Secrets get a new key.
+/// Creates the store file with these objects. Secrets are encrypted with a new key.
 async fn populate_store(instance: &Instance, objects: &[Value], revision: u64) -> Result<()> {
     Embedded::create_after(instance.state(), revision + REVISION_BUMP)?;
     let database = Embedded::open(instance.state())?;

@@ -1,4 +1,4 @@
-//! A volume as it is at one moment: a VolumeSnapshot that goes when it has been read.
+//! A point-in-time copy of a volume: a VolumeSnapshot that is deleted after it has been read.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use volumes::{VolumeError, Volumes};
 /// The label of snapshots that are taken for a backup.
 const BACKUP_LABEL: &str = "stead.dev/for-backup";
 
-/// Takes moments, and removes them.
+/// Creates and deletes temporary snapshots.
 #[derive(Clone)]
 pub(super) struct Snapshotter {
     pub(super) client: kube::Client,
@@ -27,21 +27,21 @@ pub(super) struct Snapshotter {
     pub(super) runtime: Handle,
     /// The class of the snapshots.
     pub(super) class: String,
-    /// There is one at a time: it may need as much room as its volume.
+    /// Allows one snapshot at a time, since each may need as much space as its volume.
     pub(super) semaphore: Arc<Semaphore>,
-    /// Those that are being removed.
+    /// Tracks snapshot deletions in progress.
     pub(super) cleanup_tasks: TaskTracker,
 }
 
-/// One; removed when it is dropped.
+/// A snapshot that is deleted on drop.
 pub(super) struct TemporarySnapshot {
     snapshotter: Snapshotter,
-    /// With the turn, which ends when it is removed.
+    /// The snapshot and its permit, which is released after deletion.
     snapshot: Option<(VolumeSnapshot, OwnedSemaphorePermit)>,
     handle: String,
 }
 
-/// A class for the snapshots, whichever is the default one: the first of stead's, or one that is made.
+/// Returns the first VolumeSnapshotClass with stead's driver, regardless of the default. Creates one if there is none.
 pub(super) async fn class(client: &kube::Client) -> Result<String> {
     let api: Api<VolumeSnapshotClass> = Api::all(client.clone());
     let existing = api.list(&ListParams::default()).await?.items;
@@ -59,7 +59,7 @@ pub(super) async fn class(client: &kube::Client) -> Result<String> {
 }
 
 impl Snapshotter {
-    /// Removes what a backup that was killed has left.
+    /// Deletes snapshots left behind by a killed backup.
     pub(super) async fn remove_leftovers(&self) -> Result<()> {
         let api: Api<VolumeSnapshot> = Api::all(self.client.clone());
         for leftover in api.list(&ListParams::default().labels(BACKUP_LABEL)).await?.items {
@@ -68,8 +68,8 @@ impl Snapshotter {
         Ok(())
     }
 
-    /// Waits until the last one is removed, and for the moment: pods that write to the volume are held still, as for
-    /// any snapshot.
+    /// Waits for the previous snapshot to be deleted, then takes a new one. As for any snapshot, pods that write to the
+    /// volume are frozen meanwhile.
     pub(super) async fn take(&self, namespace: &str, claim: &str) -> Result<Arc<TemporarySnapshot>> {
         let permit = Arc::clone(&self.semaphore).acquire_owned().await?;
         let manifest = json!({
@@ -82,7 +82,7 @@ impl Snapshotter {
         let snapshot = match crate::volume::create_and_wait(&self.client, manifest).await {
             Ok(snapshot) => snapshot,
             Err(error) => {
-                // Else it is tried again and again, with the commands that the pod wants for it.
+                // Otherwise the snapshot would be retried forever, running the pod's snapshot hooks each time.
                 if let Err(cleanup_error) = self.remove_leftovers().await {
                     eprintln!(
                         "stead: a VolumeSnapshot of claim {namespace}/{claim} stays until the next backup: {cleanup_error:#}"
@@ -99,7 +99,7 @@ impl Snapshotter {
         }))
     }
 
-    /// Whether the claim is there, and to stay.
+    /// Returns whether the PVC exists and is not being deleted.
     pub(super) async fn has_claim(&self, namespace: &str, claim: &str) -> Result<bool> {
         let claims: Api<PersistentVolumeClaim> = Api::namespaced(self.client.clone(), namespace);
         let existing = claims.get_opt(claim).await?;
@@ -114,20 +114,20 @@ impl Snapshotter {
         status.snapshot_handle.context("the snapshot has no data")
     }
 
-    /// Removes a snapshot with its data, which needs no rest in the trash: its volume is there.
+    /// Deletes a snapshot and its data. The data bypasses the trash, because the source volume still exists.
     async fn remove(&self, snapshot: &VolumeSnapshot) -> Result<()> {
         let (namespace, name) = (snapshot.namespace().unwrap_or_default(), snapshot.name_any());
         if let Ok(handle) = self.handle(snapshot).await {
             let volumes = self.volumes.clone();
             match tokio::task::spawn_blocking(move || volumes.discard_snapshot(&handle)).await? {
-                // A backup that was killed has got so far.
+                // A killed backup may already have deleted the data.
                 Ok(()) | Err(VolumeError::Missing { .. }) => {}
                 Err(error) => return Err(error.into()),
             }
         }
         let snapshots: Api<VolumeSnapshot> = Api::namespaced(self.client.clone(), &namespace);
         snapshots.delete(&name, &DeleteParams::default()).await?;
-        // Its class may say that it is to stay.
+        // The class may have the Retain deletion policy.
         let contents: Api<VolumeSnapshotContent> = Api::all(self.client.clone());
         if let Some(content) = snapshot.status.clone().and_then(|s| s.bound_volume_snapshot_content_name) {
             let _ = contents.delete(&content, &DeleteParams::default()).await;
@@ -137,7 +137,7 @@ impl Snapshotter {
 }
 
 impl TemporarySnapshot {
-    /// Where its data is: a folder, or the image of a block device.
+    /// Returns the path of the snapshot's data: a directory, or the image of a block device.
     pub(super) fn data_path(&self) -> Result<PathBuf> {
         Ok(self.snapshotter.volumes.data_path(&self.handle)?)
     }

@@ -1,5 +1,5 @@
-//! Credentials that `docker login` has stored: in `$DOCKER_CONFIG/config.json` or `~/.docker/config.json`, or with one
-//! of the programs that this file names (docker's `docker-credential-helpers`).
+//! Reads credentials stored by `docker login`, from `$DOCKER_CONFIG/config.json` or `~/.docker/config.json`, or from a
+//! helper configured there (Docker's `docker-credential-helpers`).
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -9,9 +9,9 @@ use anyhow::{Context, Result, bail};
 use images::{Auth, Reference};
 use serde_json::Value;
 
-/// What docker calls Docker Hub where it stores credentials.
+/// The key under which Docker stores Docker Hub credentials.
 const DOCKER_HUB: &str = "https://index.docker.io/v1/";
-/// The user's name beside a token.
+/// The username that marks the secret as an identity token.
 const TOKEN_USERNAME: &str = "<token>";
 
 /// The credentials for an image's registry.
@@ -39,7 +39,7 @@ pub(super) fn credentials(image: &str) -> Result<Auth> {
     }
 }
 
-/// The program that keeps a registry's credentials: its own, or that for all which docker has logged in to.
+/// Returns the registry's own credential helper, or else the default store if Docker has logged in to the registry.
 fn helper<'c>(config: &'c Value, registry: &str) -> Option<&'c str> {
     let server = server(registry);
     let specific =
@@ -61,7 +61,7 @@ fn run_helper(helper: &str, registry: &str) -> Result<Auth> {
         .spawn()
         .with_context(|| format!("cannot run {program}: install it, or log in with --creds"))?;
     if let Some(mut input) = child.stdin.take() {
-        // One that ends without reading says why itself.
+        // A helper that exits without reading its input reports the error itself.
         let _ = input.write_all(server(registry).as_bytes());
     }
     let output = child.wait_with_output().with_context(|| format!("{program} does not answer"))?;

@@ -1,23 +1,23 @@
-//! Images as text.
+//! Formats images for output.
 
 use std::fmt::Write;
 
 use images::Image;
 use serde_json::{Value, json};
 
-/// Bytes that are called a megabyte, as docker and ctr count.
+/// Bytes per megabyte, as Docker and ctr count them.
 const MEGABYTE: f64 = 1e6;
 
-/// How to show images.
+/// The output format for images.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Format {
-    /// All fields, for programs
+    /// All fields, machine-readable
     Json,
     /// Names only
     Name,
 }
 
-/// The images as text, with a line break at the end of each line.
+/// Formats a list of images. Each line ends with a newline.
 pub(super) fn format_list(images: &[Image], format: Option<Format>) -> String {
     match format {
         None => table(images),

@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use images::Progress;
 
-/// Letters of a full bar.
+/// The width of the progress bar in characters.
 const BAR_WIDTH: u64 = 30;
 
-/// A line that is written over and over; silent when nobody looks.
+/// A progress line that is redrawn in place. Silent if stderr is not a terminal.
 pub(super) struct ProgressLine {
     visible: bool,
     last: Mutex<String>,
@@ -20,7 +20,7 @@ impl ProgressLine {
         Arc::new(Self { visible: std::io::stderr().is_terminal(), last: Mutex::default() })
     }
 
-    /// Shows how far it is, if that reads differently from before.
+    /// Redraws the line if its text has changed.
     pub(super) fn show(&self, progress: Progress) {
         if !self.visible {
             return;
@@ -28,13 +28,13 @@ impl ProgressLine {
         let text = text(progress);
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         if *last != text {
-            // Nothing depends on it: a terminal that is gone needs no progress. "K" clears what was longer.
+            // Ignore errors: a closed terminal needs no progress. "K" erases the rest of the line.
             let _ = write!(std::io::stderr(), "\r{text}\x1b[K");
             *last = text;
         }
     }
 
-    /// Leaves the line clean.
+    /// Clears the line.
     pub(super) fn clear(&self) {
         if self.visible && !self.last.lock().unwrap_or_else(PoisonError::into_inner).is_empty() {
             let _ = write!(std::io::stderr(), "\r\x1b[K");

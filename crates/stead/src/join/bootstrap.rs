@@ -1,4 +1,4 @@
-//! From an invitation to a node's certificate.
+//! TLS bootstrapping: exchanges a join token for a node certificate.
 
 use std::time::{Duration, Instant};
 
@@ -17,16 +17,17 @@ use super::ca_discovery;
 use super::{JoinConfig, Membership, certificate};
 use crate::instance::Instance;
 
-/// How far two clocks may be apart: logs, events and tokens of pods go by them.
+/// The maximum clock skew. Logs, events and pod tokens depend on the clocks.
 const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(1);
-/// How long it may take until another server has taken over, and how often it is asked meanwhile.
+/// The maximum wait for another server to take over, followed by the retry interval.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Makes this machine the node `name` of the server that the invitation names. Nothing is kept here before that is so.
+/// Joins the server as the node `name`. Nothing is stored locally until that succeeds.
 ///
 /// # Errors
-/// One sentence; nothing has changed then, here or there.
+///
+/// On failure nothing has changed, locally or on the server.
 pub(crate) async fn bootstrap_node(
     invitation: &JoinConfig,
     name: &str,
@@ -40,7 +41,7 @@ pub(crate) async fn bootstrap_node(
     Membership::create(instance, &invitation.server, &ca, name, &issued).await
 }
 
-/// A client with nothing but the token.
+/// Returns a client that authenticates with only the bootstrap token.
 pub(super) fn token_client(invitation: &JoinConfig, ca: &CertificateDer<'_>) -> Result<Client> {
     let mut config = Config::new(invitation.server.0.clone());
     config.root_cert = Some(vec![ca.to_vec()]);
@@ -62,12 +63,12 @@ fn token_expired_error(invitation: &JoinConfig) -> anyhow::Error {
     )
 }
 
-/// Looks at the server's clock and version, before anything is made there.
+/// Checks the server's clock and version before anything is created there.
 async fn check_server(client: &Client, invitation: &JoinConfig) -> Result<()> {
     let started = Instant::now();
     let response = loop {
         match client.send(Request::get("/version").body(Body::empty())?).await {
-            // It has shown its certificate a moment ago: another server takes over just now.
+            // The handshake succeeded a moment ago, so a failover is in progress.
             Err(_) if started.elapsed() < FAILOVER_TIMEOUT => sleep(RETRY_INTERVAL).await,
             response => break response.with_context(|| format!("{} does not answer", invitation.server))?,
         }
@@ -83,7 +84,7 @@ async fn check_server(client: &Client, invitation: &JoinConfig) -> Result<()> {
     check_clock(Timestamp::now(), &date)
 }
 
-/// A machine runs the server's release or the one before, as upstream's nodes do, so that servers are upgraded first.
+/// Checks that the node runs the server's release or the previous one. As upstream, servers are upgraded first.
 fn check_version(ours: &str, server: &str) -> Result<()> {
     let Some((_, theirs)) = server.split_once("+stead") else {
         bail!("the server is no stead ({server}): its nodes join in another way");
@@ -99,7 +100,7 @@ fn check_version(ours: &str, server: &str) -> Result<()> {
     bail!("this is stead {ours}, and the server is {theirs}: install stead {theirs} here, and join again")
 }
 
-/// `date` is what the server's answer said (RFC 9110 section 6.6.1).
+/// Checks the clock skew against `date`, the response's Date header (RFC 9110 section 6.6.1).
 fn check_clock(now: Timestamp, date: &str) -> Result<()> {
     let Ok(remote) = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(date) else { return Ok(()) };
     let ahead = now.duration_since(remote);

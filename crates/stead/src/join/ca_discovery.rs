@@ -1,5 +1,5 @@
-//! Whether the server is the one that a token names: its authority's certificate must have the right hash. Nothing but
-//! a handshake is said before that is known.
+//! Verifies that the server's CA certificate matches the hash in the join token. Nothing but the TLS handshake is sent
+//! before that.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -15,13 +15,14 @@ use tokio_rustls::TlsConnector;
 
 use super::join_config::{Address, JoinConfig};
 
-/// How long a server may take to answer.
+/// The timeout for connecting and for the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The authority's certificate, when the server there has it that the invitation names.
+/// Returns the server's CA certificate if it matches the pinned hash.
 ///
 /// # Errors
-/// One sentence: nobody answers, somebody else does, or the two clocks are years apart.
+///
+/// Fails if the server is unreachable, has a different CA, or the clocks are years apart.
 pub(super) async fn fetch_ca(invitation: &JoinConfig) -> Result<CertificateDer<'static>> {
     let server = &invitation.server;
     let connect_error = |cause: &dyn std::fmt::Display| {
@@ -63,7 +64,7 @@ pub(super) async fn fetch_ca(invitation: &JoinConfig) -> Result<CertificateDer<'
     ca.context("the server has shown no certificate")
 }
 
-/// What is wrong with who answers there.
+/// Explains why the server's certificate was rejected.
 fn describe_tls_error(server: &Address, error: &Error) -> Option<String> {
     let Error::InvalidCertificate(cause) = error else { return None };
     Some(match cause {
@@ -85,7 +86,7 @@ fn describe_tls_error(server: &Address, error: &Error) -> Option<String> {
     })
 }
 
-/// Takes any certificate that the one authority has signed whose hash is known.
+/// Accepts any certificate signed by the CA with the pinned hash.
 #[derive(Debug)]
 struct PinnedCaVerifier {
     hash: String,

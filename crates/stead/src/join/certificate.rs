@@ -1,4 +1,4 @@
-//! A node's certificate, which the API gives for a key that never leaves this machine.
+//! Requests a node certificate from the API server. The private key never leaves this host.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use rustls::pki_types::pem::PemObject;
 use serde_json::json;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// How long the API may take to answer a request.
+/// The timeout for a CSR to be signed.
 const SIGNING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A certificate and its key, both PEM.
@@ -23,10 +23,11 @@ pub(super) struct Certificate {
     pub(super) key: String,
 }
 
-/// Asks for a certificate of this node, and waits for it.
+/// Submits a CSR for this node and waits for the certificate.
 ///
 /// # Errors
-/// When the API refuses it, with the API's own sentence, or says nothing.
+///
+/// Fails with the API server's message if the CSR is rejected, or on timeout.
 pub(super) async fn obtain(client: &Client, node: &str) -> Result<Certificate> {
     let key = KeyPair::generate().context("cannot make a key")?;
     let mut params = CertificateParams::new(Vec::new())?;
@@ -45,7 +46,7 @@ pub(super) async fn obtain(client: &Client, node: &str) -> Result<Certificate> {
     Ok(Certificate { certificate, key: key.serialize_pem() })
 }
 
-/// Waits until the request is answered.
+/// Waits until the CSR is signed or rejected.
 async fn wait_for_certificate(
     requests: &Api<CertificateSigningRequest>,
     csr: CertificateSigningRequest,
@@ -71,7 +72,7 @@ async fn wait_for_certificate(
     bail!("the server ended while it was to sign a certificate: try again")
 }
 
-/// When a certificate ends; long ago, when it cannot be read.
+/// Returns a certificate's expiry time, or the minimum timestamp if it cannot be parsed.
 pub(super) fn expiry(pem: &[u8]) -> Timestamp {
     let read = || {
         let der = CertificateDer::from_pem_slice(pem).ok()?;

@@ -1,4 +1,4 @@
-//! How a machine finds its servers: any of them will do, and when one does not answer the next one is asked.
+//! Connects a node to any of its servers, failing over to the next if one is unreachable.
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -24,25 +24,25 @@ use tokio::time::{sleep, timeout};
 
 use crate::instance::Instance;
 
-/// What every server goes by, whatever its address.
+/// The TLS name that all servers share, regardless of address.
 const TLS_SERVER_NAME: &str = "kubernetes.default.svc";
-/// How long a connection may take.
+/// The timeout for establishing a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// After this time without an answer the next server is asked, too.
+/// The delay before the next server is tried in parallel.
 const FALLBACK_DELAY: Duration = Duration::from_millis(300);
-/// A server that says nothing for so long has lost the connection: watches hear something every minute.
+/// A connection that is idle this long is considered lost: watches receive data every minute.
 const READ_TIMEOUT: Duration = Duration::from_secs(100);
-/// A machine that is lost says nothing more: whoever is silent is asked for a sign of life after this time,
+/// The idle time before and between TCP keepalive probes, which detect a failed host.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// and given up after this one.
+/// The time after which an unresponsive connection is closed.
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Where the servers are, those first that answered last. Cheap to clone.
+/// The server addresses, most recently reachable first. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Servers(Arc<Mutex<Vec<String>>>);
 
 impl Servers {
-    /// These, each an address and a port.
+    /// Creates a list from `host:port` addresses.
     pub(crate) fn new(addresses: Vec<String>) -> Self {
         Self(Arc::new(Mutex::new(addresses)))
     }
@@ -51,7 +51,7 @@ impl Servers {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// There are these now. Whether that is news.
+    /// Replaces the set of addresses, keeping the order of known ones. Returns whether it changed.
     pub(crate) fn update(&self, current: &[String]) -> bool {
         let mut known = self.lock();
         let before = known.len();
@@ -62,12 +62,12 @@ impl Servers {
         changed
     }
 
-    /// All of them.
+    /// Returns all addresses.
     pub(crate) fn addresses(&self) -> Vec<String> {
         self.lock().clone()
     }
 
-    /// A connection to the first that takes one.
+    /// Connects to the first server that accepts.
     async fn connect(&self) -> io::Result<Box<dyn Stream>> {
         let mut addresses = self.addresses().into_iter();
         let mut in_flight = FuturesUnordered::new();
@@ -99,7 +99,7 @@ impl Servers {
     }
 }
 
-/// Has the kernel end a connection whose other side has lost its machine or its network.
+/// Enables TCP keepalive, so that the kernel closes the connection if the peer's host or network fails.
 pub(crate) fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, KEEPALIVE_INTERVAL)?;
@@ -108,7 +108,7 @@ pub(crate) fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Connects an HTTP client, whatever address it asks for.
+/// An HTTP connector that ignores the request's address and connects to any server.
 #[derive(Clone)]
 struct Connector(Servers);
 
@@ -131,10 +131,11 @@ impl tower::Service<Uri> for Connector {
     }
 }
 
-/// A client of whichever server answers, with the certificate that the configuration has.
+/// Returns a client that fails over between `servers`, using the certificate in `config`.
 ///
 /// # Errors
-/// When its certificates cannot be used.
+///
+/// Fails if the certificates are unusable.
 pub(crate) fn client(mut config: Config, servers: &Servers) -> Result<Client> {
     config.tls_server_name = Some(TLS_SERVER_NAME.to_owned());
     let secure = config.rustls_https_connector_with_connector(Connector(servers.clone()));
@@ -146,10 +147,11 @@ pub(crate) fn client(mut config: Config, servers: &Servers) -> Result<Client> {
     Ok(Client::new(service, "default"))
 }
 
-/// A client with what a kubeconfig has, which asks these servers. It reloads the file after a renewal.
+/// Returns a client for `servers` with the kubeconfig's credentials. It reloads the file after a renewal.
 ///
 /// # Errors
-/// When it cannot be read.
+///
+/// Fails if the kubeconfig cannot be read.
 pub(crate) async fn reloading_client(kubeconfig: &Path, servers: &Servers) -> Result<Client> {
     let version =
         |path: &Path| path.metadata().ok().map(|meta| (meta.ino(), meta.mtime(), meta.mtime_nsec()));
@@ -181,10 +183,11 @@ async fn load(kubeconfig: &Path, servers: &Servers) -> Result<Client> {
     client(proxy::load_kubeconfig(config, &KubeConfigOptions::default()).await?, servers)
 }
 
-/// The same, with what this machine has: its own server is asked first, if it runs, and then the others.
+/// Returns a client with this instance's kubeconfig that tries its own server first, then the others.
 ///
 /// # Errors
-/// As [`reloading_client`].
+///
+/// See [`reloading_client`].
 pub(crate) async fn local_first_client(instance: &Instance) -> Result<Client> {
     let path = instance.kubeconfig();
     let config = Kubeconfig::read_from(&path).with_context(|| format!("cannot read {}", path.display()))?;
@@ -195,7 +198,7 @@ pub(crate) async fn local_first_client(instance: &Instance) -> Result<Client> {
     reloading_client(&path, &Servers::new(addresses)).await
 }
 
-/// The same, taken for another user.
+/// Returns a client that impersonates `user`.
 pub(crate) fn impersonate(admin: &Client, user: &str) -> Client {
     let (admin, user) = (admin.clone(), HeaderValue::from_str(user).ok());
     let service = tower::service_fn(move |mut request: Request<Body>| {
@@ -208,8 +211,7 @@ pub(crate) fn impersonate(admin: &Client, user: &str) -> Client {
     Client::new(service, "default")
 }
 
-/// Whether something failed since no server answered, or the one that did was none to decide: another may, the next
-/// time.
+/// Returns whether the error is a connection failure or a 5xx response, so that a retry may succeed on another server.
 pub(crate) fn is_retriable(error: &anyhow::Error) -> bool {
     error.chain().filter_map(|cause| cause.downcast_ref()).any(|cause| match cause {
         kube::Error::Api(status) => status.code >= 500,

@@ -1,14 +1,14 @@
-//! Where to join, and with what: the address and the token that `stead node token` prints.
+//! The server address and token that `stead node token` prints.
 
 use std::fmt;
 
 use anyhow::{Context, Result, bail};
 use http::Uri;
 
-/// How long the digits of an authority's hash are.
+/// The length of the CA hash in hexadecimal digits.
 const HASH_LEN: usize = 64;
 
-/// Where a server is: `https://10.0.0.1:6443`.
+/// A server URL, such as `https://10.0.0.1:6443`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Address(pub(super) Uri);
 
@@ -19,23 +19,23 @@ impl fmt::Display for Address {
 }
 
 impl Address {
-    /// Host and port, as a connection needs them.
+    /// Returns the host, without IPv6 brackets, and the port.
     pub(crate) fn host(&self) -> (&str, u16) {
         let host = self.0.host().unwrap_or_default();
         (host.trim_start_matches('[').trim_end_matches(']'), self.0.port_u16().unwrap_or_default())
     }
 }
 
-/// What a machine is told that is to join.
+/// The parameters that a node needs to join a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct JoinConfig {
-    /// Where the server is.
+    /// The server's URL.
     pub(super) server: Address,
-    /// The bootstrap token, which the server knows.
+    /// The bootstrap token.
     pub(super) token: String,
-    /// The SHA-256 of the authority's certificate, in hexadecimal digits: the server must have that.
+    /// The expected SHA-256 of the server's CA certificate, in hexadecimal.
     pub(super) ca_hash: String,
-    /// Whether the machine is to become a server, too.
+    /// Whether the node also joins the control plane.
     pub(crate) as_server: bool,
 }
 
@@ -45,10 +45,11 @@ impl JoinConfig {
         self.server.host()
     }
 
-    /// Reads the two words of the line.
+    /// Parses the address and token arguments.
     ///
     /// # Errors
-    /// A sentence that says which of them is incomplete.
+    ///
+    /// Fails with a message that identifies the invalid argument.
     pub(crate) fn parse(server: &str, token: &str) -> Result<Self> {
         let address = if server.contains("://") { server.to_owned() } else { format!("https://{server}") };
         let uri: Uri = address.parse().ok().filter(|uri: &Uri| uri.host().is_some()).with_context(|| {

@@ -1,4 +1,4 @@
-//! What a machine keeps that has joined: `DIR/kubeconfig`, with the server's address and the node's certificate.
+//! The credentials of a joined node: `DIR/kubeconfig`, with the server's address and the node's certificate.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -28,31 +28,31 @@ use super::join_config::Address;
 use crate::files;
 use crate::instance::Instance;
 
-/// A certificate with less time left than this is renewed: four months of a year.
+/// A certificate is renewed when less than this remains: four months of its one-year lifetime.
 const RENEWAL_PERIOD: SignedDuration = SignedDuration::from_hours(120 * 24);
-/// How often somebody looks whether it is time.
+/// The interval between checks for a due renewal.
 const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// The pause after a renewal that did not help.
+/// The delay after an unsuccessful renewal.
 const RENEWAL_RETRY_INTERVAL: Duration = Duration::from_secs(45);
 
-/// This machine as a node of a server elsewhere.
+/// This node's membership in a cluster with a remote server.
 pub(crate) struct Membership {
     /// The node's name.
     pub(crate) node: String,
-    /// Where the server is.
+    /// The server's URL.
     pub(crate) server: Address,
-    /// Asks the server as the node, by whatever certificate it has at the time.
+    /// A client that authenticates with the node's current certificate.
     pub(crate) client: Client,
-    /// Cancelled when the server does not know the node any more.
+    /// Cancelled when the node has been removed from the cluster.
     pub(crate) removed: CancellationToken,
-    /// Where it is asked.
+    /// The servers that the client connects to.
     pub(crate) servers: Servers,
     path: PathBuf,
     purge_advice: String,
 }
 
 impl Membership {
-    /// Keeps what a machine was given that joins.
+    /// Stores the credentials of a node that has just joined.
     pub(super) async fn create(
         instance: &Instance,
         server: &Address,
@@ -63,15 +63,16 @@ impl Membership {
         let ca = pem(ca);
         let text = kubeconfig(&server.to_string(), ca.as_bytes(), node, issued);
         files::replace(&instance.kubeconfig(), &text, 0o600)?;
-        // Those of an earlier one are no longer asked.
+        // Replace the servers of any earlier membership.
         instance.save_servers(&[host_port(&server.to_string())])?;
         Self::open(instance).await
     }
 
-    /// What this machine was given when it joined.
+    /// Loads the credentials stored when the node joined.
     ///
     /// # Errors
-    /// When that cannot be read.
+    ///
+    /// Fails if they cannot be read.
     pub(crate) async fn open(instance: &Instance) -> Result<Self> {
         let path = if instance.is_ha_server() { instance.node_kubeconfig() } else { instance.kubeconfig() };
         let url = read(&path)?.clusters.first().and_then(|named| named.cluster.as_ref()?.server.clone());
@@ -80,10 +81,11 @@ impl Membership {
         Self::load(instance, path, Servers::new(servers)).await
     }
 
-    /// The same on a server that is one of several, which is asked itself.
+    /// Loads the node credentials of an HA server, which connects to its own API server.
     ///
     /// # Errors
-    /// As [`Membership::open`].
+    ///
+    /// See [`Membership::open`].
     pub(crate) async fn open_on_server(instance: &Instance, address: SocketAddr) -> Result<Self> {
         Self::load(instance, instance.node_kubeconfig(), Servers::new(vec![address.to_string()])).await
     }
@@ -101,10 +103,11 @@ impl Membership {
         Ok(Self { node, server, client, removed, servers, path, purge_advice: instance.purge_advice() })
     }
 
-    /// Whether the server still takes this machine for its node. That nobody answers proves nothing.
+    /// Checks that the node is still a member. An unreachable server is not an error.
     ///
     /// # Errors
-    /// When the node was removed.
+    ///
+    /// Fails if the node was removed.
     pub(crate) async fn check(&self) -> Result<()> {
         match self.get(&format!("/api/v1/nodes/{}", self.node)).await {
             Err(kube::Error::Api(status)) if status.code == 401 && self.removed.is_cancelled() => bail!(
@@ -125,37 +128,40 @@ impl Membership {
         }
     }
 
-    /// The range of the services' addresses.
+    /// Returns the service CIDR.
     ///
     /// # Errors
-    /// When the server does not say.
+    ///
+    /// Fails if the server does not return a valid one.
     pub(crate) async fn service_cidr(&self) -> Result<Ipv4Cidr> {
         let range = self.get("/apis/networking.k8s.io/v1/servicecidrs/kubernetes").await?;
         let range = range["spec"]["cidrs"][0].as_str().unwrap_or_default().to_owned();
         range.parse().map_err(|error| anyhow!("the server's range of services is {range:?}: {error}"))
     }
 
-    /// The ranges of other nodes' pods, with whose they are.
+    /// Returns the names and pod CIDRs of the other nodes.
     ///
     /// # Errors
-    /// When the server does not say.
+    ///
+    /// Fails if the nodes cannot be listed.
     pub(crate) async fn other_pod_cidrs(&self) -> Result<Vec<(String, Ipv4Cidr)>> {
         let nodes = self.get("/api/v1/nodes").await?;
         let nodes = nodes["items"].as_array().into_iter().flatten();
         let range = |node: &Value| {
             let name = node["metadata"]["name"].as_str()?.to_owned();
-            // What the server has given counts only until the machine says something else.
+            // The CIDR that the node reports overrides the one that the server assigned.
             let annotated = node["metadata"]["annotations"][POD_CIDR].as_str();
             Some((name, annotated.or(node["spec"]["podCIDR"].as_str())?.parse().ok()?))
         };
         Ok(nodes.filter_map(range).filter(|(name, _)| *name != self.node).collect())
     }
 
-    /// Tells the server that this machine is not Ready and none of its pods runs any more, so that others may take
-    /// their places. The caller has proved that.
+    /// Marks the node as not Ready and force-deletes its pods, so that they can be replaced. The caller must have
+    /// verified that they have stopped.
     ///
     /// # Errors
-    /// When the server does not hear it.
+    ///
+    /// Fails if a request fails.
     pub(crate) async fn report_shutdown(&self) -> Result<()> {
         let path = format!("/api/v1/nodes/{}", self.node);
         let now = apimachinery::time::format_seconds(Timestamp::now());
@@ -173,10 +179,11 @@ impl Membership {
         Ok(())
     }
 
-    /// Takes the node back, and with it the rights of its certificate. Of its volumes, whose data is gone, too.
+    /// Deletes the Node, which revokes its certificate's permissions, and its PVs, whose data is purged.
     ///
     /// # Errors
-    /// When the server does not hear it.
+    ///
+    /// Fails if a request fails.
     pub(crate) async fn leave(&self) -> Result<()> {
         let volumes = self.get("/api/v1/persistentvolumes").await?;
         for volume in volumes["items"].as_array().into_iter().flatten() {
@@ -192,7 +199,7 @@ impl Membership {
         self.send(Method::DELETE, &format!("/api/v1/nodes/{}", self.node), &json!({})).await
     }
 
-    /// Sends something; what is gone need not be deleted.
+    /// Sends a request, ignoring a 404 response.
     async fn send(&self, method: Method, path: &str, body: &Value) -> Result<()> {
         match client::send_json(&self.client, method, path, body).await {
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
@@ -207,7 +214,7 @@ impl Membership {
         self.client.request(request).await
     }
 
-    /// Renews the certificate whenever it is time, for ever.
+    /// Renews the certificate whenever it is due. Never returns.
     pub(crate) async fn renew(&self) {
         loop {
             let is_due = || {
@@ -228,7 +235,7 @@ impl Membership {
         }
     }
 
-    /// Gets another certificate, and goes on with that.
+    /// Obtains a new certificate and switches to it.
     pub(super) async fn renew_now(&self) -> Result<()> {
         let issued = certificate::obtain(&self.client, &self.node).await?;
         let known = String::from_utf8(ca_data(&read(&self.path)?))?;
@@ -259,8 +266,8 @@ impl Membership {
     }
 }
 
-/// Returns a client that cancels `removed` when the server rejects the node. An expired certificate is no removal: the
-/// server's clock may be wrong.
+/// Returns a client that cancels `removed` when the server rejects the node. An expired certificate does not count,
+/// because the server's clock may be wrong.
 fn detect_removal(client: Client, removed: CancellationToken) -> Client {
     let service = tower::service_fn(move |request: Request<Body>| {
         let (client, removed) = (client.clone(), removed.clone());
@@ -290,7 +297,7 @@ fn host_port(url: &str) -> String {
     url.trim_start_matches("https://").trim_end_matches('/').to_owned()
 }
 
-/// As whom it connects.
+/// Builds the client configuration from a kubeconfig.
 async fn client_config(kubeconfig: Kubeconfig) -> Result<Config> {
     let mut config = proxy::load_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
     config.default_retry = false;
@@ -315,7 +322,7 @@ fn ca_data(config: &Kubeconfig) -> Vec<u8> {
     BASE64_STANDARD.decode(cluster.certificate_authority_data.unwrap_or_default()).unwrap_or_default()
 }
 
-/// A certificate as text (RFC 7468).
+/// Encodes a certificate as PEM (RFC 7468).
 fn pem(der: &[u8]) -> String {
     let mut text = "-----BEGIN CERTIFICATE-----\n".to_owned();
     for line in BASE64_STANDARD.encode(der).as_bytes().chunks(64) {

@@ -1,7 +1,7 @@
-//! From a machine that has joined to a server: the leader gives it all keys and says where the state is.
+//! Promotes a joined node to a server. The leader sends it all keys and the location of the state.
 //!
-//! What it is given is kept in an order in which the last file makes it a server: whoever is cut short before that is a
-//! machine that has joined, and asks again.
+//! The files are written so that only the last one makes the node a server. If interrupted earlier, it remains a worker
+//! and repeats the request.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,35 +19,35 @@ use crate::files;
 use crate::instance::Instance;
 use crate::state::{self, StoreJoinInfo};
 
-/// What all servers have in common, in `DIR/pki`. What is signed with that each makes for itself.
+/// The files in `DIR/pki` that all servers share. Each server issues its own certificates from them.
 const SHARED_PKI_FILES: [&str; 5] =
     ["ca.crt", "ca.key", "sa.key", "front-proxy-ca.crt", "front-proxy-ca.key"];
-/// How long the others may take: the first one starts anew when it is no longer alone, and its etcd may, too.
+/// The timeout for joining. The first server, and possibly its etcd, restarts when a second one joins.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Who wants to become a server.
+/// A node's request to become a server.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ServerJoinRequest {
-    /// Its node's name.
+    /// The node's name.
     pub(crate) name: String,
-    /// Where others reach its API.
+    /// The advertised address of the node's API server.
     pub(crate) address: SocketAddr,
 }
 
-/// What it is given.
+/// The keys and configuration that a new server receives.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ServerJoinResponse {
     /// Files of `DIR/pki`.
     pki: BTreeMap<String, String>,
-    /// What Secrets are encrypted with.
+    /// The keys that encrypt Secrets.
     encryption_keys: String,
-    /// Where the state is.
+    /// The location of the state store.
     state: StoreJoinInfo,
 }
 
 impl ServerJoinResponse {
-    /// What this server has.
+    /// Builds the response from this server's files.
     pub(crate) fn load(instance: &Instance, state: StoreJoinInfo) -> Result<Self> {
         let read = |path: &Path| {
             std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
@@ -73,12 +73,13 @@ impl ServerJoinResponse {
     }
 }
 
-/// Has this machine, which has joined, become a server that listens at `listen`.
+/// Promotes this joined node to a server that listens at `address`.
 ///
-/// Answers with what its owner should know.
+/// Returns advice for the operator, if any.
 ///
 /// # Errors
-/// With the other server's sentence when it refuses; this machine is then what it was.
+///
+/// Fails with the other server's message if it rejects the request. The node is then unchanged.
 pub(crate) async fn become_server(
     invitation: &JoinConfig,
     membership: &Membership,
@@ -108,13 +109,13 @@ pub(crate) async fn become_server(
             _ if started.elapsed() > JOIN_TIMEOUT => {
                 return Err(failure).with_context(|| format!("{} lets no server in", invitation.server));
             }
-            // It starts anew, or another one begins to lead.
+            // The server is restarting, or the leader is changing.
             _ => tokio::time::sleep(RETRY_INTERVAL).await,
         }
     }
 }
 
-/// Makes the node of the process that has the API one of the servers, and gets it what it asks the others with.
+/// Registers the API server's own node as a server, and writes the kubeconfig that it uses for the other servers.
 pub(crate) async fn enrol(api: &ApiServer, server: &Server, instance: &Instance) -> Result<()> {
     let uid = api.enrol_server(server).await.map_err(|status| anyhow!("{status}"))?;
     let user = UserInfo { uid, ..UserInfo::joined_node(&server.name) };
@@ -132,7 +133,7 @@ mod tests {
 
     use super::*;
 
-    /// The same, as a newer release might say it.
+    /// Adds unknown fields to `value`, as a newer release might.
     fn with_unknown_fields(value: &Value) -> Value {
         let Some(object) = value.as_object() else { return value.clone() };
         let known = object.iter().map(|(name, value)| (name.clone(), with_unknown_fields(value)));
@@ -141,7 +142,8 @@ mod tests {
 
     #[test]
     fn server_join_messages_are_compatible_across_releases() {
-        // Words of the first release with several servers. Fields may come, with a default; none of these goes.
+        // The wire format of the first release with multiple servers. Fields may be added with a default, but never
+        // removed.
         let request = json!({"name": "b", "address": "10.0.0.2:6443"});
         let response = json!({
             "pki": {"ca.crt": "certificate"},
@@ -156,7 +158,7 @@ mod tests {
         for (sent, is_newer) in [(response.clone(), false), (with_unknown_fields(&response), true)] {
             let decoded: ServerJoinResponse = serde_json::from_value(sent).expect("understood");
             let mut decoded = serde_json::to_value(decoded).expect("JSON");
-            // All files are named there; a server keeps those that it knows.
+            // The map accepts any file name. A server stores only the files it knows.
             assert_eq!(decoded["pki"].as_object_mut().expect("files").remove("new").is_some(), is_newer);
             assert_eq!(decoded, response);
         }

@@ -1,4 +1,4 @@
-//! Joining over TLS on loopback: a real API, and a machine with a data directory.
+//! Tests joining over TLS on loopback, with a real API server and a node data directory.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::*;
 use crate::instance::Instance;
 use crate::test_api::TestApi;
 
-/// A server that machines can join.
+/// A server that nodes can join.
 struct Server {
     admin: Client,
     address: String,
@@ -35,7 +35,7 @@ impl Server {
         client::send_json(&self.admin, method, path, body).await.expect("done")
     }
 
-    /// Makes a token that is good for so many minutes, and the invitation with it.
+    /// Creates a token that is valid for `minutes`, and returns its join configuration.
     async fn create_token(&self, id: &str, minutes: i64) -> JoinConfig {
         let expiry = Timestamp::now() + SignedDuration::from_mins(minutes);
         let secret = json!({"metadata": {"name": format!("bootstrap-token-{id}")}, "type": "bootstrap.kubernetes.io/token",
@@ -89,7 +89,7 @@ async fn node_joins_renews_certificate_and_is_rejected_after_removal() {
     let removed = reopened.check().await.expect_err("removed").to_string();
     assert!(removed.contains("node b was removed from"), "{removed}");
     assert!(reopened.removed.is_cancelled());
-    // The name is free, and the old certificate does not come to life again.
+    // The name can be reused, and the old certificate stays invalid.
     let (_dir, other) = new_instance();
     bootstrap_node(&config, "b", &other).await.expect("joined");
     reopened.check().await.expect_err("still removed");

@@ -1,4 +1,4 @@
-//! What counts at a start, of all that is said about it, and what the next one is to know.
+//! Merges all sources into the effective settings, and saves flags for the next start.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -16,13 +16,13 @@ use crate::files;
 use crate::instance::Instance;
 use crate::state;
 
-/// The settings file of the stead in the default data directory.
+/// The settings file for the default data directory.
 const DEFAULT_FILE: &str = "/etc/stead/stead.yaml";
 
-/// The settings of a start, and where they come from.
+/// The effective settings and their sources.
 #[derive(Debug)]
 pub(crate) struct EffectiveSettings {
-    /// Each setting from the first place that names it.
+    /// Each setting from the source with the highest precedence.
     pub(crate) settings: Settings,
     flags: RawSettings,
     file: Option<(PathBuf, RawSettings)>,
@@ -30,17 +30,18 @@ pub(crate) struct EffectiveSettings {
 }
 
 impl EffectiveSettings {
-    /// The settings of the stead in a data directory, which need not be there yet, when it is started with these flags.
+    /// Resolves the settings for a start with `flags`. The data directory need not exist yet.
     ///
     /// # Errors
-    /// When a file cannot be used: with the line, the value and what to write.
+    ///
+    /// Fails if a file is invalid, reporting the line, the value and the fix.
     pub(crate) fn resolve(flags: &RawSettings, data_dir: &Path, forget: &[String]) -> Result<Self> {
         let mut flags = flags.clone();
         if let Some(path) = flags.0.get_mut(CONFIG).and_then(|path| path.first_mut()) {
-            // The next start may be made in another folder.
+            // The next start may have a different working directory.
             *path = std::path::absolute(&path)?.display().to_string();
         }
-        // One that is not there, or is somebody else's, is refused by whoever opens it.
+        // A missing or inaccessible directory is reported later, when it is opened.
         let mut saved = Instance::find(data_dir)
             .map_or_else(|_| Ok(RawSettings::default()), |instance| load_saved(&instance))?;
         saved.0.retain(|name, _| !forget.contains(name) && !forget.iter().any(|name| name == ALL));
@@ -54,24 +55,24 @@ impl EffectiveSettings {
         let mut merged = saved.clone();
         merged.0.extend(file.iter().flat_map(|(_, raw)| raw.0.clone()));
         merged.0.extend(flags.0.clone());
-        // Each value was read before: what is wrong is one that this stead no longer takes.
+        // Every value was validated earlier, so an error means that this release no longer accepts it.
         let settings = merged.parse().map_err(|error| anyhow::anyhow!("{}", file::reason(&error)))?;
         Ok(Self { settings, flags, file, saved })
     }
 
-    /// Whether somebody asks for this range of services now, and does not only keep the one that was there.
+    /// Returns whether a flag or the file sets the service CIDR, as opposed to a saved value.
     pub(crate) fn is_service_cidr_chosen(&self) -> bool {
         let file = self.file.iter().map(|(_, raw)| raw);
         file.chain([&self.flags]).any(|raw| raw.0.contains_key(SERVICE_CIDR))
     }
 
-    /// Whether somebody has named the range of pods, now or before.
+    /// Returns whether the pod CIDR was set, now or at an earlier start.
     pub(crate) fn is_pod_cidr_known(&self) -> bool {
         let file = self.file.iter().map(|(_, raw)| raw);
         file.chain([&self.flags, &self.saved]).any(|raw| raw.has(POD_CIDR))
     }
 
-    /// What is in force and no default, in one line, with who says so; `None` when all are defaults.
+    /// Returns the non-default settings and their sources on one line, or `None` if there are none.
     pub(crate) fn summary(&self) -> Option<String> {
         let file = self.file.as_ref().map(|(path, raw)| (raw, path.display().to_string()));
         let sources: Vec<(&RawSettings, String)> = std::iter::once((&self.flags, "flag".to_owned()))
@@ -79,7 +80,7 @@ impl EffectiveSettings {
             .chain([(&self.saved, "flag of an earlier start".to_owned())])
             .collect();
         let entries = flags().into_iter().filter_map(|flag| {
-            // A node always has a name, and keeps it.
+            // Omit the node name, which is always set and never changes.
             let name = flag.get_long().filter(|name| *name != NODE_NAME)?;
             let (values, source) =
                 sources.iter().find_map(|(raw, source)| raw.0.get(name).map(|values| (values, source)))?;
@@ -91,7 +92,7 @@ impl EffectiveSettings {
         (!entries.is_empty()).then(|| format!("settings besides the defaults: {}", entries.join("; ")))
     }
 
-    /// Keeps what flags say for the next start.
+    /// Saves the flags for the next start.
     pub(crate) fn save(&self, instance: &Instance) -> Result<()> {
         let next = self.to_persist();
         let path = instance.settings();
@@ -106,8 +107,8 @@ impl EffectiveSettings {
         }
     }
 
-    /// What the next start is to know: what flags said at this one or before, as long as no file says otherwise and it
-    /// is no default.
+    /// Returns the flags to save: current and earlier ones, unless they are defaults or the file overrides an earlier
+    /// one.
     fn to_persist(&self) -> RawSettings {
         let in_file = |name: &String| self.file.as_ref().is_some_and(|(_, raw)| raw.0.contains_key(name));
         let mut next = self.saved.clone();
@@ -116,7 +117,8 @@ impl EffectiveSettings {
         for flag in flags() {
             let name = flag.get_long().unwrap_or_default();
             let is_default = next.0.get(name).is_some_and(|values| is_default(&flag, values));
-            // These have files of their own, which older steads read, too; two of them once there is a node.
+            // These are stored in separate files, which older releases also read. Two of the files exist only with a
+            // node.
             let has_file = [state::FLAG_NAMES.as_slice(), &[SERVICE_CIDR]].concat().contains(&name)
                 || !self.settings.no_node && [NODE_NAME, POD_CIDR].contains(&name);
             if is_default || has_file {
@@ -127,16 +129,16 @@ impl EffectiveSettings {
     }
 }
 
-/// The mirrors that the stead of a data directory asks when it is started.
+/// Returns the registry mirrors configured for an instance.
 ///
 /// # Errors
-/// When its settings cannot be used.
+///
+/// Fails if its settings are invalid.
 pub(crate) fn mirrors(instance: &Instance) -> Result<Vec<Mirror>> {
     Ok(EffectiveSettings::resolve(&RawSettings::default(), &instance.dir, &[])?.settings.registry_mirror)
 }
 
-/// The settings file that counts, and what it says: the one that somebody has named, which must be there, or the usual
-/// one.
+/// Returns the path and contents of the settings file: the explicit one, which must exist, or else the default.
 fn settings_file(
     explicit: Option<&Path>,
     default_path: Option<&Path>,
@@ -153,7 +155,7 @@ fn settings_file(
     Ok(raw.map(|raw| (path.to_owned(), raw)))
 }
 
-/// What flags of earlier starts said.
+/// Loads the flags saved by earlier starts.
 fn load_saved(instance: &Instance) -> Result<RawSettings> {
     let raw = file::read(&instance.settings(), &setting_names(), UnknownSettings::Ignore)?;
     let mut raw = raw.unwrap_or_default();
@@ -163,7 +165,7 @@ fn load_saved(instance: &Instance) -> Result<RawSettings> {
     Ok(raw)
 }
 
-/// A value as logs may have it: an address in it may hold a password.
+/// Redacts the credentials in a URL for logging.
 fn redact_credentials(value: &str) -> String {
     match value.split_once("://") {
         Some((scheme, rest)) if rest.contains('@') => {

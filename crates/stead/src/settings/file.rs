@@ -1,4 +1,4 @@
-//! Settings in a file: lines like `listen: 0.0.0.0:6443`, in the names of the flags.
+//! The settings file format: lines like `listen: 0.0.0.0:6443`, using the flags' names.
 
 use std::error::Error;
 use std::io::ErrorKind;
@@ -11,22 +11,22 @@ use serde_json::{Map, Value};
 
 use super::{RawSettings, flags};
 
-/// How the file begins that stead writes.
+/// The header of the settings file that stead writes.
 const HEADER: &str = "\
 # What the flags of `stead up` said at earlier starts: the next one does the same without them. Another value of a flag
 # replaces what is here, and `stead up --forget NAME` removes it.
 ";
 
-/// Whether a file may name settings that this stead does not have.
+/// The policy for unknown settings in a file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum UnknownSettings {
-    /// A user wrote it, and made a mistake.
+    /// For files written by a user, where an unknown setting is a mistake.
     Reject,
-    /// A newer stead wrote it, and knows more.
+    /// For files that a newer release may have written.
     Ignore,
 }
 
-/// What a settings file says; `None` when there is none. Every value is one that its flag takes.
+/// Reads and validates a settings file. Returns `None` if it does not exist.
 pub(super) fn read(path: &Path, names: &[String], unknown: UnknownSettings) -> Result<Option<RawSettings>> {
     let bytes = match std::fs::read(path) {
         Ok(bytes) => bytes,
@@ -43,7 +43,7 @@ pub(super) fn read(path: &Path, names: &[String], unknown: UnknownSettings) -> R
 }
 
 fn parse(text: &str, names: &[String], unknown: UnknownSettings) -> Result<RawSettings> {
-    // As editors save it: with a mark in front, and lines that are indented by tabs, which YAML refuses.
+    // Accept a byte order mark and tab indentation, which editors produce and YAML rejects.
     let text = text.trim_start_matches('\u{feff}').replace('\t', "  ");
     let mut documents = apimachinery::yaml::parse(&text)?.into_iter().filter(|document| !document.is_null());
     let fields = match (documents.next(), documents.next()) {
@@ -69,15 +69,15 @@ fn parse(text: &str, names: &[String], unknown: UnknownSettings) -> Result<RawSe
     Ok(raw)
 }
 
-/// Where in a text a setting stands.
+/// The position of a setting in the file.
 struct SourceLocation<'a> {
     line: usize,
-    /// From there on.
+    /// The text from this line on.
     text: &'a str,
 }
 
 impl<'a> SourceLocation<'a> {
-    /// Names stand at the beginning of a line, but for braces and quotes.
+    /// Finds the line that starts with `name`, ignoring braces and quotes.
     fn find(text: &'a str, name: &str) -> Self {
         let starts_with_name = |line: &str| line.trim_start_matches([' ', '{', '"', '\'']).starts_with(name);
         let mut offset = 0;
@@ -94,7 +94,7 @@ impl<'a> SourceLocation<'a> {
         format!("line {}", self.line)
     }
 
-    /// Whether the setting's own lines have this word.
+    /// Returns whether the setting's lines contain `word`.
     fn contains_word(&self, word: &str) -> bool {
         let (first, rest) = self.text.split_once('\n').unwrap_or((self.text, ""));
         let rest = rest.lines().take_while(|line| line.starts_with([' ', '-']));
@@ -103,7 +103,7 @@ impl<'a> SourceLocation<'a> {
     }
 }
 
-/// The values of a setting as its flag is given them.
+/// Converts a setting's value to flag arguments and validates them.
 fn values(name: &str, value: &Value, location: &SourceLocation<'_>) -> Result<Vec<String>> {
     let flag = flags().into_iter().find(|flag| flag.get_long() == Some(name)).context("no such flag")?;
     let values = match value {
@@ -130,14 +130,15 @@ fn scalar_text(name: &str, value: &Value, location: &SourceLocation<'_>) -> Resu
         Value::Array(_) | Value::Object(_) => bail!("{name} takes a word, and not a map or a list of lists"),
         other => {
             let text = other.to_string();
-            // `yes` is a truth value, and 010 is 8: right only where nobody meant the letters.
+            // YAML parses `yes` as a boolean and 010 as 8. Accept the result only if it cannot differ from what the
+            // user meant.
             let is_literal = name == "no-node" || location.contains_word(&text);
             if is_literal { Ok(text) } else { bail!("{name} reads as {text}: put quotes around the value") }
         }
     }
 }
 
-/// The settings as the text of a file.
+/// Serializes settings to the file format.
 pub(super) fn write(raw: &RawSettings) -> String {
     let value = |values: &Vec<String>| match values.as_slice() {
         [single] => Value::from(single.as_str()),
@@ -147,7 +148,7 @@ pub(super) fn write(raw: &RawSettings) -> String {
     HEADER.to_owned() + &apimachinery::yaml::to_string(&Value::Object(fields.collect()))
 }
 
-/// What is wrong with a value, without clap's frame around it.
+/// Returns the reason that a value is invalid, without clap's surrounding text.
 pub(super) fn reason(error: &clap::Error) -> String {
     if let Some(source) = error.source() {
         return source.to_string();

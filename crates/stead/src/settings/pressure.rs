@@ -1,4 +1,4 @@
-//! Flags that say when memory and disk are short, by kubelet's names.
+//! Flags for memory and disk pressure, named as in the kubelet.
 
 use anyhow::{Result, bail};
 use jiff::SignedDuration;
@@ -7,16 +7,16 @@ use planner::node_pressure::{DEFAULT_THRESHOLDS, ImageGcPolicy, Thresholds};
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Pressure {
-    /// Evict pods when less memory or disk than this is left; empty for never
+    /// Evict pods when available memory or disk falls below these thresholds; empty disables eviction
     #[arg(long, value_name = "SIGNAL<AMOUNT,…", default_value = DEFAULT_THRESHOLDS)]
     eviction_hard: Thresholds,
     /// How long the node keeps reporting pressure after it has ended
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = cli::parse_duration)]
     eviction_pressure_transition_period: SignedDuration,
-    /// Remove unused images when the disk is fuller than this, in percent; 100 for never
+    /// Disk usage in percent above which unused images are deleted; 100 disables this
     #[arg(long, value_name = "PERCENT", default_value_t = ImageGcPolicy::default().high, value_parser = percent())]
     image_gc_high_threshold: u8,
-    /// Remove unused images until the disk is this full, in percent
+    /// Disk usage in percent at which deletion of unused images stops
     #[arg(long, value_name = "PERCENT", default_value_t = ImageGcPolicy::default().low, value_parser = percent())]
     image_gc_low_threshold: u8,
 }
@@ -26,7 +26,7 @@ fn percent() -> clap::builder::RangedI64ValueParser<u8> {
 }
 
 impl Pressure {
-    /// What can be seen to be wrong before anything is made.
+    /// Validates the flags before anything is created.
     pub(crate) fn check(&self) -> Result<()> {
         let (high, low) = (self.image_gc_high_threshold, self.image_gc_low_threshold);
         if low > high {

@@ -20,7 +20,7 @@ impl Fixture {
         self.dir.path().join("stead.yaml").display().to_string()
     }
 
-    /// What is in force when stead is started with these flags, which it remembers.
+    /// Resolves and saves the settings for a start with these flags.
     fn start(&self, flags: &[&str]) -> Result<EffectiveSettings, String> {
         let command = Settings::augment_args(clap::Command::new("up").no_binary_name(true));
         let mut matches = command.try_get_matches_from(flags).map_err(|error| error.to_string())?;
@@ -35,7 +35,7 @@ impl Fixture {
         self.start(flags).unwrap().settings.listen.to_string()
     }
 
-    /// What is said of a settings file with this text.
+    /// Returns the error for a settings file with this text.
     fn file_error(&self, text: &str) -> String {
         std::fs::write(self.file(), text).unwrap();
         let message = self.start(&["--config", &self.file()]).unwrap_err();
@@ -114,7 +114,7 @@ fn flag_overrides_file_and_file_overrides_saved_flags() {
     std::fs::write(fixture.file(), "listen: 127.0.0.1:2\n").unwrap();
     let config = fixture.file();
     assert_eq!(fixture.listen_address(&["--config", &config]), "127.0.0.1:2");
-    // Which file it is need not be said again.
+    // The path of the file is saved, too.
     assert_eq!(fixture.listen_address(&[]), "127.0.0.1:2");
     assert_eq!(fixture.listen_address(&["--listen=127.0.0.1:3"]), "127.0.0.1:3");
     assert_eq!(fixture.listen_address(&[]), "127.0.0.1:2");

@@ -1,5 +1,5 @@
-//! Who may speak with an etcd that several servers run: an authority of its own in `DIR/pki/etcd`, since with the
-//! cluster's every node could read the state.
+//! The CA of the managed multi-server etcd, in `DIR/pki/etcd`. It is separate from the cluster CA, which would let
+//! every node read the state.
 
 use std::fs::DirBuilder;
 use std::net::IpAddr;
@@ -15,10 +15,10 @@ use store::TlsFiles;
 use crate::files;
 use crate::instance::Instance;
 
-/// Nobody but the servers sees these certificates: that they end helps nobody.
+/// The certificates effectively never expire: only servers use them, so expiry has no benefit.
 const EXPIRY_YEAR: i32 = 2200;
 
-/// The authority as all servers have it, in PEM.
+/// The CA certificate and key that all servers share, in PEM.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct EtcdCa {
     certificate: String,
@@ -76,7 +76,7 @@ impl EtcdCa {
         Ok(created)
     }
 
-    /// Writes it where the next start finds it.
+    /// Saves the CA in the data directory.
     pub(super) fn save(&self, instance: &Instance) -> Result<()> {
         let dir = pki_dir(instance);
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&dir);
@@ -85,8 +85,8 @@ impl EtcdCa {
         write(&dir.join("ca.crt"), &self.certificate)
     }
 
-    /// A certificate for this machine's member, and for whoever asks members from here. etcd looks whether it names the
-    /// address that a connection comes from: so it names all that there are.
+    /// Issues a certificate for this host's etcd member and clients. It lists all local addresses, because etcd checks
+    /// a connection's source address against it.
     pub(super) fn issue(&self, instance: &Instance, address: IpAddr) -> Result<MemberTlsFiles> {
         let issuer = Issuer::from_ca_cert_pem(&self.certificate, KeyPair::from_pem(&self.key)?)
             .with_context(|| format!("what is in {} is no authority", pki_dir(instance).display()))?;
@@ -105,7 +105,7 @@ impl EtcdCa {
     }
 }
 
-/// Removes what this server has of it.
+/// Removes this server's etcd CA and certificates.
 pub(super) fn remove(instance: &Instance) -> Result<()> {
     volumes::tear_down(&pki_dir(instance))?;
     Ok(())
@@ -115,7 +115,7 @@ fn params(name: &str) -> Result<CertificateParams> {
     let mut params = CertificateParams::new(Vec::new())?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
-    // A clock may be wrong.
+    // Tolerate a wrong clock.
     params.not_before = rcgen::date_time_ymd(1970, 1, 1);
     params.not_after = rcgen::date_time_ymd(EXPIRY_YEAR, 1, 1);
     Ok(params)

@@ -1,4 +1,4 @@
-//! Where the state is to be, as flags say it.
+//! Flags that select the storage backend.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -6,27 +6,27 @@ use std::str::FromStr;
 
 use store::{Endpoint, TlsFiles};
 
-/// The names of the flags. What they say is kept in a file of its own.
+/// The names of the store flags. Their values are saved in a separate file.
 pub(crate) const FLAG_NAMES: [&str; 5] =
     ["store", "store-cafile", "store-certfile", "store-keyfile", "store-prefix"];
 
-/// What keys in etcd begin with, unless somebody says otherwise.
+/// The default etcd key prefix.
 const DEFAULT_PREFIX: &str = "/stead";
 
-/// Where a state can be.
+/// A storage backend for the cluster state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Backend {
-    /// In a file of the data directory.
+    /// A file in the data directory.
     #[default]
     Embedded,
-    /// In an etcd that stead starts and ends.
+    /// An etcd that stead starts and stops.
     Managed,
-    /// In one that somebody else looks after: its members.
+    /// An external etcd, with its endpoints.
     Etcd(Vec<Endpoint>),
 }
 
 impl Backend {
-    /// Whether it is outside the data directory.
+    /// Returns whether the backend is outside the data directory.
     pub(super) fn is_external(&self) -> bool {
         matches!(self, Self::Etcd(_))
     }
@@ -60,7 +60,7 @@ impl fmt::Display for Backend {
     }
 }
 
-/// A place, and what it takes to get in.
+/// A backend with its TLS files and key prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StoreLocation {
     pub(crate) backend: Backend,
@@ -74,29 +74,30 @@ impl Default for StoreLocation {
     }
 }
 
-/// Flags of `stead up` about the state.
+/// The store flags of `stead up`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Flags {
-    /// Where a new stead keeps its state: embedded (a file), etcd (stead looks after it), or the URLs of yours
+    /// Storage backend for a new data directory: embedded (a file), etcd (managed by stead), or the URLs of an external
+    /// etcd
     #[arg(long, value_name = "embedded|etcd|URL,…", default_value = "embedded", hide_default_value = true)]
     store: Backend,
     #[command(flatten)]
     access: EtcdAccess,
 }
 
-/// How to get into an etcd.
+/// Flags for connecting to an external etcd.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct EtcdAccess {
-    /// Certificate of the authority that signed etcd's
+    /// CA certificate for etcd
     #[arg(long, value_name = "FILE")]
     store_cafile: Option<PathBuf>,
-    /// Certificate for an etcd that asks for one
+    /// Client certificate for etcd
     #[arg(long, value_name = "FILE")]
     store_certfile: Option<PathBuf>,
-    /// Key of that certificate
+    /// Client key for etcd
     #[arg(long, value_name = "FILE")]
     store_keyfile: Option<PathBuf>,
-    /// What the keys in etcd begin with
+    /// Prefix of all keys in etcd
     #[arg(long, value_name = "PREFIX", default_value = DEFAULT_PREFIX)]
     store_prefix: String,
 }
@@ -106,7 +107,7 @@ impl EtcdAccess {
         if !backend.is_external() {
             return StoreLocation { backend, ..StoreLocation::default() };
         }
-        // The next start may be made in another folder.
+        // The next start may have a different working directory.
         let absolute = |path: &Option<PathBuf>| {
             path.as_ref().map(|path| std::path::absolute(path).unwrap_or_else(|_| path.clone()))
         };
@@ -120,12 +121,12 @@ impl EtcdAccess {
 }
 
 impl Flags {
-    /// What they ask for.
+    /// Returns the store location that the flags select.
     pub(crate) fn location(&self) -> StoreLocation {
         self.access.location(self.store.clone())
     }
 
-    /// Whether they ask for something else than everybody gets.
+    /// Returns whether the flags select a backend other than the default.
     pub(super) fn is_non_default(&self) -> bool {
         self.store != Backend::Embedded
     }

@@ -1,4 +1,4 @@
-//! What a machine has to know to share the state: the leader says it, and it is kept there.
+//! The information that a server needs to share the state. The leader sends it, and the new server stores it.
 
 use std::fs::DirBuilder;
 use std::net::{IpAddr, SocketAddr};
@@ -18,19 +18,19 @@ use super::{State, managed_etcd};
 use crate::files;
 use crate::instance::Instance;
 
-/// What a new server has to know of the state. It holds keys.
+/// The store configuration for a new server. Contains private keys.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct StoreJoinInfo {
     state: StoreConfig,
-    /// What is in the files that the state's record names.
+    /// The contents of the TLS files that the store record refers to.
     files: TlsContents,
-    /// Only where the servers run etcd themselves.
+    /// Set only for a managed etcd.
     etcd: Option<ManagedEtcdInfo>,
-    /// How many servers there are with the new one.
+    /// The number of servers, including the new one.
     servers: usize,
 }
 
-/// What is in the files that it takes to speak TLS with an etcd.
+/// The contents of the TLS files for connecting to etcd.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct TlsContents {
     #[serde(rename = "authority")]
@@ -43,12 +43,12 @@ pub(crate) struct TlsContents {
 struct ManagedEtcdInfo {
     #[serde(rename = "authority")]
     ca: EtcdCa,
-    /// Where clients reach its members.
+    /// The client URLs of the members.
     members: Vec<String>,
 }
 
 impl State {
-    /// Lets one more server share the state, and says what it has to know.
+    /// Admits another server to the shared state and returns its store configuration.
     pub(crate) async fn admit(&self, server: &Candidate) -> Result<StoreJoinInfo> {
         let Some(shared_state) = &self.shared else { bail!("this server uses the state alone") };
         let connection = shared_state.active();
@@ -61,7 +61,7 @@ impl State {
     }
 }
 
-/// Refuses an etcd that only this machine reaches.
+/// Rejects an etcd that is reachable only from this host.
 pub(super) fn check_reachable(backend: &Backend, instance: &Instance) -> Result<()> {
     if let Backend::Etcd(endpoints) = backend
         && let Some(local) = endpoints.iter().find(|endpoint| is_local(endpoint))
@@ -74,7 +74,7 @@ pub(super) fn check_reachable(backend: &Backend, instance: &Instance) -> Result<
     Ok(())
 }
 
-/// Whether only this machine reaches it.
+/// Returns whether the endpoint is reachable only from this host.
 fn is_local(endpoint: &Endpoint) -> bool {
     match endpoint {
         Endpoint::Unix(_) => true,
@@ -85,7 +85,7 @@ fn is_local(endpoint: &Endpoint) -> bool {
 }
 
 impl StoreJoinInfo {
-    /// To where the state is; these servers share it.
+    /// Builds the configuration for the current store, which `servers` share.
     pub(super) fn build(connection: &StoreConnection, servers: &[Candidate]) -> Result<Self> {
         let mut state = connection.config.clone();
         let tls = std::mem::take(&mut state.location.tls);
@@ -105,12 +105,12 @@ impl StoreJoinInfo {
         &self.state.name
     }
 
-    /// How many share it.
+    /// Returns the number of servers that share the state.
     pub(super) fn servers(&self) -> usize {
         self.servers
     }
 
-    /// Keeps the files that it comes with. Answers where the state is, and what this server knows of the others.
+    /// Saves the included files. Returns the store configuration and the known peers.
     pub(super) fn save(&self, instance: &Instance) -> Result<(StoreConfig, EtcdMembership)> {
         let Self { mut state, files, etcd, .. } = self.clone();
         let mut shared = EtcdMembership::default();
@@ -125,7 +125,7 @@ impl StoreJoinInfo {
         Ok((state, shared))
     }
 
-    /// What whoever adds this server should know.
+    /// Returns advice for the operator who adds this server.
     pub(crate) fn advice(&self) -> Option<&'static str> {
         let is_pair = self.etcd.is_some() && self.servers == 2;
         is_pair.then_some("a third server makes the state survive the loss of one")
@@ -133,7 +133,7 @@ impl StoreJoinInfo {
 }
 
 impl TlsContents {
-    /// Reads them.
+    /// Reads the TLS files.
     pub(super) fn read(files: &TlsFiles) -> Result<Self> {
         let read = |path: Option<&PathBuf>| {
             let read = |path: &PathBuf| {
@@ -148,7 +148,7 @@ impl TlsContents {
         })
     }
 
-    /// Writes them to files of this stead, for the state of this name.
+    /// Writes the TLS files into the data directory, for the state called `name`.
     pub(super) fn save(&self, instance: &Instance, name: &str) -> Result<TlsFiles> {
         let dir = tls_dir(instance).join(name);
         let save = |name: &str, text: &Option<String>| -> Result<_> {
@@ -167,18 +167,18 @@ impl TlsContents {
     }
 }
 
-/// Where the files are that come with an invitation.
+/// Returns the directory for TLS files received from the leader.
 fn tls_dir(instance: &Instance) -> PathBuf {
     instance.dir.join("pki/store")
 }
 
-/// Removes them.
+/// Removes all received TLS files.
 pub(super) fn remove(instance: &Instance) -> Result<()> {
     volumes::tear_down(&tls_dir(instance))?;
     Ok(())
 }
 
-/// Removes those of other states than the one of this name.
+/// Removes the TLS files of all states except `name`.
 pub(super) fn remove_stale(instance: &Instance, name: &str) {
     for entry in std::fs::read_dir(tls_dir(instance)).into_iter().flatten().flatten() {
         if entry.file_name() != name {
@@ -187,7 +187,7 @@ pub(super) fn remove_stale(instance: &Instance, name: &str) {
     }
 }
 
-/// Keeps what an invitation says, so that this machine's next start shares the state.
+/// Saves the store configuration, so that this server shares the state from its next start.
 pub(crate) fn accept(instance: &Instance, info: &StoreJoinInfo) -> Result<()> {
     let (state, shared) = info.save(instance)?;
     StoreRecord { state, remnants: Vec::new(), shared: Some(shared) }.write(instance)

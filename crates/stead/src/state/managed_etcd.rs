@@ -1,8 +1,8 @@
-//! An etcd of our own: a process of its own beside stead, with its data below the data directory.
+//! The managed etcd: a child process of stead, with its data in the data directory.
 //!
-//! It is reached over a socket in a folder that is root's alone: alone it needs no port, no certificate and no
-//! password. As one of several members it also listens for the others ([`ClusterConfig`]). It ends with stead, and is
-//! started again when it ends before.
+//! It listens on a Unix socket in a root-only directory, so a standalone etcd needs no port, certificate or password.
+//! As a cluster member it also listens for its peers ([`ClusterConfig`]). It exits with stead, and is restarted if it
+//! exits earlier.
 
 use std::convert::Infallible;
 use std::ffi::OsString;
@@ -28,22 +28,22 @@ use store::Endpoint;
 use super::etcd_ca::MemberTlsFiles;
 use crate::instance::Instance;
 
-/// The word that makes this program etcd ([`exec_etcd`]).
+/// The hidden subcommand that execs etcd ([`exec_etcd`]).
 pub(crate) const SUBCOMMAND: &str = "etcd";
-/// The socket of an etcd that is alone.
+/// The socket number of a standalone etcd.
 const STANDALONE_SOCKET: u32 = 0;
-/// How long it may take to end.
+/// The timeout for etcd to exit.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long it is left alone after it has ended soon after its start.
+/// The minimum time between two starts of etcd.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
-/// After so many such ends in a row, whoever waits for stead is told.
+/// The number of consecutive early exits after which the user is warned.
 const CRASH_LOOP_THRESHOLD: u32 = 3;
-/// As large as the API's requests may be, and then some.
+/// The API's maximum request size plus a margin.
 const MAX_REQUEST: u32 = 4 << 20;
-/// The most that etcd's makers recommend. It is no room that is taken before it is needed.
+/// The largest quota that the etcd project recommends. The space is not preallocated.
 const BACKEND_QUOTA_BYTES: u64 = 8 << 30;
 
-/// A running etcd. Dropped, it ends.
+/// A running etcd, which is stopped on drop.
 pub(super) struct ManagedEtcd {
     process: Arc<Mutex<Process>>,
     supervisor: Option<JoinHandle<()>>,
@@ -55,25 +55,25 @@ struct Process {
     is_stopping: bool,
 }
 
-/// What it takes to be one of several members.
+/// The configuration of a member of a multi-server etcd.
 #[derive(Clone)]
 pub(super) struct ClusterConfig {
     /// The server's name.
     pub(super) name: String,
-    /// Where other members reach this one, and where clients do: URLs.
+    /// The peer URL, followed by the client URL.
     pub(super) peer: String,
     pub(super) client: String,
     pub(super) tls: MemberTlsFiles,
-    /// The members as they are when it joins them, which etcd wants to hear once: names and peers' URLs.
+    /// The names and peer URLs of the members at join time (`--initial-cluster`).
     pub(super) cluster: Vec<(String, String)>,
-    /// Where this process reaches it ([`new_socket`]).
+    /// The socket through which this process connects ([`new_socket`]).
     pub(super) socket: String,
-    /// It is the first, and begins an etcd where there is no data yet.
+    /// Whether this is the first member, which bootstraps the cluster if there is no data.
     pub(super) is_new: bool,
 }
 
 impl ManagedEtcd {
-    /// Starts it; one that is alone has no `peers`.
+    /// Starts etcd. `peers` is `None` for a standalone etcd.
     pub(super) fn start(instance: &Instance, peers: Option<&ClusterConfig>) -> Result<Self> {
         check_installed()?;
         let (data, run) = (instance.etcd_data(), instance.run_dir().join("etcd"));
@@ -94,35 +94,36 @@ impl ManagedEtcd {
     }
 }
 
-/// The etcd of a stead that was killed may still be ending, and takes its socket with it: ours has its own name.
+/// Returns a socket name unique to this process. The etcd of a killed instance may still be exiting, and removes its
+/// socket when it does.
 fn socket_name(number: u32) -> String {
     format!("client-{}-{number}", std::process::id())
 }
 
-/// A name for one of several members. Each begins with a new one: whoever still asks a former etcd of this process must
-/// not find the next one there.
+/// Returns a new socket name for a member, so that clients of an earlier etcd of this process cannot reach the next
+/// one.
 pub(super) fn new_socket() -> String {
     static NUMBER: AtomicU32 = AtomicU32::new(STANDALONE_SOCKET);
     socket_name(NUMBER.fetch_add(1, Ordering::Relaxed) + 1)
 }
 
-/// Where this process reaches its etcd, when that runs.
+/// Returns the endpoint of this process's standalone etcd.
 pub(super) fn endpoint(instance: &Instance) -> Endpoint {
     endpoint_at(instance, &socket_name(STANDALONE_SOCKET))
 }
 
-/// The same for a member of this name.
+/// Returns the endpoint for the given socket name.
 pub(super) fn endpoint_at(instance: &Instance, socket: &str) -> Endpoint {
     Endpoint::Unix(instance.run_dir().join("etcd").join(format!("{socket}:0")))
 }
 
 impl Drop for ManagedEtcd {
-    /// Waits for its end, which takes some milliseconds: its files are at rest then.
+    /// Stops etcd and waits a few milliseconds for it to exit, after which its files no longer change.
     fn drop(&mut self) {
         let pidfd = {
             let mut process = lock(&self.process);
             process.is_stopping = true;
-            // Its number is its own for as long as this is locked.
+            // The PID cannot be reused while the lock is held.
             process.pid.and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok())
         };
         if let Some(pidfd) = pidfd {
@@ -135,8 +136,8 @@ impl Drop for ManagedEtcd {
     }
 }
 
-/// Asks an etcd to end, and ends it by force when that takes too long: while it asks a machine that is lost for its
-/// version, it listens to nobody. What it has acknowledged is on the disk.
+/// Sends SIGTERM, then SIGKILL after a timeout: etcd does not react while it queries an unreachable peer's version.
+/// Acknowledged writes are already on disk.
 fn terminate(pidfd: &OwnedFd) {
     let _ = pidfd_send_signal(pidfd, Signal::TERM);
     let timeout = Timespec { tv_sec: STOP_TIMEOUT.as_secs().cast_signed(), tv_nsec: 0 };
@@ -147,7 +148,7 @@ fn terminate(pidfd: &OwnedFd) {
     }
 }
 
-/// Ends what is left of the etcd of a stead that was killed: it was told to end then, and may not have heard it.
+/// Stops an etcd left by a killed instance. It was signalled then, but may not have reacted.
 pub(crate) fn stop_orphaned_etcd(instance: &Instance) {
     let data = OsString::from(format!("--data-dir={}", instance.etcd_data().display()));
     let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
@@ -157,7 +158,7 @@ pub(crate) fn stop_orphaned_etcd(instance: &Instance) {
             let args = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
             args.starts_with(b"etcd\0") && args.split(|byte| *byte == 0).any(|arg| arg == data.as_bytes())
         };
-        // Looked at again when it is held: the number may have gone to another process.
+        // Check again with the pidfd open, because the PID may have been reused.
         if is_our_etcd()
             && let Ok(pidfd) = pidfd_open(pid, PidfdFlags::empty())
             && is_our_etcd()
@@ -171,8 +172,8 @@ fn lock(process: &Mutex<Process>) -> MutexGuard<'_, Process> {
     process.lock().expect("nothing panics under this lock")
 }
 
-/// Starts etcd, and again whenever it ends, until it is unwanted. It runs in a thread of its own: etcd ends with that.
-/// `warn` hears of one that never gets anywhere.
+/// Starts etcd and restarts it on exit until it is stopped. Runs in a dedicated thread, because etcd exits with its
+/// parent thread. Calls `warn` on a crash loop.
 fn supervise(
     process: &Mutex<Process>,
     dir: &Path,
@@ -204,7 +205,7 @@ fn supervise(
             }
         }
         if let Some(mut child) = child {
-            // Looked at before it is reaped: its number is its own for so long.
+            // Clears the PID before reaping the child, after which it could be reused.
             let exit_status = wait(&mut child, process);
             if lock(process).is_stopping {
                 return;
@@ -230,19 +231,19 @@ fn wait(child: &mut Child, process: &Mutex<Process>) -> String {
     child.wait().map_or_else(|error| error.to_string(), |status| status.to_string())
 }
 
-/// This program makes itself etcd: first it asks to end with its parent, which only it can.
+/// Spawns etcd through this binary, which first sets the parent-death signal. Only the child itself can do that.
 fn spawn(dir: &Path, args: &[OsString]) -> std::io::Result<Child> {
-    // One that was killed has left its sockets, and etcd does not start where they are.
+    // A killed etcd leaves its sockets behind, and they prevent a new one from starting.
     for stale in std::fs::read_dir(dir)?.flatten() {
         let _ = std::fs::remove_file(stale.path());
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
     etcd_command()
         .args(args)
-        // It would read flags from variables.
+        // etcd would read flags from environment variables.
         .env_clear()
         .env("PATH", path)
-        // An interrupt from the terminal is for stead, which ends etcd last.
+        // Keep Ctrl-C from reaching etcd: stead stops it last.
         .process_group(0)
         .current_dir(dir)
         .stdin(Stdio::null())
@@ -257,7 +258,7 @@ fn etcd_command() -> Command {
     command
 }
 
-/// A program of tests cannot make itself etcd.
+/// Uses setpriv, because a test binary has no `etcd` subcommand.
 #[cfg(test)]
 fn etcd_command() -> Command {
     let mut command = Command::new("setpriv");
@@ -265,7 +266,7 @@ fn etcd_command() -> Command {
     command
 }
 
-/// Flags of etcd, from its folder of sockets.
+/// Returns etcd's flags. Socket paths are relative to its socket directory.
 fn etcd_args(data: &Path, name: &str, peers: Option<&ClusterConfig>) -> Vec<OsString> {
     let client = format!("unix://{name}:0");
     let flag = |name: &str, value: &dyn std::fmt::Display| OsString::from(format!("--{name}={value}"));
@@ -273,7 +274,7 @@ fn etcd_args(data: &Path, name: &str, peers: Option<&ClusterConfig>) -> Vec<OsSt
         flag("data-dir", &data.display()),
         flag("max-request-bytes", &MAX_REQUEST),
         flag("quota-backend-bytes", &BACKEND_QUOTA_BYTES),
-        // It keeps so many writes in memory for members that were away.
+        // The number of writes that etcd keeps in memory for lagging members.
         flag("snapshot-count", &5000),
         flag("logger", &"zap"),
         flag("log-level", &"error"),
@@ -299,7 +300,7 @@ fn etcd_args(data: &Path, name: &str, peers: Option<&ClusterConfig>) -> Vec<OsSt
         flag("initial-advertise-peer-urls", peer),
         flag("initial-cluster", &cluster.join(",")),
         flag("initial-cluster-state", if *is_new { &"new" } else { &"existing" }),
-        // One that comes back does not make the others vote again.
+        // Prevents a returning member from forcing an election.
         flag("pre-vote", &true),
     ]);
     for (prefix, auth) in [("", "client-cert-auth"), ("peer-", "peer-client-cert-auth")] {
@@ -313,7 +314,7 @@ fn etcd_args(data: &Path, name: &str, peers: Option<&ClusterConfig>) -> Vec<OsSt
     args
 }
 
-/// What `stead etcd PARENT FLAGS…` does, which nobody types: it becomes etcd, and ends with its parent.
+/// Runs the internal command `stead etcd PARENT FLAGS…`: execs etcd so that it exits with its parent.
 pub(crate) fn exec_etcd(args: &[OsString]) -> ExitCode {
     let exec = || -> Result<Infallible> {
         let (parent, flags) = args.split_first().context("whose child is it?")?;
@@ -329,7 +330,7 @@ pub(crate) fn exec_etcd(args: &[OsString]) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Refuses a machine that has no etcd.
+/// Fails if etcd is not on the PATH.
 pub(super) fn check_installed() -> Result<()> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     if std::env::split_paths(&path).any(|dir| dir.join("etcd").is_file()) {
@@ -338,7 +339,7 @@ pub(super) fn check_installed() -> Result<()> {
     bail!("there is no etcd on the PATH: install it (Debian and Ubuntu: apt-get install etcd-server)")
 }
 
-/// Removes its data; it does not run.
+/// Removes etcd's data. etcd must not be running.
 pub(super) fn remove(instance: &Instance) -> Result<()> {
     let data = instance.etcd_data();
     match std::fs::remove_dir_all(&data) {

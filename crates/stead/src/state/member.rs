@@ -1,5 +1,5 @@
-//! This server's member of an etcd that several servers run: it joins when the leader has added it, begins anew when
-//! it was removed and added again, and knows where the others are.
+//! This server's member of the managed multi-server etcd. It joins once the leader has added it, starts from scratch if
+//! it was removed and re-added, and tracks the other members' endpoints.
 
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -17,16 +17,16 @@ use crate::instance::Instance;
 
 /// etcd's usual ports: for clients, and for other members.
 const PORTS: [u16; 2] = [2379, 2380];
-/// How long a former etcd may take to leave its ports.
+/// The maximum wait for a previous etcd process to release its ports.
 const PORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a member may take to answer that keeps up: on a busy machine, or while etcd elects its leader.
+/// The time that a healthy member may take to respond, on a busy host or during an etcd leader election.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long to wait before what has failed is tried again.
+/// The interval between retries.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// See the module. Dropped, its etcd ends.
+/// This server's etcd member. Dropping it stops the etcd process.
 pub(super) struct LocalMember {
-    /// Which member it is, where it was the only one until now.
+    /// The member's ID, if it was the only member until now.
     pub(super) initial_member_id: Option<u64>,
     member: Arc<MemberState>,
     reconciler: OnceLock<JoinHandle<()>>,
@@ -39,28 +39,28 @@ struct MemberState {
     etcd: Mutex<Option<ManagedEtcd>>,
 }
 
-/// How a member begins.
+/// The way a member starts.
 pub(super) enum StartMode {
-    /// It is the only one: its etcd was alone until now, or is new.
+    /// As the only member: etcd is new or was standalone until now.
     First,
-    /// As one of several, of which this is known.
+    /// As one of several members, with the recorded membership.
     Known(EtcdMembership),
 }
 
 impl StartMode {
-    /// As the last start has left it.
+    /// Returns the mode recorded by the last start.
     pub(super) fn from_record(record: &StoreRecord) -> Self {
         record.shared.clone().map_or(Self::First, Self::Known)
     }
 }
 
-/// Where the member of a server is reached that has this address: by clients, and by other members.
+/// Returns the client and peer URLs of the member at `address`.
 pub(super) fn urls(address: IpAddr) -> [String; 2] {
     PORTS.map(|port| format!("https://{}", SocketAddr::new(address, port)))
 }
 
 impl LocalMember {
-    /// Starts it, if this server has one already.
+    /// Starts this server's etcd, if it is already a member.
     pub(super) async fn start(
         instance: &Instance,
         (name, address): (&str, IpAddr),
@@ -112,15 +112,15 @@ impl LocalMember {
         ))
     }
 
-    /// Looks after it from now on.
+    /// Starts the task that reconciles this member.
     pub(super) fn start_reconciler(&self, election: Arc<Election>, members: Members) {
         let member = Arc::clone(&self.member);
         self.reconciler
             .get_or_init(|| tokio::spawn(async move { member.reconcile_loop(&election, &members).await }));
     }
 
-    /// Whether it has a vote and does not answer as the others do: it is still starting, has ended, or lags. That it is
-    /// behind takes [`RESPONSE_TIMEOUT`] to say.
+    /// Returns whether this member is a voter but unresponsive: starting, stopped or lagging. A true result takes
+    /// [`RESPONSE_TIMEOUT`].
     pub(super) async fn is_behind(&self, options: &EtcdOptions) -> Result<bool> {
         let MemberState { instance, peers, .. } = &*self.member;
         let list = Members::new(options)?.list().await?;
@@ -137,7 +137,7 @@ impl LocalMember {
         Ok(timeout(RESPONSE_TIMEOUT, responds).await.is_err())
     }
 
-    /// Ends its etcd, and waits for that.
+    /// Stops the member's etcd and waits for it to exit.
     pub(super) async fn stop(&self) {
         if let Some(task) = self.reconciler.get() {
             task.abort();
@@ -155,7 +155,7 @@ impl Drop for LocalMember {
     }
 }
 
-/// A killed stead's etcd may still be ending.
+/// Waits until the ports are free. The etcd of a killed instance may still be exiting.
 async fn wait_for_ports(address: IpAddr) -> Result<()> {
     let deadline = Instant::now() + PORT_RELEASE_TIMEOUT;
     for port in PORTS {
@@ -172,7 +172,7 @@ async fn wait_for_ports(address: IpAddr) -> Result<()> {
 }
 
 impl MemberState {
-    /// An etcd that was alone is reached by others from now on. Answers which member it is.
+    /// Gives a standalone etcd a peer URL that others can reach. Returns its member ID.
     async fn become_first(&self, members: &Members) -> Result<u64> {
         let list = members.list().await?;
         let [only] = list.as_slice() else {
@@ -196,7 +196,7 @@ impl MemberState {
             if let Err(error) = &outcome {
                 tracing::debug!("this server's etcd has to wait: {error:#}");
             }
-            // Until others say that something has changed.
+            // Wait for a membership change.
             if outcome.is_ok_and(|is_settled| is_settled) {
                 if changes.changed().await.is_err() {
                     return;
@@ -207,7 +207,7 @@ impl MemberState {
         }
     }
 
-    /// Brings this server's member in line with what the others know. Answers whether all is as it should be.
+    /// Reconciles the local member with etcd's member list. Returns whether nothing remains to be done.
     async fn reconcile(&self, election: &Election, members: &Members) -> Result<bool> {
         let list = members.list().await?;
         self.update_endpoints(&list)?;
@@ -220,19 +220,20 @@ impl MemberState {
                 if election.membership().borrow().join_requests.get(&self.peers.name) != Some(peer) {
                     election.set_join_request(Some(peer)).await?;
                 }
-                // The leader tells when it has added it.
+                // The leader signals a change once it has added the member.
                 Ok(true)
             }
             Some(local_member) if Some(local_member.id) != known => {
                 if local_member.name.is_empty() {
                     self.join(local_member.id, &list).await?;
                 } else {
-                    // Its data is lost: nobody can go on as that member.
+                    // The member's data is lost, so its identity cannot be reused.
                     members.remove(local_member.id).await?;
                 }
                 Ok(false)
             }
-            // The leader makes it a voter when it has seen that it started: until then the wish tells of news.
+            // The leader promotes the member once it has started. Keep the join request until then: removing it signals
+            // the change.
             Some(local_member) if local_member.name.is_empty() => Ok(false),
             Some(local_member) => {
                 if !local_member.peer_urls.contains(peer) {
@@ -246,11 +247,11 @@ impl MemberState {
         }
     }
 
-    /// Notes where the others are, for now and for the next start.
+    /// Updates and saves the endpoints of the other members.
     fn update_endpoints(&self, list: &[Member]) -> Result<()> {
         let others = list.iter().filter(|member| !member.peer_urls.contains(&self.peers.peer));
         if others.clone().any(|member| !member.client_urls.iter().all(|url| url.starts_with("https://"))) {
-            // One that has been alone until now tells its socket still.
+            // A member that was standalone until now still advertises its Unix socket.
             return Ok(());
         }
         let mut others: Vec<String> = others.flat_map(|member| member.client_urls.clone()).collect();
@@ -265,13 +266,13 @@ impl MemberState {
         Ok(())
     }
 
-    /// Begins as the member that was added. What it had before belongs to one that was removed.
+    /// Starts etcd as the newly added member. Existing data belongs to a removed member and is deleted.
     async fn join(&self, id: u64, list: &[Member]) -> Result<()> {
         self.stop().await;
         managed_etcd::remove(&self.instance)?;
         self.update_record(|shared| shared.member = Some(id))?;
         let cluster = list.iter().flat_map(|member| {
-            // The others' names make no difference, as long as there are some.
+            // The other members need names, but any will do.
             let name = if member.id == id { self.peers.name.clone() } else { format!("{:x}", member.id) };
             member.peer_urls.iter().map(move |peer| (name.clone(), peer.clone()))
         });
@@ -284,7 +285,7 @@ impl MemberState {
         Ok(())
     }
 
-    /// Ends the etcd that runs, if one does, and waits for that.
+    /// Stops etcd if it is running, and waits for it to exit.
     async fn stop(&self) {
         let etcd = self.take();
         let _ = tokio::task::spawn_blocking(move || drop(etcd)).await;

@@ -1,7 +1,7 @@
-//! `stead store`: brings the state elsewhere while pods and the API run ([`show`](super::show) says where it is).
+//! `stead store`: migrates the state while pods and the API keep running ([`show`](super::show) prints its location).
 //!
-//! Writes wait while everything is copied; then `DIR/store.json` names the new place, in one step. Until then the old
-//! place counts, and afterwards the new one: whatever comes between, the next start goes on with one of them.
+//! Writes are blocked during the copy. Then `DIR/store.json` switches atomically to the new store, so after a crash the
+//! next start uses either the old store or the new one.
 
 use std::fs::DirBuilder;
 use std::io::{Read, Write};
@@ -24,10 +24,10 @@ use super::{MigrationTarget, OpenStore, State, prepare_etcd};
 use crate::instance::Instance;
 use crate::join;
 
-/// The longest question, in bytes: some paths and addresses.
+/// The maximum request size in bytes. A request holds a few paths and addresses.
 const MAX_REQUEST_BYTES: u64 = 64 << 10;
 
-/// What several servers are asked to do, below `/servers/`.
+/// The migration endpoint under `/servers/`.
 pub(crate) const MOVE: &str = "move";
 
 /// Flags of `stead store`.
@@ -39,22 +39,22 @@ pub(crate) struct StoreArgs {
 
 #[derive(Clone, Debug, clap::Subcommand)]
 enum StoreCommand {
-    /// Move the state to a file, to an etcd that stead looks after, or to yours, while pods and the API run
+    /// Migrate the state to a file, a managed etcd or an external etcd, while pods and the API keep running
     Move(Move),
-    /// Show where the state is, and which of several servers leads
+    /// Show where the state is stored and which server is the leader
     Show,
 }
 
 #[derive(Clone, Debug, clap::Args)]
 struct Move {
-    /// embedded (a file in the data directory), etcd (one that stead looks after), or the addresses of yours
+    /// embedded (a file in the data directory), etcd (managed by stead), or the URLs of an external etcd
     #[arg(value_name = "embedded|etcd|URL,…")]
     to: Backend,
     #[command(flatten)]
     access: EtcdAccess,
 }
 
-/// Carries out `stead store …`.
+/// Runs `stead store …`.
 pub(crate) fn run(args: &StoreArgs, data_dir: &Path) -> Result<()> {
     let instance = Instance::find(data_dir)?;
     let request = match &args.verb {
@@ -79,12 +79,12 @@ pub(crate) fn run(args: &StoreArgs, data_dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Where a running stead is asked.
+/// Returns the socket on which a running instance accepts migration requests.
 fn socket(instance: &Instance) -> PathBuf {
     instance.run_dir().join("store.sock")
 }
 
-/// Has the running stead move its state, and waits until it has.
+/// Requests a migration from the running instance and waits for it to finish.
 fn request_move(instance: &Instance, location: &StoreLocation) -> Result<String> {
     let mut stream = UnixStream::connect(socket(instance))
         .context("the stead that runs does not listen for this: it is starting, or an older one")?;
@@ -98,7 +98,7 @@ fn request_move(instance: &Instance, location: &StoreLocation) -> Result<String>
     response.map_err(|reason| anyhow!(reason))
 }
 
-/// Has the leader of several servers move the state, whichever that is.
+/// Requests a migration from the current leader.
 fn request_move_from_leader(instance: &Instance, location: StoreLocation) -> Result<String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let request = serde_json::to_value(MigrationTarget::read(location)?)?;
@@ -121,10 +121,10 @@ fn request_move_from_leader(instance: &Instance, location: StoreLocation) -> Res
 }
 
 impl State {
-    /// Moves the state when `stead store move` asks for it, for ever.
+    /// Serves `stead store move` requests indefinitely.
     pub(super) async fn listen(self: &Arc<Self>, instance: &Instance) {
         let path = socket(instance);
-        // A stead without a node has made no folder there.
+        // Without a node, the run directory does not exist yet.
         let _ = DirBuilder::new().recursive(true).mode(0o700).create(instance.run_dir());
         let _ = std::fs::remove_file(&path);
         let listener = match UnixListener::bind(&path) {
@@ -143,12 +143,12 @@ impl State {
             };
             let message = message.map_err(|error| format!("{error:#}"));
             let response = serde_json::to_vec(&message).unwrap_or_default();
-            // Who asked may have gone.
+            // The client may have disconnected.
             let _ = stream.write_all(&response).await;
         }
     }
 
-    /// Brings the state to another place and goes on there. Answers in words.
+    /// Migrates the state and switches to the new store. Returns a message for the user.
     async fn relocate(self: &Arc<Self>, instance: &Instance, location: StoreLocation) -> Result<String> {
         if self.shared.is_some() {
             return self.relocate_all(MigrationTarget::read(location)?).await;
@@ -168,7 +168,7 @@ impl State {
             false => StoreConfig::new(location),
         };
         if !is_same {
-            // Should this be cut short.
+            // Record the target for cleanup in case the migration is interrupted.
             record.remnants.push(target.clone());
             record.write(instance)?;
         }
@@ -183,7 +183,7 @@ impl State {
             if !is_same {
                 record.remnants.push(old);
             }
-            // From here on the new place counts.
+            // This is the commit point of the migration.
             record.write(instance)?;
             opened
                 .close()
@@ -199,7 +199,7 @@ impl State {
         }
         if let Some(next) = next {
             self.watch_ownership(next.ownership_lost());
-            // What it had running ends.
+            // Dropping the old store stops its etcd, if any.
             *opened = next;
         }
         let message = description.replacen("is in", "is now in", 1);
@@ -210,8 +210,8 @@ impl State {
     }
 }
 
-/// Whether the very state that is in use is at this spot, too: an etcd at other addresses. Refuses a spot where
-/// something else is.
+/// Returns whether `location` holds the state in use, that is, the same etcd at other addresses. Fails if it holds
+/// other data.
 async fn is_same_state(instance: &Instance, record: &StoreRecord, location: &StoreLocation) -> Result<bool> {
     let existing_path = match location.backend {
         Backend::Embedded => instance.state(),

@@ -1,7 +1,7 @@
-//! Which servers have a vote in an etcd that they run themselves: the leader sees to that, one step after the other.
+//! Manages the voting members of the managed etcd. The leader changes them one step at a time.
 //!
-//! Two voters would be worse than one: the loss of either stops all writes. So their number is odd, and who is over
-//! learns along. etcd has one learner at a time.
+//! Two voters are worse than one, because losing either stops all writes. So the number of voters is kept odd, and a
+//! surplus server is a learner. etcd allows one learner at a time.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -17,38 +17,38 @@ use super::member::urls;
 use super::record::StoreRecord;
 use super::shared_store::StoreConnection;
 
-/// How long to wait before what has failed is tried again.
+/// The interval between retries.
 const RETRY_INTERVAL: Duration = Duration::from_millis(300);
-/// How long the first other server may take to come.
+/// The timeout for the second server to join.
 const JOIN_TIMEOUT: Duration = Duration::from_mins(10);
 
-/// What to do next.
+/// A change to etcd's membership.
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
-    /// Add one that is reached there, as a learner.
+    /// Add a learner with this peer URL.
     Add(String),
     Promote(u64),
     Remove(u64),
 }
 
-/// What is left to do.
+/// The outcome of one reconcile step.
 enum ReconcileOutcome {
-    /// Something was done: there may be more.
+    /// A change was made, and more may be needed.
     Changed,
     Settled,
-    /// It is not known yet.
+    /// There is not enough information yet.
     Wait,
-    /// Nobody else shares the state any more.
+    /// No other server shares the state any more.
     Standalone,
 }
 
-/// One that shares the state.
+/// A server that shares the state.
 #[derive(Clone, Debug)]
 struct Server {
     name: String,
-    /// Where its member is reached.
+    /// The peer URL of its etcd member.
     peer: String,
-    /// It waits for being added.
+    /// Whether the server has requested to be added.
     wants_to_join: bool,
 }
 
@@ -58,16 +58,16 @@ impl Server {
     }
 }
 
-/// The next step towards as many voters as there should be; `leader` leads.
+/// Returns the next step towards the desired number of voters. `leader` is the leader's name.
 fn next_step(members: &[Member], servers: &[Server], leader: &str) -> Option<Step> {
     let orphans = members.iter().filter(|member| !servers.iter().any(|server| server.matches(member)));
-    // Those who have no vote are missed by nobody.
+    // Remove learners first, since they do not affect the quorum.
     if let Some(orphan) = orphans.min_by_key(|member| !member.is_learner) {
         let votes = members.iter().filter(|member| !member.is_learner).count();
         if orphan.is_learner || votes > 1 {
             return Some(Step::Remove(orphan.id));
         }
-        // With the last vote the state would go: somebody else gets one first.
+        // Removing the last voter would lose the state, so promote another member first.
         let successor = members.iter().find(|member| member.is_learner && !member.name.is_empty());
         return successor.map(|successor| Step::Promote(successor.id));
     }
@@ -91,27 +91,27 @@ fn next_step(members: &[Member], servers: &[Server], leader: &str) -> Option<Ste
 }
 
 impl State {
-    /// Which servers have a vote in an etcd that they run; none until that is known, or where it is somebody else's.
+    /// Watches the servers that vote in the managed etcd. Empty until known, and for an external etcd.
     pub(crate) fn voters(&self) -> watch::Receiver<BTreeSet<String>> {
         let empty = || watch::Sender::default().subscribe();
         self.shared.as_ref().map_or_else(empty, |shared_state| shared_state.voters.subscribe())
     }
 
-    /// Whether the servers keep the state themselves.
+    /// Returns whether the servers share a managed etcd.
     pub(crate) fn uses_managed_etcd(&self) -> bool {
         self.shared.as_ref().is_some_and(|shared_state| shared_state.active().local_member.is_some())
     }
 
-    /// Keeps those who may lead, and etcd's members where the servers run it, as the servers are: `servers` has all
-    /// their names, each before it is [admitted](Self::admit). Who is missing there is shut out.
+    /// Keeps the election candidates and the managed etcd's members in sync with `servers`, which must list each name
+    /// before it is [admitted](Self::admit). Unlisted servers are removed.
     ///
-    /// It ends when all others were removed: the state is this server's alone then, and is to be closed and opened as
-    /// such ([`State::open`]).
+    /// Returns when all other servers have been removed. The caller must then close the state and reopen it standalone
+    /// ([`State::open`]).
     pub(crate) async fn reconcile_members(&self, mut servers: watch::Receiver<Vec<String>>) {
         let Some(shared_state) = &self.shared else { return std::future::pending().await };
         let started = Instant::now();
         let mut seen_names = BTreeSet::new();
-        // A former leader may have changed something and told nobody.
+        // A previous leader may have made a change without announcing it.
         let mut has_announced = false;
         loop {
             let (shared, moved) = shared_state.watch_active();
@@ -127,13 +127,13 @@ impl State {
             let reconcile = async {
                 match names.contains(&shared.candidate.name) {
                     true => shared.reconcile(is_expected, is_last, &shared_state.voters).await,
-                    // A list without this server is one that nobody has made yet.
+                    // A list without this server has not been populated yet.
                     false => Ok(ReconcileOutcome::Wait),
                 }
             };
             let outcome = tokio::select! {
                 biased;
-                // Nothing is to be changed any more in the former place.
+                // Make no more changes in the previous store.
                 () = &mut moved => Ok(ReconcileOutcome::Changed),
                 outcome = reconcile => outcome,
             };
@@ -149,7 +149,7 @@ impl State {
                 Ok(ReconcileOutcome::Settled | ReconcileOutcome::Wait) => JOIN_TIMEOUT,
                 Ok(ReconcileOutcome::Standalone) => return,
                 Err(error) => {
-                    // It may have been done all the same.
+                    // The change may have been applied despite the error.
                     has_announced = shared.local_member.is_none();
                     tracing::debug!("etcd's members stay as they are for now: {error:#}");
                     RETRY_INTERVAL
@@ -170,7 +170,7 @@ impl State {
 }
 
 impl StoreConnection {
-    /// Does one step.
+    /// Performs one reconcile step.
     async fn reconcile(
         &self,
         is_expected: impl Fn(&str) -> bool,
@@ -178,7 +178,7 @@ impl StoreConnection {
         voters: &watch::Sender<BTreeSet<String>>,
     ) -> Result<ReconcileOutcome> {
         let admitted = self.election.admitted().await?;
-        // The state is leaving this place.
+        // The state is being migrated away from this store.
         if !admitted.iter().any(|server| server.name == self.candidate.name) {
             return Ok(ReconcileOutcome::Wait);
         }
@@ -198,7 +198,7 @@ impl StoreConnection {
         Ok(ReconcileOutcome::Standalone)
     }
 
-    /// Does one step with etcd's members, if one is needed.
+    /// Applies one etcd membership change if needed, and returns whether it did.
     async fn change_members(
         &self,
         admitted: &[Candidate],
@@ -227,7 +227,7 @@ impl StoreConnection {
             Step::Promote(id) => members.promote(*id).await?,
             Step::Remove(id) => members.remove(*id).await?,
         }
-        // Not before: who has not caught up yet is refused a vote, and asked again soon.
+        // Log only on success: promotion fails until the learner has caught up, and is retried often.
         tracing::info!("etcd's members: {step:?}");
         Ok(true)
     }
@@ -242,8 +242,8 @@ mod tests {
         Member { id, name: name.to_owned(), peer_urls, client_urls: Vec::new(), is_learner }
     }
 
-    /// Carries out what is planned until nothing is, and tells how the members were after each step: voters are written
-    /// large. A removed member wishes to come back; a new one starts at once.
+    /// Applies steps until none remain, and returns the members after each, with voters in upper case. Removed members
+    /// request to rejoin, and new members start immediately.
     fn simulate(members: &mut Vec<Member>, servers: &[&str]) -> String {
         let mut history = Vec::new();
         loop {
@@ -303,7 +303,7 @@ mod tests {
         let servers =
             [server("a", "a"), server("b", "new"), Server { wants_to_join: true, ..server("c", "c") }];
         assert_eq!(next_step(&members, &servers, "a"), None);
-        // It was removed before it ever came.
+        // The server was removed before its member started.
         assert_eq!(next_step(&members, &servers[..1], "a"), Some(Step::Remove(2)));
     }
 }

@@ -1,8 +1,8 @@
-//! `DIR/store.json`: where the state is, and what is to be removed from elsewhere.
+//! `DIR/store.json`: the location of the state, and the leftovers to remove elsewhere.
 //!
-//! A move changes it in one step when everything has arrived. What a move that was cut short has left at its goal is a
-//! remnant, and so is afterwards what it leaves where it came from. Each has a name of its own, which an etcd knows: so
-//! the state is never taken for a remnant, by whichever addresses that etcd is called.
+//! A migration updates the file atomically once the copy is complete. A remnant is the target of an interrupted
+//! migration, or the source of a completed one. Each store has a unique name that is also recorded in etcd, so the live
+//! state is never mistaken for a remnant, whatever addresses that etcd has.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -17,47 +17,47 @@ use super::managed_etcd;
 use crate::files;
 use crate::instance::Instance;
 
-/// See the module.
+/// The contents of `DIR/store.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoreRecord {
     #[serde(flatten)]
     pub(super) state: StoreConfig,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) remnants: Vec<StoreConfig>,
-    /// Only where other servers use the state, too.
+    /// Set only if other servers share the state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) shared: Option<EtcdMembership>,
 }
 
-/// What one of several servers knows of an etcd that they run themselves. For one of somebody else's it is empty.
+/// This server's view of the managed etcd's membership. Empty for an external etcd.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct EtcdMembership {
-    /// The member to which the data in `DIR/etcd` belongs, as etcd calls it.
+    /// The ID of the etcd member that owns the data in `DIR/etcd`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) member: Option<u64>,
-    /// Where clients reach the members of the others.
+    /// The client URLs of the other members.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(rename = "others")]
     pub(super) other_endpoints: Vec<String>,
 }
 
-/// A state, or a part of one, somewhere.
+/// The name and location of a complete or partial copy of the state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoreConfig {
-    /// Its name, which says to an etcd whose it is.
+    /// The unique name that identifies the owner of the data in etcd.
     pub(super) name: String,
     #[serde(flatten)]
     pub(super) location: StoreLocation,
 }
 
 impl StoreConfig {
-    /// One that is not there yet.
+    /// Returns the configuration of a new store, with a random name.
     pub(super) fn new(location: StoreLocation) -> Self {
         Self { name: format!("{:032x}", rand::random::<u128>()), location }
     }
 }
 
-/// A spot as it stands in the file.
+/// The serialized form of a store location.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct SerializedLocation {
@@ -92,7 +92,7 @@ impl<'de> Deserialize<'de> for StoreLocation {
 }
 
 impl StoreRecord {
-    /// What the file says; `None` when there is none.
+    /// Reads the record. Returns `None` if the file does not exist.
     pub(super) fn read(instance: &Instance) -> Result<Option<Self>> {
         let path = instance.store_record();
         let text = match std::fs::read(&path) {
@@ -110,7 +110,7 @@ impl StoreRecord {
         files::replace(&instance.store_record(), &(serde_json::to_string_pretty(self)? + "\n"), 0o600)
     }
 
-    /// Changes what the file says now: others of this process may have written meanwhile.
+    /// Reads, modifies and writes the record under a lock, since other tasks may also update it.
     pub(super) fn update(instance: &Instance, change: impl FnOnce(&mut Self)) -> Result<()> {
         static LOCK: Mutex<()> = Mutex::new(());
         let _guard = LOCK.lock().unwrap_or_else(PoisonError::into_inner);
@@ -119,17 +119,17 @@ impl StoreRecord {
         record.write(instance)
     }
 
-    /// Of a start that has failed, nothing stays.
+    /// Deletes the record, for example after a failed first start.
     pub(super) fn delete(instance: &Instance) {
         let _ = std::fs::remove_file(instance.store_record());
     }
 }
 
-/// Removes what moves have left where the state is not. Nobody may be moving it.
+/// Removes the leftovers of migrations. No migration may be in progress.
 pub(super) async fn remove_remnants(instance: &Instance) -> Result<()> {
     let Some(record) = StoreRecord::read(instance)? else { return Ok(()) };
     for remnant in &record.remnants {
-        // There is one file, and one etcd of our own: where the state is there, it has taken the remnant's place.
+        // There is only one store file and one managed etcd. If the state uses it, the remnant has been overwritten.
         let is_replaced = !remnant.location.backend.is_external()
             && remnant.location.backend == record.state.location.backend;
         if !is_replaced {
@@ -140,7 +140,7 @@ pub(super) async fn remove_remnants(instance: &Instance) -> Result<()> {
     Ok(())
 }
 
-/// Removes what there is of a state.
+/// Deletes the data of a store.
 pub(super) async fn remove(instance: &Instance, config: &StoreConfig) -> Result<()> {
     match config.location.backend {
         Backend::Embedded => instance.remove_state(),
@@ -148,7 +148,7 @@ pub(super) async fn remove(instance: &Instance, config: &StoreConfig) -> Result<
         Backend::Etcd(_) => {
             let (_, options) = super::prepare_etcd(instance, config)?;
             match Etcd::remove(&options).await {
-                // Another one has taken its place.
+                // Another state now uses that location.
                 Ok(()) | Err(OpenEtcdError::InUse { .. }) => Ok(()),
                 Err(error) => Err(error.into()),
             }

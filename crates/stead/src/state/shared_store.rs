@@ -1,7 +1,7 @@
-//! A state that several servers share: reached by all of them, and opened by the one that leads.
+//! A state that several servers share. All connect to it, and the leader opens it.
 //!
-//! What is here lives as long as the process, through all changes of who leads and of where the state is
-//! ([`tracker`](super::tracker)): the election, and this server's member of an etcd that the servers run themselves.
+//! The election and this server's member of the managed etcd live as long as the process, across leader changes and
+//! migrations ([`tracker`](super::tracker)).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,28 +19,28 @@ use super::tracker::StoreTracker;
 use super::{OpenStore, State, options};
 use crate::instance::Instance;
 
-/// How long before somebody looks again.
+/// The interval between polls of the member list.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// See the module. Dropped, it ends in the background.
+/// This server's handle to the shared state. Dropping it shuts it down in the background.
 pub(crate) struct SharedStore {
     tracker: Arc<StoreTracker>,
     tracker_task: JoinHandle<()>,
 }
 
-/// A place of the state, and what this server has there.
+/// This server's connection to one store, with its election and etcd member.
 pub(super) struct StoreConnection {
     pub(super) instance: Instance,
     pub(super) candidate: Candidate,
     pub(super) config: StoreConfig,
     pub(super) options: EtcdOptions,
     pub(super) election: Arc<Election>,
-    /// Only where the servers run etcd themselves.
+    /// Set only for a managed etcd.
     pub(super) local_member: Option<LocalMember>,
 }
 
 impl StoreConnection {
-    /// Reaches a state. A member of the servers' own etcd begins as `mode` says.
+    /// Connects to a store. For a managed etcd, starts the local member according to `mode`.
     pub(super) async fn connect(
         instance: &Instance,
         candidate: &Candidate,
@@ -71,7 +71,7 @@ impl StoreConnection {
         })
     }
 
-    /// Looks after this server's member from now on, if it has one.
+    /// Starts reconciling this server's etcd member, if it has one.
     pub(super) fn start_member_reconciler(&self) -> Result<()> {
         if let Some(local_member) = &self.local_member {
             local_member.start_reconciler(Arc::clone(&self.election), Members::new(&self.options)?);
@@ -81,8 +81,8 @@ impl StoreConnection {
 }
 
 impl SharedStore {
-    /// Reaches the state of this data directory as one of several servers. The first of them admits itself. `None`
-    /// where the state is a file: that is this machine's alone.
+    /// Connects to the instance's state as one of several servers. The first server admits itself. Returns `None` for
+    /// the embedded store, which cannot be shared.
     pub(crate) async fn connect(instance: &Instance, candidate: Candidate) -> Result<Option<Self>> {
         let record = StoreRecord::read(instance)?.unwrap_or_default();
         if record.state.location.backend == Backend::Embedded {
@@ -96,7 +96,7 @@ impl SharedStore {
         )
         .await?;
         if record.shared.is_none() {
-            // Others may be there if this data directory is an old copy.
+            // Other servers may already exist if this data directory is an old copy.
             if connection.election.admitted().await?.is_empty() {
                 connection.election.admit(&candidate).await?;
             }
@@ -112,18 +112,18 @@ impl SharedStore {
         Ok(Some(Self { tracker, tracker_task }))
     }
 
-    /// Who leads; `None` while nobody does, as far as this server knows.
+    /// Watches the leader, which is `None` while this server knows of none.
     pub(crate) fn leader(&self) -> watch::Receiver<Option<Candidate>> {
         self.tracker.leader()
     }
 
-    /// Ends this server's etcd, if it has one, and waits for that. The state is closed.
+    /// Stops this server's etcd, if any, and waits for it to exit. The state must be closed.
     pub(crate) async fn stop(&self) {
         self.tracker_task.abort();
         self.tracker.stop().await;
     }
 
-    /// Whether this server fails to do its part in an etcd that the servers run, so that no other one may be stopped.
+    /// Returns whether this server's voting etcd member is unhealthy, in which case no other server may be stopped.
     pub(crate) async fn is_behind(&self) -> Result<bool> {
         let (connection, moved) = self.tracker.watch_active();
         let Some(local_member) = &connection.local_member else { return Ok(false) };
@@ -133,13 +133,12 @@ impl SharedStore {
         }
     }
 
-    /// What moves with the state.
+    /// Returns the tracker that follows the state across migrations.
     pub(crate) fn tracker(&self) -> &Arc<StoreTracker> {
         &self.tracker
     }
 
-    /// Waits until the others, who have removed this server, need nothing of it any more: it may have had the only vote
-    /// of an etcd that the servers run.
+    /// Waits until this removed server has left the managed etcd. It may have been the only voter.
     pub(crate) async fn wait_until_released(&self) -> Result<()> {
         let connection = self.tracker.active();
         if connection.local_member.is_none() {
@@ -156,7 +155,7 @@ impl SharedStore {
         }
     }
 
-    /// Waits until this server leads, and opens the state.
+    /// Waits until this server is the leader, and opens the state.
     pub(crate) async fn lead(&self) -> Result<Arc<State>> {
         loop {
             let (connection, changed) = self.tracker.watch_active();
@@ -208,8 +207,8 @@ impl Drop for SharedStore {
     }
 }
 
-/// Whether other servers go on with a state that lives outside this machine. One that the servers keep themselves is
-/// not asked: nothing of it is elsewhere.
+/// Returns whether other servers still use an external etcd. Returns true for other backends, which have nothing
+/// external to remove.
 pub(super) async fn has_other_servers(instance: &Instance, config: &StoreConfig) -> Result<bool> {
     let Backend::Etcd(endpoints) = &config.location.backend else { return Ok(true) };
     let candidate = Candidate { name: String::new(), address: String::new() };

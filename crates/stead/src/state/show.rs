@@ -1,4 +1,4 @@
-//! `stead store show`: where the state is, and which of several servers leads.
+//! `stead store show`: prints the location of the state and the current leader.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use super::record::StoreRecord;
 use crate::instance::Instance;
 use crate::join;
 
-/// How long the servers may take to say who leads.
+/// The timeout for querying the leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Prints it.
+/// Prints the location of the state and, with several servers, the leader.
 pub(super) fn show(instance: &Instance) -> Result<()> {
     if instance.has_joined() {
         say!("the state is with the servers: this machine only runs pods");
@@ -34,14 +34,14 @@ pub(super) fn show(instance: &Instance) -> Result<()> {
     });
     match result {
         Ok(Some(servers)) => say!("{}", describe_servers(&servers)),
-        // One that was alone when the others were asked.
+        // The cluster had only one server at the time of the query.
         Ok(None) => {}
         Err(error) => say!("which server leads is not known: {error:#}"),
     }
     Ok(())
 }
 
-/// A place in words.
+/// Describes a storage backend for the user.
 pub(super) fn describe_backend(backend: &Backend, instance: &Instance) -> String {
     match backend {
         Backend::Embedded => format!("the state is in {}", instance.state().display()),
@@ -52,7 +52,7 @@ pub(super) fn describe_backend(backend: &Backend, instance: &Instance) -> String
     }
 }
 
-/// The servers as any of them knows them.
+/// Lists the servers through any reachable one.
 async fn servers(instance: &Instance) -> Result<Option<Servers>> {
     let client = join::local_first_client(instance).await?;
     let nodes: List<Node> =

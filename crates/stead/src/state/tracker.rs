@@ -1,9 +1,9 @@
-//! Where the state is that several servers share, which may change while they run ([`State::relocate_all`]).
+//! Tracks the location of a shared state, which may be migrated while the servers run ([`State::relocate_all`]).
 //!
-//! The leader fills the new place, and then leaves a note in the old one: from that moment on nobody leads there, and
-//! the new place counts. The note says how the new place is reached, encrypted with the key that all servers have. So
-//! whoever reads it goes there, also when the leader is lost in that moment. The leader goes on in the new place
-//! without a break: writes that waited succeed there. A server that was away asks the others ([`StoreTracker::adopt`]).
+//! The leader fills the new store, then writes a redirect to the old one. From then on the old store has no leader, and
+//! the new one is authoritative. The redirect holds the new connection details, encrypted with the key that all servers
+//! share, so they follow it even if the leader fails at that moment. The leader continues without interruption, and
+//! blocked writes succeed in the new store. A server that was down queries the others ([`StoreTracker::adopt`]).
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError};
@@ -24,40 +24,40 @@ use super::show::describe_backend;
 use super::{OpenStore, State};
 use crate::instance::Instance;
 
-/// What the note is encrypted for.
+/// The storage key that the redirect's encryption is bound to.
 const REDIRECT_KEY: &str = "/election/moved";
-/// How long the others may take to come to the new place before the old one is given up: who is later asks them.
+/// The time that other servers have to switch before the old store is removed. Later ones query their peers.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long whoever has asked for a move waits for that at most.
+/// The maximum time that the response to a migration request waits for the other servers.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the leader of the old place counts until the new place tells of one.
+/// The time that the old store's leader stays valid while the new store reports none.
 const LEADER_GRACE_PERIOD: Duration = Duration::from_secs(3);
-/// How long to wait after a failure.
+/// The delay after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// Tracks the active store and its leader across migrations.
 pub(crate) struct StoreTracker {
     connection: watch::Sender<Arc<StoreConnection>>,
     leader: watch::Sender<Option<Candidate>>,
-    /// Which servers have a vote in an etcd that they run, as the leader knows it.
+    /// The voting servers of the managed etcd, as known to the leader.
     pub(super) voters: watch::Sender<BTreeSet<String>>,
-    /// Whether the others have been asked where the state is, if somebody does that.
+    /// Whether any pending query to the other servers for the state's location has finished.
     has_queried_peers: watch::Sender<bool>,
-    /// Held while the state moves, and until its former place is given up.
+    /// Held during a migration, until the previous store is removed.
     migration_lock: Arc<Mutex<()>>,
     cleanup_tasks: std::sync::Mutex<JoinSet<()>>,
 }
 
-/// What is still needed of a former place until the others have left it, too.
+/// The resources of the previous store, kept until the other servers have left it.
 struct PreviousStore {
     connection: Arc<StoreConnection>,
-    /// The others go on asking the one that leads there.
+    /// The old leadership term. Servers that have not switched still send requests to that leader.
     term: Option<Term>,
     migration_lock: OwnedMutexGuard<()>,
 }
 
-/// Where somebody wants the state, with what is in the files for TLS.
+/// The target of a migration, with the contents of its TLS files.
 #[derive(serde::Serialize, serde::Deserialize)]
 pub(crate) struct MigrationTarget {
     #[serde(rename = "spot")]
@@ -66,7 +66,7 @@ pub(crate) struct MigrationTarget {
 }
 
 impl MigrationTarget {
-    /// Reads the files, which are on this machine.
+    /// Reads the target's TLS files from this host.
     pub(super) fn read(location: StoreLocation) -> Result<Self> {
         Ok(Self { files: TlsContents::read(&location.tls)?, location })
     }
@@ -84,12 +84,12 @@ impl StoreTracker {
         }
     }
 
-    /// The place that counts now.
+    /// Returns the connection to the active store.
     pub(super) fn active(&self) -> Arc<StoreConnection> {
         Arc::clone(&self.connection.borrow())
     }
 
-    /// The same, and what resolves when it is another one.
+    /// Returns the active connection and a future that completes when it changes.
     pub(super) fn watch_active(&self) -> (Arc<StoreConnection>, impl Future<Output = ()> + Send + use<>) {
         let mut changes = self.connection.subscribe();
         let connection = Arc::clone(&changes.borrow_and_update());
@@ -100,18 +100,18 @@ impl StoreTracker {
         })
     }
 
-    /// Who leads; `None` while nobody does, as far as this server knows.
+    /// Watches the leader, which is `None` while this server knows of none.
     pub(crate) fn leader(&self) -> watch::Receiver<Option<Candidate>> {
         self.leader.subscribe()
     }
 
-    /// Says whether the others have been asked where the state is since nobody leads.
+    /// Records whether the other servers have been queried for the state's location since the leader was lost.
     pub(crate) fn set_queried_peers(&self, has_queried: bool) {
         self.has_queried_peers.send_replace(has_queried);
     }
 
-    /// Whether the state is elsewhere than this server thought, which is no server there: it may have moved while this
-    /// one was away. Waits until the others have been asked.
+    /// Returns whether the state has moved away from `expected`, where this server is not admitted. That can happen
+    /// while it is down. Waits until the other servers have been queried.
     pub(super) async fn has_moved(&self, expected: &Arc<StoreConnection>) -> bool {
         let (connection, changed) = self.watch_active();
         if !Arc::ptr_eq(&connection, expected) {
@@ -125,7 +125,7 @@ impl StoreTracker {
         }
     }
 
-    /// Follows who leads and where the state is, for ever.
+    /// Tracks the leader and the state's location. Never returns.
     pub(super) async fn follow(self: Arc<Self>) {
         tokio::join!(self.publish_leader(), self.follow_redirects(), self.clean_up());
     }
@@ -154,7 +154,7 @@ impl StoreTracker {
         }
     }
 
-    /// Goes where the leader has gone with the state.
+    /// Follows the redirects that the leader writes when it migrates the state.
     async fn follow_redirects(self: &Arc<Self>) {
         loop {
             let (connection, changed) = self.watch_active();
@@ -178,7 +178,7 @@ impl StoreTracker {
         self.adopt(&serde_json::from_slice(&decrypted)?).await
     }
 
-    /// Removes what moves have left that were cut short, once it is sure that the state is where this server thinks.
+    /// Removes the leftovers of interrupted migrations, once a leader confirms that this store is the active one.
     async fn clean_up(&self) {
         let mut leader = self.leader();
         let _ = leader.wait_for(Option::is_some).await;
@@ -193,10 +193,11 @@ impl StoreTracker {
         }
     }
 
-    /// Goes on where the others say that the state is.
+    /// Switches to the store that the other servers report.
     ///
     /// # Errors
-    /// When that cannot be reached; then this server stays where it is.
+    ///
+    /// Fails if that store is unreachable. This server then keeps its current one.
     pub(crate) async fn adopt(self: &Arc<Self>, info: &StoreJoinInfo) -> Result<()> {
         let guard = Arc::clone(&self.migration_lock).lock_owned().await;
         let previous = self.active();
@@ -205,7 +206,7 @@ impl StoreTracker {
             return Ok(());
         }
         let record = StoreRecord::read(instance)?.unwrap_or_default();
-        // This server has begun the move itself, and has ended since.
+        // This server started the migration itself and has restarted since.
         let is_initiator = record.remnants.iter().any(|remnant| remnant.name == name);
         let (config, shared) = info.save(instance)?;
         let mode = if is_initiator { StartMode::First } else { StartMode::Known(shared.clone()) };
@@ -215,7 +216,7 @@ impl StoreTracker {
             "the state has moved: {}",
             describe_backend(&connection.config.location.backend, instance)
         );
-        // What is outside this machine, the one removes who has taken the state away from there.
+        // An external store is cleaned up by the server that ran the migration.
         let remnant = Some(previous.config.clone()).filter(|config| !config.location.backend.is_external());
         self.switch(
             (connection, shared),
@@ -225,7 +226,7 @@ impl StoreTracker {
         )
     }
 
-    /// From now on the state is there. The former place is given up when so many servers have come.
+    /// Makes the new store active. The previous one is removed once `servers` servers have switched.
     fn switch(
         self: &Arc<Self>,
         (connection, shared): (StoreConnection, EtcdMembership),
@@ -246,7 +247,7 @@ impl StoreTracker {
         })?;
         connection.start_member_reconciler()?;
         let connection = Arc::new(connection);
-        // The first member has the only vote until others have copied all.
+        // The first member is the only voter until the others have caught up.
         let is_first = connection
             .local_member
             .as_ref()
@@ -258,7 +259,7 @@ impl StoreTracker {
         Ok(())
     }
 
-    /// Ends this server's etcd, and waits for that.
+    /// Stops this server's etcd and waits for it to exit.
     pub(super) async fn stop(&self) {
         self.abort_cleanup();
         if let Some(local_member) = &self.active().local_member {
@@ -266,13 +267,13 @@ impl StoreTracker {
         }
     }
 
-    /// Waits for nobody any more who has not left a former place: the next start removes it.
+    /// Stops waiting for servers to leave previous stores. The next start removes those stores.
     pub(super) fn abort_cleanup(&self) {
         self.cleanup_tasks.lock().unwrap_or_else(PoisonError::into_inner).abort_all();
     }
 }
 
-/// Waits until so many servers have come to a new place, or for so long.
+/// Waits until `servers` servers have switched to the new store, or until the timeout.
 async fn wait_for_others(connection: &StoreConnection, servers: usize, max_wait: Duration) {
     let deadline = Instant::now() + max_wait;
     while !connection.election.admitted().await.is_ok_and(|admitted| admitted.len() >= servers)
@@ -282,7 +283,7 @@ async fn wait_for_others(connection: &StoreConnection, servers: usize, max_wait:
     }
 }
 
-/// Waits until the others have left a former place, and removes what is there.
+/// Waits for the other servers to leave the previous store, then removes it.
 async fn retire_previous(previous: PreviousStore, connection: Arc<StoreConnection>, servers: usize) {
     wait_for_others(&connection, servers, FOLLOW_TIMEOUT).await;
     let PreviousStore { connection: old, term, migration_lock: guard } = previous;
@@ -299,17 +300,18 @@ async fn retire_previous(previous: PreviousStore, connection: Arc<StoreConnectio
 }
 
 impl State {
-    /// What another server has to know that was away while the state moved.
+    /// Returns the store configuration for a server that was down during a migration.
     pub(crate) async fn current_location(&self) -> Result<StoreJoinInfo> {
         let tracker = self.shared.as_ref().context("this server uses the state alone")?;
         let connection = tracker.active();
         StoreJoinInfo::build(&connection, &connection.election.admitted().await?)
     }
 
-    /// Brings the state that several servers share to another place, where all go on. Answers in words.
+    /// Migrates the shared state and switches all servers to the new store. Returns a message for the user.
     ///
     /// # Errors
-    /// One sentence; the state stays where it is, unless that says something else.
+    ///
+    /// The state has not moved unless the error states otherwise.
     pub(crate) async fn relocate_all(self: &Arc<Self>, target: MigrationTarget) -> Result<String> {
         let tracker = self.shared.as_ref().context("this server uses the state alone")?;
         let guard = Arc::clone(&tracker.migration_lock).lock_owned().await;
@@ -320,7 +322,7 @@ impl State {
         let description = describe_backend(&target.location.backend, instance);
         let mut config = StoreConfig::new(target.location);
         config.location.tls = target.files.save(instance, &config.name)?;
-        // Should this be cut short.
+        // Record the target for cleanup in case the migration is interrupted.
         StoreRecord::update(instance, |record| record.remnants.push(config.clone()))?;
         let (mut next, mut is_committed, mut servers) = (None, false, 0);
         let moved = self.store.relocate(async |from: Arc<dyn Store>| {
@@ -340,7 +342,7 @@ impl State {
             let keys = Keys::load(&instance.encryption_keys())?.context("there are no keys")?;
             let redirect = keys.wrap(REDIRECT_KEY, &serde_json::to_vec(&info)?)?;
             old.election.redirect(term, &redirect).await?;
-            // From here on the new place counts.
+            // This is the commit point of the migration.
             is_committed = true;
             let store = Arc::new(Etcd::open_for(&connection.options, &next_term).await?);
             previous.close();
@@ -373,13 +375,13 @@ impl State {
             previous,
         )?;
         drop(opened);
-        // Those that run come at once. Whoever looks at any of them then sees where the state is.
+        // Running servers switch immediately. Wait for them, so that all report the new location.
         wait_for_others(&tracker.active(), servers, RESPONSE_TIMEOUT).await;
         Ok(description.replacen("is in", "is now in", 1))
     }
 }
 
-/// Refuses what several servers cannot use.
+/// Rejects a target that several servers cannot share.
 async fn validate_target(old: &StoreConnection, target: &MigrationTarget) -> Result<()> {
     let instance = &old.instance;
     match &target.location.backend {

@@ -1,4 +1,4 @@
-//! Lets other servers in: by the one that leads, and by one that was alone so far.
+//! Admits new servers, either on the leader or on a server that was standalone until now.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
@@ -17,15 +17,16 @@ use crate::join::{self, ServerJoinRequest, ServerJoinResponse};
 use crate::settings::Settings;
 use crate::state::{self, State};
 
-/// What a server asks below `/servers/` that was away: where the state is.
+/// The endpoint under `/servers/` where a server that was down queries the state's location.
 pub(super) const STORE_LOCATION: &str = "whereabouts";
-/// After how many seconds to ask again when this server is not ready for others yet.
+/// The retry delay in seconds while this server is not yet ready for others.
 const RETRY_AFTER_SECONDS: u64 = 1;
 
-/// A server that is alone: it becomes one of several when the first other one asks, which is told to ask again.
+/// Admission on a standalone server. The first join request makes it restart in multi-server mode, and the requester
+/// must retry.
 pub(super) struct StandaloneAdmission {
     instance: Instance,
-    /// Nothing where no node runs.
+    /// The node's name, or `None` without a node.
     node: Option<String>,
     listen: SocketAddr,
     restart_requested: Notify,
@@ -42,12 +43,12 @@ impl StandaloneAdmission {
         Arc::new(Self { instance: instance.clone(), node, listen, restart_requested: Notify::new() })
     }
 
-    /// Resolves when this server is to start again as one of several.
+    /// Completes when this server must restart in multi-server mode.
     pub(super) async fn restart_requested(&self) {
         self.restart_requested.notified().await;
     }
 
-    /// Machines that have joined know where this server is, if it was one of several before.
+    /// Updates this server's published address, which nodes still use if the cluster once had several servers.
     pub(super) async fn update_address(&self, api: &ApiServer) -> anyhow::Result<()> {
         let known = api.peers().await.map_err(|status| anyhow::anyhow!("{status}"))?;
         let (Some(known), Ok(address)) = (known.first(), advertise::advertise_address(self.listen)) else {
@@ -59,7 +60,7 @@ impl StandaloneAdmission {
         Ok(())
     }
 
-    /// Who it is for the others.
+    /// Returns this server's name and advertised address.
     fn local_server(&self) -> Result<Server, String> {
         if !state::is_shared(&self.instance).map_err(|error| format!("{error:#}"))? {
             return Err(format!(
@@ -91,10 +92,10 @@ impl Admission for StandaloneAdmission {
     }
 }
 
-/// Which servers there are, for who looks after their votes: a new one is known there before it is let in.
+/// The server list for the etcd membership reconciler. A new server is listed here before it is admitted.
 pub(super) struct Peers {
     names: watch::Sender<Vec<String>>,
-    /// Who looks later is heard later.
+    /// Serializes refreshes, so that an older list never overwrites a newer one.
     refresh_lock: Mutex<()>,
 }
 
@@ -104,7 +105,7 @@ impl Peers {
         peers.refresh(api).await.map(|_| peers)
     }
 
-    /// The servers as they are now.
+    /// Lists the current servers and publishes their names.
     pub(super) async fn refresh(&self, api: &ApiServer) -> Result<Vec<Server>, Status> {
         let _guard = self.refresh_lock.lock().await;
         let servers = api.peers().await?;
@@ -113,7 +114,7 @@ impl Peers {
         Ok(servers)
     }
 
-    /// Their nodes' names.
+    /// Watches the servers' node names.
     pub(super) fn names(&self) -> watch::Receiver<Vec<String>> {
         self.names.subscribe()
     }
@@ -124,7 +125,7 @@ pub(super) struct Leader {
     pub(super) instance: Instance,
     pub(super) peers: Arc<Peers>,
     pub(super) keys: Arc<KeyCoordinator>,
-    /// The API has this, and ends before the state.
+    /// Weak, because the API server owns this struct and stops before the state.
     pub(super) state: Weak<State>,
 }
 

@@ -1,10 +1,10 @@
-//! Where other machines reach this one.
+//! Determines the address at which other nodes reach this host.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use anyhow::{Context, Result};
 
-/// Where others reach a server that listens at this address; `None` when only this machine does.
+/// Returns the IP at which other nodes reach a server that listens at `address`, or `None` if they cannot.
 pub(super) fn advertise_ip(address: SocketAddr) -> Option<Ipv4Addr> {
     match address.ip() {
         ip if ip.is_loopback() => None,
@@ -14,10 +14,11 @@ pub(super) fn advertise_ip(address: SocketAddr) -> Option<Ipv4Addr> {
     }
 }
 
-/// The same with the port.
+/// Returns the advertised IP and port.
 ///
 /// # Errors
-/// When only this machine does, with what to do.
+///
+/// Fails with advice if the server is reachable only locally.
 pub(super) fn advertise_address(address: SocketAddr) -> Result<SocketAddr> {
     let ip = advertise_ip(address).with_context(|| {
         format!(

@@ -1,4 +1,4 @@
-//! The API over a state that is open, and what it publishes of itself.
+//! Creates the API server on an open store, and publishes its endpoints.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -20,8 +20,8 @@ use crate::state::State;
 
 const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Makes the API, with the first objects and its housekeeping. It is asked for logs and commands of this process's node
-/// through `link`. The answer has what encrypts Secrets, too.
+/// Creates and bootstraps the API server, and starts its background tasks. Log and exec requests for the local node go
+/// through `link`. Also returns the store layer that encrypts Secrets.
 pub(super) async fn open(
     instance: &Instance,
     services: Ipv4Cidr,
@@ -50,11 +50,11 @@ pub(super) async fn open(
     Ok((api, encrypted))
 }
 
-/// Knows other API servers, and lets machines and people have certificates.
+/// Starts the API aggregator and the CSR signer.
 pub(super) fn start_aggregator_and_signer(api: &ApiServer, pki: &Arc<Pki>, components: &Components) {
     let (aggregator, certificates) = (api.clone(), Arc::clone(pki));
     components.server.spawn_until_stop(async move {
-        // Nobody waits for it, who uses no other API servers.
+        // Runs in the background, so that clusters without aggregated APIs do not wait for it.
         if let Err(status) = aggregator.publish_front_proxy(&certificates).await {
             tracing::warn!("other API servers will not know who asks them: {status}");
         }
@@ -64,7 +64,7 @@ pub(super) fn start_aggregator_and_signer(api: &ApiServer, pki: &Arc<Pki>, compo
     components.server.spawn_until_stop(async move { signer.sign_certificates(&certificates).await });
 }
 
-/// Where pods reach what they all need.
+/// The addresses at which pods reach the API and DNS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ClusterEndpoints {
     pub(super) api: Vec<Ipv4Addr>,
@@ -72,7 +72,7 @@ pub(super) struct ClusterEndpoints {
     pub(super) dns: Option<Ipv4Addr>,
 }
 
-/// Leads pods to the API and to DNS, and lets them trust the API.
+/// Publishes the API and DNS endpoints and the CA certificate for pods.
 pub(super) async fn publish(api: &ApiServer, pki: &Pki, endpoints: &ClusterEndpoints) -> Result<(), Status> {
     api.ensure_system_namespaces().await?;
     api.publish_ca(&pki.ca_pem()).await?;
@@ -86,7 +86,7 @@ pub(super) async fn publish(api: &ApiServer, pki: &Pki, endpoints: &ClusterEndpo
     Ok(())
 }
 
-/// An address at which a client on this machine finds a server that listens on `address`.
+/// Returns the address at which a local client reaches a server that listens on `address`.
 pub(super) fn local_address(address: SocketAddr) -> SocketAddr {
     let ip = match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
@@ -96,8 +96,8 @@ pub(super) fn local_address(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, address.port())
 }
 
-/// What clients may call the server by: the address that it listens on, or all of the machine's when it
-/// listens on all; and what pods call it.
+/// Returns the names for the serving certificate: the listen address (all host addresses for a wildcard), and the
+/// addresses that pods use.
 pub(super) fn server_names(pods: Ipv4Cidr, services: Ipv4Cidr, ip: IpAddr) -> Result<Vec<String>> {
     let mut names = vec![pods.gateway().to_string()];
     names.extend(registry::bootstrap::first_address(&services.to_string()));

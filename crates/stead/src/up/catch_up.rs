@@ -1,5 +1,6 @@
-//! Whether this server's member of etcd keeps up. While it does not, the others answer in its place: the server seems
-//! well, and the loss of another one would stop all writes. So its Node says it, and a start waits for it.
+//! Monitors whether this server's etcd member keeps up. If it lags, the other members serve its requests, so the server
+//! looks healthy although losing another would stop all writes. The lag is therefore recorded on the Node, and startup
+//! waits for it to clear.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,15 +16,15 @@ use tokio::time::{sleep, timeout};
 use super::{Components, warn_user};
 use crate::state::SharedStore;
 
-/// How long a start waits for this server's etcd, which the others can do without.
+/// The maximum time that startup waits for this server's etcd. The cluster works without it.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often one that keeps up is looked at.
+/// The interval between checks of a healthy member.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// How long to wait after a failure.
+/// The delay after a failed check.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Watches over this server's etcd from now on, and returns when it counts, or has had its time. Who upgrades stops the
-/// next server when this one is ready.
+/// Starts monitoring this server's etcd, and returns once it has caught up or on timeout. During a rolling upgrade, the
+/// next server is stopped as soon as this one is ready.
 pub(super) async fn start(
     shared_store: Arc<SharedStore>,
     (client, node): (Client, String),
@@ -55,14 +56,14 @@ async fn wait(mut is_behind: watch::Receiver<Option<bool>>, max_wait: Duration, 
     }
 }
 
-/// Keeps the Node's annotation true, for ever, and tells `status_tx` after it.
+/// Keeps the Node's annotation up to date, then sends each result to `status_tx`. Never returns.
 async fn monitor<F: Future<Output = Result<bool>>>(
     check: impl Fn() -> F,
     client: &Client,
     node: &str,
     status_tx: &watch::Sender<Option<bool>>,
 ) {
-    // An earlier start may have left one.
+    // An earlier run may have left an annotation.
     let mut annotated = None;
     loop {
         let is_behind = match check().await {
@@ -77,7 +78,7 @@ async fn monitor<F: Future<Output = Result<bool>>>(
             let patch = json!({"metadata": {"annotations": {ETCD_LAGGING: is_behind.then_some("true")}}});
             let sent =
                 client::send_json(client, Method::PATCH, &format!("/api/v1/nodes/{node}"), &patch).await;
-            // A start does not depend on it: somebody's webhook may refuse it.
+            // Startup must not depend on the patch, which a webhook may reject.
             let sent = sent.inspect_err(|error| tracing::debug!("node {node} is not annotated: {error}"));
             annotated = sent.is_ok().then_some(is_behind);
         }
@@ -86,7 +87,7 @@ async fn monitor<F: Future<Output = Result<bool>>>(
             (Some(true), false) => tracing::info!("this server's etcd has caught up with the others"),
             _ => {}
         }
-        // To find it behind has taken its time.
+        // A check that finds the member behind has already waited.
         if !is_behind {
             sleep(CHECK_INTERVAL).await;
         }
@@ -101,7 +102,7 @@ mod tests {
     use super::*;
     use crate::test_api::TestApi;
 
-    /// What a start tells whose etcd is found so at first, and so once that was told.
+    /// Returns the startup warnings if the status is `first` initially and `then` after the first warning.
     async fn warnings_for(first: Option<bool>, then: Option<bool>) -> Vec<String> {
         let ((status_tx, is_behind), mut warnings) = (watch::channel(first), Vec::new());
         let warn = |message: &str| {

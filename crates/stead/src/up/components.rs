@@ -1,4 +1,4 @@
-//! The parts that work through the API: controllers, the node, DNS.
+//! The components that are clients of the API: controllers, the node and DNS.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -27,17 +27,17 @@ use crate::node_link::NodeLink;
 use crate::settings::{EffectiveSettings, Settings};
 use crate::shutdown;
 
-/// The domain of services' names.
+/// The DNS domain of Services.
 const CLUSTER_DOMAIN: &str = "cluster.local";
-/// The most pods that a node takes (upstream's kubelet: 110).
+/// The maximum number of pods per node (110 in upstream's kubelet).
 const MAX_PODS: u32 = 250;
-/// The port that pods ask for names at.
+/// The port of the cluster DNS server.
 const DNS_PORT: u16 = 53;
 
-/// Tasks that are told to end together.
+/// Tasks that are cancelled together.
 #[derive(Default)]
 pub(super) struct TaskGroup {
-    /// Tells them.
+    /// Cancels the tasks.
     pub(super) stop: CancellationToken,
     tasks: TaskTracker,
 }
@@ -48,7 +48,7 @@ impl TaskGroup {
         self.tasks.spawn(task);
     }
 
-    /// Adds a task that would go on for ever, and may end anywhere.
+    /// Adds a cancellation-safe task, which is dropped when the group stops.
     pub(super) fn spawn_until_stop(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop.clone();
         self.spawn(async move {
@@ -56,7 +56,7 @@ impl TaskGroup {
         });
     }
 
-    /// Tells all tasks to end, and waits until they have.
+    /// Cancels all tasks and waits for them to finish.
     pub(super) async fn shutdown(&self) {
         self.stop.cancel();
         self.tasks.close();
@@ -64,8 +64,8 @@ impl TaskGroup {
     }
 }
 
-/// Starts controllers, and the node with DNS. The node is Ready when this returns. What can be refused
-/// because of the machine (ranges, ports) comes before the node is anybody's to see. The API listens at `address`.
+/// Starts the controllers, the node and DNS. The node is Ready when this returns. Steps that can fail because of the
+/// host (CIDRs, ports) run before the node registers. The API listens at `address`.
 pub(super) async fn start(
     effective: &EffectiveSettings,
     instance: &Instance,
@@ -95,19 +95,19 @@ pub(super) async fn start(
     } else {
         context.register_metrics(api, None, node_metrics);
     }
-    // After the node: nobody is to plan on what the API was told of pods before stead ended.
+    // Start after the node, so that controllers do not act on pod statuses from before the restart.
     context.start(node_name, group);
     Ok(())
 }
 
-/// Starts the controllers alone, for an API whose nodes are all machines that have joined.
+/// Starts only the controllers, for an API server whose nodes all run as joined nodes.
 pub(super) fn start_controllers_for(api: &ApiServer, host: String, components: &Components) {
     let context = ControllerContext::for_api(api, &components.clients);
     context.register_metrics(api, None, None);
     context.start(host, &components.clients);
 }
 
-/// What controllers work with.
+/// The dependencies of the controllers.
 struct ControllerContext {
     clients: Clients,
     informers: Arc<Informers>,
@@ -116,7 +116,7 @@ struct ControllerContext {
 }
 
 impl ControllerContext {
-    /// They ask this API without a connection, each part as its own user.
+    /// Creates in-process clients of `api`, with a separate user for each component.
     fn for_api(api: &ApiServer, group: &TaskGroup) -> Self {
         let handlers = api.clone();
         let clients =
@@ -148,8 +148,8 @@ impl ControllerContext {
     }
 }
 
-/// Starts the node with DNS on a machine whose API is elsewhere, or comes and goes: all parts ask that as the node,
-/// but for those that `clients` has others for. Pods need the port of an API here.
+/// Starts the node and DNS on a host whose API server is remote or only sometimes the leader. Components authenticate
+/// as the node unless `clients` gives them another identity. `api_port` is the local API port that pods must reach.
 pub(super) async fn start_member(
     (effective, pods): (&EffectiveSettings, Ipv4Cidr),
     instance: &Instance,
@@ -171,7 +171,8 @@ pub(super) async fn start_member(
     Ok((node, informers))
 }
 
-/// Opens the pods' network, if pods run here, and DNS's sockets: what can be refused because of the machine.
+/// Opens the pod network, if there is a node, and the DNS sockets. These steps can fail because of the host's
+/// configuration.
 async fn prepare(
     (effective, pods): (&EffectiveSettings, Ipv4Cidr),
     instance: &Instance,
@@ -180,14 +181,14 @@ async fn prepare(
 ) -> Result<Option<Dns>> {
     let settings = &effective.settings;
     if !settings.no_node {
-        // Set once: there is one start in a process.
+        // Set only once per start.
         let _ = components.network.set(open_network((effective, pods), instance, api_port)?);
     }
     let gateway = components.network.get().map(|network| SocketAddr::from((network.gateway(), DNS_PORT)));
     bind_dns(settings.dns_listen.into_iter().chain(gateway).collect(), gateway).await
 }
 
-/// The pods' network. Running pods keep their addresses, so their range must stay what it was.
+/// Opens the pod network. The pod CIDR cannot change while pods run, because they keep their addresses.
 fn open_network(
     (effective, pod_cidr): (&EffectiveSettings, Ipv4Cidr),
     instance: &Instance,
@@ -211,16 +212,16 @@ fn open_network(
     Ok(network)
 }
 
-/// What a node is among others.
+/// A node's name, address and role in the cluster.
 pub(super) struct NodeIdentity<'a> {
     pub(super) name: &'a str,
-    /// Where other machines reach it.
+    /// The address at which other nodes reach this one.
     pub(super) host_ip: Ipv4Addr,
-    /// Whether it writes where services are reached.
+    /// Whether this node publishes the addresses at which Services are reachable.
     pub(super) publishes_service_status: watch::Receiver<bool>,
 }
 
-/// Starts the node on the network that is open. It is Ready when this returns, and runs until the group ends.
+/// Starts the node on the open network. It is Ready when this returns, and runs until the group stops.
 async fn start_node(
     settings: &Settings,
     instance: &Instance,
@@ -270,8 +271,8 @@ async fn start_node(
     Ok(node)
 }
 
-/// Opens DNS's sockets, if there is anywhere to `listen`. `gateway` is the one address among these that the
-/// user did not choose.
+/// Opens the DNS sockets, unless `listen` is empty. `gateway` is the only one of these addresses that the user did not
+/// choose.
 async fn bind_dns(listen: Vec<SocketAddr>, gateway: Option<SocketAddr>) -> Result<Option<Dns>> {
     if listen.is_empty() {
         return Ok(None);
@@ -300,8 +301,8 @@ fn start_dns(dns: Dns, client: Client, group: &TaskGroup) {
     });
 }
 
-/// The node's name. Pods and volumes are bound to it, so it stays the one of the first start: the host's
-/// then, if none was asked for.
+/// Returns the node name. Pods and volumes are bound to it, so it is fixed at the first start, where it defaults to the
+/// hostname.
 pub(crate) fn node_name(requested: Option<&str>, instance: &Instance) -> Result<String> {
     let host = || nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
     let name = match (requested, instance.node_name()?) {

@@ -12,14 +12,14 @@ use super::{Up, apply_files};
 use crate::instance::Instance;
 use crate::settings::EffectiveSettings;
 
-/// How lines begin that the process in the background has to say before it is ready.
+/// The prefix of warnings that the background process prints before it is ready.
 pub(super) const WARNING_PREFIX: &str = "warning: ";
-/// The flag that the process in the background is given in place of `--detach`.
+/// The flag that replaces `--detach` for the background process.
 const IN_BACKGROUND: &str = "--in-background";
-/// How the sentence begins with which stead ends when it cannot go on (`main`).
+/// The prefix of the fatal error that `main` prints.
 const ERROR_PREFIX: &str = "stead: ";
 
-/// Starts stead again without `--detach`, and returns once it has said that it is ready and the manifests are applied.
+/// Re-runs stead without `--detach`, and returns once it is ready and the manifests are applied.
 pub(super) fn run(up: &Up, effective: &EffectiveSettings, instance: &Instance) -> Result<()> {
     let log_path = instance.log();
     let log = File::options()
@@ -60,7 +60,7 @@ pub(super) fn run(up: &Up, effective: &EffectiveSettings, instance: &Instance) -
     let status = child.wait().context("waiting for the background process")?;
     match last_error(&log_path, start) {
         Some(message) => {
-            // Where nothing has been kept yet, it was all that there is to tell.
+            // In an unused data directory, the log holds nothing useful beyond this error.
             if !instance.has_state() && !instance.has_joined() {
                 let _ = std::fs::remove_file(&log_path);
             }
@@ -70,13 +70,13 @@ pub(super) fn run(up: &Up, effective: &EffectiveSettings, instance: &Instance) -
     }
 }
 
-/// Leaves the terminal: its interrupts and its end are not meant for a stead in the background.
+/// Starts a new session, so that the terminal's interrupts and hangup do not reach the background process.
 pub(super) fn detach_terminal() -> Result<()> {
     nix::unistd::setsid().context("cannot leave the terminal")?;
     Ok(())
 }
 
-/// The sentence that stead has ended with, in what was written to its log since `start`.
+/// Returns the last fatal error in the log after offset `start`.
 fn last_error(path: &Path, start: u64) -> Option<String> {
     let mut file = File::open(path).ok()?;
     // A shorter log has been rotated.

@@ -1,8 +1,8 @@
-//! The keys that encrypt Secrets, on several servers: all of them have a new key before anything is written with it.
+//! Rotates the Secret encryption key across several servers. All servers receive a new key before it is used.
 //!
-//! Whoever leads has the keys that open everything. The others ask it for these, say which they have ([`follow`]), and
-//! are answered as soon as there are others. So the leader knows when a change of the key may go on ([`next_step`]).
-//! What is done by then is in the files and in the store: whoever leads next takes it up from there.
+//! The leader has all keys. The others report which keys they have ([`follow`]) in a long poll that returns when the
+//! leader's keys differ. So the leader knows when a rotation may advance ([`next_step`]). Progress is persisted in the
+//! key files and the store, so the next leader can resume it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,18 +21,18 @@ use tokio_util::sync::CancellationToken;
 
 use crate::instance::Instance;
 
-/// What other servers ask, below `/servers/`, and what whoever wants the key changed does.
+/// The endpoints under `/servers/` for key distribution and for rotation requests.
 pub(super) const KEYS: &str = "keys";
 pub(crate) const ROTATION: &str = "rotation";
 
-/// How long a server waits for an answer when nothing changes.
+/// The time that a key request is held open if nothing changes.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long somebody waits who wants the key changed, before being told how far that is.
+/// The time that a rotation request waits before it returns the progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
-/// How long to wait after a failure.
+/// The delay after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a server says of itself.
+/// A server's report of its keys.
 #[derive(Serialize, Deserialize)]
 struct KeyReport {
     name: String,
@@ -41,22 +41,22 @@ struct KeyReport {
     key_names: Vec<String>,
 }
 
-/// How far a change of the key is, for who wants it.
+/// The progress of a key rotation.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Progress {
     /// The new key's name.
     pub(crate) key: String,
     pub(crate) is_done: bool,
-    /// Servers that do not have it yet.
+    /// The servers that do not have the new key yet.
     #[serde(rename = "waitsFor")]
     pub(crate) pending_servers: Vec<String>,
 }
 
-/// What to do next.
+/// The next step of a rotation.
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
-    /// Nothing is under way.
+    /// No rotation is in progress.
     Idle,
     /// These servers lack a key.
     WaitFor(Vec<String>),
@@ -78,18 +78,18 @@ fn next_step(rotation: &Rotation, others: &[String], reported: &BTreeMap<String,
     if lacking.is_empty() { Step::Activate } else { Step::WaitFor(lacking) }
 }
 
-/// The leader's part.
+/// The leader's side of key distribution and rotation.
 pub(super) struct KeyCoordinator {
     server_name: String,
     store: Arc<Encrypted>,
     servers: watch::Receiver<Vec<String>>,
-    /// What the others have on their disks.
+    /// The keys that each server has reported on its disk.
     reported_keys: watch::Sender<BTreeMap<String, Vec<String>>>,
     stop: CancellationToken,
 }
 
 impl KeyCoordinator {
-    /// For the server `server_name`, which leads until `stop`; `servers` has all.
+    /// Creates the coordinator for `server_name`, which is the leader until `stop`. `servers` lists all servers.
     pub(super) fn new(
         server_name: &str,
         store: Arc<Encrypted>,
@@ -111,7 +111,7 @@ impl KeyCoordinator {
         next_step(&self.store.rotation(), &others, &self.reported_keys.borrow())
     }
 
-    /// Takes a change of the key from step to step, for ever.
+    /// Advances key rotations step by step. Never returns.
     pub(super) async fn run(&self) {
         let (mut servers, mut reported) = (self.servers.clone(), self.reported_keys.subscribe());
         let mut keys = self.store.key_changes();
@@ -141,7 +141,7 @@ impl KeyCoordinator {
         }
     }
 
-    /// Answers a server that says which keys it has, when it should have others.
+    /// Records a server's report, and responds with the leader's keys as soon as they differ.
     pub(super) async fn handle_report(&self, request: Value) -> Result<Value, Status> {
         let KeyReport { name, key_names: reported } =
             serde_json::from_value(request).map_err(|error| Status::bad_request(error.to_string()))?;
@@ -161,8 +161,8 @@ impl KeyCoordinator {
         Ok(json!({"keys": is_outdated.then(|| self.store.keys())}))
     }
 
-    /// Begins to change the key, unless that is under way, and says how far it is. Who asks again names the new key: it
-    /// may have been lost with a leader before anybody else had it.
+    /// Starts a rotation unless one is in progress, and returns its progress. Repeated requests include the new key's
+    /// name, because it may have been lost with a leader before it was distributed.
     pub(super) async fn rotate(&self, request: Value) -> Result<Value, Status> {
         let request = request["key"].as_str().map(str::to_owned);
         if !request.is_some_and(|key| self.store.rotation().keys.contains(&key)) {
@@ -181,7 +181,7 @@ impl KeyCoordinator {
     }
 }
 
-/// Has this server hold the keys that the leader has, for ever.
+/// Keeps this server's keys in sync with the leader's. Never returns.
 pub(super) async fn follow(instance: Instance, name: String, client: Client) {
     loop {
         if let Err(error) = follow_once(&instance, &name, &client).await {
@@ -216,7 +216,7 @@ mod tests {
         };
         assert_eq!(step("old", "old", &[]), Step::Idle);
         assert_eq!(step("new old", "old", &[("b", "old")]), Step::WaitFor(names("b c")));
-        // One that is stopped, or does not say which keys it has, is waited for.
+        // The rotation waits for a server that is stopped or has not reported its keys.
         assert_eq!(step("new old", "old", &[("b", "new old")]), Step::WaitFor(names("c")));
         assert_eq!(step("new old", "old", &[("b", "new old"), ("c", "new old")]), Step::Activate);
         assert_eq!(step("new old", "new", &[]), Step::Finish);

@@ -1,6 +1,6 @@
-//! Where clients of a server come in that is one of several: to the API of this process while it leads, and else by way
-//! of here to the one that does, byte for byte. TLS ends there, so that certificates, watches and commands need nothing
-//! of the servers between. A stopping server first drains the connections that it forwards ([`forward`]).
+//! The API listener of an HA server. Connections go to the local API server while it is the leader, and are otherwise
+//! forwarded byte for byte to the leader. TLS terminates there, so certificates, watches and exec need no support from
+//! followers. A stopping server first drains the connections that it forwards ([`forward`]).
 
 mod activity;
 mod forward;
@@ -20,30 +20,30 @@ use tokio_util::task::TaskTracker;
 
 use self::forward::Upstream;
 
-/// How long a client waits while nobody leads.
+/// The maximum time that a client waits while there is no leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
-/// The pause after the leader has refused a connection: it may have stopped a moment ago.
+/// The delay after the leader refused a connection. It may just have stopped.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// How long a stopping server holds clients for the next leader, counted from the end of its own term.
+/// The time that a stopping server holds clients for the next leader, counted from the end of its own term.
 const SHUTDOWN_LEADER_TIMEOUT: Duration = Duration::from_secs(3);
-/// Connections at once that wait or are passed on, as many as an API serves.
+/// The maximum number of waiting or forwarded connections, equal to the API server's limit.
 const MAX_CONNECTIONS: usize = 4096;
-/// Connections that the API of this process has not taken yet.
+/// The maximum number of connections queued for the local API server.
 const ACCEPT_QUEUE_SIZE: usize = 64;
 
 /// Connections for the API of this process.
 pub(super) type ConnectionReceiver = mpsc::Receiver<(TcpStream, SocketAddr)>;
-/// Where they are handed over.
+/// The sending side of the local API server's connection queue.
 type ConnectionSender = mpsc::Sender<(TcpStream, SocketAddr)>;
 
-/// Where connections go. Cheap to clone.
+/// Routes connections to the current leader. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct ConnectionRouter {
     name: Arc<str>,
     leader: watch::Receiver<Option<Candidate>>,
     local_api: Arc<watch::Sender<Option<ConnectionSender>>>,
     serving: Arc<watch::Sender<bool>>,
-    /// Cancelled when this process is to end: what its own node asks then is answered at once or never.
+    /// Cancelled at shutdown. From then on, the local node's connections do not wait for a leader.
     stop: CancellationToken,
     /// Cancelled when this server neither leads nor is a candidate any longer.
     withdrawn: CancellationToken,
@@ -51,7 +51,7 @@ pub(super) struct ConnectionRouter {
     kubeconfig: Arc<Path>,
 }
 
-/// Who answers now.
+/// The server that currently handles connections.
 enum Destination {
     Local(ConnectionSender),
     Remote(String),
@@ -59,7 +59,7 @@ enum Destination {
 }
 
 impl ConnectionRouter {
-    /// For the server of this name. Its own node is not kept waiting once `stop` is cancelled.
+    /// Creates the router for the server `name`. Its own node stops waiting for a leader once `stop` is cancelled.
     pub(super) fn new(
         name: &str,
         leader: watch::Receiver<Option<Candidate>>,
@@ -82,7 +82,7 @@ impl ConnectionRouter {
         self.withdrawn.clone().drop_guard()
     }
 
-    /// This process answers from now on, and is given what comes.
+    /// Routes new connections to this process and returns their queue.
     pub(super) fn start_serving(&self) -> ConnectionReceiver {
         let (sender, accepted) = mpsc::channel(ACCEPT_QUEUE_SIZE);
         self.local_api.send_replace(Some(sender));
@@ -90,23 +90,23 @@ impl ConnectionRouter {
         accepted
     }
 
-    /// It answers no longer.
+    /// Stops routing connections to this process.
     pub(super) fn stop_serving(&self) {
         self.local_api.send_replace(None);
         self.serving.send_if_modified(std::mem::take);
     }
 
-    /// Whether this process answers.
+    /// Watches whether this process serves the API.
     pub(super) fn serving(&self) -> watch::Receiver<bool> {
         self.serving.subscribe()
     }
 
-    /// Whether somebody answers.
+    /// Returns whether any server serves the API.
     pub(super) fn has_leader(&self) -> bool {
         !matches!(self.destination(), Destination::NoLeader)
     }
 
-    /// Waits until somebody does.
+    /// Waits until a server serves the API.
     pub(super) async fn wait_for_leader(&self) {
         loop {
             let changed = self.changed();
@@ -122,14 +122,14 @@ impl ConnectionRouter {
             return Destination::Local(local.clone());
         }
         match &*self.leader.borrow() {
-            // It does not answer yet, or no longer.
+            // This server is elected, but is not serving yet or has stopped.
             Some(leader) if *leader.name == *self.name => Destination::NoLeader,
             Some(leader) => Destination::Remote(leader.address.clone()),
             None => Destination::NoLeader,
         }
     }
 
-    /// Waits until there may be another way than at the time of the call.
+    /// Returns a future that completes when the destination may have changed since this call.
     fn changed(&self) -> impl Future<Output = ()> + Send + use<> {
         let (mut leader, mut local) = (self.leader.clone(), self.local_api.subscribe());
         leader.mark_unchanged();
@@ -142,7 +142,7 @@ impl ConnectionRouter {
         }
     }
 
-    /// Takes connections until it is told to stop, and finishes what is under way then.
+    /// Accepts connections until `stop`, then waits for the open ones to finish.
     pub(super) async fn listen(self, listener: TcpListener, stop: CancellationToken) {
         let (permits, tasks) = (Arc::new(Semaphore::new(MAX_CONNECTIONS)), TaskTracker::new());
         let spawn_handler = |(stream, peer), permit: OwnedSemaphorePermit| {
@@ -164,7 +164,7 @@ impl ConnectionRouter {
             }
         };
         stop.run_until_cancelled(accept_loop).await;
-        // The kernel has let clients in who would be turned away by the socket's end.
+        // Serve the connections in the kernel's backlog, which closing the socket would reset.
         for accepted in listener.into_backlog() {
             if let Ok(permit) = Arc::clone(&permits).try_acquire_owned() {
                 spawn_handler(accepted, permit);
@@ -215,7 +215,7 @@ impl ConnectionRouter {
             match destination {
                 Destination::Local(local) => match local.send((stream, peer)).await {
                     Ok(()) => return None,
-                    // It has ended in this moment.
+                    // The local API server has just stopped.
                     Err(mpsc::error::SendError((returned, _))) => stream = returned,
                 },
                 Destination::Remote(address) => {

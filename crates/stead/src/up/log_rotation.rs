@@ -10,7 +10,7 @@ use std::time::Duration;
 
 const MAX_BYTES: u64 = 10 << 20;
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// Leads to the log even after it was deleted or moved.
+/// A path that refers to the log even after it was deleted or moved.
 const STDERR: &str = "/proc/self/fd/2";
 
 /// Moves the log's content to `previous` whenever it exceeds [`MAX_BYTES`], until the process exits.

@@ -1,25 +1,25 @@
-//! Memory that nothing needs any more goes back now and then.
+//! Periodically returns unused memory to the kernel.
 //!
-//! A start runs through much of the program once: flags, schemas, certificates, the first objects. Without this, a
-//! stead at rest would take a third more.
+//! Startup touches much of the binary once: flags, schemas, certificates, bootstrap objects. Without this, an idle
+//! instance would use a third more memory.
 #![allow(unsafe_code)]
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-/// When memory is given back for the first time: what follows a start is over by then.
+/// The delay before the first release, by which time startup work is done.
 const INITIAL_DELAY: Duration = Duration::from_secs(10);
-/// How often after that.
+/// The interval between later releases.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(60);
 
 unsafe extern "C" {
-    /// Of mimalloc, which gives back what was freed by and by, as long as somebody asks it for memory. Any thread may
-    /// call it at any time.
+    /// From mimalloc, which otherwise releases freed memory gradually and only during allocations. Any thread may call
+    /// it at any time.
     safe fn mi_collect(force: bool);
 }
 
-/// Counts the rounds. Each thread has memory of its own, which it alone can give back.
+/// The number of release rounds so far. Each thread has its own heap, which only it can release.
 static ROUNDS: AtomicU32 = AtomicU32::new(0);
 
 thread_local! {
@@ -27,7 +27,7 @@ thread_local! {
     static LAST_ROUND: Cell<u32> = const { Cell::new(0) };
 }
 
-/// Does it for ever.
+/// Starts a release round at every interval. Never returns.
 pub(super) async fn release_periodically() {
     let mut delay = INITIAL_DELAY;
     loop {
@@ -38,7 +38,7 @@ pub(super) async fn release_periodically() {
     }
 }
 
-/// A thread of the runtime has nothing to do. The first time after a round has begun, it gives back what nobody uses.
+/// Called when a runtime thread becomes idle. Releases the thread's unused memory once per round.
 pub(super) fn on_thread_park() {
     let round = ROUNDS.load(Ordering::Relaxed);
     if LAST_ROUND.replace(round) != round {

@@ -1,4 +1,4 @@
-//! What the machine must have before anything is started; each lack is one sentence.
+//! Preflight checks of the host, run before anything is started.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -6,12 +6,11 @@ use std::process::{Command, Stdio};
 use anyhow::{Result, bail};
 use rustix::mount::{FsOpenFlags, fsopen};
 
-/// The first long-term kernel with all that is needed: openat2(2) for walking volumes and layers (5.6),
-/// clone3(2) straight into a cgroup of version 2 (5.7), close_range(2) in the shim (5.9), mount_setattr(2)
-/// for the mounts of a container (5.12). What is newer has a way around it: `cgroup.kill` (5.14), `noswap` of
-/// a tmpfs (6.4), overlays by fsmount(2) (6.5).
+/// The oldest kernel with all required features: openat2(2) for walking volumes and layers (5.6), clone3(2) into a v2
+/// cgroup (5.7), close_range(2) in the shim (5.9), mount_setattr(2) for container mounts (5.12). Newer features have
+/// fallbacks: `cgroup.kill` (5.14), tmpfs `noswap` (6.4), overlays through fsmount(2) (6.5).
 const MIN_KERNEL: (u32, u32) = (5, 12);
-/// Where the kernel says whether packets inside a bridge pass the firewall, once it can do so.
+/// The bridge netfilter sysctls, which exist once the module is loaded.
 const BRIDGE_NETFILTER: &str = "/proc/sys/net/bridge";
 
 /// Checks that this process may run containers on this kernel.
@@ -21,7 +20,7 @@ pub(super) fn check() -> Result<()> {
     }
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     check_kernel(release.trim())?;
-    // Asking for it makes the kernel load the module.
+    // Opening the file system makes the kernel load the module.
     if fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC).is_err() {
         bail!("the kernel has no overlayfs: load it with `modprobe overlay`");
     }
@@ -32,8 +31,8 @@ pub(super) fn check() -> Result<()> {
     Ok(())
 }
 
-/// The one module that the kernel does not load by itself when it is needed. Without it (or without
-/// modprobe) the network says what does not work.
+/// Loads `br_netfilter`, the only required module that the kernel does not load on demand. If that fails, the network
+/// setup reports what does not work.
 fn load_bridge_netfilter() {
     if Path::new(BRIDGE_NETFILTER).exists() {
         return;

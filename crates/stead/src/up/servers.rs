@@ -1,7 +1,7 @@
-//! A server that is one of several. One of them leads: it alone uses the state, answers, and runs the controllers. The
-//! others stand by: they pass connections on to it ([`listener`](super::listener)), and one takes over when it is gone.
+//! A server in an HA control plane. Only the leader uses the state, serves the API and runs the controllers. The others
+//! stand by and forward connections to it ([`listener`](super::listener)), and one takes over if it fails.
 //!
-//! The node of each runs as on any machine that has joined, whoever leads, so that no pod notices a change.
+//! Each server's node runs like any joined node, so pods are unaffected by a leader change.
 
 use std::convert::Infallible;
 use std::net::IpAddr;
@@ -34,18 +34,18 @@ use crate::node_link::NodeLink;
 use crate::settings::EffectiveSettings;
 use crate::state::{SharedStore, State};
 
-/// How often what the leader publishes is looked after, and certificates.
+/// The interval for republishing the leader's data and checking certificates.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(10);
-/// How long the others may need this server's etcd after they have removed it.
+/// The maximum time that the other servers may need a removed server's etcd.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The pause of a server that could not lead, in which another one may.
+/// The backoff after a failed attempt to lead, which lets another server try.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(3);
 
-/// What has become of this server, as far as the leader's state says it.
+/// A change of this server's role, as seen in the leader's state.
 enum RoleChange {
-    /// Somebody has removed it.
+    /// This server was removed.
     Removed,
-    /// Somebody has removed the last one: it has been made a server again.
+    /// This server was removed as the last one, and has enrolled itself again.
     Reenrolled,
     /// All others were removed.
     Standalone,
@@ -140,7 +140,7 @@ pub(super) async fn run(
     Ok(next)
 }
 
-/// Waits until a server answers. An error says that this one never will, and that no other one does.
+/// Waits until a leader serves the API. Fails if there is none and this server can never lead.
 async fn wait_for_leader(
     router: &ConnectionRouter,
     fatal_rx: &mut mpsc::Receiver<anyhow::Error>,
@@ -151,7 +151,7 @@ async fn wait_for_leader(
     }
 }
 
-/// Says that this server is ready, and looks after its certificates until it is removed.
+/// Reports readiness, and renews the node's certificate until the server is removed.
 async fn run_until_removed(
     up: &Up,
     components: &Components,
@@ -175,7 +175,7 @@ async fn run_until_removed(
         () = membership.removed.cancelled() => {}
     }
     if *router.serving().borrow() {
-        // Who leads sees for itself what has become of it.
+        // The leader detects its own role change.
         std::future::pending::<()>().await;
     }
 }
@@ -192,7 +192,7 @@ impl AdminKubeconfig {
         files::replace(&self.file, &self.pki.kubeconfig(&self.url, "stead"), 0o600)
     }
 
-    /// Looks after the certificates, for ever: the clock may have been set.
+    /// Periodically renews the certificates, since the clock may have been changed. Never returns.
     async fn renew(&self, membership: &Membership) -> Infallible {
         loop {
             tokio::time::sleep(RESYNC_INTERVAL).await;
@@ -202,7 +202,7 @@ impl AdminKubeconfig {
         }
     }
 
-    /// Asks as the node what the node asks, and as others what they do where a server is alone.
+    /// Returns clients that use the node's certificate for the node, and impersonate the other components.
     async fn clients(&self, membership: &Membership) -> Result<Clients> {
         let admin = join::reloading_client(&self.file, &membership.servers).await?;
         let (node, client) = (format!("system:node:{}", membership.node), membership.client.clone());
@@ -212,25 +212,25 @@ impl AdminKubeconfig {
     }
 }
 
-/// One that leads whenever it can.
+/// A server that runs for leader whenever it can.
 struct Candidacy {
     instance: Instance,
     server: Server,
     services: Ipv4Cidr,
-    /// What clients call this server by.
+    /// The names in this server's serving certificate.
     names: Vec<String>,
     pki: Arc<Pki>,
     router: ConnectionRouter,
     role_tx: mpsc::Sender<RoleChange>,
-    /// Told why this server will never lead, while nobody else does.
+    /// Reports why this server can never lead, if there is no other leader.
     fatal_tx: mpsc::Sender<anyhow::Error>,
 }
 
-/// Why a server leads no longer.
+/// The reason that a leadership term ended.
 enum TermEnd {
-    /// It was told to stop.
+    /// The server is shutting down.
     Stopped,
-    /// Another one may lead: this one could not say in time that it still does.
+    /// The lease was not renewed in time, so another server may be the leader.
     Lost(anyhow::Error),
     RoleChanged(RoleChange),
     Failed(anyhow::Error),
@@ -258,11 +258,11 @@ impl Candidacy {
             self.router.stop_serving();
             if let TermEnd::Lost(cause) = outcome {
                 tracing::warn!("this server leads no longer: {cause:#}");
-                // Somebody else may write by now, so that nothing of what is known here may be told.
+                // Another leader may already be writing, so stop serving stale data.
                 if let Some((api, _)) = components.api.get() {
                     api.abort_connections();
                 }
-                // What waits for an answer of etcd may take long, and can write nothing any more.
+                // Shut down in the background: tasks waiting for etcd may take long, and can no longer write.
                 components.clients.stop.cancel();
                 components.server.stop.cancel();
                 tokio::spawn(async move { end_term(&components, &state).await });
@@ -277,17 +277,17 @@ impl Candidacy {
         }
     }
 
-    /// Another server may be able to do what this one cannot.
+    /// Logs the error and backs off, so that another server can take over.
     async fn handle_failure(&self, error: anyhow::Error, stop: &CancellationToken) {
         tracing::error!("this server cannot lead: {error:#}");
         stop.run_until_cancelled(tokio::time::sleep(FAILURE_BACKOFF)).await;
-        // What is in etcd is not for this server, for instance because a newer one has written it.
+        // This server cannot use the data in etcd, for example because a newer release wrote it.
         if error.is::<OpenEtcdError>() && !self.router.has_leader() {
             let _ = self.fatal_tx.try_send(error);
         }
     }
 
-    /// Starts what one server has for all, and keeps it current.
+    /// Starts and runs the leader's components.
     async fn lead(&self, state: &Arc<State>, components: &Components) -> Result<RoleChange> {
         let link = NodeLink::default();
         let (api, encrypted) =
@@ -298,7 +298,7 @@ impl Candidacy {
         }
         let peers = Arc::new(Peers::new(&api).await.map_err(status_error)?);
         self.update_certificate_names(&api.peers().await.map_err(status_error)?)?;
-        // Whoever waits for another key is told to ask the next leader.
+        // At the end of the term, pending key requests return, and are retried on the next leader.
         let stop = components.clients.stop.clone();
         let keys = Arc::new(KeyCoordinator::new(&self.server.name, encrypted, peers.names(), stop));
         api.set_server_admission(Arc::new(Leader {
@@ -312,7 +312,7 @@ impl Candidacy {
         components.server.spawn(async move { server.serve(accepted, &pki, stop.cancelled()).await });
         components.server.spawn_until_stop(async move { keys.run().await });
         components::start_controllers_for(&api, self.server.name.clone(), components);
-        // Clients wait for none of what follows.
+        // Clients are already being served at this point.
         tokio::select! {
             role_change = self.publish_loop(&api, &peers, state) => role_change,
             () = state.reconcile_members(peers.names()) => {
@@ -322,7 +322,7 @@ impl Candidacy {
         }
     }
 
-    /// Publishes which servers there are, and how they are reached, until this is none of them.
+    /// Publishes the servers and their addresses until this server is removed.
     async fn publish_loop(&self, api: &ApiServer, peers: &Peers, state: &State) -> Result<RoleChange> {
         let mut voters = state.voters();
         loop {
@@ -332,7 +332,7 @@ impl Candidacy {
             }
             let voting = voters.borrow_and_update().clone();
             let state_location = if state.uses_managed_etcd() { WITH_SERVERS } else { "elsewhere" };
-            // Until etcd has said who votes, what the former leader has published holds.
+            // Keep the previous leader's voter list until etcd reports its members.
             let known = Some(&voting).filter(|voting| !voting.is_empty() || state_location != WITH_SERVERS);
             api.publish_leader(&self.server.name, state_location, known).await.map_err(status_error)?;
             let servers = peers.refresh(api).await.map_err(status_error)?;
@@ -349,7 +349,7 @@ impl Candidacy {
         }
     }
 
-    /// Whether somebody has removed this server. The last one cannot be removed: nobody else could let it in again.
+    /// Checks whether this server was removed. The last server enrols itself again, since no other could readmit it.
     async fn check_membership(&self, api: &ApiServer) -> Result<Option<RoleChange>> {
         let servers = api.peers().await.map_err(status_error)?;
         let entry = servers.iter().find(|server| server.name == self.server.name);
@@ -363,7 +363,7 @@ impl Candidacy {
         }
     }
 
-    /// Clients find the leader by the address of any server.
+    /// Adds all servers to the serving certificate, because clients reach the leader through any of them.
     fn update_certificate_names(&self, servers: &[Server]) -> Result<()> {
         let names = servers.iter().flat_map(|server| [server.name.clone(), server.address.ip().to_string()]);
         Ok(self.pki.set_server_names(&self.names.iter().cloned().chain(names).collect::<Vec<_>>())?)
@@ -372,7 +372,7 @@ impl Candidacy {
     async fn publish(&self, api: &ApiServer, servers: &[Server]) -> Result<()> {
         self.update_certificate_names(servers)?;
         let port = self.server.address.port();
-        // A Service has one port for all; who has another one is found by its own address.
+        // The Service has a single port. A server on another port is reachable only at its own address.
         let is_endpoint = |server: &&Server| {
             server.address.port() == port && (server.is_ready || server.name == self.server.name)
         };
@@ -388,7 +388,7 @@ impl Candidacy {
     }
 }
 
-/// Ends what a leader has, and its term.
+/// Stops the leader's components and ends its term.
 async fn end_term(components: &Components, state: &State) {
     let outcome = components.shutdown().await.and(state.close().await);
     outcome.unwrap_or_else(|error| tracing::warn!("the end of this server's term: {error:#}"));

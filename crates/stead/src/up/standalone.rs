@@ -1,4 +1,4 @@
-//! A server that is the only one: all parts in one process, and nobody to agree with.
+//! A standalone server: all components in one process, without leader election.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use crate::node_link::NodeLink;
 use crate::settings::EffectiveSettings;
 use crate::state::State;
 
-/// How often pods' way to the API is looked after.
+/// The interval at which the API's endpoints are republished for pods.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Runs until the state is lost, or another server is to come in.
+/// Runs until ownership of the state is lost or another server requests to join.
 pub(super) async fn run(
     up: &Up,
     effective: &EffectiveSettings,
@@ -40,7 +40,7 @@ pub(super) async fn run(
     }
 }
 
-/// Starts everything, and says so.
+/// Starts all components and reports readiness.
 async fn start(
     up: &Up,
     effective: &EffectiveSettings,
@@ -57,7 +57,7 @@ async fn start(
     let pki = Arc::new(Pki::load_or_create(&instance.dir.join("pki"), &names)?);
     let (api, _) = api::open(instance, services, (&state, &pki), components, link).await?;
     components::start(effective, instance, (&api, address), components, link).await?;
-    // Clients come in when what they see is so: pods that were ended with stead are no longer Ready.
+    // Accept clients only once statuses are accurate: pods that stopped with stead are no longer Ready.
     let (api_ip, gateway_listener) = listen_for_pods(components.network.get(), address).await?;
     let dns = components.network.get().map(|network| network.gateway());
     let endpoints = ClusterEndpoints { api: api_ip.into_iter().collect(), port: address.port(), dns };
@@ -94,7 +94,7 @@ async fn start(
     if let Some(summary) = effective.summary() {
         tracing::info!("{summary}");
     }
-    // Whoever waits for a stead in the background applies them: there is their terminal.
+    // With `--detach` the parent process applies the manifests, because it has the terminal.
     if !up.in_background
         && let Err(error) = apply_files(&up.files, &kubeconfig).await
     {
@@ -109,8 +109,7 @@ async fn start(
     Ok((state, admission))
 }
 
-/// Where pods reach the API, if they do. Listens on their gateway too when that is not `address`, because it is the
-/// machine's own.
+/// Returns the address at which pods reach the API, if any. If `address` is loopback, also listens on the pod gateway.
 async fn listen_for_pods(
     network: Option<&Arc<Network>>,
     address: SocketAddr,
@@ -126,8 +125,8 @@ async fn listen_for_pods(
     })
 }
 
-/// The same now and then, for ever: whoever deletes everything deletes that, too. And the clock may have been set, so
-/// that certificates are no longer good, and the admin's kubeconfig is written again.
+/// Periodically republishes the API endpoints, in case they were deleted. Also renews certificates that a clock change
+/// has invalidated, and then rewrites the admin kubeconfig.
 async fn republish_loop(
     api: &ApiServer,
     pki: &Pki,

@@ -1,5 +1,4 @@
-//! Finds the state again that several servers share, when it has moved while this one was away: the others know where
-//! it is.
+//! Queries the other servers for the location of the shared state, in case it was migrated while this server was down.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,20 +15,20 @@ use crate::instance::Instance;
 use crate::join;
 use crate::state::StoreTracker;
 
-/// How long nobody may lead before the others are asked whether they know one.
+/// The time without a leader after which the other servers are queried.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// See the module.
+/// Finds the shared state after a migration that this server missed.
 pub(super) struct StoreDiscovery {
     instance: Instance,
     candidate: Candidate,
-    /// The admin's.
+    /// The admin kubeconfig.
     kubeconfig: PathBuf,
     tracker: Arc<StoreTracker>,
 }
 
 impl StoreDiscovery {
-    /// For the server `candidate`, which asks with the admin's `kubeconfig`.
+    /// Creates the discovery for the server `candidate`, which authenticates with the admin `kubeconfig`.
     pub(super) fn new(
         instance: &Instance,
         candidate: Candidate,
@@ -40,7 +39,7 @@ impl StoreDiscovery {
         Self { instance, candidate, kubeconfig, tracker: Arc::clone(tracker) }
     }
 
-    /// Asks whenever nobody leads as far as this server knows, for ever.
+    /// Queries the other servers whenever this one sees no leader.
     pub(super) async fn run(self) {
         let mut leader = self.tracker.leader();
         loop {
@@ -67,7 +66,7 @@ impl StoreDiscovery {
         let client =
             join::reloading_client(&self.kubeconfig, &join::Servers::new(vec![peer.to_owned()])).await?;
         let (path, request) = (format!("/servers/{STORE_LOCATION}"), json!({"name": self.candidate.name}));
-        // Where nobody leads, it would let us wait.
+        // A server without a leader would hold the request.
         let response =
             timeout(LEADER_TIMEOUT, client::send_json(&client, Method::POST, &path, &request)).await??;
         self.tracker.adopt(&serde_json::from_value(response)?).await

@@ -1,19 +1,19 @@
-//! Keeps pods' files away from each other on ext4.
+//! Spreads the files of different pods across an ext4 file system.
 //!
-//! ext4 puts a new directory near its parent and gives no inode out again for a minute or more after it was
-//! freed (`recently_deleted` in fs/ext4/ialloc.c): where many files come and go, each new one walks past all
-//! those that went. With the flag for a "top directory" (chattr(1), `T`) the entries of a folder count as
-//! unrelated, and each is put where there is room.
+//! ext4 places a new directory near its parent, and does not reuse an inode for a minute or more after it was freed
+//! (`recently_deleted` in fs/ext4/ialloc.c). Under high churn, each allocation scans all recently freed inodes. With
+//! the "top directory" flag (chattr(1), `T`), a directory's entries are treated as unrelated and placed wherever there
+//! is free space.
 
 use std::fs::File;
 use std::path::Path;
 
 use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 
-/// The folders below the data directory whose entries have nothing to do with each other.
+/// The subdirectories of the data directory whose entries are unrelated to each other.
 const TOP_DIRS: [&str; 3] = ["pods", "sandboxes", "volumes"];
 
-/// Makes these folders and marks them. Other file systems refuse the mark and do not need it.
+/// Creates these directories and sets the flag. Other file systems reject the flag and do not need it.
 pub(super) fn mark_top_dirs(dir: &Path) -> std::io::Result<()> {
     for name in TOP_DIRS {
         let path = dir.join(name);

@@ -1,4 +1,4 @@
-//! A machine that runs pods for a stead elsewhere: the parts of `stead up` without API, controllers and store.
+//! A worker node of a remote server: `stead up` without the API server, controllers and store.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::join::{self, JoinConfig, Membership, Servers};
 use crate::node_link;
 use crate::settings::EffectiveSettings;
 
-/// Joins, if this machine has not yet, and runs pods until the server does not know it any more.
+/// Joins the cluster if necessary, and runs pods until the node is removed.
 pub(super) async fn run(
     effective: &EffectiveSettings,
     instance: &Instance,
@@ -70,13 +70,13 @@ pub(super) async fn run(
     Ok(ExitAction::Exit)
 }
 
-/// What a machine has besides that is one of several servers.
+/// The local API server of a node that is also one of several servers.
 pub(super) struct LocalApi {
-    /// Where others reach it.
+    /// The API server's address.
     pub(super) address: SocketAddr,
-    /// Asks as the parts that a single server has.
+    /// Clients with the component identities that a standalone server uses.
     pub(super) clients: Clients,
-    /// Whether it is the one that answers.
+    /// Whether this server is the serving leader.
     pub(super) serving: watch::Receiver<bool>,
 }
 
@@ -93,10 +93,10 @@ pub(super) async fn start(
         (Ok(range), _) | (Err(_), Some(range)) => range,
         (Err(error), None) => return Err(error),
     };
-    // A server that is away has been asked before.
+    // If the server is unreachable, rely on the check from an earlier start.
     let others = membership.other_pod_cidrs().await.unwrap_or_default();
     let client = membership.client.clone();
-    // The server knows which ranges are free.
+    // The server allocates a free CIDR unless one is configured.
     let is_known = effective.is_pod_cidr_known();
     let pods =
         if is_known { settings.pod_cidr } else { node::wait_for_pod_cidr(&client, &membership.node).await? };
@@ -109,7 +109,7 @@ pub(super) async fn start(
     let host_ip = settings.node_ip.or_else(detect_ip);
     let host_ip = host_ip.context("this machine has no address of its own: name it with --node-ip")?;
     let api_port = local_api.as_ref().map(|local_api| local_api.address.port());
-    // Its own API is asked itself, wherever the others are.
+    // A server always connects to its own API, so its client needs no updates.
     let servers = local_api.is_none().then(|| membership.servers.clone());
     let (clients, publishes_service_status) = match local_api {
         Some(local_api) => (local_api.clients, local_api.serving),
@@ -129,7 +129,7 @@ pub(super) async fn start(
     Ok(())
 }
 
-/// Keeps where the servers are, for ever.
+/// Watches Nodes and saves the servers' addresses. Never returns.
 async fn track_servers(informers: Arc<Informers>, instance: Instance, servers: Option<Servers>) {
     let changed = Arc::new(Notify::new());
     let notifier = Arc::clone(&changed);
@@ -141,7 +141,7 @@ async fn track_servers(informers: Arc<Informers>, instance: Instance, servers: O
     let mut known = Vec::new();
     loop {
         let current = planner::nodes::server_addresses(&informers.world());
-        // A server that is alone says nothing.
+        // A standalone server publishes no addresses.
         if !current.is_empty() && current != known {
             if let Some(servers) = &servers {
                 servers.update(&current);
@@ -155,7 +155,7 @@ async fn track_servers(informers: Arc<Informers>, instance: Instance, servers: O
     }
 }
 
-/// Every machine has a range of its own.
+/// Checks that the pod CIDR overlaps neither the service CIDR nor another node's.
 fn check_pod_cidr(pods: Ipv4Cidr, services: Ipv4Cidr, others: &[(String, Ipv4Cidr)]) -> Result<()> {
     let hint = "choose another one with --pod-cidr";
     if pods.overlaps(services.network(), services.prefix_len()) {

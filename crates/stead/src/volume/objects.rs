@@ -1,4 +1,4 @@
-//! The objects of a stead that runs, as far as volumes have to do with them.
+//! The volume-related API objects of a running instance.
 
 use anyhow::{Context, Result, bail};
 use futures::{StreamExt, TryStreamExt};
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::instance::Instance;
 
-/// Whose volumes are, and whose they may become.
+/// The kinds that own or use volumes.
 const KINDS: [&str; 9] = [
     "Namespace",
     "Node",
@@ -28,20 +28,20 @@ const KINDS: [&str; 9] = [
     "VolumeSnapshotContent",
 ];
 
-/// How long a PersistentVolume without a claim may take to go, in seconds.
+/// The timeout in seconds for an unbound PV to be deleted.
 const DELETE_TIMEOUT_SECONDS: u32 = 30;
 
-/// What the API knows, and the way to it.
+/// A snapshot of API objects, with the client that listed them.
 pub(crate) struct ClusterView {
     pub(crate) client: Client,
-    /// As planners see it.
+    /// The objects, in the form that planners use.
     pub(crate) world: World,
     /// Whether the client has only a node's permissions.
     is_worker: bool,
 }
 
 impl ClusterView {
-    /// Asks the stead of this data directory; `None` when it does not run.
+    /// Lists the objects of the instance. Returns `None` if it is not running.
     pub(crate) async fn load(instance: &Instance) -> Result<Option<Self>> {
         if instance.lock_holder().is_none() {
             return Ok(None);
@@ -56,7 +56,7 @@ impl ClusterView {
             );
             let api: Api<DynamicObject> = Api::all_with(client.clone(), &resource);
             let list = match api.list(&ListParams::default()).await {
-                // A machine that has joined sees what concerns its volumes, and not whose pods use them.
+                // A worker node may list its volumes' objects, but not the owners of the pods that use them.
                 Err(kube::Error::Api(status)) if status.code == 403 => {
                     world.hide(*kind);
                     continue;
@@ -64,14 +64,14 @@ impl ClusterView {
                 list => list.with_context(|| format!("cannot list {}", registered.plural))?,
             };
             let objects = list.items.iter().map(serde_json::to_value).collect::<Result<Vec<_>, _>>()?;
-            // What cannot be read here is no volume's.
+            // Objects that fail to parse are irrelevant to volumes.
             let _ = world.replace(*kind, objects, 0);
         }
         let is_worker = instance.has_joined() && !instance.is_ha_server();
         Ok(Some(Self { client, world, is_worker }))
     }
 
-    /// Makes the volume's own object.
+    /// Creates the volume's PV.
     pub(super) async fn create_volume(&self, orphan: &OrphanedVolume, node: &Node) -> Result<()> {
         let volumes: Api<PersistentVolume> = Api::all(self.client.clone());
         let created = volumes.create(&PostParams::default(), &orphan.volume(node)).await;
@@ -79,7 +79,7 @@ impl ClusterView {
         created.map(drop).with_context(|| format!("cannot create persistentvolume/{}", orphan.name))
     }
 
-    /// Takes the volume from the claim that is gone, and keeps it for the one that is to have it.
+    /// Unbinds the PV from its deleted PVC and reserves it for the adopting one.
     pub(super) async fn reserve_volume(
         &self,
         orphan: &OrphanedVolume,
@@ -103,8 +103,7 @@ impl ClusterView {
         patched.map(drop).with_context(|| format!("cannot change persistentvolume/{}", orphan.name))
     }
 
-    /// Deletes the volume's own object as it was seen here, and waits until it is gone: a PVC that has got the volume
-    /// meanwhile keeps it.
+    /// Deletes the PV and waits until it is gone. Preconditions protect a PV that was bound since it was listed.
     pub(super) async fn delete_volume(&self, volume: &PersistentVolume) -> Result<()> {
         let name = volume.metadata.name.as_deref().unwrap_or_default();
         let volumes: Api<PersistentVolume> = Api::all(self.client.clone());
@@ -129,7 +128,7 @@ impl ClusterView {
         bail!("persistentvolume/{name} is not gone yet, and its data is kept: it waits for {finalizers}");
     }
 
-    /// Asks for more room.
+    /// Raises the PVC's storage request.
     pub(super) async fn expand_claim(&self, namespace: &str, claim: &str, size: &str) -> Result<()> {
         let claims: Api<PersistentVolumeClaim> = Api::namespaced(self.client.clone(), namespace);
         let patch = json!({"spec": {"resources": {"requests": {"storage": size}}}});
@@ -137,7 +136,7 @@ impl ClusterView {
         patched.map(drop).with_context(|| format!("cannot change PVC {namespace}/{claim}"))
     }
 
-    /// Makes a claim that wants the volume.
+    /// Creates a PVC for the volume.
     pub(super) async fn create_claim(&self, orphan: &OrphanedVolume) -> Result<()> {
         let claims: Api<PersistentVolumeClaim> = Api::namespaced(self.client.clone(), &orphan.namespace);
         let created = claims.create(&PostParams::default(), &orphan.claim()).await;

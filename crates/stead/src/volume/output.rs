@@ -1,4 +1,4 @@
-//! Volumes as text.
+//! Formats volumes for output.
 
 use std::fmt::Write;
 use std::time::{Duration, SystemTime};
@@ -11,10 +11,10 @@ use planner::volume_binder::inventory::{self, VolumeUse};
 use serde_json::{Value, json};
 use volumes::{Backing, VolumeSpec, Volumes};
 
-/// How to show volumes.
+/// The output format for volumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Format {
-    /// All fields, for programs
+    /// All fields, machine-readable
     Json,
     /// Names only
     Name,
@@ -23,19 +23,19 @@ pub(super) enum Format {
 /// The state of a volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// Its object's phase: Bound, Released, Available, Failed.
+    /// The PV's phase: Bound, Released, Available or Failed.
     Phase(String),
     /// Deleted at this time, and not removed yet.
     InTrash(SystemTime),
-    /// On disk without an object.
+    /// On disk without a PV.
     Orphaned,
-    /// On disk; nobody can say more, as stead does not run.
+    /// On disk. Nothing more is known, because stead is not running.
     OnDisk,
-    /// Its object is there, and its data is not.
+    /// The PV exists, but its data does not.
     Missing,
-    /// Its object's phase, and the node on whose disk it is: another one.
+    /// The PV's phase, and the other node that stores the data.
     OnOtherNode(String, String),
-    /// A snapshot, of this VolumeSnapshot if there is one.
+    /// Snapshot data, with the name of its VolumeSnapshot if there is one.
     Snapshot(Option<String>),
 }
 
@@ -54,7 +54,7 @@ pub(super) struct Row {
 }
 
 impl Row {
-    /// Whether disk and objects do not agree.
+    /// Returns whether the disk and the API objects disagree.
     pub(super) fn is_inconsistent(&self) -> bool {
         matches!(self.state, State::Orphaned | State::Missing)
     }
@@ -81,8 +81,7 @@ fn backing(spec: &VolumeSpec) -> &'static str {
     }
 }
 
-/// All volumes of the disk, which is that of the node `local_node`, those that should be there, and those of other
-/// machines.
+/// Returns the volumes on the disk of node `local_node`, those missing from it, and those on other nodes.
 pub(super) fn rows(volumes: &Volumes, world: Option<&World>, local_node: &str) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     let on_disk = volumes.list()?;
@@ -133,7 +132,7 @@ pub(super) fn rows(volumes: &Volumes, world: Option<&World>, local_node: &str) -
     Ok(rows)
 }
 
-/// Whether the node fills it for a PVC, and creates its object next.
+/// Returns whether the node is populating the volume for a PVC and has yet to create the PV.
 fn is_provisioning(world: &World, volume: &str) -> bool {
     let Some(uid) = volume.strip_prefix("pvc-") else { return false };
     let is_unbound =
@@ -141,7 +140,7 @@ fn is_provisioning(world: &World, volume: &str) -> bool {
     world.claims.iter().any(|claim| claim.metadata.uid.as_deref() == Some(uid) && is_unbound(claim))
 }
 
-/// The volumes as text, with a line break at the end of each line.
+/// Formats a list of volumes. Each line ends with a newline.
 pub(super) fn format_list(rows: &[Row], format: Option<Format>, now: SystemTime) -> String {
     match format {
         None => table(rows, now) + &advice(rows),
@@ -210,7 +209,7 @@ fn table(rows: &[Row], now: SystemTime) -> String {
     out
 }
 
-/// What can be done about those that are not as they should be: a sentence each.
+/// Returns one line of advice for each volume that needs attention.
 fn advice(rows: &[Row]) -> String {
     let mut out = String::new();
     for row in rows {
@@ -242,7 +241,7 @@ fn advice(rows: &[Row]) -> String {
     if out.is_empty() { out } else { format!("\n{out}") }
 }
 
-/// As quantities are written, to one decimal.
+/// Formats bytes like a Kubernetes quantity, with at most one decimal.
 pub(crate) fn format_bytes(bytes: u64) -> String {
     let mut suffixes = ["", "Ki", "Mi", "Gi", "Ti", "Pi"].iter();
     let mut scaled = bytes as f64;
@@ -258,7 +257,7 @@ pub(crate) fn format_bytes(bytes: u64) -> String {
     if exact.len() <= rounded.len() { exact } else { rounded }
 }
 
-/// How long a deleted volume stays in the trash.
+/// Formats the time that a deleted volume has left in the trash.
 pub(super) fn trash_time_left(since: SystemTime, now: SystemTime) -> String {
     let remaining = node::TRASH_TTL.saturating_sub(now.duration_since(since).unwrap_or(Duration::ZERO));
     let minutes = remaining.as_secs() / 60;

@@ -1,8 +1,8 @@
-//! `stead volume rm`: deletes the data of volumes that nobody uses.
+//! `stead volume rm`: deletes the data of unused volumes.
 //!
-//! The object goes first, and only as it was seen: a PVC that gets the volume meanwhile keeps it. What is interrupted
-//! leaves a volume without objects, which `ls` shows and `rm` deletes. As every deleted volume, it rests in the trash
-//! first, unless the user wants the space now.
+//! The PV is deleted first, with preconditions, so a volume that was bound in the meantime is kept. An interruption
+//! leaves an orphaned volume, which `ls` shows and `rm` deletes. Like every deleted volume, it moves to the trash
+//! unless the user passes `--now`.
 
 use std::fmt::Write as _;
 use std::io::{IsTerminal, Write};
@@ -20,12 +20,12 @@ use super::output::{format_bytes, trash_time_left};
 use super::require_running;
 use crate::instance::Instance;
 
-/// How volumes are to be deleted.
+/// Options for deleting volumes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RemoveOptions {
-    /// For good, and not by way of the trash.
+    /// Delete permanently, bypassing the trash.
     pub(super) now: bool,
-    /// The user is not asked.
+    /// Skip the confirmation prompt.
     pub(super) yes: bool,
 }
 
@@ -33,18 +33,18 @@ pub(super) struct RemoveOptions {
 #[derive(Debug)]
 struct UnusedVolume {
     name: String,
-    /// The PVC that had it, as far as anybody knows.
+    /// The PVC that the volume belonged to, if known.
     claim: Option<String>,
-    /// What it takes of the disk.
+    /// The disk usage in bytes.
     bytes: u64,
     location: Location,
 }
 
 #[derive(Debug)]
 enum Location {
-    /// On the disk, with its object if there is one.
+    /// On disk, with its PV if there is one.
     Disk(Option<Arc<PersistentVolume>>),
-    /// In the trash, each time that it was deleted.
+    /// In the trash, with one entry per deletion.
     Trash(Vec<TrashedVolume>),
 }
 
@@ -127,7 +127,7 @@ fn find(
     bail!("there is no volume {name}: `stead volume ls` lists all volumes")
 }
 
-/// Who uses a volume, or is about to, and what to do about that: a sentence.
+/// Returns a message with advice if the volume is in use or about to be.
 fn in_use_reason(world: &World, name: &str) -> Option<String> {
     if let Some(snapshot) = inventory::snapshot_for_handle(world, name) {
         let (ns, reference) = snapshot.split_once('/').unwrap_or_default();
@@ -145,7 +145,7 @@ fn in_use_reason(world: &World, name: &str) -> Option<String> {
                 && (reference.uid.is_none() || reference.uid == meta.uid)
         });
         let requests_volume = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()) == Some(name);
-        // One that is being made for a PVC has no object yet.
+        // A volume that is being provisioned has no PV yet.
         let is_provisioning = name.strip_prefix("pvc-").is_some_and(|uid| meta.uid.as_deref() == Some(uid));
         is_reserved || (requests_volume && reserved.is_none()) || is_provisioning
     })?;
@@ -159,7 +159,7 @@ fn in_use_reason(world: &World, name: &str) -> Option<String> {
     ))
 }
 
-/// Asks on a terminal. Elsewhere nobody can answer, and the user has to say so beforehand.
+/// Prompts for confirmation on a terminal. Without one, `--yes` is required.
 fn is_confirmed(targets: &[UnusedVolume], now: bool) -> Result<bool> {
     if !std::io::stdin().is_terminal() {
         let names: Vec<&str> = targets.iter().map(|unused| unused.name.as_str()).collect();
@@ -199,7 +199,7 @@ async fn delete(
                 objects.delete_volume(object).await?;
             }
             volumes.delete(name, SystemTime::now())?;
-            // Of one name the last is the one that has just come.
+            // The last entry with this name is the one just deleted.
             volumes.trash()?.into_iter().rfind(|trashed| trashed.name == *name).into_iter().collect()
         }
     };
@@ -233,13 +233,13 @@ mod tests {
         let claim = |uid: &str, volume: Value| json!({"metadata": {"namespace": "shop", "name": "data", "uid": uid}, "spec": {"volumeName": volume}});
         for (volume, claim, is_used) in [
             (Some(reserved(json!("a"))), claim("a", json!("pvc-1")), true),
-            // It is reserved for a PVC that has not got it yet.
+            // The PV is reserved for a PVC that is not bound yet.
             (Some(reserved(Value::Null)), claim("b", Value::Null), true),
             // A later PVC of the same name has another volume.
             (Some(reserved(json!("a"))), claim("b", json!("pvc-2")), false),
-            // Naming a volume that belongs to another PVC gives no hold on it.
+            // A PVC that refers to another PVC's volume does not protect it.
             (Some(reserved(json!("a"))), claim("b", json!("pvc-1")), false),
-            // Its object was deleted under a PVC, or does not exist yet.
+            // The PV was deleted while bound, or does not exist yet.
             (None, claim("b", json!("pvc-1")), true),
             (None, claim("1", Value::Null), true),
             (None, claim("b", json!("pvc-2")), false),

@@ -1,4 +1,4 @@
-//! `stead volume snapshot | restore | clone`: the objects that `kubectl apply` would make, in a few words.
+//! `stead volume snapshot | restore | clone`: shortcuts that create the same objects as `kubectl apply` would.
 
 use anyhow::{Context, Result, bail};
 use futures::{StreamExt, TryStreamExt};
@@ -15,7 +15,7 @@ use crate::instance::Instance;
 
 const GROUP: &str = "snapshot.storage.k8s.io";
 
-/// Takes a snapshot of a claim, and waits for it.
+/// Takes a snapshot of a PVC and waits until it is ready.
 pub(super) async fn take(
     objects: &ClusterView,
     namespace: &str,
@@ -33,7 +33,7 @@ pub(super) async fn take(
     Ok(())
 }
 
-/// Makes a VolumeSnapshot, and answers when it is ready to use.
+/// Creates a VolumeSnapshot and returns it once it is ready to use.
 pub(crate) async fn create_and_wait(client: &Client, manifest: Value) -> Result<VolumeSnapshot> {
     let created = create_object::<VolumeSnapshot>(client, manifest).await?;
     let (namespace, name) = (created.namespace().unwrap_or_default(), created.name_any());
@@ -54,7 +54,7 @@ pub(crate) async fn create_and_wait(client: &Client, manifest: Value) -> Result<
     }
 }
 
-/// Makes a claim from a snapshot.
+/// Creates a PVC from a snapshot.
 pub(super) async fn restore(
     instance: &Instance,
     objects: &ClusterView,
@@ -92,7 +92,7 @@ pub(super) async fn restore(
     create_claim(instance, objects, namespace, claim, spec).await
 }
 
-/// Makes a claim from another one.
+/// Creates a PVC as a clone of another.
 pub(super) async fn clone(
     instance: &Instance,
     objects: &ClusterView,
@@ -114,7 +114,7 @@ pub(super) async fn clone(
     create_claim(instance, objects, namespace, claim, spec).await
 }
 
-/// What a claim that is to hold the same has in common with one that is there.
+/// Returns the spec fields that a copy inherits from its source PVC.
 fn inherited_spec(claim: &PersistentVolumeClaim) -> Value {
     let spec = claim.spec.clone().unwrap_or_default();
     json!({
@@ -143,7 +143,7 @@ async fn create_claim(
     Ok(())
 }
 
-/// Makes an object of the kind.
+/// Creates an object of kind `K`.
 async fn create_object<K: kube::Resource<DynamicType = ()>>(
     client: &Client,
     mut object: Value,
@@ -162,7 +162,7 @@ async fn create_object<K: kube::Resource<DynamicType = ()>>(
     created.with_context(|| format!("cannot create {display_name}"))
 }
 
-/// Makes the objects of a snapshot that is on the disk without them. Its data stays when they go again.
+/// Creates the objects for orphaned snapshot data. The data is retained if they are deleted again.
 pub(super) async fn adopt(objects: &ClusterView, spec: &VolumeSpec) -> Result<()> {
     let (name, namespace) = (&spec.name, &spec.namespace);
     if objects.world.snapshots.get(namespace, name).is_some() {

@@ -1,5 +1,4 @@
-//! Who may do what, with real clients and real pods: roles, being taken for others, tokens from the command line and
-//! tokens in pods.
+//! Tests RBAC, impersonation and ServiceAccount tokens with real clients and pods.
 
 use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
@@ -9,7 +8,7 @@ use serde_json::json;
 
 use crate::harness::{TestNamespace, is_ready};
 
-/// A service account `robot` that may read pods in the home, and nothing else.
+/// Creates the ServiceAccount `robot`, which may only read pods in the test's namespace.
 fn create_pod_reader_account(fixture: &TestNamespace) {
     fixture.create::<ServiceAccount>(json!({"metadata": {"name": "robot"}}));
     fixture.run("create role reader --verb=get,list --resource=pods");
@@ -19,7 +18,7 @@ fn create_pod_reader_account(fixture: &TestNamespace) {
     ));
 }
 
-/// The home as whoever has this token sees it.
+/// Returns a client that authenticates with `token`.
 fn client_with_token(fixture: &TestNamespace, token: &str) -> kube::Client {
     let mut kubeconfig = Kubeconfig::read_from(fixture.kubeconfig()).expect("stead's kubeconfig");
     let info = kubeconfig.auth_infos[0].auth_info.as_mut().expect("a user");
@@ -28,7 +27,7 @@ fn client_with_token(fixture: &TestNamespace, token: &str) -> kube::Client {
     fixture.client(kubeconfig)
 }
 
-/// That the client may list pods, and is refused secrets in upstream's words.
+/// Asserts that the client may list pods, and that listing Secrets is forbidden with upstream's message.
 fn assert_pod_reader_access(fixture: &TestNamespace, client: &kube::Client) {
     let namespace = fixture.namespace();
     let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
@@ -68,7 +67,7 @@ fn roles_apply_to_impersonated_subjects() {
     {
         assert!(output.contains(&format!("system:serviceaccount:{}:robot", fixture.namespace())), "{output}");
     }
-    // What aggregates: the roles that everybody knows are filled in.
+    // The default aggregated ClusterRoles have their rules filled in.
     fixture.run("create rolebinding viewer --clusterrole=view --user=jane");
     assert_eq!(fixture.run("auth can-i list configmaps --as=jane"), "yes\n");
     fixture.expect_failure("auth can-i list secrets --as=jane");
@@ -95,7 +94,7 @@ fn pod_reaches_api_as_its_service_account() {
         "containers": [{"name": "c", "image": "busybox", "imagePullPolicy": "Never", "command": ["sleep", "600"]}],
     }}));
     fixture.watch_object_until("p", "the pod is Ready", is_ready);
-    // The root of trust, the names and the port are where any client library looks for them.
+    // The CA certificate, namespace, host and port are where client libraries expect them.
     let file = |name: &str| {
         fixture.run(&format!("exec p -- cat /var/run/secrets/kubernetes.io/serviceaccount/{name}"))
     };
@@ -107,7 +106,7 @@ fn pod_reaches_api_as_its_service_account() {
         let connect = format!("nc -w 5 {host} $KUBERNETES_SERVICE_PORT < /dev/null && echo open");
         assert_eq!(fixture.run(&format!("exec p -- sh -c '{connect}'")).trim(), "open", "{host}");
     }
-    // The token ends with its pod.
+    // The token becomes invalid when its pod is deleted.
     let client = client_with_token(&fixture, token.trim());
     fixture.delete::<Pod>("p");
     fixture.watch_until("the pod is gone", |all: &crate::harness::Objects<Pod>| all.is_empty());

@@ -70,7 +70,7 @@ cases! {
     }
 }
 
-/// The commands that `stead why ABOUT` names, in the order in which a reader meets them.
+/// Returns the commands that `stead why` advises for `object`, in the order printed.
 pub(crate) fn advice(stead: &Stead, object: &str) -> Vec<String> {
     let cause = stead.run(&format!("why {object}"));
     let fixes = cause.lines().filter_map(|line| line.trim_start().strip_prefix("→ "));
@@ -81,7 +81,7 @@ pub(crate) fn advice(stead: &Stead, object: &str) -> Vec<String> {
     commands.map(str::to_owned).collect()
 }
 
-/// Runs a line as somebody types it who has no KUBECONFIG.
+/// Runs a command line in a shell without `KUBECONFIG`.
 pub(crate) fn paste(line: &str) {
     let bin_dir = Path::new(env!("CARGO_BIN_EXE_stead")).parent().expect("a folder").to_owned();
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -92,12 +92,12 @@ pub(crate) fn paste(line: &str) {
         .stdin(std::process::Stdio::null())
         .env("PATH", path.expect("a PATH"))
         .env_remove("KUBECONFIG");
-    // A stead that goes on in the background has the output as its own: nobody waits for its end.
+    // Do not capture stdout: a detached stead would inherit the pipe and keep it open.
     let status = shell.stdout(std::process::Stdio::null()).status().expect("a shell");
     assert!(status.success(), "{line}");
 }
 
-/// In a namespace of its own: no Service, no StorageClass and no Secret.
+/// A StatefulSet in its own namespace whose Service, StorageClass and Secret are missing.
 const SET: &str = r#"{"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "db", "namespace": "shop"},
     "spec": {"serviceName": "db", "selector": {"matchLabels": {"app": "db"}},
         "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": {"storageClassName": "fast",

@@ -1,4 +1,4 @@
-//! Autoscalers with real containers that keep a processor busy.
+//! Tests HorizontalPodAutoscalers with real CPU-bound containers.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 
 use crate::harness::{Objects, TestNamespace};
 
-/// Works until somebody lets it rest.
+/// Busy-loops until `/tmp/rest` exists.
 const BUSY_LOOP_SCRIPT: &str =
     "trap 'exit 0' TERM; while [ ! -e /tmp/rest ]; do :; done; sleep 1000000 & wait";
 
-/// A set whose pods use several times what they request.
+/// Returns a StatefulSet whose pods use several times their CPU request.
 fn busy(name: &str) -> Value {
     let resources = json!({"requests": {"cpu": "20m"}, "limits": {"cpu": "60m"}});
     json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": name},

@@ -1,4 +1,4 @@
-//! Everything of a stead, brought back after its machine was lost.
+//! Tests restoring a whole cluster after the loss of its host.
 
 mod bucket;
 mod custom;
@@ -15,13 +15,13 @@ use serde_json::Value;
 use crate::harness::Stead;
 use bucket::Bucket;
 
-/// As people write it.
+/// A typical PostgreSQL manifest.
 const MANIFEST: &str = include_str!("../../../../examples/postgres/postgres.yaml");
 
-/// What a lost machine does not take along: backups, and the password on paper.
+/// Storage that survives the loss of the host: the backups and their password.
 struct OffsiteStorage {
     dir: tempfile::TempDir,
-    /// As `stead backup` is told.
+    /// The repository argument for `stead backup`.
     repository: String,
 }
 
@@ -37,7 +37,7 @@ impl OffsiteStorage {
         self.dir.path().join(name)
     }
 
-    /// `stead backup …`
+    /// Returns a `stead backup` command line for this repository.
     fn backup_command(&self, verb: &str, extra_args: &str) -> String {
         let password = self.path("password");
         format!("backup {verb} '{}' --password-file '{}' {extra_args}", self.repository, password.display())
@@ -48,7 +48,7 @@ impl OffsiteStorage {
     }
 }
 
-/// SQL on the server itself, once it takes connections.
+/// Runs `query` inside the server's pod once it accepts connections.
 fn sql(stead: &Stead, query: &str) -> String {
     let script = format!(
         "until pg_isready -q -h 127.0.0.1; do sleep 0.1; done; \
@@ -95,7 +95,7 @@ fn postgresql_is_restored_on_another_node_with_identity_and_data() {
     assert!(error.contains("is not empty") && error.contains("a restore replaces nothing"), "{error}");
 }
 
-/// What a web server says to the machine that this runs on.
+/// Sends `GET /` from this host and returns the last line of the response.
 fn http_get(address: &str) -> String {
     let socket_address = format!("{address}:80").parse().expect("an address");
     let mut stream = TcpStream::connect_timeout(&socket_address, Duration::from_secs(20)).expect("a server");
@@ -153,7 +153,7 @@ spec:
     assert_eq!(first.shell("web-0", "wget -qO- http://web").trim(), "backup-first");
 }
 
-/// A claim of this class, and a pod alone that has it at `volume_usage`.
+/// Returns a PVC of `class` and a bare pod that uses it as `volume_usage` specifies.
 fn pvc_and_pod_yaml(name: &str, class: &str, mode: &str, volume_usage: &str) -> String {
     format!(
         "{{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {{name: {name}}}, spec: {{volumeMode: {mode}, \
@@ -165,7 +165,7 @@ fn pvc_and_pod_yaml(name: &str, class: &str, mode: &str, volume_usage: &str) -> 
     )
 }
 
-/// The largest file below a folder.
+/// Returns the largest file in the subdirectories of `dir`.
 fn largest_file(dir: &Path) -> PathBuf {
     let files = fs::read_dir(dir).expect("a folder").flat_map(|subdir| {
         fs::read_dir(subdir.expect("an entry").path())
@@ -212,7 +212,7 @@ fn restore_from_s3_covers_every_backing_and_is_atomic() {
     offsite.repository = format!("s3:{endpoint}/backups/of/one");
     stead.set_env([(variable, format!("{endpoint}/wrong"))]);
 
-    // What is damaged is found, and leaves nothing behind.
+    // Corruption is detected, and the failed restore leaves nothing behind.
     let pack = largest_file(&bucket.dir().join("of/one/data"));
     let intact = fs::read(&pack).expect("a pack");
     let mut damaged = intact.clone();

@@ -1,5 +1,5 @@
-//! The page of `stead ui` in a real browser: `ui/test/browser` has the stories, `cargo xtask page` installs what they
-//! need.
+//! Tests `stead ui` in a real browser. The scenarios are in `ui/test/browser`, and `cargo xtask page` installs their
+//! dependencies.
 
 use std::path::Path;
 
@@ -7,8 +7,8 @@ use serde_json::json;
 
 use crate::harness::{Hosts, IDLE_SCRIPT, Stead, command, root};
 
-/// Plays a story of the page that `stead ui` serves with these flags. It and the browser are on the last host, whose
-/// network must not change meanwhile: Chromium breaks requests off whenever its machine gets or loses an address.
+/// Runs a browser scenario against `stead ui`, started with `flags`. Both run on the last host, whose network must not
+/// change meanwhile: Chromium aborts requests whenever its host gains or loses an address.
 pub(crate) fn run_browser_scenario(scenario: &str, hosts: &Hosts, stead: &Stead, flags: &str) {
     let kubeconfig = std::fs::read_to_string(stead.kubeconfig()).expect("a kubeconfig");
     let last = hosts.count() - 1;
@@ -17,7 +17,7 @@ pub(crate) fn run_browser_scenario(scenario: &str, hosts: &Hosts, stead: &Stead,
     let ui = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../ui");
     let mut node = hosts[last].command("node");
     node.arg(ui.join("test/browser").join(scenario)).arg(ui_server.line());
-    // Where it leaves a picture when it fails.
+    // A failing scenario saves a screenshot there.
     let output = command::run(node.env("STEAD_TEST_ROOT", root()));
     let stdout = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{scenario}: {}{stdout}", String::from_utf8_lossy(&output.stderr));

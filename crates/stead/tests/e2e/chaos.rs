@@ -1,7 +1,7 @@
-//! Chaos: for a while, whatever can break breaks, while clients write to the applications of `examples/`. Afterwards
-//! every write that was acknowledged is there, and every set is as it should be.
+//! Chaos test: injects random faults while clients write to the applications of `examples/`. Afterwards every
+//! acknowledged write must exist and every StatefulSet must recover.
 //!
-//! `cargo xtask chaos` runs this for as long as you like, and repeats the faults of a seed.
+//! `cargo xtask chaos` runs this for any duration, and can replay the faults of a random seed.
 
 mod encrypted;
 mod faults;
@@ -17,18 +17,18 @@ use crate::examples::{self, Writer, assert_no_lost_writes, exec_with_retry, miss
 use crate::harness::{Stead, StreamingCommand, TIMEOUT_SECS, example, until};
 use faults::{Fault, FaultKind, TargetAbsent, Undo};
 
-/// How long it goes on, in seconds.
+/// The environment variable with the test's duration in seconds.
 const DURATION_ENV: &str = "STEAD_CHAOS_SECONDS";
-/// What fixes the faults and their order.
+/// The environment variable with the random seed, which determines the faults and their order.
 const SEED_ENV: &str = "STEAD_CHAOS_SEED";
-/// How many answers a client gets between two faults.
+/// The number of responses that a client receives between two faults.
 const RESPONSES_BETWEEN_FAULTS: std::ops::Range<usize> = 1..30;
-/// How many faults come before one that lasts is over.
+/// The number of further faults before a persistent fault is reverted.
 const FAULT_LIFETIME: std::ops::Range<usize> = 0..4;
-/// How often a fault is tried whose victim is just not there, with an answer to a client in between.
+/// The maximum attempts to inject a fault whose target is absent, one client response apart.
 const MAX_ATTEMPTS: usize = 50;
 
-/// Volumes that can be full without filling the machine's disk.
+/// A StorageClass whose volumes can be filled without filling the host's disk.
 const STORAGE_CLASS: &str = "
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
@@ -39,25 +39,25 @@ parameters: {backing: image, fsType: ext4}
 volumeBindingMode: WaitForFirstConsumer
 ";
 
-/// Writes `$n` to the server that takes writes.
+/// Writes `$n` to the primary.
 const POSTGRES_WRITE: &str = "PGPASSWORD=swordfish PGCONNECT_TIMEOUT=2 timeout 5 psql -h postgres-0.database -U postgres -q \
     -c \"create table if not exists written (w text primary key)\" \
     -c \"insert into written values (\\$\\$w$n\\$\\$) on conflict do nothing\" 2>&1";
 
-/// An application that has to bear it.
+/// An application under test.
 struct Application {
     manifest: &'static str,
-    /// The set that is tormented.
+    /// The StatefulSet that faults are injected into.
     set: &'static str,
-    /// What its writer runs, and writes with.
+    /// The writer's image and write command.
     writer: (&'static str, &'static str),
-    /// Takes a pod that is to go for good out of the cluster; answers whether it may go.
+    /// Removes a pod from the application's membership before scale-down. Returns whether the pod may be deleted.
     remove_member: fn(&Stead, &str) -> bool,
-    /// All that one of its pods holds.
+    /// Returns all data stored in one pod.
     read_all: fn(&Stead, &str) -> String,
 }
 
-/// The first one's volumes can be filled.
+/// The applications under test. Only the first has volumes that can be filled.
 static APPLICATIONS: [Application; 3] = [
     Application {
         manifest: "etcd/etcd.yaml",
@@ -99,7 +99,7 @@ fn no_acknowledged_write_is_lost_and_every_set_recovers_when_everything_breaks()
         let manifest = std::fs::read_to_string(example(manifest)).expect("a manifest");
         // A member that has left etcd cannot return with its old data.
         let manifest = manifest.replace("whenScaled: Retain", "whenScaled: Delete");
-        // Large claims stay folders: an image takes all its room at once.
+        // Large PVCs stay directory-backed, because an image preallocates all its space.
         stead.apply(&manifest.replace("storage: 256Mi", "storage: 256Mi\n      storageClassName: image"));
     }
     for Application { set, writer: (image, write), .. } in &APPLICATIONS {
@@ -110,7 +110,7 @@ fn no_acknowledged_write_is_lost_and_every_set_recovers_when_everything_breaks()
     for Application { set, read_all, .. } in &APPLICATIONS {
         wait_for_recovery(&stead, set);
         let writer = Writer::existing(&stead, &writer_of(set));
-        // It is of use again.
+        // The application accepts writes again.
         writer.wait_for_ack_after(writer.wait_for_ack_after(0));
         let failed_writes = writer.failed_attempts();
         let last = writer.finish();
@@ -126,21 +126,21 @@ fn writer_of(set: &str) -> String {
     format!("{set}-writer")
 }
 
-/// Waits until all pods of a set are ready.
+/// Waits until all pods of a StatefulSet are ready.
 fn wait_for_recovery(stead: &Stead, set: &str) {
     stead.run(&format!("rollout status statefulset/{set} --timeout={}s", 6 * TIMEOUT_SECS));
 }
 
-/// Lets one fault follow the other, all kinds once before any comes again, and undoes in the end what lasts. Says how
-/// many there were, and of which kind there was none.
+/// Injects faults in shuffled rounds of every kind, then reverts the remaining ones. Prints their number and any kind
+/// that never occurred.
 fn run_chaos(stead: &mut Stead, time: Duration, seed: u64) {
     let mut rng = StdRng::seed_from_u64(seed);
     let writer_log = stead.follow(&format!("logs {} -f --tail=0", writer_of(APPLICATIONS[0].set)));
-    // Who has begun to follow goes on when stead is back; who has not gives up.
+    // Wait for the first line: `logs -f` survives a restart of stead only once it has connected.
     writer_log.line();
     let mut chaos = ChaosRun { stead, writer_log, attempts: 0, active_faults: Vec::new() };
     let (start, mut turn, mut next, mut injected) = (Instant::now(), 0, Vec::new(), Vec::new());
-    // However short the time is, there is one of each kind.
+    // Run at least one full round, however short the duration.
     while turn < FaultKind::ALL.len() || start.elapsed() < time {
         turn += 1;
         if next.is_empty() {
@@ -155,7 +155,7 @@ fn run_chaos(stead: &mut Stead, time: Duration, seed: u64) {
         } else {
             println!("          (it was not there)");
         }
-        // A client gets some answers in between, be they refusals.
+        // Wait for a few client responses, successful or not.
         (0..responses).for_each(|_| drop(chaos.writer_log.line()));
     }
     println!("{} faults; now it may recover", injected.len());
@@ -165,19 +165,19 @@ fn run_chaos(stead: &mut Stead, time: Duration, seed: u64) {
     until("what lasts is undone", || chaos.undo(usize::MAX));
 }
 
-/// What is going on.
+/// The state of a chaos run.
 struct ChaosRun<'a> {
     stead: &'a mut Stead,
-    /// What a client says.
+    /// The log stream of one writer.
     writer_log: StreamingCommand,
-    /// How often a fault was tried.
+    /// The number of injection attempts so far.
     attempts: usize,
-    /// What lasts, and until which try.
+    /// The active faults, each with the attempt at which it expires.
     active_faults: Vec<(usize, Undo)>,
 }
 
 impl ChaosRun<'_> {
-    /// Lets a fault happen. Its victim may be away for a moment, because of an earlier one.
+    /// Injects a fault, retrying while an earlier fault keeps its target absent.
     fn inject_with_retry(&mut self, fault: &Fault, lifetime: usize) -> bool {
         for _ in 0..MAX_ATTEMPTS {
             self.attempts += 1;
@@ -193,7 +193,7 @@ impl ChaosRun<'_> {
         false
     }
 
-    /// Undoes what is over at this try, as far as that is possible yet. Answers whether nothing lasts any more.
+    /// Reverts the faults that have expired by attempt `now`, where possible. Returns whether none remains.
     fn undo(&mut self, now: usize) -> bool {
         self.active_faults.retain(|(until, undo)| *until > now || !undo.apply(self.stead));
         self.active_faults.is_empty()

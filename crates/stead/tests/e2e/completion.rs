@@ -1,11 +1,11 @@
-//! What bash offers at the end of a line, with names that the running stead knows.
+//! Tests bash completion, with object names from a running stead.
 
 use std::process::Command;
 
 use crate::harness::{IDLE_SCRIPT, Stead, command};
 
-/// Bash as it is after `source <(stead completion bash)` and a press of the tab key at the end of `line`: what it would
-/// offer, and what it says besides. Its words end at `=` and `:`, too.
+/// Simulates pressing Tab at the end of `line` after `source <(stead completion bash)`. Returns the candidates and
+/// stderr. Bash also splits words at `=` and `:`.
 fn completions(stead: &Stead, line: &str) -> (Vec<String>, String) {
     let script = r#"
         PATH=${STEAD%/*}:$PATH

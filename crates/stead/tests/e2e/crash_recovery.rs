@@ -1,4 +1,4 @@
-//! What happens to pods when things are killed, again and again: nothing is lost, and nothing runs twice.
+//! Tests that repeatedly killing stead or containers loses nothing and never runs a pod twice.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -7,11 +7,11 @@ use nix::sys::signal::{Signal, kill};
 
 use crate::harness::{Stead, find_process};
 
-/// How often stead is killed.
+/// The number of times stead is killed.
 const ROUNDS: usize = 4;
 
-/// A set of one whose pod runs a script, sees a folder of the machine at `/out`, and has five seconds to end. It is
-/// Ready once the script has made the file `/up`.
+/// Returns a one-replica StatefulSet that runs `script`, with `host` mounted at `/out` and a five-second grace period.
+/// The pod is ready once the script creates `/up`.
 fn set(name: &str, script: &str, host: &Path) -> String {
     format!(
         "---\n{{apiVersion: apps/v1, kind: StatefulSet, metadata: {{name: {name}}}, spec: {{replicas: 1, \
@@ -42,7 +42,7 @@ fn repeated_kills_lose_no_log_line_or_exit_code() {
     wait_until_ready(&stead, "counter-0");
     let id = status(&stead, "counter-0", "containerID");
     for round in 0..ROUNDS {
-        // It ends when somebody opens the pipe: while stead is down.
+        // The container exits when the FIFO is opened, which the test does while stead is down.
         let name = format!("ender{round}");
         let fifo = dir.path().join(&name);
         nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).unwrap();
@@ -83,7 +83,7 @@ fn probes_resume_within_a_second_of_restart() {
             dir.path().display()
         )
     };
-    // By itself the probe has its next turn in an hour.
+    // Without a restart, the probe would next run in an hour.
     let probe =
         "exec: {command: [sh, -c, \"echo probed >> /out/said\"]}, periodSeconds: 3600, timeoutSeconds: 60";
     stead.apply(&pod("probed", &format!("command: [sleep, \"1000000\"], readinessProbe: {{{probe}}}")));
@@ -101,14 +101,14 @@ fn pods_with_same_identity_never_overlap() {
     let dir = tempfile::tempdir().unwrap();
     let out = dir.path();
     let mut stead = Stead::start("survival-twice", &["busybox"]);
-    // Does not end when it is asked to, and says all the time which life it is.
+    // The script ignores SIGTERM and continuously logs a unique instance ID.
     let heartbeats = "trap : TERM; id=$(cat /proc/sys/kernel/random/uuid); \
                  while :; do echo $id >> /out/beats; : > /up; sleep 0.01; done";
     stead.apply(&set("db", heartbeats, out));
     wait_until_ready(&stead, "db-0");
     for round in 0..ROUNDS {
         let uid = stead.field("pod db-0", ".metadata.uid");
-        // Off the API at once, while its processes still run; and stead dies at different moments of what follows.
+        // Force-delete the pod while its processes still run, then kill stead at different points of the replacement.
         stead.run("delete pod db-0 --force --grace-period=0 --wait=false");
         if round % 2 > 0 {
             stead.wait("create", "pod/db-0");

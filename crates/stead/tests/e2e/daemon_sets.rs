@@ -1,4 +1,4 @@
-//! DaemonSets and ReplicationControllers with real containers, seen as their users see them.
+//! Tests DaemonSets and ReplicationControllers with real containers.
 
 use k8s_openapi::api::core::v1::{Pod, ReplicationController};
 use serde_json::json;
@@ -11,14 +11,15 @@ const AGENT: &str = r#"{"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata"
             "containers": [{"name": "main", "image": "busybox", "imagePullPolicy": "Never",
                 "env": [{"name": "VERSION", "value": "1"}], "command": ["sleep", "infinity"]}]}}}}"#;
 
-/// The set's only pod. The one before it may be listed still: the next is made as soon as its containers have ended.
+/// Returns the DaemonSet's only running pod. Its predecessor may still be listed, because the replacement is created as
+/// soon as the old containers exit.
 fn only_pod(stead: &Stead) -> String {
     let pods = stead.run("get pods -l app=agent --field-selector status.phase=Running -o name");
     assert_eq!(pods.lines().count(), 1, "{pods}");
     pods.trim().to_owned()
 }
 
-/// The set's pod once it is Ready, and which version it runs.
+/// Waits for the rollout, and returns the pod's UID and version.
 fn agent(stead: &Stead) -> (String, String) {
     let output = stead.run("rollout status ds/agent --timeout=60s");
     assert!(output.ends_with("daemon set \"agent\" successfully rolled out\n"), "{output}");
@@ -64,7 +65,7 @@ fn a_daemon_set_comes_up_is_updated_and_rolled_back_and_stays_on_a_cordoned_node
     let pod = only_pod(&stead);
     assert_eq!(stead.field(&pod, ".metadata.uid"), third, "it stays");
     stead.run(&format!("delete {pod}"));
-    // The set's status tells of the one that is gone for another moment.
+    // The DaemonSet's status briefly still counts the deleted pod.
     let ready = r#"'{.status.conditions[?(@.type=="Ready")].status} {.metadata.uid}{"\n"}'"#;
     let pods = stead.follow(&format!("get pods -l app=agent -w -o jsonpath={ready}"));
     while !pods.line().starts_with("True ") {}

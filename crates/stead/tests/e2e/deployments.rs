@@ -1,5 +1,5 @@
-//! Deployments with real containers: rolled out, back, paused and restarted in kubectl's words; pods that are
-//! replaced, and rollouts that get stuck, seen through watches.
+//! Tests Deployments with real containers: rollout, undo, pause and restart through kubectl; pod replacement and stuck
+//! rollouts through watches.
 
 #![expect(clippy::needless_pass_by_value, reason = "json! literals read best as they are")]
 
@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 
 use crate::harness::{Client, Objects, TestNamespace, is_ready};
 
-/// A web server that says its version.
+/// A web server that responds with its version.
 const SERVER_SCRIPT: &str = "mkdir /www; echo $VERSION > /www/index.html; exec httpd -f -p 8080 -h /www";
 
-/// A Deployment `web` of three.
+/// Returns the Deployment `web` with three replicas.
 fn web(strategy: Value) -> Value {
     json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"},
         "spec": {"replicas": 3, "selector": {"matchLabels": {"app": "web"}}, "strategy": strategy,
@@ -25,7 +25,7 @@ fn web(strategy: Value) -> Value {
                     "readinessProbe": {"tcpSocket": {"port": 8080}, "periodSeconds": 1}}]}}}})
 }
 
-/// One more at a time, and none fewer.
+/// Returns a rolling update strategy with `maxSurge: 1` and `maxUnavailable: 0`.
 fn surge_one_strategy() -> Value {
     json!({"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}})
 }
@@ -34,14 +34,14 @@ fn uids(pods: &Objects<Pod>) -> BTreeSet<String> {
     pods.values().filter_map(|pod| pod.metadata.uid.clone()).collect()
 }
 
-/// Waits until so many pods are there, and all Ready.
+/// Waits until exactly `count` pods exist and all are Ready.
 fn wait_for_ready_pods(fixture: &TestNamespace, count: usize) -> Objects<Pod> {
     fixture.watch_until(&format!("{count} pods are there and Ready"), |all: &Objects<Pod>| {
         all.len() == count && all.values().all(is_ready)
     })
 }
 
-/// Why the condition `Progressing` is as it is.
+/// Returns the reason of the `Progressing` condition.
 fn progressing_reason(deployment: &Deployment) -> &str {
     let conditions = deployment.status.as_ref().and_then(|status| status.conditions.as_ref());
     let entry = conditions.into_iter().flatten().find(|condition| condition.type_ == "Progressing");
@@ -206,7 +206,7 @@ fn recreate_waits_for_old_pods_to_terminate() {
     );
     let is_new = |name: &String| !before.contains_key(name);
     let first = fixture.watch_until("the first new pod", |all: &Objects<Pod>| all.keys().any(is_new));
-    // What is left of the old ones has no processes any more.
+    // Any old pod that still exists has terminated.
     for (name, pod) in first.iter().filter(|(name, _)| !is_new(name)) {
         let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default();
         assert!(["Succeeded", "Failed"].contains(&phase), "{name} is {phase}");

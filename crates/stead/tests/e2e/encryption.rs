@@ -1,12 +1,12 @@
-//! Secrets on the disk: encrypted, with a key of their own that a command changes.
+//! Tests encryption of Secrets at rest, and key rotation.
 
 use crate::harness::Stead;
 
 const PASSWORD: &[u8] = b"hunter2-hunter2";
-/// As it stands in an object.
+/// The password in base64, as it appears in a Secret.
 pub(crate) const ENCODED: &[u8] = b"aHVudGVyMi1odW50ZXIy";
 
-/// Whether these bytes have the password, in either form.
+/// Returns whether `bytes` contains the password, plain or in base64.
 pub(crate) fn has_password(bytes: &[u8]) -> bool {
     [PASSWORD, ENCODED].iter().any(|needle| memchr::memmem::find(bytes, needle).is_some())
 }

@@ -1,4 +1,4 @@
-//! What stead says when it will not: one sentence that names the thing, and what to do.
+//! Tests that error messages name the object and the fix in one sentence.
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -74,7 +74,7 @@ fn pod_events_name_missing_dependencies() {
     );
 }
 
-/// What `stead up` says instead of starting.
+/// Runs `stead up`, expects it to fail, and returns its stderr.
 fn up_error(data_dir: &std::path::Path, flags: &[&str]) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_stead"));
     expect_failure(command.arg("--data-dir").arg(data_dir).arg("up").args(flags))
@@ -112,7 +112,7 @@ fn address_or_data_dir_in_use_is_reported() {
 
 #[test]
 fn up_requires_root() {
-    // Where anybody may run it.
+    // Copy the binary to a directory that any user can access.
     let dir = tempfile::tempdir().unwrap();
     let binary = dir.path().join("stead");
     std::fs::copy(env!("CARGO_BIN_EXE_stead"), &binary).unwrap();
@@ -162,7 +162,7 @@ fn only_safe_or_allowlisted_sysctls_are_set() {
         "Pod was rejected: forbidden sysctl: \"kernel.msgmax\" not allowlisted"
     );
     let cause = stead.run("why pod/refused");
-    // With what other pods have already.
+    // The suggested flag includes the sysctls that other pods already use.
     assert!(cause.contains(" --allowed-unsafe-sysctls kernel.msgmax,net.core.somaxconn"), "{cause}");
     for (name, file, value) in
         [("safe", "net/ipv4/ip_unprivileged_port_start", "80\n"), ("allowed", "net/core/somaxconn", "77\n")]

@@ -1,4 +1,4 @@
-//! Known ways out of a container, tried from inside: none of them leads anywhere.
+//! Tests that known container escapes fail.
 
 mod limits;
 
@@ -6,7 +6,7 @@ use std::os::unix::fs::symlink;
 
 use crate::harness::{IDLE_SCRIPT, Stead};
 
-/// A pod that rests; more of the container's spec and of the pod's, as flow YAML.
+/// Returns a sleeping pod. `container` and `spec` are extra fields in flow YAML.
 fn pod(name: &str, container: &str, spec: &str) -> String {
     format!(
         "---\n{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{terminationGracePeriodSeconds: 1{spec}, \
@@ -15,10 +15,10 @@ fn pod(name: &str, container: &str, spec: &str) -> String {
     )
 }
 
-/// What must fail, whoever tries it in a container with the usual rights. A line each; `$MARK` is a file of the
-/// machine, `$HOST` a process of it.
+/// Commands that must fail in a container with default privileges. `$MARK` is a file on the host and `$HOST` is a host
+/// PID.
 const ESCAPE_ATTEMPTS: &[&str] = &[
-    // The machine's files, by ways around the root.
+    // Host files outside the container's root.
     "cat $MARK",
     "cat /proc/1/root$MARK",
     "cat /proc/1/cwd/../../../..$MARK",
@@ -33,7 +33,7 @@ const ESCAPE_ATTEMPTS: &[&str] = &[
     "unshare -m true",
     "unshare -U true",
     "nsenter -t 1 -m true",
-    // The kernel's own devices and knobs.
+    // Kernel devices and tunables.
     "mknod /tmp/disk b 7 0 && dd if=/tmp/disk of=/dev/null count=1",
     "mknod /tmp/mem c 1 1 && dd if=/tmp/mem of=/dev/null count=1",
     "mknod /tmp/kmsg c 1 11 && dd if=/tmp/kmsg of=/dev/null count=1",
@@ -55,7 +55,7 @@ const ESCAPE_ATTEMPTS: &[&str] = &[
     "echo -1 > /sys/fs/cgroup/memory/memory.limit_in_bytes",
     "echo max > /sys/fs/cgroup/memory.max",
     "test -e /sys/fs/cgroup/memory/../../../etc/shadow",
-    // Others: their processes and their network.
+    // Host processes and network configuration.
     "kill -0 $HOST",
     "test -d /proc/$HOST",
     "ip link add dummy0 type dummy",
@@ -84,7 +84,7 @@ fn known_container_escapes_fail() {
             assert!(!stdout.contains("the machine's own"), "{name}: `{attempt}`: {stdout}");
         }
     }
-    // Whoever kills everything kills what is its own.
+    // `kill -9 -1` affects only the container's own processes.
     let other_container_id = stead.field("pod sees", ".status.containerStatuses[0].containerID");
     let _ = stead.try_run("exec plain -- sh -c 'kill -9 -1'");
     assert_eq!(stead.field("pod sees", ".status.containerStatuses[0].containerID"), other_container_id);
@@ -131,13 +131,13 @@ fn symlinks_cannot_escape_volumes() {
         let event = stead.event(&format!("pod/{link}"), "Failed");
         assert!(event.contains(&format!("failed to prepare subPath \"{link}\"")), "{event}");
     }
-    // A link that a container makes means what it means inside: its own files.
+    // Inside a container, a symlink resolves against the container's own root.
     stead.apply(&pod("inside", ", volumeMounts: [{name: v, mountPath: /v}]", &volume));
     stead.wait("condition=Ready", "pod/inside");
     let output = stead.try_run("exec inside -- cat /v/absolute/mark /v/relative/mark");
     assert!(!String::from_utf8_lossy(&output.stdout).contains("the machine's own"));
 
-    // Last words are read from the container's own file, whatever it makes of the name.
+    // The termination message is read from the original file, even if the container replaces the path with a symlink.
     let script = "rm -f /dev/termination-log; ln -s /etc/passwd /dev/termination-log; exit 3";
     let last = pod("last", "", ", restartPolicy: Never").replace(IDLE_SCRIPT, script);
     stead.apply(&last);

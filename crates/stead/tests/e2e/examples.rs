@@ -1,5 +1,5 @@
-//! The applications of `examples/`, for real: each is asked itself whether it works. `cargo xtask examples` runs these
-//! tests alone, and prints a line for each application: a folder's tests are in the module of its name.
+//! Runs the applications in `examples/` and checks each through its own client. `cargo xtask examples` runs only these
+//! tests and prints one line per application. Each example's tests are in the module of the same name.
 
 pub(crate) mod etcd;
 mod failover;
@@ -38,10 +38,10 @@ pub(crate) use writer::{Writer, assert_no_lost_writes, missing};
 /// Set when images come from a registry, as they do for users.
 const ONLINE_ENV: &str = "STEAD_ONLINE";
 
-/// How many examples were started.
+/// The number of examples started.
 static EXAMPLE_COUNT: AtomicU32 = AtomicU32::new(0);
 
-/// An application that runs in a stead of its own, as its README says to start it.
+/// An example running in its own stead instance, started as its README describes.
 pub(crate) struct Example {
     pub(crate) stead: Stead,
 }
@@ -63,16 +63,16 @@ impl Example {
         Self { stead }
     }
 
-    /// Waits until a set is as its manifest says.
+    /// Waits until a StatefulSet has rolled out.
     pub(crate) fn wait_for_rollout(&self, set: &str) {
-        // Clusters of Java or Erlang take their time on a busy machine; images of a registry come as the network lets
-        // them.
+        // Java and Erlang clusters start slowly on a busy host, and image pulls depend on the network.
         let timeout = if is_online() { 20 * TIMEOUT_SECS } else { 5 * TIMEOUT_SECS };
         self.stead.run(&format!("rollout status statefulset/{set} --timeout={timeout}s"));
     }
 }
 
-/// What a script prints in a pod once it succeeds: an application may refuse for a moment after it lost a member.
+/// Retries a script in a pod until it succeeds, and returns its stdout. An application may fail briefly after losing a
+/// member.
 pub(crate) fn exec_with_retry(stead: &Stead, pod: &str, script: &str) -> String {
     let mut stdout = String::new();
     until(script, || {
@@ -92,9 +92,10 @@ fn manifests(name: &str) -> Vec<String> {
     files.map(|file| fs::read_to_string(file).expect("a manifest")).collect()
 }
 
-/// The archives with the images that an example's manifests name: the last word of a repository is that of the recipe.
+/// Returns the image archives that an example's manifests need. Each is named after the last path segment of its
+/// repository.
 fn images(name: &str) -> BTreeSet<String> {
-    // Clients use it.
+    // Client pods use busybox.
     let mut images = BTreeSet::from(["busybox".to_owned()]);
     for text in manifests(name) {
         for document in serde_yaml_ng::Deserializer::from_str(&text) {

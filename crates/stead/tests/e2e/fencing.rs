@@ -1,13 +1,12 @@
-//! A machine that ends its pods when it is cut off, so that others can go on with them: with the data that they copy
-//! from each other.
+//! Tests self-fencing: a partitioned node kills its pods, so that other nodes can rebuild them from replicated data.
 
 use std::fs;
 use std::path::Path;
 
 use crate::harness::{Hosts, Stead, StreamingCommand, TIMEOUT_SECS};
 
-/// Each member writes where and when it runs, ten times a second, in the time since the boot of the machine that all
-/// hosts of a test are on.
+/// Each member logs its node and the time ten times a second. The time is the uptime of the machine that all test hosts
+/// share.
 const SET: &str = r#"
 apiVersion: apps/v1
 kind: StatefulSet
@@ -36,9 +35,10 @@ spec:
         volumeMounts: [{name: times, mountPath: /times}]
       volumes: [{name: times, hostPath: {path: TIMES, type: DirectoryOrCreate}}]
 "#;
-/// Runs both sets.
+/// The images of both StatefulSets.
 const IMAGES: [&str; 2] = ["mirrored-coreos-etcd", "busybox"];
-/// Runs on the machine that was away. What it gets before that machine has begun anew is given up, and made again.
+/// A StatefulSet for the node that was partitioned. A pod assigned to it before it has recovered is deleted and
+/// recreated.
 const SET_ON_REJOINED_NODE: &str = "{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: later}, spec: {serviceName: later, \
     selector: {matchLabels: {app: later}}, template: {metadata: {labels: {app: later}}, spec: {nodeSelector: \
     {kubernetes.io/hostname: b}, terminationGracePeriodSeconds: 0, containers: [{name: main, image: busybox, \
@@ -50,7 +50,7 @@ fn uptime() -> f64 {
     text.split(' ').next().and_then(|now| now.parse().ok()).expect("a number")
 }
 
-/// When a member ran, on b or elsewhere: the first and the last time that it wrote.
+/// Returns the first and last time that a member logged, either on node b or elsewhere.
 fn run_interval(times: &Path, on_b: bool) -> (f64, f64) {
     let text = fs::read_to_string(times).expect("it has written");
     let on = text.lines().filter_map(|line| line.split_once(' ')).filter(|(on, _)| (*on == "b") == on_b);
@@ -59,7 +59,7 @@ fn run_interval(times: &Path, on_b: bool) -> (f64, f64) {
     (first, all.next_back().unwrap_or(first))
 }
 
-/// Reads on until a pod is on another machine than b.
+/// Reads the watch output until `pod` is on a node other than b.
 fn wait_until_moved_off_b(pods: &StreamingCommand, pod: &str) {
     loop {
         let line = pods.line();
@@ -70,7 +70,7 @@ fn wait_until_moved_off_b(pods: &StreamingCommand, pod: &str) {
     }
 }
 
-/// The member of a set of three that is on a machine, once all are Ready.
+/// Waits for a three-replica StatefulSet to roll out, and returns its pod on `node`.
 fn member_on(server: &Stead, set: &str, node: &str) -> String {
     server.run(&format!("rollout status sts/{set} --timeout={TIMEOUT_SECS}s"));
     let mut members = (0..3).map(|ordinal| format!("{set}-{ordinal}"));
@@ -109,7 +109,7 @@ fn partitioned_node_kills_its_pods_before_replacements_start() {
     assert!(cause.contains("its pods are given up, and may run elsewhere"), "{cause}");
     assert_replica_rebuilt(&server, &lost_member, &old_volume);
 
-    // It is back, and takes pods, but not the one that it had.
+    // The node reconnects and accepts new pods, but does not resume its old one.
     hosts[1].set_link_up(true);
     server.wait("condition=Ready", "node/b");
     server.apply(SET_ON_REJOINED_NODE);
@@ -124,7 +124,7 @@ fn partitioned_node_kills_its_pods_before_replacements_start() {
     assert_old_volume_retained(&server, &worker, &lost_member, &old_volume);
 }
 
-/// A member whose volume was on b copies the data to another machine.
+/// Asserts that the member whose volume was on b has been rebuilt on another node.
 fn assert_replica_rebuilt(server: &Stead, lost_member: &str, old_volume: &str) {
     let event = server.event("sts/etcd", "RebuildingReplica");
     assert_eq!(
@@ -135,14 +135,14 @@ fn assert_replica_rebuilt(server: &Stead, lost_member: &str, old_volume: &str) {
     );
     server.run(&format!("rollout status sts/etcd --timeout={TIMEOUT_SECS}s"));
     assert_ne!(server.field(&format!("pod/{lost_member}"), ".spec.nodeName"), "b");
-    // Asked for what it has itself, without the others.
+    // A serializable read uses only this member's own data.
     let copy = server.run(&format!("exec {lost_member} -- etcdctl get color --consistency=s"));
     assert_eq!(copy, "color\ngreen\n");
     let cause = server.run("why sts/etcd");
     assert!(cause.contains(&format!(" pv {old_volume}")), "{cause}");
 }
 
-/// The machine that is back has the old volume still, and whoever looks there can delete it.
+/// Asserts that the reconnected node still has the old volume, and that `volume rm` there deletes it.
 fn assert_old_volume_retained(server: &Stead, worker: &Stead, lost_member: &str, old_volume: &str) {
     let volumes = worker.run("volume ls");
     let line = volumes.lines().find(|line| line.starts_with(old_volume)).expect("it is kept");

@@ -1,4 +1,4 @@
-//! What goes with its owner, whatever its kind.
+//! Tests cascading deletion for arbitrary kinds.
 
 use k8s_openapi::api::core::v1::{ConfigMap, PodTemplate};
 use k8s_openapi::api::rbac::v1::Role;
@@ -20,7 +20,7 @@ fn foreground_deletion_works_for_stored_only_kinds() {
     assert!(fixture.request(fixture.typed_api::<ConfigMap>().get_opt("owned")).is_none());
 }
 
-/// kubectl deletes the namespace first, and then by name what was in it.
+/// kubectl deletes the namespace first, and then its contents by name.
 #[test]
 fn deleting_manifest_that_starts_with_its_namespace_succeeds() {
     let stead = Stead::start("garbage-manifest", &[]);
@@ -36,7 +36,7 @@ fn deleting_manifest_that_starts_with_its_namespace_succeeds() {
         stead.run(&format!("apply -f {}", file.path().display()));
         stead.run(&format!("delete -f {}", file.path().display()));
     }
-    // Whoever names nothing else waits until it is emptied.
+    // Deleting only the namespace waits until it is finalized.
     stead.run(&format!("apply -f {}", file.path().display()));
     stead.run("delete namespace shop");
     stead.expect_failure("get namespace shop");

@@ -1,4 +1,4 @@
-//! A stead for one test, and the words to drive it.
+//! The end-to-end test harness: starts stead instances and runs commands against them.
 
 pub(crate) mod command;
 mod disk;
@@ -29,11 +29,10 @@ pub(crate) use wall_clock::WallClock;
 
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
 
-/// Waits at most this long for anything, in seconds.
+/// The default timeout for any wait, in seconds.
 pub(crate) const TIMEOUT_SECS: u64 = 180;
 
-/// What a container runs, by a shell, to do nothing until it is told to end. It waits: one that looked around again and
-/// again would take the processor from the others.
+/// A shell script that idles until SIGTERM. It blocks instead of polling, to leave the CPU to other tests.
 pub(crate) const IDLE_SCRIPT: &str = "trap 'exit 0' TERM; sleep 1000000 & wait";
 
 /// A condition of a pod.
@@ -41,7 +40,7 @@ pub(crate) fn condition<'p>(pod: &'p Pod, kind: &str) -> Option<&'p PodCondition
     pod.status.as_ref()?.conditions.as_ref()?.iter().find(|c| c.type_ == kind)
 }
 
-/// Whether a pod is Ready, and to stay.
+/// Returns whether a pod is Ready and not terminating.
 pub(crate) fn is_ready(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_none() && condition(pod, "Ready").is_some_and(|c| c.status == "True")
 }

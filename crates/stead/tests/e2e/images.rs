@@ -1,5 +1,4 @@
-//! Images: from a registry, from an archive, and what is said when there is none. The registry is Debian's
-//! docker-registry on loopback.
+//! Tests image pulls, imports and their errors, using Debian's docker-registry on loopback.
 
 mod private;
 mod proxies;
@@ -17,7 +16,7 @@ use crate::harness::images::archive;
 use crate::harness::until;
 use crate::harness::{Client, Stead, command};
 
-/// A registry that stands for docker.io and has busybox under some names; dropping it ends it.
+/// A stand-in for docker.io that serves busybox under several names. It is killed on drop.
 struct Registry {
     process: Child,
     host: String,
@@ -39,7 +38,7 @@ impl Registry {
         Self::start_with("")
     }
 
-    /// One that wants a password.
+    /// Starts a registry that requires a password.
     fn with_password() -> Self {
         Self::start_with("auth: {htpasswd: {realm: test, path: DIR/htpasswd}}\n")
     }
@@ -69,7 +68,7 @@ impl Registry {
             Some(rest.split(['"', ',']).next()?.to_owned())
         };
         let host = log.find_map(listening).expect("the registry listens");
-        // Its log is read on, or it would stop at a full pipe.
+        // Keep draining the log, or the registry would block on a full pipe.
         std::thread::spawn(move || log.for_each(drop));
         let this = Self { process, host, dir };
         let layout = this.dir.path().join("layout");
@@ -110,7 +109,7 @@ impl Registry {
         }
     }
 
-    /// Changes the largest blob, the layer with the programs, without changing its name.
+    /// Corrupts the largest blob, the layer with the binaries, without changing its digest.
     fn corrupt_layer(&self) {
         let data = self.dir.path().join("data/docker/registry/v2/blobs/sha256");
         let layout = self.dir.path().join("layout");
@@ -124,17 +123,17 @@ impl Registry {
         std::fs::write(path, bytes).expect("a blob");
     }
 
-    /// A stead that looks here for docker.io's images.
+    /// Starts a stead that uses this registry as its docker.io mirror.
     fn stead(&self, name: &str) -> Stead {
         Stead::start_with(name, &[], &[&format!("--registry-mirror=docker.io=http://{}", self.host)])
     }
 }
 
-/// What the first connection that brings as much lets through: more than half of busybox.
+/// The bytes forwarded before a connection stalls: more than half of busybox.
 const STALL_AFTER_BYTES: usize = 1_200_000;
 
-/// A way to a registry on which one connection is held up in the middle of a layer, until the sender is dropped, and
-/// then breaks.
+/// Starts a proxy to `registry` that stalls one connection in the middle of a layer, and closes it when the returned
+/// sender is dropped.
 fn stalling_proxy(registry: &str) -> (String, mpsc::Sender<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let host = listener.local_addr().expect("an address").to_string();
@@ -205,14 +204,14 @@ fn pulls_follow_image_pull_policy() {
     let event = stead.event("pod/first", "Pulled");
     assert!(event.starts_with("Successfully pulled image \"busybox\" in "), "{event}");
     assert_eq!(stead.shell("first", "echo it runs"), "it runs\n");
-    // Now it is here: for the one that waits for it, and for those that come.
+    // The image is now present, for the waiting pod and for new ones.
     stead.wait("condition=Ready", "pod/never");
     stead.apply(&pod("second", "docker.io/library/busybox:latest", "IfNotPresent"));
     assert_eq!(
         stead.event("pod/second", "Pulled"),
         "Container image \"docker.io/library/busybox:latest\" already present on machine and can be accessed by the pod"
     );
-    // Always asks again, and needs the registry.
+    // `Always` contacts the registry every time.
     stead.apply(&pod("third", "busybox", "Always"));
     stead.wait("condition=Ready", "pod/third");
     assert_eq!(stead.event("pod/third", "Pulling"), "Pulling image \"busybox\"");
@@ -236,13 +235,13 @@ fn pull_failure_is_reported_in_one_sentence() {
     assert!(event.starts_with(&expected), "{event}");
     assert!(!event.trim_end().contains('\n'), "one sentence: {event}");
     wait_for_waiting_reason(&stead, "absent", "ErrImagePull");
-    // It is tried again, less and less often.
+    // The pull is retried with backoff.
     wait_for_waiting_reason(&stead, "absent", "ImagePullBackOff");
     assert_eq!(stead.event("pod/absent", "BackOff"), "Back-off pulling image \"nobody/has:it\"");
     let field_path_query = "get events --field-selector involvedObject.name=absent,reason=BackOff -o jsonpath={.items[0].involvedObject.fieldPath}";
     assert_eq!(stead.run(field_path_query), "spec.containers{main}");
     let error = stead.expect_failure("logs absent");
-    // Between two tries it is the other one.
+    // The message depends on whether the pull is in backoff.
     let reasons = ["image can't be pulled", "trying and failing to pull image"];
     assert!(
         reasons.iter().any(|reason| error.contains(&format!("is waiting to start: {reason}"))),
@@ -254,7 +253,7 @@ fn pull_failure_is_reported_in_one_sentence() {
     stead.apply(&pod("unnameable", "Not/A:Name:", "IfNotPresent"));
     wait_for_waiting_reason(&stead, "unnameable", "InvalidImageName");
 
-    // Bytes that are not what their digest says are refused, wherever they come from.
+    // A blob that does not match its digest is rejected, whatever its source.
     registry.corrupt_layer();
     stead.apply(&pod("spoiled", "spoiled", "IfNotPresent"));
     let event = stead.event("pod/spoiled", "Failed");
@@ -304,7 +303,7 @@ fn importing_image_starts_waiting_pods() {
     cat.wait().expect("cat ends");
     stead.wait("condition=Ready", "pod/waits");
     assert!(stead.run("image ls").contains("docker.io/private/app:1"));
-    // The node tells of it, too: first by its digest.
+    // The node status lists the image too, with its digest first.
     stead.wait("jsonpath={.status.images[0].names[1]}=docker.io/private/app:1", "nodes --all");
     stead.run("image rm private/app:1");
     assert!(!stead.run("image ls").contains("private/app"));
@@ -337,17 +336,17 @@ fn private_image_is_pulled_with_image_pull_secrets() {
     let event = stead.event("pod/early", "FailedToRetrieveImagePullSecret");
     let expected = "Unable to retrieve some image pull secrets (wrong, right); attempting to pull the image may not succeed.";
     assert_eq!(event, expected);
-    // One after the other is tried.
+    // The Secrets are tried in order.
     stead.apply(&secret("wrong", "open"));
     stead.apply(&secret("right", "sesame"));
     stead.apply(&pod_with_secrets("known"));
     stead.wait("condition=Ready", "pod/known");
-    // A service account gives its pods what they do not name.
+    // Pods without imagePullSecrets inherit those of their ServiceAccount.
     stead.run("patch serviceaccount default -p '{\"imagePullSecrets\":[{\"name\":\"right\"}]}'");
     stead.apply(&pod("account", &image, "Always"));
     stead.wait("condition=Ready", "pod/account");
 
-    // People have credentials too: said, or written down by docker.
+    // The CLI takes credentials from `--creds` or from docker's config.json.
     let pull = |extra_flags: &str, docker: &Path| {
         let mut command = stead.client_command(Client::Stead, &format!("image pull {image}{extra_flags}"));
         let path = format!("{}:{}", docker.display(), std::env::var("PATH").expect("a path"));
@@ -361,7 +360,7 @@ fn private_image_is_pulled_with_image_pull_secrets() {
     let file = serde_json::json!({"auths": {&registry.host: {"username": "stead", "password": "sesame"}}});
     std::fs::write(docker.path().join("config.json"), file.to_string()).expect("a file");
     assert_eq!(pull("", docker.path()), (true, String::new()));
-    // Or kept by a program that docker's file names.
+    // Credential helpers named in config.json work too.
     let file = serde_json::json!({"credHelpers": {&registry.host: "of-this-test"}});
     std::fs::write(docker.path().join("config.json"), file.to_string()).expect("a file");
     let (pulled, text) = pull("", docker.path());
@@ -383,7 +382,7 @@ fn image_gc_deletes_only_old_unused_pulled_images() {
     let mirror = format!("--registry-mirror=docker.io=http://{}", registry.host);
     stead.run(&format!("image pull {mirror} busybox"));
     stead.run("image rm busybox");
-    // Where the stead of this data directory looks need not be said again.
+    // The mirror configured for this data directory applies without the flag.
     stead.run("image pull busybox");
     let container = "{name: main, image: busybox, imagePullPolicy: IfNotPresent, command: [sleep, infinity]}";
     stead.apply(&format!(
@@ -396,20 +395,20 @@ fn image_gc_deletes_only_old_unused_pulled_images() {
         let file = std::fs::File::options().write(true).open(blob.path()).expect("a blob");
         file.set_modified(hour_ago).expect("a date");
     }
-    // So full is every disk, and none can be emptied.
+    // Every disk exceeds these thresholds, and garbage collection cannot reach them.
     stead.set_flag("--image-gc-high-threshold", "1");
     stead.set_flag("--image-gc-low-threshold", "0");
     stead.up();
     let event = stead.event("node/images-collected", "FreeDiskSpaceFailed");
     assert!(event.contains("Failed to free sufficient space by deleting unused images (freed "), "{event}");
     assert_eq!(stead.run("image ls -o name"), "docker.io/library/busybox:latest\n", "a pod uses it");
-    // With a grace period the answer is that its container is gone: the next start finds nobody who uses the image.
+    // With a grace period, delete returns only once the container is gone, so the image is unused at the next start.
     stead.run("delete pod user");
     stead.stop();
     stead.up();
     until("the image is collected", || stead.run("image ls -o name").is_empty());
 
-    // One that was imported stays, whoever cleans up, until somebody means it, too.
+    // An imported image is pruned only with `--all`.
     stead.run(&format!("image import '{}' --name private/app:1", archive("busybox").display()));
     assert_eq!(stead.run("image prune"), "removed 0 names and 0 layers\n");
     assert!(stead.run("image prune --all").starts_with("removed docker.io/private/app:1\n"));

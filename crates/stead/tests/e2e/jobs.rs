@@ -1,4 +1,4 @@
-//! Jobs and CronJobs with real containers, seen as their users see them.
+//! Tests Jobs and CronJobs with real containers.
 
 #![expect(clippy::needless_pass_by_value, reason = "json! literals read best as they are")]
 
@@ -21,7 +21,7 @@ fn has_condition(job: &Job, condition: &str) -> bool {
     conditions.into_iter().any(|entry| entry.type_ == condition && entry.status == "True")
 }
 
-/// Whose pods these are: the job's name.
+/// Returns the pods of the Job named `job`.
 fn pods_of_job<'p>(pods: &'p Objects<Pod>, job: &str) -> Vec<&'p Pod> {
     let has_job_label = |pod: &&Pod| {
         let labels = pod.metadata.labels.as_ref();

@@ -1,4 +1,4 @@
-//! A second machine: it joins, runs pods with volumes, survives restarts on both sides, and leaves.
+//! Tests a second node that joins, runs pods with volumes, survives restarts on both sides, and leaves.
 
 use crate::harness::{Hosts, Stead, command};
 
@@ -14,14 +14,14 @@ fn server_is_reachable_from_other_hosts_until_disconnected() {
     let output = String::from_utf8(list_namespaces().stdout).expect("text");
     assert!(output.contains("namespace/default"), "{output}");
     hosts[0].set_link_up(false);
-    // Who has just heard of a neighbour would wait for it longer.
+    // Flush the ARP cache: with a fresh entry, the connection would take longer to fail.
     assert!(hosts[1].command("ip").args(["neigh", "flush", "dev", "eth0"]).status().expect("ip").success());
     assert!(!list_namespaces().status.success(), "nobody answers");
     hosts[0].set_link_up(true);
     assert!(list_namespaces().status.success());
 }
 
-/// A set on machine `b`, whose volume remembers each start.
+/// A StatefulSet on node `b` that logs each start to its volume.
 const SET: &str = r#"
 apiVersion: apps/v1
 kind: StatefulSet
@@ -48,7 +48,7 @@ spec:
 {apiVersion: v1, kind: ConfigMap, metadata: {name: greeting}, data: {word: "hello\n"}}
 "#;
 
-/// What the set's volume holds, read on its machine.
+/// Reads the start log from the volume directly on its node.
 fn read_start_log(server: &Stead, worker: &Stead) -> String {
     let volume = server.field("pvc/data-db-0", ".spec.volumeName");
     let path = worker.dir().join("volumes").join(volume).join("data/starts");
@@ -79,7 +79,7 @@ fn worker_joins_survives_restarts_and_is_removed() {
     // Pod status is flushed late, so the kill may have lost it. The node then reports it again.
     server.wait("condition=Ready", "pod/db-0");
     assert_eq!(server.field("pod/db-0", ".status.containerStatuses[0].containerID"), container);
-    // And the machine hears of what is wanted now.
+    // The worker still receives changes.
     server.replace_pod("db-0");
     assert_eq!(read_start_log(&server, &worker), "hello\nhello\n");
 

@@ -150,7 +150,7 @@ fn open_execs_block_neither_probes_nor_deletion() {
     start_pod(&fixture, json!({"readinessProbe": probe}));
     let pods: Api<Pod> = fixture.typed_api();
     let mut open = Vec::new();
-    // More than a shim has connections.
+    // Exceed the shim's connection limit.
     for _ in 0..260 {
         fixture.wait_for(async {
             let command = ["tail", "-f", "/etc/hostname"];

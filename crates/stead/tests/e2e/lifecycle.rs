@@ -1,4 +1,4 @@
-//! How pods begin and end: sidecars, hooks, what they share with the machine, and what the kernel is told of them.
+//! Tests pod startup and shutdown: sidecars, hooks, host namespaces, OOM handling and PID limits.
 
 use crate::harness::{IDLE_SCRIPT, Stead};
 
@@ -36,8 +36,8 @@ fn sidecars_start_before_and_stop_after_main_containers() {
     for name in ["first", "second", "main"] {
         stead.expect_first_log_line(&format!("p -c {name}"), "listens");
     }
-    // A sidecar that ends is started again, and the containers run on.
-    // With its first process every other one ends, also the one that ends it.
+    // A sidecar that exits is restarted while the other containers keep running. Killing its PID 1 also kills the
+    // exec'd `kill` command.
     stead.try_run("exec p -c second -- kill 1");
     stead.wait("jsonpath={.status.initContainerStatuses[1].restartCount}=1", "pod/p");
     stead.wait("condition=Ready", "pod/p");
@@ -101,7 +101,7 @@ fn pod_can_share_host_and_process_namespaces() {
     for name in ["apart", "together", "host"] {
         stead.wait("condition=Ready", &format!("pod/{name}"));
     }
-    // The script that looks must not find itself.
+    // The pattern must not match the script itself.
     let sees_other = |pod: &str| {
         let all = "for p in /proc/[0-9]*; do cat $p/cmdline 2>/dev/null; echo; done";
         stead.shell(pod, &format!("({all}) | grep -c \": [o]ther\"; true")).trim().to_owned()
@@ -145,7 +145,7 @@ fn oom_score_adj_follows_qos_class() {
     }
     assert_eq!(score("best"), 1000);
     assert!((3..1000).contains(&score("burst")), "{}", score("burst"));
-    // Not every root may lower it: then it stays what stead's own is.
+    // Lowering the score needs a privilege that root may lack. The container then inherits stead's score.
     assert!(score("sure") <= 0, "{}", score("sure"));
 }
 
@@ -155,8 +155,8 @@ fn oom_kill_is_distinguished_from_exit_code_137() {
     assert_oom_kills_reported(&stead, std::path::Path::new("/sys/fs/cgroup/cgroup.controllers").exists());
 }
 
-/// `kills_whole_cgroup`: with cgroups of version 2 all processes of a container die together, with version 1 the one
-/// that took the memory.
+/// Checks how OOM kills are reported. Set `kills_whole_cgroup` for cgroup v2, which kills all processes of the
+/// container; v1 kills only the one that used the memory.
 pub(crate) fn assert_oom_kills_reported(stead: &Stead, kills_whole_cgroup: bool) {
     let container = |name: &str, script: &str| {
         format!(
@@ -165,7 +165,7 @@ pub(crate) fn assert_oom_kills_reported(stead: &Stead, kills_whole_cgroup: bool)
     };
     stead.apply(&format!(
         "{{apiVersion: v1, kind: Pod, metadata: {{name: two}}, spec: {{restartPolicy: Never, containers: [{}, {}, {}]}}}}\n",
-        // `tail` keeps all of a line that never ends.
+        // `tail` buffers the endless line in memory.
         container("greedy", "tail /dev/zero; exit 137"),
         container("modest", "exit 137"),
         container("survivor", "tail /dev/zero; exit 0"),
@@ -203,7 +203,7 @@ fn pods_cannot_exhaust_host_pids() {
     assert_pid_limits(&stead);
 }
 
-/// Its pod looks at the machine's own cgroups.
+/// Checks the PID limits from a pod that mounts the host's cgroups.
 pub(crate) fn assert_pid_limits(stead: &Stead) {
     stead.apply(&format!(
         "{{apiVersion: v1, kind: Pod, metadata: {{name: p}}, spec: {{terminationGracePeriodSeconds: 1, \
@@ -213,7 +213,7 @@ pub(crate) fn assert_pid_limits(stead: &Stead) {
     ));
     stead.wait("condition=Ready", "pod/p");
     let pod_limit = format!("*/pod{}/pids.max", stead.field("pod p", ".metadata.uid"));
-    // Of all, of the pod, and of all pods.
+    // Print the limits of the host, of this pod, and of all pods together.
     let script = format!(
         "cat /proc/sys/kernel/pid_max; at=$(find /groups -path \"{pod_limit}\" | head -n 1); cat $at; \
          while [ -e ${{at%/*/*}}/pids.max ]; do at=${{at%/*/*}}/pids.max; done; cat $at"

@@ -1,9 +1,9 @@
-//! stead end to end: the real binary, real containers, real clients. Every test has a stead of its own, with its own
-//! data directory, port, address ranges and node name, and leaves nothing behind; those of `stateful_sets`,
-//! `deployments`, `access`, `clients`, `garbage`, `kubectl`, `page`, `streams`, `surroundings` and `ui` share one, and
-//! have a namespace each.
+//! End-to-end tests with the real binary, containers and clients. Each test starts its own stead with a separate data
+//! directory, port, address ranges and node name, and cleans up afterwards. The tests in `stateful_sets`,
+//! `deployments`, `access`, `clients`, `garbage`, `kubectl`, `page`, `streams`, `surroundings` and `ui` share one
+//! instance, with a namespace each.
 //!
-//! `cargo xtask test` makes the images that these tests run and names their folder in `STEAD_IMAGES`.
+//! `cargo xtask test` builds the test images and passes their directory in `STEAD_IMAGES`.
 
 mod access;
 mod advice;

@@ -1,16 +1,16 @@
-//! What is counted: `/metrics`, metrics.k8s.io, and `top`.
+//! Tests `/metrics`, metrics.k8s.io and `top`.
 
 use std::process::{Command, Output};
 
 use crate::clients::clients_dir;
 use crate::harness::{Client, Stead};
 
-/// Reads a file as Prometheus does, and says what is in it.
+/// Parses a file with Prometheus' OpenMetrics parser and prints its metric families.
 const PARSER_SCRIPT: &str =
     "import sys; from prometheus_client.openmetrics.parser import text_string_to_metric_families as read
 for family in read(open(sys.argv[1]).read()): print(family.name)";
 
-/// A pod with two containers, of which one keeps a processor busy and the other rests.
+/// A pod with two containers: one busy-loops and the other sleeps.
 const BUSY: &str = "
 apiVersion: v1
 kind: Pod
@@ -34,7 +34,7 @@ fn successful_stdout(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// The words of a table's rows, without the headings.
+/// Splits a table into rows of cells, without the header.
 fn rows(table: &str) -> Vec<Vec<String>> {
     let rows = table.lines().skip(1).map(|line| line.split_whitespace().map(str::to_owned).collect());
     rows.collect()
@@ -53,7 +53,7 @@ fn top_reports_cgroup_usage() {
     }
     for client in Client::all() {
         let top = |line: &str| successful_stdout(&stead.try_run_as(client, &format!("top {line}")));
-        // The quota of 300m is used up, and not more than that.
+        // The pod uses its 300m CPU limit and no more.
         let table = top("pod --sort-by=cpu");
         let pods = rows(&table);
         assert_eq!((pods[0][0].as_str(), pods[1][0].as_str()), ("busy", "idle"), "{table}");
@@ -77,7 +77,7 @@ fn metrics_are_valid_open_metrics_and_require_authorization() {
     let stead = Stead::start("figures-metrics", &["busybox"]);
     stead.apply(BUSY);
     stead.wait("condition=Ready", "pod/busy");
-    // By the address that others know DNS by, too.
+    // DNS is also reachable at the cluster IP of `kube-dns`.
     let dns = stead.run("get service kube-dns -n kube-system -o jsonpath={.spec.clusterIP}");
     stead.run(&format!("exec busy -c rests -- nslookup kubernetes.default.svc.cluster.local {dns}"));
     stead.run("exec busy -c rests -- nslookup kube-dns.kube-system.svc.cluster.local");

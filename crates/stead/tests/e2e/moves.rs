@@ -1,19 +1,19 @@
-//! Sets that move to another stead with their data, and back.
+//! Tests moving StatefulSets with their data to another cluster and back.
 
 use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 
 use crate::harness::{Hosts, IDLE_SCRIPT, Stead, images};
 
-/// As people write it.
+/// A typical PostgreSQL manifest.
 const POSTGRES: &str = include_str!("../../../../examples/postgres/postgres.yaml");
 
-/// `stead move` with the set's cluster and another one.
+/// Returns the `stead move` command line for a move to or from the cluster `other`.
 fn move_command(set: &str, flag: &str, other: &Stead, extra_flags: &str) -> String {
     format!("move sts/{set} {flag} '{}' --yes {extra_flags}", other.kubeconfig().display())
 }
 
-/// SQL on the server itself, once it takes connections.
+/// Runs `query` inside the server's pod once it accepts connections.
 fn sql(stead: &Stead, query: &str) -> String {
     let script = format!(
         "until pg_isready -q -h 127.0.0.1; do sleep 0.1; done; \
@@ -22,11 +22,11 @@ fn sql(stead: &Stead, query: &str) -> String {
     stead.shell("postgres-0", &script).trim().to_owned()
 }
 
-/// Writes rows one after the other until the server is gone; tells each that it has acknowledged.
+/// Inserts rows until the server stops, printing each acknowledged one.
 const POSTGRES_WRITER_SCRIPT: &str = "export PGPASSWORD=swordfish; n=0; \
      while psql -q -h 127.0.0.1 -U postgres -c \"insert into t values ($n)\"; do echo $n; n=$((n+1)); done";
 
-/// Moves the set while rows are written, and answers with the number of those that were acknowledged.
+/// Runs the move while rows are being written. Returns the number of acknowledged rows and the command's output.
 fn move_under_load(from: &Stead, command: impl FnOnce() -> String) -> (usize, String) {
     sql(from, "drop table if exists t");
     sql(from, "create table t (n int primary key)");
@@ -82,7 +82,7 @@ fn postgresql_moves_under_load_and_back_with_every_acknowledged_row() {
     target.apply(&manifest);
     target.wait("condition=Available", "sts/postgres");
 
-    // Back to where it was: only what changed there crosses.
+    // Moving back transfers only the changes.
     let (rows, output) =
         move_under_load(&target, || source.run(&move_command("postgres", "--from", &target, "")));
     assert!(output.contains("it was away for"), "{output}");
@@ -171,7 +171,7 @@ fn interrupted_move_can_be_resumed_and_undone() {
     assert_eq!(source.shell("db-1", checksum), before);
     assert!(!source.run("get sts db -o yaml").contains("stead.dev/move"));
 
-    // Beside itself, in another namespace.
+    // Copy to another namespace of the same cluster.
     let objects = source.run(&move_command("db", "--to", &source, "--to-namespace test -o yaml"));
     assert!(objects.contains("namespace: test") && !objects.contains("volumeName"), "{objects}");
     source.run(&move_command("db", "--to", &source, "--to-namespace test --copy"));
@@ -219,7 +219,7 @@ fn read_write_once_pod_volumes_are_copied_while_pods_run() {
     assert_eq!(source.run("get pods,pvc,vs -o name"), remaining, "no snapshot is left");
 }
 
-/// Writes rows into etcd, through its Service; tells each that was acknowledged.
+/// Writes keys to etcd through its Service, printing each acknowledged one.
 const ETCD_WRITER_SCRIPT: &str = "n=0; while :; do etcdctl --endpoints=http://etcd-client:2379 --command-timeout=1s put row/$n $n \
      >/dev/null 2>&1 && echo $n; n=$((n+1)); done";
 
@@ -260,7 +260,7 @@ fn one_by_one_move_and_undo_lose_no_writes() {
     assert_eq!(target.run("get pods -o name"), "pod/etcd-0\npod/etcd-1\npod/etcd-2\n");
     assert_eq!(target.field("sts etcd", ".spec.ordinals"), "");
 
-    // Whoever is still here finds the set there.
+    // Clients in the source cluster still reach the moved StatefulSet.
     source.shell("writer", "etcdctl --endpoints=http://etcd-client:2379 put row/last 1");
     source.run(&move_command("etcd", "--to", &target, "--undo --image busybox:latest"));
     assert_eq!(source.run("get pods -o name"), "pod/etcd-0\npod/etcd-1\npod/etcd-2\npod/writer\n");

@@ -1,4 +1,4 @@
-//! Addresses and names: pods find each other, also from the host, and keep their addresses.
+//! Tests pod IPs and DNS: reachability from pods and from the host, and address stability.
 
 mod host_changes;
 
@@ -11,8 +11,8 @@ use hickory_proto::rr::{Name, RData, RecordType};
 
 use crate::harness::{Stead, TIMEOUT_SECS, poll};
 
-/// A set of two web servers. Each says its name, and is ready when a file says so. `all` lists them whether
-/// they are ready or not.
+/// A StatefulSet of two web servers that respond with their hostnames and are ready while a file exists. The Service
+/// `all` also publishes unready pods.
 const WEB: &str = r#"
 apiVersion: v1
 kind: Service
@@ -64,7 +64,7 @@ fn address(stead: &Stead, pod: &str) -> String {
     stead.field(&format!("pod {pod}"), ".status.podIP")
 }
 
-/// Asks stead's DNS, which listens on the pods' gateway, from the host.
+/// Queries stead's DNS server, which listens on the pod gateway, from the host.
 fn resolve(stead: &Stead, name: &str, kind: RecordType) -> BTreeSet<String> {
     let gateway: IpAddr = stead.field("pod client", ".status.hostIP").parse().expect("the gateway");
     let mut query = Message::query();
@@ -89,7 +89,7 @@ fn resolve(stead: &Stead, name: &str, kind: RecordType) -> BTreeSet<String> {
         .collect()
 }
 
-/// Asks until the answer is this: endpoints, and names after them, follow the pods a moment later.
+/// Polls until DNS returns `expected`, because endpoints and records lag slightly behind pods.
 fn wait_for_records(stead: &Stead, name: &str, kind: RecordType, expected: &[String]) {
     let expected: BTreeSet<String> = expected.iter().cloned().collect();
     poll(|| match resolve(stead, name, kind) {
@@ -130,14 +130,14 @@ fn dns_resolves_only_ready_pods() {
 fn pods_are_reachable_from_pods_host_and_cluster_ip() {
     let stead = start_with_web_servers("network-reach");
     let (first_ip, second_ip) = (address(&stead, "web-0"), address(&stead, "web-1"));
-    // By address, from a pod, and from the host.
+    // Connect by IP address from a pod and from the host.
     assert_eq!(stead.shell("client", &format!("wget -qO- http://{second_ip}:8080/")), "web-1\n");
     assert_eq!(get(&format!("{first_ip}:8080")), "web-0\n");
-    // A pod sees the other's own address, not a translated one.
+    // Traffic between pods is not NATed.
     let gateway = stead.field("pod client", ".status.hostIP");
     let route = stead.shell("client", "ip route");
     assert!(route.contains(&format!("default via {gateway}")), "{route}");
-    // The service's own address stands for any of them.
+    // The cluster IP routes to either pod.
     wait_for_records(
         &stead,
         "front.default.svc.cluster.local.",
@@ -148,7 +148,7 @@ fn pods_are_reachable_from_pods_host_and_cluster_ip() {
     assert!(["web-0\n", "web-1\n"].contains(&actual.as_str()), "{actual}");
 }
 
-/// The body of a page.
+/// Sends `GET /` and returns the response body.
 fn get(address: &str) -> String {
     use std::io::{Read, Write};
     let mut stream = std::net::TcpStream::connect(address).expect("a connection");
@@ -170,7 +170,7 @@ fn pod_ips_survive_restart_and_are_not_reused_immediately() {
     wait_for_records(&stead, name, RecordType::A, std::slice::from_ref(&before));
     assert_eq!(stead.shell("client", "wget -qO- http://web-0.web:8080/"), "web-0\n");
 
-    // What still speaks to the old address must not reach somebody else.
+    // A client that still uses the old address must not reach a different pod.
     stead.run("delete pod web-0");
     stead.run("rollout status statefulset/web --timeout=60s");
     let after = address(&stead, "web-0");

@@ -1,4 +1,4 @@
-//! NetworkPolicies with real containers: who is kept out stays out, from the first moment on and while stead is down.
+//! Tests with real containers that NetworkPolicies are enforced from a pod's start and while stead is down.
 
 use std::fs::File;
 use std::io::ErrorKind;
@@ -9,7 +9,7 @@ use nix::sched::{CloneFlags, setns};
 
 use crate::harness::{Client, IDLE_SCRIPT, Stead, shim_of, until};
 
-/// A namespace in which nobody may do anything but ask for names, and pods with `role: client` may reach the database.
+/// A default-deny namespace that allows only DNS, and database access for pods with `role: client`.
 const POLICIES: &str = "
 {apiVersion: v1, kind: Namespace, metadata: {name: shop}}
 ---
@@ -40,7 +40,7 @@ fn pod(name: &str, labels: &str, command: &str) -> String {
     )
 }
 
-/// Whether a pod gets an answer from the database, by the name of its Service.
+/// Returns whether `pod` can reach the database by its Service name.
 fn can_reach_database(stead: &Stead, pod: &str) -> bool {
     let output = stead.try_run(&format!("exec {pod} -n shop -- wget -qO- http://db/"));
     let (stdout, error) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -48,12 +48,12 @@ fn can_reach_database(stead: &Stead, pod: &str) -> bool {
     output.status.success()
 }
 
-/// Waits until that is so: policies follow a moment after the answer to a write.
+/// Waits until reachability equals `expected`. Policies take effect shortly after the API write returns.
 fn wait_for_reachability(stead: &Stead, pod: &str, expected: bool) {
     until(&format!("{pod}: {expected}"), || can_reach_database(stead, pod) == expected);
 }
 
-/// Connects from within the pod's network, without asking stead for anything.
+/// Connects from the pod's network namespace without involving stead.
 fn connect_from_pod(uid: &str, to: SocketAddr) -> Result<(), ErrorKind> {
     let shim = shim_of(uid).expect("a shim");
     let network = File::open(format!("/proc/{shim}/ns/net")).expect("the pod's network");
@@ -69,7 +69,7 @@ fn default_deny_admits_one_client_and_holds_while_stead_is_down() {
     let mut stead = Stead::start("netpol", &["busybox"]);
     let serve =
         "mkdir /www; echo the database > /www/index.html; touch /tmp/ready; exec httpd -f -p 8080 -h /www";
-    // It tries from its first moment on.
+    // This pod tries to connect as soon as it starts.
     let denied_script = format!(
         "while ! nslookup db.shop.svc.cluster.local; do :; done; i=0; while [ $i -lt 2 ]; do wget -qO- \
          http://db/ && echo reached; i=$((i+1)); done; touch /tmp/ready; {IDLE_SCRIPT}"

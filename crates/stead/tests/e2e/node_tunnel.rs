@@ -1,4 +1,4 @@
-//! Pods of another machine, reached through the server. That machine calls out, and nobody can call it.
+//! Tests access through the server to pods on a node that allows only outbound connections.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -6,11 +6,11 @@ use std::process::Stdio;
 
 use crate::harness::{Client, Hosts, Stead, until};
 
-/// Lets nobody in who was not called.
+/// nftables rules that drop all new inbound connections.
 const DROP_INBOUND_RULES: &str = "table inet closed { chain input { type filter hook input priority 0; \
     iifname eth0 ct state new drop; }; }";
 
-/// Says something, serves a file to its own loopback, and then says again what it hears.
+/// A pod that logs a line, serves a file on its loopback address, and echoes its stdin.
 const POD: &str = r#"
 apiVersion: v1
 kind: Pod
@@ -34,7 +34,7 @@ fn assert_cp_round_trip(server: &Stead) {
     assert!(fs::read(&downloaded).expect("a copy") == bytes, "the copy of a copy is the same");
 }
 
-/// What a program on the server's machine gets that connects to a port there.
+/// Requests `/file` from a local port on the server's host and returns the response.
 fn http_get(hosts: &Hosts, port: &str) -> String {
     let script = "exec 3<>/dev/tcp/127.0.0.1/$0; printf 'GET /file HTTP/1.0\\r\\n\\r\\n' >&3; cat <&3";
     let output = hosts[0].command("bash").args(["-c", script, port]).output().expect("bash runs");
@@ -72,7 +72,7 @@ fn pods_on_outbound_only_node_are_reachable_through_server() {
     assert_eq!(raw("/api/v1/namespaces/default/pods/far:8080/proxy/file"), "served\n");
     assert!(raw("/api/v1/nodes/b/proxy/stats/summary").contains(r#""name":"far""#));
 
-    // Who talks to it when its cable is pulled is told, and so is who asks then.
+    // When the node is disconnected, both open sessions and new requests get an error.
     let mut exec_session =
         server.client_command(Client::Stead, "exec far -- sh -c 'echo talking; exec sleep 1000000'");
     let mut exec_session =

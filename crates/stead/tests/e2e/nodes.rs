@@ -1,8 +1,8 @@
-//! Nodes that register through the API and are no more than what the test says of them.
+//! Tests with fake nodes that exist only as API objects.
 
 use crate::harness::Stead;
 
-/// A node that says now that it is well.
+/// Returns the manifest of a Ready node.
 fn node(name: &str) -> String {
     format!(
         r#"{{"apiVersion": "v1", "kind": "Node",
@@ -26,7 +26,7 @@ fn pod_on_lost_node_is_replaced_once_node_is_declared_off() {
     stead.wait("jsonpath={.spec.nodeName}=fake-a", "pod/web-0");
     let first = stead.field("pod/web-0", ".metadata.uid");
     stead.apply(&node("fake-b"));
-    // The node is well: whatever its taints say, it is the one to tell when a pod is gone.
+    // While the node is Ready, only it can confirm that a pod has terminated, whatever its taints.
     let out_of_service =
         r#"[{"key":"node.kubernetes.io/out-of-service","value":"nodeshutdown","effect":"NoExecute"}]"#;
     stead.run(&format!("patch node fake-a -p '{{\"spec\":{{\"taints\":{out_of_service}}}}}'"));
@@ -36,7 +36,7 @@ fn pod_on_lost_node_is_replaced_once_node_is_declared_off() {
     );
     stead.wait("jsonpath={.metadata.deletionGracePeriodSeconds}=30", "pod/web-0");
     assert_eq!(stead.field("pod/web-0", ".metadata.uid"), first);
-    // It is silent, and nobody says that its machine is off.
+    // The node is not ready, but has not been declared off.
     stead.run("patch node fake-a -p '{\"spec\":{\"taints\":null}}'");
     let unready =
         r#"{"status":{"conditions":[{"type":"Ready","status":"False","reason":"KubeletNotReady"}]}}"#;
@@ -45,7 +45,7 @@ fn pod_on_lost_node_is_replaced_once_node_is_declared_off() {
     assert_eq!(stead.field("pod/web-0", ".metadata.uid"), first);
     let cause = stead.run("why pod/web-0");
     assert!(cause.contains(" off fake-a"), "{cause}");
-    // Now both hold.
+    // Now the node is both not ready and declared off.
     let pods = stead.follow("get pods --watch -o wide");
     let output = stead.run("node off fake-a");
     assert!(output.starts_with("node/fake-a is off: 1 pod is given up"), "{output}");

@@ -1,9 +1,9 @@
-//! Pods of two machines: one set over both, whose members find each other by every way that Kubernetes has.
+//! Tests the overlay network with a StatefulSet that spans two nodes.
 
 use crate::harness::{Hosts, Stead, poll};
 
-/// A member on each machine, which serves its name; one way to both, and one for each; a policy that lets in clients
-/// and the machines, which stand for whoever comes by a port of another one.
+/// One replica per node that serves its hostname; Services for both replicas and for each; and a NetworkPolicy that
+/// admits clients and the nodes, whose addresses are the source of traffic forwarded from another node's port.
 const SET: &str = r#"
 apiVersion: apps/v1
 kind: StatefulSet
@@ -37,7 +37,7 @@ spec:
    {ipBlock: {cidr: 10.42.1.1/32}}, {ipBlock: {cidr: 10.42.2.1/32}}]}]}}
 "#;
 
-/// A pod on a machine that does nothing by itself.
+/// Returns an idle pod on `node`.
 fn idle_pod(name: &str, labels: &str, node: &str) -> String {
     format!(
         "---\n{{apiVersion: v1, kind: Pod, metadata: {{name: {name}, labels: {labels}}}, spec: {{nodeName: {node}, \
@@ -45,7 +45,7 @@ fn idle_pod(name: &str, labels: &str, node: &str) -> String {
     )
 }
 
-/// Asks for a page until `expected` has answered: rules and names follow a moment later.
+/// Repeats the request until the pod `expected` responds, because rules and DNS records lag slightly.
 fn wait_for_response_from(expected: &str, mut request: impl FnMut() -> std::process::Output) {
     poll(|| match request() {
         output if String::from_utf8_lossy(&output.stdout).trim() == expected => Ok(()),
@@ -77,7 +77,7 @@ fn pods_are_reachable_across_nodes_by_dns_service_and_node_port() {
     });
     for member in ["web-0", "web-1"] {
         wait_for_response_from(member, || from_pod(&server, "client", "http://front/"));
-        // By the port of either machine, seen from the other.
+        // Connect to each node's node port from the other node.
         for (from, to) in [(0, 1), (1, 0)] {
             let url = format!("http://{}:30080/", hosts[to].address());
             wait_for_response_from(member, || {

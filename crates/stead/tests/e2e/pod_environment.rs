@@ -1,4 +1,4 @@
-//! What a pod finds around it: names, resolvers, groups, its time, and volumes that it shares with others.
+//! Tests a pod's environment: hostnames, DNS configuration, groups, active deadline and shared volumes.
 
 #![expect(clippy::needless_pass_by_value, reason = "json! literals read best as they are")]
 
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{TestNamespace, is_ready};
 
-/// A pod that rests, with more of its spec, once it runs.
+/// Creates a sleeping pod with `extra_spec` merged into its spec, and waits until it is ready.
 fn start(fixture: &TestNamespace, name: &str, extra_spec: Value) {
     create(fixture, name, extra_spec);
     fixture.watch_object_until(name, "it runs", is_ready);

@@ -1,8 +1,8 @@
-//! Pods: what containers see, how they end and are started again, and how they are asked to stop.
+//! Tests container environments, termination, restarts and graceful shutdown.
 
 use crate::harness::{IDLE_SCRIPT, Stead};
 
-/// Runs a script as `pod/<name>`, with more of the container's spec and of the pod's, as flow YAML.
+/// Returns the manifest of a pod that runs `script`. `container` and `spec` are extra fields in flow YAML.
 fn pod(name: &str, script: &str, container: &str, spec: &str) -> String {
     let command = format!("command: [sh, -c, {script:?}]");
     let extra_fields = |text: &str| if text.is_empty() { String::new() } else { format!(", {text}") };
@@ -35,7 +35,7 @@ metadata: {name: keys}
 stringData: {password: hunter2}
 "#;
 
-/// One pod that uses all there is to give to a container.
+/// Returns a pod that uses every way of passing data to a container.
 fn pod_with_all_inputs(host_path: &str) -> String {
     format!(
         r#"
@@ -100,12 +100,12 @@ fn container_gets_env_volumes_and_limits_from_spec() {
         stead.shell("seer", "cat /conf/app.conf /one.conf /keys/db/pw /info/labels"),
         "one=1\none=1\nhunter2app=\"seer\""
     );
-    // A group that the pod's fsGroup names may read what only the owner could.
+    // fsGroup makes owner-only files readable by the group.
     assert_eq!(
         stead.shell("seer", "stat -Lc %a-%g /conf/color /keys/db/pw /work"),
         "440-2000\n440-2000\n2777-2000\n"
     );
-    // The container's own group is among the others, too: nobody sheds it (CVE-2023-25173).
+    // The primary group is also a supplementary group, so a process cannot drop it (CVE-2023-25173).
     assert_eq!(stead.shell("seer", "id -G"), "0 2000\n");
     for read_only_path in ["/conf/new", "/keys/new", "/info/new"] {
         let error = stead.expect_failure(&format!("exec seer -- touch {read_only_path}"));
@@ -119,7 +119,7 @@ fn container_gets_env_volumes_and_limits_from_spec() {
     let limits = stead.shell("seer", limits);
     assert!(["67108864\n50000\n", "67108864\n50000 100000\n"].contains(&limits.as_str()), "{limits}");
 
-    // What shows an object follows it, without a restart.
+    // ConfigMap and downward API volumes are updated without a restart.
     stead.run(r#"patch configmap settings --type=merge -p '{"data":{"color":"red"}}'"#);
     stead.run("label pod seer app=changed --overwrite");
     stead.shell("seer", "until grep -q red /conf/color && grep -q changed /info/labels; do sleep 0.05; done");
@@ -208,7 +208,7 @@ fn termination_reason_is_reported_and_restart_policy_applies() {
     assert!(message.contains("/no/such/program"), "{message}");
     assert_eq!(stead.run("logs done"), "said\n", "what has ended keeps its log");
 
-    // Fails once, then is content.
+    // Fails on the first run and succeeds on the second.
     let fail_once_script =
         "if [ -e /work/x ]; then echo second; exit 0; fi; touch /work/x; echo first; exit 7";
     let volume = "volumeMounts: [{name: work, mountPath: /work}]";
@@ -229,7 +229,7 @@ fn termination_reason_is_reported_and_restart_policy_applies() {
         "{event}"
     );
 
-    // A follower gets all that was said, and ends with the container.
+    // `logs -f` prints all output and exits with the container.
     stead.apply(&pod("talker", "for i in 1 2 3; do echo $i; sleep 0.2; done", "", never));
     stead.wait("jsonpath={.status.containerStatuses[0].state.running.startedAt}", "pod/talker");
     assert_eq!(stead.follow("logs -f talker").remaining_lines(), ["1", "2", "3"]);
@@ -270,7 +270,7 @@ fn probes_control_readiness_and_restarts() {
     stead.wait("condition=Ready=false", "pod/by-exec");
     assert_eq!(container_status(&stead, "by-exec", "restartCount"), "0", "readiness ends nothing");
 
-    // Lives until a file is there. One that its script made might come after the first probe.
+    // The probe passes until a file exists. Requiring a file that the script creates would race with the first probe.
     let liveness_probe = probe("livenessProbe", "exec: {command: [test, '!', -e, /tmp/dead]}");
     stead.apply(&pod("mortal", IDLE_SCRIPT, &liveness_probe, ""));
     stead.wait("condition=Ready", "pod/mortal");
@@ -280,7 +280,7 @@ fn probes_control_readiness_and_restarts() {
     let event = stead.event("pod/mortal", "Killing");
     assert!(event.starts_with("Container main failed liveness probe, will be restarted"), "{event}");
 
-    // Nothing else is asked before the startup probe has succeeded, and it may fail as often as it likes.
+    // No other probe runs until the startup probe succeeds, and that one may fail many times.
     let slow = format!(
         "startupProbe: {{periodSeconds: 1, failureThreshold: 60, exec: {{command: [test, -e, /tmp/up]}}}}, {}",
         probe("livenessProbe", "exec: {command: [test, -e, /tmp/up]}")
@@ -319,10 +319,10 @@ fn pod_gets_sigterm_before_sigkill() {
     let read = |name: &str| std::fs::read_to_string(host.join(name)).unwrap();
     stead.run("delete pod gentle");
     assert_eq!(read("gentle"), "hook\nterm\n");
-    // Its period is over, and it has not listened.
+    // The container ignores SIGTERM and is killed after its grace period.
     stead.run("delete pod deaf");
     assert_eq!(read("deaf"), "term\n");
-    // An hour is long: a second deletion shortens it.
+    // A second delete shortens the one-hour grace period.
     stead.run("delete pod patient --wait=false");
     stead.run("delete pod patient --grace-period=1");
     assert_eq!(read("patient"), "term\n");

@@ -1,8 +1,8 @@
-//! What a node does when its memory or its disk run short.
+//! Tests node behaviour under memory and disk pressure.
 
 use crate::harness::{Disk, IDLE_SCRIPT, Stead};
 
-/// A pod that does something and then rests, with more of the pod's and of the container's spec, as flow YAML.
+/// Returns a pod that runs `script` and then sleeps. `spec` and `container` are extra fields in flow YAML.
 fn pod(name: &str, script: &str, spec: &str, container: &str) -> String {
     format!(
         "---\n{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{{spec} containers: [{{name: main, \
@@ -48,7 +48,7 @@ fn pod_that_fills_disk_is_evicted_and_recreated_with_its_pvc() {
         stead.event("node/disk-pressure", "EvictionThresholdMet"),
         "Attempting to reclaim ephemeral-storage"
     );
-    // There is room again. Its successor comes when the node says so, and finds what was on the claim.
+    // The eviction freed space. The replacement pod starts once DiskPressure clears, and finds the PVC's data.
     stead.wait("jsonpath={.status.readyReplicas}=1", "sts/db");
     assert_eq!(condition(&stead, "disk-pressure", "DiskPressure"), "False");
     assert_eq!(stead.shell("db-0", "cat /data/row; ls /cache"), "kept\n");
@@ -75,7 +75,7 @@ fn full_disk_kills_no_pod_and_writes_resume_once_space_is_freed() {
     stead.wait("jsonpath={.status.readyReplicas}=1", "sts/db");
     let container_id = |stead: &Stead| stead.field("pod db-0", ".status.containerStatuses[0].containerID");
     let before = container_id(&stead);
-    // Answers with what is said against it.
+    // Returns the error message if the write fails.
     let write = |stead: &Stead, name: &str| {
         let text = "x".repeat(900_000);
         let config_map =
@@ -85,7 +85,7 @@ fn full_disk_kills_no_pod_and_writes_resume_once_space_is_freed() {
     };
     for with_crash in [false, true] {
         let filler_file = disk.fill(0);
-        // The store may have some room of its own left.
+        // The store's file may still have free space inside.
         let error = (0..100).find_map(|number| write(&stead, &format!("full-{with_crash}-{number}")));
         let error = error.expect("the disk is full");
         assert!(error.contains("state.redb") && error.contains("no space left on its disk"), "{error}");
@@ -117,7 +117,7 @@ fn memory_pressure_evicts_pods_in_order_except_critical_ones() {
         stead.wait("condition=Ready", &format!("pod/{name}"));
     }
     stead.stop();
-    // No machine has as much left.
+    // No host has this much memory available.
     stead.set_flag("--eviction-hard", "memory.available<99.9%");
     stead.up();
     assert_eq!(condition(&stead, "memory-pressure", "MemoryPressure"), "True", "it is told from the start");

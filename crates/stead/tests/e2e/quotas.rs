@@ -1,4 +1,4 @@
-//! What a namespace allows, with real containers: quotas, limits, and the standard for its pods.
+//! Tests ResourceQuota, LimitRange and Pod Security admission with real containers.
 
 use k8s_openapi::api::apps::v1::{DaemonSet, StatefulSet};
 use k8s_openapi::api::batch::v1::Job;
@@ -52,7 +52,7 @@ fn stateful_set_blocked_by_quota_resumes_when_it_is_raised() {
     fixture.patch::<ResourceQuota>("small", &json!({"spec": {"hard": {"pods": "3"}}}));
     fixture
         .watch_until("the third one comes", |pods: &Objects<Pod>| ready(pods) == ["web-0", "web-1", "web-2"]);
-    // A pod that is replaced has its own place again.
+    // A replacement pod reuses the quota of the deleted one.
     fixture.delete::<Pod>("web-2");
     fixture
         .watch_until("its successor runs", |pods: &Objects<Pod>| ready(pods) == ["web-0", "web-1", "web-2"]);
@@ -84,7 +84,7 @@ fn pod_security_standard_is_enforced() {
             message.contains("violates PodSecurity \"baseline:latest\": host namespaces (hostPID=true)")
         })
     });
-    // Their events do not say which pod was refused.
+    // Job and DaemonSet events do not name the rejected pod.
     let template = json!({"metadata": {"labels": {"app": "agent"}}, "spec": {"hostPID": true,
         "containers": [{"name": "main", "image": "busybox", "command": ["sh", "-c", IDLE_SCRIPT]}]}});
     let mut job = json!({"metadata": {"name": "job"}, "spec": {"template": template}});

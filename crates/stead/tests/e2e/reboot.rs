@@ -1,4 +1,4 @@
-//! A machine that is rebooted while its pods write: processes, mounts, links and what lies in memory are gone.
+//! Tests a host reboot while pods are writing: processes, mounts, network interfaces and in-memory data are lost.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use nix::mount::{MntFlags, umount2};
 
 use crate::harness::{Stead, kill_daemon_and_pods, sandbox_records};
 
-/// Kills stead and takes away what a reboot takes away.
+/// Kills stead and removes everything that a reboot would remove.
 fn simulate_power_loss(stead: &mut Stead) {
     let instance = kill_daemon_and_pods(stead).expect("it has pods");
     let mounts = fs::read_to_string("/proc/self/mountinfo").expect("mounts");
@@ -33,7 +33,7 @@ fn simulate_power_loss(stead: &mut Stead) {
 #[test]
 fn stateful_set_keeps_identity_and_data_after_reboot_during_writes() {
     let mut stead = Stead::start("reboot", &["busybox"]);
-    // Writes to a folder of the machine, to a file system of its own and to memory, and goes on where the rows end.
+    // Writes to a directory volume, an image volume and a tmpfs, resuming after the last row.
     let script = "mkdir -p /plain/rows /own/rows; n=$(ls /plain/rows | wc -l); test -e /memory/mark && exit 9; \
                   touch /memory/mark; while :; do echo $n > /own/rows/$n && echo $n > /plain/rows/$n; n=$((n+1)); sleep 0.01; done";
     let template = |name: &str, class: &str| {
@@ -80,7 +80,7 @@ fn stateful_set_keeps_identity_and_data_after_reboot_during_writes() {
     assert_eq!(stead.field("pvc", ".items[*].metadata.uid"), claims, "the same claims");
     for (pod, before) in pods.into_iter().zip(before) {
         assert!(rows(&stead, pod, "plain") >= before, "{pod} has lost rows");
-        // One row may be in the one and not yet in the other: it is written again, with the same words.
+        // A row may be in one volume but not yet in the other. It is then rewritten with the same contents.
         let verify_script = "for v in plain own; do for n in $(seq 0 20); do test $(cat /$v/rows/$n) = $n || echo $v $n; done; done";
         assert_eq!(stead.shell(pod, verify_script), "");
     }

@@ -1,10 +1,10 @@
-//! What a restart of stead, its crash, and the death of a pod's shim leave behind: pods that did not notice.
+//! Tests that pods survive a restart or crash of stead, and recover from the death of their shim.
 
 use std::path::{Path, PathBuf};
 
 use crate::harness::{Stead, shim_of};
 
-/// A pod that runs a script and sees a folder of the host at `/out`.
+/// Returns a pod that runs `script` with a host directory mounted at `/out`.
 fn pod(name: &str, script: &str, host: &Path, policy: &str) -> String {
     format!(
         "---\n{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{restartPolicy: {policy}, \
@@ -15,10 +15,10 @@ fn pod(name: &str, script: &str, host: &Path, policy: &str) -> String {
     )
 }
 
-/// Says 0, 1, 2, … for ever.
+/// Prints 0, 1, 2, … forever.
 const COUNTER_SCRIPT: &str = "i=0; while :; do echo $i; i=$((i+1)); sleep 0.05; done";
 
-/// A folder that pods share with the test; it is to outlive the stead.
+/// Creates a directory that pods share with the test. It must outlive the stead instance.
 fn shared_dir() -> tempfile::TempDir {
     tempfile::tempdir().expect("a folder")
 }
@@ -27,7 +27,7 @@ fn container_status(stead: &Stead, pod: &str, path: &str) -> String {
     stead.field(&format!("pod {pod}"), &format!(".status.containerStatuses[0].{path}"))
 }
 
-/// What a counter has said so far; every number must be there.
+/// Returns how many numbers a counter pod has logged, and asserts that none is missing.
 fn logged_count(stead: &Stead, pod: &str) -> usize {
     let log = stead.run(&format!("logs {pod}"));
     let numbers: Vec<usize> = log.lines().map(|line| line.parse().expect("a number")).collect();
@@ -35,7 +35,7 @@ fn logged_count(stead: &Stead, pod: &str) -> usize {
     numbers.len()
 }
 
-/// Waits until a counter has said more than so many numbers.
+/// Waits until a counter pod has logged a number above `count`.
 fn wait_for_count_above(stead: &Stead, pod: &str, count: usize) {
     let follower = stead.follow(&format!("logs -f {pod}"));
     while follower.line().parse::<usize>().expect("a number") <= count {}
@@ -53,7 +53,7 @@ fn pods_survive_daemon_stop_and_crash() {
     for terminate in [Stead::stop, Stead::kill] {
         let line_count = logged_count(&stead, "counter");
         terminate(&mut stead);
-        // It counts on while nobody looks: the log on the disk grows.
+        // The log file keeps growing while stead is down.
         wait_for_write(&log_path(&stead, "counter"));
         stead.up();
         wait_for_count_above(&stead, "counter", line_count);
@@ -64,7 +64,7 @@ fn pods_survive_daemon_stop_and_crash() {
         assert_eq!(container_status(&stead, "counter", "restartCount"), "0");
         assert_eq!(container_status(&stead, "counter", "ready"), "true");
     }
-    // It is still in hand: commands run in it, and it can be ended.
+    // The pod is still managed: exec and delete work.
     assert_eq!(stead.shell("counter", "echo here"), "here\n");
     stead.run("delete pod counter");
 }
@@ -73,7 +73,7 @@ fn pods_survive_daemon_stop_and_crash() {
 fn logs_follow_delivers_each_line_once_across_restarts() {
     let dir = shared_dir();
     let mut stead = Stead::start("recovery-follower", &["busybox"]);
-    // Counts on from one run to the next. Who reads the number finds a whole one.
+    // The counter continues across container restarts. Its file is replaced atomically.
     let script = "n=$(cat /out/n 2>/dev/null || echo 0); while :; do echo $n; n=$((n+1)); \
                   echo $n > /out/next; mv /out/next /out/n; test -e /out/end && rm /out/end && exit 1; sleep 0.01; done";
     stead.apply(&pod("counter", script, dir.path(), "Always"));
@@ -102,7 +102,7 @@ fn logs_follow_delivers_each_line_once_across_restarts() {
     follower.remaining_lines();
 }
 
-/// The log of a pod's first container, on the disk.
+/// Returns the path of the log file of a pod's first container.
 fn log_path(stead: &Stead, pod: &str) -> PathBuf {
     let pods = std::fs::read_dir(stead.dir().join("pods")).expect("the pods' folder");
     let logs = pods.flatten().map(|entry| entry.path().join("logs/main/0.log"));
@@ -111,7 +111,7 @@ fn log_path(stead: &Stead, pod: &str) -> PathBuf {
     logs.remove(0)
 }
 
-/// Waits until somebody writes to the file.
+/// Waits until the file is modified.
 fn wait_for_write(path: &Path) {
     use rustix::fs::inotify;
     let inotify = inotify::init(inotify::CreateFlags::CLOEXEC).expect("inotify");
@@ -126,7 +126,7 @@ fn exits_during_downtime_are_reported_after_restart() {
     let mut stead = Stead::start("recovery-ended", &["busybox"]);
     let fifo = out.join("end");
     nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).expect("a pipe");
-    // Opening a pipe waits for the other side: that is how the test tells when.
+    // Opening a FIFO blocks until the other end is opened, so the test controls when the container exits.
     let script = "cat /out/end; echo last words; exit 7";
     stead.apply(&pod("ender", script, out, "Never"));
     stead.apply(&pod("restarted", &script.replace("/end", "/again"), out, "Always"));
@@ -136,7 +136,7 @@ fn exits_during_downtime_are_reported_after_restart() {
     }
     stead.kill();
     for name in ["end", "again"] {
-        // The reader is there; it gets its end of file when this is closed.
+        // The reader is waiting, and gets EOF when this end is closed.
         drop(std::fs::File::options().write(true).open(out.join(name)).expect("the other side"));
     }
     stead.up();
@@ -154,7 +154,7 @@ fn terminating_pod_keeps_grace_period_across_crash() {
     let dir = shared_dir();
     let out = dir.path();
     let mut stead = Stead::start("recovery-deleted", &["busybox"]);
-    // Ends when it is told to, and not before.
+    // After SIGTERM, the container exits only when the test closes the FIFO.
     let fifo = out.join("go");
     nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).expect("a pipe");
     let script = "trap 'trap \"\" TERM; cat /out/go; echo ended >> /out/ended; exit 0' TERM; echo listens; \
@@ -165,7 +165,7 @@ fn terminating_pod_keeps_grace_period_across_crash() {
     stead.wait("condition=Ready", "pod/slow");
     stead.expect_first_log_line("slow", "listens");
     stead.run("delete pod slow --wait=false");
-    // It is at its end: the pipe has a reader.
+    // Once the FIFO has a reader, the container is in its SIGTERM handler.
     let fifo_writer = std::fs::File::options().write(true).open(&fifo).expect("the other side");
     stead.kill();
     stead.up();
@@ -220,7 +220,7 @@ fn a_pod_whose_shim_stays_frozen_is_started_again_and_never_runs_twice() {
     stead.apply(&pod("beating", heartbeat_script, out, "Always"));
     stead.wait("condition=Ready", "pod/beating");
     let shim = shim_of(&stead.field("pod beating", ".metadata.uid")).expect("a shim");
-    // Whoever lets it go on finds it stopped again, until it is dead.
+    // Keep sending SIGSTOP until the shim is dead, so that resuming it does not help.
     let (replaced, is_replaced) = std::sync::mpsc::channel::<()>();
     let is_frozen = move || matches!(is_replaced.try_recv(), Err(std::sync::mpsc::TryRecvError::Empty));
     let freezing = std::thread::spawn(move || while is_frozen() && kill(shim, Signal::SIGSTOP).is_ok() {});
@@ -243,7 +243,7 @@ fn a_pod_whose_shim_stays_frozen_is_started_again_and_never_runs_twice() {
     );
 }
 
-/// The ids of a log of beats, each as often as it begins.
+/// Returns the instance IDs in a heartbeat log, without consecutive duplicates.
 fn instance_sequence(heartbeats: &str) -> Vec<&str> {
     let mut runs: Vec<&str> = heartbeats.lines().collect();
     runs.dedup();
@@ -276,7 +276,7 @@ fn two_instances_on_one_host_are_isolated() {
 fn pod_stopped_by_down_is_unready_after_up() {
     let dir = shared_dir();
     let mut stead = Stead::start("recovery-down", &["busybox"]);
-    // It is Ready as long as there is a file that does not outlive the container.
+    // Readiness depends on a file that is lost when the container restarts.
     let probe = "readinessProbe: {exec: {command: [test, -f, /ok]}, periodSeconds: 1, failureThreshold: 1}, ";
     let manifest = pod("held", "trap exit TERM; sleep 1000000 & wait", dir.path(), "Always")
         .replace("volumeMounts:", &format!("{probe}volumeMounts:"));
@@ -297,7 +297,7 @@ fn pod_stopped_by_down_is_unready_after_up() {
 fn post_start_hook_interrupted_by_crash_is_rerun() {
     let dir = shared_dir();
     let mut stead = Stead::start("recovery-hook", &["busybox"]);
-    // The first time it takes longer than stead lives.
+    // On its first run the hook blocks until after stead is killed.
     let hook = "echo sent >> /sent; [ -e /again ] || { touch /again; exec sleep 1000; }";
     let hook = format!("lifecycle: {{postStart: {{exec: {{command: [sh, -c, {hook:?}]}}}}}}, volumeMounts:");
     stead.apply(&pod("held", "exec sleep 1000000", dir.path(), "Always").replace("volumeMounts:", &hook));

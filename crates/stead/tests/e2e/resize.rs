@@ -1,10 +1,10 @@
-//! Pods that are given other resources while they run.
+//! Tests in-place pod resize.
 
 mod in_place;
 
 use crate::harness::{IDLE_SCRIPT, Stead};
 
-/// A pod that rests, with these resources and more of the container's spec, as flow YAML.
+/// Returns a sleeping pod with the given resources and extra container fields, both in flow YAML.
 fn pod(name: &str, resources: &str, extra_fields: &str) -> String {
     format!(
         "---\n{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{terminationGracePeriodSeconds: 1, \
@@ -43,7 +43,7 @@ fn pod_is_resized_in_place() {
     });
 }
 
-/// stead may be started again by `restart` meanwhile.
+/// Checks in-place resizing. `restart` is called midway and may restart stead.
 pub(crate) fn assert_resize_works(stead: &mut Stead, restart: impl FnOnce(&mut Stead)) {
     let small = "requests: {cpu: 100m, memory: 32Mi}, limits: {cpu: 500m, memory: 64Mi}";
     stead.apply(&pod("grows", small, ""));
@@ -63,7 +63,7 @@ pub(crate) fn assert_resize_works(stead: &mut Stead, restart: impl FnOnce(&mut S
     assert_eq!(status(stead, "grows", "restartCount"), "0", "it ran on");
     assert_eq!(status(stead, "grows", "allocatedResources.cpu"), "200m");
     assert!(stead.event("pod/grows", "ResizeCompleted").starts_with("Pod resize completed: {"));
-    // It shrinks as well, and remembers over a restart of stead what it has.
+    // Limits can also shrink, and they persist across a restart of stead.
     resize(stead, "grows", r#"{"limits":{"memory":"96Mi"}}"#);
     wait_for_container_status(stead, "grows", "resources.limits.memory", "96Mi");
     restart(stead);
@@ -79,7 +79,7 @@ pub(crate) fn assert_resize_works(stead: &mut Stead, restart: impl FnOnce(&mut S
     stead.wait("condition=Ready", "pod/restarts");
     assert_eq!(status(stead, "restarts", "restartCount"), "1");
     assert_eq!(limits(stead, "restarts"), format!("{} 60000 100000", 128 << 20));
-    // The pod as a whole has room for it, too.
+    // The pod-level limit has been raised too.
     stead.shell("restarts", "dd if=/dev/zero of=/dev/null bs=90M count=1");
     assert!(stead.event("pod/restarts", "ResizeCompleted").starts_with("Pod resize completed: {"));
 }
@@ -119,7 +119,7 @@ fn infeasible_resize_is_reported_and_changes_nothing() {
         stead.field("pod second", ".spec.containers[0].resources.requests.cpu")
     );
 
-    // What another pod has may become free.
+    // The resize is deferred, because another pod's resources may become free.
     resize(&stead, "first", &cpu_request(cpus * 1000));
     stead.wait("jsonpath={.status.conditions[?(@.type==\"PodResizePending\")].reason}=Deferred", "pod/first");
     stead.run("delete pod second");
@@ -127,7 +127,7 @@ fn infeasible_resize_is_reported_and_changes_nothing() {
     assert_eq!(condition("PodResizePending", "status"), "");
     assert_eq!(status(&stead, "first", "restartCount"), "0");
 
-    // Memory that is in use is not taken away.
+    // The memory limit is not lowered below current usage.
     stead.shell("first", "dd if=/dev/zero of=/dev/shm/full bs=1M count=40 2>/dev/null");
     resize(&stead, "first", r#"{"limits":{"memory":"33Mi"}}"#);
     stead.wait("jsonpath={.status.conditions[?(@.type==\"PodResizeInProgress\")].reason}=Error", "pod/first");

@@ -1,10 +1,9 @@
-//! Who gets the one node there is, with real containers: the more important pod, and of replicas that keep apart only
-//! the first.
+//! Tests preemption and pod anti-affinity on a single node, with real containers.
 
 use crate::advice::{advice, paste};
 use crate::harness::Stead;
 
-/// A container that ends by a signal only after its grace period.
+/// A container that ignores SIGTERM, so it uses its whole grace period.
 const CONTAINER: &str = r#""name": "main", "image": "busybox", "command": ["sleep", "infinity"]"#;
 
 #[test]
@@ -31,7 +30,7 @@ fn preempted_pod_is_rescheduled_after_preemptor_is_deleted() {
         r#"{{"apiVersion": "v1", "kind": "Pod", "metadata": {{"name": "urgent"}},
             "spec": {{"priorityClassName": "urgent", "terminationGracePeriodSeconds": 0, "containers": [{container}]}}}}"#
     ));
-    // It has its grace period, says why it goes, and its room is kept for the other.
+    // The victim gets its grace period and a DisruptionTarget condition, and the node is nominated for the preemptor.
     let reason =
         "jsonpath={.status.conditions[?(@.type==\"DisruptionTarget\")].reason}=PreemptionByScheduler";
     stead.wait(reason, "pod/db-0");
@@ -41,7 +40,7 @@ fn preempted_pod_is_rescheduled_after_preemptor_is_deleted() {
     assert_eq!(stead.field("pod/urgent", ".status.nominatedNodeName"), "");
     let event = stead.event("pod/db-0", "Preempted");
     assert!(event.starts_with("Preempted by pod "), "{event}");
-    // Its successor waits, and says for whom.
+    // The replacement is unschedulable, and `cause` names the pod that holds the resource.
     stead.wait("create", "pod/db-0");
     assert_ne!(stead.field("pod/db-0", ".metadata.uid"), first);
     stead.wait("jsonpath={.status.conditions[?(@.type==\"PodScheduled\")].reason}=Unschedulable", "pod/db-0");
@@ -76,7 +75,7 @@ fn why_explains_runtime_class_and_anti_affinity_failures() {
     let commands = advice(&stead, "sts/db");
     let patch = commands.iter().find(|command| command.contains(" patch ")).expect("a command");
     paste(patch);
-    // The first replica runs, and still keeps others away.
+    // The first replica is still running with its old anti-affinity.
     stead.wait("jsonpath={.status.updatedReplicas}=1", "sts/db");
     stead.wait("jsonpath={.status.conditions[?(@.type==\"PodScheduled\")].reason}=Unschedulable", "pod/db-1");
     let commands = advice(&stead, "sts/db");
@@ -87,7 +86,7 @@ fn why_explains_runtime_class_and_anti_affinity_failures() {
     stead.wait("condition=Ready", "pod/db-1");
 }
 
-/// A RuntimeClass names the handler that the node has, or its pods say that it has not.
+/// Checks that pods run if the node has their RuntimeClass's handler, and get an event otherwise.
 fn check_runtime_classes(stead: &Stead) {
     let pod = |name: &str, class: &str| {
         format!(

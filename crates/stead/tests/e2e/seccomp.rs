@@ -1,4 +1,4 @@
-//! The seccomp profiles that a pod may ask for.
+//! Tests the seccomp profiles that a pod can request.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,11 +9,11 @@ use serde_json::json;
 
 use crate::harness::{Stead, TestNamespace, command};
 
-/// Allows everything but to make folders.
+/// A profile that allows everything except creating directories.
 const DENY_MKDIR_PROFILE: &str = r#"{"defaultAction": "SCMP_ACT_ALLOW",
     "syscalls": [{"names": ["mkdir", "mkdirat"], "action": "SCMP_ACT_ERRNO"}]}"#;
 
-/// A pod whose containers have a profile, and its container perhaps one of its own.
+/// Returns a pod with a pod-level profile and an optional container-level override.
 fn pod(name: &str, profile: &str, container_profile: &str) -> String {
     format!(
         "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{terminationGracePeriodSeconds: 1, \
@@ -39,7 +39,8 @@ fn a_container_is_confined_by_the_profile_that_it_names() {
         &localhost_profile("mine/no-folders.json"),
         "seccompProfile: {type: Unconfined}",
     ));
-    // Whether it is filtered, whether it may make a folder, and whether a user namespace, which the default forbids.
+    // Reports whether a filter is active, and whether the container can create a directory and a user namespace. The
+    // default profile forbids the latter.
     let allowed_operations = |pod: &str| {
         stead.wait("condition=Ready", &format!("pod/{pod}"));
         let script = "grep -c Seccomp:.2 /proc/self/status; mkdir /new && echo folder; unshare -U true && echo namespace; true";

@@ -1,5 +1,4 @@
-//! Three servers and a machine that only runs pods: whichever server is lost, the API answers and sets are looked
-//! after.
+//! Tests three servers and one worker: after the loss of any server, the API responds and StatefulSets are reconciled.
 
 mod drain;
 
@@ -14,7 +13,7 @@ use crate::browser::run_browser_scenario;
 use crate::harness::{Host, Hosts, Stead, command, etcd_of, poll_for, within};
 use crate::store_migration::with_concurrent_writes;
 
-/// A set on machine `d`.
+/// A StatefulSet pinned to node `d`.
 const SET: &str = r#"
 apiVersion: apps/v1
 kind: StatefulSet
@@ -30,10 +29,10 @@ spec:
       containers:
       - {name: db, image: busybox, command: [sh, -c, "exec sleep 1000000"]}
 "#;
-/// How long it may take until another server has taken over, on a machine with much to do (goal: 3 s).
+/// The time allowed for failover on a busy host (goal: 3 s).
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Writes something through this server, as soon as that is possible. How long it took.
+/// Retries a write through `server` until it succeeds. Returns the elapsed time.
 fn write(server: &Stead, name: &str) -> Duration {
     let started = Instant::now();
     within(FAILOVER_TIMEOUT, "one takes over", || {
@@ -42,7 +41,7 @@ fn write(server: &Stead, name: &str) -> Duration {
     started.elapsed()
 }
 
-/// Waits until one of three servers can be lost: those who have just come have copied the state, and have a vote.
+/// Waits until the cluster tolerates the loss of one server: the new members have caught up and are voters.
 fn wait_until_fault_tolerant(server: &Stead) {
     let healthy_message = "as a server it stands by for a (3 of 3 are well, and one can be lost)";
     let stdout = poll_for(FAILOVER_TIMEOUT * 4, || {
@@ -52,9 +51,9 @@ fn wait_until_fault_tolerant(server: &Stead) {
     stdout.expect("three servers have three votes");
 }
 
-/// Lets the etcd of `b` hang for a while: the server stays Ready and answers, and is not counted on.
+/// Suspends the etcd of `b` temporarily. The server stays Ready and serves requests, but does not count as healthy.
 fn hang_etcd(hosts: &Hosts, b: &Stead, c: &Stead) {
-    /// Dropped, it goes on.
+    /// A stopped process that is resumed on drop.
     struct StoppedProcess(Pid);
     impl Drop for StoppedProcess {
         fn drop(&mut self) {
@@ -72,7 +71,7 @@ fn hang_etcd(hosts: &Hosts, b: &Stead, c: &Stead) {
     wait_until_fault_tolerant(b);
 }
 
-/// Changes the key of Secrets while one server is stopped: nothing is encrypted with it before that one has it, too.
+/// Rotates the Secret encryption key while one server is stopped. The new key is not used until that server has it too.
 fn rotate_encryption_key(servers: [&Stead; 2], stopped: &mut Stead) {
     let keys = |server: &Stead| std::fs::read_to_string(server.dir().join("encryption-keys")).expect("keys");
     servers[0].run("create secret generic login --from-literal=password=swordfish");
@@ -80,7 +79,7 @@ fn rotate_encryption_key(servers: [&Stead; 2], stopped: &mut Stead) {
     stopped.stop();
     std::thread::scope(|scope| {
         let started = Instant::now();
-        // Whoever has waited for long is told, and asks again.
+        // The command fails after waiting too long, so retry it.
         let rotation = scope.spawn(move || {
             loop {
                 let output = servers[1].try_run("secrets rotate-key");
@@ -113,7 +112,7 @@ fn rotate_encryption_key(servers: [&Stead; 2], stopped: &mut Stead) {
     assert_eq!(stopped.field("secret login", ".data.password"), "c3dvcmRmaXNo");
 }
 
-/// An etcd of somebody's on a host. Dropped, it ends.
+/// An external etcd on a host, killed on drop.
 struct ExternalEtcd(Child);
 
 impl ExternalEtcd {
@@ -133,7 +132,7 @@ impl Drop for ExternalEtcd {
     }
 }
 
-/// Moves the state of all from their own etcd to one on `host` and back, while a client writes.
+/// Migrates the store from the managed etcd to an external one on `host` and back, while a client writes.
 fn migrate_store([a, b, c]: [&Stead; 3], host: &Host) {
     let dir = tempfile::tempdir_in("/dev/shm").expect("a folder");
     let _etcd = ExternalEtcd::start(host, dir.path());
@@ -157,7 +156,7 @@ fn migrate_store([a, b, c]: [&Stead; 3], host: &Host) {
 
 #[test]
 fn any_of_three_servers_can_be_lost() {
-    // The last is a browser's.
+    // The last host runs the browser.
     let hosts = Hosts::new(5);
     let mut a = hosts.up(0, &[], &["--links=vxlan"]);
     let line = a.run("node token");
@@ -196,13 +195,13 @@ fn any_of_three_servers_can_be_lost() {
     };
     assert_eq!(["a", "b", "d"].map(role), ["control-plane,leader", "control-plane", "<none>"]);
     hang_etcd(&hosts, &b, &c);
-    // The leader's machine is lost.
+    // The leader's host fails.
     hosts[0].set_link_up(false);
     a.kill();
     println!("taken over after {:?}", write(&b, "lost"));
     write(&c, "lost-too");
     assert_eq!(b.field("pod/db-0", ".status.containerStatuses[0].containerID"), container);
-    // The machine that runs pods finds the others.
+    // The worker fails over to the remaining servers.
     b.replace_pod("db-0");
 
     hosts[0].set_link_up(true);

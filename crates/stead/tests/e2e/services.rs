@@ -1,5 +1,5 @@
-//! Services from outside: node ports, load balancers, host ports, affinity, other names; who gets connections
-//! while pods come and go; and what of it stays when the firewall is flushed, and when stead goes down.
+//! Tests Services from outside the cluster: node ports, load balancers, host ports, session affinity and ExternalName;
+//! routing while pods are replaced; and the rules after a firewall flush and after `stead down`.
 
 mod firewall;
 
@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use crate::harness::{Stead, TIMEOUT_SECS, poll, until};
 
-/// Three web servers that say their names. One that is asked to end goes on for a while, and says since when;
-/// one that is unready says so too, once it is known to be.
+/// Three web servers that respond with their hostnames. A terminating server keeps running for a while and responds
+/// with the time it was signalled. So does an unready one, once it is marked unready.
 const WEB: &str = r#"
 apiVersion: apps/v1
 kind: StatefulSet
@@ -52,7 +52,7 @@ fn start_with_web_servers(name: &str) -> Stead {
     stead
 }
 
-/// The body of a page.
+/// Sends `GET /` and returns the response body.
 fn get(address: SocketAddr) -> std::io::Result<String> {
     let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(TIMEOUT_SECS))?;
     stream.set_read_timeout(Some(Duration::from_secs(TIMEOUT_SECS)))?;
@@ -63,14 +63,14 @@ fn get(address: SocketAddr) -> std::io::Result<String> {
     body.ok_or_else(|| std::io::Error::other(format!("no page: {response:?}")))
 }
 
-/// Asks until somebody answers: rules follow services a moment later.
+/// Retries `get` until it succeeds, because the rules lag slightly behind Services.
 fn get_with_retry(address: impl Into<SocketAddr>) -> String {
     let address = address.into();
     poll(|| get(address).map_err(|error| format!("{address}: {error}")))
 }
 
-/// The address of a service, once the kernel leads it to pods: before that, what this machine sends there would go
-/// wherever its default route leads. A pod asks, to which the node refuses such addresses.
+/// Returns a Service's cluster IP once it routes to pods. Before that, packets from this host would follow its default
+/// route, so the check runs in a pod, for which the node rejects such addresses.
 fn cluster_ip(stead: &Stead, service: &str) -> Ipv4Addr {
     let ip = stead.field(&format!("service {service}"), ".spec.clusterIP");
     let probe_command = format!("exec web-0 -- timeout 1 wget -qO- http://{ip}/");
@@ -78,7 +78,7 @@ fn cluster_ip(stead: &Stead, service: &str) -> Ipv4Addr {
     ip.parse().expect("an address")
 }
 
-/// A port that nobody has: other steads may run on this machine.
+/// Returns an unused port. Other stead instances may be running on this host.
 fn free_port(range: std::ops::Range<u16>) -> u16 {
     let count = usize::from(range.end - range.start);
     let mut ports = range.cycle_from(std::process::id() as usize % count);
@@ -134,7 +134,7 @@ fn node_ports_load_balancers_and_host_ports_reach_pods() {
     assert!(is_pod_name(&get_with_retry((ip, node_port))), "the host's own address has node ports, too");
     assert_eq!(stead.field("service balanced", ".spec.ports[0].nodePort"), "", "none was asked for");
     assert!(stead.run("get service balanced").contains(&ip.to_string()));
-    // Who balances over nodes asks there whether this one has pods.
+    // External load balancers use this port to check whether the node has local endpoints.
     let health = get_with_retry((ip, health_port));
     assert!(health.contains(r#""localEndpoints":3"#), "{health}");
     assert_eq!(get_with_retry((Ipv4Addr::LOCALHOST, host_port)), "ported");
@@ -142,7 +142,7 @@ fn node_ports_load_balancers_and_host_ports_reach_pods() {
         get((ip, host_port).into()).expect_err("hostIP").kind(),
         std::io::ErrorKind::ConnectionRefused
     );
-    // From a pod, by the host's address.
+    // Connect from a pod through the host's address.
     let output = stead.shell("web-1", &format!("wget -qO- http://{ip}:{port}/"));
     assert!(is_pod_name(output.trim()), "{output}");
 }
@@ -211,16 +211,16 @@ fn session_affinity_external_name_and_manual_endpoints() {
     assert!(stead.run("get endpointslices -l kubernetes.io/service-name=by-hand").contains(&pod));
 }
 
-/// Seconds since the machine was started, as `/proc/uptime` counts them in every container.
+/// Returns the seconds since boot from `/proc/uptime`, which is the same in every container.
 fn uptime() -> f64 {
     let text = std::fs::read_to_string("/proc/uptime").expect("the uptime");
     text.split(' ').next().and_then(|seconds| seconds.parse().ok()).expect("seconds")
 }
 
-/// Connects to a service again and again until told to stop. Answers with how many connections there were, and
-/// with those that were refused, cut off, or led to a pod that was not ready when they began.
+/// Connects to a Service repeatedly until `stop` is set. Returns the number of connections, and those that were
+/// refused, reset or routed to a pod that was already unready.
 fn connect_repeatedly(address: SocketAddr, stop: &AtomicBool) -> (usize, Vec<String>) {
-    /// What `/proc/uptime` leaves out.
+    /// The resolution of `/proc/uptime` in seconds.
     const RESOLUTION: f64 = 0.01;
     let (mut count, mut failures) = (0, Vec::new());
     while !stop.load(Ordering::Acquire) {
@@ -229,7 +229,7 @@ fn connect_repeatedly(address: SocketAddr, stop: &AtomicBool) -> (usize, Vec<Str
         match get(address) {
             Ok(body) if is_pod_name(&body) => {}
             Ok(body) => match body.parse::<f64>() {
-                // It was connected when its server was told.
+                // The connection began before the server was signalled.
                 Ok(since) if started <= since + RESOLUTION => {}
                 _ => failures.push(format!("begun at {started}, led to a server that had ended at {body}")),
             },
@@ -239,7 +239,7 @@ fn connect_repeatedly(address: SocketAddr, stop: &AtomicBool) -> (usize, Vec<Str
     (count, failures)
 }
 
-/// Pages are replaced as a whole: who was connected before reads the old one or the new one.
+/// Pages are replaced atomically, so a connected client reads either the old or the new one.
 #[test]
 fn no_new_connection_goes_to_a_pod_that_is_not_ready() {
     let stead = start_with_web_servers("services-ready");
@@ -250,16 +250,16 @@ fn no_new_connection_goes_to_a_pod_that_is_not_ready() {
         let clients: Vec<_> =
             (0..2).map(|_| scope.spawn(|| connect_repeatedly((ip, 80).into(), &stop))).collect();
         let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            // Readiness goes and comes back.
+            // A pod becomes unready and then ready again.
             stead.shell("web-1", "rm /tmp/ready");
             stead.wait("condition=Ready=false", "pod/web-1");
             stead.shell("web-1", "cut -d\" \" -f1 /proc/uptime > /www/new; mv /www/new /www/index.html");
             stead.shell("web-1", "hostname > /www/new; mv /www/new /www/index.html; touch /tmp/ready");
             stead.wait("condition=Ready", "pod/web-1");
-            // All of them are replaced.
+            // A rollout replaces all pods.
             stead.apply(&WEB.replace("ROUND", "2"));
             stead.run("rollout status statefulset/web --timeout=60s");
-            // One is deleted.
+            // One pod is deleted.
             stead.run("delete pod web-0");
             stead.run("rollout status statefulset/web --timeout=60s");
         }));
@@ -279,7 +279,7 @@ fn no_new_connection_goes_to_a_pod_that_is_not_ready() {
 #[test]
 fn rules_are_restored_after_flush_and_removed_by_down() {
     let mut stead = start_with_web_servers("services-flush");
-    // None that another test had a moment ago: its closed connections keep a port taken for a minute.
+    // Use a range of its own: another test's closed connections keep a port in use for a minute.
     let node_port = free_port(32_000..32_700);
     stead.apply(&format!(
         "{{apiVersion: v1, kind: Service, metadata: {{name: outside}}, spec: {{type: NodePort, selector: {{app: web}}, \
@@ -292,7 +292,7 @@ fn rules_are_restored_after_flush_and_removed_by_down() {
     get_with_retry((ip, 80));
     get_with_retry((Ipv4Addr::LOCALHOST, node_port));
     for _ in 0..2 {
-        // What a flush of the whole ruleset does to this one.
+        // Simulate the effect of a ruleset flush on this instance's table.
         firewall::delete_table(&bridge);
         let started = Instant::now();
         until("the table is back", || firewall::has_table(&bridge));

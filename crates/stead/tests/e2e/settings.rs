@@ -1,4 +1,4 @@
-//! What a start is told, and what the next one knows of that.
+//! Tests startup flags and their persistence across restarts.
 
 use crate::harness::{IDLE_SCRIPT, Stead};
 
@@ -51,7 +51,7 @@ fn stead_keeps_running_when_startup_manifests_are_rejected() {
     );
     assert_eq!(stead.field("configmap right", ".data.a"), "b");
     stead.run("stop");
-    // In the foreground it says so in its log.
+    // In the foreground, the error is logged.
     stead.set_flag("--filename", &file.display().to_string());
     stead.up();
     stead.expect_failure("get configmap wrong");

@@ -15,7 +15,7 @@ use crate::harness::{poll_for, throttle};
 use cluster::Cluster;
 use operations::Operation;
 
-/// How long a sample waits for cleanup that is still in progress.
+/// The time that a sample waits for cleanup that is still in progress.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn seconds(variable: &str) -> Duration {

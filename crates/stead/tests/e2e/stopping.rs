@@ -1,4 +1,4 @@
-//! How stead is ended, and what it tells whoever manages it.
+//! Tests shutdown and service manager notifications.
 
 mod order;
 mod startup_checks;
@@ -66,7 +66,7 @@ fn sd_notify_reports_ready_and_stopping() {
         assert!(ready.starts_with("READY=1\nSTATUS=The API answers at https://127.0.0.1:"), "{ready}");
         stead.stop_with("stop");
         assert_eq!(receive().lines().next(), Some("STOPPING=1"));
-        // One that hears nothing any more keeps nobody from starting.
+        // A closed notification socket does not prevent startup.
         drop(manager);
         stead.up();
     }

@@ -1,4 +1,4 @@
-//! Where the state is: moved while pods and clients go on, and never lost.
+//! Tests that migrating between store backends loses nothing and disrupts neither pods nor clients.
 
 #[path = "../../../store/tests/common/etcd.rs"]
 mod server;
@@ -13,7 +13,7 @@ use nix::sys::signal::{Signal, kill};
 use crate::encryption::{ENCODED, has_password};
 use crate::harness::{IDLE_SCRIPT, Stead, TIMEOUT_SECS, etcd_of};
 
-/// Whether a file below a folder has a Secret's text.
+/// Returns whether any file under `dir` contains the Secret's value unencrypted.
 fn contains_plaintext_secret(dir: &std::path::Path) -> bool {
     let entries = std::fs::read_dir(dir).expect("a folder").map(|entry| entry.expect("an entry").path());
     entries.into_iter().any(|path| {
@@ -28,7 +28,7 @@ fn names(stead: &Stead) -> Vec<String> {
     stead.run("get configmaps -l app=load -o name").lines().map(str::to_owned).collect()
 }
 
-/// Writes through this server while `work` is done: every write succeeds, and no revision goes back.
+/// Writes through `stead` while `work` runs, and asserts that every write succeeds and that revisions only increase.
 pub(crate) fn with_concurrent_writes(stead: &Stead, work: impl FnOnce()) {
     let is_done = AtomicBool::new(false);
     let written = std::thread::scope(|scope| {
@@ -75,12 +75,12 @@ fn store_migrates_to_etcd_and_back_without_disruption() {
         assert!(output.starts_with("the state is now in an etcd that stead looks after"), "{output}");
         assert!(data.exists() && !stead.dir().join("state.redb").exists());
         assert!(!contains_plaintext_secret(&data), "Secrets are encrypted there, too");
-        // It is started again, and nobody notices.
+        // etcd is restarted without any client noticing.
         kill(etcd_of(&data), Signal::SIGKILL).expect("a signal");
         let output = stead.run(&format!("store move {}", endpoints.join(",")));
         assert_eq!(output, format!("the state is now in etcd at {}\n", endpoints.join(",")));
         assert!(!data.exists());
-        // Other addresses of the same etcd: nothing is moved, and nothing removed.
+        // Switching to other endpoints of the same etcd neither copies nor deletes data.
         stead.run(&format!("store move {}", endpoints[1]));
         let error = stead.expect_failure("store move https://127.0.0.1:1 --store-cafile /nowhere.crt");
         assert!(error.contains("/nowhere.crt holds no certificate"), "{error}");
@@ -108,7 +108,7 @@ fn interrupted_migration_loses_nothing() {
         move_command.arg("--data-dir").arg(stead.dir()).args(["store", "move", to]);
         let mut move_command =
             move_command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("stead runs");
-        // It says first that it has begun.
+        // A migration first records that it has begun.
         let deadline = Instant::now() + Duration::from_secs(TIMEOUT_SECS);
         while std::fs::read_to_string(&record).expect("where it is") == before {
             assert!(Instant::now() < deadline, "it does not begin");

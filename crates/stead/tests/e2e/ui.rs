@@ -1,4 +1,4 @@
-//! `stead ui`, as its page uses it: plain HTTP with the cookie that the printed address gives.
+//! Tests `stead ui` as the web page uses it: plain HTTP, with the cookie set by the printed URL.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{Client, IDLE_SCRIPT, StreamingCommand, TIMEOUT_SECS, TestNamespace, is_ready};
 
-/// A browser on the page.
+/// A simulated browser session.
 struct BrowserSession {
     /// `127.0.0.1:PORT`.
     host: String,
@@ -33,11 +33,11 @@ impl BrowserSession {
         page
     }
 
-    /// The head of an answer, and the rest of it as it comes.
+    /// Sends a request. Returns the response head and a reader for the body.
     fn request(&self, method: &str, path: &str, body: &str) -> (String, BufReader<TcpStream>) {
         let mut stream = TcpStream::connect(&self.host).expect("a connection");
         stream.set_read_timeout(Some(Duration::from_secs(TIMEOUT_SECS))).expect("a timeout");
-        // The older version has no chunks: a line of the answer is a line.
+        // HTTP/1.0 has no chunked encoding, so the body can be read line by line.
         write!(
             stream,
             "{method} {path} HTTP/1.0\r\nhost: {host}\r\norigin: http://{host}\r\ncookie: {}\r\n\
@@ -71,7 +71,7 @@ impl BrowserSession {
     }
 }
 
-/// Reads lines until one is as wanted.
+/// Reads JSON lines and returns the first that satisfies `predicate`.
 fn read_until(lines: &mut BufReader<TcpStream>, predicate: impl Fn(&Value) -> bool) -> Value {
     loop {
         let mut line = String::new();

@@ -1,5 +1,5 @@
-//! Data directories of released versions: a later stead opens them, and nothing in them is lost. [`machines`]: several
-//! machines with different releases.
+//! Tests that stead opens the data directories of earlier releases without loss. [`machines`] tests clusters with mixed
+//! releases.
 
 mod machines;
 mod stored_03dbe7ab;
@@ -21,8 +21,8 @@ use crate::harness::{Stead, client_of, command, images, root};
 
 /// The last revision that clients of the old stead may have seen.
 const LAST_REVISION: &str = "100104";
-/// What the volumes of `dir` and `img` held when it ended: the time, the host and a Secret's value, a line for each
-/// start. Once that stead was killed with all its pods, as in a loss of power: hence the zeros.
+/// The contents of the `dir` and `img` volumes at shutdown: one line per start, with the time, the hostname and a
+/// Secret's value. The zeros come from killing that stead with all its pods, as in a power failure.
 const START_LOGS: [(&str, &str); 5] = [
     ("dir-0", "1797899924 dir-0 swordfish-7ebfe0a\n1797899937 dir-0 swordfish-7ebfe0a\n"),
     ("dir-2", "1797899924 dir-2 swordfish-7ebfe0a\n1797899937 dir-2 swordfish-7ebfe0a\n"),
@@ -33,7 +33,7 @@ const START_LOGS: [(&str, &str); 5] = [
     ("dir-4", "1797899928 dir-4 swordfish-7ebfe0a\n1797899937 dir-4 swordfish-7ebfe0a\n"),
     ("img-0", "1797899924 img-0\n\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
 ];
-/// A volume that lies in the trash since this second.
+/// A volume in the trash, and its deletion time in Unix seconds.
 const TRASHED_VOLUME: (&str, u64) = ("pvc-9ecb5af8-627b-4a8d-870a-adf17abcd18d", 1_797_899_930);
 
 #[test]
@@ -43,7 +43,7 @@ fn data_directory_of_7ebfe0a_opens_without_loss() {
     refresh_trash_timestamp(&data);
     import_busybox(&data);
 
-    // As its owner starts it, who says nothing of ranges and names.
+    // Start as a user would, without specifying address ranges or names.
     let stead = Stead::resume("upgrade-7ebfe0a", &data);
     assert_objects_kept(&stead, "7ebfe0a");
     assert_watches_resume(&stead);
@@ -78,7 +78,7 @@ fn assert_objects_kept(stead: &Stead, release: &str) {
     for line in objects.lines() {
         let mut before: Value = serde_json::from_str(line).expect("an object");
         if before["kind"] == "CronJob" {
-            // That release stored it and did nothing about it: now it runs, and its status changes.
+            // That release stored CronJobs without running them. Now the CronJob runs, so its status changes.
             before["metadata"].as_object_mut().expect("metadata").remove("resourceVersion");
         }
         let (kind, meta) = (before["kind"].as_str().expect("a kind"), &before["metadata"]);
@@ -90,14 +90,14 @@ fn assert_objects_kept(stead: &Stead, release: &str) {
     }
 }
 
-/// The trash keeps what was deleted for a day: that of the archive has passed.
+/// Resets the trashed volume's deletion time to now, because the one-day retention in the archive has expired.
 fn refresh_trash_timestamp(data: &Path) {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("a clock").as_secs();
     let in_trash = |since: u64| data.join(format!("volumes/.trash/{}@{since}", TRASHED_VOLUME.0));
     std::fs::rename(in_trash(TRASHED_VOLUME.1), in_trash(now)).expect("a volume in the trash");
 }
 
-/// All that was there is there; a later version may say more.
+/// Asserts that `current` contains everything in `before`. A later version may add fields.
 fn assert_superset(current: &Value, before: &Value, path: &str) {
     match (current, before) {
         (Value::Object(current), Value::Object(before)) => {
@@ -116,7 +116,7 @@ fn assert_superset(current: &Value, before: &Value, path: &str) {
     }
 }
 
-/// Revisions are never given twice: who has watched goes on where the old stead ended.
+/// Asserts that revisions are not reused, and that a watch resumes from the old stead's last revision.
 fn assert_watches_resume(stead: &Stead) {
     let new_revision =
         stead.run("create configmap later --from-literal=a=b -o jsonpath={.metadata.resourceVersion}");
@@ -146,14 +146,14 @@ fn assert_pod_data_kept(stead: &Stead) {
     stead.wait("condition=Ready", "pod -l app=web");
     let response = stead.shell("dir-0", "until wget -qO- http://vip; do sleep 0.1; done");
     assert!(response.starts_with("web-8495896786-"), "{response}");
-    // The rollout that was paused goes on, and the data stay with their pods.
+    // The paused rollout resumes, and the pods keep their data.
     stead.run("rollout resume sts/dir");
     stead.run("rollout status sts/dir --timeout=180s");
     assert_eq!(stead.field("pod dir-3", ".spec.containers[0].image"), "busybox:latest");
     assert!(stead.shell("dir-3", "cat /d/starts").starts_with(START_LOGS[2].1));
 }
 
-/// From a snapshot, and from the trash.
+/// Asserts that volumes can be restored from a snapshot and from the trash.
 fn assert_volumes_restorable(stead: &Stead) {
     stead.run(&format!("volume undelete {}", TRASHED_VOLUME.0));
     for (claim, file, expect) in
@@ -169,7 +169,7 @@ fn assert_volumes_restorable(stead: &Stead) {
     }
 }
 
-/// Tokens that the old stead gave out are good, and rights are what they were.
+/// Asserts that tokens issued by the old stead are still valid and that permissions are unchanged.
 fn assert_tokens_and_rbac_kept(stead: &Stead) {
     let review = with_admin_client(stead, async |client| {
         let secrets: Api<Secret> = Api::namespaced(client, "two");
@@ -187,7 +187,7 @@ fn assert_tokens_and_rbac_kept(stead: &Stead) {
     stead.expect_failure("auth can-i delete pods --as ann");
 }
 
-/// Asks the API as its admin.
+/// Runs `request` with an admin API client.
 fn with_admin_client<T>(stead: &Stead, request: impl AsyncFnOnce(kube::Client) -> T) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {

@@ -1,11 +1,11 @@
-//! What only a machine of its own shows: a kernel whose cgroups are all of version 2, and a plug that can be pulled.
+//! Tests that need a virtual machine: a kernel with only cgroup v2, and power loss.
 
 mod huge_pages;
 
 use crate::harness::{Hosts, StreamingCommand, VirtualMachine};
 use crate::{lifecycle, resize};
 
-/// Writes lines into a file system of its own, each of which it tells once it is synced.
+/// A workload that appends lines to an image volume and logs each once it is synced.
 const LEDGER: &str = r#"
 {apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: image}, provisioner: stead.dev/local,
  parameters: {backing: image}, allowVolumeExpansion: true}

@@ -1,4 +1,4 @@
-//! Claims: when they are bound, what keeps them, and what becomes of their data.
+//! Tests PVC binding, deletion protection and reclaim policies.
 
 mod ephemeral;
 mod expansion;
@@ -31,7 +31,7 @@ fn pvc_yaml(name: &str, class: &str) -> String {
     )
 }
 
-/// A pod with a claim at `/data`.
+/// Returns the manifest of a pod that mounts a PVC at `/data`.
 fn consumer_pod_yaml(name: &str, claim: &str) -> String {
     format!(
         "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{terminationGracePeriodSeconds: 1, \
@@ -61,7 +61,7 @@ fn pvc_waits_for_missing_storage_class_with_event() {
     assert_eq!(stead.field("pvc early", ".status.phase"), "Pending");
     stead.apply(&storage_class_yaml("later", "Immediate", "Delete"));
     wait_for_bound_volume(&stead, "early");
-    // There is a class for those who name none.
+    // A PVC without a class gets the default StorageClass.
     stead.apply(&pvc_yaml("plain", ""));
     stead.apply(&consumer_pod_yaml("plain", "plain"));
     stead.wait("condition=Ready", "pod/plain");
@@ -82,7 +82,7 @@ fn pvc_waits_for_first_consumer() {
     stead.wait("condition=Ready", "pod/first");
     wait_for_bound_volume(&stead, "data");
 
-    // Used, it outlives its own deletion, and so does what is in it.
+    // A deleted PVC and its data remain while a pod uses it.
     stead.shell("first", "echo kept > /data/x");
     stead.run("delete pvc data --wait=false");
     stead.wait("jsonpath={.metadata.deletionTimestamp}", "pvc/data");
@@ -91,7 +91,7 @@ fn pvc_waits_for_first_consumer() {
     stead.wait("delete", "pvc/data");
 }
 
-/// Many charts ask for what their authors' disks have.
+/// Many Helm charts request sizes that suit their authors' disks.
 #[test]
 fn pvc_larger_than_disk_binds_with_warning() {
     let stead = Stead::start("volumes-large", &["busybox"]);
@@ -117,7 +117,7 @@ fn data_is_removed_only_with_reclaim_policy_delete() {
     let (retained, deleted) =
         (wait_for_bound_volume(&stead, "retain"), wait_for_bound_volume(&stead, "delete"));
     let (retained_path, deleted_path) = (volume_path(&stead, &retained), volume_path(&stead, &deleted));
-    // A pod takes nothing along: its successor finds the data.
+    // Deleting a pod keeps the data for its replacement.
     stead.run("delete pod retain delete");
     for name in ["retain", "delete"] {
         stead.apply(&consumer_pod_yaml(name, name));
@@ -137,7 +137,7 @@ fn pvc_is_not_reused_while_previous_pod_is_running() {
     let fixture = TestNamespace::new("volumes-former");
     fixture.create::<PersistentVolumeClaim>(json!({"metadata": {"name": "data"}, "spec": {
         "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}}));
-    // It does not end when it is asked to, and is ready once it has said who it is.
+    // The container ignores SIGTERM, and is ready once it has logged its hostname.
     let script = "trap '' TERM; while :; do hostname >> /data/log; sleep 0.01; done";
     fixture.create::<Deployment>(json!({"metadata": {"name": "db"}, "spec": {
         "selector": {"matchLabels": {"app": "db"}},

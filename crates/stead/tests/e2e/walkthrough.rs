@@ -1,8 +1,8 @@
-//! The seed, walked from top to bottom: its PostgreSQL StatefulSet, on a supported version, with real servers.
+//! Walks through the life cycle of a PostgreSQL StatefulSet, with real servers of a supported version.
 
 use crate::harness::{Client, Stead, Timeline};
 
-/// What a user adds to the seed's manifest: the password and the class of its disks.
+/// The password Secret, which a user adds to the example manifest along with the StorageClass.
 const SECRET: &str = "
 apiVersion: v1
 kind: Secret
@@ -46,7 +46,7 @@ impl Walkthrough {
         Self { stead, timeline }
     }
 
-    /// Runs SQL on a server by name, from the client's pod, once the server takes connections.
+    /// Runs `query` from the client pod against the host `server`, once it accepts connections.
     fn sql(&self, server: &str, query: &str) -> String {
         let script = format!(
             "until pg_isready -q -h {server}; do sleep 0.1; done; \
@@ -63,7 +63,7 @@ impl Walkthrough {
         }
     }
 
-    /// The pods that are there, by name.
+    /// Returns the names of the existing pods.
     fn pods(&self) -> String {
         self.stead.field("pods -l app=postgres", ".items[*].metadata.name")
     }
@@ -114,7 +114,7 @@ impl Walkthrough {
         self.sql("postgres-0.database", "create table users(name text)");
         self.sql("postgres-0.database", "insert into users values (0)");
         assert_eq!(self.sql("postgres-0.database", "select name from users"), "0");
-        // Three servers that know nothing of each other: the replica has no such table, and is there.
+        // The three servers are independent: the second is reachable but does not have the table.
         assert_eq!(self.sql("postgres-1.database.default.svc.cluster.local", "select 1"), "1");
         self.sql("postgres-1.database", "create table users(name text)");
         self.sql("postgres-1.database", "insert into users values (1)");
@@ -211,7 +211,7 @@ impl Walkthrough {
             r#"patch statefulset postgres --type=merge -p '{"spec":{"updateStrategy":{"type":"OnDelete","rollingUpdate":null}}}'"#,
         );
         self.stead.run("set image statefulset/postgres postgres=postgres:17.10");
-        // The set has seen the new template, and leaves the pods alone.
+        // The controller has observed the new template but does not replace any pod.
         let generation = self.stead.field("statefulset postgres", ".metadata.generation");
         self.stead
             .wait(&format!("jsonpath={{.status.observedGeneration}}={generation}"), "statefulset/postgres");
@@ -243,7 +243,7 @@ impl Walkthrough {
         self.set_partition(2);
         self.stead.run("set image statefulset/postgres postgres=postgres:17.10");
         self.wait_for_rollout();
-        // One of three is replaced; the rest of the roll has just begun when stead dies.
+        // One of three pods is updated. Kill stead just as the rest of the rollout begins.
         self.set_partition(0);
         self.stead.kill();
         self.stead.up();

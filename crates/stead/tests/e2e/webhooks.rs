@@ -1,4 +1,4 @@
-//! A webhook that runs in a pod of the stead that asks it, with a certificate that it has made itself.
+//! Tests an admission webhook that runs in a pod of the same cluster, with a self-signed certificate.
 
 use serde_json::json;
 
@@ -28,7 +28,7 @@ fn in_cluster_webhook_mutates_and_denies_and_why_reports_its_outage() {
         "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "default"}}});
     let configuration = json!({"apiVersion": "admissionregistration.k8s.io/v1", "kind": "MutatingWebhookConfiguration",
         "metadata": {"name": "marks"}, "webhooks": [webhook]});
-    // Its endpoint may come a moment after its readiness: the first question waits for an answer, not for a time.
+    // The endpoint can lag behind pod readiness, so wait for it before the first request.
     stead.wait(
         "jsonpath={.endpoints[0].conditions.ready}=true",
         "endpointslice -l kubernetes.io/service-name=hook",

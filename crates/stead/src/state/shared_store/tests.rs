@@ -10,7 +10,7 @@ use super::*;
 use crate::state::flags::StoreLocation;
 use crate::state::{StoreJoinInfo, accept};
 
-/// Longer than anything here may take.
+/// A timeout longer than any operation in these tests.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Server {
@@ -35,7 +35,7 @@ impl Server {
             .expect("a state in etcd")
     }
 
-    /// Joins as an invitation says it that went over the network.
+    /// Joins with a store configuration that has been serialized, as it is on the network.
     async fn join(&self, leader: &State) -> SharedStore {
         let info = serde_json::to_vec(&leader.admit(&self.candidate).await.unwrap()).unwrap();
         let info: StoreJoinInfo = serde_json::from_slice(&info).unwrap();
@@ -58,7 +58,7 @@ async fn put(state: &State, key: &str) {
     state.store().write(write).await.unwrap();
 }
 
-/// Waits until etcd's members are these: voters are written large.
+/// Waits until etcd's members match `expected`, with voters in upper case.
 async fn wait_for_members(shared: &SharedStore, expected: &str) {
     let members = Members::new(&shared.tracker.active().options).unwrap();
     let mut changes = shared.tracker.active().election.membership();
@@ -76,7 +76,7 @@ async fn wait_for_members(shared: &SharedStore, expected: &str) {
             return;
         }
         assert!(Instant::now() < deadline, "the members are {actual}, and not {expected}");
-        // That one has started nobody tells.
+        // Poll as well, because a member's start is not announced.
         let _ = timeout(Duration::from_millis(100), changes.changed()).await;
     }
 }
@@ -100,7 +100,7 @@ async fn three_servers_tolerate_one_failure() {
         let (first, servers) = (Arc::clone(&first), servers.clone());
         tokio::spawn(async move { first.reconcile_members(servers).await })
     };
-    // Each is known before it is admitted.
+    // Each server must be listed before it is admitted.
     names.send_replace(vec!["a".to_owned(), "b".to_owned()]);
     let store_b = b.join(&first).await;
     wait_for_members(&store_a, "Ab").await;
@@ -114,7 +114,7 @@ async fn three_servers_tolerate_one_failure() {
     wait_for_members(&store_a, "ABC").await;
     put(&first, "/three").await;
 
-    // The others answer a server whose own member does not run.
+    // The other members serve a server whose own member is down.
     store_c.tracker.stop().await;
     wait_for_members(&store_c, "ABC").await;
     assert!(timeout(TIMEOUT, store_c.is_behind()).await.expect("it is told").unwrap(), "its vote is missing");
@@ -122,7 +122,7 @@ async fn three_servers_tolerate_one_failure() {
     let store_c = c.connect().await;
     timeout(TIMEOUT, async { while store_c.is_behind().await.unwrap() {} }).await.expect("it is back");
 
-    // All that ran on a is gone.
+    // Simulate the loss of server a.
     reconciler.abort();
     let _ = reconciler.await;
     let lost = Instant::now();

@@ -1,5 +1,5 @@
-//! Who has said something last over a connection that is passed on. What it is cannot be read, since it is encrypted:
-//! a client that has had the last word waits for an answer.
+//! Tracks which side of a forwarded connection sent data last. The traffic is encrypted, so a client that sent last is
+//! assumed to be waiting for a response.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -9,20 +9,20 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::io::InspectReader;
 use tokio_util::sync::CancellationToken;
 
-/// So long after a connection began, the server's words may be no answer: TLS's session tickets and HTTP/2's settings
-/// cross the first question.
+/// For this long after connecting, server data may not be a response: TLS session tickets and HTTP/2 settings overlap
+/// the first request.
 const HANDSHAKE_PERIOD: Duration = Duration::from_secs(2);
-/// After so much silence an answer is complete, and the client has not gone on with its next question.
+/// After this idle time, a response is considered complete with no further request pending.
 const IDLE_PERIOD: Duration = Duration::from_millis(100);
-/// Clients who ask without a pause get this one in the end.
+/// The shorter idle time that eventually applies to clients that send requests back to back.
 const SHORT_IDLE_PERIOD: Duration = Duration::from_millis(5);
 const SHORT_IDLE_DELAY: Duration = Duration::from_secs(1);
-/// Who speaks for so long gives no answer: it is a watch, or a log.
+/// A server that sends for this long is streaming a watch or a log.
 const STREAMING_PERIOD: Duration = Duration::from_secs(1);
-/// How often it is looked at once the server is to stop.
+/// The polling interval during shutdown.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// See the module.
+/// Tracks which side of a connection sent data last, and when.
 pub(super) struct ActivityTracker {
     activity: Mutex<Activity>,
     opened_at: Instant,
@@ -31,9 +31,9 @@ pub(super) struct ActivityTracker {
 #[derive(Clone, Copy)]
 struct Activity {
     side: Side,
-    /// When that side began to speak.
+    /// The time at which that side started sending.
     since: Instant,
-    /// When it said something last.
+    /// The time at which that side last sent data.
     last_sent_at: Instant,
     /// When the server last sent data.
     server_at: Instant,
@@ -77,7 +77,7 @@ impl ActivityTracker {
         self.lock().server_at.elapsed()
     }
 
-    /// Both ends, heard from now on.
+    /// Wraps both streams to record their activity.
     pub(super) fn wrap<T: AsyncRead + AsyncWrite + Unpin>(
         &self,
         client: T,
@@ -87,7 +87,7 @@ impl ActivityTracker {
         [InspectReader::new(client, observe(Side::Client)), InspectReader::new(server, observe(Side::Server))]
     }
 
-    /// Waits until `stop`, and then until nobody waits for an answer.
+    /// Waits for `stop`, and then until no response is outstanding.
     pub(super) async fn wait_until_drained(&self, stop: &CancellationToken) {
         stop.cancelled().await;
         let stopped_at = Instant::now();
@@ -112,7 +112,8 @@ mod tests {
 
     use super::*;
 
-    /// What a client hears whose server is told to stop, and whose leader says `preamble`, and later its answer.
+    /// Returns the data that a client receives during shutdown, if the leader sends `preamble` immediately and its
+    /// response later.
     async fn received_by_client(tracker: ActivityTracker, preamble: &str) -> String {
         let ((mut client, downstream), (upstream, mut leader)) = (duplex(64), duplex(64));
         let stop = CancellationToken::new();

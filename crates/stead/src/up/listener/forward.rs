@@ -20,11 +20,11 @@ use crate::join::{self, Servers, enable_keepalive};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The largest TLS record, which holds any usual ClientHello.
 const MAX_HELLO_BYTES: usize = 16 << 10;
-/// How often the client's socket is checked for more bytes. Peeking cannot wait for them.
+/// The interval for checking the client's socket for more bytes. Peeking cannot wait for them.
 const PEEK_INTERVAL: Duration = Duration::from_millis(10);
 /// A little longer than the leader takes to drain a connection at worst.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(13);
-/// How long the last response may take to arrive before the connection is closed.
+/// The maximum wait for the last response before the connection is closed.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 /// A former leader that sent data this recently resigned; a failed one was silent until its lease expired.
 const LIVENESS_PERIOD: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! A bucket of a server that speaks S3's protocol and checks signatures, on this machine.
+//! A local S3 server that verifies request signatures.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ use s3s_fs::FileSystem;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
-/// The bucket `backups`, as long as this lives.
+/// The bucket `backups`, served until this value is dropped.
 pub(super) struct Bucket {
     dir: PathBuf,
     address: SocketAddr,
@@ -20,7 +20,7 @@ pub(super) struct Bucket {
 }
 
 impl Bucket {
-    /// Serves a bucket whose objects lie in `dir`.
+    /// Serves a bucket whose objects are stored in `dir`.
     pub(super) fn serve(dir: &Path) -> Self {
         fs::create_dir_all(dir.join("backups")).expect("a bucket");
         let mut service = S3ServiceBuilder::new(FileSystem::new(dir).expect("a server"));
@@ -33,12 +33,12 @@ impl Bucket {
         Self { dir: dir.join("backups"), address, _server: runtime }
     }
 
-    /// Where its objects lie.
+    /// Returns the directory of the bucket's objects.
     pub(super) fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// What tells a client of it.
+    /// Returns the environment variables that point a client at this server.
     pub(super) fn env_vars(&self) -> [(&'static str, String); 4] {
         [
             ("AWS_ENDPOINT_URL", format!("http://{}", self.address)),

@@ -1,12 +1,11 @@
-//! Custom resources in backups, whose conversion webhook does not run: neither when they are stored nor when they come
-//! back.
+//! Tests backup and restore of custom resources while their conversion webhook is down.
 
 use serde_json::{Value, json};
 
 use super::OffsiteStorage;
 use crate::harness::Stead;
 
-/// Links that are stored in one of two versions.
+/// Returns the two-version `Link` CRD with the given storage version.
 fn link_crd(storage_version: &str) -> Value {
     let version = |name: &str, field: &str| {
         let spec = json!({"type": "object", "properties": {field: {"type": "string"}}});
@@ -55,7 +54,7 @@ fn custom_resources_are_restored_without_conversion_webhook() {
             (&after["spec"], &after["metadata"]["uid"])
         );
     }
-    // Whoever removes the operator's definitions needs no webhook either.
+    // Deleting the CRD does not need the webhook either.
     stead.run("delete crd links.example.com");
     stead.wait("delete", "crd/links.example.com");
 }

@@ -1,11 +1,11 @@
-//! Two machines with kernels of their own, in QEMU: what their pods say to each other is encrypted on the way. The
-//! kernel that all other hosts share may have no WireGuard.
+//! Tests that pod traffic between two nodes is encrypted. The nodes run in QEMU, because the host's kernel may lack
+//! WireGuard.
 
 use crate::harness::{Hosts, Stead, VirtualMachine, until};
 
 const IMAGES: [&str; 1] = ["busybox"];
 
-/// A pod on a machine; one in the machine's own network sees its devices.
+/// Returns a pod on the given node. A hostNetwork pod sees the node's interfaces.
 fn pod(name: &str, node: &str, is_in_host_network: bool) -> String {
     format!(
         "---\n{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{nodeName: {node}, \
@@ -38,7 +38,7 @@ fn pod_traffic_between_nodes_goes_through_wireguard() {
         stead.wait("condition=Ready", &format!("pod/{name}"));
     }
     let remote_ip = stead.field("pod/there", ".status.podIP");
-    // Keys are told a moment after the machines.
+    // WireGuard keys are published shortly after the nodes register.
     until("pods of two machines reach each other", || {
         stead.try_run(&format!("exec here -- ping -c 1 -W 1 {remote_ip}")).status.success()
     });
@@ -51,7 +51,7 @@ fn pod_traffic_between_nodes_goes_through_wireguard() {
     println!("pods of both reach each other by WireGuard");
 }
 
-/// How many bytes have come to the server's machine by WireGuard.
+/// Returns the bytes received on the server's WireGuard interface.
 fn wireguard_rx_bytes(stead: &Stead) -> u64 {
     let script =
         "for d in /sys/class/net/*; do grep -q wireguard $d/uevent && cat $d/statistics/rx_bytes; done; true";

@@ -1,4 +1,4 @@
-//! What breaks, and how it is mended.
+//! The faults, and how to revert them.
 
 use std::fmt;
 use std::fs::File;
@@ -17,28 +17,28 @@ use rand::seq::SliceRandom;
 use super::{APPLICATIONS, Application};
 use crate::harness::{Stead, children_of, shim_of};
 
-/// A volume is filled in parts of so many bytes, until there is no room for another.
+/// The chunk size in which a volume is filled.
 const FILL_CHUNK_BYTES: u64 = 1 << 20;
 
-/// What should have broken was not there just then.
+/// The fault's target did not exist at that moment.
 #[derive(Debug)]
 pub(super) struct TargetAbsent;
 
-/// What can happen to a pod, to a set, or to stead.
+/// A kind of fault for a pod, a StatefulSet or the daemon.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum FaultKind {
     DeletePod,
-    /// Deletes it without any grace.
+    /// Force-deletes the pod with no grace period.
     KillPod,
     KillContainer,
     KillShim,
     KillStead,
-    /// Leaves no room in its volume.
+    /// Fills the pod's volume.
     FillVolume,
-    /// Nobody reaches it, and it reaches nobody.
+    /// Disconnects the pod from the network.
     Partition,
     RolloutRestart,
-    /// One replica more.
+    /// Adds one replica.
     ScaleUp,
 }
 
@@ -56,14 +56,14 @@ impl FaultKind {
     ];
 }
 
-/// Something that happens, and to whom.
+/// A fault and its target.
 pub(super) struct Fault {
     pub(super) kind: FaultKind,
     application: &'static Application,
     pod: String,
 }
 
-/// Ends a fault that lasts.
+/// The action that reverts a persistent fault.
 pub(super) enum Undo {
     Reconnect(String),
     Remove(PathBuf),
@@ -71,7 +71,7 @@ pub(super) enum Undo {
 }
 
 impl Fault {
-    /// One of each kind, in any order; the same chance gives the same faults, whatever else goes on.
+    /// Returns one fault of each kind in random order. The result depends only on the random generator's state.
     pub(super) fn round(rng: &mut StdRng) -> Vec<Self> {
         let mut kinds = FaultKind::ALL;
         kinds.shuffle(rng);
@@ -84,7 +84,7 @@ impl Fault {
         Self { kind, application, pod: format!("{}-{}", application.set, rng.random_range(0..3)) }
     }
 
-    /// Lets it happen. Answers with what undoes it when it lasts.
+    /// Injects the fault. For a persistent fault, returns the action that reverts it.
     pub(super) fn inject(&self, stead: &mut Stead) -> Result<Option<Undo>, TargetAbsent> {
         let Self { kind, application, pod } = self;
         let set = application.set;
@@ -114,7 +114,7 @@ impl Fault {
             }
             FaultKind::RolloutRestart => run(stead, &format!("rollout restart statefulset/{set}"))?,
             FaultKind::ScaleUp => {
-                // Not while it is larger from the last time.
+                // This fails while an earlier scale-up is still in effect.
                 run(stead, &format!("scale statefulset {set} --current-replicas=3 --replicas=4"))?;
                 return Ok(Some(Undo::ScaleDown(application)));
             }
@@ -136,10 +136,10 @@ impl fmt::Display for Fault {
 }
 
 impl Undo {
-    /// Answers whether it is undone; if not, it may be later.
+    /// Tries to revert the fault. Returns false if that must be retried later.
     pub(super) fn apply(&self, stead: &Stead) -> bool {
         match self {
-            // It is gone when its pod is.
+            // The interface may have been deleted with its pod.
             Self::Reconnect(link) => drop(set_link(link, "up")),
             Self::Remove(ballast) => drop(std::fs::remove_file(ballast)),
             Self::ScaleDown(Application { set, remove_member, .. }) => {
@@ -157,7 +157,7 @@ fn run(stead: &Stead, line: &str) -> Result<(), TargetAbsent> {
     if stead.try_run(line).status.success() { Ok(()) } else { Err(TargetAbsent) }
 }
 
-/// A field of something that may be gone.
+/// Returns a field of an object that may have been deleted.
 fn field(stead: &Stead, object: &str, path: &str) -> Result<String, TargetAbsent> {
     let output = stead.try_run(&format!("get {object} -o jsonpath='{{{path}}}'"));
     let value = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -169,11 +169,11 @@ fn shim(stead: &Stead, pod: &str) -> Result<Pid, TargetAbsent> {
 }
 
 fn sigkill(process: Pid) {
-    // It may have ended by itself just now.
+    // The process may have just exited.
     let _ = kill(process, Signal::SIGKILL);
 }
 
-/// The host's end of a pod's link: it is named after the pod's address.
+/// Returns the host end of a pod's veth pair, which is named after the pod's IP address.
 fn host_veth(stead: &Stead, pod: &str) -> Result<String, TargetAbsent> {
     let ip: Ipv4Addr = field(stead, &format!("pod {pod}"), ".status.podIP")?.parse().expect("an address");
     let suffix = format!("{:08x}", ip.to_bits());
@@ -187,11 +187,11 @@ fn set_link(link: &str, state: &str) -> bool {
     output.expect("ip runs").status.success()
 }
 
-/// Takes all room that is left in a pod's volume; answers with the file that has it.
+/// Fills a pod's volume and returns the path of the filler file.
 fn fill(stead: &Stead, pod: &str) -> Result<PathBuf, TargetAbsent> {
     let volume = field(stead, &format!("pvc data-{pod}"), ".spec.volumeName")?;
     let dir = PathBuf::from(field(stead, &format!("pv {volume}"), ".spec.local.path")?);
-    // In a folder of the machine's disk it would fill that.
+    // Filling a directory-backed volume would fill the host's disk.
     if !dir.parent().is_some_and(|parent| parent.ends_with("mount")) {
         return Err(TargetAbsent);
     }
@@ -206,6 +206,6 @@ fn fill(stead: &Stead, pod: &str) -> Result<PathBuf, TargetAbsent> {
             return Ok(path);
         }
     }
-    // Somebody made room meanwhile: it is nearly full all the same.
+    // Space was freed meanwhile, but the volume is still nearly full.
     Ok(path)
 }

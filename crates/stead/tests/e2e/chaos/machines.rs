@@ -1,8 +1,8 @@
-//! Chaos over machines: a set has a member on each, and copies its data. Machines lose their power, are cut off while
-//! everything on them goes on, and come back. Afterwards no identity has ever run twice at a time, and every write that
-//! was acknowledged is there.
+//! Multi-node chaos test with a replicated StatefulSet that has one member per node. Nodes lose power, are partitioned
+//! while their pods keep running, and return. No pod identity may ever run twice at once, and no acknowledged write may
+//! be lost.
 //!
-//! `cargo xtask chaos --machines 3` runs this for as long as you like.
+//! `cargo xtask chaos --machines 3` runs this for any duration.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,16 +18,16 @@ use super::{DURATION_ENV, SEED_ENV, env_number, wait_for_recovery};
 use crate::examples::{self, Writer, missing};
 use crate::harness::{Hosts, Stead, StreamingCommand, example, kill_daemon_and_pods, until};
 
-/// How many machines there are, with the one that has the API: that one loses no more than its stead.
+/// The environment variable with the number of nodes, including the server, on which only the daemon is ever killed.
 const NODE_COUNT_ENV: &str = "STEAD_CHAOS_MACHINES";
 const IMAGES: [&str; 2] = ["mirrored-coreos-etcd", "busybox"];
 const MEMBERS: [&str; 3] = ["etcd-0", "etcd-1", "etcd-2"];
 
-/// How etcd starts in the example, and here: beside it, in the same container, goes a clock. Each process has a file of
-/// its own, with the time since the boot of the machine that all hosts are on.
+/// The example's etcd command, and its replacement, which also runs a heartbeat loop in the container. Each process
+/// logs to its own file the uptime of the machine that all hosts share.
 const ETCD_COMMAND: &str = "[etcd, --config-file=/etc/etcd/etcd.yaml]";
 const ETCD_COMMAND_WITH_HEARTBEAT: &str = r#"[sh, -c, "while read now idle < /proc/uptime; do echo $now; sleep 0.05; done > /beats/$HOSTNAME.$(cat /proc/sys/kernel/random/uuid) & exec etcd --config-file=/etc/etcd/etcd.yaml"]"#;
-/// The end of the example's container, and of its pod's volumes.
+/// Text edits that add the heartbeat mount and volume to the example.
 const HEARTBEAT_VOLUME_EDITS: [(&str, &str); 2] = [
     ("\n      volumes:\n", "\n        - {name: beats, mountPath: /beats}\n      volumes:\n"),
     (
@@ -36,26 +36,27 @@ const HEARTBEAT_VOLUME_EDITS: [(&str, &str); 2] = [
     ),
 ];
 
-/// Drops what the machine sends, and what is sent to it.
+/// nftables rules that drop all inbound and outbound traffic.
 const DROP_ALL_RULES: &str = "table inet chaos { \
     chain hears { type filter hook prerouting priority -400; iifname eth0 drop; }; \
     chain says { type filter hook postrouting priority 400; oifname eth0 drop; }; }";
-/// It hears the others, and they do not hear it.
+/// nftables rules that drop only outbound traffic.
 const DROP_OUTBOUND_RULES: &str =
     "table inet chaos { chain says { type filter hook postrouting priority 400; oifname eth0 drop; }; }";
 
-/// The time between two faults, and how long one lasts, in tenths of a second: some machines are given up meanwhile.
+/// The time between faults, and a fault's duration, in tenths of a second. Some faults last long enough for the node to
+/// be fenced.
 const FAULT_INTERVAL: std::ops::Range<u64> = 5..50;
 const FAULT_DURATION: std::ops::Range<u64> = 10..250;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum FaultKind {
-    /// Nothing of the machine runs on.
+    /// Kills every process on the node.
     CutPower,
     Partition,
-    /// Cuts off what it sends.
+    /// Drops the node's outbound traffic.
     DropOutbound,
-    /// On any machine; its pods run on.
+    /// Kills the daemon on any node. Its pods keep running.
     KillStead,
     DeletePod,
 }
@@ -68,7 +69,7 @@ const KINDS: [FaultKind; 5] = [
     FaultKind::DropOutbound,
 ];
 
-/// What has happened to a machine, and until when.
+/// A fault in effect on a node.
 struct ActiveFault {
     kind: FaultKind,
     node: usize,
@@ -81,11 +82,11 @@ impl fmt::Display for ActiveFault {
     }
 }
 
-/// Whoever has joined ends before the server does.
+/// The cluster under test. The field order stops the workers before the server.
 struct ChaosRun {
     active_faults: Vec<ActiveFault>,
     workers: Vec<Stead>,
-    /// The first machine's.
+    /// The server, on the first host.
     server: Stead,
     hosts: Hosts,
 }
@@ -119,7 +120,7 @@ fn no_identity_runs_twice_and_no_acknowledged_write_is_lost_when_machines_fail()
     let last = writer.finish();
     println!("{last} writes acknowledged, {failed_writes} refused");
     for member in MEMBERS {
-        // Asked for what it has itself, without the others.
+        // A serializable read uses only this member's own data.
         let copy =
             || server.run(&format!("exec {member} -- etcdctl get w --prefix --keys-only --consistency=s"));
         until(&format!("{member} has every write"), || missing(last, &copy()).is_empty());
@@ -141,7 +142,7 @@ fn manifest(heartbeat_dir: &Path) -> String {
     manifest.replace("BEATS", heartbeat_dir.to_str().expect("a path of letters"))
 }
 
-/// Compares when processes ran that had the same identity. Answers how many there were.
+/// Asserts that processes with the same identity never overlapped. Returns the number of processes.
 fn assert_no_overlap(heartbeat_dir: &Path) -> usize {
     let mut lifetimes = BTreeMap::<String, Vec<(f64, f64, String)>>::new();
     for file in fs::read_dir(heartbeat_dir).expect("the folder").flatten() {
@@ -165,10 +166,10 @@ fn assert_no_overlap(heartbeat_dir: &Path) -> usize {
 }
 
 impl ChaosRun {
-    /// Lets one fault follow the other, each kind once before any comes again; undoes in the end what lasts.
+    /// Injects faults in shuffled rounds of every kind, then waits for the remaining ones to end.
     fn run(&mut self, time: Duration, rng: &mut StdRng) {
         let clients = self.server.follow("logs writer -f --tail=0");
-        // Who has begun to follow goes on when stead is back; who has not gives up.
+        // Wait for the first line: `logs -f` survives a restart of stead only once it has connected.
         clients.line();
         let (start, mut fault_count, mut next) = (Instant::now(), 0, Vec::new());
         while fault_count < KINDS.len() || start.elapsed() < time {
@@ -191,7 +192,7 @@ impl ChaosRun {
         println!("{fault_count} faults in {:.1} s; now it may recover", start.elapsed().as_secs_f64());
     }
 
-    /// The machine with the API loses no more than its stead.
+    /// Picks a node for a fault. The server is eligible only for `KillStead`.
     fn choose_node(&self, kind: FaultKind, rng: &mut StdRng) -> usize {
         rng.random_range(usize::from(kind != FaultKind::KillStead)..=self.workers.len())
     }
@@ -204,11 +205,11 @@ impl ChaosRun {
         let node = fault.node;
         if fault.kind == FaultKind::DeletePod {
             let member = MEMBERS[rng.random_range(0..MEMBERS.len())];
-            // It may be away just now.
+            // The pod may not exist right now.
             self.server.try_run(&format!("delete pod {member} --wait=false"));
             return;
         }
-        // One thing at a time for each machine.
+        // A node has at most one active fault.
         self.heal(|active| active.node == node);
         match fault.kind {
             FaultKind::CutPower => drop(kill_daemon_and_pods(self.stead(node))),
@@ -228,7 +229,7 @@ impl ChaosRun {
         assert!(status.expect("nft runs").success(), "{rules}");
     }
 
-    /// Ends what lasts.
+    /// Reverts the active faults that match `is_expired`.
     fn heal(&mut self, is_expired: impl Fn(&ActiveFault) -> bool) {
         let (expired, active) = std::mem::take(&mut self.active_faults).into_iter().partition(is_expired);
         self.active_faults = active;
@@ -240,7 +241,7 @@ impl ChaosRun {
         }
     }
 
-    /// Lets time pass, in which clients go on, be it with refusals; what is over ends meanwhile.
+    /// Waits for `time` while reading the client's output, and reverts faults as they expire.
     fn run_for(&mut self, clients: &StreamingCommand, time: Duration) {
         let end = Instant::now() + time;
         loop {

@@ -1,13 +1,12 @@
-//! One of three servers is a machine with a kernel of its own, in QEMU, and loses its power in the middle of writes:
-//! what its disk had not synced is gone.
+//! One of three servers runs in QEMU and loses power during writes, which discards its unsynced data.
 
 use crate::examples::{self, Writer, missing};
 use crate::harness::{Hosts, Stead, TIMEOUT_SECS, VirtualMachine, until};
 
-/// What the example etcd runs.
+/// The images of the etcd example.
 const IMAGES: [&str; 2] = ["mirrored-coreos-etcd", "busybox"];
 
-/// Writes an object through a server, as soon as one leads.
+/// Creates an object through `server`, retrying until there is a leader.
 fn write(server: &Stead, written: &mut Vec<String>) {
     let name = format!("written-{}", written.len());
     until("an object is written", || {
@@ -17,7 +16,7 @@ fn write(server: &Stead, written: &mut Vec<String>) {
     written.push(format!("configmap/{name}"));
 }
 
-/// Waits until all three servers are well, as a server has it.
+/// Waits until `server` reports all three servers as healthy.
 fn wait_until_all_healthy(server: &Stead) {
     until("three of three servers are well", || {
         let output = server.try_run("why node/b");
@@ -25,8 +24,8 @@ fn wait_until_all_healthy(server: &Stead) {
     });
 }
 
-/// A server loses its power while it writes. The others go on, it takes part again by itself, and with what it has of
-/// the data: nothing that was acknowledged is lost when another machine is missed after that.
+/// A server loses power during writes. The others continue, and it rejoins automatically with its data, so that losing
+/// another node afterwards loses no acknowledged write.
 #[test]
 fn server_rejoins_after_a_power_cut_without_losing_writes() {
     let hosts = Hosts::new(2);
@@ -59,7 +58,7 @@ fn server_rejoins_after_a_power_cut_without_losing_writes() {
     (0..5).for_each(|_| write(&b, &mut written));
     let acknowledged = writer.wait_for_ack_after(writer.wait_for_ack_after(0));
 
-    // It comes back by itself, with the same pod: nobody has taken its place.
+    // The node recovers automatically, and its pod has not been replaced.
     let (_console, _) = vm.boot();
     b.wait("jsonpath={.status.containerStatuses[0].restartCount}=1", &format!("pod/{member}"));
     b.wait("condition=Ready", &format!("pod/{member}"));
@@ -67,16 +66,16 @@ fn server_rejoins_after_a_power_cut_without_losing_writes() {
     wait_until_all_healthy(&b);
 
     println!("c is back, and a is cut off");
-    // Without the first machine, everything hangs on the one that was away.
+    // Without the first node, the quorum depends on the recovered one.
     hosts[0].set_link_up(false);
     write(&b, &mut written);
     let last = writer.wait_for_ack_after(acknowledged + 10);
     writer.finish();
     let listed = b.run(&format!("get {} -o name", written.join(" ")));
     assert_eq!(listed.lines().collect::<Vec<_>>(), written);
-    // Asked for what it has itself, without the others.
+    // A serializable read uses only this member's own data.
     until("the member has every write", || {
-        // The node finds the server that leads now a moment later.
+        // The node needs a moment to connect to the new leader.
         let copy = b.try_run(&format!("exec {member} -- etcdctl get w --prefix --keys-only --consistency=s"));
         missing(last, &String::from_utf8_lossy(&copy.stdout)).is_empty()
     });

@@ -1,5 +1,4 @@
-//! Connections that every kubectl keeps open: `kubectl proxy` in front of stead, for who speaks plain HTTP; forwarded
-//! ports, and containers that are joined.
+//! Tests long-lived connections with every kubectl version: `kubectl proxy`, port forwarding and attach.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -24,7 +23,7 @@ pub(super) fn serve(fixture: &TestNamespace) {
     fixture.watch_object_until("web", "it serves", is_ready);
 }
 
-/// A kubectl that goes on until it is dropped, and the port of this machine that it says it serves.
+/// Starts a kubectl that runs until dropped. Returns it with the local port that it reports listening on.
 fn spawn_listening_kubectl(kubectl: &Path, fixture: &TestNamespace, line: &str) -> (StreamingCommand, u16) {
     let mut command = Command::new(kubectl);
     command.args(["-n", fixture.namespace()]).args(line.split(' ')).env("KUBECONFIG", fixture.kubeconfig());
@@ -35,11 +34,11 @@ fn spawn_listening_kubectl(kubectl: &Path, fixture: &TestNamespace, line: &str) 
     (process, port.unwrap_or_else(|| panic!("{}: {stdout}", kubectl.display())))
 }
 
-/// What a plain GET is answered: the first line, and what comes after the head, as it comes.
+/// Sends a GET request. Returns the status line and a reader for the body.
 pub(super) fn get(port: u16, path: &str) -> (String, BufReader<TcpStream>) {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("a connection");
     stream.set_read_timeout(Some(Duration::from_secs(TIMEOUT_SECS))).expect("a timeout");
-    // The older version has no chunks: a line of the answer is a line.
+    // HTTP/1.0 has no chunked encoding, so the body can be read line by line.
     write!(stream, "GET {path} HTTP/1.0\r\nhost: localhost\r\n\r\n").expect("sent");
     let mut response = BufReader::new(stream);
     let status_line = line(&mut response);
@@ -47,14 +46,14 @@ pub(super) fn get(port: u16, path: &str) -> (String, BufReader<TcpStream>) {
     (status_line, response)
 }
 
-/// The next line of an answer.
+/// Reads the next line of a response.
 pub(super) fn line(response: &mut BufReader<TcpStream>) -> String {
     let mut line = String::new();
     assert_ne!(response.read_line(&mut line).expect("a line"), 0, "the answer has ended");
     line
 }
 
-/// The name and the type of the next thing that a watch tells.
+/// Returns the type and object name of the next watch event.
 fn event(watch: &mut BufReader<TcpStream>) -> (String, String) {
     let event: Value = serde_json::from_str(&line(watch)).expect("JSON");
     let string = |value: &Value| value.as_str().expect("a word").to_owned();

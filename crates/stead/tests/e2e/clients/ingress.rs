@@ -1,5 +1,5 @@
-//! Traefik, an ingress controller, as a program of its own: client-go's typed clients with their informers, which speak
-//! protobuf. stead stores Ingresses and does nothing about them; who brings a controller has them served.
+//! Tests the ingress controller Traefik as an external process, which uses client-go's informers over protobuf. stead
+//! only stores Ingresses; serving them needs such a controller.
 
 use std::net::TcpListener;
 use std::process::Command;
@@ -15,7 +15,7 @@ use super::client_binary;
 use super::connections::{get, line, serve};
 use crate::harness::{StreamingCommand, TIMEOUT_SECS, TestNamespace};
 
-/// What Traefik asks for in one namespace, and no more.
+/// Returns the minimal Role that Traefik needs in one namespace.
 fn role() -> Value {
     json!({"metadata": {"name": "traefik"}, "rules": [
         {"apiGroups": [""], "resources": ["services", "secrets"], "verbs": ["get", "list", "watch"]},
@@ -24,7 +24,7 @@ fn role() -> Value {
         {"apiGroups": ["networking.k8s.io"], "resources": ["ingresses/status"], "verbs": ["update"]}]})
 }
 
-/// Traefik as the service account `traefik`, which serves at the port.
+/// Starts Traefik on `port` as the ServiceAccount `traefik`.
 fn traefik(fixture: &TestNamespace, program: std::path::PathBuf, port: u16) -> StreamingCommand {
     fixture.create::<ServiceAccount>(json!({"metadata": {"name": "traefik"}}));
     fixture.create::<Role>(role());
@@ -36,7 +36,7 @@ fn traefik(fixture: &TestNamespace, program: std::path::PathBuf, port: u16) -> S
     let server = kubeconfig.clusters[0].cluster.as_ref().and_then(|cluster| cluster.server.clone());
     let ca = fixture.kubeconfig().with_file_name("pki").join("ca.crt");
     let mut command = Command::new(program);
-    // It would go by that, and be somebody else.
+    // Traefik would otherwise authenticate with the kubeconfig instead of the token.
     command.env_remove("KUBECONFIG");
     command.args([
         "--global.checknewversion=false",
@@ -79,7 +79,7 @@ fn third_party_ingress_controller_serves_ingress() {
     let managers = served.metadata.managed_fields.unwrap_or_default();
     let writer = managers.iter().find(|entry| entry.subresource.as_deref() == Some("status"));
     assert_eq!(writer.and_then(|entry| entry.manager.as_deref()), Some("traefik"));
-    // It serves what it has heard of a moment later.
+    // Traefik applies a change shortly after observing it.
     let deadline = Instant::now() + Duration::from_secs(TIMEOUT_SECS);
     let wait_for_status = |code: &str| loop {
         let (status_line, response) = get(port, "/");

@@ -1,5 +1,5 @@
-//! Three kubectls, eleven to sixteen releases apart, through the same day's work. What each prints is kept word for
-//! word in `snapshots/`, one page for each release.
+//! Runs the same everyday commands with three kubectl versions, up to sixteen releases apart. `snapshots/` holds the
+//! exact output of each release.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -9,7 +9,7 @@ use std::process::Command;
 use super::{client_binary, kubectls, successful_stdout};
 use crate::harness::{Stead, TestNamespace, command};
 
-/// The day's work; `|` leads into what the client reads.
+/// The commands to run. Text after `|` is passed on stdin.
 const COMMANDS: &[&str] = &[
     "apply -f set.yaml",
     "apply -f set.yaml",
@@ -35,8 +35,7 @@ const COMMANDS: &[&str] = &[
     "get sts db -o jsonpath={.spec.template.spec.containers[0].env}",
     "label sts db tier=data",
     "annotate sts db note=kept",
-    // Managers are listed by the second in which they wrote, and within one by their names: this one comes first in
-    // both.
+    // Field managers are sorted by time in seconds, then by name. This one comes first either way.
     "create configmap c --from-literal=colour=red --field-manager=hand",
     "create configmap c --from-literal=colour=red",
     "diff -f map.yaml",
@@ -49,7 +48,7 @@ const COMMANDS: &[&str] = &[
     "replace --force -f map.yaml",
     "get configmap c -o jsonpath={.data}",
     "apply -f maps.yaml",
-    // The flag has had two names.
+    // The flag was renamed between releases.
     "apply -f more.yaml --prune -l app=shop --prune-whitelist=core/v1/ConfigMap",
     "apply -f more.yaml --prune -l app=shop --prune-allowlist=core/v1/ConfigMap",
     "get configmaps -l app=shop -o name",
@@ -101,12 +100,12 @@ spec:
     ("wrong.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: Wrong_Name}\ndata: {colour: red}\n"),
 ];
 
-/// What `kubectl diff` compares with. Old ones show who wrote which field and when: whether two wrote in the same
-/// second would change what the rest looks like.
+/// The external diff program for `kubectl diff`. It strips the managedFields timestamps that old versions show, which
+/// would make the diff depend on timing.
 const DIFF_SCRIPT: &str =
     "#!/bin/sh\nsed -i '/^    time: /d' \"$1\"/* \"$2\"/*\nexec diff -u -N \"$1\" \"$2\"\n";
 
-/// Does the day's work in a namespace of its own, and answers with what was asked and what was said.
+/// Runs the commands in a new namespace and returns each with its output.
 fn transcript(kubectl: &Path, release: &str) -> String {
     let fixture = TestNamespace::new(&format!("kubectl-{}", release.replace('.', "-")));
     let dir = tempfile::tempdir().expect("a folder");
@@ -137,7 +136,7 @@ fn transcript(kubectl: &Path, release: &str) -> String {
     log.replace(fixture.namespace(), "NAMESPACE")
 }
 
-/// Ages and times are what the clock makes of them, and waits say as much as there was to wait for.
+/// Removes timing-dependent output: ages, timestamps and progress lines.
 fn normalize(text: &str) -> String {
     let is_age = |word: &str| {
         let digits = word.trim_end_matches(['s', 'm', 'h']);
@@ -147,7 +146,7 @@ fn normalize(text: &str) -> String {
         |key: &&str| ["time", "Timestamp", "resourceVersion"].iter().any(|end| key.ends_with(end));
     let mut normalized = String::new();
     for line in text.lines().filter(|line| !line.starts_with("Waiting for ")) {
-        // What two files are called that were compared, and when they were made.
+        // Diff headers contain temporary file names and timestamps.
         let file = ["diff -u ", "--- ", "+++ "].into_iter().find(|word| line.starts_with(word));
         let key = line.split_once(": \"").map(|(key, _)| key).filter(is_volatile);
         let age =

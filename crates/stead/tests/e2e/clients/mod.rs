@@ -1,5 +1,5 @@
-//! Clients that others wrote, against stead: what they print when all is well. `cargo xtask test` fetches them and
-//! names their folder in `STEAD_CLIENTS`.
+//! Tests third-party clients against stead. `cargo xtask test` downloads them and sets `STEAD_CLIENTS` to their
+//! directory.
 
 mod connections;
 mod ingress;
@@ -10,13 +10,14 @@ use std::process::{Command, Output};
 
 use crate::harness::TestNamespace;
 
-/// The folder of the clients.
+/// Returns the directory of the third-party clients.
 pub(crate) fn clients_dir() -> PathBuf {
     let dir = std::env::var_os("STEAD_CLIENTS");
     dir.expect("STEAD_CLIENTS names the clients' folder: run the tests with `cargo xtask test`").into()
 }
 
-/// A program that somebody else built, where it is to be had: those of a package for x86-64 are there always.
+/// Returns the path of a third-party binary, if it is available. Those packaged for x86-64 are required on that
+/// architecture.
 pub(crate) fn client_binary(name: &str) -> Option<PathBuf> {
     let binary = clients_dir().join("bin").join(name);
     if binary.exists() {
@@ -28,7 +29,7 @@ pub(crate) fn client_binary(name: &str) -> Option<PathBuf> {
     None
 }
 
-/// All kubectls that this machine has.
+/// Returns every installed kubectl version.
 fn kubectls() -> Vec<PathBuf> {
     ["kubectl-debian", "kubectl-1.32", "kubectl-1.36"].into_iter().filter_map(client_binary).collect()
 }
@@ -37,7 +38,7 @@ fn name_of(binary: &Path) -> String {
     binary.file_name().expect("a name").to_string_lossy().into_owned()
 }
 
-/// What a program prints that runs a script against a namespace.
+/// Runs `script` with an interpreter against the test's namespace, and returns its stdout.
 fn run_script(fixture: &TestNamespace, binary: PathBuf, args: &[&str], script: &str) -> String {
     let mut command = Command::new(binary);
     command.args(args).arg("-").arg(fixture.namespace()).current_dir(clients_dir().join("node"));
@@ -146,7 +147,7 @@ fn helm_waits_for_the_jobs_of_its_hooks_and_for_a_daemon_set() {
     let output = successful_stdout(&fixture.run_with_stdin(command, ""));
     assert!(output.contains("STATUS: deployed"), "{output}");
     assert_eq!(fixture.run("get ds web-agent -o jsonpath={.status.numberAvailable}"), "1");
-    // The one before stays until the next time, the one after went when it had succeeded.
+    // The pre-install hook's Job stays until the next run. The post-install hook's Job was deleted on success.
     assert_eq!(fixture.run("get jobs -o name"), "job.batch/web-before\n");
     assert_eq!(fixture.run("logs job/web-before"), "ready to begin\n");
 }

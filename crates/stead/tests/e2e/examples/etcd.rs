@@ -1,4 +1,4 @@
-//! Three members of etcd, which make a quorum, lose it, and find it again.
+//! Tests a three-member etcd cluster that loses and regains quorum.
 
 use super::{Example, Writer, assert_no_lost_writes, until};
 use crate::harness::{Stead, poll};
@@ -7,8 +7,7 @@ use crate::harness::{Stead, poll};
 pub(crate) const WRITE: &str = "timeout 1 wget -q -O - --post-data \
     \"{\\\"key\\\":\\\"$(printf w$n | base64)\\\",\\\"value\\\":\\\"\\\"}\" http://etcd-client:2379/v3/kv/put";
 
-/// All that was written, asked from a member. One that has just come back may still count as Ready while it finds out
-/// who leads.
+/// Returns all written keys from `member`. Retries, because a restarted member may be Ready before it knows the leader.
 pub(crate) fn stored_keys(stead: &Stead, member: &str) -> String {
     poll(|| etcdctl(stead, member, "get w --prefix --keys-only"))
 }
@@ -20,8 +19,8 @@ fn etcdctl(stead: &Stead, member: &str, arguments: &str) -> Result<String, Strin
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
 
-/// Takes a member that is to go for good out of the cluster, as README.md says. Answers whether it is out: who has not
-/// joined yet would do so afterwards.
+/// Removes a member permanently, as README.md describes, and returns whether that succeeded. Returns false for one that
+/// has not joined yet, since it would join afterwards.
 pub(crate) fn remove_member(stead: &Stead, member: &str) -> bool {
     let joined = format!("get pod {member} -o jsonpath='{{.status.initContainerStatuses[0].ready}}'");
     if stead.try_run(&joined).stdout != b"true" {
@@ -43,14 +42,14 @@ fn members(stead: &Stead) -> Vec<String> {
     names
 }
 
-/// What the cluster calls a member: another number for one that has joined anew.
+/// Returns a member's ID, which changes when it joins as a new member.
 fn id(stead: &Stead, member: &str) -> String {
     let list = stead.run("exec etcd-0 -- etcdctl member list");
     let line = list.lines().find(|line| line.contains(&format!(" {member},")));
     line.and_then(|line| line.split(',').next()).unwrap_or_else(|| panic!("no {member}: {list}")).to_owned()
 }
 
-/// The pod that leads.
+/// Returns the leader's pod name.
 fn leader(stead: &Stead) -> String {
     let status = stead.run("exec etcd-0 -- etcdctl endpoint status --cluster");
     let is_leader = |line: &&str| line.split(", ").nth(4) == Some("true");
@@ -78,7 +77,7 @@ fn writes_survive_leader_loss_and_wiped_member_rejoins() {
     until("etcd-2 is a member again", || members(stead) == ["etcd-0", "etcd-1", "etcd-2"]);
     assert_ne!(id(stead, "etcd-2"), old_id, "it joined as somebody new");
     let last = writer.finish();
-    // Asked for what it has itself, without the others.
+    // A serializable read uses only this member's own data.
     let copy = stead.run("exec etcd-2 -- etcdctl get w --prefix --keys-only --consistency=s");
     assert_no_lost_writes(last, &copy);
 }
@@ -93,8 +92,8 @@ fn cluster_scales_up_and_recovers_from_quorum_loss() {
     example.wait_for_rollout("etcd");
     assert_eq!(members(stead), ["etcd-0", "etcd-1", "etcd-2", "etcd-3", "etcd-4"]);
 
-    // Three of five find no node, and one of these, which was there from the first, comes back without its data: while
-    // nobody leads, it may not take that for a first start.
+    // Three of five pods become unschedulable, and one of them, an initial member, loses its data. With no leader, it
+    // must not mistake that for the first bootstrap.
     let old_id = id(stead, "etcd-2");
     let node = stead.field("nodes", ".items[0].metadata.name");
     stead.run(&format!("patch node {node} -p '{{\"spec\":{{\"unschedulable\":true}}}}'"));

@@ -1,23 +1,23 @@
-//! What applications have in common that elect who takes writes.
+//! Shared helpers for applications that elect a primary.
 
 use std::time::Duration;
 
 use super::{Writer, until};
 use crate::harness::Stead;
 
-/// Writes may wait for another server so long, on a machine that is busy with other tests. `cargo xtask examples`
-/// prints how long they do on a quiet one.
+/// The longest allowed write outage, on a host busy with other tests. `cargo xtask examples` prints the time measured
+/// on an idle one.
 const MAX_FAILOVER_TIME: Duration = Duration::from_secs(30);
 
-/// Whether new pods find a node.
+/// Cordons or uncordons the node.
 pub(crate) fn set_schedulable(stead: &Stead, is_schedulable: bool) {
     let node = stead.field("nodes", ".items[0].metadata.name");
     let unschedulable = !is_schedulable;
     stead.run(&format!("patch node {node} -p '{{\"spec\":{{\"unschedulable\":{unschedulable}}}}}'"));
 }
 
-/// Kills the pod that takes writes while somebody writes, and keeps it from coming back until another one takes them.
-/// Answers with its name.
+/// Kills the primary during writes and keeps it unschedulable until another pod takes over. Returns the old primary's
+/// name.
 pub(crate) fn fail_over(stead: &Stead, writer: &Writer<'_>, primary: impl Fn() -> String) -> String {
     let old_primary = primary();
     set_schedulable(stead, false);

@@ -1,4 +1,4 @@
-//! Brokers whose id is their ordinal, each with a log of its own.
+//! Tests the Kafka example, in which each broker's ID is its ordinal and each has its own log.
 
 use super::{Example, Writer, assert_no_lost_writes, is_online, nats, until};
 use crate::harness::{Stead, example};
@@ -6,7 +6,7 @@ use crate::harness::{Stead, example};
 /// The image that the manifest names.
 const IMAGE: &str = "image: apache/kafka:4.2.0";
 
-/// Runs NATS with what the manifest tells Kafka: an id, the peers, ports, and a folder for the log.
+/// Runs NATS with the manifest's Kafka settings: the ID, the peers, the ports and the log directory.
 const STAND_IN_SCRIPT: &str = "exec nats-server --name broker-$KAFKA_NODE_ID --port 9092 --jetstream \
     --store_dir $KAFKA_LOG_DIRS --cluster_name $CLUSTER_ID --cluster nats://0.0.0.0:9093 \
     --routes $(echo $KAFKA_CONTROLLER_QUORUM_VOTERS | sed 's|[0-9]*@|nats://|g')";
@@ -17,8 +17,8 @@ fn brokers_get_ids_and_peers_and_keep_their_log_after_deletion() {
         println!("skipped: a stand-in, where Kafka itself can be had");
         return;
     }
-    // No package of Debian's carries Kafka. NATS' servers are of the same kind: each has an id and knows its peers by
-    // name, and what is published is copied to three logs, one of which leads.
+    // Debian does not package Kafka, so NATS stands in. Its servers also have an ID, know their peers by name, and
+    // replicate messages to three logs with one leader.
     let stead = Stead::start("example-kafka", &["nats", "busybox"]);
     let manifest = example("kafka/kafka.yaml");
     stead.run(&format!("apply --dry-run=server -f '{}'", manifest.display()));

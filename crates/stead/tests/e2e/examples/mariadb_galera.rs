@@ -19,7 +19,7 @@ fn writes_survive_member_loss_and_newest_member_bootstraps_after_outage() {
     stead.run("delete pod mariadb-0 --grace-period=0 --force");
     let before = writer.wait_for_ack_after(0);
     writer.wait_for_ack_after(before + 20);
-    // Nobody is left, and the first has missed what was written since.
+    // All members are now down, and the first has missed the latest writes.
     stead.run("delete pod mariadb-1 mariadb-2 --grace-period=0 --force");
     let failed_writes = writer.failed_attempts();
     until("writes are refused", || writer.failed_attempts() > failed_writes);

@@ -1,10 +1,10 @@
-//! Three NATS servers with one stream, of which each has a copy.
+//! Tests three NATS servers that replicate one stream.
 
 use super::{Example, Writer, assert_no_lost_writes, exec_with_retry, until};
 use crate::harness::Stead;
 
-/// Speaks NATS' own words to whom `nc -e` has connected it: asks a subject, and prints the answer, which comes to the
-/// subject that is called like this process. (Kubernetes makes one dollar of two in a command.)
+/// Speaks the NATS protocol over `nc -e`: sends a request to a subject and prints the reply, using the PID as the reply
+/// subject. (Kubernetes turns `$$` in a command into `$`.)
 const REQUEST_SCRIPT: &str = r#"
 read -r hello
 printf "CONNECT {}\r\nSUB ${$} 1\r\nPUB %s ${$} %d\r\n%s\r\n" "$1" ${#2} "$2"
@@ -16,12 +16,12 @@ while read -r line; do
 done
 exit 1
 "#;
-/// The stream that everybody writes to.
+/// The configuration of the stream that the tests write to.
 const STREAM: &str =
     r#"{\"name\":\"writes\",\"subjects\":[\"writes.*\"],\"storage\":\"file\",\"num_replicas\":3}"#;
 
-/// Publishes `$n` to a server (`nats-client 4222`), and waits for the word that most copies have it. The first time it
-/// makes the stream.
+/// Returns a script that publishes `$n` to a server (`nats-client 4222`) and waits for the quorum's acknowledgement.
+/// Its first run creates the stream.
 pub(crate) fn write(server: &str) -> String {
     let request = format!("timeout 3 nc {server} -e sh /tmp/ask");
     format!(
@@ -31,7 +31,7 @@ pub(crate) fn write(server: &str) -> String {
     )
 }
 
-/// What a server says of the stream, asked from the writer's pod: who has copies, and all that was published.
+/// Requests the stream info from the writer pod: the replicas and all published subjects.
 pub(crate) fn info(stead: &Stead, server: &str) -> String {
     let (subject, filter) = (r"\$JS.API.STREAM.INFO.writes", r#"{\"subjects_filter\":\">\"}"#);
     exec_with_retry(
@@ -41,12 +41,12 @@ pub(crate) fn info(stead: &Stead, server: &str) -> String {
     )
 }
 
-/// Whether the copies of the two servers that follow have all that the leader's has.
+/// Returns whether both followers have caught up with the leader.
 pub(crate) fn are_replicas_current(info: &str) -> bool {
     info.matches("\"current\":true").count() == 2
 }
 
-/// Who leads the stream, once the servers agree on somebody.
+/// Waits until the stream has a leader and returns its name.
 fn leader(info: impl Fn() -> String) -> String {
     let mut leader = None;
     until("the stream has a leader", || {

@@ -1,5 +1,5 @@
-//! The pages in `docs/patterns/` are run: each of their commands, and what it prints must be what the page says. Times,
-//! ages and addresses are never the same, and not compared; a line `…` stands for any lines.
+//! Runs every command in `docs/patterns/` and compares its output with the page. Times, ages and addresses are ignored,
+//! and a line `…` matches any number of lines.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,12 +11,12 @@ use regex::Regex;
 use super::{images, is_online};
 use crate::harness::{Stead, poll_for};
 
-/// When it is set, what differs is written down.
+/// If this environment variable is set, the pages are updated with the actual output.
 const UPDATE_PAGES_ENV: &str = "STEAD_WRITE_PAGES";
-/// Where the commands of a page are, and what they print.
+/// The code fence that marks commands and their output.
 const FENCE: &str = "```console";
 const WILDCARD_LINE: &str = "…";
-/// What differs from run to run.
+/// Patterns of values that differ between runs.
 const VOLATILE_PATTERNS: &[&str] = &[
     r"\d{4}-\d\d-\d\dT[\d:.]+Z?",
     r"\b\d+(\.\d+){3}\b",
@@ -26,7 +26,7 @@ const VOLATILE_PATTERNS: &[&str] = &[
     "less than a second",
     r"\b\d+(\.\d+)? ?(min|[smhd])( ?\d+ ?(min|[smhd]))?\b",
 ];
-/// Commands that only look: where the answer is not there yet, a reader looks again.
+/// Read-only commands, which are retried until their output matches.
 const READ_ONLY_COMMANDS: &str =
     "^stead (get|why|timeline) |^stead exec .*( cat | wget | get |'select |'table )";
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -97,7 +97,7 @@ fn run(stead: &Stead, path: &Path) {
     }
 }
 
-/// What a command prints; one that only looks may look again until it is what the page says.
+/// Returns a command's output. A read-only command is retried until its output matches the page.
 fn run_with_retry(stead: &Stead, command: &str, expected: &[&str]) -> String {
     let is_read_only = Regex::new(READ_ONLY_COMMANDS).expect("a pattern").is_match(command);
     let actual = poll_for(if is_read_only { RETRY_TIMEOUT } else { Duration::ZERO }, || {
@@ -107,7 +107,7 @@ fn run_with_retry(stead: &Stead, command: &str, expected: &[&str]) -> String {
     actual.unwrap_or_else(|last| last)
 }
 
-/// What a reader sees who runs a command in the project's folder.
+/// Runs a command in the project's root and returns stdout and stderr combined.
 fn shell(stead: &Stead, command: &str) -> String {
     let bin_dir = Path::new(env!("CARGO_BIN_EXE_stead")).parent().expect("a folder").to_owned();
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -118,7 +118,7 @@ fn shell(stead: &Stead, command: &str) -> String {
     String::from_utf8_lossy(&shell.output().expect("a shell").stdout).trim_end().to_owned()
 }
 
-/// Whether two outputs differ in nothing but what always differs.
+/// Returns whether two outputs are equal apart from volatile values.
 fn output_matches(expected: &[&str], actual: &[&str]) -> bool {
     match (expected, actual) {
         ([WILDCARD_LINE, rest @ ..], _) => {
@@ -136,7 +136,7 @@ fn normalize(line: &str) -> String {
     let line =
         Regex::new(&VOLATILE_PATTERNS.join("|")).expect("a pattern").replace_all(line, " # ").into_owned();
     let mut words: Vec<&str> = line.split_whitespace().collect();
-    // What took no time has none.
+    // An instantaneous step prints no duration, so collapse repeated placeholders.
     words.dedup();
     words.join(" ")
 }

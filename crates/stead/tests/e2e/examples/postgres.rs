@@ -1,10 +1,10 @@
-//! The seed's three servers of PostgreSQL.
+//! Tests the example with three independent PostgreSQL servers.
 
 use super::{Example, is_online, until};
 use crate::harness::images::skip_without;
 use crate::harness::{Stead, example};
 
-/// What a server answers, asked by name from the pod of another, once it takes connections. A refusal is an answer.
+/// Runs `query` on `server` from the pod `postgres-0`, once it accepts connections. Returns the rows or the error.
 pub(super) fn sql(stead: &Stead, server: &str, query: &str) -> String {
     let script = format!(
         "until pg_isready -q -h {server}.database; do sleep 0.1; done; \

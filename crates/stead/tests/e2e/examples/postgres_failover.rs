@@ -1,4 +1,4 @@
-//! PostgreSQL under Patroni, which elects the server that takes writes.
+//! Tests PostgreSQL under Patroni, which elects the primary.
 
 use super::failover::fail_over;
 use super::{Example, Writer, assert_no_lost_writes, until};
@@ -7,7 +7,8 @@ use crate::harness::Stead;
 const WRITE: &str = "timeout 2 psql -q postgresql://postgres:swordfish@postgres \
     -c \"insert into written values ($n) on conflict do nothing\"";
 
-/// Runs the liveness probe, also with settings that name no primary. Patroni would mend the real ones at once.
+/// Runs the liveness probe, also against an empty configuration that names no primary. Patroni would immediately repair
+/// a change to the real one.
 fn assert_liveness_fails_only_for_orphaned_replica(stead: &Stead, primary: &str, follower: &str) {
     let probe = stead.field(follower, ".spec.containers[0].livenessProbe.exec.command[2]");
     let probe_without_primary = probe.replace("/data/postgres/postgresql.conf", "/dev/null");
@@ -27,7 +28,7 @@ fn another_server_takes_over_with_every_acknowledged_write() {
     until("a second server has each write", || {
         sql(&primary(), "select count(*) from pg_stat_replication where sync_state = $$sync$$").trim() == "1"
     });
-    // Patroni notes that two seconds later, and lets only a server take over that it has noted.
+    // Patroni records the synchronous standby two seconds later, and promotes only a recorded one.
     until("Patroni knows which one", || {
         let standby_query = "select application_name from pg_stat_replication where sync_state = $$sync$$";
         let recorded = stead.field("endpoints", ".items[*].metadata.annotations.sync_standby");
@@ -46,7 +47,7 @@ fn another_server_takes_over_with_every_acknowledged_write() {
     let last = writer.finish();
     let rows_query = "select $$w$$ || n from written";
     assert_no_lost_writes(last, &sql(&primary(), rows_query));
-    // The old primary follows the new one, with all that it has.
+    // The old primary rejoins as a replica and catches up.
     until("the lost server follows", || {
         sql(&old_primary, rows_query).lines().count() == sql(&primary(), rows_query).lines().count()
     });

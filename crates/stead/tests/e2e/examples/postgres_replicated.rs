@@ -1,4 +1,4 @@
-//! Three servers of PostgreSQL, of which two follow the first.
+//! Tests a PostgreSQL primary with two replicas.
 
 use super::postgres::sql;
 use super::{Example, until};
@@ -20,7 +20,7 @@ fn replica_rollout_does_not_disturb_primary_clients() {
     };
     wait_for_progress();
 
-    // The partition keeps the primary as it is.
+    // The partition excludes the primary from the rollout.
     stead.run("rollout restart statefulset/postgres");
     example.wait_for_rollout("postgres");
     stead.replace_pod("postgres-2");

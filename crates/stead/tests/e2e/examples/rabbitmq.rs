@@ -3,12 +3,12 @@
 use super::{Example, Writer, assert_no_lost_writes, exec_with_retry, until};
 use crate::harness::Stead;
 
-/// Publishes `$n` to the queue, and waits until most nodes have it.
+/// Publishes `$n` to the queue and waits for the quorum to confirm it.
 const WRITE: &str = "timeout 10 wget -q -O - --header \"Content-Type: application/json\" --post-data \
     \"{\\\"properties\\\":{},\\\"routing_key\\\":\\\"work\\\",\\\"payload\\\":\\\"w$n\\\",\\\"payload_encoding\\\":\\\"string\\\"}\" \
     http://admin:swordfish@rabbitmq-client:15672/api/exchanges/%2F/amq.default/publish | grep true";
 
-/// Asks the management's API, from a pod.
+/// Sends a POST request to the management API from the client pod.
 fn post(stead: &Stead, path: &str, body: &str) -> String {
     let body = body.replace('"', "\\\"");
     exec_with_retry(
@@ -21,7 +21,7 @@ fn post(stead: &Stead, path: &str, body: &str) -> String {
     )
 }
 
-/// The nodes that run, as one of them sees it.
+/// Returns the number of running nodes, as reported by one of them.
 fn running_node_count(stead: &Stead) -> usize {
     let nodes = exec_with_retry(
         stead,

@@ -84,7 +84,7 @@ pub(super) fn run_commands(stead: &Stead, commands: &str) {
         let must_fail = line.ends_with("# is refused");
         script += &if must_fail { format!("if {line}\nthen exit 1; fi\n") } else { format!("{line}\n") };
     }
-    // Some lines wait until something is so: what never comes is a failure, too.
+    // Some commands wait for a condition, so a timeout turns a hang into a failure.
     let mut shell = std::process::Command::new("timeout");
     shell.args(["900", "bash", "-xc"]).arg(&script).current_dir(example("").parent().expect("the project"));
     let output = shell.env("KUBECONFIG", kubeconfig).output().expect("bash runs");

@@ -1,4 +1,4 @@
-//! Redis: one server takes writes, two copy it.
+//! Tests a Redis primary with two replicas.
 
 use super::{Example, Writer, until};
 

@@ -1,9 +1,9 @@
-//! Redis with Sentinels, which elect the server that takes writes.
+//! Tests Redis with Sentinels, which elect the primary.
 
 use super::failover::fail_over;
 use super::{Example, Writer, assert_no_lost_writes, until};
 
-/// A write counts when another server has it, too.
+/// A write counts as acknowledged only once a replica has it.
 const WRITE: &str = "[ \"$(printf \"sadd written w$n\\nwait 1 1000\\n\" | timeout 2 redis-cli -h redis | tail -n 1)\" \
     -ge 1 ] 2>&1";
 

@@ -1,4 +1,4 @@
-//! A client that writes all the time, and knows what was acknowledged.
+//! A client that writes continuously and records which writes were acknowledged.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -7,28 +7,28 @@ use jiff::Timestamp;
 
 use crate::harness::{Stead, StreamingCommand, TIMEOUT_SECS};
 
-/// A pod that writes 1, 2, 3 and so on, each until it is acknowledged, and says so in its log. It goes on while stead
-/// is stopped, as any pod does.
+/// A pod that writes 1, 2, 3 and so on, retries each until it is acknowledged, and logs the result. Like any pod, it
+/// keeps running while stead is stopped.
 pub(crate) struct Writer<'a> {
     stead: &'a Stead,
     pod: String,
 }
 
 impl<'a> Writer<'a> {
-    /// Starts it. `write` is a shell command that writes `$n`, as often as it is run, and fails when nobody
-    /// acknowledged that. It may not contain single quotes.
+    /// Starts the writer. `write` is a repeatable shell command that writes `$n` and fails unless the write is
+    /// acknowledged. It must not contain single quotes.
     pub(crate) fn start(stead: &'a Stead, pod: &str, image: &str, write: &str) -> Self {
         Self::start_with_overrides(stead, pod, image, write, "{}")
     }
 
-    /// The same, on this node.
+    /// Like `start`, but pins the pod to `node`.
     pub(crate) fn start_on(node: &str, stead: &'a Stead, pod: &str, image: &str, write: &str) -> Self {
         let overrides = format!(r#"{{"spec":{{"nodeName":"{node}"}}}}"#);
         Self::start_with_overrides(stead, pod, image, write, &overrides)
     }
 
     fn start_with_overrides(stead: &'a Stead, pod: &str, image: &str, write: &str, overrides: &str) -> Self {
-        // Without a pause it would take a processor for itself, and its server another.
+        // Without a delay, the writer and its server would each use a whole CPU.
         let script = format!(
             "trap exit TERM; n=1; while :; do if {write} >/dev/null; then echo $n; n=$((n+1)); sleep 0.03; else echo again $n; sleep 0.1; fi; done"
         );
@@ -41,7 +41,7 @@ impl<'a> Writer<'a> {
         this
     }
 
-    /// One that runs already.
+    /// Returns a handle to a writer that is already running.
     pub(crate) fn existing(stead: &'a Stead, pod: &str) -> Self {
         Self { stead, pod: pod.to_owned() }
     }
@@ -50,7 +50,7 @@ impl<'a> Writer<'a> {
         self.stead.follow(&format!("logs {} -f {flags}", self.pod))
     }
 
-    /// Waits for an acknowledgement after `number`, and answers with its number.
+    /// Waits until a write after `number` is acknowledged, and returns its number.
     pub(crate) fn wait_for_ack_after(&self, number: u64) -> u64 {
         let log = self.log("--tail=1");
         let start = Instant::now();
@@ -66,7 +66,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// How often it had to write again until now.
+    /// Returns the number of failed write attempts so far.
     pub(crate) fn failed_attempts(&self) -> usize {
         self.stead.run(&format!("logs {}", self.pod)).lines().filter(|line| line.starts_with("again")).count()
     }
@@ -84,7 +84,7 @@ impl<'a> Writer<'a> {
         gaps.max().expect("at least two acknowledgements")
     }
 
-    /// Ends it, and answers with the last number that was acknowledged: so were all before it.
+    /// Stops the writer and returns the last acknowledged number. All earlier ones were acknowledged too.
     pub(crate) fn finish(self) -> u64 {
         let last = self.wait_for_ack_after(0);
         self.stead.run(&format!("delete pod {} --grace-period=0 --force", self.pod));
@@ -92,14 +92,14 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Which of the writes 1 to `last` are not in what an application holds: there they are called `w1`, `w2` and so on.
+/// Returns the writes from 1 to `last` that are absent from `stored`, where they appear as `w1`, `w2` and so on.
 pub(crate) fn missing(last: u64, stored: &str) -> Vec<u64> {
     let words = stored.split(|letter: char| !letter.is_alphanumeric());
     let known: BTreeSet<u64> = words.filter_map(|word| word.strip_prefix('w')?.parse().ok()).collect();
     (1..=last).filter(|number| !known.contains(number)).collect()
 }
 
-/// Sees to it that the writes 1 to `last` are in what an application holds.
+/// Asserts that `stored` contains the writes from 1 to `last`.
 #[track_caller]
 pub(crate) fn assert_no_lost_writes(last: u64, stored: &str) {
     let missing = missing(last, stored);

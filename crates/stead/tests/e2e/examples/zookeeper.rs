@@ -1,9 +1,9 @@
-//! An ensemble of ZooKeeper, whose leader is killed while somebody writes.
+//! Tests a ZooKeeper ensemble whose leader is killed during writes.
 
 use super::{Example, Writer, assert_no_lost_writes};
 use crate::harness::Stead;
 
-/// Makes `/w$n`, through one shell of ZooKeeper's that goes on: each takes a second to start.
+/// Creates `/w$n` through one long-running zkCli, because each takes a second to start.
 const WRITE: &str = "{ [ -p /tmp/in ] || { mkfifo /tmp/in /tmp/out; \
     zkCli.sh -server zookeeper-client:2181 </tmp/in >/tmp/out 2>&1 & exec 3>/tmp/in 4</tmp/out; }; \
     echo \"create /w$n\" >&3; \
@@ -11,7 +11,7 @@ const WRITE: &str = "{ [ -p /tmp/in ] || { mkfifo /tmp/in /tmp/out; \
     [ -n \"$said\" ] || rm -f /tmp/in /tmp/out; \
     case $said in Created* | *exists*) true;; *) false;; esac; }";
 
-/// What a server says of itself: `leader`, `follower`, or nothing when it has no quorum.
+/// Returns a server's mode: `leader`, `follower`, or an empty string if it has no quorum.
 fn mode(stead: &Stead, server: &str) -> String {
     let script = "exec 3<>/dev/tcp/127.0.0.1/2181; echo srvr >&3; cat <&3";
     let output = stead.run(&format!("exec {server} -- bash -c '{script}'"));

@@ -1,4 +1,4 @@
-//! A command that is run to its end. One that has none fails its test, and does not hold up all others.
+//! Runs commands to completion. A command that hangs fails its own test instead of blocking all others.
 
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
@@ -17,13 +17,14 @@ pub(crate) fn run(program: &mut Command) -> Output {
     run_with_timeout(program.stdin(Stdio::null()), b"", timeout)
 }
 
-/// Runs a program with something to read.
+/// Runs a program with `input` on stdin.
 pub(crate) fn run_with_stdin(program: &mut Command, input: &[u8]) -> Output {
     let timeout = timeout_for(program);
     run_with_timeout(program.stdin(Stdio::piped()), input, timeout)
 }
 
-/// A command may wait for one thing after another. A `--timeout` of its own comes first: it says what it waited for.
+/// Returns a command's timeout. It allows for consecutive waits, and exceeds the command's own `--timeout`, whose error
+/// is more specific.
 fn timeout_for(program: &Command) -> Duration {
     let flag_timeout = |arg: &str| arg.strip_prefix("--timeout=")?.strip_suffix('s')?.parse().ok();
     let flag_timeout = program.get_args().find_map(|arg| flag_timeout(arg.to_str()?));
@@ -36,7 +37,7 @@ fn run_with_timeout(program: &mut Command, input: &[u8], timeout: Duration) -> O
     let (done_tx, done_rx) = channel::<()>();
     let (output, was_killed) = std::thread::scope(|scope| {
         if let Some(mut stdin) = stdin {
-            // It may end without reading; what it says tells why.
+            // The command may exit without reading its input. Its output then explains why.
             scope.spawn(move || drop(stdin.write_all(input)));
         }
         let watchdog = scope.spawn(move || {
@@ -47,7 +48,7 @@ fn run_with_timeout(program: &mut Command, input: &[u8], timeout: Duration) -> O
         drop(done_tx);
         (output, watchdog.join().expect("waiting does not panic"))
     });
-    // A test that has failed is being cleaned up after.
+    // Do not panic again while cleaning up after a failed test.
     if was_killed && !std::thread::panicking() {
         timed_out(format_args!("{program:?} did not end: {output:?}"));
     }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
-/// A small disk of the test's own.
+/// A small tmpfs for one test.
 pub(crate) struct Disk(tempfile::TempDir);
 
 impl Disk {
@@ -18,12 +18,12 @@ impl Disk {
         Self(dir)
     }
 
-    /// Where it is.
+    /// Returns the mount point.
     pub(crate) fn path(&self) -> &Path {
         self.0.path()
     }
 
-    /// Leaves so many bytes, until the file that is answered is removed.
+    /// Fills the disk until only `free_bytes` bytes are free. Returns the path of the filler file.
     pub(crate) fn fill(&self, free_bytes: u64) -> PathBuf {
         let path = self.path().join("full");
         let mut file = File::create(&path).expect("a file");
@@ -40,7 +40,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // Lazily: who looks at it in this moment does not keep the folder from going.
+        // Unmount lazily, so that a process still using the disk does not block removing the directory.
         let _ = unmount(self.path(), UnmountFlags::DETACH);
     }
 }

@@ -1,4 +1,4 @@
-//! Hosts of a test: the real stead runs on each, with a data directory of its own.
+//! Simulated hosts, each running the real stead with its own data directory.
 
 use std::fs::File;
 use std::ops::{Deref, Index};
@@ -11,46 +11,46 @@ use nix::sched::{CloneFlags, setns};
 use super::Stead;
 use super::stead::root;
 
-/// How many there were in this process: data directories have names of their own.
+/// The number of `Hosts` created in this process, used for unique directory names.
 static HOST_GROUP_COUNT: AtomicU32 = AtomicU32::new(0);
 
 /// A host. Dropping the last handle removes it.
 pub(crate) struct Host {
     host: Arc<hosts::Host>,
     dir: PathBuf,
-    /// Its stead.
+    /// The stead binary installed on this host.
     binary: Mutex<PathBuf>,
 }
 
 impl Host {
-    /// Where its stead keeps everything.
+    /// Returns the data directory of this host's stead.
     pub(super) fn data_dir(&self) -> PathBuf {
         self.dir.join(self.name())
     }
 
-    /// The stead that is installed there.
+    /// Returns the path of the installed stead binary.
     pub(crate) fn binary(&self) -> PathBuf {
         self.binary.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Installs another one, for what is started from now on.
+    /// Installs another binary for processes started from now on.
     pub(crate) fn install(&self, binary: &Path) {
         binary.clone_into(&mut self.binary.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// Lets this thread, and those that it starts, use the host's network instead of the machine's.
+    /// Moves the calling thread, and the threads it later spawns, into the host's network namespace.
     pub(crate) fn enter_network(&self) {
         let network = File::open(format!("/proc/{}/ns/net", self.process())).expect("a network");
         setns(network, CloneFlags::CLONE_NEWNET).expect("root may");
     }
 
-    /// Takes its network away for good: whoever asks for another host hears at once that there is no way.
+    /// Takes the host's interface down permanently, so that connections to other hosts fail immediately.
     pub(super) fn leave_network(&self) {
-        // Without it all takes longer, and no more.
+        // A failure here only makes teardown slower.
         let _ = self.command("ip").args(["link", "set", "eth0", "down"]).status();
     }
 
-    /// Pulls its cable, or puts it back.
+    /// Connects or disconnects the host's network link.
     pub(crate) fn set_link_up(&self, is_up: bool) {
         self.host.set_link_up(is_up).expect("a cable");
     }
@@ -66,7 +66,7 @@ impl Deref for Host {
 
 impl Drop for Host {
     fn drop(&mut self) {
-        // The last one removes it; whatever else is in there has said so itself.
+        // This succeeds only for the last host. Anything else left in the directory has already been reported.
         let _ = std::fs::remove_dir(&self.dir);
     }
 }
@@ -78,7 +78,7 @@ pub(crate) struct Hosts {
 }
 
 impl Hosts {
-    /// So many.
+    /// Creates `count` hosts.
     pub(crate) fn new(count: u8) -> Self {
         let dir = root().join(format!(
             "hosts-{}-{}",
@@ -94,38 +94,38 @@ impl Hosts {
         Self { hosts: (0..count.into()).map(host).collect(), bridge }
     }
 
-    /// How many they are.
+    /// Returns the number of hosts.
     pub(crate) fn count(&self) -> usize {
         self.hosts.len()
     }
 
-    /// One of them, for somebody else.
+    /// Returns a shared handle to a host.
     pub(crate) fn share(&self, host: usize) -> Arc<Host> {
         Arc::clone(&self.hosts[host])
     }
 
-    /// Lets a host reach the pods of another one.
+    /// Adds a route from host `from` to the pods of host `to`.
     pub(crate) fn route(&self, from: usize, to: usize) {
         self[from].add_route_to_pods(&self[to]).expect("a route");
     }
 
-    /// A place for a machine with a kernel of its own, which is called and reached like one host more.
+    /// Creates a tap device for a virtual machine, which is named and addressed like an additional host.
     pub(crate) fn vm_port(&self) -> hosts::VmPort {
         self.bridge.add_vm_port().expect("a tap device")
     }
 
-    /// The stead that a kubeconfig leads to, spoken to from a host.
+    /// Returns a handle that runs commands on `host` against the cluster of `kubeconfig`.
     pub(crate) fn connect(&self, host: usize, kubeconfig: &str) -> Stead {
         Stead::connect(&self.hosts[host], kubeconfig)
     }
 
-    /// Starts a stead on a host, as `stead up` does, that the others reach at port 6443.
+    /// Runs `stead up` on a host, listening on port 6443.
     pub(crate) fn up(&self, host: usize, images: &[&str], flags: &[&str]) -> Stead {
         let listen = format!("--listen={}:6443", self[host].address());
         Stead::start_on(&self.hosts[host], &["up"], images, &[&[&*listen], flags].concat())
     }
 
-    /// Lets a host join, by the line that `stead node token` printed elsewhere.
+    /// Joins a host with the command line that `stead node token` printed.
     pub(crate) fn join(&self, host: usize, line: &str, images: &[&str], flags: &[&str]) -> Stead {
         let subcommand: Vec<&str> = line.split_whitespace().skip(1).collect();
         Stead::start_on(&self.hosts[host], &subcommand, images, flags)

@@ -1,4 +1,4 @@
-//! The images of tests. Each layer is unpacked once: the steads that run it have a link to its folder.
+//! Test images. Each layer is unpacked once and symlinked into the data directories that use it.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, symlink};
@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use super::command;
 use super::stead::assert_success;
 
-/// Where a data directory has what is unpacked.
+/// The path of the unpacked layers within a data directory.
 const LAYERS_DIR: &str = "images/layers/sha256";
 
 /// The archive of an image (`postgres`, `busybox`).
@@ -30,11 +30,11 @@ pub(crate) fn skip_without(image: &str) -> bool {
     true
 }
 
-/// Puts the layers of an image into a data directory, where that is on the same disk: an import finds them there.
+/// Symlinks an image's layers into a data directory on the same file system, so that an import reuses them.
 pub(crate) fn link_layers(image: &str, dir: &Path) {
     let archive = archive(image);
     let (unpacked, layers) = (archive.with_file_name("unpacked"), dir.join(LAYERS_DIR));
-    // Who needs the same layer waits for it, and does not unpack it, too.
+    // Serialize imports, so that a layer is not unpacked twice.
     static UNPACK_LOCK: Mutex<()> = Mutex::new(());
     let guard = UNPACK_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     let mut import = Command::new(env!("CARGO_BIN_EXE_stead"));
@@ -50,7 +50,7 @@ pub(crate) fn link_layers(image: &str, dir: &Path) {
     if device(&unpacked) != device(&layers) {
         return;
     }
-    // These archives hold layers uncompressed, and so under the digests that they are unpacked under.
+    // Layers in these archives are uncompressed, so their blob digests equal their diff IDs.
     let files = run(Command::new("tar").arg("-tf").arg(&archive));
     for digest in files.lines().filter_map(|file| file.strip_prefix("blobs/sha256/")) {
         let layer = unpacked.join(LAYERS_DIR).join(digest);

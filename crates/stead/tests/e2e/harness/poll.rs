@@ -1,14 +1,14 @@
-//! Asking again and again, where no event tells: of an application, the kernel or a file.
+//! Polling for state that cannot be watched: applications, the kernel and files.
 
 use std::time::{Duration, Instant};
 
 use super::TIMEOUT_SECS;
 
-/// The pauses between two questions. Without any, a few who wait would take the processors from all who work.
+/// The backoff between attempts. Without it, a few polling tests would starve the others of CPU.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(2);
 const MAX_BACKOFF: Duration = Duration::from_millis(250);
 
-/// Asks until there is an answer, for at most `timeout`; then the last refusal is told.
+/// Retries `attempt` until it succeeds, or returns its last error once `timeout` has elapsed.
 pub(crate) fn poll_for<T, E>(timeout: Duration, mut attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
     let (deadline, mut delay) = (Instant::now() + timeout, INITIAL_BACKOFF);
     loop {
@@ -20,7 +20,7 @@ pub(crate) fn poll_for<T, E>(timeout: Duration, mut attempt: impl FnMut() -> Res
     }
 }
 
-/// Asks until there is an answer. A refusal says what is wrong, for whoever reads the failure.
+/// Retries `attempt` until it succeeds. On timeout, fails the test with the last error.
 #[track_caller]
 pub(crate) fn poll<T>(attempt: impl FnMut() -> Result<T, String>) -> T {
     match poll_for(Duration::from_secs(TIMEOUT_SECS), attempt) {
@@ -29,13 +29,13 @@ pub(crate) fn poll<T>(attempt: impl FnMut() -> Result<T, String>) -> T {
     }
 }
 
-/// Asks until something is as it should be; `description` says so in words.
+/// Polls until `condition` returns true. `description` describes the condition in the timeout message.
 #[track_caller]
 pub(crate) fn until(description: &str, condition: impl FnMut() -> bool) {
     within(Duration::from_secs(TIMEOUT_SECS), description, condition);
 }
 
-/// The same, where it has less time.
+/// Like [`until`], with a custom timeout.
 #[track_caller]
 pub(crate) fn within(timeout: Duration, description: &str, mut condition: impl FnMut() -> bool) {
     let result = poll_for(timeout, || condition().then_some(()).ok_or(()));

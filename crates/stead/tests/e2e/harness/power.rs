@@ -1,4 +1,4 @@
-//! A machine without power: every process that stead has started there ends at the same time.
+//! Simulates power loss by killing every process that stead has started.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::Stead;
 
-/// What is known of the instance from what its sandboxes have written down.
+/// An instance's cgroup and runtime directory, read from its sandbox records.
 pub(crate) struct Instance {
     /// `/stead-<id>`, in every hierarchy of cgroups.
     cgroup: String,
@@ -17,7 +17,7 @@ pub(crate) struct Instance {
     pub(crate) run_dir: PathBuf,
 }
 
-/// What is written down of each sandbox.
+/// Returns the path of each sandbox's `sandbox.json`.
 pub(crate) fn sandbox_records(stead: &Stead) -> Vec<PathBuf> {
     let sandboxes = fs::read_dir(stead.dir().join("sandboxes")).into_iter().flatten().flatten();
     sandboxes.map(|entry| entry.path().join("sandbox.json")).filter(|file| file.exists()).collect()
@@ -25,7 +25,7 @@ pub(crate) fn sandbox_records(stead: &Stead) -> Vec<PathBuf> {
 
 impl Instance {
     fn discover(stead: &Stead) -> Option<Self> {
-        // One may go at the same time.
+        // A sandbox may be removed concurrently.
         let text = sandbox_records(stead).iter().find_map(|record| fs::read(record).ok())?;
         let record: Value = serde_json::from_slice(&text).expect("a record");
         let socket = Path::new(record["socket"].as_str().expect("a socket"));
@@ -35,7 +35,7 @@ impl Instance {
         })
     }
 
-    /// The folders of the instance's cgroups, those below others first.
+    /// Returns the instance's cgroup directories, children before parents.
     fn cgroups(&self) -> Vec<PathBuf> {
         let mounts = fs::read_to_string("/proc/self/mountinfo").expect("mounts");
         let hierarchies = mounts.lines().filter(|line| line.contains(" - cgroup"));
@@ -54,7 +54,7 @@ impl Instance {
         all
     }
 
-    /// Kills the shims first, as nobody else would have it, and then all that they held.
+    /// Kills the shims and all container processes, and removes the cgroups.
     fn kill_all(&self) {
         loop {
             let files = self.cgroups().into_iter().map(|dir| dir.join("cgroup.procs"));
@@ -68,7 +68,7 @@ impl Instance {
                 break;
             }
             for pid in pids {
-                // It may have ended with another.
+                // The process may already have died with another one.
                 let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
             }
         }
@@ -80,7 +80,7 @@ impl Instance {
     }
 }
 
-/// Kills stead, and all that its pods are. Answers with what it was, unless there has never been a pod.
+/// Kills stead and all pod processes. Returns the instance, or `None` if it never had a pod.
 pub(crate) fn kill_daemon_and_pods(stead: &mut Stead) -> Option<Instance> {
     let instance = Instance::discover(stead);
     stead.kill();

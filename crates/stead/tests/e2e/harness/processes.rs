@@ -1,21 +1,21 @@
-//! The processes behind a pod or a stead, for tests that end them.
+//! Finds the processes of a pod or an instance, for tests that kill them.
 
 use std::path::Path;
 
 use nix::unistd::Pid;
 
-/// The process that holds the pod of this uid.
+/// Returns the shim process of the pod with this UID.
 pub(crate) fn shim_of(uid: &str) -> Option<Pid> {
     find_process(|args| args.contains(&"shim") && args.iter().any(|arg| arg.ends_with(uid)))
 }
 
-/// The etcd that has its data in this folder.
+/// Returns the etcd process with this data directory.
 pub(crate) fn etcd_of(data: &Path) -> Pid {
     let flag = format!("--data-dir={}", data.canonicalize().expect("a folder").display());
     find_process(|args| args[0] == "etcd" && args.contains(&flag.as_str())).expect("it runs")
 }
 
-/// A process by the words of its command line.
+/// Finds a process by its command-line arguments.
 pub(crate) fn find_process(is_match: impl Fn(&[&str]) -> bool) -> Option<Pid> {
     let is_match = |pid: &i32| {
         let command = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
@@ -26,7 +26,7 @@ pub(crate) fn find_process(is_match: impl Fn(&[&str]) -> bool) -> Option<Pid> {
     pids.find(is_match).map(Pid::from_raw)
 }
 
-/// The processes that one has started and not outlived.
+/// Returns the current children of a process.
 pub(crate) fn children_of(pid: Pid) -> Vec<Pid> {
     let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap_or_default();
     children.split_whitespace().filter_map(|child| child.parse().ok()).map(Pid::from_raw).collect()

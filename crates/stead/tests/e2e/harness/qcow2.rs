@@ -1,25 +1,23 @@
-//! A disk that loses what was not synced when its machine loses its power: a layer in QEMU's format qcow2. Where a
-//! cluster of it lies is written down when the machine syncs, and kept in QEMU's memory until then, which is killed
-//! with the machine.
+//! A qcow2 overlay that loses unsynced writes on power loss. QEMU keeps new cluster mappings in memory until the guest
+//! syncs, so killing QEMU discards them.
 
 /// The size of a cluster, as a power of two, and in bytes.
 const CLUSTER_BITS: u32 = 16;
 const CLUSTER_SIZE: usize = 1 << CLUSTER_BITS;
-/// How much of the disk one entry of the first table stands for: a cluster full of clusters' places, 8 bytes each.
+/// The bytes covered by one L1 entry: an L2 table is one cluster of 8-byte offsets.
 const BYTES_PER_L1_ENTRY: u64 = (CLUSTER_SIZE * CLUSTER_SIZE / 8) as u64;
-/// The length of a header of version 3, and the name of what says the format of the layer below.
+/// The length of a version 3 header, and the type of the header extension that names the backing file's format.
 const HEADER_LENGTH: u32 = 104;
 const BACKING_FORMAT_EXTENSION: u32 = 0xe279_2aca;
 
-/// A layer of a disk of so many bytes in which nothing was written yet: all is as in the file `backing_file`, which is
-/// beside it (`docs/interop/qcow2.txt` of QEMU).
+/// Returns an empty overlay for a disk of `size` bytes, backed by the file `backing_file` in the same directory
+/// (`docs/interop/qcow2.txt` of QEMU).
 pub(super) fn empty_overlay(backing_file: &str, format: &str, size: u64) -> Vec<u8> {
     let entries = u32::try_from(size.div_ceil(BYTES_PER_L1_ENTRY)).expect("a disk of some size");
     let length = |text: &str| u32::try_from(text.len()).expect("a short name");
     let extension = 8 + 8 + 8;
     assert!(format.len() <= 8 && entries as usize <= CLUSTER_SIZE / 8, "this is for small disks");
-    // The clusters: this header; the table of tables of how often clusters are used; that table; the first table of
-    // clusters' places.
+    // The clusters are: the header, the refcount table, the refcount block and the L1 table.
     let offset = |cluster: u64| (cluster * CLUSTER_SIZE as u64).to_be_bytes();
     let header = [
         &b"QFI\xfb\0\0\0\x03"[..],
@@ -35,7 +33,7 @@ pub(super) fn empty_overlay(backing_file: &str, format: &str, size: u64) -> Vec<
         &1_u32.to_be_bytes(),
         // No snapshots, and no features.
         &[0; 12 + 24],
-        // Numbers of 16 bits say how often a cluster is used.
+        // Refcounts have 16 bits.
         &4_u32.to_be_bytes(),
         &HEADER_LENGTH.to_be_bytes(),
         &BACKING_FORMAT_EXTENSION.to_be_bytes(),

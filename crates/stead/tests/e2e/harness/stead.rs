@@ -1,4 +1,4 @@
-//! Starts, restarts and ends a stead.
+//! Starts, restarts and stops a stead instance.
 
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
@@ -11,18 +11,18 @@ use super::poll::timed_out;
 use super::streaming_command::StreamingCommand;
 use super::{TIMEOUT_SECS, command, images};
 
-/// Tests run on a disk that is nearly full, too.
+/// Flags that let tests run on a nearly full disk.
 const IGNORE_DISK_PRESSURE_FLAGS: [&str; 2] = ["--eviction-hard=", "--image-gc-high-threshold=100"];
 
-/// The folder that data directories of tests are in.
+/// Returns the parent directory of the tests' data directories.
 pub(crate) fn root() -> PathBuf {
     std::env::var_os("STEAD_TEST_ROOT").map_or_else(std::env::temp_dir, PathBuf::from)
 }
 
-/// Which program speaks for the user.
+/// The CLI that runs a test's commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Client {
-    /// stead's own words.
+    /// stead's built-in commands.
     Stead,
     /// The real kubectl.
     Kubectl,
@@ -41,17 +41,17 @@ impl Client {
     }
 }
 
-/// A running stead, with everything of its own. Dropping it removes every trace.
+/// An isolated, running stead instance. Dropping it removes every trace.
 pub(crate) struct Stead {
     name: String,
     dir: PathBuf,
     flags: Vec<String>,
-    /// What its programs find in their environment.
+    /// Environment variables for the daemon and its commands.
     env: Vec<(&'static str, String)>,
     client: Client,
-    /// Where it runs, if not on this machine.
+    /// The simulated host that runs the instance, if any.
     host: Option<Arc<Host>>,
-    /// What starts it: `up`, or `join` and what that needs. Nothing where it was not started from here.
+    /// The start command: `up`, or `join` with its arguments. Empty if this handle did not start the instance.
     subcommand: Vec<String>,
     daemon: Option<Child>,
 }
@@ -62,12 +62,12 @@ impl Stead {
         Self::start_with(name, images, &[])
     }
 
-    /// The same, with more flags for `stead up`.
+    /// Like `start`, with extra flags for `stead up`.
     pub(crate) fn start_with(name: &str, images: &[&str], flags: &[&str]) -> Self {
         Self::start_in(&root(), name, images, flags)
     }
 
-    /// Starts a stead on a data directory that another one has left, and says nothing of its name and its ranges.
+    /// Starts stead on an existing data directory, without specifying a node name or address ranges.
     pub(crate) fn resume(name: &str, dir: &Path) -> Self {
         let port = TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).expect("a free port").port();
         let mut this = Self {
@@ -87,7 +87,7 @@ impl Stead {
         this
     }
 
-    /// The same, with its data in a folder below `root`.
+    /// Like `start_with`, with the data directory under `root`.
     pub(crate) fn start_in(root: &Path, name: &str, images: &[&str], flags: &[&str]) -> Self {
         let dir = root.join(format!("{name}-{}", std::process::id()));
         let mut this = Self {
@@ -107,7 +107,7 @@ impl Stead {
         this
     }
 
-    /// Starts a stead on a host by the command `subcommand`.
+    /// Starts stead on a host with the command `subcommand`.
     pub(super) fn start_on(host: &Arc<Host>, subcommand: &[&str], images: &[&str], flags: &[&str]) -> Self {
         let pods = format!("--pod-cidr={}", host.pod_cidr());
         let flags = flags.iter().copied().chain([&*pods]).chain(IGNORE_DISK_PRESSURE_FLAGS);
@@ -128,7 +128,7 @@ impl Stead {
         this
     }
 
-    /// The stead that a kubeconfig leads to, which runs on a machine of its own, spoken to from a host.
+    /// Returns a handle that runs commands on `host` against the remote cluster of `kubeconfig`.
     pub(super) fn connect(host: &Arc<Host>, kubeconfig: &str) -> Self {
         let dir = host.data_dir();
         std::fs::create_dir_all(&dir).expect("a folder");
@@ -145,8 +145,8 @@ impl Stead {
         }
     }
 
-    /// Removes the machine with all that is on it, and starts another one, of another name, whose data directory is
-    /// made by `line`.
+    /// Deletes this instance and its data, then starts one called `name` whose data directory the command `line`
+    /// creates.
     pub(crate) fn replace(&mut self, name: &str, line: &str) {
         self.down();
         std::fs::remove_dir_all(&self.dir).expect("nothing is mounted there");
@@ -158,7 +158,7 @@ impl Stead {
         self.up();
     }
 
-    /// Starts a stead beside others, whose data directory is made by `line`.
+    /// Starts an additional instance whose data directory the command `line` creates.
     pub(crate) fn start_prepared(name: &str, line: &str) -> Self {
         let root = std::env::var_os("STEAD_TEST_ROOT").map_or_else(std::env::temp_dir, PathBuf::from);
         let mut this = Self {
@@ -176,18 +176,18 @@ impl Stead {
         this
     }
 
-    /// Puts something into the environment of what is run from now on.
+    /// Sets environment variables for subsequent commands.
     pub(crate) fn set_env(&mut self, variables: impl IntoIterator<Item = (&'static str, String)>) {
         self.env.extend(variables);
     }
 
-    /// Gives a flag another value, from the next start on.
+    /// Sets a flag for subsequent starts.
     pub(crate) fn set_flag(&mut self, flag: &str, value: &str) {
         self.flags.retain(|existing| existing.split('=').next() != Some(flag));
         self.flags.push(format!("{flag}={value}"));
     }
 
-    /// Lets `client` speak from now on.
+    /// Uses `client` for subsequent commands.
     pub(crate) fn with_client(mut self, client: Client) -> Self {
         self.client = client;
         self
@@ -215,7 +215,7 @@ impl Stead {
         assert_success(&output, &format!("import of {}", file.display()));
     }
 
-    /// A program, to be run where this stead is.
+    /// Returns a command that runs on this instance's host.
     fn program(&self, name: &str) -> Command {
         self.host.as_ref().map_or_else(|| Command::new(name), |host| host.command(name))
     }
@@ -230,13 +230,13 @@ impl Stead {
         command
     }
 
-    /// Starts stead (again) and waits until it says that it is ready.
+    /// Starts or restarts stead and waits for its `ready` line.
     pub(crate) fn up(&mut self) {
         assert!(self.daemon.is_none(), "stead runs already");
-        // The port and ranges of the first start are kept: a restart finds its pods where they were.
+        // Keep the port and address ranges of the first start, so that pods are still reachable after a restart.
         let mut tries = 0;
         loop {
-            // A host has all addresses for itself.
+            // A simulated host has its own network, so addresses cannot conflict.
             let has_own_network = self.host.is_some();
             if !has_own_network && (tries > 0 || !self.flags.iter().any(|flag| flag.starts_with("--listen=")))
             {
@@ -249,7 +249,7 @@ impl Stead {
                 }
                 Err(log) => {
                     tries += 1;
-                    // Another stead on this machine may have taken what was chosen.
+                    // Another instance may have taken the chosen port or ranges.
                     assert!(tries < 10 && !has_own_network, "stead does not start: {log}");
                 }
             }
@@ -279,14 +279,14 @@ impl Stead {
         Err(std::fs::read_to_string(&log_path).unwrap_or_default())
     }
 
-    /// SIGKILL, as a crash would.
+    /// Sends SIGKILL to simulate a crash.
     pub(crate) fn kill(&mut self) {
         let mut daemon = self.daemon.take().expect("stead runs");
         daemon.kill().expect("a signal");
         daemon.wait().expect("stead ended");
     }
 
-    /// SIGTERM, and waits for the end.
+    /// Sends SIGTERM and waits for a clean exit.
     pub(crate) fn stop(&mut self) {
         let mut daemon = self.daemon.take().expect("stead runs");
         let pid = nix::unistd::Pid::from_raw(daemon.id().cast_signed());
@@ -294,13 +294,13 @@ impl Stead {
         assert!(daemon.wait().expect("stead ended").success(), "stead ends in good order");
     }
 
-    /// Waits until it has ended by itself, in good order.
+    /// Waits for the daemon to exit cleanly by itself.
     pub(crate) fn wait_for_exit(&mut self) {
         let mut daemon = self.daemon.take().expect("stead runs");
         assert!(daemon.wait().expect("stead ended").success(), "stead ends in good order");
     }
 
-    /// Runs a command that ends stead, and waits for that. Answers with what it says.
+    /// Runs a command that stops stead, checks that it has exited, and returns the command's stdout.
     pub(crate) fn stop_with(&mut self, line: &str) -> String {
         let stdout = self.run(line);
         let mut daemon = self.daemon.take().expect("stead runs");
@@ -319,14 +319,14 @@ impl Stead {
         assert_success(&output, "down");
     }
 
-    /// Runs a command line, split at blanks; single quotes hold words together. Answers with what it says.
+    /// Runs a command line and returns its stdout. The line is split at spaces outside single quotes.
     pub(crate) fn run(&self, line: &str) -> String {
         let output = self.try_run(line);
         assert_success(&output, line);
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// Runs a command line that must fail. Answers with what it says on stderr.
+    /// Runs a command line that must fail, and returns its stderr.
     pub(crate) fn expect_failure(&self, line: &str) -> String {
         let output = self.try_run(line);
         let stdout = String::from_utf8_lossy(&output.stdout);
@@ -334,12 +334,12 @@ impl Stead {
         String::from_utf8_lossy(&output.stderr).into_owned()
     }
 
-    /// Runs a command line and answers with all that came of it.
+    /// Runs a command line and returns its status and output.
     pub(crate) fn try_run(&self, line: &str) -> Output {
         command::run(&mut self.client(line))
     }
 
-    /// The same, in the words of another client.
+    /// Like `try_run`, with the given client.
     pub(crate) fn try_run_as(&self, client: Client, line: &str) -> Output {
         command::run(&mut self.client_command(client, line))
     }
@@ -348,7 +348,7 @@ impl Stead {
         self.client_command(self.client, line)
     }
 
-    /// A command line of a client, to be run as the test likes.
+    /// Builds a command for `client` without running it.
     pub(crate) fn client_command(&self, client: Client, line: &str) -> Command {
         let mut command = match client {
             Client::Stead => self.command(),
@@ -362,23 +362,24 @@ impl Stead {
         command
     }
 
-    /// Runs a command line with something to read. Answers with all that came of it.
+    /// Runs a command line with `input` on stdin, and returns its status and output.
     pub(crate) fn run_with_stdin(&self, line: &str, input: &str) -> Output {
         command::run_with_stdin(&mut self.client(line), input.as_bytes())
     }
 
-    /// Starts a command line that goes on (`-w`, `-f`), whose lines are read one after another.
+    /// Starts a streaming command (`-w`, `-f`) whose output is read line by line.
     pub(crate) fn follow(&self, line: &str) -> StreamingCommand {
         StreamingCommand::new(line, self.client(line))
     }
 
-    /// Waits for the first line of a container (`POD`, or `POD -c NAME`), which must be this one. It is Ready before
-    /// its script has written anything or set its traps, and a first process gets no signal that it has no trap for.
+    /// Waits for the first log line of a container (`POD`, or `POD -c NAME`) and asserts that it equals `line`. A
+    /// container is Ready before its script has written anything or set its traps, and PID 1 ignores signals without a
+    /// handler.
     pub(crate) fn expect_first_log_line(&self, container: &str, line: &str) {
         assert_eq!(self.follow(&format!("logs -f {container}")).line(), line, "{container}");
     }
 
-    /// The messages of the events of an object (`pod/db-0`) with this reason, as they come.
+    /// Streams the messages of an object's (`pod/db-0`) events with this reason.
     pub(crate) fn events(&self, object: &str, reason: &str) -> StreamingCommand {
         let name = object.split_once('/').map_or(object, |(_, name)| name);
         self.follow(&format!(
@@ -386,7 +387,7 @@ impl Stead {
         ))
     }
 
-    /// The message of the first event of an object with this reason; waits for it.
+    /// Waits for an object's first event with this reason and returns its message.
     pub(crate) fn event(&self, object: &str, reason: &str) -> String {
         self.events(object, reason).line()
     }
@@ -398,7 +399,7 @@ impl Stead {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// Applies a manifest that must be refused. Answers with the refusal.
+    /// Applies a manifest that must be rejected, and returns the error.
     pub(crate) fn expect_rejected(&self, manifest: &str) -> String {
         let output = self.run_with_stdin("apply -f -", manifest);
         assert!(!output.status.success(), "this should be refused: {manifest}");
@@ -415,19 +416,19 @@ impl Stead {
         self.run(&format!("wait --for={condition} {object} --timeout={TIMEOUT_SECS}s"));
     }
 
-    /// Deletes a pod of a set, and waits until the one that follows it is ready.
+    /// Deletes a StatefulSet pod and waits until its replacement is ready.
     pub(crate) fn replace_pod(&self, pod: &str) {
         self.run(&format!("delete pod {pod}"));
         self.wait_for_pod_ready(pod);
     }
 
-    /// Waits until the pod that follows one that is gone is ready.
+    /// Waits until the pod exists and is ready.
     pub(crate) fn wait_for_pod_ready(&self, pod: &str) {
         self.wait("create", &format!("pod/{pod}"));
         self.wait("condition=Ready", &format!("pod/{pod}"));
     }
 
-    /// A field of an object.
+    /// Returns the value at a JSONPath of an object.
     pub(crate) fn field(&self, object: &str, path: &str) -> String {
         self.run(&format!("get {object} -o jsonpath='{{{path}}}'"))
     }
@@ -447,7 +448,7 @@ impl Stead {
         }
     }
 
-    /// For whoever reads a failure: the pods, the events and the containers' last words.
+    /// Prints the pods, the events and the last container log lines, to help debug a failure.
     fn dump_diagnostics(&self) {
         let stdout =
             |line: &str| String::from_utf8_lossy(&self.try_run_as(Client::Stead, line).stdout).into_owned();
@@ -468,13 +469,13 @@ impl Drop for Stead {
             self.dump_diagnostics();
         }
         if self.subcommand.is_empty() {
-            // It ends with its machine.
+            // A remote instance stops with its own host.
             let _ = std::fs::remove_dir_all(&self.dir);
             return;
         }
         let is_ha_server = self.dir.join("node-kubeconfig").exists();
         if let (true, Some(host)) = (is_ha_server, &self.host) {
-            // It stays while it reaches another one, and ends slowly where it reaches none.
+            // A server is not purged while it can reach another one, and stops slowly if it can reach none.
             host.leave_network();
             self.force_kill();
         }
@@ -501,15 +502,15 @@ pub(crate) fn example(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples").join(name)
 }
 
-/// Free ports and ranges for one instance.
+/// Returns the flags with a free port and address ranges for one instance.
 fn choose_network_flags(given: &[String], name: &str) -> Vec<String> {
     let port = TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).expect("a free port").port();
     let (high, low) = (port / 256, port % 256);
     let mut flags = vec![format!("--listen=127.0.0.1:{port}")];
     let defaults = [
         ("--node-name", name.replace('_', "-")),
-        // 10.70.0.0 to 10.127.255.0, by port: two instances seldom meet, and when they do stead refuses. Data
-        // directories that tests keep have ranges below.
+        // 10.70.0.0 to 10.127.255.0, derived from the port. Collisions are rare, and make stead fail to start. Fixture
+        // data directories use lower ranges.
         ("--pod-cidr", format!("10.{}.{low}.0/24", 70 + high % 58)),
         ("--service-cidr", format!("10.{}.{low}.0/24", 128 + high % 64)),
     ];

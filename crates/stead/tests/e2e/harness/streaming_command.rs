@@ -1,4 +1,4 @@
-//! A command that goes on, and what it says line by line.
+//! A long-running command whose output is read line by line.
 
 use std::cell::RefCell;
 use std::io::{BufRead, BufReader};
@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::TIMEOUT_SECS;
 use super::poll::timed_out;
 
-/// A running command; dropping it ends it.
+/// A running command that is killed on drop.
 pub(crate) struct StreamingCommand {
     description: String,
     child: Child,
@@ -36,18 +36,18 @@ impl StreamingCommand {
         Self { description, child, lines, last: RefCell::default(), timeout }
     }
 
-    /// Waits so long for each line.
+    /// Sets the timeout for each line.
     pub(crate) fn with_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// The next line; waits for it.
+    /// Waits for the next line and returns it.
     pub(crate) fn line(&self) -> String {
         self.next().unwrap_or_else(|| panic!("`{}` ended without another line", self.description))
     }
 
-    /// What is left until the command ends by itself.
+    /// Returns all remaining lines once the command exits.
     pub(crate) fn remaining_lines(&self) -> Vec<String> {
         std::iter::from_fn(|| self.next()).collect()
     }
@@ -55,7 +55,7 @@ impl StreamingCommand {
     fn next(&self) -> Option<String> {
         match self.lines.recv_timeout(self.timeout) {
             Ok(line) => {
-                // A test that fails shows it.
+                // Echo the line, so that it appears in a failing test's output.
                 println!("{line}");
                 self.last.replace(line.clone());
                 Some(line)
@@ -73,7 +73,7 @@ impl StreamingCommand {
 impl Drop for StreamingCommand {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            // Whoever reads the failure wants to know how it went on.
+            // Print the unread output to help debug the failure.
             self.lines.try_iter().for_each(|line| println!("{line}"));
         }
         let _ = self.child.kill();

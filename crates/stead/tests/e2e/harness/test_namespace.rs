@@ -1,5 +1,4 @@
-//! A namespace of its own for one test, in a stead that tests share: starting one for each of them would take
-//! longer than most of them do.
+//! A per-test namespace in a shared stead instance. Starting an instance per test would take longer than most tests do.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -24,15 +23,16 @@ use super::poll::timed_out;
 use super::stead::assert_success;
 use super::{Client, Stead, TIMEOUT_SECS, Timeline, command};
 
-/// The stead that runs now, as long as a test uses it.
+/// The shared instance, which runs as long as any test uses it.
 static SHARED_INSTANCE: Mutex<Weak<Stead>> = Mutex::new(Weak::new());
-/// How many there were: each has names of its own, as one may still end when the next begins.
+/// The number of shared instances started. Each gets a unique name, because one may still be stopping when the next
+/// starts.
 static INSTANCE_COUNT: AtomicU32 = AtomicU32::new(0);
 
 /// The objects of a kind, by name.
 pub(crate) type Objects<K> = BTreeMap<String, K>;
 
-/// What a home can hold.
+/// A namespaced resource type that [`TestNamespace`] can work with.
 pub(crate) trait NamespacedKind:
     Resource<DynamicType = (), Scope = NamespaceResourceScope>
     + Clone
@@ -64,7 +64,7 @@ pub(crate) struct TestNamespace {
 }
 
 impl TestNamespace {
-    /// A namespace of this name.
+    /// Creates the namespace.
     pub(crate) fn new(namespace: &str) -> Self {
         let stead = shared_instance();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -77,7 +77,7 @@ impl TestNamespace {
         this
     }
 
-    /// Its name.
+    /// Returns the namespace's name.
     pub(crate) fn namespace(&self) -> &str {
         &self.namespace
     }
@@ -87,7 +87,7 @@ impl TestNamespace {
         self.stead.kubeconfig()
     }
 
-    /// A client of somebody else's.
+    /// Returns a client for another user's kubeconfig.
     pub(crate) fn client(&self, kubeconfig: Kubeconfig) -> kube::Client {
         self.runtime.block_on(client_of(kubeconfig))
     }
@@ -97,17 +97,17 @@ impl TestNamespace {
         Api::namespaced(self.api.clone(), &self.namespace)
     }
 
-    /// Waits for one request.
+    /// Blocks on a request, and panics if it fails.
     pub(crate) fn request<T>(&self, request: impl Future<Output = kube::Result<T>>) -> T {
         self.try_request(request).unwrap_or_else(|error| panic!("{}: {error}", self.namespace))
     }
 
-    /// Waits for one request that may be refused.
+    /// Blocks on a request that may fail.
     pub(crate) fn try_request<T>(&self, request: impl Future<Output = kube::Result<T>>) -> kube::Result<T> {
         self.runtime.block_on(request)
     }
 
-    /// Makes an object.
+    /// Creates an object.
     pub(crate) fn create<K: NamespacedKind>(&self, object: Value) -> K {
         let object: K = serde_json::from_value(object).expect("an object of its kind");
         self.request(self.typed_api().create(&PostParams::default(), &object))
@@ -123,13 +123,13 @@ impl TestNamespace {
         self.request(self.typed_api().patch(name, &PatchParams::default(), &Patch::Merge(patch)))
     }
 
-    /// Deletes an object, with the kind's own grace and propagation.
+    /// Deletes an object with the kind's default grace period and propagation policy.
     pub(crate) fn delete<K: NamespacedKind>(&self, name: &str) {
         self.request(self.typed_api::<K>().delete(name, &DeleteParams::default()));
     }
 
-    /// Watches until the objects of a kind are as they should be, and answers with them. `description` says so in
-    /// words, for whoever reads the failure.
+    /// Watches the objects of a kind until they satisfy `predicate`, and returns them. `description` describes the
+    /// condition in the timeout message.
     pub(crate) fn watch_until<K: NamespacedKind>(
         &self,
         description: &str,
@@ -173,7 +173,7 @@ impl TestNamespace {
         })
     }
 
-    /// Watches until the object of this name is as it should be, and answers with it.
+    /// Watches the named object until it satisfies `predicate`, and returns it.
     pub(crate) fn watch_object_until<K: NamespacedKind>(
         &self,
         name: &str,
@@ -184,50 +184,49 @@ impl TestNamespace {
         all.remove(name).expect("it was there a moment ago")
     }
 
-    /// A watch of the pods, that tells what happened from now on.
+    /// Starts recording pod changes in this namespace.
     pub(crate) fn timeline(&self) -> Timeline {
         Timeline::watch_in(&self.stead.kubeconfig(), &self.namespace)
     }
 
-    /// Runs a command line here: kubectl's where there is one, else stead's.
+    /// Runs a command line in this namespace, with kubectl if it is installed and with stead otherwise.
     pub(crate) fn run(&self, line: &str) -> String {
         self.stead.run(&self.with_namespace_flag(line))
     }
 
-    /// Runs a command line here that must fail. Answers with what it says on stderr.
+    /// Runs a command line in this namespace, expects it to fail, and returns its stderr.
     pub(crate) fn expect_failure(&self, line: &str) -> String {
         self.stead.expect_failure(&self.with_namespace_flag(line))
     }
 
-    /// Waits for the first line of a container here, which must be this one.
+    /// Waits for a container's first log line and asserts that it equals `line`.
     pub(crate) fn expect_first_log_line(&self, container: &str, line: &str) {
         self.stead.expect_first_log_line(&self.with_namespace_flag(container), line);
     }
 
-    /// Runs one of stead's own command lines here.
+    /// Runs a command line in this namespace with stead's CLI.
     pub(crate) fn stead(&self, line: &str) -> String {
         let output = self.stead.try_run_as(Client::Stead, &self.with_namespace_flag(line));
         assert_success(&output, line);
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// Runs somebody's program, who finds stead by its kubeconfig, with something to read. Answers with all that came
-    /// of it.
+    /// Runs an external program with `KUBECONFIG` set and `input` on stdin, and returns its output.
     pub(crate) fn run_with_stdin(&self, mut program: Command, input: &str) -> Output {
         command::run_with_stdin(program.env("KUBECONFIG", self.stead.kubeconfig()), input.as_bytes())
     }
 
-    /// A command line of a client here, to be run as the test likes.
+    /// Builds a command for `client` in this namespace without running it.
     pub(crate) fn client_command(&self, client: Client, line: &str) -> std::process::Command {
         self.stead.client_command(client, &self.with_namespace_flag(line))
     }
 
-    /// The API's client.
+    /// Returns the admin API client.
     pub(crate) fn api(&self) -> kube::Client {
         self.api.clone()
     }
 
-    /// Waits for whatever a test does with the API.
+    /// Blocks on `work`, with the default test timeout.
     pub(crate) fn wait_for<T>(&self, work: impl Future<Output = T>) -> T {
         self.runtime.block_on(async {
             tokio::time::timeout(Duration::from_secs(TIMEOUT_SECS), work)
@@ -254,17 +253,17 @@ impl Drop for TestNamespace {
                 eprintln!("--- stead {line}\n{}", String::from_utf8_lossy(&output.stdout));
             }
         }
-        // Its pods need not be waited for: the stead's own end takes all that is left.
+        // There is no need to wait for the pods: the instance's teardown removes what is left.
         let namespaces: Api<Namespace> = Api::all(self.api.clone());
         let _ = self.runtime.block_on(namespaces.delete(&self.namespace, &DeleteParams::default()));
     }
 }
 
-/// A client of whoever this kubeconfig is of.
+/// Returns a client for the user of `kubeconfig`.
 pub(crate) async fn client_of(kubeconfig: Kubeconfig) -> kube::Client {
     let config = kube::Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await;
     let mut config = config.expect("a config");
-    // A refusal for now (429) is what some tests ask for.
+    // Some tests expect a 429 response, so do not retry.
     config.default_retry = false;
     kube::Client::try_from(config).expect("a client")
 }

@@ -1,4 +1,4 @@
-//! What a watch saw of pods, in order: the judge of every claim about order.
+//! Records pod changes from a watch, for assertions about their order.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,7 +12,7 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 
 use super::{TIMEOUT_SECS, is_ready};
 
-/// How often the watch is compared with a list while it catches up.
+/// The interval at which the watch is compared with a list while it catches up.
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Watches the pods of a namespace in the background, with kube-rs.
@@ -22,7 +22,7 @@ pub(crate) struct Timeline {
     runtime: tokio::runtime::Runtime,
 }
 
-/// What the watch has told so far.
+/// The state shared with the watch task.
 #[derive(Default)]
 struct SharedState {
     state: Mutex<State>,
@@ -32,9 +32,9 @@ struct SharedState {
 #[derive(Default)]
 struct State {
     transitions: Vec<Transition>,
-    /// Name and resourceVersion of every pod that is there.
+    /// The name and resourceVersion of every existing pod.
     present: BTreeMap<String, String>,
-    /// What was last said of each pod, by name and uid.
+    /// The last observed stage of each pod, by name and UID.
     last: BTreeMap<(String, String), PodStage>,
 }
 
@@ -84,10 +84,10 @@ impl Timeline {
         Self { shared, pods, runtime }
     }
 
-    /// What happened since the last call, one word a change: `+db-0`, `db-0 ready`, `db-0 terminating`, `-db-0`.
+    /// Returns the changes since the last call, as `+db-0`, `db-0 ready`, `db-0 terminating` or `-db-0`.
     pub(crate) fn take(&self) -> Vec<String> {
         let mut state = self.shared.state.lock().expect("no panic in the watch");
-        // A watch runs a moment behind: wait until it has told all that a list knows.
+        // The watch lags slightly, so wait until it agrees with a list.
         let deadline = Instant::now() + Duration::from_secs(TIMEOUT_SECS);
         loop {
             drop(state);
@@ -165,7 +165,7 @@ fn record_event(shared: &SharedState, event: WatchEvent<Pod>) -> Option<String> 
         _ => state.present.insert(name.clone(), version),
     };
     let before = state.last.insert((name.clone(), uid.clone()), stage);
-    // A pod that loses readiness for a moment is not made anew.
+    // A pod that becomes unready is not recorded as created again.
     if before != Some(stage) && !(stage == PodStage::Created && before.is_some()) {
         state.transitions.push(Transition { pod: name, uid, stage });
     }

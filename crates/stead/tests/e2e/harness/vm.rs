@@ -1,5 +1,4 @@
-//! A machine of the test's own: another kernel, in QEMU, on a bridge with hosts, whose disk keeps what was synced when
-//! the plug is pulled.
+//! A QEMU virtual machine on the hosts' bridge. After a power cut, its disk keeps only synced data.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -11,14 +10,15 @@ use hosts::VmPort;
 
 use super::{StreamingCommand, qcow2};
 
-/// An emulated machine is slow, and its tests have a patience of their own: they say what did not come.
+/// The timeout for console output. It is long because emulation is slow; tests have their own timeouts with more
+/// specific messages.
 const CONSOLE_TIMEOUT: Duration = Duration::from_secs(4 * super::TIMEOUT_SECS);
 
-/// The size of its disk.
+/// The size of the virtual disk in bytes.
 const DISK_SIZE: u64 = 32 << 30;
 
-/// The first process: what a distribution's would do before it starts its services. All cgroups are of version 2, and
-/// services run below the root, as systemd has it. What begins with `$` and a capital is put in.
+/// The init script, which does a distribution's early boot setup. It uses only cgroup v2 and runs services below the
+/// root cgroup, as systemd does. Uppercase `$` placeholders are substituted.
 const INIT_SCRIPT: &str = r#"#!/bin/sh
 export PATH=/bin HOME=/
 mount -t proc proc /proc
@@ -46,24 +46,23 @@ cat /var/lib/stead/kubeconfig
 echo "$UP"
 wait
 "#;
-/// What the machine says when stead is up, and how lines of stead's log begin.
+/// The console line printed once stead is up, and the prefix of stead's log lines.
 const READY_MARKER: &str = "-- up --";
 const LOG_PREFIX: &str = "log: ";
 
-/// A machine that is off.
+/// A powered-off virtual machine.
 pub(crate) struct VirtualMachine {
     dir: tempfile::TempDir,
-    /// The kernel's, as `cargo xtask kernel` has unpacked it.
+    /// The kernel package, as unpacked by `cargo xtask kernel`.
     kernel_dir: PathBuf,
     socket: VmPort,
-    /// The layers of its disk that there are above the first: each time that it is on it writes to one of its own.
+    /// The number of overlays on the base disk. Each boot writes to a new one.
     overlay_count: usize,
 }
 
 impl VirtualMachine {
-    /// A machine with stead, busybox, these other `programs` and `images`, at a place on a bridge. When it is switched
-    /// on for the first time it runs `stead BEGIN`, and later `stead up`. There is none where the distribution has no
-    /// kernel for it.
+    /// Builds a VM with stead, busybox, `programs` and `images`, attached to `socket`. The first boot runs `stead
+    /// BEGIN`, and later boots run `stead up`. Returns `None` if the distribution has no suitable kernel.
     pub(crate) fn new(
         socket: VmPort,
         programs: &[&str],
@@ -102,7 +101,7 @@ impl VirtualMachine {
             copy_program(program, program, &rootfs);
         }
         for image in images {
-            // Here, where it takes a moment: an emulated machine unpacks for a minute.
+            // Import on the host: unpacking under emulation takes a minute.
             let mut import = Command::new(env!("CARGO_BIN_EXE_stead"));
             import.arg("--data-dir").arg(rootfs.join("var/lib/stead")).args(["image", "import"]);
             run(import.arg(super::images::archive(image)));
@@ -130,28 +129,27 @@ impl VirtualMachine {
         Some(Self { dir, kernel_dir, socket, overlay_count: 0 })
     }
 
-    /// Switches it on, and answers with its console and the admin's kubeconfig, if it has one, when stead is up.
+    /// Boots the VM and waits until stead is up. Returns the console and the admin kubeconfig, if there is one.
     ///
-    /// Dropping the console pulls the plug: what the machine had in its memory is lost, and what its disk had not
-    /// synced.
+    /// Dropping the console cuts the power, which loses memory and unsynced disk writes.
     pub(crate) fn boot(&mut self) -> (StreamingCommand, String) {
         let mut qemu = self.socket.command("qemu-system-x86_64");
-        // An emulator takes less time for what an older processor can, and for one alone.
+        // A single CPU of an older model is faster to emulate.
         qemu.args(["-accel", "tcg", "-cpu", "Nehalem,+aes,+pclmulqdq", "-m", "2048", "-no-reboot"]);
         qemu.args(["-nodefaults", "-display", "none", "-serial", "stdio"]);
-        // Emulators give all machines one hardware address: this one is made of the machine's own.
+        // QEMU gives every VM the same MAC address by default, so derive one from the IP address.
         let address = self.socket.address();
         let octets = address.split('.').map(|octet| octet.parse::<u8>().expect("an address"));
         let mac: String = octets.map(|octet| format!(":{octet:02x}")).collect();
         qemu.args(["-device", &format!("virtio-net-pci,netdev=net,romfile=,mac=52:54{mac}"), "-netdev"]);
         qemu.arg(format!("tap,id=net,ifname={},script=no,downscript=no", self.socket.name()));
         qemu.args(["-device", "virtio-blk-pci,drive=disk", "-drive"]);
-        // Nobody pulls the plug of the machine that this one is emulated on: its disk need not sync.
+        // The host itself does not lose power, so its disk need not sync.
         let file = self.add_overlay().display().to_string().replace(',', ",,");
         qemu.arg(format!("id=disk,if=none,format=qcow2,cache=unsafe,file={file}"));
         qemu.arg("-kernel").arg(self.kernel_dir.join("vmlinuz"));
         qemu.arg("-initrd").arg(self.kernel_dir.join("initrd"));
-        // Nobody spies on anybody there, and what keeps them from it makes each system call dear.
+        // Side-channel mitigations are unnecessary here and slow down every system call.
         let kernel_args = "mitigations=off nopti cryptomgr.notests";
         qemu.args(["-append", &format!("{kernel_args} console=ttyS0 quiet loglevel=0 panic=-1")]);
         let console = StreamingCommand::new("a machine", qemu).with_timeout(CONSOLE_TIMEOUT);
@@ -161,7 +159,7 @@ impl VirtualMachine {
         (console, kubeconfig.map(String::as_str).collect::<Vec<_>>().join("\n"))
     }
 
-    /// A new layer of its disk, for what is written from now on.
+    /// Creates a disk overlay for subsequent writes and returns its path.
     fn add_overlay(&mut self) -> PathBuf {
         let backing = match self.overlay_count {
             0 => ("disk".to_owned(), "raw"),
@@ -174,7 +172,7 @@ impl VirtualMachine {
     }
 }
 
-/// Where a program is that users call by its name.
+/// Looks up a binary in `PATH`.
 fn find_in_path(program: &str) -> PathBuf {
     let path = std::env::var_os("PATH").expect("a PATH");
     let mut candidates = std::env::split_paths(&path).map(|dir| dir.join(program));
@@ -193,7 +191,7 @@ fn copy_program(program: &Path, destination: &Path, rootfs: &Path) {
     }
 }
 
-/// Copies a file or a folder, without writing it again where that can be.
+/// Copies a file or directory, using hard links where possible.
 fn copy(from: &Path, to: &Path) {
     let linked = Command::new("cp").args(["-rlLT", "--"]).args([from, to]).output().expect("cp runs");
     if !linked.status.success() {

@@ -1,4 +1,4 @@
-//! Custom resources, from their definition to its end.
+//! Tests custom resources, from creating the CRD to deleting it.
 
 use super::Transcript;
 
@@ -46,7 +46,7 @@ spec: {database: shop}
 fn kubectl_works_with_custom_resources() {
     let Some(mut kubectl) = Transcript::begin("kubectl-custom") else { return };
     kubectl.run_with_stdin("apply -f -", CRD);
-    // Without waiting for anything.
+    // The CRD is usable immediately.
     kubectl.run_with_stdin("apply -f -", BACKUP);
     kubectl.run("get bkp");
     kubectl.run("explain backup.spec");

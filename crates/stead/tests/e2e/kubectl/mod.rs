@@ -1,6 +1,6 @@
-//! What the real kubectl prints, as transcripts: each script is run and compared with the text under `snapshots`, with
-//! what is never the same (ages, uids, paths, revisions) made the same. Without a kubectl on the PATH they are
-//! skipped, and say so. `INSTA_UPDATE=always` writes them anew; read the difference.
+//! Snapshot tests of real kubectl output. Each script's transcript is compared with the text under `snapshots`, after
+//! normalizing ages, UIDs, paths and revisions. Without kubectl on the PATH the tests print a notice and are skipped.
+//! `INSTA_UPDATE=always` regenerates the snapshots; review the diff.
 
 mod custom;
 mod schema;
@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::harness::{Client, TestNamespace};
 
-/// A conversation with kubectl in a namespace of its own.
+/// A recorded kubectl session in its own namespace.
 struct Transcript {
     fixture: TestNamespace,
     dir: TempDir,
@@ -22,7 +22,7 @@ struct Transcript {
 }
 
 impl Transcript {
-    /// `None` where there is no kubectl.
+    /// Starts a transcript. Returns `None` if kubectl is not installed.
     fn begin(namespace: &str) -> Option<Self> {
         if !Client::all().contains(&Client::Kubectl) {
             println!("skipped: {namespace} is about kubectl itself");
@@ -34,24 +34,24 @@ impl Transcript {
         Some(Self { fixture, dir, text: String::new(), env })
     }
 
-    /// Sets a variable for the lines that follow.
+    /// Sets an environment variable for subsequent commands.
     fn set_env(&mut self, name: &'static str, value: &str) {
         self.env.push((name, value.to_owned()));
     }
 
-    /// Writes a file that lines name as `DIR/<name>`.
+    /// Writes a file that commands can refer to as `DIR/<name>`.
     fn write_file(&self, name: &str, content: &str) {
         let path = self.dir.path().join(name);
         std::fs::create_dir_all(path.parent().expect("a folder")).expect("a folder");
         std::fs::write(path, content).expect("a file");
     }
 
-    /// Runs a line, in which `DIR` is the folder of the files.
+    /// Runs a command line, replacing `DIR` with the directory of the files.
     fn run(&mut self, line: &str) {
         self.run_with_stdin(line, "");
     }
 
-    /// Runs a line that reads `input`.
+    /// Runs a command line with `input` on stdin.
     fn run_with_stdin(&mut self, line: &str, input: &str) {
         let args = line.replace("DIR", &self.dir.path().display().to_string());
         let mut program = Command::new("kubectl");
@@ -67,20 +67,20 @@ impl Transcript {
         }
     }
 
-    /// The whole transcript, comparable.
+    /// Returns the normalized transcript.
     fn finish(self) -> String {
         normalize(&self.text, self.dir.path(), self.fixture.namespace())
     }
 }
 
-/// Makes the same what differs from run to run.
+/// Replaces values that differ between runs with placeholders.
 fn normalize(text: &str, dir: &Path, namespace: &str) -> String {
     let text = text.replace(&*dir.display().to_string(), "DIR").replace(namespace, "NAMESPACE");
     let mut out = String::new();
     for line in text.lines() {
         let line = line.trim_end();
         match line {
-            // Names of temporary files, with times.
+            // Diff headers contain temporary file names and timestamps.
             _ if line.starts_with("diff -u") || line.starts_with("--- ") || line.starts_with("+++ ") => {
                 out += line.split_whitespace().next().unwrap_or_default();
             }
@@ -91,7 +91,7 @@ fn normalize(text: &str, dir: &Path, namespace: &str) -> String {
     out
 }
 
-/// The line with two spaces between columns, however wide they are; what it begins with stays.
+/// Separates columns with exactly two spaces, keeping the indentation.
 fn normalize_columns(line: &str) -> String {
     let trimmed = line.trim_start();
     let indent = &line[..line.len() - trimmed.len()];
@@ -99,7 +99,7 @@ fn normalize_columns(line: &str) -> String {
     format!("{indent}{}", cells.map(redact_uid).collect::<Vec<String>>().join("  "))
 }
 
-/// A cell that ends with a uid ends with `UID`.
+/// Replaces a trailing UID with the text `UID`.
 fn redact_uid(cell: &str) -> String {
     const LENGTH: usize = 36;
     let Some(index) = cell.len().checked_sub(LENGTH).filter(|index| cell.is_char_boundary(*index)) else {
@@ -112,7 +112,7 @@ fn redact_uid(cell: &str) -> String {
     if is_uid { format!("{}UID", &cell[..index]) } else { cell.to_owned() }
 }
 
-/// An age as `AGE`, with the space after it.
+/// Replaces an age with `AGE`, keeping the trailing space.
 fn redact_age(word: &str) -> String {
     let trimmed = word.trim_end();
     let is_age = trimmed.len() > 1

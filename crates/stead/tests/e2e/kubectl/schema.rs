@@ -1,4 +1,4 @@
-//! `explain`, `api-resources`, validation: what kubectl makes of discovery and OpenAPI.
+//! Tests kubectl's use of discovery and OpenAPI: `explain`, `api-resources` and validation.
 
 use super::Transcript;
 

@@ -1,4 +1,4 @@
-//! kubectl's verbs, one after the other.
+//! Tests kubectl's subcommands.
 
 use super::Transcript;
 
@@ -93,7 +93,7 @@ fn kubectl_labels_patches_edits_and_replaces() {
     insta::assert_snapshot!(kubectl.finish());
 }
 
-/// `auth reconcile` adds what roles and bindings lack, and takes away only what it is told to.
+/// `auth reconcile` adds missing rules and subjects, and removes extra ones only on request.
 #[test]
 fn kubectl_reconciles_roles() {
     const ROLES: &str = "apiVersion: rbac.authorization.k8s.io/v1\nkind: Role\nmetadata: {name: reader, namespace: PLACE}\n\
@@ -141,7 +141,7 @@ fn kubectl_follows_rollouts_and_events() {
     kubectl.run("rollout undo sts/db --dry-run=server");
     kubectl.run("wait --for=jsonpath={.status.readyReplicas}=1 sts/db --timeout=60s");
     kubectl.run("get sts db");
-    // Ages, and the order within a second, are never the same.
+    // Ages and the order of events within a second vary, so they are not in the snapshot.
     let events = kubectl.fixture.run("events --for=sts/db");
     for expected in
         ["LAST SEEN", "create Pod db-0 in StatefulSet db successful", "delete Pod db-0 in StatefulSet db"]

@@ -1,5 +1,5 @@
-//! Operators on frameworks that others wrote: each looks after a replicated database through a custom resource, and
-//! guards it with a webhook whose certificate it has made itself.
+//! Tests operators built on third-party frameworks. Each manages a replicated database through a custom resource, which
+//! it validates with a webhook that has a self-signed certificate.
 
 mod quorums;
 
@@ -8,7 +8,7 @@ use std::process::Command;
 use crate::clients::{client_binary, clients_dir, successful_stdout};
 use crate::harness::{Stead, StreamingCommand, command};
 
-/// The folder of this module.
+/// The directory of this module.
 const MODULE_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/operators");
 
 #[test]
@@ -16,7 +16,7 @@ fn kopf_operator_manages_replicated_redis() {
     let stead = Stead::start("operator-kopf", &["redis"]);
     let dir = tempfile::tempdir().expect("a folder");
     match client_binary("helm") {
-        // The definition and an object of it in one go.
+        // The chart installs the CRD and a custom resource together.
         Some(helm) => {
             let mut install = Command::new(helm);
             install.args(["install", "db", &format!("{MODULE_DIR}/chart")]);
@@ -41,7 +41,7 @@ fn kopf_operator_manages_replicated_redis() {
     let _operator = StreamingCommand::new("kopf run", operator);
     stead.wait("jsonpath={.status.replicas}=3", "cache/db");
     stead.shell("db-0", "redis-cli set colour red");
-    // A replica answers with what the primary has once it follows it.
+    // A replica returns the primary's value once replication has caught up.
     stead.shell("db-2", "until redis-cli get colour | grep red; do sleep 0.1; done");
 
     let error = stead.expect_failure("patch cache db --type=merge -p '{\"spec\": {\"replicas\": 2}}'");

@@ -1,4 +1,4 @@
-//! An operator on kube-rs, in the tests' own process: a `Quorum` becomes an etcd of so many members.
+//! A kube-rs operator, running in the test process, that turns a `Quorum` into an etcd cluster of the requested size.
 
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -25,7 +25,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::harness::{Stead, example};
 
-/// Who owns the fields.
+/// The field manager for server-side apply.
 const FIELD_MANAGER: &str = "quorum-operator";
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -66,14 +66,14 @@ fn quorum_crd() -> Value {
     })
 }
 
-/// What an etcd consists of.
+/// Returns the objects of the etcd example.
 fn manifest() -> Vec<DynamicObject> {
     let text = std::fs::read_to_string(example("etcd/etcd.yaml")).expect("an example");
     let documents = serde_yaml_ng::Deserializer::from_str(&text);
     documents.map(|document| DynamicObject::deserialize(document).expect("an object")).collect()
 }
 
-/// Brings one quorum to what it should be, as often as something about it changes.
+/// Reconciles one `Quorum`. Runs on every change to it or its StatefulSet.
 async fn reconcile(quorum: Arc<Quorum>, context: Arc<Context>) -> Result<Action, kube::Error> {
     let namespace = quorum.namespace().unwrap_or_default();
     let owner = quorum.controller_owner_ref(&context.quorums);
@@ -96,7 +96,7 @@ async fn reconcile(quorum: Arc<Quorum>, context: Arc<Context>) -> Result<Action,
     Ok(Action::await_change())
 }
 
-/// The operator, until somebody drops it.
+/// Runs the operator until the future is dropped.
 async fn run_operator(client: Client, quorums: ApiResource) {
     let all = Api::<Quorum>::all_with(client.clone(), &quorums);
     let sets: Api<StatefulSet> = Api::all(client.clone());
@@ -110,7 +110,7 @@ async fn run_operator(client: Client, quorums: ApiResource) {
     controller.run(reconcile, error_policy, context).for_each(|_| std::future::ready(())).await;
 }
 
-/// Judges quorums, behind a certificate that it has made itself; answers with that, and with its address.
+/// Starts a validating webhook for `Quorum` objects. Returns its self-signed certificate and its address.
 async fn start_webhook() -> (String, SocketAddr) {
     let key = rcgen::KeyPair::generate().expect("a key");
     let mut parameters = rcgen::CertificateParams::new(vec!["127.0.0.1".to_owned()]).expect("a name");

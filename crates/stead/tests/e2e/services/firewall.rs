@@ -1,5 +1,5 @@
-//! The kernel's side, without the program `nft`, which a machine may lack: what tables and links there are, and
-//! the removal of one table (include/uapi/linux/netfilter/nfnetlink.h).
+//! Inspects nftables tables and network interfaces, and deletes a table, without the `nft` binary, which may not be
+//! installed (include/uapi/linux/netfilter/nfnetlink.h).
 
 use std::net::Ipv4Addr;
 
@@ -37,7 +37,7 @@ fn message(kind: u16, flags: u16, family: u8, resource: u16, table: Option<&str>
     bytes
 }
 
-/// Sends this and answers with the kind of the first message that comes back, and its error.
+/// Sends `datagram` and returns the type and error code of the first reply.
 fn netlink_request(datagram: &[u8]) -> (u16, i32) {
     let fd =
         socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::NetlinkNetFilter)
@@ -62,7 +62,7 @@ pub(super) fn has_table(name: &str) -> bool {
     }
 }
 
-/// Removes a table with all that is in it.
+/// Deletes a table and its contents.
 pub(super) fn delete_table(name: &str) {
     let kind = NFNL_SUBSYS_NFTABLES << 8 | NFT_MSG_DELTABLE;
     let mut batch = message(NFNL_MSG_BATCH_BEGIN, 0, 0, NFNL_SUBSYS_NFTABLES, None);
@@ -83,7 +83,7 @@ pub(super) fn interface_of(address: Ipv4Addr) -> Option<String> {
     all.find(|interface| has_address(interface.address)).map(|interface| interface.interface_name)
 }
 
-/// The interfaces whose names begin so.
+/// Returns the interface names that start with `prefix`.
 pub(super) fn interfaces(prefix: &str) -> Vec<String> {
     let entries = std::fs::read_dir("/sys/class/net").expect("interfaces");
     let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());

@@ -1,4 +1,4 @@
-//! What the API offers for sets besides the sets themselves.
+//! Tests StatefulSet subresources, collection operations, availability and eviction.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
@@ -59,7 +59,7 @@ fn a_collection_is_listed_patched_and_deleted_by_its_label() {
     assert_eq!(listed(), [""; 0]);
 }
 
-/// The condition of somebody else, as the set has it now.
+/// Returns the message of a condition that another client has set.
 fn condition_message(set: &StatefulSet, kind: &str) -> Option<String> {
     status(set).conditions?.into_iter().find(|c| c.type_ == kind)?.message
 }

@@ -1,4 +1,4 @@
-//! Words for people: `rollout`, `wait`, `why`, `timeline`.
+//! Tests the `rollout`, `wait`, `why` and `timeline` commands.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use serde_json::json;

@@ -1,6 +1,6 @@
-//! What a StatefulSet does, with real containers: seen through watches, driven by kubectl where there is one and
-//! by typed clients otherwise. Nothing here waits by the clock: that something does *not* happen is read from the
-//! set's own status, which tells what it has looked at.
+//! Tests StatefulSets with real containers, observed through watches and driven by kubectl if installed, or else by
+//! typed clients. No test sleeps: to check that something does *not* happen, it reads from the status what the
+//! controller has observed.
 
 #![expect(clippy::needless_pass_by_value, reason = "json! literals read best as they are")]
 
@@ -26,14 +26,14 @@ fn plain_container() -> Value {
     json!({"name": "main", "image": "busybox", "command": ["sh", "-c", IDLE_SCRIPT]})
 }
 
-/// A container that is Ready as long as it has a file, which the test makes ([`mark_ready`]) and takes away
+/// Returns a container that is Ready only while a file exists, which the test creates ([`mark_ready`]) and removes
 /// ([`mark_unready`]).
 fn gated_container() -> Value {
     json!({"name": "main", "image": "busybox", "command": ["sh", "-c", IDLE_SCRIPT],
         "readinessProbe": {"exec": {"command": ["test", "-f", "/ok"]}, "periodSeconds": 1, "failureThreshold": 1}})
 }
 
-/// The same, but it makes the file itself when it begins.
+/// Like [`gated_container`], but the container creates the file itself at startup.
 fn probed_container() -> Value {
     let mut container = gated_container();
     container["command"][2] = format!("touch /ok; {IDLE_SCRIPT}").into();
@@ -48,7 +48,7 @@ fn mark_unready(fixture: &TestNamespace, pod: &str) {
     fixture.run(&format!("exec {pod} -- rm /ok"));
 }
 
-/// A set of so many replicas of a container.
+/// Returns a StatefulSet that runs `replicas` replicas of `container`.
 fn stateful_set(name: &str, replicas: u32, container: Value) -> Value {
     json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": name},
         "spec": {"serviceName": name, "replicas": replicas, "selector": {"matchLabels": {"app": name}},
@@ -56,7 +56,7 @@ fn stateful_set(name: &str, replicas: u32, container: Value) -> Value {
                 "spec": {"terminationGracePeriodSeconds": 1, "containers": [container]}}}})
 }
 
-/// The same with a claim for each replica, mounted at `/data`.
+/// Adds a volume claim template, mounted at `/data`.
 fn with_claims(mut set: Value) -> Value {
     set["spec"]["volumeClaimTemplates"] = json!([{"metadata": {"name": "data"},
         "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}}]);
@@ -65,7 +65,7 @@ fn with_claims(mut set: Value) -> Value {
     set
 }
 
-/// With more of the set's spec.
+/// Sets the fields of `extra_spec` in the StatefulSet's spec.
 fn with_spec(mut set: Value, extra_spec: Value) -> Value {
     let Value::Object(fields) = extra_spec else { panic!("fields of the spec") };
     for (field, value) in fields {
@@ -74,12 +74,12 @@ fn with_spec(mut set: Value, extra_spec: Value) -> Value {
     set
 }
 
-/// A patch of the set's spec.
+/// Returns a patch of the StatefulSet's spec.
 fn spec_patch(fields: Value) -> Value {
     json!({"spec": fields})
 }
 
-/// A patch that makes another revision.
+/// Returns a patch that creates a new revision.
 fn version_patch(version: &str) -> Value {
     spec_patch(json!({"template": {"metadata": {"annotations": {"version": version}}}}))
 }
@@ -114,12 +114,12 @@ fn status(set: &StatefulSet) -> StatefulSetStatus {
     set.status.clone().unwrap_or_default()
 }
 
-/// Whether the set's controller has looked at its spec as it is now.
+/// Returns whether the controller has observed the current generation.
 fn is_observed(set: &StatefulSet) -> bool {
     status(set).observed_generation == set.metadata.generation
 }
 
-/// Whether all that the set wants is there, updated and available.
+/// Returns whether all desired replicas exist and are updated and available.
 fn is_complete(set: &StatefulSet) -> bool {
     let desired = set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1);
     let status = status(set);
@@ -130,12 +130,12 @@ fn is_complete(set: &StatefulSet) -> bool {
         && status.current_revision == status.update_revision
 }
 
-/// Waits until the set is complete.
+/// Waits until the StatefulSet's rollout is complete.
 fn wait_complete(fixture: &TestNamespace, name: &str) -> StatefulSet {
     fixture.watch_object_until(name, "the set is complete", is_complete)
 }
 
-/// Waits until the set has looked at its spec as it is now.
+/// Waits until the controller has observed the current generation.
 fn wait_observed(fixture: &TestNamespace, name: &str) -> StatefulSet {
     fixture.watch_object_until(name, "the set has seen its spec", is_observed)
 }
@@ -150,25 +150,25 @@ fn wait_running(fixture: &TestNamespace, pod: &str) -> Pod {
     fixture.watch_object_until(pod, "the pod runs", is_running)
 }
 
-/// Waits until exactly these pods are there, and all Ready.
+/// Waits until exactly these pods exist and all are Ready.
 fn wait_exactly_ready(fixture: &TestNamespace, pods: &[&str]) -> Objects<Pod> {
     fixture.watch_until(&format!("{pods:?} are there and Ready"), |all: &Objects<Pod>| {
         names(all) == pods && all.values().all(is_ready)
     })
 }
 
-/// The pods that are there now.
+/// Returns the current pods.
 fn pods(fixture: &TestNamespace) -> Objects<Pod> {
     fixture.watch_until("a look at the pods", |_| true)
 }
 
-/// A condition of the set: its status and reason.
+/// Returns the status and reason of a StatefulSet condition.
 fn condition_status(set: &StatefulSet, kind: &str) -> Option<(String, String)> {
     let entry = status(set).conditions?.into_iter().find(|c| c.type_ == kind)?;
     Some((entry.status, entry.reason.unwrap_or_default()))
 }
 
-/// Whether a condition of the set holds for this reason.
+/// Returns whether a StatefulSet condition is `True` with the given reason.
 fn has_true_condition(set: &StatefulSet, kind: &str, reason: &str) -> bool {
     condition_status(set, kind) == Some(("True".to_owned(), reason.to_owned()))
 }

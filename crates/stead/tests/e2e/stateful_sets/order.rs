@@ -1,4 +1,4 @@
-//! Up and down, one after another or all at once.
+//! Tests scaling under the OrderedReady and Parallel policies.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
@@ -15,7 +15,7 @@ fn scale_up_resumes_when_predecessor_recovers() {
     wait_running(&fixture, "db-0");
     mark_ready(&fixture, "db-0");
     wait_running(&fixture, "db-1");
-    // The first breaks while the second comes up.
+    // The first pod becomes unready while the second is starting.
     mark_unready(&fixture, "db-0");
     fixture.watch_object_until("db-0", "it is not Ready", |pod: &Pod| !is_ready(pod));
     mark_ready(&fixture, "db-1");
@@ -118,7 +118,7 @@ fn failed_create_does_not_block_other_parallel_replicas() {
     let fixture = TestNamespace::new("order-foreign");
     fixture.create::<Pod>(json!({"metadata": {"name": "db-1"},
         "spec": {"terminationGracePeriodSeconds": 1, "containers": [plain_container()]}}));
-    // The one that is missing counts against the update's budget.
+    // The missing replica counts against `maxUnavailable`.
     let strategy = json!({"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": 2}});
     let extra_spec = json!({"podManagementPolicy": "Parallel", "updateStrategy": strategy});
     fixture.create::<StatefulSet>(with_spec(stateful_set("db", 3, plain_container()), extra_spec));

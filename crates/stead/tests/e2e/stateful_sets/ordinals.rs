@@ -1,4 +1,4 @@
-//! Which ordinals a set has, and how long its name may be.
+//! Tests start ordinals, reserved ordinals and long StatefulSet names.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use serde_json::json;

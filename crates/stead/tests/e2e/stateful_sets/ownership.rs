@@ -1,4 +1,4 @@
-//! Whose pods they are.
+//! Tests pod identity, adoption and release.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
@@ -67,7 +67,7 @@ fn non_matching_pod_is_released_and_readopted() {
     let before = fixture.get::<Pod>("db-1");
     fixture.run("label pod db-1 app=other --overwrite");
     fixture.watch_object_until("db-1", "it is let go", |pod: &Pod| owner(pod).is_none());
-    // It holds the name: the set cannot make another, and says so.
+    // The released pod still has the name, so the controller cannot create a replacement and reports that.
     fixture.watch_object_until("db", "one is missing", |set: &StatefulSet| status(set).replicas == 1);
     assert!(fixture.stead("why sts/db").contains("db-1"));
     fixture.run("label pod db-1 app=db --overwrite");

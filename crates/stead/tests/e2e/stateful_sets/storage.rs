@@ -1,4 +1,4 @@
-//! Claims: who keeps them, and who takes them along.
+//! Tests PVC ownership and retention policies.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ConfigMap, Event, Node, PersistentVolumeClaim as Claim, Pod};
@@ -27,7 +27,7 @@ fn scale_down_follows_pvc_retention_policy() {
     wait_complete(&fixture, "db");
     fixture.run("scale sts db --replicas=1");
     wait_for_pvcs(&fixture, &["data-db-0"]);
-    // A new claim, and a new disk, for the one that comes back.
+    // The recreated replica gets a new PVC and a new volume.
     fixture.run("scale sts db --replicas=2");
     wait_complete(&fixture, "db");
     wait_for_pvcs(&fixture, &["data-db-0", "data-db-1"]);

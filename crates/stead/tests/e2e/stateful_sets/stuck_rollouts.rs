@@ -1,4 +1,4 @@
-//! A rollout that goes wrong, and what becomes of it when a better one is applied.
+//! Tests that a stuck rollout recovers when a working template is applied.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
@@ -14,7 +14,7 @@ fn template(number: &str, container: &Value) -> Value {
     patch
 }
 
-/// Rolls out a container that cannot run, which the set must tell for one of these reasons; then a good one.
+/// Rolls out a broken container, expects the StatefulSet to report one of `reasons`, then rolls out a working one.
 fn assert_rollout_recovers(namespace: &str, policy: &str, bad: &Value, reasons: &[&str]) {
     let fixture = TestNamespace::new(namespace);
     fixture.create::<StatefulSet>(with_spec(
@@ -39,14 +39,14 @@ fn assert_rollout_recovers(namespace: &str, policy: &str, bad: &Value, reasons: 
 #[test]
 fn missing_image_is_reported_and_fixed_by_new_template() {
     let mut bad = plain_container();
-    // Nobody listens there.
+    // No registry listens on this port.
     bad["image"] = "127.0.0.1:1/nothing:1".into();
     assert_rollout_recovers("heal-image", "OrderedReady", &bad, &["ErrImagePull", "ImagePullBackOff"]);
 }
 
 #[test]
 fn crash_loop_is_reported_and_fixed_by_new_template() {
-    // Without a probe it would be Ready for a moment, and the next would go.
+    // Without a probe the pod would be Ready briefly, and the rollout would delete the next one.
     let mut bad = gated_container();
     bad["command"] = json!(["sh", "-c", "echo no such luck; exit 3"]);
     assert_rollout_recovers("heal-crash", "Parallel", &bad, &["CrashLoopBackOff"]);

@@ -1,4 +1,4 @@
-//! From one revision to another.
+//! Tests StatefulSet update strategies.
 
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
 use k8s_openapi::api::core::v1::Pod;
@@ -7,7 +7,7 @@ use serde_json::json;
 use super::*;
 use crate::harness::TestNamespace;
 
-/// What a timeline says of pods that are replaced one after another.
+/// Returns the expected timeline for replacing `pods` one at a time.
 fn replacement_timeline(pods: &[&str]) -> Vec<String> {
     let steps = |pod: &&str| {
         [format!("{pod} terminating"), format!("-{pod}"), format!("+{pod}"), format!("{pod} ready")]
@@ -66,7 +66,7 @@ fn partition_allows_canary_and_phased_rollout() {
         status(set).updated_replicas == Some(1) && status(set).ready_replicas == Some(3)
     });
     assert_ne!(status(&canary).current_revision, status(&canary).update_revision);
-    // Each comes back as what it was.
+    // Each deleted pod is recreated at its previous revision.
     let before = pods(&fixture);
     fixture.run("delete pod db-0 db-2");
     fixture.watch_until("both are others", |all: &Objects<Pod>| {
@@ -111,7 +111,7 @@ fn max_unavailable_is_respected_under_both_policies() {
         let extra_spec = json!({"podManagementPolicy": policy, "updateStrategy": strategy});
         fixture.create::<StatefulSet>(with_spec(stateful_set(name, 4, probed_container()), extra_spec));
         wait_complete(&fixture, name);
-        // The next version is not Ready by itself.
+        // Pods of the next version stay unready until the test marks them ready.
         let mut next = version_patch("2");
         next["spec"]["template"]["spec"] = json!({"containers": [gated_container()]});
         fixture.patch::<StatefulSet>(name, &next);

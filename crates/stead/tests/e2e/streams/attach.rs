@@ -1,11 +1,11 @@
-//! Joining a container's own process.
+//! Tests attaching to a container's main process.
 
 use kube::api::{Api, AttachParams, TerminalSize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
 
-/// Says what it reads, twice.
+/// A script that echoes two lines of input.
 const ECHO_SCRIPT: &str = "read one; echo got $one; read two; echo bye $two; exit 3";
 
 #[test]
@@ -26,7 +26,7 @@ fn attach_connects_stdin_and_stdout() {
                 .and_then(|state| state.terminated)
                 .is_some_and(|container_state| container_state.exit_code == 3)
         });
-        // What was heard was logged too.
+        // Output sent to the attached client is also logged.
         assert_eq!(fixture.stead(&format!("logs {name}")), "got hello\nbye world\n");
     }
 }
@@ -84,13 +84,13 @@ fn attach_forwards_terminal_size() {
         stdin.write_all(b"hello\n").await.expect("written");
         read_until_contains(&mut stdout, &mut received, "said hello").await;
         futures::SinkExt::send(&mut sizes, TerminalSize { width: 100, height: 30 }).await.expect("sent");
-        // A shell runs its trap when the line is there.
+        // The shell runs its trap only after `read` returns.
         stdin.write_all(b"again\n").await.expect("written");
         read_until_contains(&mut stdout, &mut received, "30 100").await;
     });
 }
 
-/// Reads until the words have come.
+/// Reads until the output contains `expected`.
 async fn read_until_contains(
     stdout: &mut (impl AsyncReadExt + Unpin),
     received: &mut String,

@@ -1,4 +1,4 @@
-//! Commands in containers, and files copied by them.
+//! Tests `exec` and `cp`.
 
 use super::*;
 
@@ -21,7 +21,7 @@ fn exec_forwards_exit_code_and_output() {
 fn exec_round_trips_binary_data() {
     let fixture = TestNamespace::new("streams-bytes");
     start(&fixture, pod("p", IDLE_SCRIPT, json!({})));
-    // More than all buffers on the way hold: who sends has to take what comes back.
+    // More than all intermediate buffers hold, so the client must read while it writes.
     let sent = pseudo_random_bytes(32 << 20);
     for client in StreamClient::all() {
         let result = client.run_with_stdin(&fixture, "exec -i p -- cat", &sent);

@@ -1,8 +1,8 @@
-//! Logs, cut and marked as they were asked for.
+//! Tests the filtering and formatting options of `logs`.
 
 use super::*;
 
-/// The moments of the lines are in different seconds: kubectl asks for no smaller part of one.
+/// Logs each line in a different second, because kubectl sends times with one-second precision.
 const LOG_SCRIPT: &str = "echo one; sleep 1; echo two; sleep 1; echo three >&2";
 
 fn stdout_of(client: StreamClient, fixture: &TestNamespace, line: &str) -> String {
@@ -44,7 +44,7 @@ fn logs_honor_tail_limit_since_and_timestamps() {
             "{client:?}"
         );
     }
-    // What no command line asks for.
+    // The `stream` parameter has no CLI flag.
     let log = format!("/api/v1/namespaces/{}/pods/p/log?container=main", fixture.namespace());
     for (stream, expected) in [("Stdout", "one\ntwo\n"), ("Stderr", "three\n"), ("All", "one\ntwo\nthree\n")]
     {

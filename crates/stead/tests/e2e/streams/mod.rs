@@ -1,5 +1,5 @@
-//! What runs over connections of its own: commands, attached containers, forwarded ports, files copied, proxied
-//! requests, ephemeral containers; in the words of stead, of kubectl over WebSockets and over SPDY, and of kube-rs.
+//! Tests exec, attach, port-forward, cp, proxy and ephemeral containers, using stead's CLI, kubectl (over WebSockets
+//! and SPDY) and kube-rs.
 
 #![expect(clippy::needless_pass_by_value, reason = "json! literals read best as they are")]
 
@@ -17,16 +17,16 @@ use serde_json::{Value, json};
 
 use crate::harness::{Client, StreamingCommand, TestNamespace, command, is_ready};
 
-/// A client and how it speaks.
+/// A client and its streaming protocol.
 #[derive(Clone, Copy, Debug)]
 struct StreamClient {
     client: Client,
-    /// What kubectl falls back to, and older ones know alone.
+    /// Whether to use SPDY, which is kubectl's fallback and the only protocol of older versions.
     spdy: bool,
 }
 
 impl StreamClient {
-    /// Those that this machine has.
+    /// Returns every combination available on this host.
     fn all() -> Vec<Self> {
         let variants = |client| match client {
             Client::Stead => vec![Self { client, spdy: false }],
@@ -43,7 +43,7 @@ impl StreamClient {
         command
     }
 
-    /// Runs a command line with something to read, and answers with all that came of it.
+    /// Runs a command line with `input` on stdin and returns its output.
     fn run_with_stdin(self, fixture: &TestNamespace, line: &str, input: &[u8]) -> Output {
         command::run_with_stdin(&mut self.command(fixture, line), input)
     }
@@ -53,7 +53,7 @@ impl StreamClient {
     }
 }
 
-/// A pod of one container, with more of its spec.
+/// Returns a single-container pod, with `extra_fields` merged into the container.
 fn pod(name: &str, script: &str, extra_fields: Value) -> Value {
     let mut container = json!({"name": "main", "image": "busybox", "imagePullPolicy": "Never",
         "command": ["sh", "-c", script]});
@@ -65,7 +65,7 @@ fn pod(name: &str, script: &str, extra_fields: Value) -> Value {
         "spec": {"terminationGracePeriodSeconds": 0, "restartPolicy": "Never", "containers": [container]}})
 }
 
-/// A script that does nothing until it is ended.
+/// A script that sleeps until it is killed.
 const IDLE_SCRIPT: &str = "while :; do sleep 1000; done";
 
 fn start(fixture: &TestNamespace, pod: Value) {
@@ -74,7 +74,7 @@ fn start(fixture: &TestNamespace, pod: Value) {
     fixture.watch_object_until(&name, "it is ready", is_ready);
 }
 
-/// Bytes of every value, in no order that a mistake would keep.
+/// Returns pseudo-random bytes, so that corruption or reordering is detected.
 fn pseudo_random_bytes(size: usize) -> Vec<u8> {
     let mut state = 1_u32;
     let mut next = || {

@@ -1,4 +1,4 @@
-//! Ports of this machine that lead into a pod.
+//! Tests forwarding local ports to a pod.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::*;
 use crate::harness::command;
 
-/// Serves a file to its own loopback alone.
+/// Serves a file on the pod's loopback address only.
 const SERVER_SCRIPT: &str =
     "mkdir /www; head -c 1000000 /dev/urandom > /www/file; exec httpd -f -p 127.0.0.1:8080 -h /www";
 

@@ -1,10 +1,10 @@
-//! The API as a way to what pods and services serve.
+//! Tests the proxy subresource of pods and Services.
 
 use k8s_openapi::api::core::v1::Service;
 
 use super::*;
 
-/// Serves a page, and over TLS what the API itself serves: busybox has no TLS of its own.
+/// Serves a page over HTTP, and relays its TLS port to the API server because busybox cannot serve TLS.
 const SERVER_SCRIPT: &str = "mkdir -p /www/dir; echo hello > /www/index.html; \
     nc -ll -p 8443 -e nc kubernetes.default 443 & exec httpd -f -p 8080 -h /www";
 
@@ -31,7 +31,7 @@ fn api_proxy_reaches_pods_and_services() {
         assert_eq!(body, "hello\n", "{target}");
     }
     assert_eq!(get("pods/https:web:8443/proxy/healthz").expect("an answer"), "ok");
-    // Behind the API's own service there is no pod.
+    // No pod backs the `kubernetes` Service.
     let api_service_request =
         http::Request::get("/api/v1/namespaces/default/services/https:kubernetes:https/proxy/healthz");
     let failure = fixture

@@ -1,7 +1,8 @@
-//! Three servers, and a machine that only runs pods, get a newer stead, one after the other. Pods run on, clients who
-//! write never see an error, and in every mixture logs, commands and rollouts work, whichever release leads.
+//! Tests a rolling upgrade of three servers and one worker. Pods keep running, writing clients see no errors, and logs,
+//! exec and rollouts work in every mix of versions, whichever release is the leader.
 //!
-//! `cargo xtask upgrade` runs this with an older release; otherwise all have the same, and the procedure is tried.
+//! `cargo xtask upgrade` runs this with an older release. Otherwise all nodes use the same binary, which tests only the
+//! procedure.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -22,9 +23,9 @@ use serde_json::{Value, json};
 
 use crate::harness::{Hosts, IDLE_SCRIPT, Stead, client_of, command, root, within};
 
-/// Names the program that all machines begin with.
+/// The environment variable that names the binary all nodes start with.
 const OLD_BINARY_ENV: &str = "STEAD_TEST_OLDER";
-/// A replica on each machine.
+/// A StatefulSet with one replica per node.
 const SET: &str = r#"
 apiVersion: apps/v1
 kind: StatefulSet
@@ -47,15 +48,16 @@ spec:
       - {name: db, image: busybox, command: [sh, -c, "echo begun on $HOSTNAME; REST"]}
 "#;
 const PODS: [&str; 4] = ["db-0", "db-1", "db-2", "db-3"];
-/// An etcd that starts only when nobody holds its file locked, and leaves a mark then. It is the first on the PATH.
+/// An etcd wrapper, placed first on the PATH. It waits until its own file is unlocked, then creates a marker file and
+/// starts etcd.
 const SLOW_ETCD: &str = "#!/bin/sh\nflock \"$0\" true\n: > \"$0.begun\"\nPATH=${PATH#*:} exec etcd \"$@\"\n";
-/// How long a write may wait until another server leads, on a machine with much to do.
+/// The longest that a write may wait for a new leader on a busy host.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Writes all the time, through one server after the other. Each write has a connection of its own, as commands have.
+/// Writes continuously, round-robin across the servers. Each write uses a new connection, as CLI commands do.
 struct Writer {
     stop: Arc<AtomicBool>,
-    /// Some servers have an older release: those may cut connections when another one begins to lead.
+    /// Set while some servers run an older release, which may drop connections on a leader change.
     allow_disconnects: Arc<AtomicBool>,
     thread: JoinHandle<(usize, Duration)>,
 }
@@ -75,7 +77,7 @@ impl Writer {
         Self { stop, allow_disconnects, thread }
     }
 
-    /// How many writes there were, and how long the slowest one took.
+    /// Stops the writer. Returns the number of writes and the highest latency.
     fn finish(self) -> (usize, Duration) {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().expect("no write failed")
@@ -102,7 +104,7 @@ async fn write(
                 Err(kube::Error::Api(status)) if was_disconnected && status.reason == "AlreadyExists" => {
                     break;
                 }
-                // Nobody is there whose program is just being replaced: the next one is asked.
+                // This server is down while its binary is replaced, so try the next one.
                 Err(error) if is_connection_refused(&error) => {}
                 Err(error @ kube::Error::Service(_)) if allow_disconnects.load(Ordering::Relaxed) => {
                     println!("{name} is tried again: {error}");
@@ -128,22 +130,22 @@ fn is_connection_refused(error: &kube::Error) -> bool {
     false
 }
 
-/// Waits until all of three servers have a vote in etcd: those who have just come get it when they have caught up. The
-/// first one leads, and its log tells, also that of an older release.
+/// Waits until all three servers are etcd voters; new members are promoted once they catch up. Reads the log of
+/// `first`, the leader, which also works with an older release.
 fn wait_for_three_voters(first: &Stead) {
     let log = first.dir().with_extension("log");
     let votes = || std::fs::read_to_string(&log).expect("a log").matches("Promote(").count();
     within(2 * FAILOVER_TIMEOUT, "three servers have three votes", || votes() >= 2);
 }
 
-/// The container of each replica.
+/// Returns the container ID of each replica.
 fn containers(server: &Stead) -> BTreeMap<&'static str, String> {
     let container =
         |pod| (pod, server.field(&format!("pod/{pod}"), ".status.containerStatuses[0].containerID"));
     PODS.map(container).into()
 }
 
-/// What leads, as the servers say it.
+/// Returns the name of the node annotated as leader.
 fn leader(server: &Stead) -> String {
     let nodes: Value = serde_json::from_str(&server.run("get nodes -o json")).expect("JSON");
     let is_leader = |node: &&Value| !node["metadata"]["annotations"]["stead.dev/leader"].is_null();
@@ -151,7 +153,7 @@ fn leader(server: &Stead) -> String {
     leader["metadata"]["name"].as_str().expect("a name").to_owned()
 }
 
-/// Asks for what the machines do for each other. What ran before some of them were upgraded is to be `running` still.
+/// Checks logs, exec and rollouts across nodes, and that the containers in `running` survived the upgrade.
 fn assert_cluster_works(server: &Stead, stage: &str, running: &mut BTreeMap<&'static str, String>) {
     println!("{stage}: {} leads", leader(server));
     assert_eq!(containers(server), *running, "{stage}: pods run on");
@@ -162,7 +164,7 @@ fn assert_cluster_works(server: &Stead, stage: &str, running: &mut BTreeMap<&'st
             assert_eq!(server.shell(pod, "echo $HOSTNAME"), format!("{pod}\n"), "{stage}");
         }
     };
-    // Those that another release has started, and those that this one has.
+    // Check containers started by the other release, then containers started by this one.
     check_logs_and_exec();
     server.run("rollout restart sts/db");
     server.run("rollout status sts/db --timeout=180s");
@@ -170,7 +172,7 @@ fn assert_cluster_works(server: &Stead, stage: &str, running: &mut BTreeMap<&'st
     *running = containers(server);
 }
 
-/// Upgrades, and the way back, while somebody writes.
+/// Upgrades and downgrades nodes while a client writes.
 struct UpgradeScenario {
     hosts: Hosts,
     writer: Writer,
@@ -179,7 +181,7 @@ struct UpgradeScenario {
 }
 
 impl UpgradeScenario {
-    /// Replaces a machine's program, as docs/upgrades.md says it.
+    /// Replaces a node's binary as described in docs/upgrades.md.
     fn replace(&self, node: usize, stead: &mut Stead, binary: &Path) {
         let is_older = |server| self.hosts[server].binary() == self.older;
         let may_disconnect = self.older != self.newer && (0..3).any(is_older);
@@ -189,7 +191,8 @@ impl UpgradeScenario {
         stead.up();
     }
 
-    /// The same where etcd is slow to start. The others answer before that, and one of them would be stopped next.
+    /// Like `replace`, but etcd starts slowly. The server must not report ready just because the other members respond,
+    /// since one of them would be stopped next.
     fn replace_with_slow_etcd(&self, node: usize, stead: &mut Stead) {
         let dir = tempfile::tempdir_in(root()).expect("a folder");
         let (etcd, path) = (dir.path().join("etcd"), std::env::var("PATH").expect("a PATH"));
@@ -253,7 +256,7 @@ fn machines_are_upgraded_one_after_the_other_while_pods_run_and_writes_go_on() {
         nodes.into_iter().for_each(|(node, stead)| scenario.replace(node, stead, older));
         assert_cluster_works(&b, "all are as they were", &mut running);
     }
-    // An older one leaves an etcd behind that ends too late.
+    // Tear down with the new binary: an older one leaves behind an etcd that exits too late.
     (0..4).for_each(|node| scenario.hosts[node].install(newer));
     let (count, slowest) = scenario.writer.finish();
     println!("{count} writes; the slowest took {slowest:?}");

@@ -8,7 +8,7 @@ use crate::harness::{TestNamespace, is_ready};
 #[test]
 fn pod_uses_ephemeral_pvc_image_volume_and_env_file() {
     let fixture = TestNamespace::new("volumes-own");
-    // Its first run leaves a mark, and ends with the one code after which there is another.
+    // The first run creates a marker file and exits with the only code that triggers a restart.
     let script = "test -e /data/mark || { touch /data/mark; exit 42; }; \
                   echo $GREETING from $(hostname); test -e /tools/sh && ! touch /tools/x && exec sleep infinity";
     let claim = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}});

@@ -1,4 +1,4 @@
-//! A set whose claims grow.
+//! Tests expansion of a StatefulSet's PVCs.
 
 use crate::harness::Stead;
 
@@ -24,13 +24,13 @@ fn stateful_set_pvcs_expand_online_highest_ordinal_first() {
          accessModes: [ReadWriteOnce], resources: {requests: {storage: 300Mi}}}}]}}\n",
     );
     stead.wait("condition=Available", "sts/db");
-    // Who manages the pods may change under them.
+    // Expansion must also work after stead has restarted under running pods.
     stead.kill();
     stead.up();
     let df_output = |pod: &str| stead.shell(pod, "df -k /data | tail -1");
     let before = df_output("db-0");
     let expansion_events = stead.events("sts/db", "GrowingClaim");
-    // Less is for claims to come: those that are there have nothing to say to it.
+    // A smaller size applies only to future PVCs; existing ones are unaffected.
     stead.run(&resize_command("8Mi"));
     stead.run(&resize_command("400Mi"));
     for ordinal in [2, 1, 0] {
@@ -46,7 +46,7 @@ fn stateful_set_pvcs_expand_online_highest_ordinal_first() {
     }
     stead.run("volume resize data-db-0 410Mi");
     stead.wait("jsonpath={.status.capacity.storage}=410Mi", "pvc/data-db-0");
-    // A pod that comes later has what the others have.
+    // A replica added later gets the expanded size.
     stead.run("scale sts db --replicas=4");
     stead.wait("jsonpath={.status.capacity.storage}=400Mi", "pvc/data-db-3");
 }

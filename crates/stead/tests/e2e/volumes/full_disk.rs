@@ -1,4 +1,4 @@
-//! Volumes on a disk without room: what it cannot do is told, and done once it can.
+//! Tests volumes on a full disk: failed operations are reported, and complete once space is free.
 
 use super::{consumer_pod_yaml, pvc_yaml, wait_for_bound_volume};
 use crate::harness::{Disk, Stead};
@@ -39,7 +39,7 @@ fn expansion_and_snapshot_resume_once_space_is_freed() {
     assert_eq!(stead.field("pod one", ".status.containerStatuses[0].restartCount"), "0");
 }
 
-/// Creates notes of this size until one is refused; answers how many there are.
+/// Creates ConfigMaps of `size` bytes until one is rejected. Returns the number created.
 fn write_until_rejected(stead: &Stead, size: usize) -> usize {
     let try_create = |number: usize| {
         let text = "x".repeat(size);
@@ -61,7 +61,7 @@ fn operations_that_free_space_work_on_full_disk() {
     for size in [900_000, 9_000, 90] {
         write_until_rejected(&stead, size);
     }
-    // It begins again, and does what makes room, as long as nobody makes any.
+    // With the disk still full, stead restarts and performs the operations that free space.
     stead.stop();
     stead.up();
     stead.run("label pod one going=soon");
@@ -71,7 +71,7 @@ fn operations_that_free_space_work_on_full_disk() {
     assert_eq!(write_until_rejected(&stead, 90), 0);
     let removed = stead.run("image prune --all");
     assert!(removed.contains("removed docker.io/library/myapp:latest"), "{removed}");
-    // And then it goes itself, which the end of this test looks after.
+    // Removing stead itself must also work on a full disk; the test's teardown checks that.
     disk.fill(0);
 }
 
@@ -88,7 +88,7 @@ fn volume_undeleted_on_full_disk_is_adopted_once_space_is_freed() {
     stead.wait("delete", &format!("pv/{volume}"));
 
     let filler_file = disk.fill(0);
-    // Until the store has no room of its own left, either: for much, and then for little.
+    // Exhaust the store's own free space too, with large objects and then small ones.
     for size in [900_000, 9_000, 90] {
         write_until_rejected(&stead, size);
     }

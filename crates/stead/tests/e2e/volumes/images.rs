@@ -1,4 +1,4 @@
-//! Volumes with a file system of their own, and those that are block devices.
+//! Tests image-backed volumes, with a file system or as raw block devices.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::{consumer_pod_yaml, volume_path, wait_for_bound_volume};
 use crate::harness::{Stead, until};
 
-/// A class of images.
+/// Returns the manifest of a StorageClass for image-backed volumes.
 fn image_class(name: &str, fs_type: &str) -> String {
     format!(
         "{{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {{name: {name}}}, \
@@ -23,7 +23,7 @@ fn pvc_yaml(name: &str, class: &str, size: &str, extra_fields: &str) -> String {
     )
 }
 
-/// The backing files of the machine's loop devices below a folder.
+/// Returns the loop device backing files under `dir`.
 fn loops_below(dir: &Path) -> Vec<String> {
     let all = std::fs::read_dir("/sys/block").expect("the machine's disks");
     let files =
@@ -31,13 +31,13 @@ fn loops_below(dir: &Path) -> Vec<String> {
     files.filter(|file| file.contains(dir.to_str().expect("a path"))).collect()
 }
 
-/// Waits until no loop device has a file below a folder: who looks through all of them, as another stead does, keeps
-/// each for a moment.
+/// Waits until no loop device has a backing file under `dir`. Another stead that scans all devices briefly holds each
+/// one open.
 fn wait_for_loop_devices_detached(dir: &Path) {
     until("all loop devices are given back", || loops_below(dir).is_empty());
 }
 
-/// Kilobytes of the file system at `/data` of a pod.
+/// Returns the size in KiB of the file system at `/data` in a pod.
 fn capacity_kib(stead: &Stead, pod: &str) -> u64 {
     let output = stead.shell(pod, "df -k /data");
     // Filesystem, blocks, used, available, percent, mount: from the end, as the first may take a line of its own.
@@ -76,7 +76,7 @@ fn image_volume_has_pvc_size_and_survives_restart_and_undelete() {
     assert!(metric("used_bytes") > all << 9 && metric("inodes_used") > 0);
     stead.shell("one", "rm /data/rows; echo 1 > /data/row; mount | grep /data | grep -q noatime");
 
-    // What the pod runs on is the same after stead was killed.
+    // The pod's volume is intact after stead is killed.
     stead.kill();
     stead.up();
     assert_eq!(stead.shell("one", "cat /data/row"), "1\n");
@@ -84,7 +84,7 @@ fn image_volume_has_pvc_size_and_survives_restart_and_undelete() {
         stead.expect_failure("patch pvc data --type merge -p '{\"spec\": {\"resources\": {\"requests\": {\"storage\": \"8Mi\"}}}}'");
     assert!(error.contains("field can not be less than status.capacity"), "{error}");
 
-    // A machine that was off finds it again; then nothing of it is mounted any more.
+    // Shutdown unmounts the volume, and the next start mounts it again.
     stead.down();
     wait_for_loop_devices_detached(stead.dir());
     stead.up();
@@ -97,7 +97,7 @@ fn image_volume_has_pvc_size_and_survives_restart_and_undelete() {
     stead.run("delete pod one");
     stead.run("delete pvc data");
     stead.wait("delete", &format!("pv/{volume}"));
-    // In the trash it is a file.
+    // An image in the trash has no loop device.
     wait_for_loop_devices_detached(stead.dir());
     stead.run(&format!("volume undelete {volume}"));
     assert_eq!(wait_for_bound_volume(&stead, "data"), volume);
@@ -153,7 +153,7 @@ fn provisioning_failure_appears_in_events_and_why() {
                  \"directory\", \"image\"";
     assert_eq!(stead.event("pvc/odd", "ProvisioningFailed"), expected);
     assert!(stead.run("why pvc/odd").contains(expected));
-    // The machine has its say, too.
+    // Errors from the node are reported too.
     stead.apply(&(image_class("xfs", "xfs") + &pvc_yaml("tiny", "xfs", "8Mi", "")));
     let output = stead.event("pvc/tiny", "ProvisioningFailed");
     assert!(output.contains("mkfs.xfs"), "{output}");

@@ -2,10 +2,10 @@
 
 use crate::harness::Stead;
 
-/// As people write it.
+/// A typical PostgreSQL manifest.
 const MANIFEST: &str = include_str!("../../../../../examples/postgres/postgres.yaml");
 
-/// SQL on the server itself, once it takes connections.
+/// Runs `query` inside the server's pod once it accepts connections.
 fn sql(stead: &Stead, query: &str) -> String {
     let script = format!(
         "until pg_isready -q -h 127.0.0.1; do sleep 0.1; done; \
@@ -42,7 +42,7 @@ fn postgresql_gets_enospc_and_recovers_after_expansion() {
     assert_eq!(pad(50_000), "");
     sql(&stead, "drop table pad");
     sql(&stead, "insert into t values (2)");
-    // Another server on the same volume has what was acknowledged.
+    // A new pod on the same volume has all acknowledged writes.
     stead.run("delete pod postgres-0");
     stead.wait("condition=Available", "sts/postgres");
     assert_eq!(sql(&stead, "select count(*) from t"), "2");

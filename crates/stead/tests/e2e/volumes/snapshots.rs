@@ -1,16 +1,16 @@
-//! Snapshots of volumes, and volumes that are made from them.
+//! Tests volume snapshots and restoring from them.
 
 use super::{consumer_pod_yaml, pvc_yaml, volume_path, wait_for_bound_volume};
 use crate::harness::{Client, Stead, until};
 
-/// As people write it.
+/// A typical PostgreSQL manifest.
 const MANIFEST: &str = include_str!("../../../../../examples/postgres/postgres.yaml");
-/// What pgbench keeps equal in every transaction.
+/// Checks the sums that every pgbench transaction keeps equal.
 const BALANCE_CHECK_QUERY: &str = "select count(*), (select sum(delta) from pgbench_history) = (select sum(abalance) from \
                     pgbench_accounts), (select sum(bbalance) from pgbench_branches) = (select sum(tbalance) from \
                     pgbench_tellers) from pgbench_history";
 
-/// SQL on the server of a pod, once it takes connections.
+/// Runs `query` inside `pod` once its server accepts connections.
 fn sql(stead: &Stead, pod: &str, query: &str) -> String {
     let script = format!(
         "until pg_isready -q -h 127.0.0.1; do sleep 0.1; done; \
@@ -37,10 +37,10 @@ fn snapshot_of_busy_postgresql_contains_all_prior_commits() {
     until("there are transactions", || count("postgres-0") >= 100);
     let acknowledged = count("postgres-0");
     stead.run("volume snapshot data-postgres-0 --name first");
-    // The server goes on, and no probe has taken it for dead.
+    // The server keeps running, and no liveness probe has restarted it.
     let after = count("postgres-0");
     until("there are more", || count("postgres-0") != after);
-    // A set of another name finds its claim filled.
+    // A StatefulSet with another name starts from the restored PVC.
     stead.run("volume restore first data-copy-0");
     let copy =
         single_replica.replace("name: postgres\n", "name: copy\n").replace("app: postgres", "app: copy");
@@ -60,7 +60,7 @@ fn snapshot(name: &str, claim: &str) -> String {
     )
 }
 
-/// A claim at once, filled from something.
+/// Returns the manifest of a PVC that binds immediately and is populated from `source`.
 fn pvc_with_data_source(name: &str, source: &str) -> String {
     pvc_yaml(name, "at-once").replace("accessModes", &format!("dataSource: {source}, accessModes"))
 }
@@ -107,7 +107,7 @@ fn snapshot_can_be_restored_deleted_and_undeleted() {
         assert_eq!(stead.shell(pod, "cat /data/before /data/row"), rows);
     }
 
-    // Its data goes with it to the trash, and comes back from there.
+    // Deleting a snapshot moves its data to the trash, from where it can be undeleted.
     let handle = stead.field("vsc", ".items[0].status.snapshotHandle");
     let dir = stead.dir().join("volumes").join(&handle);
     assert!(dir.join("data/row").exists());
@@ -123,7 +123,7 @@ fn snapshot_can_be_restored_deleted_and_undeleted() {
     stead.run(&format!("volume undelete {handle}"));
     stead.wait("jsonpath={.status.readyToUse}=true", &format!("vs/{handle}"));
     assert_listed("Snapshot (default/");
-    // Nothing that can never be is waited for in silence.
+    // A PVC that can never be provisioned gets an event instead of waiting silently.
     let tiny = pvc_with_data_source("tiny", &snapshot_source.replace("stead}", &format!("{handle}}}")))
         .replace("1Mi", "1Ki");
     stead.apply(&tiny);
@@ -166,7 +166,7 @@ fn failed_pre_hook_prevents_snapshot() {
 #[test]
 fn post_hook_runs_even_if_stead_is_killed_during_snapshot() {
     let mut stead = Stead::start("snapshots-killed", &["busybox"]);
-    // The first time it takes longer than stead lives.
+    // On its first run the hook blocks until after stead is killed.
     let before = "echo before >> /data/log; [ -e /data/again ] || { touch /data/again; exec sleep 1000; }";
     let hooks = format!(
         "metadata: {{annotations: {{stead.dev/before-snapshot: '[\"sh\", \"-c\", \"{before}\"]', \
@@ -189,7 +189,7 @@ fn post_hook_runs_even_if_stead_is_killed_during_snapshot() {
 #[test]
 fn snapshot_hooks_are_serialized_per_pod() {
     let stead = Stead::start("snapshots-turns", &["busybox"]);
-    // A folder can be made once.
+    // `mkdir` acts as a lock: it fails if the hooks overlap.
     let hooks = "metadata: {annotations: {\
                     stead.dev/before-snapshot: '[\"sh\", \"-c\", \"mkdir /tmp/held && sleep 0.5\"]', \
                     stead.dev/after-snapshot: '[\"rmdir\", \"/tmp/held\"]'}, ";

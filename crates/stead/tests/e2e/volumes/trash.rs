@@ -1,9 +1,9 @@
-//! Volumes that were deleted, and those that nobody's objects know.
+//! Tests deleted volumes and orphaned volumes.
 
 use super::{consumer_pod_yaml, pvc_yaml, storage_class_yaml, volume_path, wait_for_bound_volume};
 use crate::harness::Stead;
 
-/// The line of a volume in `stead volume ls`, its words with single blanks.
+/// Returns a volume's line in `stead volume ls`, without the name and with whitespace collapsed.
 fn volume_ls_line(stead: &Stead, volume: &str) -> String {
     let listing = stead.run("volume ls");
     let line = listing.lines().find(|line| line.starts_with(volume));
@@ -11,7 +11,7 @@ fn volume_ls_line(stead: &Stead, volume: &str) -> String {
     line.split_whitespace().skip(1).collect::<Vec<_>>().join(" ")
 }
 
-/// Deletes the claim of a pod, and the pod, and waits until both are gone.
+/// Deletes a pod and its PVC, and waits until both are gone.
 fn delete_pod_and_pvc(stead: &Stead, pod: &str, claim: &str) {
     stead.run(&format!("delete pod {pod}"));
     stead.run(&format!("delete pvc {claim}"));
@@ -37,7 +37,7 @@ fn deleted_volume_can_be_undeleted_and_adopted_by_another_pvc() {
     let output = volume_ls_line(&stead, &volume);
     assert!(output.ends_with(" InTrash (23 h left)"), "{output}");
 
-    // The trash is the user's while stead is stopped, too; objects are not.
+    // Undelete works while stead is stopped; changing API objects does not.
     stead.stop();
     stead.run(&format!("volume undelete {volume}"));
     let output = volume_ls_line(&stead, &volume);
@@ -53,7 +53,7 @@ fn deleted_volume_can_be_undeleted_and_adopted_by_another_pvc() {
     stead.apply(&consumer_pod_yaml("second", "data"));
     assert_eq!(read_row(&stead, "second"), "precious\n");
 
-    // What was nearly lost is kept from then on. When the user wants it gone, it goes to the trash again.
+    // A recovered volume gets the Retain policy. If the user deletes it, it returns to the trash.
     delete_pod_and_pvc(&stead, "second", "data");
     stead.wait("jsonpath={.status.phase}=Released", &format!("pv/{volume}"));
     assert!(volume_path(&stead, &volume).ends_with(&format!("volumes/{volume}/data")));
@@ -72,7 +72,7 @@ fn deleted_volume_can_be_undeleted_and_adopted_by_another_pvc() {
     assert!(output.contains("PVC default/data created; it will use the volume"), "{output}");
     assert_eq!(wait_for_bound_volume(&stead, "data"), volume);
 
-    // Somebody deletes the objects: the data stays, and goes to whom the user says.
+    // After the PVC and PV are deleted the data remains, and any PVC can adopt it.
     stead.run("delete pvc data");
     stead.wait("jsonpath={.status.phase}=Released", &format!("pv/{volume}"));
     stead.run(&format!("delete pv {volume}"));
@@ -112,7 +112,7 @@ fn volume_rm_deletes_retained_data_after_confirmation() {
     assert!(volume_ls_line(&stead, &volume).ends_with(" InTrash (23 h left)"));
     assert!(stead.expect_failure(&format!("get pv {volume}")).contains("not found"));
 
-    // It comes back as every deleted volume does.
+    // The volume can be undeleted like any other.
     stead.run(&undelete);
     stead.apply(&consumer_pod_yaml("second", "data"));
     stead.wait("condition=Ready", "pod/second");

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde::Deserialize;
 
-/// How to use an example, and the expected outcome of each fault. Scripts are run by `sh`.
+/// The scripts that exercise an example, and the expected outcome of each fault. Scripts are run by `sh`.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Entry {
@@ -115,6 +115,6 @@ pub(super) enum Fault {
 pub(super) enum Keeps {
     #[default]
     Acknowledged,
-    /// Those that every member had before the fault.
+    /// The writes that every member had before the fault.
     Replicated,
 }
