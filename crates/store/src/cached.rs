@@ -1,4 +1,4 @@
-//! Stores that have every value in memory, wherever else they keep it: all of them are read in the same way.
+//! The common read path of stores that cache all values in memory.
 
 use std::sync::Arc;
 
@@ -7,17 +7,17 @@ use futures::future::{self, BoxFuture, FutureExt};
 use crate::watch::WatchCache;
 use crate::{Error, Page, Revision, Store, Versioned, Watch, Write};
 
-/// What is different from one such store to the next.
+/// The backend-specific part of a cached store.
 pub(crate) trait CachedBackend: Send + Sync + 'static {
-    /// What is read.
+    /// Returns the cache that serves reads.
     fn shared(&self) -> &Arc<WatchCache>;
 
-    /// Whether what was read just now was the newest: others may write elsewhere.
+    /// Returns whether a preceding read was current. Another server may have become the writer.
     fn is_fresh(&self) -> bool {
         true
     }
 
-    /// Waits until it is, again.
+    /// Waits until reads are current again.
     fn wait_until_fresh(&self) -> BoxFuture<'_, Result<(), Error>> {
         future::ready(Ok(())).boxed()
     }
@@ -25,7 +25,7 @@ pub(crate) trait CachedBackend: Send + Sync + 'static {
     /// See [`Store::write`].
     fn submit(&self, write: Write) -> BoxFuture<'_, Result<Revision, Error>>;
 
-    /// See [`Store::flush`]. Most have nothing left to do.
+    /// See [`Store::flush`]. Does nothing by default.
     fn sync(&self) -> BoxFuture<'_, Result<(), Error>> {
         future::ready(Ok(())).boxed()
     }
@@ -73,7 +73,7 @@ impl<S: CachedBackend> Store for S {
     }
 }
 
-/// Reads until that was the newest.
+/// Repeats a read until its result is known to be current.
 async fn read_fresh<S: CachedBackend, T>(
     store: &S,
     read: impl Fn(&WatchCache) -> Result<T, Error>,

@@ -1,8 +1,8 @@
-//! A store in one file of this machine.
+//! A store in a local file.
 //!
-//! One thread writes. It takes what is queued, checks it against the values that readers see and the writes
-//! before it, commits it at once (one fsync for all of it), publishes, and only then acknowledges. A late write
-//! that finds it idle does not go there: it needs no disk.
+//! A single writer thread takes the queued writes, checks each against the visible values and the preceding writes,
+//! commits them with one fsync, publishes them, and only then acknowledges. A deferred write bypasses the thread when
+//! it is idle, since it needs no disk access.
 
 mod direct_io;
 mod disk;
@@ -31,7 +31,7 @@ pub use reserve::release_reserve;
 pub use writer::DEFERRED_SYNC_DELAY;
 use writer::{Request, SharedWriter, Writer};
 
-/// How many writes may wait for the writer; more wait for room.
+/// The maximum number of queued writes. Further writers wait.
 const MAX_QUEUED: usize = 4096;
 
 /// Values in memory, kept in a redb file. Dropping it flushes and closes the file, as [`Embedded::close`]
@@ -45,22 +45,22 @@ pub struct Embedded {
 }
 
 impl Embedded {
-    /// Opens the file at `path`, and makes it (mode 0600) if there is none. It blocks for some milliseconds,
-    /// and longer in proportion to the file's size after a crash.
+    /// Opens the file at `path`, creating it (mode 0600) if necessary. Blocks for a few milliseconds, and after a crash
+    /// in proportion to the file's size.
     ///
     /// # Errors
     ///
-    /// The file is in use, damaged, of a newer format, or the disk refuses.
+    /// Fails if the file is in use, corrupt or of a newer format, or on an I/O error.
     pub fn open(path: impl AsRef<Path>) -> Result<Arc<Self>, OpenError> {
         Self::start(disk::file_opener(path.as_ref())?)
     }
 
-    /// Makes the file at `path` for a store whose first revision comes after `newest`: what goes on where another one
-    /// has ended must not tell its readers a number twice.
+    /// Creates a store file whose revisions start after `newest`, so that it does not reuse the revisions of the store
+    /// it replaces.
     ///
     /// # Errors
     ///
-    /// There is such a file and something is in it, or the disk refuses.
+    /// Fails if the file exists and is not empty, or on an I/O error.
     pub fn create_after(path: impl AsRef<Path>, newest: Revision) -> Result<(), OpenError> {
         disk::initialize(&disk::file_opener(path.as_ref())?, newest)
     }
@@ -84,12 +84,12 @@ impl Embedded {
         }))
     }
 
-    /// Flushes, records that nothing was lost, and closes the file. Watches end, reads still work, writes are
-    /// refused. Without it (or a drop) the next opening takes it for a crash and skips some revisions.
+    /// Flushes, records a clean shutdown and closes the file. Watches end, reads still work, and writes are rejected.
+    /// Without this or a drop, the next open assumes a crash and skips some revisions.
     ///
     /// # Errors
     ///
-    /// The disk failed: late writes of the last moments may be lost.
+    /// Fails on an I/O error. Recent deferred writes may then be lost.
     pub async fn close(&self) -> Result<(), Error> {
         self.call(Request::Close).await
     }
@@ -110,7 +110,7 @@ impl Embedded {
         let write = match self.writer.write_deferred(write) {
             Ok((result, wake)) => {
                 if wake {
-                    // Nobody is there to hear it while the store closes, which brings everything to the disk.
+                    // Sending fails only while the store is closing, which flushes everything anyway.
                     let _ = self.send(Request::Wake);
                 }
                 return result;
@@ -124,14 +124,14 @@ impl Embedded {
     }
 }
 
-/// The answer when there is no writer any more.
+/// Returns the error for requests after the writer has stopped.
 fn closed_error() -> Error {
     Error::Backend("the store is closed".into())
 }
 
 impl Drop for Embedded {
     fn drop(&mut self) {
-        // The writer flushes and closes when nobody can ask it for anything any more.
+        // The writer flushes and closes once its request channel is closed.
         drop(self.requests.get_mut().map(Option::take));
         if let Ok(Some(thread)) = self.thread.get_mut().map(Option::take)
             && thread.join().is_err()

@@ -1,7 +1,7 @@
-//! A store whose values under some prefixes lie sealed in the store below: AES-256-GCM, bound to their keys, with
-//! the keys of the cipher in a file of their own ([`Keys`]).
+//! A store that encrypts the values under some prefixes with AES-256-GCM, bound to their storage keys. The encryption
+//! keys are in a separate file ([`Keys`]).
 //!
-//! What was written before there were keys is read as it is, and sealed when it is written again.
+//! Values from before encryption was enabled are read as plaintext, and encrypted on their next write.
 
 mod keys;
 mod rotation;
@@ -22,16 +22,17 @@ pub use rotation::Rotation;
 
 use crate::{Error, Event, Page, Revision, Store, Versioned, Watch, Write};
 
-/// What a sealed value begins with; no JSON does. Then come the key's name, the nonce, and what was sealed.
+/// The prefix of an encrypted value, which no JSON starts with. It is followed by the key's name, the nonce and the
+/// ciphertext.
 const MAGIC: &[u8] = b"\0sealed1";
 
-/// See the module.
+/// A store wrapper that encrypts values at rest.
 pub struct Encrypted {
     inner: Arc<dyn Store>,
     encryptor: Arc<Encryptor>,
-    /// Shared by those who seal and write: the key does not change in between.
+    /// Held shared by writers, so that the key does not change between encrypting and writing.
     write_gate: tokio::sync::RwLock<()>,
-    /// Told when the keys have changed.
+    /// Notified when the keys change.
     changed: watch::Sender<()>,
 }
 
@@ -40,18 +41,19 @@ struct Encryptor {
     prefixes: Vec<String>,
 }
 
-/// The keys, and which of them new values are sealed with: those before it are known to all first.
+/// The keys and the index of the active one. Newer keys are distributed to all servers before they become active.
 struct KeyRing {
     keys: Keys,
     active: usize,
 }
 
 impl Encrypted {
-    /// Seals what lies under `prefixes` in `inner`, with the keys in the file at `path`, which is made when nothing
-    /// is sealed yet. Everything that is sealed is opened once, to see that it can be.
+    /// Encrypts the values under `prefixes` in `inner` with the key file at `path`, which is created if nothing is
+    /// encrypted yet. Decrypts every encrypted value once to verify the keys.
     ///
     /// # Errors
-    /// When a key is missing or wrong. Nothing has changed then.
+    ///
+    /// Fails without changes if a key is missing or wrong.
     pub async fn open(
         inner: Arc<dyn Store>,
         prefixes: Vec<String>,
@@ -83,13 +85,13 @@ impl Encrypted {
     }
 }
 
-/// Why a sealed store cannot be opened, or its key not be changed.
+/// The error from opening an encrypted store or rotating its key.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenEncryptedError {
-    /// The keys.
+    /// The keys are unusable.
     #[error(transparent)]
     Keys(#[from] KeyError),
-    /// The store below.
+    /// The underlying store failed.
     #[error(transparent)]
     Store(#[from] Error),
 }
@@ -156,7 +158,7 @@ impl Encryptor {
         Ok(Arc::new(Event { previous, current, revision: event.revision }))
     }
 
-    /// A refusal tells what stands in the way.
+    /// Decrypts the current value that a conflict error carries.
     fn decrypt_error(&self, error: Error) -> Error {
         let decrypt = |value: Versioned| self.decrypt(value);
         match error {

@@ -1,14 +1,14 @@
-//! A store in etcd (3.4 and newer), in one that somebody runs already or in one of our own.
+//! A store in etcd (3.4 and newer), either external or managed by stead.
 //!
-//! Revisions are etcd's, or count on from where the state came from. Every value is in memory, too: reads, pages and
-//! watches are served from there, and what is written shows there before it is acknowledged. A write is one conditional
-//! transaction. One process at a time uses a state ([`ownership`]); what a former one sends late is refused. Several
-//! servers agree on which ([`election`]).
+//! Revisions are etcd's, plus an offset if the state was migrated. All values are also cached in memory, which serves
+//! reads, pages and watches, and a write is visible there before it is acknowledged. Each write is one conditional
+//! transaction. One process at a time owns a state ([`ownership`]), and delayed writes from a previous owner are
+//! rejected. Several servers elect the owner ([`election`]).
 //!
-//! etcd has a write on the disks of most members before it answers, so that [`Durability::Deferred`](crate::Durability)
-//! is no quicker than the other one.
+//! etcd persists a write on a quorum before it responds, so [`Durability::Deferred`](crate::Durability) is no faster
+//! than a synchronous write.
 //!
-//! While no member answers, reads go on, and a write waits for some seconds before it fails.
+//! While no member responds, reads continue, and writes fail after several seconds.
 
 mod client;
 mod compaction;
@@ -43,73 +43,73 @@ use crate::mvcc::{self, Core};
 use crate::watch::WatchCache;
 use crate::{Error, Expect, Revision, Write};
 
-/// Which etcd, and whose state in it.
+/// The options for connecting to etcd and identifying a state in it.
 #[derive(Clone, Debug)]
 pub struct EtcdOptions {
-    /// The members; whichever answers is asked.
+    /// The members' endpoints. Any reachable one is used.
     pub endpoints: Endpoints,
-    /// For those that speak TLS.
+    /// The TLS files for secure endpoints.
     pub tls: TlsFiles,
-    /// What the keys in etcd begin with, for instance `/stead`.
+    /// The key prefix in etcd, for instance `/stead`.
     pub prefix: String,
-    /// The name of the state: whoever knows it may use it, one at a time.
+    /// The name of the state. Any process with this name may use it, one at a time.
     pub holder: String,
-    /// Where that one runs, for people who look for it.
+    /// A human-readable description of where this process runs.
     pub location: String,
 }
 
-/// Why a state in etcd was not opened.
+/// The error from opening a state in etcd.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenEtcdError {
-    /// A file for TLS.
+    /// A TLS file is unusable.
     #[error("cannot speak TLS with etcd: {0}")]
     Tls(String),
-    /// Nobody answers.
+    /// No member responds.
     #[error("etcd at {endpoints} does not answer: {reason}")]
     Unreachable {
-        /// The members.
+        /// The members' endpoints.
         endpoints: String,
-        /// What the last one said.
+        /// The error from the last attempt.
         reason: String,
     },
-    /// It is another stead's.
+    /// The state belongs to another instance.
     #[error("what is below {prefix} in etcd is the state of the stead in {location}: choose another prefix")]
     InUse {
-        /// Where that one runs.
+        /// The location of that instance.
         location: String,
-        /// What its keys begin with.
+        /// The state's key prefix.
         prefix: String,
     },
-    /// It was being filled when that was cut short.
+    /// A migration to this etcd was interrupted.
     #[error("the state in etcd is not whole: moving it there was cut short, and has to be done again")]
     Unfinished,
-    /// It was written by a newer version.
+    /// The state was written by a newer version.
     #[error(
         "the state in etcd has format {found} and this stead knows formats up to {known}: use a newer stead"
     )]
     Newer {
         /// Its format.
         found: u64,
-        /// The newest format known here.
+        /// The newest supported format.
         known: u64,
     },
-    /// Several servers share it, and another one leads.
+    /// Several servers share the state, and another one is the leader.
     #[error("several servers share the state in etcd, and this one does not lead now")]
     NotLeading,
-    /// Several servers share it, and this one is none of them, or no more.
+    /// This server is not, or no longer, one of those that share the state.
     #[error("{name} is not, or not any more, one of the servers that share the state in etcd")]
     NotAdmitted {
-        /// Its node's name.
+        /// The server's node name.
         name: String,
     },
-    /// The key that says whose it is does not say that.
+    /// The ownership key is invalid.
     #[error(
         "what lies in etcd is no state of stead, or is damaged: choose another prefix, or restore a snapshot"
     )]
     Damaged,
 }
 
-/// See the module.
+/// A store backed by etcd, with all values cached in memory.
 pub struct Etcd {
     shared: Arc<WatchCache>,
     client: Arc<Client>,
@@ -117,15 +117,15 @@ pub struct Etcd {
     compactor: Arc<Compactor>,
     mapping: EtcdMapping,
     ownership: Ownership,
-    /// The write of the claim that ours ask for.
+    /// The fencing token: the revision of the ownership key, which every write checks.
     fence: i64,
-    /// Where several servers share the state.
+    /// The leadership term, if several servers share the state.
     term: Option<LeaderLease>,
     ownership_lost: Arc<OwnershipLost>,
     tasks: Vec<JoinHandle<()>>,
 }
 
-/// Whether somebody else uses the state now.
+/// Signals that another process has taken over the state.
 #[derive(Default)]
 struct OwnershipLost {
     is_set: AtomicBool,
@@ -141,18 +141,20 @@ impl OwnershipLost {
 }
 
 impl Etcd {
-    /// Opens the state, and begins one where there is none.
+    /// Opens the state, creating it if it does not exist.
     ///
     /// # Errors
-    /// When nobody answers, or what is there is not this holder's, not whole, or of a newer format.
+    ///
+    /// Fails if etcd is unreachable, or the state has another holder, is incomplete or has a newer format.
     pub async fn open(options: &EtcdOptions) -> Result<Self, OpenEtcdError> {
         Self::open_inner(options, None).await
     }
 
-    /// Opens a state that several servers share, for the one that leads. It reads and writes until the term is over.
+    /// Opens a shared state for the leader. Reads and writes work until the term ends.
     ///
     /// # Errors
-    /// As [`Self::open`], and when the term is over.
+    ///
+    /// See [`Self::open`]. Also fails if the term has ended.
     pub async fn open_for(options: &EtcdOptions, term: &Term) -> Result<Self, OpenEtcdError> {
         let store = Self::open_inner(options, Some(term)).await?;
         let (term_ended, lost, shared) = (term.ended(), store.ownership_lost.clone(), store.shared.clone());
@@ -173,7 +175,7 @@ impl Etcd {
         let owner = match existing {
             Some(existing) => {
                 ownership::check_holder(&existing, options)?;
-                // Who leads there knows that the state has arrived.
+                // A leader is elected here only after the migration has copied everything.
                 if existing.is_filling && term.is_none() {
                     return Err(OpenEtcdError::Unfinished);
                 }
@@ -184,12 +186,12 @@ impl Etcd {
         Self::start(client, keys, owner, (mod_revision, term.map(Term::lease))).await
     }
 
-    /// Begins a state that comes from elsewhere, where the newest revision was `newest`: what goes on where another one
-    /// has ended must not tell its readers a number twice. What an earlier attempt left is removed. The state can be
-    /// opened when it is [complete](Self::complete).
+    /// Creates the target of a migration. Its revisions start after `newest`, so that none is reused. Leftovers of an
+    /// earlier attempt are removed. The state can be opened once it is [complete](Self::complete).
     ///
     /// # Errors
-    /// As [`Self::open`], and when there is a state already.
+    ///
+    /// See [`Self::open`]. Also fails if a state already exists.
     pub async fn create_after(options: &EtcdOptions, newest: Revision) -> Result<Self, OpenEtcdError> {
         let (client, keys) = prepare(options)?;
         let (existing, mod_revision, etcd_revision) = ownership::fetch(&client, &keys).await?;
@@ -209,10 +211,11 @@ impl Etcd {
         Self::start(client, keys, owner, (fence, None)).await
     }
 
-    /// Whether a whole state of this holder is there.
+    /// Returns whether etcd has a complete state of this holder.
     ///
     /// # Errors
-    /// When nobody answers, or what is there is somebody else's.
+    ///
+    /// Fails if etcd is unreachable or the state has another holder.
     pub async fn exists(options: &EtcdOptions) -> Result<bool, OpenEtcdError> {
         let (client, keys) = prepare(options)?;
         let (existing, _, _) = ownership::fetch(&client, &keys).await?;
@@ -221,10 +224,11 @@ impl Etcd {
         Ok(!existing.is_filling)
     }
 
-    /// Removes a state from etcd, with all that is in it. Where there is none, nothing happens.
+    /// Deletes a state and all its keys from etcd, if it exists.
     ///
     /// # Errors
-    /// As [`Self::open`].
+    ///
+    /// See [`Self::open`].
     pub async fn remove(options: &EtcdOptions) -> Result<(), OpenEtcdError> {
         let (client, keys) = prepare(options)?;
         let (existing, mod_revision, _) = ownership::fetch(&client, &keys).await?;
@@ -278,23 +282,24 @@ impl Etcd {
         })
     }
 
-    /// Says that all is there, and closes the state: from now on it can be [opened](Self::open).
+    /// Marks the migration as complete and closes the state, so that it can be [opened](Self::open).
     ///
     /// # Errors
-    /// When etcd does not answer, or somebody else has taken the state.
+    ///
+    /// Fails if etcd is unreachable or another process has taken over the state.
     pub async fn complete(self) -> Result<(), OpenEtcdError> {
         self.tasks.iter().for_each(JoinHandle::abort);
         let owner = Ownership { is_filling: false, ..self.ownership.clone() };
         ownership::acquire(&self.client, &self.mapping.keys, &owner, (self.fence, None)).await.map(drop)
     }
 
-    /// Ends watches and all that goes on by itself. Reads still work.
+    /// Stops watches and background tasks. Reads still work.
     pub fn close(&self) {
         self.tasks.iter().for_each(JoinHandle::abort);
         self.shared.close();
     }
 
-    /// Waits until another process uses the state: this one can write nothing any more, and should end.
+    /// Completes when another process takes over the state. This one can then no longer write, and should exit.
     pub fn ownership_lost(&self) -> impl Future<Output = ()> + Send + use<> {
         let lost = Arc::clone(&self.ownership_lost);
         async move {
@@ -308,7 +313,7 @@ impl Etcd {
     async fn write_inner(&self, write: Write) -> Result<Revision, Error> {
         let (existing, start_revision) = self.shared.get(&write.key);
         let expected = match write.expect {
-            // Nothing can be deleted there: it says what is in the way.
+            // Deleting an absent key is impossible. The check returns the appropriate error.
             Expect::Absent if write.value.is_none() => {
                 return mvcc::check(existing.as_ref(), &write).map(|()| start_revision);
             }
@@ -328,7 +333,7 @@ impl Etcd {
             && self.compactor.reclaim_space(self.mapping.to_etcd_revision(start_revision)).await
         {
             response = self.client.call(TXN, &txn).await;
-            // The write that fills it is refused, and made all the same (`quotaApplierV3` in etcd).
+            // The write that exceeds the quota is rejected but still applied (`quotaApplierV3` in etcd).
             response = response.map(|response| Response { was_retried: true, ..response });
             if response.as_ref().is_err_and(is_full) {
                 self.compactor.record_failure().await;
@@ -345,7 +350,7 @@ impl Etcd {
         let (current, owner) = (read.next().flatten(), read.next().flatten());
         if owner.is_none_or(|owner| owner.revision != self.fence) {
             self.ownership_lost.set();
-            // An earlier attempt may have come through, if its answer was lost.
+            // An earlier attempt may have succeeded if its response was lost.
             return Err(match self.term {
                 Some(_) if !response.was_retried => Error::NotLeading,
                 _ => Error::Backend("another stead uses the state in etcd now".to_owned()),
@@ -364,8 +369,8 @@ impl Etcd {
         })
     }
 
-    /// The revision of a write whose answer was lost, if an earlier attempt made it: nobody else writes, so that what
-    /// follows the version that it expected, and is what it was to write, is its own.
+    /// Returns the revision of an earlier attempt of this write whose response was lost. There is no other writer, so
+    /// if the successor of the expected version has this value, it is that attempt.
     fn find_earlier_attempt(&self, write: &Write, start_revision: Revision) -> Option<Revision> {
         let (expected, since) = match write.expect {
             Expect::Absent => (0, start_revision),
@@ -376,7 +381,7 @@ impl Etcd {
         is_ours.then_some(successor.revision)
     }
 
-    /// What etcd has against a write, in words that say what can be done.
+    /// Converts etcd's rejection of a write to an actionable error.
     fn write_error(&self, write: &Write, failure: &RpcError) -> Error {
         let endpoints = self.client.describe_endpoints();
         if is_full(failure) {
@@ -397,7 +402,7 @@ impl Etcd {
 fn prepare(options: &EtcdOptions) -> Result<(Arc<Client>, KeyLayout), OpenEtcdError> {
     let needs_tls = |endpoint: &Endpoint| match endpoint {
         Endpoint::Tcp { is_secure, .. } => *is_secure,
-        // Members on other machines may join that one.
+        // Remote members may later join a local etcd.
         Endpoint::Unix(_) => options.tls.ca.is_some(),
     };
     let tls = options.endpoints.current().iter().any(needs_tls).then(|| endpoint::Tls::load(&options.tls));

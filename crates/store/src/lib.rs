@@ -1,8 +1,8 @@
-//! Revisions, watch and compaction: a sorted map of keys to bytes in which every write has a number.
+//! Revisions, watch and compaction: a sorted map of keys to bytes in which every write has a revision.
 //!
-//! It knows nothing of Kubernetes: keys are paths, values are bytes, and a value's `resourceVersion` is the
-//! revision that the store keeps beside it. **Its one rule: what was acknowledged is never lost and never
-//! numbered twice.** Every backend passes the same contract tests.
+//! The store is independent of Kubernetes: keys are paths, values are bytes, and a value's `resourceVersion` is the
+//! revision stored with it. **Invariant: an acknowledged write is never lost, and a revision is never reused.** Every
+//! backend passes the same contract tests.
 //!
 //! ```
 //! use store::{Durability, Expect, Memory, Store, Write};
@@ -50,7 +50,7 @@ pub use memory::Memory;
 pub use movable::{Movable, copy};
 pub use mvcc::{HISTORY_BYTES, HISTORY_EVENTS};
 
-/// The number of a write. Revisions only grow, over restarts and crashes too.
+/// The sequence number of a write. Revisions only increase, even across restarts and crashes.
 pub type Revision = u64;
 
 /// A value as of one revision.
@@ -60,25 +60,25 @@ pub struct Versioned {
     pub key: Arc<str>,
     /// The bytes that were written.
     pub value: Bytes,
-    /// The write that made this value.
+    /// The revision at which this value was written.
     pub revision: Revision,
 }
 
-/// What must hold for a write to happen.
+/// The precondition of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expect {
     /// The key does not exist.
     Absent,
-    /// The key exists and its last write was this one.
+    /// The key exists and was last written at this revision.
     Revision(Revision),
 }
 
-/// When a write reaches the disk.
+/// Controls when a write is synced to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// Before it is acknowledged.
+    /// Synced before it is acknowledged.
     Sync,
-    /// Soon after: for what the machine can tell again (pod status, leases, events).
+    /// Synced shortly afterwards. For data that can be regenerated (pod status, leases, events).
     Deferred,
 }
 
@@ -89,9 +89,9 @@ pub struct Write {
     pub key: Arc<str>,
     /// The new value; `None` deletes the key.
     pub value: Option<Bytes>,
-    /// What must hold.
+    /// The precondition.
     pub expect: Expect,
-    /// When it must be on disk.
+    /// The required durability.
     pub durability: Durability,
 }
 
@@ -102,18 +102,18 @@ pub struct Page {
     pub items: Vec<Versioned>,
     /// The revision that the page shows.
     pub revision: Revision,
-    /// How many more keys follow; 0 on the last page.
+    /// The number of remaining keys; 0 on the last page.
     pub remaining: u64,
 }
 
 /// A change of one key.
 #[derive(Clone, Debug)]
 pub struct Event {
-    /// The key's value before; `None` when the write made the key.
+    /// The previous value; `None` if the write created the key.
     pub previous: Option<Versioned>,
     /// The key's value after; `None` when the write deleted the key.
     pub current: Option<Versioned>,
-    /// The write.
+    /// The revision of the write.
     pub revision: Revision,
 }
 
@@ -127,42 +127,42 @@ impl Event {
     }
 }
 
-/// Why the store did not do what was asked.
+/// The error of a store operation.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum Error {
-    /// [`Expect::Absent`] was asked for and the key exists.
+    /// The precondition was [`Expect::Absent`], but the key exists.
     #[error("key {key} exists at revision {}", current.revision)]
     Exists {
         /// The key.
         key: Arc<str>,
-        /// What is there.
+        /// The current value.
         current: Versioned,
     },
-    /// [`Expect::Revision`] was asked for and the key was written since, or is gone.
+    /// The precondition was [`Expect::Revision`], but the key has since been modified or deleted.
     #[error("key {key} is not at the revision expected")]
     Conflict {
         /// The key.
         key: Arc<str>,
-        /// What is there; `None` when the key does not exist.
+        /// The current value; `None` if the key does not exist.
         current: Option<Versioned>,
     },
-    /// The revision asked for is older than the history kept.
+    /// The requested revision is older than the retained history.
     #[error("revision {requested} is compacted; the oldest kept is {oldest}")]
     Compacted {
-        /// The revision asked for.
+        /// The requested revision.
         requested: Revision,
-        /// The oldest that can be asked for.
+        /// The oldest available revision.
         oldest: Revision,
     },
-    /// The revision asked for has not happened yet.
+    /// The requested revision does not exist yet.
     #[error("revision {requested} is in the future; the newest is {newest}")]
     Future {
-        /// The revision asked for.
+        /// The requested revision.
         requested: Revision,
-        /// The newest.
+        /// The newest revision.
         newest: Revision,
     },
-    /// The value is larger than the store takes.
+    /// The value exceeds the store's size limit.
     #[error("{key} has {bytes} bytes, which is more than the store takes")]
     TooLarge {
         /// The key.
@@ -170,7 +170,7 @@ pub enum Error {
         /// The length of its value.
         bytes: usize,
     },
-    /// The state is another server's by now. Nothing was written.
+    /// Another server has become the leader. Nothing was written.
     #[error("another server leads now")]
     NotLeading,
     /// The disk or the connection failed; nothing was acknowledged.
@@ -178,9 +178,9 @@ pub enum Error {
     Backend(String),
 }
 
-/// A stream of changes, in order of revisions, none left out. What was acknowledged is ready in it at once: one with
-/// nothing ready has told all that is under its prefix up to the revision that the store had before it was polled.
-/// It ends with [`Error::Compacted`] when its reader fell behind the history kept.
+/// A gapless stream of changes in revision order. Acknowledged writes are ready immediately, so a pending stream has
+/// yielded every change under its prefix up to the store's revision before the poll. Ends with [`Error::Compacted`] if
+/// the reader falls behind the retained history.
 pub type Watch = BoxStream<'static, Result<Arc<Event>, Error>>;
 
 /// A store. Cheap to share behind an `Arc`.
@@ -198,17 +198,16 @@ pub trait Store: Send + Sync + 'static {
         revision: Option<Revision>,
     ) -> BoxFuture<'_, Result<Page, Error>>;
 
-    /// Writes, and answers the write's revision once it is as durable as asked. Nothing is written before
-    /// the future is polled; dropped after that, the write may or may not happen.
+    /// Performs a write and returns its revision once it has the requested durability. Nothing is written before the
+    /// future is polled. If it is dropped after that, the write may or may not happen.
     fn write(&self, write: Write) -> BoxFuture<'_, Result<Revision, Error>>;
 
-    /// Every change under `prefix` after the revision `after`, then on as they happen. The stream
-    /// ends when the store is closed.
+    /// Watches all changes under `prefix` after the revision `after`. The stream ends when the store is closed.
     fn watch(&self, prefix: &str, after: Revision) -> Result<Watch, Error>;
 
     /// The newest revision.
     fn revision(&self) -> Revision;
 
-    /// Flushes late writes and waits until they are on disk.
+    /// Flushes deferred writes and waits until they are on disk.
     fn flush(&self) -> BoxFuture<'_, Result<(), Error>>;
 }

@@ -1,4 +1,4 @@
-//! A store that ends with its process: for tests, and for planning ahead of a real one.
+//! An in-memory store, for tests and for planning changes before they reach a real store.
 
 use std::sync::{Arc, Mutex};
 
@@ -21,7 +21,7 @@ impl Memory {
         Self { shared: WatchCache::new(Core::new([], FIRST_REVISION)), write_lock: Mutex::default() }
     }
 
-    /// Ends all watches, once they have yielded what there is.
+    /// Ends all watches after they have yielded their pending events.
     pub fn close(&self) {
         self.shared.close();
     }

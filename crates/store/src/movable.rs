@@ -1,7 +1,7 @@
-//! A store that can be brought elsewhere while it is used.
+//! A store that can be migrated to another backend while in use.
 //!
-//! Reads go on meanwhile, and writes wait. Then the watches of the old place end, and what follows has revisions that
-//! the old one never had: readers list again, as after a history that is forgotten.
+//! Reads continue during a migration, and writes wait. Then the old backend's watches end, and the new backend uses
+//! higher revisions. Readers relist, as after a compaction.
 
 use std::sync::{Arc, RwLock};
 
@@ -10,28 +10,29 @@ use futures::{StreamExt, TryStreamExt, stream};
 
 use crate::{Durability, Error, Expect, Page, Revision, Store, Versioned, Watch, Write};
 
-/// How many values are written at once to another place.
+/// The maximum number of concurrent writes during a copy.
 const MAX_CONCURRENT_WRITES: usize = 128;
 
-/// See the module.
+/// A store wrapper whose backend can be replaced at run time.
 pub struct Movable {
     current: RwLock<Arc<dyn Store>>,
-    /// Shared by those who write.
+    /// Held shared by writers, and exclusively during a migration.
     write_gate: tokio::sync::RwLock<()>,
 }
 
 impl Movable {
-    /// A store that is where this one is.
+    /// Wraps `store` as the initial backend.
     pub fn new(store: Arc<dyn Store>) -> Self {
         Self { current: RwLock::new(store), write_gate: tokio::sync::RwLock::default() }
     }
 
-    /// Has `relocate` bring everything to another place, and goes on there. It must have ended the old place's watches
-    /// before it answers: whoever has heard all of them has heard all that was written. And it must open the new place
-    /// after it was filled: otherwise its history would tell of everything as new.
+    /// Calls `relocate` to copy everything to a new backend, then switches to it. `relocate` must end the old backend's
+    /// watches before it returns, so that a reader who drains them has seen every write. It must also reopen the new
+    /// backend after filling it, or the history would show every key as new.
     ///
     /// # Errors
-    /// Those of `relocate`: then everything stays where it is.
+    ///
+    /// Returns the error of `relocate`, and keeps the old backend.
     pub async fn relocate<E, F: Future<Output = Result<Arc<dyn Store>, E>>>(
         &self,
         relocate: impl FnOnce(Arc<dyn Store>) -> F,
@@ -47,11 +48,12 @@ impl Movable {
     }
 }
 
-/// Writes everything that is in one store to another one, which is empty, and looks whether it is there. Answers how
-/// much that is. Nobody else may write to either.
+/// Copies all values to an empty store, verifies the copy, and returns their number. There must be no other writers to
+/// either store.
 ///
 /// # Errors
-/// When one of them fails, or a value is too large for the other.
+///
+/// Fails if either store fails, or a value is too large for the target.
 pub async fn copy(from: &dyn Store, to: &dyn Store) -> Result<usize, Error> {
     let items = from.list("", None, 0, None).await?.items;
     let writes = items.clone().into_iter().map(|Versioned { key, value, .. }| {
@@ -130,7 +132,7 @@ mod tests {
 
         let mut blocked_write = None;
         let moved = store.relocate(async |old_store| {
-            // It waits until there is a place to write to.
+            // A write blocks until the migration is complete.
             let mut write = Box::pin(store.write(put("/b", "2", Expect::Absent)));
             assert!(futures::poll!(&mut write).is_pending());
             blocked_write = Some(write);

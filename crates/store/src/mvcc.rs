@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use crate::{Error, Event, Expect, Page, Revision, Versioned, Write};
 
-/// How many changes are kept for watches and for listings at older revisions. A reader that asks for more
-/// gets [`Error::Compacted`] and lists again.
+/// The number of changes kept for watches and for listings at older revisions. A reader that needs more gets
+/// [`Error::Compacted`] and relists.
 pub const HISTORY_EVENTS: usize = 10_000;
 
-/// How many bytes of replaced values are kept for the same purpose, whatever their number.
+/// The maximum total size of the replaced values in that history.
 pub const HISTORY_BYTES: usize = 16 << 20;
 
 /// The revision of a store that nothing was written to. Not 0: to Kubernetes' clients that means "any".
@@ -30,7 +30,7 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    /// A core that holds `values` and remembers nothing of how they came to be.
+    /// Creates a core with `values` and no history.
     pub(crate) fn new(values: impl IntoIterator<Item = Versioned>, revision: Revision) -> Self {
         Self {
             current: values.into_iter().map(|value| (value.key.clone(), value)).collect(),
@@ -51,8 +51,8 @@ impl Core {
         self.current.get(key)
     }
 
-    /// Makes a change visible, and hands what history has no room for any more to `on_compact`. Changes must come in
-    /// the order of their revisions.
+    /// Makes a change visible, and passes the events evicted from the history to `on_compact`. Changes must be applied
+    /// in revision order.
     pub(crate) fn apply(&mut self, event: Arc<Event>, mut on_compact: impl FnMut(&Event)) {
         assert!(event.revision > self.revision, "revisions are applied in order");
         self.revision = event.revision;
@@ -75,7 +75,7 @@ impl Core {
         self.compacted
     }
 
-    /// Refuses a revision that history does not reach, or that has not happened.
+    /// Rejects a revision that is compacted or in the future.
     pub(crate) fn check_revision(&self, requested: Revision) -> Result<(), Error> {
         if requested > self.revision {
             return Err(Error::Future { requested, newest: self.revision });
@@ -118,7 +118,7 @@ impl Core {
         Ok(page(snapshot.into_iter(), limit, revision))
     }
 
-    /// What the keys under `prefix` that changed after `revision` held at it.
+    /// Returns the values at `revision` of the keys under `prefix` that have changed since.
     fn values_at(&self, revision: Revision, prefix: &str) -> BTreeMap<&str, Option<&Versioned>> {
         self.history
             .iter()
@@ -129,8 +129,8 @@ impl Core {
             .collect()
     }
 
-    /// The first `limit` changes under `prefix` after the revision `after`, and the revision up to which
-    /// they are all there are. What history has forgotten is not among them.
+    /// Returns the first `limit` changes under `prefix` after the revision `after`, and the revision up to which they
+    /// are complete. Compacted changes are not included.
     pub(crate) fn changes(
         &self,
         prefix: &str,
@@ -153,7 +153,7 @@ impl Core {
     }
 }
 
-/// The bytes that only history holds on to: newer values are held by the newer events or by the core.
+/// Returns the bytes that only the history retains. Newer values belong to newer events or to the core.
 fn retained_bytes(event: &Event) -> usize {
     event.previous.as_ref().map_or(0, |previous| previous.value.len())
 }
@@ -163,7 +163,7 @@ fn page<'a>(mut values: impl Iterator<Item = &'a Versioned>, limit: usize, revis
     Page { items, revision, remaining: values.count() as u64 }
 }
 
-/// Whether `write` may happen when its key holds `current`.
+/// Checks the precondition of `write` against the key's `current` value.
 pub(crate) fn check(current: Option<&Versioned>, write: &Write) -> Result<(), Error> {
     match (write.expect, current) {
         (Expect::Absent, Some(current)) => {
@@ -171,12 +171,12 @@ pub(crate) fn check(current: Option<&Versioned>, write: &Write) -> Result<(), Er
         }
         (Expect::Revision(expected), Some(current)) if current.revision == expected => Ok(()),
         (Expect::Absent, None) if write.value.is_some() => Ok(()),
-        // Deleting what was never there is a conflict too: there is no change to give a number to.
+        // Deleting an absent key is also a conflict, since there is no change to assign a revision to.
         (_, current) => Err(Error::Conflict { key: write.key.clone(), current: current.cloned() }),
     }
 }
 
-/// The change that `write` makes of `current`.
+/// Returns the event for applying `write` to `current`.
 pub(crate) fn change(current: Option<Versioned>, write: Write, revision: Revision) -> Arc<Event> {
     let key = write.key;
     let value = write.value.map(|value| Versioned { key, value, revision });

@@ -1,7 +1,7 @@
-//! What readers and watches share: the core behind a lock, and who is to be woken by which change.
+//! The state that readers and watches share: the core behind a lock, and an index of watches to wake.
 //!
-//! A watch holds no queue, only its place in the core's history. A change wakes the watches whose prefix it
-//! is under and no others: one with nothing ready has told all that there was.
+//! A watch has no queue, only a position in the core's history. A change wakes only the watches whose prefix matches. A
+//! pending watch has yielded all changes so far.
 
 mod slots;
 
@@ -19,15 +19,14 @@ use self::slots::{Slot, Slots};
 use crate::mvcc::Core;
 use crate::{Error, Event, Page, Revision, Versioned, Watch};
 
-/// How many changes a watch takes out of history at once.
+/// The number of changes that a watch reads from the history at once.
 const READ_AHEAD: usize = 64;
 
 /// The readable side of a store.
 pub(crate) struct WatchCache {
     state: RwLock<State>,
     closed: AtomicBool,
-    /// Told when it is closed. All are woken in the order in which they wait; a channel of tokio's would draw it
-    /// by chance.
+    /// Notified on close. Wakes waiters in FIFO order, whereas a tokio channel would use a random order.
     on_close: Arc<Notify>,
 }
 
@@ -72,8 +71,8 @@ impl WatchCache {
         self.read().core.list(prefix, after, limit, revision)
     }
 
-    /// Makes changes visible, all at once and in this order. Whoever wrote them is answered first; then those are to be
-    /// woken whom they concern.
+    /// Makes changes visible atomically and in order. The caller replies to the writers first, then wakes the returned
+    /// watches.
     pub(crate) fn publish(&self, events: &[Arc<Event>]) -> AffectedWatchers {
         let mut affected = AffectedWatchers(Vec::new());
         let Some(first) = events.first() else { return affected };
@@ -99,8 +98,7 @@ impl WatchCache {
         self.read().core.changes(prefix, after, usize::MAX).0
     }
 
-    /// Puts other values in place of all: nobody knows what happened in between. Watches end, and their readers list
-    /// again.
+    /// Replaces all values when the intermediate history is unknown. Watches end, and their readers relist.
     pub(crate) fn replace(&self, core: Core) {
         let mut state = self.write();
         let State { core: current, slots } = &mut *state;
@@ -114,7 +112,7 @@ impl WatchCache {
         affected.wake();
     }
 
-    /// Ends all watches, once they have yielded what there is.
+    /// Ends all watches after they have yielded their pending events.
     pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::Release);
         self.on_close.notify_waiters();
@@ -153,7 +151,7 @@ impl AffectedWatchers {
     }
 }
 
-/// One watch's place in history.
+/// One watch and its position in the history.
 struct Watcher {
     shared: Arc<WatchCache>,
     slot: Arc<Slot>,
@@ -161,9 +159,9 @@ struct Watcher {
     position: Revision,
     /// Taken out of history and not yielded yet: at most [`READ_AHEAD`].
     pending: VecDeque<Arc<Event>>,
-    /// The next change under the prefix.
+    /// Notified by the next change under the prefix.
     wake: Pin<Box<OwnedNotified>>,
-    /// The end of the store.
+    /// Notified when the store closes.
     on_close: Pin<Box<OwnedNotified>>,
     is_finished: bool,
 }
@@ -171,17 +169,16 @@ struct Watcher {
 impl Stream for Watcher {
     type Item = Result<Arc<Event>, Error>;
 
-    /// What the store has acknowledged is ready, whether or not anybody was woken for it yet: history is looked at
-    /// each time.
+    /// Checks the history on every poll, so acknowledged writes are ready even before the watch is woken.
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let watcher = self.get_mut();
         if watcher.is_finished {
             return Poll::Ready(None);
         }
         if watcher.pending.is_empty() {
-            // Listening starts before looking: what is published in between wakes us again.
+            // Register before checking, so that no wake-up is lost.
             watcher.register_waker(context);
-            // Looked at first: what came before the end is still told.
+            // Read the flag first, so that changes from before the close are still delivered.
             let is_closed = watcher.shared.closed.load(Ordering::Acquire);
             if let Err(compacted) = watcher.advance() {
                 watcher.is_finished = true;
@@ -198,7 +195,7 @@ impl Stream for Watcher {
 }
 
 impl Watcher {
-    /// Has the task woken by the next change, and by the end.
+    /// Registers the task to be woken by the next change or by the close.
     fn register_waker(&mut self, context: &mut Context<'_>) {
         while self.wake.as_mut().poll(context).is_ready() {
             self.wake.set(self.slot.wake.clone().notified_owned());
@@ -206,7 +203,7 @@ impl Watcher {
         let _ = self.on_close.as_mut().poll(context);
     }
 
-    /// Moves on through history as far as there is room for what is found.
+    /// Reads the next batch of changes from the history.
     fn advance(&mut self) -> Result<(), Error> {
         let core = &self.shared.read().core;
         if self.position < self.slot.compacted.load(Ordering::Relaxed) {

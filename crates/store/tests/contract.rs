@@ -1,4 +1,4 @@
-//! What every store does, run over every store.
+//! Contract tests that run against every store backend.
 
 #[path = "common/etcd.rs"]
 mod server;
@@ -18,15 +18,15 @@ use store::{
     Watch, Write,
 };
 
-/// Larger values than it takes usually: some tests fill the history with them.
+/// Raises etcd's request size limit, because some tests fill the history with large values.
 const ETCD_FLAGS: [&str; 1] = ["--max-request-bytes=8000000"];
 
 thread_local! {
-    /// A store that speaks to other processes cannot do it while the clock stands still.
+    /// Whether tokio's clock is running. A store that talks to other processes cannot work with paused time.
     static IS_TIME_REAL: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Makes one test of each function for each backend.
+/// Generates one test per function and backend.
 macro_rules! contract {
     ($($name:ident),+ $(,)?) => {
         mod memory {
@@ -97,9 +97,9 @@ async fn delete(store: &Handle, key: &str, last_revision: Revision) -> Revision 
     store.write(write(key, None, Expect::Revision(last_revision))).await.unwrap()
 }
 
-/// Writes keys that begin so, so often that history has forgotten all that was before.
+/// Writes keys with the prefix `key` until all earlier events are evicted from the history.
 async fn overflow_history(store: &Handle, key: &str) {
-    // Side by side: where each write takes a while, all of them take little longer.
+    // Write concurrently, so that a backend with slow writes still finishes quickly.
     const KEYS: usize = 100;
     let write_often = async |number| {
         let (key, mut last_revision) = (format!("{key}{number}"), None);
@@ -291,7 +291,8 @@ async fn what_is_acknowledged_is_ready_in_watches(store: Handle) {
     }
 }
 
-/// Permissions are decided on what a watch has ready: it must not depend on what tokio lets a task do in one go.
+/// Authorization relies on the events that a watch has ready, so readiness must not depend on tokio's cooperative
+/// budget.
 async fn what_is_acknowledged_is_ready_for_a_task_that_has_done_much(store: Handle) {
     let mut watch = store.watch("/p/", store.revision()).unwrap();
     assert!(watch.next().now_or_never().is_none());
@@ -303,7 +304,7 @@ async fn what_is_acknowledged_is_ready_for_a_task_that_has_done_much(store: Hand
     assert_eq!(watch.next().now_or_never().unwrap().unwrap().unwrap().revision, written);
 }
 
-/// Counts how often it is woken.
+/// A waker that counts its wake-ups.
 #[derive(Default)]
 struct WakeCounter(AtomicU32);
 
@@ -326,7 +327,7 @@ async fn quiet_watch_sleeps(store: Handle) {
         assert_eq!(wake_counter.0.load(Ordering::Relaxed), 0);
     }
     create(&store, "/p/a", "").await;
-    // The watch is woken when that is answered, and before the next write.
+    // The wake-up happens when that write is acknowledged, at the latest before the next write.
     create(&store, "/q/d", "").await;
     assert_eq!(wake_counter.0.load(Ordering::Relaxed), 1);
 }
@@ -376,7 +377,7 @@ async fn quiet_watch_outlives_the_history(store: Handle) {
     let mut quiet = store.watch("/p/", store.revision()).unwrap();
     overflow_history(&store, "/q/x").await;
     let created = create(&store, "/p/a", "").await;
-    // It never looked, and missed nothing all the same: only this change is under its prefix.
+    // The watch was never polled but missed nothing: this is the only change under its prefix.
     assert_eq!(next_event(&mut quiet).await.revision, created);
 }
 
@@ -425,16 +426,16 @@ async fn watch_ends_with_the_store(store: Handle) {
     assert!(rest.is_empty(), "{rest:?}");
 }
 
-/// Every store must behave as a map that numbers its writes, whatever is done to it in whatever order.
+/// Model-based tests: under any sequence of operations, every store must behave like a map with numbered revisions.
 mod model {
     use super::*;
     use proptest::prelude::*;
 
     #[derive(Clone, Debug)]
     enum Op {
-        /// Key, new value (`None` deletes), whether the expectation is right, late or not.
+        /// The key, the new value (`None` deletes), whether the precondition holds, and whether the sync is deferred.
         Write(u8, Option<u8>, bool, bool),
-        /// How many writes back, page size.
+        /// The number of revisions to go back, and the page size.
         List(u64, usize),
         Flush,
         Reopen,
@@ -468,7 +469,7 @@ mod model {
 
     async fn run(open: impl AsyncFn() -> Handle, reopens: bool, ops: Vec<Op>) {
         let mut store = open().await;
-        // The map as of every revision that can be asked for.
+        // The expected contents at every revision that can be requested.
         let mut history = BTreeMap::from([(store.revision(), Map::new())]);
         for op in ops {
             let (newest, latest_map) = history.last_key_value().map(|(r, m)| (*r, m.clone())).unwrap();
@@ -543,7 +544,7 @@ mod model {
         let config = ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(64) };
         let mut runner = proptest::test_runner::TestRunner::new(config);
         let result = runner.run(&proptest::collection::vec(op(), 1..60), |ops| {
-            // Each has a state of its own in the same etcd.
+            // Each case uses its own prefix in the same etcd.
             let options = cluster.options(&format!("/{}", cases.replace(cases.get() + 1)));
             let open = async || Arc::new(Etcd::open(&options).await.unwrap()) as Handle;
             block_on(run(open, false, ops));

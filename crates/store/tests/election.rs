@@ -1,4 +1,4 @@
-//! Who leads of several servers that share a state in etcd, with real members.
+//! Tests leader election among servers that share state in a real etcd cluster.
 
 #[path = "common/etcd.rs"]
 mod server;
@@ -15,14 +15,14 @@ use tokio::time::{Instant, timeout};
 
 use server::Cluster;
 
-/// Longer than anything here may take.
+/// The upper bound for any operation in these tests.
 const TEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 fn candidate(name: &str) -> Candidate {
     Candidate { name: name.to_owned(), address: format!("{name}:6443") }
 }
 
-/// A server that may lead, and knows these members.
+/// Admits a server as a candidate that connects to `endpoints`.
 async fn server(options: &EtcdOptions, name: &str, endpoints: Vec<Endpoint>) -> (Election, EtcdOptions) {
     let options = EtcdOptions { endpoints: endpoints.into(), ..options.clone() };
     let election = Election::new(&options, candidate(name)).unwrap();
@@ -52,7 +52,7 @@ async fn leadership_lasts_until_resignation_or_lease_expiry() {
     let mut leader = b.leader();
     timeout(TEST_TIMEOUT, leader.wait_for(|leader| *leader == Some(candidate("a")))).await.unwrap().unwrap();
 
-    // Whoever resigns is followed at once.
+    // A leader that resigns is replaced immediately.
     let waiting = tokio::spawn(async move { (acquire_leadership(&b).await, b) });
     tokio::task::yield_now().await;
     let resigned = Instant::now();
@@ -64,7 +64,7 @@ async fn leadership_lasts_until_resignation_or_lease_expiry() {
     let next = Etcd::open_for(&options, &second).await.unwrap();
     assert_eq!(next.get("/a").await.unwrap().0.unwrap().revision, created);
 
-    // As if it was killed: nobody says that it is gone. Started again, it would lead at once.
+    // Simulate a crash, without resigning. The same server regains leadership immediately on restart.
     drop(second);
     let crashed_at = Instant::now();
     let third = acquire_leadership(&b).await;
@@ -75,7 +75,7 @@ async fn leadership_lasts_until_resignation_or_lease_expiry() {
     let elapsed = crashed_at.elapsed();
     assert!(elapsed > Duration::from_secs(1) && elapsed < Duration::from_secs(4), "it took {elapsed:?}");
 
-    // One that was removed leads no more.
+    // A removed server can no longer become leader.
     fourth.resign().await;
     a.remove_candidate("a").await.unwrap();
     let error = timeout(TEST_TIMEOUT, a.campaign()).await.unwrap().err().expect("refused");
@@ -100,7 +100,7 @@ async fn partitioned_leader_stops_serving_before_successor_is_elected() {
     assert!(store.list("/", None, 0, None).now_or_never().is_none());
     let next = Etcd::open_for(&options, &second).await.unwrap();
     next.write(put("/a", "2", Expect::Revision(created))).await.unwrap();
-    // It finds out by itself, or from etcd.
+    // The old leader detects the loss of leadership itself or through etcd.
     timeout(TEST_TIMEOUT, first.ended()).await.expect("it gives up");
     kill_process(member_pid, Signal::CONT).unwrap();
     assert!(store.get("/a").await.is_err());
@@ -117,7 +117,7 @@ async fn leader_survives_etcd_leader_failover() {
     let term = acquire_leadership(&a).await;
     let store = Etcd::open_for(&options, &term).await.unwrap();
     let mut revision = store.write(put("/a", "0", Expect::Absent)).await.unwrap();
-    // One of them leads.
+    // Kill each member in turn, to include etcd's leader.
     for member in 0..3 {
         cluster.kill(member);
         revision = store.write(put("/a", "next", Expect::Revision(revision))).await.unwrap();

@@ -1,4 +1,4 @@
-//! What a store in etcd does when things go wrong there, with real members.
+//! Tests failure handling of the etcd store against real etcd members.
 
 #[path = "common/etcd.rs"]
 mod server;
@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 
 use server::Cluster;
 
-/// A key is created, or replaced where its revision is given.
+/// Returns a write that creates the key, or updates it if a revision is given.
 fn put(key: &str, value: impl Into<Bytes>, last_revision: Option<Revision>) -> Write {
     let expect = last_revision.map_or(Expect::Absent, Expect::Revision);
     Write { key: key.into(), value: Some(value.into()), expect, durability: Durability::Sync }
@@ -33,8 +33,8 @@ fn deletion(key: &str, last_revision: Revision) -> Write {
     }
 }
 
-/// Writes numbers to one key until `is_done`, and answers with the revisions: one that is acknowledged is never lost
-/// and never made twice, whatever becomes of the member that was asked.
+/// Writes increasing numbers to one key until `is_done` returns true, and returns the revisions. An acknowledged write
+/// is never lost or duplicated, even if the member serving it fails.
 async fn write_counter(store: &Etcd, key: &str, mut is_done: impl FnMut(usize) -> bool) -> Vec<Revision> {
     let mut committed = vec![store.write(put(key, "0", None)).await.unwrap()];
     while !is_done(committed.len()) {
@@ -44,7 +44,7 @@ async fn write_counter(store: &Etcd, key: &str, mut is_done: impl FnMut(usize) -
     committed
 }
 
-/// Every write is told once, in its order.
+/// Asserts that a watch delivers every write exactly once, in order.
 async fn assert_watch_delivers(store: &Etcd, since: Revision, committed: &[Revision]) {
     let delivered =
         store.watch("/", since).unwrap().take(committed.len()).map(|event| event.unwrap().revision);
@@ -59,7 +59,7 @@ async fn state_survives_restart_and_has_a_single_owner() {
     let committed = first.write(put("/a", "1", None)).await.unwrap();
     let mut watch = first.watch("/", committed).unwrap();
 
-    // The same stead after a crash of which its old process knows nothing.
+    // The same stead restarts while its old process is still running.
     let second = Etcd::open(&options).await.unwrap();
     timeout(Duration::from_secs(5), first.ownership_lost()).await.expect("it hears of the other");
     assert!(watch.next().await.is_none(), "its watches have ended");
@@ -115,7 +115,7 @@ async fn leader_failure_loses_and_duplicates_no_write() {
     let mut last = Instant::now();
     let committed = write_counter(&store, "/n", |committed| {
         longest = longest.max(last.elapsed());
-        // One of the three leads; each is lost once.
+        // Kill each of the three members once, to include the leader.
         if committed % 50 == 0 && committed < 200 {
             let lost = committed / 50 - 1;
             cluster.kill(lost);
@@ -138,7 +138,7 @@ async fn client_fails_over_from_hung_member() {
     let cluster = Cluster::start(3, &[]);
     let store = Etcd::open(&cluster.options("/stead")).await.unwrap();
     let since = store.revision();
-    // The first is the one that is asked.
+    // The client is connected to the first member.
     let first = Pid::from_raw(cluster.pid(0).cast_signed()).unwrap();
     let committed = write_counter(&store, "/n", |committed| {
         if committed == 10 {
@@ -172,13 +172,13 @@ async fn full_database_is_compacted_then_error_suggests_fix() {
     let quiet = Etcd::open(&cluster.options("/quiet")).await.unwrap();
     let quiet_revision = quiet.write(put("/a", "1", None)).await.unwrap();
     let large = vec![b'x'; 1 << 20];
-    // More than fits, all but the last of it history.
+    // Write more than the quota. All but the last value can be compacted.
     let mut last_revision = None;
     for _ in 0..30 {
         let written = store.write(put("/a", large.clone(), last_revision)).await;
         last_revision = Some(written.unwrap_or_else(|error| panic!("{error}")));
     }
-    // Others that were away while it was forgotten have missed nothing of theirs.
+    // Another store that reconnects after the compaction has missed none of its events.
     let mut watch = quiet.watch("/", quiet_revision).unwrap();
     cluster.kill(0);
     cluster.restart(0);
@@ -204,7 +204,7 @@ async fn oversized_value_is_rejected_immediately() {
     let cluster = Cluster::single_member(&[]);
     let store = Etcd::open(&cluster.options("/stead")).await.unwrap();
     let start = Instant::now();
-    // Over the limit of a request, and over that of a message.
+    // One size exceeds the request limit, the other the gRPC message limit.
     for bytes in [1_600_000, 3_000_000] {
         let rejection = store.write(put("/a", vec![b'x'; bytes], None)).await;
         assert_eq!(rejection, Err(Error::TooLarge { key: "/a".into(), bytes }));
@@ -212,7 +212,7 @@ async fn oversized_value_is_rejected_immediately() {
     assert!(start.elapsed() < Duration::from_secs(2));
 }
 
-/// An authority, and what it vouches for: etcd's certificate and ours.
+/// Generates a CA, and a server and a client certificate signed by it.
 fn certificates(dir: &Path) -> TlsFiles {
     let ca_key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new([]).unwrap();

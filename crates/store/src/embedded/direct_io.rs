@@ -1,4 +1,4 @@
-//! A file that is written past the page cache: what is synced after every write has no use for it.
+//! A file written with direct I/O. The page cache does not help a file that is synced after every write.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -8,23 +8,23 @@ use std::path::Path;
 use redb::StorageBackend;
 use redb::backends::FileBackend;
 
-/// What places, lengths and memory must be multiples of. No disk in use has larger blocks.
+/// The required alignment of offsets, lengths and buffers. No disk in use has larger blocks.
 const ALIGNMENT: usize = super::journal::BLOCK_SIZE;
 
-/// The file, once as usual and once past the cache. The kernel keeps both at one.
+/// A file opened for both buffered and direct I/O. The kernel keeps the two coherent.
 #[derive(Debug)]
 pub(super) struct DirectIoFile {
     cached: FileBackend,
-    /// `None` where the file system cannot do that.
+    /// `None` if the file system does not support `O_DIRECT`.
     direct: Option<File>,
     locked: File,
 }
 
 impl DirectIoFile {
-    /// Writes past the cache to `file`, which is the one at `path`, and nobody else's meanwhile.
+    /// Locks `file` exclusively and reopens its `path` for direct writes.
     pub(super) fn new(file: File, path: &Path) -> io::Result<Self> {
         let locked = file.try_clone()?;
-        // The database is given up for a moment after a failure, and its lock with it.
+        // The journal needs its own lock: after a failure, the database is briefly closed and unlocked.
         locked.try_lock().map_err(|_| io::Error::other("another process has its journal"))?;
         let direct = OpenOptions::new().write(true).custom_flags(libc::O_DIRECT).open(path).ok();
         Ok(Self { cached: FileBackend::new(file).map_err(io::Error::other)?, direct, locked })
@@ -32,7 +32,7 @@ impl DirectIoFile {
 }
 
 impl Drop for DirectIoFile {
-    /// Gives up the file's lock. To close it is not enough: a process that another thread is starting has it open, too.
+    /// Unlocks the file. Closing it is not enough: a child that another thread has just forked also has it open.
     fn drop(&mut self) {
         let _ = self.locked.unlock();
     }
@@ -62,7 +62,7 @@ impl StorageBackend for DirectIoFile {
         let aligned = &mut buffer[start..][..data.len()];
         aligned.copy_from_slice(data);
         match direct.write_all_at(aligned, offset) {
-            // Some file systems say only now that they cannot.
+            // Some file systems reject direct I/O only on write.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => self.cached.write(offset, data),
             written => written,
         }

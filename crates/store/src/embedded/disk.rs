@@ -1,10 +1,10 @@
-//! The files: a database, the journal before it, their format, and what their counter promises.
+//! The on-disk files: a database and its write-ahead journal, their format, and the revision guarantees.
 //!
-//! In the database `objects` maps a key to its value behind eight bytes of revision (little endian). `meta` has
-//! numbers: `format`; `reserved`, a revision that no reader was ever shown one above of; `closed`, which is only there
-//! while the files are closed cleanly and then is the newest revision; and, of the [`journal`](super::journal),
-//! `journal`, the secret that its records are signed with, `journal-bytes`, its length, and `journal-record`, the
-//! number of the first record that says more than the database.
+//! In the database, `objects` maps each key to an 8-byte little-endian revision followed by the value. `meta` holds
+//! numbers: `format`; `reserved`, an upper bound on all revisions that readers have seen; `closed`, the newest
+//! revision, present only after a clean shutdown; and for the [`journal`](super::journal): `journal`, the secret that
+//! signs its records, `journal-bytes`, its length, and `journal-record`, the number of the first record that is not yet
+//! in the database.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -35,28 +35,28 @@ pub(super) const META: TableDefinition<&str, u64> = TableDefinition::new("meta")
 /// The format that this code writes. Format 1 had no journal; that of format 2 had no halves.
 const FORMAT: u64 = 3;
 
-/// What is added to the name of the database for that of its journal.
+/// The suffix appended to the database's file name for its journal.
 const JOURNAL_SUFFIX: &str = "-journal";
 
-/// How large the journal is: some hundred commits in each half.
+/// The journal's size. Each half holds a few hundred commits.
 const JOURNAL_BYTES: usize = 2 << 20;
 
-/// How many revisions are reserved at a time. After a crash at most so many numbers are skipped.
+/// The number of revisions reserved at a time, and so the most that are skipped after a crash.
 const REVISION_BATCH: Revision = 100_000;
 
 /// redb's cache. Small, since all values are in memory anyway.
 const CACHE_BYTES: usize = 2 << 20;
 
-/// Why a store's file was not opened.
+/// The error from opening a store file.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Another process has it.
+    /// Another process has the file open.
     #[error("{} is in use: stop the stead that runs with it, or choose another --data-dir", path.display())]
     InUse {
         /// The file.
         path: PathBuf,
     },
-    /// It was written by a newer version.
+    /// The file was written by a newer version.
     #[error(
         "{} has format {found} and this stead knows formats up to {known}: run the stead that wrote it, or a \
          newer one",
@@ -67,10 +67,10 @@ pub enum OpenError {
         path: PathBuf,
         /// Its format.
         found: u64,
-        /// The newest format known here.
+        /// The newest supported format.
         known: u64,
     },
-    /// It is not what was written, or never was a store.
+    /// The file is corrupt or is not a store.
     #[error(
         "{} is damaged or not a state file of stead ({reason}): put a backup in its place; to start empty, which ends \
          all pods and loses all objects, move it away, and its journal with it",
@@ -79,10 +79,10 @@ pub enum OpenError {
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What was found.
+        /// A description of the corruption.
         reason: String,
     },
-    /// It is gone, and what it was used with is not.
+    /// The database is missing, but its journal exists.
     #[error(
         "{} is missing, and {} is there: put it back, or a backup in its place; to start empty, which ends all pods \
          and loses all objects, move the journal away, too",
@@ -95,15 +95,15 @@ pub enum OpenError {
         /// Its journal.
         journal: PathBuf,
     },
-    /// The disk refused.
+    /// An I/O error occurred.
     #[error("{} cannot be opened: {reason}", path.display())]
     Io {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error message.
         reason: String,
     },
-    /// The writer's thread was refused.
+    /// The writer thread could not be spawned.
     #[error("the store's writer cannot be started: {0}")]
     Thread(io::Error),
 }
@@ -111,23 +111,23 @@ pub enum OpenError {
 type Open = dyn Fn(&Builder) -> Result<Database, DatabaseError> + Send;
 type OpenJournal = dyn Fn() -> io::Result<Box<dyn StorageBackend>> + Send;
 
-/// How to come by the files.
+/// Opens the store's files.
 pub(super) struct Opener {
     pub(super) path: PathBuf,
-    /// The database, again and again: after a failed write redb wants to be reopened.
+    /// Opens the database. Called repeatedly, because redb must be reopened after a failed write.
     pub(super) open: Box<Open>,
     pub(super) open_journal: Box<OpenJournal>,
     pub(super) reserve: Box<dyn Reserve>,
     pub(super) journal_bytes: usize,
 }
 
-/// Opens the file at `path` once and for all: reopening does not look at the path again.
+/// Opens the file at `path` once. Reopening the database reuses that descriptor.
 pub(super) fn file_opener(path: &Path) -> Result<Opener, OpenError> {
     let io = |error: io::Error| OpenError::Io { path: path.into(), reason: error.to_string() };
     let mut journal = path.as_os_str().to_owned();
     journal.push(JOURNAL_SUFFIX);
     let journal = PathBuf::from(journal);
-    // The database has been written before its journal is made.
+    // The database is always written before its journal is created.
     if length(path).map_err(io)? == 0 && length(&journal).map_err(io)? > 0 {
         return Err(OpenError::Missing { path: path.into(), journal });
     }
@@ -146,7 +146,7 @@ pub(super) fn file_opener(path: &Path) -> Result<Opener, OpenError> {
     })
 }
 
-/// The length of a file, if it is there.
+/// Returns the length of a file, or 0 if it does not exist.
 fn length(path: &Path) -> io::Result<u64> {
     match std::fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
@@ -160,7 +160,7 @@ fn open_file(path: &Path) -> io::Result<File> {
     if file.metadata()?.len() == 0
         && let Some(dir) = path.parent().filter(|dir| !dir.as_os_str().is_empty())
     {
-        // A new file's name is the folder's: without this, all of it may be gone after a power cut.
+        // Sync the directory, or a power failure could lose the new file.
         File::open(dir)?.sync_all()?;
     }
     Ok(file)
@@ -180,7 +180,7 @@ impl Opener {
         })
     }
 
-    /// What whoever writes is told.
+    /// Formats a write error for clients.
     fn write_error(&self, error: &redb::Error) -> String {
         format!("{} cannot be written: {}", self.path.display(), reason(error))
     }
@@ -198,7 +198,7 @@ fn is_full(error: &redb::Error) -> bool {
     matches!(error, redb::Error::Io(error) if error.kind() == io::ErrorKind::StorageFull)
 }
 
-/// In words for whoever can do something about it.
+/// Describes an error for the operator.
 fn reason(error: &redb::Error) -> String {
     if is_full(error) {
         return "there is no space left on its disk: make room there".to_owned();
@@ -206,7 +206,7 @@ fn reason(error: &redb::Error) -> String {
     error.to_string()
 }
 
-/// Makes an empty database that seems to have been closed at `newest`.
+/// Creates an empty database that appears to have been closed cleanly at `newest`.
 pub(super) fn initialize(opener: &Opener, newest: Revision) -> Result<(), OpenError> {
     let database = opener.database(&builder())?;
     if read_meta(opener, &database)?.is_some() {
@@ -216,36 +216,35 @@ pub(super) fn initialize(opener: &Opener, newest: Revision) -> Result<(), OpenEr
     write(&database, &Changes::new(), &meta).map_err(|error| opener.io(error))
 }
 
-/// What became of keys; by key, as the database has them, whose pages are then each changed once.
+/// The new values or deletions, sorted by key like the database, so that each page is modified once.
 type Changes = BTreeMap<Arc<str>, Option<Versioned>>;
 
-/// The database, or the way back to it after a failure, and the journal before it.
+/// The database and its write-ahead journal, with the means to reopen the database after a failure.
 pub(super) struct Disk {
     opener: Opener,
-    /// `None` while it is settling, and after a failure.
+    /// `None` during a checkpoint and after a failure.
     database: Option<Database>,
     journal: Journal,
-    /// What the database is taking over just now, beside the commits.
+    /// The checkpoint that is running concurrently with commits.
     running_checkpoint: Option<Checkpoint>,
-    /// What it is to take over next.
+    /// The changes for the next checkpoint.
     pending: Changes,
     reserved: Revision,
 }
 
-/// A commit to the database, in a thread of its own.
+/// A checkpoint: a commit of journaled changes to the database, in a separate thread.
 struct Checkpoint {
-    /// Kept until it is known that the database has them.
+    /// Kept until the checkpoint is known to have succeeded.
     changes: Arc<Changes>,
     thread: JoinHandle<Result<Database, redb::Error>>,
 }
 
 impl Disk {
-    /// Opens the files, and answers their values and the newest revision. Numbers that may have been shown before a
+    /// Opens the files and returns their values and the newest revision. Revisions that may have been visible before a
     /// crash are skipped.
     pub(super) fn open(opener: Opener) -> Result<(Self, Vec<Versioned>, Revision), OpenError> {
         let mut builder = builder();
-        // Checksums of everything: all of it is read below anyway, and a damaged file is to be named, not to
-        // be stumbled over later.
+        // Verify all checksums. Everything is read below anyway, and corruption should be reported now.
         builder.set_check_integrity_on_open(true);
         let database = opener.database(&builder)?;
         let stored_meta = read_meta(&opener, &database)?;
@@ -289,7 +288,7 @@ impl Disk {
         let mut disk =
             Self { opener, database: Some(database), journal, running_checkpoint: None, pending, reserved };
         disk.opener.reserve.replenish();
-        // Only the database can say that it is not closed any more, or has another format.
+        // Only a database commit can clear the clean-shutdown marker or change the format.
         let is_open =
             replay.is_some() && stored_meta.as_ref().is_some_and(|stored_meta| stored_meta.format == FORMAT);
         if !is_open || !disk.journal.append_startup_record(reserved) {
@@ -298,11 +297,11 @@ impl Disk {
         Ok((disk, values, revision))
     }
 
-    /// Whether there is room for more than there is now.
+    /// Checks that the disk has space for the store to grow.
     ///
     /// # Errors
     ///
-    /// What whoever writes is told.
+    /// Returns the message for clients if the disk is full.
     pub(super) fn check_space(&mut self) -> Result<(), String> {
         if self.opener.reserve.replenish() {
             return Ok(());
@@ -311,13 +310,13 @@ impl Disk {
         Err(self.opener.write_error(&redb::Error::Io(full)))
     }
 
-    /// The newest revision that may be shown before another commit.
+    /// Returns the highest revision that may become visible before the next commit.
     pub(super) fn reserved(&self) -> Revision {
         self.reserved
     }
 
-    /// Puts `changes` (`None` removes a key) on disk, all or none of them, where `revision` is the newest.
-    /// After an error they may be there or not, and the next commit must say again what holds for their keys.
+    /// Atomically persists `changes` (`None` deletes a key), where `revision` is the newest. After an error they may or
+    /// may not be on disk, so the next commit must write their keys again.
     pub(super) fn commit(
         &mut self,
         changes: impl Iterator<Item = Change>,
@@ -342,7 +341,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Records that the newest revision is known, and closes the files.
+    /// Records a clean shutdown at `revision` and closes the files.
     pub(super) fn close(mut self, revision: Revision) -> Result<(), String> {
         let closed = self.checkpoint(self.reserved, Some(revision));
         let closed = closed.and_then(|()| match self.database.take() {
@@ -352,7 +351,7 @@ impl Disk {
         closed.map_err(|error| self.opener.write_error(&error))
     }
 
-    /// Has the database take over what is in this half of the journal, and goes on in the other half meanwhile.
+    /// Starts a background checkpoint of this half of the journal, and switches to the other half.
     fn start_checkpoint(&mut self) {
         self.finish_checkpoint();
         if !self.journal.switch_half() {
@@ -370,7 +369,7 @@ impl Disk {
         }
     }
 
-    /// Waits until the database has taken over what it was given. What it could not take is still in the journal.
+    /// Waits for the running checkpoint. If it failed, its changes are still in the journal.
     fn finish_checkpoint(&mut self) {
         let Some(Checkpoint { changes, thread }) = self.running_checkpoint.take() else { return };
         match thread.join() {
@@ -386,10 +385,10 @@ impl Disk {
         self.pending.extend(newer);
     }
 
-    /// Brings the database up to the journal, and begins that anew. After an error the next commit tries a fresh start.
+    /// Checkpoints all changes and restarts the journal. After an error, the next commit tries again.
     fn checkpoint(&mut self, reserved: Revision, closed: Option<Revision>) -> Result<(), redb::Error> {
         self.finish_checkpoint();
-        // Whether a failed commit is there after all, and where the journal begins then, nobody knows.
+        // If the commit fails, it is unknown whether it was applied, and so where the journal starts.
         self.journal.stop();
         let metadata = Meta { format: FORMAT, reserved, closed, journal: Some(self.journal.metadata()) };
         let mut try_checkpoint = || {
@@ -417,14 +416,14 @@ fn builder() -> Builder {
     builder
 }
 
-/// A number that nobody can guess.
+/// Returns a cryptographically random number.
 fn new_secret() -> io::Result<u64> {
     let mut bytes = [0; 8];
     SystemRandom::new().fill(&mut bytes).map_err(|_| io::Error::other("the system has no random numbers"))?;
     Ok(u64::from_le_bytes(bytes))
 }
 
-/// What the database says of itself; `None` when it is new.
+/// Reads the database's metadata. Returns `None` for a new database.
 fn read_meta(opener: &Opener, database: &Database) -> Result<Option<Meta>, OpenError> {
     let read = || -> Result<_, redb::Error> {
         let transaction = database.begin_read()?;
@@ -463,7 +462,7 @@ fn read_objects(opener: &Opener, database: &Database) -> Result<Vec<Versioned>, 
     values.into_iter().collect::<Option<_>>().ok_or_else(|| opener.damaged(&"a value has no revision"))
 }
 
-/// One commit: these changes, and what the database says of itself from then on.
+/// Writes the changes and the new metadata in one transaction.
 fn write(database: &Database, changes: &Changes, metadata: &Meta) -> Result<(), redb::Error> {
     let transaction = database.begin_write()?;
     {
@@ -485,7 +484,7 @@ fn write(database: &Database, changes: &Changes, metadata: &Meta) -> Result<(), 
     Ok(transaction.commit()?)
 }
 
-/// A value as it lies on disk.
+/// Encodes a value in the on-disk format.
 pub(super) fn encode(value: &Versioned) -> Vec<u8> {
     [&value.revision.to_le_bytes(), &value.value[..]].concat()
 }

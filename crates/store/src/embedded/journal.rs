@@ -1,23 +1,23 @@
-//! The journal, where a commit lands first.
+//! The write-ahead journal, to which commits are written first.
 //!
-//! A commit to the database changes some ten pages in as many places, and the disk takes a turn for each. A record of
-//! the journal is one stretch of bytes. When a half of the journal is full, the database takes over what it holds, in
-//! one commit that also says with which number the journal goes on. Meanwhile that does so in the other half: no commit
-//! waits for the database, unless both halves are full, or it is larger than one.
+//! A database commit changes about ten scattered pages, each a separate disk write, while a journal record is
+//! contiguous. When one half of the journal is full, it is checkpointed to the database in one commit, which also
+//! stores the next record number. Meanwhile the journal continues in the other half. A commit waits for the database
+//! only if both halves are full or it is larger than a half.
 //!
-//! A record counts if it is signed with the secret that the database knows, and has the number that follows: what is
-//! left of older ones has lower numbers. It begins with a block of its own, since a power cut may damage the block that
-//! is being written. It is
+//! A record is valid if it is signed with the database's secret and has the next number; stale records have lower
+//! numbers. Each record starts on a new block, because a power failure may corrupt the block being written. The layout
+//! is
 //!
-//! | bytes | what |
+//! | bytes | field |
 //! |---|---|
-//! | 32 | HMAC-SHA-256 of all that follows |
-//! | 8 | its number |
-//! | 8 | how many bytes follow |
-//! | 8 | the revision that is reserved up to |
+//! | 32 | HMAC-SHA-256 of the rest |
+//! | 8 | record number |
+//! | 8 | length of the rest |
+//! | 8 | highest reserved revision |
 //!
-//! and then, for each change, the key and the value as the database keeps it, each behind its length (8 bytes;
-//! [`TOMBSTONE`] in the place of a value that is no more). Numbers are little endian.
+//! followed by each change's key and value, encoded as in the database and prefixed with an 8-byte length
+//! ([`TOMBSTONE`] replaces a deleted value). Numbers are little endian.
 
 use std::io;
 use std::sync::Arc;
@@ -29,31 +29,31 @@ use super::disk::{decode, encode};
 use super::meta::JournalMeta;
 use crate::{Revision, Versioned};
 
-/// What became of a key.
+/// A key and its new value, or `None` if it was deleted.
 pub(super) type Change = (Arc<str>, Option<Versioned>);
 
-/// What a disk writes as a whole or not at all, at best.
+/// The largest unit that a disk may write atomically.
 pub(super) const BLOCK_SIZE: usize = 4096;
-/// Kept free for openings: a stead that begins again on a full disk can say so, and serve what there is.
+/// Space reserved for startup records, so that stead can restart on a full disk and serve the existing data.
 const STARTUP_RESERVE_BYTES: usize = 16 * BLOCK_SIZE;
-/// Stands for the length of a value when the key has none any more.
+/// The length marker of a deleted value.
 const TOMBSTONE: u64 = u64::MAX;
 /// The length of a signature.
 const TAG_BYTES: usize = 32;
 
-/// Records, one behind the other.
+/// A sequential log of commit records.
 pub(super) struct Journal {
     file: Box<dyn StorageBackend>,
     size: usize,
     secret: u64,
     key: Key,
-    /// Nobody knows what the database says of it.
+    /// Set while the journal position recorded in the database is unknown. No records can be appended.
     is_stopped: bool,
     /// Whether records are added in the second half.
     is_in_second: bool,
-    /// Whether the database has all that is in the other half.
+    /// Whether the other half has been checkpointed.
     other_is_free: bool,
-    /// Where the next record will be, and its number.
+    /// The offset of the next record, followed by its number.
     end: usize,
     next_sequence: u64,
 }
@@ -65,12 +65,12 @@ pub(super) struct Record {
 }
 
 impl Journal {
-    /// The journal in this file; an empty one gets `size` bytes. Records can be added after [`Self::read`], or after
-    /// [`Self::restart`], and then are signed with `secret`.
+    /// Opens the journal in `file`, and extends an empty file to `size` bytes. Records can be appended after
+    /// [`Self::read`], or after [`Self::restart`], in which case they are signed with `secret`.
     pub(super) fn new(file: Box<dyn StorageBackend>, size: usize, secret: u64) -> io::Result<Self> {
         let mut length = usize::try_from(file.len()?).map_err(io::Error::other)?;
         if length == 0 {
-            // With bytes in every place, a sync need not write down where they are.
+            // Fill the file with zeros, so that later syncs need not write allocation metadata.
             file.set_len(size as u64)?;
             file.write(0, &vec![0; size])?;
             file.sync_data()?;
@@ -89,19 +89,19 @@ impl Journal {
         })
     }
 
-    /// The records that are signed with this secret, from this number on, oldest first. More can be added behind them.
+    /// Returns the records signed with `secret` from `number` on, oldest first. New records are appended after them.
     ///
     /// # Errors
     ///
-    /// The file cannot be read, or one of them is damaged.
+    /// Fails if the file cannot be read or a record is corrupt.
     pub(super) fn read(&mut self, secret: u64, number: u64) -> io::Result<Vec<Record>> {
         (self.secret, self.key, self.next_sequence) = (secret, key(secret), number);
-        // A record may have been written just before its process was killed: it counts, and must stay if the power
-        // fails now, when another is behind it.
+        // A killed process may have written a record without syncing it. That record is valid, and must be durable
+        // before another is appended.
         self.file.sync_data()?;
         let mut bytes = vec![0; self.size];
         self.file.read(0, &mut bytes)?;
-        // The first begins a half; they go on in the other when the database has not taken over that one.
+        // The first record starts a half. Records continue in the other half if the first was not checkpointed.
         let mut records = Vec::new();
         for is_in_second in [false, true, false] {
             let run = self.read_sequence(&bytes, if is_in_second { self.middle() } else { 0 });
@@ -111,7 +111,8 @@ impl Journal {
                 records.extend(run);
             }
         }
-        // The last one may have been cut off: nobody was told of it. Another is only begun when the last is complete.
+        // The last record may be torn, and was then never acknowledged. A valid later record means corruption, because
+        // records are written one at a time.
         let mut offsets = (0..self.size).step_by(BLOCK_SIZE);
         if offsets
             .any(|offset| self.read_record(&bytes[offset..], |number| number >= self.next_sequence).is_some())
@@ -122,7 +123,7 @@ impl Journal {
         Ok(records)
     }
 
-    /// The next records and where they end, if they begin at this place.
+    /// Reads consecutive records at `offset`. Returns them with their end offset, if there are any.
     fn read_sequence(&mut self, bytes: &[u8], mut offset: usize) -> Option<(usize, Vec<Record>)> {
         let mut records = Vec::new();
         while let Some((record, length)) =
@@ -135,12 +136,12 @@ impl Journal {
         (!records.is_empty()).then_some((offset, records))
     }
 
-    /// Where the second half begins.
+    /// Returns the offset of the second half.
     fn middle(&self) -> usize {
         (self.size / 2).next_multiple_of(BLOCK_SIZE)
     }
 
-    /// Where the half begins in which records are added.
+    /// Returns the offset of the active half.
     fn half_start(&self) -> usize {
         if self.is_in_second { self.middle() } else { 0 }
     }
@@ -149,23 +150,23 @@ impl Journal {
         if self.is_in_second { self.size } else { self.middle() }
     }
 
-    /// What the database is to say of it when it has all that there is, and the next record begins a half.
+    /// Returns the journal metadata for a checkpoint that covers all records, with the next record starting a half.
     pub(super) fn metadata(&self) -> JournalMeta {
         JournalMeta { secret: self.secret, bytes: self.size as u64, first_record: self.next_sequence }
     }
 
-    /// What [`Self::append`] puts on disk for a commit.
+    /// Encodes a commit for [`Self::append`].
     pub(super) fn encode_record(&self, reserved: Revision, changes: &[Change]) -> Vec<u8> {
         encode_record(&self.key, self.next_sequence, reserved, changes)
     }
 
-    /// Whether there is no room for the record in this half, while an empty one had some.
+    /// Returns whether the record does not fit in this half but would fit in an empty one.
     pub(super) fn is_too_full(&self, record: &[u8]) -> bool {
         let needed = record.len() + STARTUP_RESERVE_BYTES;
         !self.is_stopped && self.end + needed >= self.half_end() && self.middle() + needed < self.size
     }
 
-    /// Goes on in the other half, if that is free.
+    /// Switches to the other half if it is free, and returns whether it did.
     pub(super) fn switch_half(&mut self) -> bool {
         let switched = std::mem::take(&mut self.other_is_free);
         if switched {
@@ -175,38 +176,38 @@ impl Journal {
         switched
     }
 
-    /// The database has what is in the other half.
+    /// Marks the other half as checkpointed.
     pub(super) fn release_other_half(&mut self) {
         self.other_is_free = true;
     }
 
-    /// Takes no more records until [`Self::restart`], with which the next one will be at the beginning of a half.
+    /// Rejects records until [`Self::restart`], after which the next one starts a half.
     pub(super) fn stop(&mut self) {
         self.is_stopped = true;
     }
 
-    /// Forgets all records: the database has what they say, and what [`Self::metadata`] says.
+    /// Discards all records. The database must contain their changes and the result of [`Self::metadata`].
     pub(super) fn restart(&mut self) {
         self.end = self.half_start();
         (self.is_stopped, self.other_is_free) = (false, true);
     }
 
-    /// Puts the next record on disk. `false`: it is not there, and the database must take it.
+    /// Appends and syncs a record. Returns `false` if that failed and the commit must go to the database.
     pub(super) fn append(&mut self, record: &[u8]) -> bool {
         self.write(record, STARTUP_RESERVE_BYTES)
     }
 
-    /// The same for the record that an opening begins with.
+    /// Appends the record that is written on open, which may use the reserved space.
     pub(super) fn append_startup_record(&mut self, reserved: Revision) -> bool {
         self.write(&self.encode_record(reserved, &[]), 0)
     }
 
-    /// Adds a record, if that leaves more than `min_free` bytes of this half: it never touches the other.
+    /// Appends a record if that leaves more than `min_free` bytes in this half. Never writes to the other half.
     fn write(&mut self, record: &[u8], min_free: usize) -> bool {
         if self.is_stopped || self.end + record.len() + min_free >= self.half_end() {
             return false;
         }
-        // Whether it is there after a failure nobody knows: its number is not used again.
+        // After a failure the record may still be on disk, so its number is never reused.
         self.next_sequence += 1;
         let written = self.file.write(self.end as u64, record).and_then(|()| self.file.sync_data());
         if let Err(reason) = written {
@@ -218,7 +219,7 @@ impl Journal {
         true
     }
 
-    /// The record that begins here, if its number is wanted, and its length.
+    /// Parses the record at the start of `bytes` if its number is `wanted`. Also returns its padded length.
     fn read_record(&self, bytes: &[u8], wanted: impl Fn(u64) -> bool) -> Option<(Record, usize)> {
         let (tag, signed) = bytes.split_at_checked(TAG_BYTES)?;
         let mut rest = signed;
@@ -243,7 +244,7 @@ fn damaged(message: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
-/// A record as it lies on disk.
+/// Encodes a record in the on-disk format.
 pub(super) fn encode_record(key: &Key, number: u64, reserved: Revision, changes: &[Change]) -> Vec<u8> {
     let mut body = reserved.to_le_bytes().to_vec();
     for (key, value) in changes {
@@ -258,7 +259,7 @@ pub(super) fn encode_record(key: &Key, number: u64, reserved: Revision, changes:
     put(&mut record, &body);
     let tag = sign(key, &record[TAG_BYTES..]);
     record[..TAG_BYTES].copy_from_slice(tag.as_ref());
-    // Whole blocks: otherwise the disk would have to read the rest of the last one first.
+    // Pad to whole blocks to avoid a read-modify-write of the last one.
     record.resize(record.len().next_multiple_of(BLOCK_SIZE), 0);
     record
 }

@@ -1,32 +1,32 @@
-//! What the database says of itself and of its journal, as numbers.
+//! The numeric metadata of the database and its journal.
 
 use crate::Revision;
 
-/// What the database says of itself.
+/// The database's metadata.
 pub(super) struct Meta {
     pub(super) format: u64,
     pub(super) reserved: Revision,
     pub(super) closed: Option<Revision>,
-    /// `None` when there never was one.
+    /// `None` if the database never had a journal.
     pub(super) journal: Option<JournalMeta>,
 }
 
-/// What the database says of the journal.
+/// The journal metadata stored in the database.
 pub(super) struct JournalMeta {
-    /// What its records are signed with.
+    /// The secret that signs the records.
     pub(super) secret: u64,
-    /// How long it is; 1 where an older stead did not say.
+    /// The journal's length, or 1 if an older release did not record it.
     pub(super) bytes: u64,
-    /// The first record that says more than the database.
+    /// The number of the first record that is not yet in the database.
     pub(super) first_record: u64,
 }
 
 impl Meta {
-    /// The names of its numbers.
+    /// The keys of the `meta` table.
     pub(super) const NAMES: [&str; 6] =
         ["format", "reserved", "closed", "journal", "journal-bytes", "journal-record"];
 
-    /// In the order of [`Self::NAMES`].
+    /// Returns the values in the order of [`Self::NAMES`].
     pub(super) fn numbers(&self) -> [Option<u64>; 6] {
         let journal = |field: fn(&JournalMeta) -> u64| self.journal.as_ref().map(field);
         [
@@ -39,7 +39,7 @@ impl Meta {
         ]
     }
 
-    /// `None` when one is missing that every stead wrote.
+    /// Builds the metadata from its values. Returns `None` if a required one is missing.
     pub(super) fn from_numbers(numbers: [Option<u64>; 6]) -> Option<Self> {
         let [format, reserved, closed, secret, bytes, number] = numbers;
         let journal_meta =

@@ -1,9 +1,8 @@
-//! Room on the disk that is kept for what makes room.
+//! Disk space reserved for deletions.
 //!
-//! To take something out of the database, too, a commit writes the pages that it changes anew. On a full disk nothing
-//! could be deleted any more. So a file beside the database holds some room, and gives it back a half at a time when a
-//! commit finds none. Until the file is whole again, nothing new is taken in: what is there can be changed and deleted,
-//! and the database has the pages for that from the commit before.
+//! The database is copy-on-write, so even a deletion writes new pages and would fail on a full disk. A ballast file
+//! next to the database holds some space, and is halved whenever a commit runs out. Until the file is replenished, new
+//! keys are rejected. Existing ones can still be updated and deleted, using the pages that the previous commit freed.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
@@ -13,26 +12,26 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::io::Errno;
 
-/// What is added to the name of the database for that of this file.
+/// The suffix appended to the database's file name for the ballast file.
 const SUFFIX: &str = "-reserve";
-/// Four times what the journal can have for the database to take over.
+/// Four times the most that a journal checkpoint can contain.
 const RESERVE_BYTES: u64 = 8 << 20;
-/// The smallest half that is given.
+/// The smallest portion that is released.
 const MIN_RELEASE_BYTES: u64 = 256 << 10;
 
-/// Room that is there when nobody else finds any.
+/// Disk space that remains available when the disk is full.
 pub(super) trait Reserve: Send {
-    /// Takes it from the disk, if it is not there already. Whether all of it is there.
+    /// Allocates any missing part of the reserve. Returns whether it is complete.
     fn replenish(&mut self) -> bool;
-    /// Gives a part of it to the disk. Whether there was any.
+    /// Releases part of the reserve. Returns whether there was any left.
     fn release_part(&mut self) -> bool;
 }
 
-/// A file that nobody reads. Another process may give a part of it.
+/// A file that only occupies space. Another process may release part of it.
 pub(super) struct Ballast(PathBuf);
 
 impl Ballast {
-    /// The one of the store at this path.
+    /// Returns the ballast of the store at this path.
     pub(super) fn for_store(store: &Path) -> Self {
         let mut path = store.as_os_str().to_owned();
         path.push(SUFFIX);
@@ -50,12 +49,12 @@ impl Ballast {
     fn fill(&self, length: u64) -> io::Result<()> {
         let mut file = self.open()?;
         let filled = match fallocate(&file, FallocateFlags::empty(), 0, RESERVE_BYTES) {
-            // Some file systems only know what was written.
+            // Some file systems allocate only the blocks that are written.
             Err(Errno::OPNOTSUPP) => io::copy(&mut io::repeat(1).take(RESERVE_BYTES), &mut file).map(drop),
             result => result.map_err(io::Error::from),
         };
         if filled.is_err() {
-            // A part may be there.
+            // Undo a partial allocation.
             file.set_len(length)?;
         }
         filled
@@ -75,8 +74,8 @@ impl Reserve for Ballast {
     }
 }
 
-/// Gives the disk a part of what the store at this path keeps for deletions, if the disk has next to nothing left:
-/// whoever makes room elsewhere needs a little first. The store takes it again when it can.
+/// Releases part of the store's reserve if the disk is nearly full, because freeing space elsewhere needs a little
+/// space first. The store replenishes it when it can.
 pub fn release_reserve(store: &Path) {
     let stats = store.parent().and_then(|dir| statvfs(dir).ok());
     if stats.is_some_and(|stats| stats.f_bfree * stats.f_frsize < RESERVE_BYTES) {

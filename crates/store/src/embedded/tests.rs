@@ -1,4 +1,4 @@
-//! What only a store with a disk can get wrong: crashes, failing disks, other people's files.
+//! Tests of disk-specific failures: crashes, failing disks and unrelated files.
 
 mod fake_disk;
 mod journal;
@@ -71,12 +71,12 @@ async fn successor_store_does_not_reuse_revisions() {
 #[tokio::test]
 async fn crash_skips_possibly_visible_revisions() {
     let fake_disk = FakeDisk::default();
-    // That it was closed cleanly before must not count.
+    // An earlier clean shutdown must not hide the crash.
     drop(open(&fake_disk));
     let store = open(&fake_disk);
     let visible = store.write(deferred("/a")).await.unwrap();
     let mut after = fake_disk.crash(0).disk;
-    // Crashing at once again must not go back either.
+    // Repeated crashes must not lower the revision either.
     for _ in 0..3 {
         let store = open(&after);
         assert!(store.revision() > visible);
@@ -118,9 +118,9 @@ async fn sync_write_persists_earlier_deferred_writes() {
 
 #[tokio::test]
 async fn deferred_writes_are_flushed_automatically() {
-    // A thread that was just asked for something looks again soon; one that was not must be woken.
+    // A recently active writer thread wakes on a timer. An idle one must be woken.
     for was_active in [true, false] {
-        // While the others begin, the first one's thread goes to rest.
+        // The first store's thread becomes idle while the others open.
         let fake_disks = [(); 16].map(|()| FakeDisk::default());
         let stores = fake_disks.each_ref().map(open);
         if was_active {
@@ -148,7 +148,7 @@ async fn many_writers_share_commits() {
             tokio::spawn(async move { store.write(create(&format!("/{i}"))).await })
         })
         .collect();
-    // All are queued before the disk answers the first.
+    // Queue all writes before the first sync completes.
     while store.queue_permits.available_permits() > MAX_QUEUED - 500 {
         tokio::task::yield_now().await;
     }
@@ -172,7 +172,7 @@ async fn write_is_invisible_until_durable() {
     });
     fake_disk.wait_for_blocked_sync().await;
     assert_eq!((contents(&store).await.len(), store.revision()), (0, 1));
-    // Neither by being told that the key exists: that answer waits, too.
+    // An Exists error would also reveal the write, so it waits too.
     let duplicate = tokio::spawn({
         let store = store.clone();
         async move { store.write(create("/a")).await }
@@ -203,10 +203,10 @@ fn format_1_is_upgraded() {
     assert_eq!(block_on(contents(&store)), Map::from([("/a".to_owned(), (value.value, 7))]));
 }
 
-/// Of format 2, with records in a journal that had no halves.
+/// Format 2 has a journal without halves.
 #[test]
 fn format_2_is_upgraded() {
-    // The second time they go on past the middle.
+    // In the second case the records extend past the middle.
     for records in [3, 40] {
         let fake_disk = FakeDisk::default();
         let database = (fake_disk.opener().open)(&redb::Builder::new()).unwrap();
@@ -231,7 +231,7 @@ fn format_2_is_upgraded() {
         fake_disk.write_journal(&(0..records).flat_map(record).collect::<Vec<_>>());
         let store = open(&fake_disk);
         assert_eq!(block_on(contents(&store)).len() as u64, records);
-        // An older stead must not read it as its own from now on.
+        // The format is raised, so that older releases reject the files.
         let after = fake_disk.crash(0).disk;
         let database = (after.opener().open)(&redb::Builder::new()).unwrap();
         let meta = database.begin_read().unwrap().open_table(disk::META).unwrap();
@@ -254,7 +254,7 @@ async fn failed_write_that_reached_disk_is_rolled_back() {
     assert_eq!(survived.keys().collect::<Vec<_>>(), ["/b"]);
 }
 
-/// What a crash may leave of a run: the store as of one revision, and none older than what was acknowledged.
+/// Checks that the store after a crash matches a single revision, no older than the last acknowledged one.
 async fn check_crash(fake_disk: &FakeDisk, history: &BTreeMap<Revision, Map>, acknowledged: Revision) {
     let store = open(fake_disk);
     let survived = contents(&store).await;
@@ -380,7 +380,7 @@ fn locked_journal_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("state.redb");
     drop(Embedded::open(&path).unwrap());
-    // Whoever has lost the database for a moment has the journal still.
+    // A process that is reopening the database still holds the journal's lock.
     let other = std::fs::File::open(dir.path().join("state.redb-journal")).unwrap();
     other.lock().unwrap();
     let error = Embedded::open(&path).err().unwrap().to_string();

@@ -1,7 +1,7 @@
-//! Who writes: a thread of its own, or, where no disk is needed, whoever asks.
+//! The store's writer. It runs in a dedicated thread, or in the caller for writes that need no disk access.
 //!
-//! What is on disk is always the store as of one revision: a commit carries every late write before it. That
-//! is what makes a crash harmless: it can only cut off the newest late writes, never one in the middle.
+//! The disk always holds the store at a single revision, because each commit includes all earlier deferred writes. A
+//! crash can therefore lose only the newest deferred writes, never one in the middle.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -14,31 +14,31 @@ use super::disk::Disk;
 use crate::watch::WatchCache;
 use crate::{Durability, Error, Event, Revision, Versioned, Write, mvcc};
 
-/// How long a late write may be on its way to the disk; also how long the writer waits before it tries again
-/// after the disk failed.
+/// The maximum delay before a deferred write is synced. Also the retry delay after a disk failure.
 pub const DEFERRED_SYNC_DELAY: Duration = Duration::from_millis(500);
 
-/// How many writes share one commit at most.
+/// The maximum number of writes per commit.
 const MAX_BATCH: usize = 1024;
 
-/// By how much what is there may grow on a full disk: the marks of its deletion, and what its controllers say then.
+/// The most that an existing value may grow on a full disk: enough for deletion markers and the resulting status
+/// updates.
 const MAX_GROWTH_WHEN_FULL: usize = 4 << 10;
 
-/// What the writer can be asked for.
+/// A request to the writer thread.
 pub(super) enum Request {
     Write {
         write: Write,
         done: oneshot::Sender<Result<Revision, Error>>,
-        /// Its place in the queue, given back when the write is answered.
+        /// The write's queue slot, released when it completes.
         _permit: OwnedSemaphorePermit,
     },
     Flush(oneshot::Sender<Result<(), Error>>),
-    /// There is a late write to bring to the disk by and by.
+    /// Signals that a deferred write needs a later flush.
     Wake,
     Close(oneshot::Sender<Result<(), Error>>),
 }
 
-/// The writer, for its thread and for whoever writes without a disk; `None` once the store is closed.
+/// The writer, shared by its thread and by callers of deferred writes. `None` once the store is closed.
 pub(super) struct SharedWriter(Mutex<Option<Writer>>);
 
 impl SharedWriter {
@@ -50,9 +50,9 @@ impl SharedWriter {
         self.0.lock().expect("a writer that panicked writes no more")
     }
 
-    /// Carries out a write for which no disk is needed, if nobody is writing: that spares the way to the thread and
-    /// back. Gives the write back otherwise. Says besides whether the thread must be woken, to bring it to the disk
-    /// later.
+    /// Performs a write inline if it needs no disk access and the writer is idle, which saves a round trip to the
+    /// thread. Also returns whether the thread must be woken to flush it later. Otherwise returns the write as the
+    /// error.
     pub(super) fn write_deferred(&self, write: Write) -> Result<(Result<Revision, Error>, bool), Write> {
         let Ok(mut guard) = self.0.try_lock() else { return Err(write) };
         let Some(writer) = guard.as_mut().filter(|writer| !writer.needs_disk(&write)) else {
@@ -66,19 +66,19 @@ impl SharedWriter {
 pub(super) struct Writer {
     shared: Arc<WatchCache>,
     disk: Disk,
-    /// The newest revision given to a write, published or not. A failed write's number is not used again: it
-    /// may have reached the disk.
+    /// The newest assigned revision, published or not. A failed write's revision is not reused, because it may have
+    /// reached the disk.
     revision: Revision,
     /// The keys whose value on disk is not, or may not be, the published one.
     dirty: BTreeSet<Arc<str>>,
     flush_at: Option<Instant>,
-    /// When the thread looks by itself what is to be done; never, unless it is woken, when `None`.
+    /// The time at which the thread wakes up on its own. `None` if it sleeps until woken.
     wake_at: Option<Instant>,
-    /// The disk failed last time, and the log says so.
+    /// Whether the last commit failed, and that has been logged.
     failing: bool,
 }
 
-/// Accepted writes that no reader sees yet, and the answers that wait for them.
+/// Accepted writes that are not yet visible, and their pending replies.
 #[derive(Default)]
 struct Staged {
     events: Vec<Arc<Event>>,
@@ -86,7 +86,7 @@ struct Staged {
     latest: HashMap<Arc<str>, Option<Versioned>>,
     replies: Vec<Reply>,
     flushes: Vec<oneshot::Sender<Result<(), Error>>>,
-    /// Something in here must be on disk before it is seen.
+    /// Whether the batch must be on disk before it becomes visible.
     must_commit: bool,
 }
 
@@ -101,7 +101,7 @@ impl Writer {
         Self { shared, disk, revision, dirty: BTreeSet::new(), flush_at: None, wake_at: None, failing: false }
     }
 
-    /// Serves until it is asked to close, or nobody is left to ask. Then there is no writer any more.
+    /// Serves requests until a close request arrives or all senders are dropped, then closes the writer.
     pub(super) fn run(shared_writer: &SharedWriter, requests: &Receiver<Request>) {
         let (mut close_request, mut was_active) = (None, false);
         while close_request.is_none() {
@@ -134,14 +134,14 @@ impl Writer {
         }
     }
 
-    /// How long the thread may rest. One that has just been asked for something looks again soon, so that the late
-    /// writes that follow need not wake it.
+    /// Sets and returns the next wake-up time. A recently active thread wakes again soon, so that subsequent deferred
+    /// writes need not wake it.
     fn schedule_wakeup(&mut self, was_active: bool) -> Option<Instant> {
         self.wake_at = self.flush_at.or_else(|| was_active.then(|| Instant::now() + DEFERRED_SYNC_DELAY));
         self.wake_at
     }
 
-    /// Whether the thread must be woken now, so that it will look when a late write is due.
+    /// Returns whether the thread must be woken to schedule the flush of a deferred write.
     fn must_be_woken(&mut self) -> bool {
         let needs_wakeup = self.wake_at.is_none() && self.flush_at.is_some();
         if needs_wakeup {
@@ -150,7 +150,7 @@ impl Writer {
         needs_wakeup
     }
 
-    /// Carries out a late write for which no disk is needed.
+    /// Performs a deferred write without disk access.
     fn write_deferred(&mut self, write: Write) -> Result<Revision, Error> {
         let mut staged = Staged::default();
         let result = self.stage(&mut staged, write);
@@ -158,7 +158,7 @@ impl Writer {
         result
     }
 
-    /// Carries out a batch in its order. Answers who asked to close, which ends the batch.
+    /// Processes a batch in order. A close request ends the batch, and its reply channel is returned.
     fn process(
         &mut self,
         batch: impl Iterator<Item = Request>,
@@ -193,13 +193,13 @@ impl Writer {
         close
     }
 
-    /// Whether the write must be on disk before it is seen. So must the next reservation, before a number beyond this
-    /// one.
+    /// Returns whether the write must be on disk before it is visible. That includes writes that need a new revision
+    /// reservation.
     fn needs_disk(&self, write: &Write) -> bool {
         write.durability == Durability::Sync || self.revision >= self.disk.reserved()
     }
 
-    /// From here on the batch waits for the disk; the late writes before it need not.
+    /// Marks the rest of the batch as needing a commit, after publishing the deferred writes before it.
     fn must_commit(&mut self, staged: &mut Staged) {
         if !staged.must_commit {
             self.publish_deferred(staged);
@@ -224,7 +224,7 @@ impl Writer {
         Ok(self.revision)
     }
 
-    /// Shows late writes at once. The disk gets them with the next commit.
+    /// Publishes deferred writes immediately. The next commit persists them.
     fn publish_deferred(&mut self, staged: &mut Staged) {
         let staged = std::mem::take(staged);
         if !staged.events.is_empty() {
@@ -236,7 +236,7 @@ impl Writer {
         watchers.wake();
     }
 
-    /// Writes what is staged and what is dirty, as one; then shows and acknowledges it.
+    /// Commits staged and dirty keys atomically, then publishes and acknowledges the writes.
     fn commit(&mut self, staged: Staged) {
         let Err(reason) = self.write_to_disk(&staged.latest) else {
             let watchers = self.shared.publish(&staged.events);
@@ -247,7 +247,7 @@ impl Writer {
             watchers.wake();
             return;
         };
-        // The commit may have happened all the same: the next one puts the published values back.
+        // The commit may have been applied despite the error. The next one restores the published values.
         self.dirty.extend(staged.latest.into_keys());
         for Reply { done, .. } in staged.replies {
             let _ = done.send(Err(Error::Backend(reason.clone())));
@@ -295,7 +295,7 @@ impl Writer {
     }
 }
 
-/// Whether the write takes more than there is on every disk.
+/// Returns whether the write needs free space: it creates a key or grows a value substantially.
 fn needs_space(current: Option<&Versioned>, write: &Write) -> bool {
     let Some(value) = &write.value else { return false };
     current.is_none_or(|existing| value.len() > existing.value.len() + MAX_GROWTH_WHEN_FULL)

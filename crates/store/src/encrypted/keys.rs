@@ -1,8 +1,8 @@
-//! The keys that values are sealed with, and the file that they live in.
+//! The encryption keys and their file.
 //!
-//! The file has a line for each key, the newest first: its name, and its 32 bytes in hexadecimal. New values are
-//! sealed with the first; all of them open. A key's name follows from its bytes, so that a wrong one is noticed
-//! before anything is opened with it.
+//! The file has one line per key, newest first: its name and its 32 bytes in hexadecimal. The first key encrypts new
+//! values, and all keys can decrypt. A key's name is derived from its bytes, so a wrong key is detected before it is
+//! used.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,17 +12,17 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
 
-/// The most keys that a file may hold: a rotation that was broken off leaves one more behind.
+/// The maximum number of keys in the file. An interrupted rotation leaves an extra one.
 const MAX_KEYS: usize = 16;
-/// Bytes of a key.
+/// The length of a key in bytes.
 const KEY_LEN: usize = 32;
-/// Bytes of a key's name.
+/// The length of a key's name in bytes.
 pub(super) const NAME_LEN: usize = 4;
 
-/// Why the keys cannot be used.
+/// The error from loading or changing the keys.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
-    /// There is no such file.
+    /// The key file does not exist.
     #[error(
         "{} is missing, and values in the database are sealed with the key in it: put the file back from a backup \
          (nothing was changed)",
@@ -32,15 +32,15 @@ pub enum KeyError {
         /// The file.
         path: PathBuf,
     },
-    /// The file is not what was written.
+    /// The key file is corrupt.
     #[error("{}, line {line}: no key: put the file back from a backup (nothing was changed)", path.display())]
     Malformed {
         /// The file.
         path: PathBuf,
-        /// The line at fault, from 1.
+        /// The number of the invalid line, starting at 1.
         line: usize,
     },
-    /// The keys do not open what is stored.
+    /// The keys cannot decrypt the stored data.
     #[error(
         "{} does not hold the key that {key} is sealed with: put the right file back from a backup (nothing was \
          changed)",
@@ -49,18 +49,18 @@ pub enum KeyError {
     WrongKey {
         /// The file.
         path: PathBuf,
-        /// The first value that does not open.
+        /// The storage key of the first value that cannot be decrypted.
         key: String,
     },
-    /// The disk refused.
+    /// An I/O error occurred.
     #[error("{} cannot be read or written: {reason}", path.display())]
     Io {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error message.
         reason: String,
     },
-    /// The system has no randomness to give.
+    /// The system's random number generator failed.
     #[error("the system gives no random bytes for a new key")]
     NoRandomness,
 }
@@ -85,12 +85,12 @@ impl Key {
         self.name
     }
 
-    /// As people and files have it.
+    /// Returns the key's name in hexadecimal.
     pub(super) fn hex_name(&self) -> String {
         to_hex(&self.name)
     }
 
-    /// Seals in place; the answer is the nonce. `context` must be the same when the value is opened.
+    /// Encrypts in place and returns the nonce. Decryption requires the same `context`.
     pub(super) fn encrypt(&self, context: &str, value: &mut Vec<u8>) -> Result<[u8; NONCE_LEN], KeyError> {
         let nonce = random()?;
         let aad = Aad::from(context.as_bytes());
@@ -100,7 +100,7 @@ impl Key {
         Ok(nonce)
     }
 
-    /// Opens in place; `None` when it was sealed with another key, in another context, or changed since.
+    /// Decrypts in place. Returns `None` if the key or context differs, or the data was modified.
     pub(super) fn decrypt<'v>(
         &self,
         context: &str,
@@ -118,17 +118,18 @@ fn random<const N: usize>() -> Result<[u8; N], KeyError> {
     Ok(bytes)
 }
 
-/// The keys of one database, the newest first. There is always one.
+/// The keys of one database, newest first. Never empty.
 pub struct Keys {
     path: PathBuf,
     keys: Vec<Key>,
 }
 
 impl Keys {
-    /// The keys in the file at `path`; `None` when there is no such file.
+    /// Loads the key file at `path`. Returns `None` if it does not exist.
     ///
     /// # Errors
-    /// When the file cannot be read or is no file of keys.
+    ///
+    /// Fails if the file is unreadable or malformed.
     pub fn load(path: &Path) -> Result<Option<Self>, KeyError> {
         match std::fs::read_to_string(path) {
             Ok(text) => Self::parse(path, &text).map(Some),
@@ -137,7 +138,7 @@ impl Keys {
         }
     }
 
-    /// The keys that the text of such a file holds.
+    /// Parses the contents of a key file.
     fn parse(path: &Path, text: &str) -> Result<Self, KeyError> {
         let malformed = |line| KeyError::Malformed { path: path.to_owned(), line };
         let mut keys = Vec::new();
@@ -151,33 +152,35 @@ impl Keys {
         Ok(Self { path: path.to_owned(), keys })
     }
 
-    /// Puts the keys of another server, as [`Self::text`] has them, in place of those in the file at `path`.
+    /// Replaces the file at `path` with another server's keys, in the format of [`Self::text`].
     ///
     /// # Errors
-    /// When those are no keys, or the file cannot be written; then nothing has changed.
+    ///
+    /// Fails without changes if `text` is malformed or the file cannot be written.
     pub fn replace(path: &Path, text: &str) -> Result<(), KeyError> {
         write(path, Self::parse(path, text)?.keys.iter())
     }
 
-    /// What the file holds.
+    /// Returns the contents of the key file.
     pub fn text(&self) -> String {
         serialize(self.keys.iter())
     }
 
-    /// Encrypts something that other servers are told by way of a place that others read, too. They open it with
-    /// `context`.
+    /// Encrypts a message for other servers that is stored where third parties can read it. Decryption requires the
+    /// same `context`.
     ///
     /// # Errors
-    /// When the system has no randomness.
+    ///
+    /// Fails if the random number generator fails.
     pub fn wrap(&self, context: &str, value: &[u8]) -> Result<Vec<u8>, KeyError> {
-        // The oldest key is the one that all have.
+        // Use the oldest key, which all servers have.
         let key = &self.keys[self.keys.len() - 1];
         let mut wrapped = value.to_vec();
         let nonce = key.encrypt(context, &mut wrapped)?;
         Ok([&key.name[..], &nonce, &wrapped].concat())
     }
 
-    /// Opens what another server has wrapped; `None` when it was not, or with a key that is not here.
+    /// Decrypts a message from another server. Returns `None` if it is malformed or its key is unknown.
     pub fn decrypt_wrapped(&self, context: &str, wrapped: &[u8]) -> Option<Vec<u8>> {
         let (name, rest) = wrapped.split_first_chunk::<NAME_LEN>()?;
         let (nonce, rest) = rest.split_first_chunk::<NONCE_LEN>()?;
@@ -190,21 +193,23 @@ impl Keys {
         self.keys.iter().map(Key::hex_name).collect()
     }
 
-    /// A new key in a new file.
+    /// Creates a key file with one new key.
     ///
     /// # Errors
-    /// When the file cannot be written.
+    ///
+    /// Fails if the file cannot be written.
     pub fn create(path: &Path) -> Result<Self, KeyError> {
         let mut keys = Self { path: path.to_owned(), keys: Vec::new() };
         keys.add()?;
         Ok(keys)
     }
 
-    /// Puts a new key before the others, on disk first: nothing is sealed with a key that could be lost. Where a
-    /// rotation was cut short, its key is new enough.
+    /// Prepends a new key, persisting it first so that nothing is encrypted with a key that could be lost. After an
+    /// interrupted rotation, that rotation's key is reused.
     ///
     /// # Errors
-    /// When the file cannot be written; then nothing has changed.
+    ///
+    /// Fails without changes if the file cannot be written.
     pub fn add(&mut self) -> Result<(), KeyError> {
         if self.keys.len() > 1 {
             return Ok(());
@@ -215,27 +220,28 @@ impl Keys {
         Ok(())
     }
 
-    /// Forgets all keys but the newest, which everything must be sealed with by now.
+    /// Removes all keys but the newest, which must encrypt all values by now.
     ///
     /// # Errors
-    /// When the file cannot be written; then nothing has changed.
+    ///
+    /// Fails without changes if the file cannot be written.
     pub fn retain_newest(&mut self) -> Result<(), KeyError> {
         write(&self.path, self.keys.iter().take(1))?;
         self.keys.truncate(1);
         Ok(())
     }
 
-    /// The file.
+    /// Returns the path of the key file.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The key at this place; the newest is at 0.
+    /// Returns the key at this index. The newest is at 0.
     pub(super) fn at(&self, index: usize) -> &Key {
         &self.keys[index]
     }
 
-    /// Where the key of this name is.
+    /// Returns the index of the key with this name.
     pub(super) fn index_of(&self, name: &str) -> Option<usize> {
         self.keys.iter().position(|key| key.hex_name() == name)
     }
@@ -255,9 +261,9 @@ fn serialize<'k>(keys: impl Iterator<Item = &'k Key>) -> String {
     keys.map(|key| format!("{} {}\n", to_hex(&key.name), to_hex(&key.bytes))).collect()
 }
 
-/// Replaces the file as a whole: a crash leaves the old one or the new one.
+/// Replaces the file atomically.
 fn write<'k>(path: &Path, keys: impl Iterator<Item = &'k Key>) -> Result<(), KeyError> {
-    // Whoever follows another server's keys may write beside who changes them.
+    // The task that syncs keys from the leader may write concurrently with a rotation.
     static LOCK: Mutex<()> = Mutex::new(());
     let _guard = LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     atomic_file::write(path, serialize(keys).as_bytes(), 0o600).map_err(|error| io_error(path, &error))

@@ -1,10 +1,9 @@
-//! Changes the key while values are read and written, in steps that can be taken up again after each:
+//! Rotates the key while the store is in use, in resumable steps:
 //!
-//! 1. A new key is added to the file, and is not used yet ([`Encrypted::begin_rotation`]). Where several servers have
-//!    the keys, it is given to all.
-//! 2. It is used from now on: the store itself says so, under [`ACTIVE_KEY_MARKER`], so that whoever opens it next does
-//!    the same ([`Encrypted::activate_newest`]).
-//! 3. What older keys have sealed is sealed again, and these are forgotten ([`Encrypted::finish_rotation`]).
+//! 1. A new, inactive key is added to the file ([`Encrypted::begin_rotation`]) and distributed to any other servers.
+//! 2. The key is activated. The store records that under [`ACTIVE_KEY_MARKER`], so that the next process uses it too
+//!    ([`Encrypted::activate_newest`]).
+//! 3. Values are re-encrypted, and the older keys are removed ([`Encrypted::finish_rotation`]).
 
 use std::path::Path;
 use std::sync::{Arc, PoisonError};
@@ -14,44 +13,44 @@ use tokio::sync::watch;
 use super::{Encrypted, KeyError, KeyRing, Keys, MAGIC, OpenEncryptedError};
 use crate::{Durability, Error, Expect, Revision, Store, Write};
 
-/// Under this key the store has the name of the key that values are sealed with, once that was changed in this way.
+/// The storage key that holds the name of the active encryption key, after the first online rotation.
 const ACTIVE_KEY_MARKER: &str = "/stead.dev/encryption-key";
 
-/// How far a change of the key is.
+/// The status of a key rotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rotation {
     /// The names of all keys, the newest first.
     pub keys: Vec<String>,
-    /// Which of them new values are sealed with.
+    /// The name of the key that encrypts new values.
     pub active_key: String,
 }
 
 impl Rotation {
-    /// Whether there is a key that is not used yet.
+    /// Returns whether the newest key is not active yet.
     pub fn has_pending_key(&self) -> bool {
         self.keys.first() != Some(&self.active_key)
     }
 
-    /// Whether there is one key alone: nothing is left to do.
+    /// Returns whether only one key remains, so no rotation is in progress.
     pub fn is_finished(&self) -> bool {
         self.keys.len() == 1
     }
 }
 
-/// Where the key is that new values are to be sealed with. Without a word in the store it is the newest.
+/// Returns the index of the active key. Without a marker in the store, that is the newest.
 pub(super) async fn active_key(inner: &dyn Store, keys: &Keys) -> Result<usize, Error> {
     let (marker, _) = inner.get(ACTIVE_KEY_MARKER).await?;
-    // An older stead has changed keys without a word, and knows no other: then that is forgotten.
+    // Older releases rotate without updating the marker, which then names a removed key and is ignored.
     Ok(marker.and_then(|marker| keys.index_of(&String::from_utf8_lossy(&marker.value))).unwrap_or(0))
 }
 
 impl Encrypted {
-    /// Seals everything with a new key, and forgets the older ones. When it breaks off at any point, everything still
-    /// opens, and the next rotation finishes what it began. Nobody else may use the store meanwhile. The answer is how
-    /// many values there were.
+    /// Re-encrypts all values with a new key, removes the older keys, and returns the number of values. After an
+    /// interruption everything remains readable, and the next rotation resumes. Requires exclusive use of the store.
     ///
     /// # Errors
-    /// When the disk refuses.
+    ///
+    /// Fails on an I/O error.
     pub async fn rotate(
         inner: Arc<dyn Store>,
         prefixes: Vec<String>,
@@ -65,26 +64,27 @@ impl Encrypted {
         store.finish_rotation().await
     }
 
-    /// How far a change of the key is.
+    /// Returns the status of the key rotation.
     pub fn rotation(&self) -> Rotation {
         let ring = self.encryptor.ring();
         Rotation { keys: ring.keys.names(), active_key: ring.active().hex_name() }
     }
 
-    /// Told when the keys have changed.
+    /// Returns a receiver that is notified when the keys change.
     pub fn key_changes(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
 
-    /// What the file of keys holds.
+    /// Returns the contents of the key file.
     pub fn keys(&self) -> String {
         self.encryptor.ring().keys.text()
     }
 
-    /// Makes a new key, which is not used yet; unless a change is under way.
+    /// Adds a new, inactive key, unless a rotation is in progress.
     ///
     /// # Errors
-    /// When the store or the disk refuses.
+    ///
+    /// Fails if the store or the key file cannot be written.
     pub async fn begin_rotation(&self) -> Result<(), OpenEncryptedError> {
         let status = self.rotation();
         if !status.is_finished() {
@@ -98,12 +98,13 @@ impl Encrypted {
         })
     }
 
-    /// Seals with the newest key from now on. All who may open the store must have it.
+    /// Activates the newest key. Every server that may open the store must have it.
     ///
     /// # Errors
-    /// When the store refuses.
+    ///
+    /// Fails if the store cannot be written.
     pub async fn activate_newest(&self) -> Result<(), OpenEncryptedError> {
-        // What was sealed with the former key is written before this goes on.
+        // Wait for in-flight writes that use the previous key.
         let _guard = self.write_gate.write().await;
         let status = self.rotation();
         if let Some(newest) = status.keys.first().filter(|_| status.has_pending_key()) {
@@ -115,10 +116,11 @@ impl Encrypted {
         })
     }
 
-    /// Seals with the key that is used what others have sealed, and forgets those. Answers how many values there are.
+    /// Re-encrypts values with the active key and removes the older keys. Returns the number of values.
     ///
     /// # Errors
-    /// When the store or the disk refuses.
+    ///
+    /// Fails if the store or the key file cannot be written.
     pub async fn finish_rotation(&self) -> Result<usize, OpenEncryptedError> {
         let start_revision = self.inner.revision();
         let count = loop {
@@ -126,13 +128,14 @@ impl Encrypted {
                 break count;
             }
         };
-        // Not before the older keys are nobody's.
+        // Remove the older keys only once no value on disk needs them.
         self.inner.flush().await?;
         self.change_keys(|keys, _| keys.retain_newest())?;
         Ok(count)
     }
 
-    /// Seals once more what was not since a revision. `None` when something was left to do: others write meanwhile.
+    /// Re-encrypts the values that were not encrypted with the active key after `start_revision`. Returns `None` if a
+    /// concurrent write conflicted and another pass is needed.
     async fn reencrypt(&self, start_revision: Revision) -> Result<Option<usize>, OpenEncryptedError> {
         let name = self.encryptor.ring().active().name();
         let (mut count, mut is_done) = (0, true);
@@ -170,7 +173,7 @@ impl Encrypted {
         Ok(changed?)
     }
 
-    /// Says in the store which key is used. Only who may write there can do that.
+    /// Records the active key in the store. Only the store's current writer can do that.
     async fn record_active_key(&self, name: &str) -> Result<(), Error> {
         let (current, _) = self.inner.get(ACTIVE_KEY_MARKER).await?;
         if current.as_ref().is_some_and(|current| *current.value == *name.as_bytes()) {

@@ -159,7 +159,7 @@ async fn missing_or_wrong_key_is_reported_without_data_loss() {
 async fn rotation_reencrypts_all_values_with_one_new_key() {
     let fixture = Fixture::new();
     let inner = fixture.inner();
-    // From before there were keys.
+    // A plaintext value from before encryption was enabled.
     inner.write(write("/core/secrets/default/old")).await.expect("written");
     let store = fixture.open(&inner).await.expect("opened");
     store.write(write("/core/secrets/default/new")).await.expect("written");
@@ -177,7 +177,7 @@ async fn rotation_reencrypts_all_values_with_one_new_key() {
     }
 }
 
-/// A store that takes some writes and then fails, as a process that is killed.
+/// A store that fails after a number of writes, simulating a killed process.
 struct FailingStore {
     inner: Arc<Memory>,
     writes_left: std::sync::atomic::AtomicI32,
@@ -230,7 +230,7 @@ async fn interrupted_rotation_loses_nothing_and_can_be_repeated() {
         store.write(write(name)).await.expect("written");
     }
     drop(store);
-    // More often than the file may have keys.
+    // Interrupt more often than the file's key limit.
     for (writes, may_flush) in [(0, true), (1, true), (2, true), (3, false)].repeat(5) {
         let writes_left = std::sync::atomic::AtomicI32::new(writes);
         let failing = Arc::new(FailingStore { inner: inner.clone(), writes_left, may_flush });
@@ -260,7 +260,7 @@ async fn new_key_is_used_only_after_activation_and_by_next_leader() {
         value[MAGIC.len()..][..NAME_LEN].iter().map(|byte| format!("{byte:02x}")).collect::<String>()
     };
 
-    // The first step is done, and taken up again by another process.
+    // Another process resumes after the first step.
     store.begin_rotation().await.expect("begun");
     drop(store);
     let store = Encrypted::open(inner.clone(), prefixes(), &server_a.keys()).await.expect("opened");
@@ -270,7 +270,7 @@ async fn new_key_is_used_only_after_activation_and_by_next_leader() {
     store.write(write("/core/secrets/default/b")).await.expect("written");
     assert_eq!(encrypted_with("b").await, first);
 
-    // Another server has the keys, and leads when they are used: it uses the same one.
+    // Another server receives the keys and becomes the leader after activation. It uses the same key.
     Keys::replace(&server_b.keys(), &store.keys()).expect("kept");
     store.activate_newest().await.expect("used");
     drop(store);

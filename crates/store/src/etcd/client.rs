@@ -1,5 +1,5 @@
-//! Asks whichever member answers. One that does not is left for the next one, and a call is tried again until
-//! [`CALL_TIMEOUT`] ends: so long a request waits when etcd elects a new leader.
+//! An etcd client that fails over between members. A call is retried until [`CALL_TIMEOUT`] expires, which covers an
+//! etcd leader election.
 
 use std::time::Duration;
 
@@ -11,17 +11,17 @@ use super::endpoint::{Endpoints, Tls};
 use super::grpc::{Code, Connection, ResponseStream, RpcError};
 use super::wire::Message;
 
-/// How long a call is tried.
+/// The total timeout of a call, including retries.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a member may take to let us in.
+/// The timeout for connecting to a member.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a member may take for an answer before another one is asked.
+/// The timeout for one member's response before the next is tried.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
-/// How long to wait when no member is of use just now; each time twice as long, up to [`MAX_BACKOFF`].
+/// The initial backoff after all members have failed. Doubles up to [`MAX_BACKOFF`].
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
-/// The members, and the connection to the one that is asked now.
+/// The members' endpoints and the connection to the active one.
 pub(super) struct Client {
     endpoints: Endpoints,
     tls: Option<Tls>,
@@ -30,12 +30,12 @@ pub(super) struct Client {
 
 #[derive(Default)]
 struct ActiveMember {
-    /// Which member, modulo their number.
+    /// The index of the member, modulo the number of members.
     index: usize,
     connection: Option<Connection>,
 }
 
-/// An answer, and whether an earlier attempt may have been carried out, too.
+/// A response, and whether an earlier attempt may also have been applied.
 pub(super) struct Response {
     pub(super) message: Bytes,
     pub(super) was_retried: bool,
@@ -46,26 +46,27 @@ impl Client {
         Self { endpoints, tls, current: Mutex::default() }
     }
 
-    /// Begins with the member that another client asks: that one answers.
+    /// Starts with the member that `other` uses, which is known to respond.
     pub(super) async fn prefer_member_of(&self, other: &Self) {
         let index = other.current.lock().await.index;
         self.current.lock().await.index = index;
     }
 
-    /// Where the members are, for messages.
+    /// Formats the endpoints for messages.
     pub(super) fn describe_endpoints(&self) -> String {
         self.endpoints.to_string()
     }
 
-    /// Asks until somebody answers.
+    /// Sends a request, retrying until a member responds.
     ///
     /// # Errors
-    /// What etcd says against it, or, after [`CALL_TIMEOUT`], why nobody answers.
+    ///
+    /// Returns etcd's error, or the last connection error after [`CALL_TIMEOUT`].
     pub(super) async fn call(&self, method: &str, message: &Message) -> Result<Response, RpcError> {
         self.call_sequence(&[(method, message)]).await
     }
 
-    /// The same for several questions, which one member answers one after the other. The last answer counts.
+    /// Sends several requests in order to the same member, with retries. Returns the last response.
     pub(super) async fn call_sequence(&self, requests: &[(&str, &Message)]) -> Result<Response, RpcError> {
         let (deadline, mut backoff, mut was_retried) =
             (Instant::now() + CALL_TIMEOUT, INITIAL_BACKOFF, false);
@@ -95,7 +96,7 @@ impl Client {
         unreachable!("the last attempt returns")
     }
 
-    /// Opens a call that goes on answering, at the member that is asked now.
+    /// Opens a streaming call on the active member.
     pub(super) async fn open(&self, method: &str, message: &Message) -> Result<ResponseStream, RpcError> {
         let (index, connection) = match self.connection().await {
             Ok(connected) => connected,
@@ -111,7 +112,7 @@ impl Client {
         opened
     }
 
-    /// Asks every member once: some things each must do for itself.
+    /// Sends a request to every member once, for per-member operations.
     pub(super) async fn call_each(
         &self,
         method: &str,
@@ -125,7 +126,7 @@ impl Client {
         Ok(())
     }
 
-    /// Leaves the member that is asked now, for one that tells more.
+    /// Switches from the active member to the next.
     pub(super) async fn fail_over(&self) {
         let index = self.current.lock().await.index;
         self.fail_over_from(index).await;
@@ -146,7 +147,7 @@ impl Client {
         Ok((index, connection))
     }
 
-    /// The next member's turn, unless it is already.
+    /// Advances past the member at `index`, unless another call already has.
     async fn fail_over_from(&self, index: usize) {
         let mut current = self.current.lock().await;
         if current.index == index {

@@ -1,8 +1,8 @@
-//! Room in etcd: history that nobody needs any more is forgotten, and a full database is emptied of it.
+//! Compacts etcd's history periodically, and reclaims space when the database is full.
 //!
-//! etcd keeps every value that ever was until it is told to compact. Past its quota (2 GiB unless
-//! `--quota-backend-bytes` says otherwise) it takes no writes but deletions until it was compacted and defragmented
-//! **and** the alarm was cleared: <https://etcd.io/docs/v3.4/op-guide/maintenance/#space-quota>
+//! etcd keeps every old value until it is compacted. Beyond its quota (2 GiB unless `--quota-backend-bytes` is set) it
+//! accepts only deletions until it has been compacted and defragmented **and** the alarm has been cleared:
+//! <https://etcd.io/docs/v3.4/op-guide/maintenance/#space-quota>
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,24 +14,24 @@ use super::client::Client;
 use super::grpc::RpcError;
 use super::messages::{self, ALARM, COMPACT, DEFRAGMENT};
 
-/// How long history is kept, as kube-apiserver keeps it: others may read the same etcd.
+/// The history retention, as in kube-apiserver. Other clients may read the same etcd.
 const COMPACTION_INTERVAL: Duration = Duration::from_mins(5);
-/// How long a member may take to write its database anew.
+/// The timeout for defragmenting one member.
 const DEFRAGMENT_TIMEOUT: Duration = Duration::from_mins(1);
-/// How long it is believed that nothing more can be had.
+/// The backoff after a failed attempt to reclaim space.
 const RECLAIM_BACKOFF: Duration = Duration::from_mins(1);
 
-/// See the module.
+/// Compacts and defragments etcd.
 pub(super) struct Compactor {
     client: Arc<Client>,
-    /// One at a time makes room.
+    /// The last outcomes. The lock serializes attempts to reclaim space.
     last: Mutex<LastReclaim>,
 }
 
 #[derive(Default)]
 struct LastReclaim {
     succeeded_at: Option<Instant>,
-    /// When there was no room all the same.
+    /// The time of the last attempt that did not free enough space.
     failed_at: Option<Instant>,
 }
 
@@ -40,7 +40,7 @@ impl Compactor {
         Self { client, last: Mutex::default() }
     }
 
-    /// Forgets old history, for ever. `newest` is asked for etcd's revision.
+    /// Compacts old history periodically. `newest` returns etcd's current revision.
     pub(super) async fn run(&self, newest: impl Fn() -> i64) {
         let mut old = newest();
         loop {
@@ -58,7 +58,7 @@ impl Compactor {
         }
     }
 
-    /// Makes room in a full database: all but the newest values goes. Answers whether it is worth while to write again.
+    /// Reclaims space in a full database by dropping all history. Returns whether the write should be retried.
     pub(super) async fn reclaim_space(&self, newest: i64) -> bool {
         let requested_at = Instant::now();
         let mut last = self.last.lock().await;
@@ -78,7 +78,7 @@ impl Compactor {
         true
     }
 
-    /// It has not helped: what is there is needed.
+    /// Records that etcd is still full after compaction.
     pub(super) async fn record_failure(&self) {
         self.last.lock().await.failed_at = Some(Instant::now());
     }
@@ -97,7 +97,7 @@ impl Compactor {
     }
 }
 
-/// Somebody else has forgotten as much already.
+/// Returns whether the revision was already compacted.
 fn is_compacted(failure: &RpcError) -> bool {
     failure.message.contains("has been compacted")
 }

@@ -1,17 +1,16 @@
-//! Who leads, of several servers that share a state: one at a time reads and writes it, and the others stand by.
+//! Leader election among servers that share a state. One reads and writes it, and the others stand by.
 //!
-//! The leader writes its name into a key again and again ([`HEARTBEAT_INTERVAL`]). Whoever has seen nothing new there
-//! for [`ELECTION_TIMEOUT`], by its own clock, puts its own name there, if the key is still as it saw it. A leader
-//! answers reads for [`LEASE_TTL`] after it began a beat that succeeded, and no longer: that is over before anybody
-//! else can lead. So nobody reads what is old, as long as clocks run alike for two seconds; that nobody writes twice
-//! rests on the claim alone ([`super::ownership`]).
+//! The leader rewrites its name in a key every [`HEARTBEAT_INTERVAL`]. A candidate that has seen no write for
+//! [`ELECTION_TIMEOUT`], by its own clock, replaces the name with a compare-and-swap. The leader serves reads only for
+//! [`LEASE_TTL`] after the start of a successful heartbeat, which expires before another server can lead. So reads are
+//! never stale as long as clock rates agree over two seconds. Write safety depends only on the ownership key
+//! ([`super::ownership`]).
 //!
-//! Servers of two releases take turns, so that these times are a promise: no release may answer for longer than
-//! [`LEASE_TTL`], or wait for less than [`ELECTION_TIMEOUT`]. What a server does not know of lines and keys here it
-//! passes over.
+//! Servers of two releases may alternate, so these times are a compatibility guarantee: no release may serve for longer
+//! than [`LEASE_TTL`] or wait less than [`ELECTION_TIMEOUT`]. Unknown lines and keys are ignored.
 //!
-//! A lease of etcd's would do the same, and later: it is looked after twice a second, and begins anew when etcd itself
-//! gets another leader, as it does when a machine is lost that had both.
+//! An etcd lease would fail over more slowly: it is checked twice a second, and is renewed when etcd's own leader
+//! changes, as happens when a host with both leaders fails.
 
 mod observed;
 mod term;
@@ -38,30 +37,30 @@ use super::ownership::{KeyLayout, prefix_end, unreachable};
 use super::wire::Message;
 use super::{EtcdOptions, OpenEtcdError, prepare};
 
-/// How often the leader says that it is there.
+/// The interval between the leader's heartbeats.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
-/// How long it may answer after it began to say so.
+/// The time that the leader may serve after the start of a heartbeat.
 const LEASE_TTL: Duration = Duration::from_millis(1800);
-/// How long the others wait for news of it: a tenth longer, for clocks that run faster than the leader's.
+/// The time that candidates wait for a heartbeat. A tenth longer than the lease, to allow for faster clocks.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
-/// The last part of that: only so long after etcd has answered may another server lead. While etcd has no leader
-/// itself, ours can say nothing, and goes on as soon as it can.
+/// The final part of the election timeout, counted from when etcd responds. While etcd itself has no leader, our leader
+/// cannot send heartbeats, and this gives it time to resume.
 const GRACE_PERIOD: Duration = Duration::from_millis(700);
-/// How long a member of etcd may take before another one is asked.
+/// The timeout for one etcd member before the next is tried.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long to wait after a failure.
+/// The delay after a failure.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// A server that may lead.
+/// A server that may become the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// Its node's name.
+    /// The server's node name.
     pub name: String,
-    /// Where its API is reached, `ADDR:PORT`.
+    /// The address of its API, `ADDR:PORT`.
     pub address: String,
 }
 
-/// See the module. It follows who leads until it is dropped.
+/// This server's participation in the leader election. Watches the leader until dropped.
 pub struct Election {
     server: Arc<Elector>,
     leader: watch::Receiver<Option<Candidate>>,
@@ -69,21 +68,22 @@ pub struct Election {
     watch_task: JoinHandle<()>,
 }
 
-/// What this server knows of the others, and how it asks etcd.
+/// This server's view of the election, and its etcd client.
 struct Elector {
     client: Arc<Client>,
     keys: KeyLayout,
     candidate: Candidate,
     observed: watch::Sender<ElectionState>,
-    /// Told when a transaction found what the watch has not told.
+    /// Notified when a transaction reveals a change that the watch has not delivered.
     is_behind: Notify,
 }
 
 impl Election {
-    /// Asks nobody yet. It needs a runtime, in which it goes on.
+    /// Creates the election without waiting for etcd. Spawns a task, so it needs a runtime.
     ///
     /// # Errors
-    /// When a file for TLS cannot be used.
+    ///
+    /// Fails if a TLS file is unusable.
     pub fn new(options: &EtcdOptions, candidate: Candidate) -> Result<Self, OpenEtcdError> {
         let (client, keys) = prepare(options)?;
         let (observed, _) = watch::channel(ElectionState::default());
@@ -98,16 +98,17 @@ impl Election {
         Ok(Self { server, leader, membership, watch_task: watcher })
     }
 
-    /// Who leads; `None` while nobody does, as far as this server knows.
+    /// Watches the leader, which is `None` while this server knows of none.
     pub fn leader(&self) -> watch::Receiver<Option<Candidate>> {
         self.leader.clone()
     }
 
-    /// Waits until this server leads. Its own former term, as of a process that was killed, is in nobody's way: a data
-    /// directory has one process at a time.
+    /// Waits until this server is the leader. It replaces its own earlier term, such as that of a killed process,
+    /// immediately, because a data directory has only one process at a time.
     ///
     /// # Errors
-    /// [`OpenEtcdError::NotAdmitted`] when it may not lead, or not any more.
+    ///
+    /// Returns [`OpenEtcdError::NotAdmitted`] if this server is not a candidate.
     pub async fn campaign(&self) -> Result<Term, OpenEtcdError> {
         let candidate = &self.server.candidate;
         let mut observed = self.server.observed.subscribe();
@@ -129,7 +130,7 @@ impl Election {
                     }
                 }
             }
-            // Nobody leads here any more.
+            // The state has been migrated, so there are no more elections here.
             if snapshot.redirect.is_some() {
                 let _ = observed.changed().await;
                 continue;
@@ -141,39 +142,42 @@ impl Election {
         }
     }
 
-    /// Who may lead.
+    /// Returns the admitted candidates.
     ///
     /// # Errors
-    /// When etcd does not answer.
+    ///
+    /// Fails if etcd is unreachable.
     pub async fn admitted(&self) -> Result<Vec<Candidate>, OpenEtcdError> {
         let observed = self.server.refresh().await.map_err(|failure| self.unreachable(&failure))?;
         Ok(observed.admitted.into_iter().map(|(name, address)| Candidate { name, address }).collect())
     }
 
-    /// Lets a server lead from now on, or tells where it is now.
+    /// Admits a server as a candidate, or updates its address.
     ///
     /// # Errors
-    /// When etcd does not answer.
+    ///
+    /// Fails if etcd is unreachable.
     pub async fn admit(&self, server: &Candidate) -> Result<(), OpenEtcdError> {
         let put = Txn::default().put(&self.server.keys.server(&server.name), server.address.as_bytes());
         self.commit(put).await
     }
 
-    /// Lets a server lead no more.
+    /// Removes a server from the candidates.
     ///
     /// # Errors
-    /// When etcd does not answer.
+    ///
+    /// Fails if etcd is unreachable.
     pub async fn remove_candidate(&self, name: &str) -> Result<(), OpenEtcdError> {
         let keys = &self.server.keys;
         self.commit(Txn::default().delete(&keys.server(name), "").delete(&keys.join_request(name), "")).await
     }
 
-    /// Says that the state is elsewhere from now on, with a `redirect` for the others that tells where: nobody leads
-    /// here
-    /// any more. Only whoever has the `term` can do that.
+    /// Marks the state as migrated, stores `redirect` with its new location, and ends all elections here. Requires the
+    /// current `term`.
     ///
     /// # Errors
-    /// When etcd does not answer, or another server leads: then the state stays here.
+    ///
+    /// Fails if etcd is unreachable or another server is the leader. The state then stays here.
     pub async fn redirect(&self, term: &Term, redirect: &[u8]) -> Result<(), OpenEtcdError> {
         let keys = &self.server.keys;
         let txn = Txn::default().expect_value(&keys.leader, term.lease().key_value());
@@ -181,12 +185,12 @@ impl Election {
         let response = self.server.client.call(TXN, &txn.or_read(&keys.moved).message()).await;
         let result = TxnResponse::read(response.map_err(|failure| self.unreachable(&failure))?.message);
         let fetched = result.read.into_iter().flat_map(|fetched| fetched.items).next();
-        // An attempt whose answer was lost has done it.
+        // An earlier attempt may have succeeded without its response arriving.
         let is_done = result.succeeded || fetched.is_some_and(|fetched| *fetched.value == *redirect);
         if is_done { Ok(()) } else { Err(OpenEtcdError::NotLeading) }
     }
 
-    /// Waits until the state has gone elsewhere. Answers with the note of whoever has taken it there.
+    /// Waits until the state has been migrated, and returns the leader's redirect.
     pub async fn wait_for_redirect(&self) -> Bytes {
         let mut observed = self.server.observed.subscribe();
         let moved = observed
@@ -200,29 +204,31 @@ impl Election {
         }
     }
 
-    /// What the servers say about the members of an etcd that they run themselves.
+    /// Watches the membership requests and notifications for the managed etcd.
     pub fn membership(&self) -> watch::Receiver<Membership> {
         self.membership.clone()
     }
 
-    /// Who wants to run a member of etcd, as of now: by the server's name, where the others will reach it.
+    /// Returns the pending requests for an etcd member, as peer URLs by server name.
     ///
     /// # Errors
-    /// When etcd does not answer.
+    ///
+    /// Fails if etcd is unreachable.
     pub async fn join_requests(&self) -> Result<BTreeMap<String, String>, OpenEtcdError> {
         let observed = self.server.refresh().await.map_err(|failure| self.unreachable(&failure))?;
         Ok(observed.membership.join_requests)
     }
 
-    /// Says that this server wants to run a member of etcd, which the others will reach there; or no more.
+    /// Requests an etcd member for this server at the URL `peer`, or withdraws the request.
     ///
     /// # Errors
-    /// When etcd does not answer.
+    ///
+    /// Fails if etcd is unreachable.
     pub async fn set_join_request(&self, peer: Option<&str>) -> Result<(), OpenEtcdError> {
         let Elector { keys, candidate, .. } = &*self.server;
         let key = keys.join_request(&candidate.name);
         self.commit(match peer {
-            // One that was removed has no wishes.
+            // A removed server may not request a member.
             Some(peer) => {
                 Txn::default().expect_exists(&keys.server(&candidate.name)).put(&key, peer.as_bytes())
             }
@@ -231,10 +237,11 @@ impl Election {
         .await
     }
 
-    /// Has all servers look at the members again.
+    /// Notifies all servers that etcd's members have changed.
     ///
     /// # Errors
-    /// When etcd does not answer.
+    ///
+    /// Fails if etcd is unreachable.
     pub async fn notify_membership_change(&self) -> Result<(), OpenEtcdError> {
         self.commit(Txn::default().put(&self.server.keys.join_request(""), b"")).await
     }
@@ -256,12 +263,12 @@ impl Drop for Election {
 }
 
 impl Elector {
-    /// Asks for little that must be known soon: a member that hangs is left early.
+    /// Sends a small, urgent request, failing over quickly from a member that hangs.
     async fn call(&self, method: &str, message: &Message) -> Result<Response, RpcError> {
         self.with_failover(self.client.call(method, message)).await
     }
 
-    /// The same, for a question that is under way.
+    /// Awaits a response, and switches to the next member on timeout.
     async fn with_failover(
         &self,
         response: impl Future<Output = Result<Response, RpcError>>,
@@ -273,7 +280,7 @@ impl Elector {
         Err(RpcError::unavailable("it does not answer"))
     }
 
-    /// Reads all about the election, and notes it.
+    /// Reads all election keys and updates the observed state.
     async fn refresh(&self) -> Result<ElectionState, RpcError> {
         let range =
             Range { from: &self.keys.election, end: &prefix_end(&self.keys.election), ..Range::default() };
@@ -288,7 +295,7 @@ impl Elector {
         Ok(snapshot)
     }
 
-    /// Follows what is written about the election, for ever.
+    /// Watches the election keys. Never returns.
     async fn watch_loop(&self) {
         loop {
             if let Err(failure) = self.watch_once().await {
@@ -298,7 +305,7 @@ impl Elector {
         }
     }
 
-    /// Asks etcd when the leader has been silent for a while, for ever: is it the leader who is away, or etcd?
+    /// Probes etcd whenever heartbeats stop, to find out whether the leader or etcd is down.
     async fn probe_etcd(&self) {
         let (mut observed, mut probed_revision) = (self.observed.subscribe(), 0);
         loop {
@@ -310,7 +317,7 @@ impl Elector {
                 )
             };
             let changed = match remaining {
-                // It may be asked once about each silence.
+                // Probe only once per missed heartbeat.
                 _ if last == probed_revision => Ok(observed.changed().await),
                 Some(remaining) => timeout(remaining, observed.changed()).await,
                 None => {
@@ -319,7 +326,7 @@ impl Elector {
                     while self.refresh().await.is_err() {
                         sleep(RETRY_DELAY).await;
                     }
-                    // One that is behind the others has changed nothing, and has answered all the same.
+                    // A lagging member's response does not update the state, but still shows that etcd is up.
                     self.observed.send_if_modified(|observed| std::mem::take(&mut observed.is_probing_etcd));
                     continue;
                 }
@@ -361,7 +368,7 @@ impl Elector {
         }
     }
 
-    /// Says where this server is reached now.
+    /// Publishes this server's current address.
     async fn announce(&self) -> Result<(), OpenEtcdError> {
         let server = self.keys.server(&self.candidate.name);
         let txn = Txn::default().expect_exists(&server).put(&server, self.candidate.address.as_bytes());
@@ -371,16 +378,16 @@ impl Elector {
             .map(|response| TxnResponse::read(response.message).succeeded)
         {
             Ok(false) => Err(OpenEtcdError::NotAdmitted { name: self.candidate.name.clone() }),
-            // Without an answer it is tried again with the next news.
+            // After a failure, the next change triggers a retry.
             _ => Ok(()),
         }
     }
 
-    /// Puts this server's name in place of what was seen. `None` when that has changed meanwhile.
+    /// Replaces the observed leader with this server. Returns `None` if the key has changed since.
     async fn try_acquire(self: &Arc<Self>, previous: Option<&Leader>) -> Result<Option<Term>, RpcError> {
         let KeyLayout { leader, .. } = &self.keys;
         let mod_revision = previous.map_or(0, |leader| leader.revision);
-        // No two terms have the same text: each follows another write.
+        // The value is unique per term, because it includes the previous revision.
         let text = observed::encode_leader(&self.candidate, mod_revision);
         let txn = Txn::default()
             .expect(leader, mod_revision)

@@ -1,4 +1,4 @@
-//! Where etcd's members are, and how to come by a connection to one.
+//! The endpoints of etcd members, and connections to them.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -16,49 +16,49 @@ use tokio_rustls::TlsConnector;
 
 use super::grpc::{Connection, Driver};
 
-/// The port that etcd listens on when nobody says otherwise.
+/// etcd's default client port.
 const DEFAULT_PORT: u16 = 2379;
-/// How much may be on its way to us, in bytes: a listing comes without waiting for us in between.
+/// The HTTP/2 flow-control window in bytes, large enough that a listing does not stall.
 const WINDOW_BYTES: u32 = 8 << 20;
-/// How often a member is asked whether it is still there. etcd hangs up on those who ask more often than every 5 s.
+/// The interval between keepalive pings. etcd disconnects clients that ping more often than every 5 s.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(6);
-/// How long it may take to say so.
+/// The timeout for a ping response.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The address of a member: `https://HOST:PORT`, `http://HOST:PORT`, or `unix://PATH`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Endpoint {
-    /// Over the network.
+    /// A TCP endpoint.
     Tcp {
-        /// A name or an address; one of version 6 without brackets.
+        /// A hostname or IP address. IPv6 addresses have no brackets.
         host: String,
         /// The port.
         port: u16,
-        /// Whether it speaks TLS.
+        /// Whether the endpoint uses TLS.
         is_secure: bool,
     },
     /// A socket on this machine.
     Unix(PathBuf),
 }
 
-/// The members of an etcd, which may change while it is used: whoever has a copy of this hears of it.
+/// The endpoints of an etcd cluster. Updates are visible to all clones.
 #[derive(Clone, Debug)]
 pub struct Endpoints(Arc<RwLock<Arc<[Endpoint]>>>);
 
 impl From<Vec<Endpoint>> for Endpoints {
-    /// There must be one at least.
+    /// `members` must not be empty.
     fn from(members: Vec<Endpoint>) -> Self {
         Self(Arc::new(RwLock::new(members.into())))
     }
 }
 
 impl Endpoints {
-    /// Puts others in their place: one at least.
+    /// Replaces the endpoints. `members` must not be empty.
     pub fn set(&self, members: Vec<Endpoint>) {
         *self.0.write().expect("nothing panics under this lock") = members.into();
     }
 
-    /// As they are now.
+    /// Returns the current endpoints.
     pub fn current(&self) -> Arc<[Endpoint]> {
         self.0.read().expect("nothing panics under this lock").clone()
     }
@@ -106,7 +106,7 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// A host as it stands in a URL.
+/// Formats a host for a URL, with brackets around IPv6 addresses.
 struct Bracketed<'a>(&'a str);
 
 impl fmt::Display for Bracketed<'_> {
@@ -115,23 +115,23 @@ impl fmt::Display for Bracketed<'_> {
     }
 }
 
-/// The files that say who etcd is and who we are, in PEM, as kube-apiserver's `--etcd-cafile`, `--etcd-certfile` and
-/// `--etcd-keyfile` have them.
+/// The PEM files for TLS with etcd, like kube-apiserver's `--etcd-cafile`, `--etcd-certfile` and `--etcd-keyfile`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// Who may have signed etcd's certificate.
+    /// The CA certificate that verifies etcd.
     pub ca: Option<PathBuf>,
-    /// Our certificate, for an etcd that wants one.
+    /// The client certificate, if etcd requires one.
     pub certificate: Option<PathBuf>,
-    /// And its key.
+    /// The client key.
     pub key: Option<PathBuf>,
 }
 
 impl TlsFiles {
-    /// How to speak TLS.
+    /// Builds the TLS client configuration.
     ///
     /// # Errors
-    /// When a file is missing or holds something else: with its path.
+    ///
+    /// Fails with the path of a missing or invalid file.
     pub(super) fn load(&self) -> Result<Arc<ClientConfig>, String> {
         let Some(ca) = &self.ca else {
             return Err("name the file with the certificate of etcd's authority".to_owned());
@@ -187,7 +187,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
 }
 
 impl Endpoint {
-    /// A new connection.
+    /// Opens a new connection.
     pub(super) async fn connect(&self, tls: Option<&Tls>) -> Result<Connection, String> {
         match self {
             Self::Unix(path) => {
@@ -197,7 +197,7 @@ impl Endpoint {
             Self::Tcp { host, port, is_secure } => {
                 let stream =
                     TcpStream::connect((host.as_str(), *port)).await.map_err(|error| error.to_string())?;
-                // A request is one small packet that somebody waits for.
+                // Requests are small and latency-sensitive.
                 stream.set_nodelay(true).map_err(|error| error.to_string())?;
                 let origin = self.to_string();
                 let Some(tls) = tls.filter(|_| *is_secure) else { return handshake(stream, &origin).await };
@@ -222,7 +222,7 @@ where
         .handshake(TokioIo::new(stream))
         .await
         .map_err(|error| error.to_string())?;
-    // It ends with an error when the member is gone: whoever waits for an answer hears of that.
+    // If the connection fails, pending calls receive the error.
     let driver = Driver(tokio::spawn(async move { drop(connection.await) }));
     Ok(Connection::new(sender, origin, driver))
 }

@@ -1,7 +1,7 @@
-//! Brings what is written in etcd into memory, from where everything is read: one watch over the whole state.
+//! Mirrors etcd into the in-memory cache that serves all reads, with one watch over the whole state.
 //!
-//! The watch tells of a write a little later than the answer to it does. Where nothing lies between what memory has and
-//! a write of ours, its answer is as good: then nobody waits for the watch.
+//! The watch reports a write slightly later than the write's response does. If our write directly follows the cached
+//! revision, it is applied from the response without waiting for the watch.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -19,16 +19,16 @@ use crate::mvcc::{self, Core};
 use crate::watch::WatchCache;
 use crate::{Durability, Error, Event, Expect, Revision, Versioned, Write};
 
-/// How many keys are read at once.
+/// The number of keys per range request.
 const PAGE_SIZE: i64 = 1000;
-/// How long the watch may be behind an answer before another member is asked.
+/// The time that the watch may lag behind a response before it switches to another member.
 const MAX_WATCH_LAG: Duration = Duration::from_secs(1);
-/// How often another member is asked before a refused write is answered with what is known.
+/// The number of member switches before a rejected write returns without the cache having caught up.
 const MAX_CATCH_UP_ATTEMPTS: u32 = 5;
-/// How long to wait before the watch is opened again, after one that told nothing.
+/// The delay before a failed watch is reopened.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// The way between etcd's keys and revisions and ours.
+/// Maps between etcd's keys and revisions and the store's.
 #[derive(Clone, Debug)]
 pub(super) struct EtcdMapping {
     pub(super) keys: KeyLayout,
@@ -40,7 +40,7 @@ impl EtcdMapping {
         etcd_revision.cast_unsigned() + self.offset
     }
 
-    /// -1, which no key has, for what was never a revision here.
+    /// Converts a store revision to etcd's. Returns -1, which matches no key, if it never existed in this etcd.
     pub(super) fn to_etcd_revision(&self, store_revision: Revision) -> i64 {
         let etcd_revision = store_revision
             .checked_sub(self.offset)
@@ -59,7 +59,7 @@ pub(super) struct Reflector {
     mapping: EtcdMapping,
     /// Writes that etcd has acknowledged and memory does not have yet.
     pending: Mutex<BTreeMap<Revision, PendingWrite>>,
-    /// Told after every change.
+    /// Notified after every change.
     changed: watch::Sender<()>,
     is_behind: Notify,
 }
@@ -70,12 +70,12 @@ struct PendingWrite {
     done: oneshot::Sender<()>,
 }
 
-/// Why a watch has ended.
+/// The reason that a watch ended.
 enum WatchEnd {
     Failed(RpcError),
-    /// What came next is forgotten, or makes no sense: everything is read again.
+    /// The next events were compacted or are inconsistent, so everything must be relisted.
     Gap,
-    /// Somebody else has taken the state.
+    /// Another process has taken over the state.
     OwnershipLost,
 }
 
@@ -107,8 +107,8 @@ impl Reflector {
         }
     }
 
-    /// Waits until memory has what etcd had for this key when it refused a write. The watch may be on a member that
-    /// hangs: then another one is asked.
+    /// Waits until the cache has the value that etcd had for `key` when it rejected a write. Switches members if the
+    /// watch hangs.
     pub(super) async fn wait_for_key(&self, key: &str, current: Option<&Versioned>) {
         let mut changed = self.changed.subscribe();
         let mut attempts_left = MAX_CATCH_UP_ATTEMPTS;
@@ -132,7 +132,7 @@ impl Reflector {
         }
     }
 
-    /// Shows what can be shown without the watch, and answers those whose writes are seen.
+    /// Applies the pending writes that need not wait for the watch, and completes those that are visible.
     fn apply_pending(&self, pending: &mut BTreeMap<Revision, PendingWrite>) {
         while let Some(first) = pending.first_entry() {
             let (revision, newest) = (*first.key(), self.shared.revision());
@@ -148,19 +148,19 @@ impl Reflector {
         self.changed.send_replace(());
     }
 
-    /// Whether it could be: what was never there cannot go.
+    /// Publishes a change. Returns `false` for the deletion of an unknown key.
     fn publish(&self, key: Arc<str>, value: Option<Bytes>, revision: Revision) -> bool {
         let (current, _) = self.shared.get(&key);
         if current.is_none() && value.is_none() {
             return false;
         }
-        // Its conditions held: etcd has said so.
+        // etcd has already checked the preconditions.
         let write = Write { key, value, expect: Expect::Absent, durability: Durability::Sync };
         self.shared.publish(&[mvcc::change(current, write, revision)]).wake();
         true
     }
 
-    /// What became of the value that `key` had at `expected` (0: it had none), as far as `since` reaches back.
+    /// Returns the change after `since` that replaced the value of `key` at revision `expected` (0 if it was absent).
     pub(super) fn successor(&self, key: &str, expected: Revision, since: Revision) -> Option<Arc<Event>> {
         let changes = self.shared.changes(key, since);
         let follows = |event: &Arc<Event>| {
@@ -169,7 +169,7 @@ impl Reflector {
         changes.into_iter().find(follows)
     }
 
-    /// Goes on until somebody else takes the state.
+    /// Keeps the cache in sync until another process takes over the state.
     pub(super) async fn run(&self, client: &Client, fence: i64) {
         let mut from = self.mapping.to_etcd_revision(self.shared.revision()) + 1;
         loop {
@@ -223,7 +223,7 @@ impl Reflector {
         }
     }
 
-    /// Shows what the watch tells, in its order.
+    /// Applies watch events in order.
     fn apply_changes(&self, changes: Vec<Change>, fence: i64) -> Option<WatchEnd> {
         let mut pending = self.pending.lock().expect("nothing panics under this lock");
         for Change { is_deletion, current } in changes {
@@ -247,8 +247,8 @@ impl Reflector {
         None
     }
 
-    /// Reads all values again after a gap. Where nothing but writes that are known here makes the difference, readers
-    /// hear of those. Otherwise watches end, and their readers list again.
+    /// Relists all values after a gap. If our own pending writes explain the whole difference, they are published
+    /// normally. Otherwise watches end, and their readers relist.
     async fn relist(&self, client: &Client) -> Result<i64, RpcError> {
         let (values, newest) = read_all(client, &self.mapping).await?;
         let revision = self.mapping.to_store_revision(newest);
@@ -284,7 +284,7 @@ impl Reflector {
     }
 }
 
-/// Every value as of one revision of etcd's, and which that is.
+/// Reads all values at a single etcd revision, and returns them with that revision.
 pub(super) async fn read_all(
     client: &Client,
     mapping: &EtcdMapping,

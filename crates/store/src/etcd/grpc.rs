@@ -1,7 +1,7 @@
-//! gRPC over a connection of HTTP/2: a call with one answer, and one that goes on answering.
+//! gRPC over HTTP/2: unary and server-streaming calls.
 //!
-//! That is all of gRPC that etcd's API needs here, and hyper has HTTP/2 already: tonic with prost would bring some
-//! twenty crates for it. <https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>
+//! That is all the store needs from gRPC, and hyper already provides HTTP/2. tonic and prost would add about twenty
+//! crates. <https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>
 
 use std::convert::Infallible;
 use std::fmt;
@@ -17,19 +17,19 @@ use tokio::task::JoinHandle;
 
 use super::wire::Message;
 
-/// How a call ended that did not end well: gRPC's code and what the server said.
+/// The gRPC status code and message of a failed call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RpcError {
     pub(super) code: Code,
     pub(super) message: String,
 }
 
-/// The codes of gRPC that make a difference.
+/// The gRPC codes that callers distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Code {
     InvalidArgument,
     ResourceExhausted,
-    /// There is no leader, or no connection. What was asked for may have happened all the same.
+    /// There is no leader or no connection. The request may still have been applied.
     Unavailable,
     Other,
 }
@@ -39,14 +39,14 @@ impl RpcError {
         Self { code: Code::Unavailable, message: reason.to_string() }
     }
 
-    /// What the end of a call says.
+    /// Converts a call's trailers to a result.
     fn check_trailers(trailers: &HeaderMap) -> Result<(), Self> {
         let text = |name| trailers.get(name).and_then(|value| value.to_str().ok());
         let code = match text("grpc-status") {
             Some("0") => return Ok(()),
             Some("3") => Code::InvalidArgument,
             Some("8") => Code::ResourceExhausted,
-            // The deadline of the member that was asked, or it is about to end.
+            // The member's deadline expired, or it is shutting down.
             Some("1" | "4" | "14") | None => Code::Unavailable,
             Some(_) => Code::Other,
         };
@@ -63,7 +63,7 @@ impl fmt::Display for RpcError {
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
-/// Moves a connection's bytes, as long as somebody has the connection.
+/// The task that drives a connection. Aborted when the last handle is dropped.
 #[derive(Debug)]
 pub(super) struct Driver(pub(super) JoinHandle<()>);
 
@@ -73,7 +73,7 @@ impl Drop for Driver {
     }
 }
 
-/// A connection to one member. Any number of calls can be under way on it.
+/// A connection to one member, which supports concurrent calls.
 #[derive(Clone, Debug)]
 pub(super) struct Connection {
     sender: SendRequest<Body>,
@@ -86,21 +86,21 @@ impl Connection {
         Self { sender, origin: origin.into(), _driver: Arc::new(driver) }
     }
 
-    /// Asks for one answer.
+    /// Makes a unary call.
     pub(super) async fn call(&self, method: &str, message: &Message) -> Result<Bytes, RpcError> {
         let response = self.send(method, Full::new(framed(message)).boxed_unsync()).await?;
         let (head, body) = response.into_parts();
         let collected = body.collect().await.map_err(RpcError::unavailable)?;
-        // An answer without a message has its trailers among the headers.
+        // A response without a message carries its trailers in the headers.
         RpcError::check_trailers(collected.trailers().unwrap_or(&head.headers))?;
         let mut buffer = BytesMut::from(collected.to_bytes());
         take_message(&mut buffer).ok_or_else(|| RpcError::unavailable("the answer is cut off"))
     }
 
-    /// Asks for answers without end.
+    /// Opens a streaming call.
     pub(super) async fn open(&self, method: &str, message: &Message) -> Result<ResponseStream, RpcError> {
         let frame = Ok(Frame::data(framed(message)));
-        // Whoever has nothing more to ask ends the call.
+        // Keep the request stream open, because closing it ends the call.
         let request_body = stream::once(future::ready(frame)).chain(stream::pending());
         let response = self.send(method, StreamBody::new(request_body).boxed_unsync()).await?;
         let (head, body) = response.into_parts();
@@ -114,7 +114,7 @@ impl Connection {
         let request = Request::post(format!("{}{method}", self.origin))
             .header(header::CONTENT_TYPE, "application/grpc")
             .header(header::TE, "trailers")
-            // A member that has lost the others says so, in place of waiting for them.
+            // Makes a member without a leader fail the request instead of blocking.
             .header("hasleader", "true")
             .body(body)
             .map_err(RpcError::unavailable)?;
@@ -126,7 +126,7 @@ impl Connection {
     }
 }
 
-/// The answers to one question, as they come.
+/// The responses of a streaming call.
 pub(super) struct ResponseStream {
     body: Incoming,
     buffer: BytesMut,
@@ -134,7 +134,7 @@ pub(super) struct ResponseStream {
 }
 
 impl ResponseStream {
-    /// The next one. Dropped while it waits, it has taken nothing.
+    /// Returns the next response. Cancellation-safe.
     pub(super) async fn next(&mut self) -> Result<Bytes, RpcError> {
         loop {
             if let Some(message) = take_message(&mut self.buffer) {
@@ -154,14 +154,14 @@ impl ResponseStream {
     }
 }
 
-/// A message as it goes over the wire: not compressed, its length, its bytes.
+/// Frames a message: the compression flag (off), the length and the payload.
 fn framed(message: &Message) -> Bytes {
     let message = message.as_bytes();
     let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
     [&[0], &length.to_be_bytes()[..], message].concat().into()
 }
 
-/// The first message, once it is there as a whole.
+/// Removes and returns the first message once it is complete.
 pub(super) fn take_message(buffer: &mut BytesMut) -> Option<Bytes> {
     let head = buffer.first_chunk::<5>()?;
     let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;

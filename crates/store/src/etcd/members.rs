@@ -1,6 +1,7 @@
-//! Who makes up an etcd, and how that is changed: <https://etcd.io/docs/v3.5/op-guide/runtime-configuration/>.
+//! Lists and changes etcd's members: <https://etcd.io/docs/v3.5/op-guide/runtime-configuration/>.
 //!
-//! Who is new learns first: it gets all data, and its loss stops nothing. Whoever has learnt is made a voter.
+//! A new member starts as a learner, which receives all data but does not affect the quorum. It is promoted to a voter
+//! once it has caught up.
 
 use std::sync::Arc;
 
@@ -12,18 +13,18 @@ use super::messages::{MEMBER_ADD, MEMBER_LIST, MEMBER_PROMOTE, MEMBER_REMOVE, ME
 use super::wire::{Fields, Message};
 use super::{EtcdOptions, OpenEtcdError, prepare};
 
-/// One of those who have the data of an etcd.
+/// A member of an etcd cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
-    /// Given by etcd when it was added.
+    /// The ID that etcd assigned.
     pub id: u64,
-    /// Empty until it has started for the first time.
+    /// The member's name, empty until its first start.
     pub name: String,
-    /// Where other members reach it: URLs.
+    /// The peer URLs.
     pub peer_urls: Vec<String>,
-    /// Where clients do.
+    /// The client URLs.
     pub client_urls: Vec<String>,
-    /// It has no vote, and refuses most questions.
+    /// Whether the member is a learner, which has no vote and rejects most requests.
     pub is_learner: bool,
 }
 
@@ -44,7 +45,7 @@ impl Member {
     }
 }
 
-/// Why the members stay as they are.
+/// The error of a membership request.
 #[derive(Debug, thiserror::Error)]
 #[error("etcd at {endpoints} does not change its members: {reason}")]
 pub struct MembersError {
@@ -52,24 +53,26 @@ pub struct MembersError {
     reason: String,
 }
 
-/// The members of an etcd, to be looked at and changed.
+/// A client for etcd's membership API.
 pub struct Members(Arc<Client>);
 
 impl Members {
-    /// Asks nobody yet.
+    /// Creates the client without connecting.
     ///
     /// # Errors
-    /// When a file for TLS cannot be used.
+    ///
+    /// Fails if a TLS file is unusable.
     pub fn new(options: &EtcdOptions) -> Result<Self, OpenEtcdError> {
         Ok(Self(prepare(options)?.0))
     }
 
-    /// All members, as of now or later.
+    /// Lists the members, as of the call or later.
     ///
     /// # Errors
-    /// When etcd does not answer.
+    ///
+    /// Fails if etcd is unreachable.
     pub async fn list(&self) -> Result<Vec<Member>, MembersError> {
-        // A member tells what it knows itself (before 3.5 in any case). Once it has answered this, it knows the newest.
+        // A member lists its local view (always, before 3.5). A preceding linearizable read ensures that it is current.
         let barrier = Range { from: "/", ..Range::default() }.message();
         let response = self.0.call_sequence(&[(RANGE, &barrier), (MEMBER_LIST, &Message::default())]).await;
         let response = response.map_err(|failure| self.error(&failure))?;
@@ -77,34 +80,38 @@ impl Members {
         Ok(members.map(|(_, member)| Member::decode(member.bytes())).collect())
     }
 
-    /// Adds a member that is reached there, as a learner. It has to be started then.
+    /// Adds a learner with this peer URL. It must be started afterwards.
     ///
     /// # Errors
-    /// When etcd refuses, such as a second learner at once.
+    ///
+    /// Fails if etcd rejects the change, for example for a second learner.
     pub async fn add_learner(&self, peer: &str) -> Result<(), MembersError> {
         self.change(MEMBER_ADD, &Message::default().bytes(1, peer.as_bytes()).number(2, 1)).await
     }
 
-    /// Gives a learner its vote.
+    /// Promotes a learner to a voter.
     ///
     /// # Errors
-    /// When etcd refuses, since it has not all data yet.
+    ///
+    /// Fails if the learner has not caught up yet.
     pub async fn promote(&self, id: u64) -> Result<(), MembersError> {
         self.change(MEMBER_PROMOTE, &Message::default().number(1, id.cast_signed())).await
     }
 
-    /// Removes a member. Its process ends, and its data is worth nothing any more.
+    /// Removes a member. Its process exits, and its data becomes unusable.
     ///
     /// # Errors
-    /// When etcd refuses, since too few would be left of those who run.
+    ///
+    /// Fails if too few running members would remain.
     pub async fn remove(&self, id: u64) -> Result<(), MembersError> {
         self.change(MEMBER_REMOVE, &Message::default().number(1, id.cast_signed())).await
     }
 
-    /// Says where a member is reached now.
+    /// Updates a member's peer URL.
     ///
     /// # Errors
-    /// When etcd refuses.
+    ///
+    /// Fails if etcd rejects the change.
     pub async fn update_peer_url(&self, id: u64, peer: &str) -> Result<(), MembersError> {
         let id = Message::default().number(1, id.cast_signed());
         self.change(MEMBER_UPDATE, &id.bytes(2, peer.as_bytes())).await

@@ -1,5 +1,5 @@
-//! What is said to etcd and what it answers: the parts of its API (`rpc.proto`) that a store needs, alike in 3.4, 3.5
-//! and 3.6. Revisions are etcd's here.
+//! The requests and responses of etcd's API (`rpc.proto`) that the store needs, identical in 3.4, 3.5 and 3.6. All
+//! revisions here are etcd's.
 
 use std::sync::Arc;
 
@@ -32,12 +32,12 @@ const GREATER: i64 = 1;
 pub(super) struct KeyValue {
     pub(super) key: Arc<str>,
     pub(super) value: Bytes,
-    /// Its last write.
+    /// The revision of the last write (`mod_revision`).
     pub(super) revision: i64,
 }
 
 impl KeyValue {
-    /// Copies: a value that lives long must not keep the whole answer that it came in.
+    /// Decodes a key-value pair. Copies the value, so that it does not keep the whole response in memory.
     fn read(message: Bytes) -> Self {
         let mut decoded = Self { key: "".into(), value: Bytes::new(), revision: 0 };
         for (field, value) in Fields(message) {
@@ -52,14 +52,14 @@ impl KeyValue {
     }
 }
 
-/// The keys from `from` up to `end`; one key where that is empty.
+/// A request for the keys from `from` up to `end`, or for one key if `end` is empty.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Range<'a> {
     pub(super) from: &'a str,
     pub(super) end: &'a str,
-    /// 0 for all.
+    /// The maximum number of keys; 0 for no limit.
     pub(super) limit: i64,
-    /// 0 for now.
+    /// The revision to read at; 0 for the latest.
     pub(super) revision: i64,
 }
 
@@ -70,10 +70,10 @@ impl Range<'_> {
     }
 }
 
-/// The answer to a [`Range`].
+/// The response to a [`Range`].
 #[derive(Debug, Default)]
 pub(super) struct RangeResponse {
-    /// etcd's newest.
+    /// etcd's current revision.
     pub(super) revision: i64,
     pub(super) items: Vec<KeyValue>,
     pub(super) more: bool,
@@ -94,35 +94,35 @@ impl RangeResponse {
     }
 }
 
-/// Of a message's head.
+/// Returns the revision in a response header.
 fn header_revision(header: Bytes) -> i64 {
     Fields(header).find(|(field, _)| *field == 3).map_or(0, |(_, value)| value.number())
 }
 
-/// What is done when its conditions hold: all of it, or nothing. Otherwise some keys are read.
+/// A transaction. If its conditions hold, its writes are applied atomically. Otherwise its reads are run.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Txn(Message);
 
 impl Txn {
-    /// The last write of `key` was this one; 0 when there must be no such key.
+    /// Requires that `key` was last written at `revision`, or is absent if that is 0.
     pub(super) fn expect(self, key: &str, revision: i64) -> Self {
         let compare = Message::default().number(2, MOD).bytes(3, key.as_bytes()).number(6, revision);
         Self(self.0.message(1, &compare))
     }
 
-    /// The key exists and has this value.
+    /// Requires that the key exists with this value.
     pub(super) fn expect_value(self, key: &str, value: &[u8]) -> Self {
         let compare = Message::default().number(2, VALUE).bytes(3, key.as_bytes()).bytes(7, value);
         Self(self.0.message(1, &compare))
     }
 
-    /// The key exists.
+    /// Requires that the key exists.
     pub(super) fn expect_exists(self, key: &str) -> Self {
         let compare = Message::default().number(1, GREATER).number(2, VERSION).bytes(3, key.as_bytes());
         Self(self.0.message(1, &compare))
     }
 
-    /// There are no keys from `from` up to `end`.
+    /// Requires that there are no keys from `from` up to `end`.
     pub(super) fn expect_none(self, from: &str, end: &str) -> Self {
         let compare = Message::default().number(2, VERSION).bytes(3, from.as_bytes());
         Self(self.0.message(1, &compare.bytes(64, end.as_bytes())))
@@ -133,7 +133,7 @@ impl Txn {
         Self(self.0.message(2, &Message::default().message(2, &put)))
     }
 
-    /// Deletes the keys from `from` up to `end`; one key where that is empty.
+    /// Deletes the keys from `from` up to `end`, or one key if `end` is empty.
     pub(super) fn delete(self, from: &str, end: &str) -> Self {
         let delete = Message::default().bytes(1, from.as_bytes()).bytes(2, end.as_bytes());
         Self(self.0.message(2, &Message::default().message(3, &delete)))
@@ -149,13 +149,13 @@ impl Txn {
     }
 }
 
-/// The answer to a [`Txn`].
+/// The response to a [`Txn`].
 #[derive(Debug, Default)]
 pub(super) struct TxnResponse {
-    /// The write's, or else etcd's newest.
+    /// The revision of the write, or else etcd's current revision.
     pub(super) revision: i64,
     pub(super) succeeded: bool,
-    /// What was read because a condition did not hold.
+    /// The results of the reads, if a condition failed.
     pub(super) read: Vec<RangeResponse>,
 }
 
@@ -177,7 +177,7 @@ impl TxnResponse {
     }
 }
 
-/// Asks for every change of the keys from `from` up to `end`, from this revision on.
+/// Builds a request to watch the keys from `from` up to `end`, starting at `revision`.
 pub(super) fn watch(from: &str, end: &str, revision: i64) -> Message {
     let keys = Message::default().bytes(1, from.as_bytes()).bytes(2, end.as_bytes());
     Message::default().message(1, &keys.number(3, revision))
@@ -190,13 +190,13 @@ pub(super) struct Change {
     pub(super) current: KeyValue,
 }
 
-/// What a watch tells.
+/// A response on a watch stream.
 #[derive(Debug, Default)]
 pub(super) struct WatchResponse {
     pub(super) changes: Vec<Change>,
-    /// It has ended, for this reason.
+    /// The reason, if the watch was cancelled.
     pub(super) cancel_reason: Option<String>,
-    /// It has ended because history begins later.
+    /// Whether the watch was cancelled because its revision has been compacted.
     pub(super) is_compacted: bool,
 }
 
@@ -229,24 +229,24 @@ fn decode_change(message: Bytes) -> Change {
     Change { is_deletion, current: KeyValue::read(current) }
 }
 
-/// Forgets how keys came to be what they are at this revision.
+/// Builds a request to compact the history before `revision`.
 pub(super) fn compact(revision: i64) -> Message {
     Message::default().number(1, revision).number(2, 1)
 }
 
-/// Asks whether a member has run out of room.
+/// Builds a request to list NOSPACE alarms.
 pub(super) fn alarms() -> Message {
     Message::default().number(1, GET).number(3, NO_SPACE)
 }
 
-/// The members that have.
+/// Returns the IDs of the members in an alarm response.
 pub(super) fn alarmed_members(response: Bytes) -> Vec<i64> {
     let alarms = Fields(response).filter(|(field, _)| *field == 2);
     let member = |alarm: Bytes| Fields(alarm).find(|(field, _)| *field == 1).map_or(0, |(_, id)| id.number());
     alarms.map(|(_, alarm)| member(alarm.bytes())).collect()
 }
 
-/// Says that a member has room again.
+/// Builds a request to clear a member's NOSPACE alarm.
 pub(super) fn disarm(member: i64) -> Message {
     Message::default().number(1, DEACTIVATE).number(2, member).number(3, NO_SPACE)
 }

@@ -1,10 +1,10 @@
-//! Whose state it is: one key that says who uses it and how revisions are counted.
+//! Ownership of a state: one key that records its owner and its revision offset.
 //!
-//! Who opens the state writes that key again, and every write asks for it as it was then. So never do two write to one
-//! state, whatever became of the connection of the first: what it sends late is refused by etcd.
+//! Opening the state rewrites that key, and every write is conditional on its revision. So there are never two writers:
+//! etcd rejects delayed writes from a previous owner, whatever happened to its connection.
 //!
-//! Servers of two releases take turns. What the older one cannot read needs a higher [`FORMAT`], which it then refuses;
-//! lines that it does not know it leaves as they are.
+//! Servers of two releases may alternate. An incompatible change needs a higher [`FORMAT`], which the older release
+//! rejects. Unknown lines are preserved.
 
 use std::fmt::Display;
 
@@ -20,18 +20,18 @@ const FORMAT: u64 = 1;
 /// The fields that this code knows, in their order.
 const FIELDS: [&str; 5] = ["format", "holder", "place", "offset", "filling"];
 
-/// Where things are in etcd, below the prefix that is given.
+/// The layout of keys in etcd under a prefix.
 #[derive(Clone, Debug)]
 pub(super) struct KeyLayout {
-    /// Begins everything of ours.
+    /// The prefix of all of stead's keys.
     pub(super) root: String,
-    /// Comes before a store's key.
+    /// The prefix of store keys.
     pub(super) objects: String,
     pub(super) owner_key: String,
-    /// Begins what [`super::election`] needs.
+    /// The prefix of the keys of [`super::election`].
     pub(super) election: String,
     pub(super) leader: String,
-    /// Says that the state is elsewhere now, and where.
+    /// The key of the redirect that a migration leaves.
     pub(super) moved: String,
 }
 
@@ -48,36 +48,36 @@ impl KeyLayout {
         }
     }
 
-    /// Says that a server may lead.
+    /// Returns the key that admits a server to the election.
     pub(super) fn server(&self, name: &str) -> String {
         format!("{}servers/{name}", self.election)
     }
 
-    /// Says where a server will run a member of etcd, once it is added.
+    /// Returns the key with which a server requests an etcd member at its peer URL.
     pub(super) fn join_request(&self, name: &str) -> String {
         format!("{}members/{name}", self.election)
     }
 }
 
-/// The first key after all that begin so.
+/// Returns the first key after all keys with this prefix.
 pub(super) fn prefix_end(prefix: &str) -> String {
     let (rest, last) = prefix.split_at(prefix.len() - 1);
     let next = last.bytes().next().map_or('\0', |last| char::from(last + 1));
     format!("{rest}{next}")
 }
 
-/// What the key holds.
+/// The value of the ownership key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Ownership {
-    /// Who writes: an id that a stead keeps as long as it lives.
+    /// The owner's ID, which is stable for the lifetime of an instance.
     pub(super) holder: String,
-    /// Where that one runs, for people.
+    /// A human-readable description of where the owner runs.
     pub(super) location: String,
-    /// What is added to etcd's revisions, so that a state that comes from elsewhere counts on.
+    /// The offset added to etcd's revisions, so that those of a migrated state keep increasing.
     pub(super) offset: Revision,
-    /// It is being filled: what there is is not all.
+    /// Whether a migration is still copying the state.
     pub(super) is_filling: bool,
-    /// The lines of a newer release.
+    /// Unknown lines, written by a newer release.
     pub(super) unknown_lines: String,
 }
 
@@ -110,7 +110,7 @@ impl Ownership {
     }
 }
 
-/// What there is, and the revision of the key (0 when there is none), and etcd's newest.
+/// Returns the ownership record, its revision (0 if absent), and etcd's current revision.
 pub(super) async fn fetch(
     client: &Client,
     keys: &KeyLayout,
@@ -128,7 +128,7 @@ pub(super) fn unreachable(client: &Client, failure: &dyn std::fmt::Display) -> O
     OpenEtcdError::Unreachable { endpoints: client.describe_endpoints(), reason: failure.to_string() }
 }
 
-/// Refuses a state that is somebody else's.
+/// Rejects a state that has another holder.
 pub(super) fn check_holder(owner: &Ownership, options: &EtcdOptions) -> Result<(), OpenEtcdError> {
     if owner.holder == options.holder {
         return Ok(());
@@ -136,8 +136,8 @@ pub(super) fn check_holder(owner: &Ownership, options: &EtcdOptions) -> Result<(
     Err(OpenEtcdError::InUse { location: owner.location.clone(), prefix: options.prefix.clone() })
 }
 
-/// Writes the key where its last write was `mod_revision`; from now on what others wrote before is refused. The answer
-/// is what our writes have to ask for. Where several servers share the state, only the one that leads can do that.
+/// Writes the ownership key if its revision is still `mod_revision`, which fences off earlier owners. Returns the new
+/// fencing token. With several servers, only the leader succeeds.
 pub(super) async fn acquire(
     client: &Client,
     keys: &KeyLayout,
@@ -158,7 +158,7 @@ pub(super) async fn acquire(
     }
     let existing = result.read.into_iter().flat_map(|range_response| range_response.items).next();
     match existing {
-        // An attempt whose answer was lost.
+        // An earlier attempt succeeded, but its response was lost.
         Some(existing) if response.was_retried && existing.value == text.as_bytes() => Ok(existing.revision),
         Some(existing) if existing.revision == mod_revision => Err(OpenEtcdError::NotLeading),
         Some(existing) => {
@@ -174,7 +174,7 @@ pub(super) async fn acquire(
 mod tests {
     use super::*;
 
-    /// As the first release with several servers writes it.
+    /// The record as written by the first release with multiple servers.
     const FIRST_RELEASE: &str = "format 1\nholder one\nplace /var/lib/stead on a\noffset 7\nfilling true\n";
 
     #[test]

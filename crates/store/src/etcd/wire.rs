@@ -1,4 +1,4 @@
-//! Protocol Buffers' encoding, as much of it as etcd's messages use: numbers and bytes behind the numbers of fields.
+//! The subset of the Protocol Buffers encoding that etcd's messages use: varint and length-delimited fields.
 //!
 //! <https://protobuf.dev/programming-guides/encoding/>
 
@@ -9,7 +9,7 @@ const FIXED_64: u64 = 1;
 const LENGTH: u64 = 2;
 const FIXED_32: u64 = 5;
 
-/// A message that is being written. What is zero or empty is left out, as the format has it.
+/// A message builder. Zero and empty values are omitted, as the format specifies.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Message(Vec<u8>);
 
@@ -29,7 +29,7 @@ impl Message {
         self
     }
 
-    /// An empty one is written, too: that it is there says something.
+    /// Appends a nested message, even an empty one, because its presence is significant.
     pub(super) fn message(mut self, field: u64, value: &Self) -> Self {
         self.delimited(field, &value.0);
         self
@@ -58,7 +58,7 @@ impl Message {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Value {
     Number(i64),
-    /// Bytes, a text, or a message.
+    /// Bytes, a string or a nested message.
     Bytes(Bytes),
 }
 
@@ -72,7 +72,7 @@ impl Value {
     }
 }
 
-/// A message that is being read: its fields, up to the first that is none.
+/// Iterates over a message's fields, stopping at the first malformed one.
 pub(super) struct Fields(pub(super) Bytes);
 
 impl Iterator for Fields {

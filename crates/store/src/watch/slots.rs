@@ -1,4 +1,4 @@
-//! Who waits for which prefix.
+//! An index of watches by prefix.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -12,18 +12,18 @@ use crate::mvcc::Core;
 pub(super) struct Slot {
     pub(super) prefix: Arc<str>,
     pub(super) wake: Arc<Notify>,
-    /// The newest change under the prefix. A watch that is past it need not look.
+    /// The revision of the newest change under the prefix. A watch past it need not scan the history.
     pub(super) newest: AtomicU64,
-    /// The newest change under the prefix that history has forgotten. A watch that is past it has missed
-    /// nothing, however much was forgotten since. (Both start as upper bounds: nobody looked before.)
+    /// The revision of the newest compacted change under the prefix. A watch past it has missed nothing, however much
+    /// was compacted since. Both revisions start as upper bounds, since the prefix was not tracked before.
     pub(super) compacted: AtomicU64,
 }
 
 #[derive(Default)]
 pub(super) struct Slots {
     by_prefix: HashMap<Arc<str>, (Arc<Slot>, usize)>,
-    /// How many prefixes have this length: a key is looked up by its own first bytes, so that a write costs
-    /// the same with ten watches and with ten thousand.
+    /// The number of prefixes of each length. A key is looked up by its own prefixes, so the cost of a write does not
+    /// depend on the number of watches.
     lengths: BTreeMap<usize, usize>,
 }
 

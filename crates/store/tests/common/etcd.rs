@@ -1,7 +1,7 @@
-//! Real etcd servers for tests, with everything of theirs in a folder of their own: they speak over sockets in it, so
-//! that any number of tests and of other programs run beside each other.
+//! Real etcd servers for tests. Each cluster keeps its data and Unix sockets in its own directory, so tests can run in
+//! parallel.
 
-// Each test program uses a part of it.
+// Each test binary uses only part of this module.
 #![allow(dead_code)]
 
 use std::fs::File;
@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 use store::{Endpoint, EtcdOptions, TlsFiles};
 use tempfile::TempDir;
 
-/// Members of one cluster. Dropping it ends them and removes what they had.
+/// An etcd cluster. Dropping it kills the members and deletes their data.
 pub(crate) struct Cluster {
     pub(crate) dir: TempDir,
     pub(crate) members: Vec<Member>,
@@ -29,9 +29,9 @@ impl Cluster {
         Self::start(1, flags)
     }
 
-    /// Starts the members; whoever asks them waits until they are ready.
+    /// Starts `size` members without waiting: clients block until they are ready.
     pub(crate) fn start(size: usize, flags: &[&str]) -> Self {
-        // In memory: what is tried here is not the disk.
+        // Use tmpfs, since the disk is not under test.
         let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a folder");
         let names: Vec<String> = (0..size).map(|member| format!("m{member}")).collect();
         let cluster: Vec<_> = names.iter().map(|name| format!("{name}=unix://{name}-peer:0")).collect();
@@ -57,13 +57,13 @@ impl Cluster {
         Self { dir, members }
     }
 
-    /// Where the members are.
+    /// Returns the members' client endpoints.
     pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
         let socket = |member: &Member| self.dir.path().join(format!("{}-client:0", member.name));
         self.members.iter().map(|member| Endpoint::Unix(socket(member))).collect()
     }
 
-    /// How a store is opened there.
+    /// Returns the options for opening a store in this cluster.
     pub(crate) fn options(&self, prefix: &str) -> EtcdOptions {
         EtcdOptions {
             endpoints: self.endpoints().into(),
@@ -74,14 +74,14 @@ impl Cluster {
         }
     }
 
-    /// Kills a member, as when its machine is lost.
+    /// Kills a member to simulate a host failure.
     pub(crate) fn kill(&mut self, member: usize) {
         let process = &mut self.members[member].process;
         process.kill().expect("a signal");
         process.wait().expect("it has ended");
     }
 
-    /// Starts a member again that was killed.
+    /// Restarts a killed member.
     pub(crate) fn restart(&mut self, member: usize) {
         let Member { name, flags, process } = &mut self.members[member];
         for socket in ["client", "peer"] {
@@ -90,7 +90,7 @@ impl Cluster {
         *process = spawn_etcd(self.dir.path(), name, flags);
     }
 
-    /// The process of a member.
+    /// Returns a member's PID.
     pub(crate) fn pid(&self, member: usize) -> u32 {
         self.members[member].process.id()
     }
@@ -105,7 +105,7 @@ impl Drop for Cluster {
     }
 }
 
-/// It ends with the thread that starts it, also when that is killed.
+/// Starts an etcd process that is killed when the calling thread exits or is killed.
 fn spawn_etcd(dir: &Path, name: &str, flags: &[String]) -> Child {
     let log = File::options().create(true).append(true).open(dir.join(format!("{name}.log")));
     Command::new("setpriv")

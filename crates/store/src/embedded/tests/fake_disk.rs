@@ -1,5 +1,5 @@
-//! A disk in memory, with a file for the database and one for its journal, that can be stopped, filled up, made to lie
-//! and have its power cut.
+//! An in-memory disk with a database file and a journal file. It can block, fill up, report false failures and lose
+//! power.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -13,7 +13,7 @@ use crate::embedded::journal::BLOCK_SIZE;
 use crate::embedded::reserve::Reserve;
 use crate::{Durability, Revision};
 
-/// The disk. Clones are handles of the same one.
+/// The fake disk. Clones share the same state.
 #[derive(Clone, Debug)]
 pub(super) struct FakeDisk(Arc<Inner>);
 
@@ -25,7 +25,7 @@ struct Inner {
     waiting: watch::Sender<bool>,
 }
 
-/// How large the journal is: soon full.
+/// A small journal size, so that it fills quickly.
 const JOURNAL_BYTES: usize = 48 * BLOCK_SIZE;
 
 const DATABASE: usize = 0;
@@ -37,9 +37,9 @@ struct FakeFile(FakeDisk, usize);
 
 #[derive(Clone, Debug, Default)]
 struct FileContents {
-    /// What reads see.
+    /// The contents that reads return.
     cached: Vec<u8>,
-    /// What is there after a power cut, without any of `unsynced`.
+    /// The contents that survive a power failure, excluding `unsynced`.
     durable: Vec<u8>,
     unsynced: VecDeque<Change>,
 }
@@ -47,12 +47,12 @@ struct FileContents {
 #[derive(Clone, Debug, Default)]
 struct State {
     files: [FileContents; 2],
-    /// Of which file syncs wait.
+    /// Whether syncs are blocked, per file.
     syncs_blocked: [bool; 2],
     full: bool,
-    /// Which blocks of the database have a place on the disk: what was written there can be written again.
+    /// The allocated blocks of the database, which can be overwritten on a full disk.
     allocated: BTreeSet<usize>,
-    /// How many blocks are kept in reserve, and how many of them the full disk has been given.
+    /// The number of reserved blocks, followed by the number released to the full disk.
     reserve: usize,
     released_blocks: usize,
     fail_syncs: bool,
@@ -68,7 +68,7 @@ enum Change {
     Write(usize, Vec<u8>),
 }
 
-/// What a power cut leaves, and what the writers knew by then.
+/// The disk after a power failure, and the writes acknowledged before it.
 pub(super) struct Crash {
     pub(super) disk: FakeDisk,
     pub(super) acknowledged: Vec<(String, Revision, Durability)>,
@@ -109,18 +109,18 @@ impl FakeDisk {
         }
     }
 
-    /// Cuts the power. Of what was not synced, a part that depends on `seed` is there all the same.
+    /// Simulates a power failure. `seed` selects which unsynced writes survive.
     pub(super) fn crash(&self, seed: u64) -> Crash {
         Crash::from(self.state().after_power_loss(seed))
     }
 
-    /// What the next process finds when this one is killed: all that was written, synced or not.
+    /// Returns the disk after the process is killed: all writes survive, synced or not.
     pub(super) fn kill(&self) -> Self {
         let state = self.state();
         Self::from(state.with_files(state.files.clone()))
     }
 
-    /// Cuts the power at the operation with this number; the run goes on, see [`Self::take_crash`].
+    /// Records a power failure at this operation while the test continues. See [`Self::take_crash`].
     pub(super) fn crash_at(&self, operation: usize, seed: u64) {
         let mut state = self.state();
         state.crash_at = Some((state.operations + operation, seed));
@@ -139,12 +139,12 @@ impl FakeDisk {
         self.state().syncs_blocked = [true; 2];
     }
 
-    /// The same for syncs of the database alone.
+    /// Blocks only the database's syncs.
     pub(super) fn block_database_syncs(&self) {
         self.state().syncs_blocked[DATABASE] = true;
     }
 
-    /// Waits until a sync waits.
+    /// Waits until a sync is blocked.
     pub(super) async fn wait_for_blocked_sync(&self) {
         self.0.waiting.subscribe().wait_for(|waiting| *waiting).await.unwrap();
     }
@@ -166,12 +166,12 @@ impl FakeDisk {
         self.state().full = full;
     }
 
-    /// Makes syncs that work report a failure.
+    /// Makes successful syncs report a failure.
     pub(super) fn set_fail_syncs(&self, fail_syncs: bool) {
         self.state().fail_syncs = fail_syncs;
     }
 
-    /// Leaves so many blocks of the journal, as somebody who needs room.
+    /// Truncates the journal to `blocks` blocks, as a user freeing space might.
     pub(super) fn truncate_journal(&self, blocks: usize) {
         let journal = &mut self.state().files[JOURNAL];
         let mut surviving = std::mem::take(journal).cached;
@@ -179,14 +179,14 @@ impl FakeDisk {
         *journal = FileContents { durable: surviving.clone(), cached: surviving, ..FileContents::default() };
     }
 
-    /// Writes such blocks at the beginning of the journal.
+    /// Writes `blocks` at the start of the journal.
     pub(super) fn write_journal(&self, blocks: &[u8]) {
         let journal = FakeFile(self.clone(), JOURNAL);
         journal.set_len(JOURNAL_BYTES as u64).unwrap();
         journal.write(0, blocks).unwrap();
     }
 
-    /// Changes a bit of the journal, `block` blocks from its beginning.
+    /// Flips one bit in the given block of the journal.
     pub(super) fn damage_journal(&self, block: usize) {
         self.state().files[JOURNAL].cached[block * BLOCK_SIZE + 60] ^= 1;
     }
@@ -209,13 +209,13 @@ impl Change {
 }
 
 impl State {
-    /// The same disk with these files, in another process.
+    /// Returns the state that a new process sees, with these files.
     fn with_files(&self, files: [FileContents; 2]) -> Self {
         let (acknowledged, allocated) = (self.acknowledged.clone(), self.allocated.clone());
         Self { files, acknowledged, allocated, reserve: self.reserve, ..Self::default() }
     }
 
-    /// Whether the disk has a place for what is written to the database, which then has it.
+    /// Allocates blocks for a database write. Returns whether there was space.
     fn allocate(&mut self, at: usize, length: usize) -> bool {
         let blocks = (at / BLOCK_SIZE..(at + length).div_ceil(BLOCK_SIZE))
             .filter(|block| !self.allocated.contains(block));
@@ -241,7 +241,8 @@ impl State {
         let files = self.files.each_ref().map(|file| {
             let mut surviving = file.durable.clone();
             for change in &file.unsynced {
-                // Lengths are kept, so that the writes that survive have their place; of the writes, any may.
+                // Length changes always survive, so that surviving writes are in bounds. Any subset of writes may
+                // survive.
                 let length = matches!(change, Change::Length(_));
                 seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
                 if length || (seed >> 60) & 1 == 1 {
@@ -259,7 +260,7 @@ impl FakeFile {
         let mut state = self.0.state();
         let has_space = match &change {
             Change::Write(at, data) if self.1 == DATABASE => state.allocate(*at, data.len()),
-            // The journal has all of its own.
+            // The journal is preallocated.
             _ => true,
         };
         if !has_space {
@@ -273,7 +274,7 @@ impl FakeFile {
     }
 }
 
-/// How many blocks are kept in reserve.
+/// The number of reserved blocks.
 const RESERVE: usize = 64;
 
 impl Reserve for FakeDisk {

@@ -1,8 +1,8 @@
-//! What becomes of the journal: full, damaged, cut off, and used again from the beginning.
+//! Tests of a full, corrupt, truncated or wrapped journal.
 
 use super::*;
 
-/// Writes until one is refused; answers how many were taken, and why the last was not.
+/// Writes until a write is rejected. Returns the number accepted and the error.
 async fn write_until_rejected(store: &Embedded, name: &str) -> (usize, String) {
     for accepted in 0.. {
         match store.write(create(&format!("/{name}/{accepted}"))).await {
@@ -41,7 +41,7 @@ async fn updates_and_deletes_succeed_on_full_disk() {
     fake_disk.set_full(true);
     let (accepted, _) = write_until_rejected(&store, "a").await;
     assert!(accepted > RECORDS_PER_HALF);
-    // Each is marked and then removed, as what is deleted is; and for each a status is told many times.
+    // Imitate a graceful deletion: mark each key, update its status several times, then delete it.
     for number in 0..accepted {
         let key = format!("/a/{number}");
         for text in ["going", "still going", "", "gone soon"] {
@@ -101,7 +101,7 @@ async fn journal_is_required_after_unclean_shutdown() {
     assert_eq!(contents(&open(&fake_disk)).await.len(), 1);
 }
 
-/// First the process is killed in a commit, then the power fails while the next one begins.
+/// The process is killed during a commit, then the power fails while the next process starts.
 #[tokio::test]
 async fn power_cut_after_a_kill_damages_nothing() {
     let fake_disk = FakeDisk::default();
@@ -117,7 +117,7 @@ async fn power_cut_after_a_kill_damages_nothing() {
     fake_disk.release();
     writing.await.unwrap().unwrap();
     for seed in 0..16 {
-        // At every operation that an opening consists of.
+        // Crash at each I/O operation of the open.
         for operation in 1.. {
             let killed = after_kill.kill();
             killed.crash_at(operation, seed);
@@ -139,13 +139,13 @@ async fn corrupt_record_is_reported_unless_last() {
     crashed.damage_journal(1);
     let error = Embedded::start(crashed.opener()).err().unwrap();
     assert!(matches!(&error, OpenError::Damaged { .. }), "{error}");
-    // As if the power had failed in it: nobody was told that it is there.
+    // A corrupt last record looks like a torn write, which was never acknowledged.
     let crashed = fake_disk.crash(0).disk;
     crashed.damage_journal(2);
     assert_eq!(contents(&open(&crashed)).await.len(), 2);
 }
 
-/// How many small records a half of the journal has room for.
+/// The number of small records that fit in half of the journal.
 const RECORDS_PER_HALF: usize = 7;
 
 #[tokio::test]
@@ -191,7 +191,7 @@ async fn failed_checkpoint_does_not_overwrite_newer_values() {
     assert_eq!(survived["/a"].1, newest);
 }
 
-/// Killed while the database takes over a half, and the next process has its power cut while it uses that half again.
+/// The process is killed during a checkpoint, and the next one loses power while it reuses that half.
 #[tokio::test]
 async fn halves_are_not_mixed_up_after_a_kill() {
     let fake_disk = FakeDisk::default();

@@ -1,4 +1,4 @@
-//! What a server knows of the election, and how that stands in etcd.
+//! A server's view of the election, and its encoding in etcd.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,44 +11,44 @@ use super::{Candidate, ELECTION_TIMEOUT, GRACE_PERIOD};
 use crate::etcd::messages::KeyValue;
 use crate::etcd::ownership::KeyLayout;
 
-/// What etcd said last.
+/// The election state as last observed in etcd.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ElectionState {
-    /// It has said something.
+    /// Whether the state has been read at least once.
     pub(super) is_synced: bool,
-    /// All up to here is known.
+    /// The revision up to which the state is current.
     pub(super) revision: i64,
     pub(super) leader: Option<Leader>,
-    /// It has been asked why the leader says nothing, and has not answered yet.
+    /// Whether a probe of etcd after a missed heartbeat is still unanswered.
     pub(super) is_probing_etcd: bool,
-    /// Who may lead: addresses by name.
+    /// The candidates' addresses, by name.
     pub(super) admitted: BTreeMap<String, String>,
     pub(super) membership: Membership,
-    /// What the last leader has left for the others when it went elsewhere with the state.
+    /// The redirect that the last leader wrote when it migrated the state.
     pub(super) redirect: Option<Bytes>,
 }
 
-/// What the servers tell each other about the members of an etcd that they run themselves.
+/// The data that servers exchange about the members of the managed etcd.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// Who wants to run a member: by the server's name, where the others will reach it.
+    /// The pending requests for a member, as peer URLs by server name.
     pub join_requests: BTreeMap<String, String>,
-    /// Another number after each change.
+    /// Changes whenever the membership data does.
     pub revision: i64,
 }
 
-/// Who led when the key was last written.
+/// The leader as of the last write of the leader key.
 #[derive(Clone, Debug)]
 pub(super) struct Leader {
     pub(super) candidate: Candidate,
-    /// That write.
+    /// The revision of that write.
     pub(super) revision: i64,
-    /// When this server heard of it, which is after it was made.
+    /// The time at which this server observed the write, which is after it happened.
     observed_at: Instant,
 }
 
 impl ElectionState {
-    /// How long another server has to wait for news of the leader before it may lead.
+    /// Returns how much longer a candidate must wait for a heartbeat before it may take over.
     pub(super) fn time_until_takeover(&self) -> Duration {
         let remaining = self
             .leader
@@ -57,7 +57,7 @@ impl ElectionState {
         if self.is_probing_etcd { remaining.max(GRACE_PERIOD) } else { remaining }
     }
 
-    /// Notes what became of a key.
+    /// Applies the update or deletion of a key.
     pub(super) fn apply(
         &mut self,
         keys: &KeyLayout,
@@ -91,7 +91,7 @@ impl ElectionState {
         }
     }
 
-    /// Takes what was read as a whole, unless more is known. What was heard before keeps its time.
+    /// Replaces the state with a full read, unless that is older. An unchanged heartbeat keeps its observation time.
     pub(super) fn replace(&mut self, mut fetched: Self) -> bool {
         if self.is_synced && fetched.revision < self.revision {
             return false;
@@ -104,7 +104,7 @@ impl ElectionState {
             new.observed_at =
                 grace_start.map_or(old.observed_at, |grace_start| old.observed_at.max(grace_start));
         }
-        // A wish that is gone has left no revision to read.
+        // A deleted request leaves no revision to read.
         let known = &self.membership;
         if fetched.membership.join_requests == known.join_requests {
             fetched.membership.revision = fetched.membership.revision.max(known.revision);
@@ -116,7 +116,7 @@ impl ElectionState {
     }
 }
 
-/// What a leader puts into the key, after the write that it saw there.
+/// Encodes the value of the leader key. `after` is the revision that it replaces.
 pub(super) fn encode_leader(candidate: &Candidate, after: i64) -> String {
     format!("name {}\naddress {}\nafter {after}\n", candidate.name, candidate.address)
 }
@@ -126,7 +126,7 @@ fn parse_leader(text: &str) -> Option<Candidate> {
     Some(Candidate { name: field("name ")?, address: field("address ")? })
 }
 
-/// Tells who leads, for ever: nobody, once nothing new was heard for so long that another one may.
+/// Publishes the leader and membership. The leader becomes `None` once the election timeout expires.
 pub(super) async fn publish(
     mut state: watch::Receiver<ElectionState>,
     published: &watch::Sender<Option<Candidate>>,
@@ -183,7 +183,7 @@ mod tests {
             !state.time_until_takeover().is_zero() && state.time_until_takeover() <= GRACE_PERIOD,
             "now it can speak, or is gone"
         );
-        // Where etcd has answered all the time, nobody waits longer.
+        // Without an etcd outage there is no extra grace period.
         let mut state = published.clone();
         state.replace(published);
         assert_eq!(state.time_until_takeover(), Duration::ZERO);

@@ -1,4 +1,4 @@
-//! The time in which one server leads: it is renewed with every beat, and ends by the leader's own clock.
+//! A leadership term. Each heartbeat renews it, and it expires by the leader's own clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,31 +12,32 @@ use crate::Error;
 use crate::etcd::client::Client;
 use crate::etcd::messages::{TXN, Txn, TxnResponse};
 
-/// How long a leader that reaches nobody goes on trying: etcd gets another leader within two seconds, and then all is
-/// as before. Reads wait meanwhile.
+/// The time for which a leader keeps retrying an unreachable etcd, which elects its own new leader within two seconds.
+/// Reads wait meanwhile.
 const RENEW_TIMEOUT: Duration = Duration::from_secs(5);
-/// A beat without an answer is said once more after so long. While etcd changes its leader, as it does when a server
-/// is stopped, it drops writes without a word: waiting for them would use up most of the others' patience.
+/// The delay before an unanswered heartbeat is sent again. etcd silently drops writes during its own leader changes,
+/// such as when a server stops, and waiting for them would use up most of the election timeout.
 const HEDGE_DELAY: Duration = Duration::from_millis(150);
 
-/// Whoever has it leads, until it is [over](Self::over). Dropped, it ends, and the others take some seconds to notice.
+/// The leadership of this server, until it has [ended](Self::ended). Dropping it ends the term, which the others notice
+/// after a few seconds.
 pub struct Term {
     server: Arc<Elector>,
     lease: LeaderLease,
     heartbeat_task: JoinHandle<()>,
 }
 
-/// Until when a leader may answer, for those who answer.
+/// The time until which the leader may serve reads.
 #[derive(Clone)]
 pub(in crate::etcd) struct LeaderLease {
-    /// What the leader's key holds.
+    /// The value of the leader key.
     key_value: Arc<str>,
-    /// `None` once it is over.
+    /// The expiry time, or `None` once the term has ended.
     expiry: Arc<watch::Sender<Option<Instant>>>,
 }
 
 impl Term {
-    /// It was taken by a write that `started` then.
+    /// Starts a term that was acquired by a write sent at `started`.
     pub(super) fn begin(server: Arc<Elector>, text: String, started: Instant) -> Self {
         let (expiry, _) = watch::channel(Some(started + LEASE_TTL));
         let lease = LeaderLease { key_value: text.into(), expiry: Arc::new(expiry) };
@@ -44,18 +45,18 @@ impl Term {
         Self { server, lease, heartbeat_task }
     }
 
-    /// Waits until another server leads, or may for all that this one can tell: it must not answer any more.
+    /// Completes when another server is, or may be, the leader. This one must then stop serving.
     pub fn ended(&self) -> impl Future<Output = ()> + Send + use<> {
         self.lease.clone().ended()
     }
 
-    /// Ends it, so that another server leads at once.
+    /// Ends the term, so that another server can take over immediately.
     pub async fn resign(self) {
         self.heartbeat_task.abort();
         self.lease.end();
         let leader = &self.server.keys.leader;
         let txn = Txn::default().expect_value(leader, self.lease.key_value.as_bytes()).delete(leader, "");
-        // Without an answer the others wait as after a crash.
+        // If this fails, the others wait for the timeout, as after a crash.
         let _ = self.server.call(TXN, &txn.message()).await;
     }
 
@@ -80,15 +81,16 @@ impl LeaderLease {
         self.key_value.as_bytes()
     }
 
-    /// Whether what was read just now was the newest.
+    /// Returns whether the lease is still valid, so that a preceding read was not stale.
     pub(in crate::etcd) fn is_valid(&self) -> bool {
         self.expiry.borrow().is_some_and(|expiry| Instant::now() < expiry)
     }
 
-    /// Waits until it is, again.
+    /// Waits until the lease is valid again.
     ///
     /// # Errors
-    /// When it will not be.
+    ///
+    /// Fails if the term has ended.
     pub(in crate::etcd) async fn wait_until_valid(&self) -> Result<(), Error> {
         let mut expiry = self.expiry.subscribe();
         let result = expiry.wait_for(|expiry| expiry.is_none_or(|expiry| Instant::now() < expiry)).await;
@@ -102,7 +104,7 @@ impl LeaderLease {
         let _ = self.expiry.subscribe().wait_for(Option::is_none).await;
     }
 
-    /// What is over stays so.
+    /// Extends the lease, unless the term has ended.
     fn renew(&self, next: Instant) {
         self.expiry.send_if_modified(|expiry| expiry.as_mut().map(|expiry| *expiry = next).is_some());
     }
@@ -112,7 +114,7 @@ impl LeaderLease {
     }
 }
 
-/// Says that the leader is there, until it is not.
+/// Sends heartbeats until leadership is lost.
 async fn send_heartbeats(server: Arc<Elector>, lease: LeaderLease) {
     let leader = &server.keys.leader;
     let txn = Txn::default().expect_value(leader, lease.key_value()).put(leader, lease.key_value()).message();
@@ -137,7 +139,7 @@ async fn send_heartbeats(server: Arc<Elector>, lease: LeaderLease) {
     lease.end();
 }
 
-/// Whichever answer comes first, to a question that is asked again after [`HEDGE_DELAY`].
+/// Sends a request, repeats it after [`HEDGE_DELAY`], and returns the first response.
 async fn hedged<F: Future>(send: impl Fn() -> F) -> F::Output {
     let hedge = async {
         sleep(HEDGE_DELAY).await;
@@ -156,7 +158,7 @@ mod tests {
 
     use super::*;
 
-    /// When the answer is there and how many questions there were, if answers take so many milliseconds.
+    /// Returns the total latency and the number of requests, given each request's latency in milliseconds.
     async fn run_hedged(latencies: [u64; 2]) -> (Duration, usize) {
         let (requests, started) = (Cell::new(0), Instant::now());
         hedged(|| sleep(Duration::from_millis(latencies[requests.replace(requests.get() + 1)]))).await;
