@@ -1,4 +1,4 @@
-//! Bytes on their way to somebody, in pieces.
+//! Copies byte streams to clients in chunks.
 
 use std::io;
 use std::time::Duration;
@@ -7,23 +7,24 @@ use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
-/// How much is read, and so sent, at once.
+/// The maximum number of bytes read and sent at once.
 const CHUNK_SIZE: usize = 16 << 10;
 
-/// How long output may still come after the command ended: what it left behind may hold the pipe open.
+/// The maximum wait for output after the command has exited. Its children may hold the pipe open.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Where pieces go.
+/// A destination for chunks.
 pub trait ChunkSink: Send {
-    /// Sends one; waits while the client does not take it. An error says that it has gone.
+    /// Sends a chunk, waiting for a slow client. Fails if the client has disconnected.
     fn send_chunk(&mut self, chunk: Bytes) -> impl Future<Output = io::Result<()>> + Send;
 }
 
-/// Sends all that comes out of `source`. Once whoever wrote there has `ended`, what is left still comes; but nobody
-/// waits long for what others hold open. A client that is slow is waited for.
+/// Copies all of `source` to the sink. After `ended`, buffered data is still delivered, but a pipe that others hold
+/// open is abandoned after a timeout. A slow client does not time out.
 ///
 /// # Errors
-/// When it cannot be read. A client that has gone is no error, only an end.
+///
+/// Fails on a read error. A disconnected client only ends the copy.
 pub async fn copy(
     mut source: impl AsyncRead + Unpin,
     sink: &mut impl ChunkSink,
@@ -49,7 +50,7 @@ pub async fn copy(
     }
 }
 
-/// Writes a client's bytes and passes them on at once.
+/// Writes a client's bytes and flushes them.
 pub async fn write_and_flush(sink: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
     sink.write_all(bytes).await?;
     sink.flush().await

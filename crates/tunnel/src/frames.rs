@@ -1,6 +1,5 @@
-//! What travels within one stream of the connection: frames, each with its kind, its length and its bytes. A stream
-//! begins with what is asked and ends with how that went. Frames of unknown kinds are passed over: another release may
-//! say more.
+//! The framing within one stream. Each frame has a kind, a length and a payload. A stream starts with the request and
+//! ends with its outcome. Frames of unknown kinds, which another release may send, are skipped.
 
 use std::io;
 
@@ -13,32 +12,32 @@ use tokio::sync::mpsc;
 
 use crate::chunks::ChunkSink;
 
-/// Frames that wait until their stream has room for them.
+/// The number of frames queued while their stream is blocked.
 const QUEUE_SIZE: usize = 4;
-/// The largest frame that others take, older ones too. What is asked fits, since API servers take no longer requests
-/// for commands; the rest is cut.
+/// The largest frame that any release accepts. Requests fit, because API servers limit the size of exec requests. Other
+/// data is split.
 const MAX_FRAME: usize = 1 << 20;
-/// Kind and length.
+/// The size of the frame header: kind and length.
 const HEADER_LEN: usize = 5;
 
-/// What a frame holds.
+/// The type of a frame's payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// What is asked: [`crate::protocol::TunnelRequest`].
+    /// The request: [`crate::protocol::TunnelRequest`].
     Request = 0,
-    /// Bytes to the node; an empty one is their end.
+    /// Data to the node. An empty frame means EOF.
     Input = 1,
     /// A terminal's size.
     Resize = 2,
-    /// It has begun: [`crate::protocol::SessionStarted`].
+    /// The session has started: [`crate::protocol::SessionStarted`].
     Started = 3,
-    /// Bytes from the node; an empty one is their end.
+    /// Data from the node. An empty frame means EOF.
     Output = 4,
-    /// The same of a command's errors.
+    /// A command's stderr. An empty frame means EOF.
     Stderr = 5,
-    /// It is done: a command's exit code.
+    /// The session has finished, with a command's exit code.
     Done = 6,
-    /// It is not done, and why: [`crate::protocol::RemoteError`].
+    /// The request failed: [`crate::protocol::RemoteError`].
     Failed = 7,
 }
 
@@ -51,7 +50,7 @@ impl Kind {
     }
 }
 
-/// One of them.
+/// A decoded frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Frame {
     pub(crate) kind: Kind,
@@ -59,20 +58,20 @@ pub(crate) struct Frame {
 }
 
 impl Frame {
-    /// What its JSON says.
+    /// Parses the payload as JSON.
     pub(crate) fn parse_json<'a, T: Deserialize<'a>>(&'a self) -> io::Result<T> {
         serde_json::from_slice(&self.bytes).map_err(io::Error::from)
     }
 }
 
-/// The body of requests and answers.
+/// The body of requests and responses.
 pub(crate) type Body = StreamBody<BoxStream<'static, Result<BodyFrame<Bytes>, io::Error>>>;
 
-/// Where frames are written; the stream ends with the last clone.
+/// Writes frames to a stream, which ends when the last clone is dropped.
 #[derive(Clone)]
 pub(crate) struct Writer(mpsc::Sender<Bytes>);
 
-/// A body, and where it is written.
+/// Returns a body and the writer that feeds it.
 pub(crate) fn body() -> (Writer, Body) {
     let (sender, mut queue) = mpsc::channel(QUEUE_SIZE);
     let frames = futures::stream::poll_fn(move |cx| queue.poll_recv(cx));
@@ -80,7 +79,7 @@ pub(crate) fn body() -> (Writer, Body) {
 }
 
 impl Writer {
-    /// Sends one, and waits while there is no room. An error says that nobody reads any more.
+    /// Sends a frame, waiting while the queue is full. Fails if the reader is gone.
     pub(crate) async fn send(&self, kind: Kind, bytes: &[u8]) -> io::Result<()> {
         debug_assert!(bytes.len() <= MAX_FRAME, "who sends more cuts it");
         let mut frame = BytesMut::with_capacity(HEADER_LEN + bytes.len());
@@ -90,7 +89,7 @@ impl Writer {
         self.0.send(frame.freeze()).await.map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 
-    /// The same with something that is said in JSON.
+    /// Sends a frame with a JSON payload.
     pub(crate) async fn send_json(&self, kind: Kind, value: &impl Serialize) -> io::Result<()> {
         self.send(kind, &serde_json::to_vec(value)?).await
     }
@@ -103,13 +102,13 @@ impl Writer {
         Ok(())
     }
 
-    /// Resolves when nobody reads any more.
+    /// Completes when the reader is gone.
     pub(crate) async fn closed(&self) {
         self.0.closed().await;
     }
 }
 
-/// One kind of bytes within a stream.
+/// A sink that writes frames of one kind.
 pub(crate) struct Channel {
     pub(crate) kind: Kind,
     pub(crate) writer: Writer,
@@ -121,7 +120,7 @@ impl ChunkSink for Channel {
     }
 }
 
-/// Where frames are read.
+/// Reads frames from a stream.
 pub(crate) struct Reader {
     body: Incoming,
     buffer: BytesMut,
@@ -132,10 +131,11 @@ impl Reader {
         Self { body, buffer: BytesMut::new() }
     }
 
-    /// The next one; `None` at the end. May be dropped and called again.
+    /// Returns the next frame, or `None` at the end. Cancellation-safe.
     ///
     /// # Errors
-    /// When the connection or the stream is cut, or what comes is no frame.
+    ///
+    /// Fails if the connection or stream breaks, or a frame is malformed.
     pub(crate) async fn next(&mut self) -> io::Result<Option<Frame>> {
         loop {
             if let Some(frame) = decode_frame(&mut self.buffer)? {
@@ -155,7 +155,7 @@ impl Reader {
     }
 }
 
-/// The first frame of a known kind, once all of it is there.
+/// Removes and returns the first frame of a known kind, once it is complete.
 pub(crate) fn decode_frame(buffer: &mut BytesMut) -> io::Result<Option<Frame>> {
     loop {
         let Some(mut header) = buffer.get(..HEADER_LEN) else { return Ok(None) };

@@ -1,16 +1,16 @@
-//! What an API server asks of nodes ([`node_streams`], [`metrics`]), and how it asks those that run elsewhere.
+//! The requests that an API server makes of nodes ([`node_streams`], [`metrics`]), and their transport to remote nodes.
 //!
-//! A node may be able to call out only, so it opens the connection: a request to [`PATH`] with its certificate, which
-//! becomes HTTP/2 with the roles reversed. Each log, command and connection to a pod is one of its streams, so that who
-//! reads slowly keeps nobody else waiting, and who goes away is noticed. [`reconnect`] is the node's end, [`Tunnels`]
-//! the server's; a [`Link`] there answers as a node in the same process does.
+//! A node may be limited to outbound connections, so it connects: it sends a request to [`PATH`] with its certificate,
+//! which is upgraded to HTTP/2 with the roles reversed. Each log, exec and pod connection is one stream, so a slow
+//! reader blocks no others, and disconnects are detected. [`reconnect`] is the node's end and [`Tunnels`] the server's,
+//! where a [`Link`] behaves like an in-process node.
 //!
-//! Both ends may be of different releases. What is said grows by fields that may be missing (`#[serde(default)]`),
-//! which older ones pass over, and by new questions, which they refuse in a sentence: what must not be passed over is a
-//! new question. The tests of `ask` have the words of the first release.
+//! The two ends may run different releases. The protocol evolves through optional fields (`#[serde(default)]`), which
+//! older peers ignore, and new request types, which they reject with a message. Anything that must not be ignored needs
+//! a new request type. The tests of `ask` pin the first release's wire format.
 //!
-//! It does not know who may connect: that is the server's to say. **Its one rule: whatever waits for the other end
-//! waits for a named time, or until somebody has gone.**
+//! Authorization is left to the server. **Invariant: every wait for the peer ends after a named timeout or on a
+//! disconnect.**
 
 pub mod chunks;
 mod frames;
@@ -29,9 +29,9 @@ pub use reconnect::maintain_connection;
 pub use serve::{Handler, serve};
 pub use tunnels::Tunnels;
 
-/// Where nodes call a server.
+/// The path at which nodes connect to a server.
 pub const PATH: &str = "/tunnel";
-/// What they want to speak there.
+/// The protocol name in the `Upgrade` header.
 pub const PROTOCOL: &str = "stead-tunnel";
 
 #[cfg(test)]

@@ -1,27 +1,27 @@
-//! How much the two ends allow each other, and for how long they wait.
+//! The tunnel's limits and timeouts.
 
 use std::future::Future;
 use std::time::Duration;
 
-/// What is asked of one node at once: logs that are followed, commands, connections.
+/// The maximum number of concurrent sessions per node: followed logs, commands and connections.
 pub(crate) const MAX_SESSIONS: usize = 500;
-/// How much of one session may wait for whoever reads it: on a way of 20 ms, 25 MB go through in a second.
+/// The flow-control window of one session. At a latency of 20 ms it allows 25 MB/s.
 pub(crate) const STREAM_WINDOW: u32 = 512 << 10;
-/// The same of all together: so much that those who do not read never keep others waiting.
+/// The connection's flow-control window, large enough that stalled sessions never block others.
 pub(crate) const CONNECTION_WINDOW: u32 = (2 * MAX_SESSIONS as u32 + 1) * STREAM_WINDOW;
-/// How much of a session waits for the network.
+/// The send buffer size per session.
 pub(crate) const SEND_BUFFER: usize = 64 << 10;
-/// How much of a session waits between its stream and whoever reads or writes it.
+/// The buffer size between a session's stream and its reader or writer.
 pub(crate) const PIPE_BUFFER: usize = 32 << 10;
-/// How often each end asks the other for a sign of life, and how long it waits for one.
+/// The interval between keepalive pings, followed by their timeout.
 pub(crate) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
 pub(crate) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the last bytes of somebody who has gone may take to arrive.
+/// The time allowed for the last bytes of a disconnected client to be delivered.
 pub(crate) const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a node may take to say what it uses: it measures for a second when nobody has asked lately.
+/// The timeout for a node's metrics. Without a recent sample, it measures for a second.
 pub(crate) const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Does the work to its end, or until a while after somebody has left.
+/// Runs `work` to completion, or until the linger timeout after `disconnected` completes.
 pub(crate) async fn run_with_linger(work: impl Future<Output = ()>, disconnected: impl Future<Output = ()>) {
     let deadline = async {
         disconnected.await;

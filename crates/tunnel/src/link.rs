@@ -1,4 +1,4 @@
-//! The server's end: one node that has called, asked as if it ran in this process.
+//! The server's end of a tunnel: a connected node, used as if it ran in this process.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -33,7 +33,7 @@ pub struct Link {
     next_session: AtomicU64,
 }
 
-/// Something that the node does for somebody, and what it has said of it last.
+/// An open session with a node, and the frame that started it.
 pub(crate) struct Session {
     pub(crate) reader: Reader,
     pub(crate) writer: Writer,
@@ -71,7 +71,7 @@ fn request(body: Body) -> Request<Body> {
     request
 }
 
-/// What those are told who were talking to a node when its connection ended.
+/// Returns the error for sessions whose connection to the node was lost.
 pub(crate) fn connection_lost(node: &str) -> Status {
     let message = format!("the connection to node {node} was cut; try again when the node is back");
     Status::new(503, "ServiceUnavailable", message)
@@ -87,12 +87,12 @@ impl Link {
         }
     }
 
-    /// Its name.
+    /// Returns the node's name.
     pub fn node(&self) -> &str {
         &self.node
     }
 
-    /// Asks, and waits until the node has begun, or refused.
+    /// Sends a request and waits until the node has started or rejected it.
     async fn open_session(&self, tunnel_request: &TunnelRequest) -> Result<Session, RemoteError> {
         let node = &self.node;
         let permit = Arc::clone(&self.sessions).try_acquire_owned().map_err(|_| {
@@ -119,7 +119,7 @@ impl Link {
         }
     }
 
-    /// What a node tells of itself.
+    /// Sends a metrics request and collects the whole response.
     async fn fetch(&self, tunnel_request: TunnelRequest) -> Option<Vec<u8>> {
         let fetching = async {
             let Session { mut reader, writer, .. } = self.open_session(&tunnel_request).await.ok()?;
@@ -214,7 +214,7 @@ impl NodeStreams for Link {
     }
 }
 
-/// A node speaks for itself alone, whatever it says of others.
+/// Node usage and summaries are accepted only for the connected node itself.
 impl MetricsSource for Link {
     fn text(&self) -> BoxFuture<'_, String> {
         Box::pin(async move {

@@ -1,4 +1,4 @@
-//! What is counted besides the API, and what nodes and pods use.
+//! Metrics from outside the API server, and the resource usage of nodes and pods.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,36 +8,36 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// What a pod or a node uses.
+/// The resource usage of a pod or node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Usage {
-    /// Processor time per second, in billionths of a processor.
+    /// CPU usage in nanocores.
     pub cpu_nanocores: u64,
-    /// Bytes of memory that could not be taken back at once.
+    /// The working set in bytes: memory that cannot be reclaimed immediately.
     pub memory: u64,
 }
 
-/// What a node, or the containers of a pod, used lately.
+/// The recent resource usage of a node or of a pod's containers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct UsageSample {
-    /// When the window ended.
+    /// The end of the sampling window.
     #[serde(rename = "at")]
     pub timestamp: Timestamp,
-    /// How long the window was in which processor time was counted.
+    /// The length of the window over which CPU usage was measured.
     pub window: Duration,
-    /// By container; of a node there is one, without a name.
+    /// Usage by container. A node has one entry with an empty name.
     pub usage: BTreeMap<String, Usage>,
 }
 
-/// Who counts besides the API.
+/// A source of metrics other than the API server.
 pub trait MetricsSource: Send + Sync {
-    /// What is counted, in OpenMetrics text without the end mark.
+    /// Returns the metrics as OpenMetrics text, without the EOF marker.
     fn text(&self) -> BoxFuture<'_, String>;
-    /// What nodes use, by name.
+    /// Returns node usage by name.
     fn nodes(&self) -> BoxFuture<'_, BTreeMap<String, UsageSample>>;
-    /// What pods use, by namespace and name.
+    /// Returns pod usage by namespace and name.
     fn pods(&self) -> BoxFuture<'_, BTreeMap<(String, String), UsageSample>>;
-    /// What a node and its pods use, as its kubelet says it at `/stats/summary`: with what they have on disk, when that
-    /// is asked for. `None` when nobody here knows the node.
+    /// Returns the usage of a node and its pods in the kubelet's `/stats/summary` format, optionally with disk usage.
+    /// Returns `None` for an unknown node.
     fn summary<'a>(&'a self, node: &'a str, with_disk: bool) -> BoxFuture<'a, Option<Value>>;
 }

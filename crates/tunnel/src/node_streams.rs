@@ -1,4 +1,4 @@
-//! What an API server asks of a pod's node: logs, commands, connections.
+//! The streaming operations that an API server requests from a pod's node: logs, exec and connections.
 
 use std::io;
 use std::net::SocketAddr;
@@ -32,26 +32,26 @@ pub struct ContainerRef {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LogOptions {
-    /// Keep the stream open for what is yet to come.
+    /// Keep the stream open for new output.
     pub follow: bool,
-    /// Of the container's previous run.
+    /// Read the log of the previous container instance.
     pub previous: bool,
-    /// Only lines since then.
+    /// Return only lines since this time.
     pub since: Option<Timestamp>,
     /// Begin each line with its time.
     pub timestamps: bool,
-    /// Only the last so many lines.
+    /// Return only this many lines from the end.
     pub tail_lines: Option<u64>,
-    /// Stop after so many bytes.
+    /// Stop after this many bytes.
     pub limit_bytes: Option<u64>,
-    /// Which of the container's streams.
+    /// The container streams to include.
     pub stream: LogSource,
 }
 
-/// Which of a container's streams a log is to show.
+/// Selects the container streams that a log includes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LogSource {
-    /// Both.
+    /// Standard output and standard error.
     #[default]
     All,
     /// Standard output.
@@ -65,11 +65,11 @@ pub enum LogSource {
 pub struct ExecOptions {
     /// The command and its arguments.
     pub command: Vec<String>,
-    /// What the client wants of it.
+    /// The streams that the client requests.
     pub streams: StreamOptions,
 }
 
-/// Which streams a client wants of a command or of a container: `core/v1.PodAttachOptions`.
+/// The streams that a client requests from a command or container: `core/v1.PodAttachOptions`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StreamOptions {
@@ -77,9 +77,9 @@ pub struct StreamOptions {
     pub stdin: bool,
     /// Whether the client wants output.
     pub stdout: bool,
-    /// Whether the client wants errors; never together with `tty`.
+    /// Whether the client requests stderr. Never set together with `tty`.
     pub stderr: bool,
-    /// In a terminal.
+    /// Whether to use a terminal.
     pub tty: bool,
 }
 
@@ -97,13 +97,13 @@ pub type Input = Pin<Box<dyn AsyncWrite + Send>>;
 /// Bytes from a command.
 pub type Output = Pin<Box<dyn AsyncRead + Send>>;
 
-/// A command running in a container, or the container's own.
+/// The streams of an exec or attach session.
 pub struct ExecSession {
-    /// Where the client's input goes; dropping it ends the input.
+    /// The command's stdin. Dropping it closes the input.
     pub stdin: Option<Input>,
     /// The command's output.
     pub stdout: Option<Output>,
-    /// The command's errors.
+    /// The command's stderr.
     pub stderr: Option<Output>,
     /// Changes of the terminal's size.
     pub resize: Option<mpsc::Sender<TerminalSize>>,
@@ -111,7 +111,7 @@ pub struct ExecSession {
     pub exit: BoxFuture<'static, Result<i32, Status>>,
 }
 
-/// A connection's two directions.
+/// A bidirectional byte stream.
 pub trait Duplex: AsyncRead + AsyncWrite + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Send> Duplex for T {}
@@ -143,7 +143,7 @@ pub trait NodeStreams: Send + Sync + 'static {
         options: ExecOptions,
     ) -> BoxFuture<'a, Result<ExecSession, Status>>;
 
-    /// Joins the container's own process: its output from now on, its input if it has one.
+    /// Attaches to the container's main process: its output from now on, and its stdin if it has one.
     fn attach<'a>(
         &'a self,
         container: &'a ContainerRef,
@@ -154,8 +154,8 @@ pub trait NodeStreams: Send + Sync + 'static {
         Box::pin(err(Status::new(501, "NotImplemented", message)))
     }
 
-    /// Connects to a port on the pod's own loopback (the container's name means nothing here). The error is the
-    /// sentence that the client is told.
+    /// Connects to a port on the pod's loopback interface. The container name is ignored. The error's message is shown
+    /// to the client.
     fn port_forward<'a>(
         &'a self,
         pod: &'a ContainerRef,
@@ -164,15 +164,14 @@ pub trait NodeStreams: Send + Sync + 'static {
         Box::pin(err(io::Error::other(format!("node {} does not forward port {port}", pod.node))))
     }
 
-    /// Connects to an address of the pods' network, and speaks TLS there if that is wanted. Whose certificate it is
-    /// does not matter.
+    /// Connects to an address in the pod network, optionally with TLS. The certificate is not verified.
     fn dial(&self, address: SocketAddr, with_tls: bool) -> BoxFuture<'_, io::Result<PodConnection>> {
         let _ = with_tls;
         Box::pin(err(io::Error::other(format!("{address} is not in reach from here"))))
     }
 }
 
-/// For an API that is tried without nodes: no logs, no commands.
+/// A stub for API tests without nodes. It rejects logs and exec.
 pub struct NoStreams;
 
 impl NodeStreams for NoStreams {

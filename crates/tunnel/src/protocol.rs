@@ -1,4 +1,4 @@
-//! What a server asks a node, and how the node refuses.
+//! The requests that a server sends to a node, and the node's error responses.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use crate::node_streams::{ContainerRef, ExecOptions, LogOptions, StreamOptions};
 /// Numbers the requests of one connection, for [`TunnelRequest::Cancel`].
 pub(crate) const SESSION_HEADER: &str = "stead-session";
 
-/// A question. A node that is older than the server may not know it, and says so.
+/// A request from the server. An older node rejects requests that it does not know.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum TunnelRequest {
     Logs {
@@ -48,7 +48,7 @@ pub(crate) enum TunnelRequest {
     },
 }
 
-/// A command has begun: which streams it has.
+/// Reports that a command has started, and which streams it has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct SessionStarted {
@@ -58,24 +58,24 @@ pub(crate) struct SessionStarted {
     pub(crate) resize: bool,
 }
 
-/// Why something is not done: the node's own sentence.
+/// An error response with the node's message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RemoteError {
-    /// As HTTP has it.
+    /// The HTTP status code.
     code: u16,
     message: String,
-    /// What kind of error it was, where those who read it ask.
+    /// The kind of I/O error, for callers that distinguish them.
     #[serde(default)]
     kind: Cause,
 }
 
-/// The kinds of errors that clients are told in words of their own.
+/// The error kinds for which clients get specific messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 enum Cause {
     Refused,
     Unreachable,
     TimedOut,
-    /// Also what a newer release says.
+    /// Any other kind, including unknown ones from a newer release.
     #[default]
     #[serde(other)]
     Other,
@@ -149,7 +149,7 @@ mod tests {
         assert_eq!((decoded.kind(), decoded.to_string()), (refused.kind(), refused.to_string()));
     }
 
-    /// What the first release with several machines says, and understands. These texts do not change: others are added.
+    /// The wire format of the first multi-node release. Never change these texts; only add new ones.
     fn first_release_requests() -> Vec<(&'static str, TunnelRequest)> {
         let owned = str::to_owned;
         let container = ContainerRef {
@@ -205,13 +205,13 @@ mod tests {
     fn requests_are_compatible_across_releases() {
         for (text, request) in first_release_requests() {
             assert_eq!(serde_json::from_str::<TunnelRequest>(text).expect(text), request);
-            // An older node wants all fields that it knows.
+            // An older node requires all fields that it knows.
             let encoded = serde_json::to_value(&request).expect("JSON");
             assert!(
                 is_superset(&encoded, &serde_json::from_str(text).expect("JSON")),
                 "{encoded} has all of {text}"
             );
-            // A newer server may say more.
+            // A newer server may send additional fields.
             let extended = text.replace("{\"", "{\"new\":[{}],\"").replacen("\"new\":[{}],", "", 1);
             assert_eq!(serde_json::from_str::<TunnelRequest>(&extended).expect(&extended), request);
         }

@@ -1,4 +1,4 @@
-//! How a node keeps its connection to a server.
+//! Maintains a node's tunnel to a server.
 
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -15,18 +15,18 @@ use tokio::time::Instant;
 use crate::serve::{Handler, serve};
 use crate::{PATH, PROTOCOL};
 
-/// How long a node waits before it calls a second time, and at most.
+/// The initial reconnect backoff, followed by the maximum.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
-/// A connection that has held for so long was a good one: the next call is made at once.
+/// A connection that lasted this long resets the backoff.
 const BACKOFF_RESET_PERIOD: Duration = Duration::from_secs(5);
-/// How long a server may take to answer.
+/// The timeout for the server's response.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
-/// The longest refusal that is read.
+/// The maximum size of an error response that is read.
 const MAX_ERROR_BYTES: usize = 64 << 10;
 
-/// Keeps a connection to a server, over which that may ask the node. `send` makes a request to the server, with the
-/// node's certificate. Whoever drops the future ends the connection.
+/// Keeps a tunnel open to a server and serves its requests. `send` makes a request to the server with the node's
+/// certificate. Dropping the future closes the connection.
 pub async fn maintain_connection<F, B, E>(mut send: impl FnMut(Request<()>) -> F, node: Handler) -> Infallible
 where
     F: Future<Output = Result<Response<B>, E>>,
@@ -45,7 +45,7 @@ where
             }
             Err(reason) => Err(reason),
         };
-        // What is so still is said once.
+        // Log a repeated error only once.
         if let Err(reason) = outcome
             && reason != last_error
         {
@@ -83,7 +83,7 @@ where
     result.unwrap_or_else(|_| Err(format!("no answer within {} seconds", CONNECT_TIMEOUT.as_secs())))
 }
 
-/// The server's sentence.
+/// Returns the message of the server's error response.
 async fn error_message<B>(response: Response<B>) -> String
 where
     B: http_body::Body<Data = Bytes>,

@@ -1,4 +1,4 @@
-//! The node's end: answers what the server at the other end asks.
+//! The node's end of a tunnel: handles the server's requests.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -27,12 +27,12 @@ use crate::metrics::MetricsSource;
 use crate::node_streams::{ExecSession, Input, LogStream, NodeStreams, Output, PodConnection, TerminalSize};
 use crate::protocol::{RemoteError, SESSION_HEADER, SessionStarted, TunnelRequest};
 
-/// Who answers for a node.
+/// The handlers for a node's requests.
 #[derive(Clone)]
 pub struct Handler {
     /// Logs, commands, connections.
     pub streams: Arc<dyn NodeStreams>,
-    /// What it and its pods use.
+    /// The metrics of the node and its pods.
     pub metrics: Arc<dyn MetricsSource>,
 }
 
@@ -52,10 +52,12 @@ impl Sessions {
     }
 }
 
-/// Answers over a connection until it ends.
+/// Serves requests on a connection until it closes.
 ///
 /// # Errors
-/// When it breaks, or the other side has not answered for [`KEEP_ALIVE_INTERVAL`] and [`KEEP_ALIVE_TIMEOUT`] together.
+///
+/// Fails if the connection breaks, or the peer does not respond for [`KEEP_ALIVE_INTERVAL`] plus
+/// [`KEEP_ALIVE_TIMEOUT`].
 pub async fn serve(
     io: impl hyper::rt::Read + hyper::rt::Write + Unpin + Send + 'static,
     node: Handler,
@@ -65,12 +67,12 @@ pub async fn serve(
         .timer(TokioTimer::new())
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
-        // Those that are ending may still be there when others begin.
+        // Closing streams may still count while new ones open.
         .max_concurrent_streams(2 * MAX_SESSIONS as u32)
         .max_send_buf_size(SEND_BUFFER)
         .keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
-        // The server is trusted, and a client of its that goes while something is sent to it is nobody's fault.
+        // The server is trusted, and stream resets from its clients' disconnects are normal.
         .max_local_error_reset_streams(None)
         .max_pending_accept_reset_streams(MAX_SESSIONS);
     let sessions = Sessions::default();
@@ -96,7 +98,7 @@ fn start_session(
         sessions.lock().extend(session.map(|session| (session, disconnected.clone())));
         tokio::select! {
             biased;
-            // Whoever asked has gone: what was begun is dropped, as if they had sat at this machine.
+            // The client has disconnected. Drop its session, as for a local client.
             () = peer.closed() => {}
             () = disconnected.cancelled() => {}
             () = handle_request(&node, &sessions, reader, &writer, &disconnected) => {}
@@ -145,7 +147,7 @@ async fn handle_request(
         TunnelRequest::Metrics => respond(writer, node.metrics.text().await.as_bytes()).await,
         TunnelRequest::NodeUsage => respond_json(writer, &node.metrics.nodes().await).await,
         TunnelRequest::PodsUsage => {
-            // Keys of JSON are words.
+            // Send a list, because JSON keys must be strings.
             let pods = node.metrics.pods().await.into_iter().collect::<Vec<_>>();
             respond_json(writer, &pods).await
         }
@@ -159,7 +161,7 @@ async fn handle_request(
 }
 
 async fn send_error(writer: &Writer, remote_error: &RemoteError) {
-    // Who has gone does not want to know.
+    // The client may have disconnected.
     let _ = writer.send_json(Kind::Failed, remote_error).await;
 }
 
@@ -195,10 +197,10 @@ async fn stream_log(
     Ok(())
 }
 
-/// What the other side sends, and when it has gone.
+/// The client's frames, and a token that is cancelled when it disconnects.
 type ClientInput<'a> = (Reader, &'a CancellationToken);
 
-/// Carries a command until it has ended.
+/// Relays a command's streams until it exits.
 async fn relay_command(
     session: impl Future<Output = Result<ExecSession, Status>>,
     (reader, disconnected): ClientInput<'_>,
@@ -233,13 +235,12 @@ async fn relay_command(
 
 async fn forward_output(output: Option<Output>, kind: Kind, writer: &Writer, exited: &CancellationToken) {
     let Some(output) = output else { return };
-    // What breaks off has ended.
+    // Treat a read error as EOF.
     let _ = copy(output, &mut Channel { kind, writer: writer.clone() }, exited).await;
     let _ = writer.send(kind, &[]).await;
 }
 
-/// Hands on what the other side sends. It may have sent its last bytes and gone: they still arrive, if they are taken
-/// soon.
+/// Forwards the client's input. After a disconnect, its last bytes are still delivered if the command reads them soon.
 async fn forward_input(
     mut reader: Reader,
     mut stdin: Option<Input>,
@@ -257,7 +258,7 @@ async fn forward_input(
                 Kind::Input => {
                     let Some(sink) = stdin.as_mut() else { continue };
                     if write_and_flush(sink, &frame.bytes).await.is_err() {
-                        // It reads no more; what it says still counts.
+                        // The command has closed its stdin. Its output is still relayed.
                         stdin = None;
                     }
                 }
@@ -273,7 +274,7 @@ async fn forward_input(
     run_with_linger(forwarding, disconnected.cancelled()).await;
 }
 
-/// Carries a connection until both directions have ended.
+/// Relays a connection until both directions are closed.
 async fn relay_connection(
     connecting: impl Future<Output = io::Result<PodConnection>>,
     (reader, disconnected): ClientInput<'_>,
@@ -288,7 +289,7 @@ async fn relay_connection(
     let mut output = Channel { kind: Kind::Output, writer: writer.clone() };
     copy(read, &mut output, &CancellationToken::new()).await.map_err(|error| RemoteError::from(&error))?;
     let _ = writer.send(Kind::Output, &[]).await;
-    // It has said all; it may still be told something.
+    // The connection is half-closed: the pod may still receive input.
     let _ = input.await;
     let _ = writer.send(Kind::Done, &[]).await;
     Ok(())

@@ -1,4 +1,4 @@
-//! Commands and connections of a node, as those who asked for them have them.
+//! The server-side handles of exec sessions and connections on a remote node.
 
 use std::io;
 use std::pin::Pin;
@@ -18,13 +18,13 @@ use crate::link::{Session, connection_lost};
 use crate::node_streams::{ExecSession, PodConnection, TerminalSize};
 use crate::protocol::{RemoteError, SessionStarted};
 
-/// How many changes of a terminal's size may wait.
+/// The maximum number of queued terminal resize events.
 const RESIZE_QUEUE_SIZE: usize = 8;
 
-/// One end of a pipe. When all that belongs to a session is dropped, the node hears that nobody is there any more.
+/// One end of a pipe. Dropping all of a session's handles cancels it on the node.
 struct PipeEnd {
     pipe: DuplexStream,
-    /// What ended it, if it did not end by itself.
+    /// The error that ended the session, if any.
     failure: Arc<OnceLock<RemoteError>>,
     _alive: Arc<DropGuard>,
 }
@@ -59,7 +59,7 @@ impl AsyncWrite for PipeEnd {
     }
 }
 
-/// A connection to something that the node reaches.
+/// Wraps a session as a connection to a target that the node can reach.
 pub(crate) fn connection(session: Session) -> PodConnection {
     let Session { reader, writer, node, permit, canceller, .. } = session;
     let disconnected = CancellationToken::new();
@@ -80,14 +80,14 @@ pub(crate) fn connection(session: Session) -> PodConnection {
         if let Err(remote_error) = outcome {
             let _ = failure.set(remote_error.unwrap_or_else(|| RemoteError::from(&connection_lost(&node))));
         }
-        // Only now: who reads the end looks for what has ended it.
+        // Close only after recording the error, which the reader checks at EOF.
         outputs.close().await;
         disconnected.cancel();
     });
     Box::pin(end)
 }
 
-/// A command that the node runs.
+/// Wraps a session as a command running on the node.
 pub(crate) fn command(session: Session) -> ExecSession {
     let Session { reader, writer, started, node, permit, canceller } = session;
     let started: SessionStarted = started.parse_json().unwrap_or_default();
@@ -161,15 +161,15 @@ async fn forward_resizes(
     disconnected.run_until_cancelled(forwarding).await;
 }
 
-/// Where a node's bytes go.
+/// The sinks for a session's stdout and stderr.
 struct Outputs<W> {
     output: Option<W>,
     errors: Option<W>,
 }
 
 impl<W: AsyncWrite + Unpin> Outputs<W> {
-    /// Hands on what the node sends, until it is done: with a command's exit code. The error is why it is not done, or
-    /// `None` when the connection was cut.
+    /// Relays the node's output until the session ends, and returns the exit code. The error is the node's, or `None`
+    /// if the connection was lost.
     async fn relay(&mut self, mut reader: Reader) -> Result<i32, Option<RemoteError>> {
         loop {
             let frame = reader.next().await.ok().flatten().ok_or(None)?;
@@ -183,7 +183,7 @@ impl<W: AsyncWrite + Unpin> Outputs<W> {
             if frame.bytes.is_empty() {
                 close(sink).await;
             } else if write_and_flush(stream, &frame.bytes).await.is_err() {
-                // Nobody reads it any more; the other one still counts.
+                // This stream's reader is gone. Keep relaying the other stream.
                 *sink = None;
             }
         }
@@ -194,7 +194,7 @@ impl<W: AsyncWrite + Unpin> Outputs<W> {
     }
 }
 
-/// Tells who reads that there is no more.
+/// Signals EOF to the reader.
 async fn close(sink: &mut Option<impl AsyncWrite + Unpin>) {
     if let Some(mut stream) = sink.take() {
         let _ = stream.shutdown().await;

@@ -1,4 +1,4 @@
-//! Both ends over a socket, with a node that says what it is asked.
+//! Tests both ends over a socket, with a fake node.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,10 +26,10 @@ use crate::node_streams::{
     ContainerRef, ExecOptions, ExecSession, LogOptions, LogStream, NodeStreams, PodConnection, StreamOptions,
 };
 
-/// Nothing here takes so long, unless it hangs.
+/// A timeout that only a hanging test reaches.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A node. Each log that is read and each command that runs is counted.
+/// A fake node that counts its open log and exec sessions.
 #[derive(Clone)]
 struct FakeNode(Arc<watch::Sender<usize>>);
 
@@ -62,7 +62,7 @@ impl Drop for SessionGuard {
 }
 
 impl NodeStreams for FakeNode {
-    /// Without an end, when it is followed.
+    /// Returns an endless log if `follow` is set.
     fn logs<'a>(
         &'a self,
         container: &'a ContainerRef,
@@ -84,7 +84,7 @@ impl NodeStreams for FakeNode {
         })
     }
 
-    /// Gives back what it gets, and says on the side how its terminal changes; then it ends with 3.
+    /// Echoes stdin, writes the terminal size to stderr, and exits with code 3.
     fn exec<'a>(
         &'a self,
         _: &'a ContainerRef,
@@ -121,7 +121,7 @@ impl NodeStreams for FakeNode {
         })
     }
 
-    /// Says nothing for ever.
+    /// Never produces output or exits.
     fn attach<'a>(
         &'a self,
         _: &'a ContainerRef,
@@ -144,7 +144,7 @@ impl NodeStreams for FakeNode {
         })
     }
 
-    /// Gives back what it gets once that has ended.
+    /// Echoes its input after EOF.
     fn port_forward<'a>(
         &'a self,
         _: &'a ContainerRef,
@@ -166,7 +166,7 @@ impl NodeStreams for FakeNode {
         })
     }
 
-    /// Sends as many bytes as the port says, in KiB.
+    /// Sends as many KiB as the port number.
     fn dial(&self, address: SocketAddr, _: bool) -> BoxFuture<'_, io::Result<PodConnection>> {
         Box::pin(async move {
             let (mut local, remote) = tokio::io::duplex(64 << 10);
@@ -217,7 +217,7 @@ fn container(name: &str) -> ContainerRef {
     }
 }
 
-/// A server that a node has called.
+/// A server with a connected node.
 struct Server {
     tunnels: Arc<Tunnels>,
     node: FakeNode,
@@ -231,7 +231,7 @@ impl Server {
         server
     }
 
-    /// The node calls (again).
+    /// Connects or reconnects the node.
     async fn connect(&mut self) {
         let before = self.tunnels.find("b");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -254,7 +254,7 @@ impl Server {
         self.tunnels.find("b").expect("a node")
     }
 
-    /// Reads so many KiB from a pod.
+    /// Reads `size` KiB from a pod.
     async fn read(&self, size: u16) {
         let reading = async {
             let mut connection =
@@ -338,7 +338,7 @@ async fn stalled_readers_do_not_block_other_sessions() {
         stalled.push(server.link().logs(&container("db"), following.clone()).await.expect("a log"));
     }
     server.read(u16::MAX).await;
-    // Nor do those who went without having read.
+    // Clients that disconnect without reading do not block others either.
     drop(stalled);
     server.node.wait_until_idle().await;
     server.read(u16::MAX).await;

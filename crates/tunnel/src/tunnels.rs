@@ -1,4 +1,4 @@
-//! The nodes that have called a server.
+//! The nodes that are connected to a server.
 
 use std::collections::HashMap;
 use std::io;
@@ -29,19 +29,19 @@ impl Tunnels {
         self.lock().get(node).map(|tunnel| Arc::clone(&tunnel.link))
     }
 
-    /// All that are connected.
+    /// Returns all connected nodes.
     pub fn all(&self) -> Vec<Arc<Link>> {
         self.lock().values().map(|tunnel| Arc::clone(&tunnel.link)).collect()
     }
 
-    /// Holds a connection that a node has opened, until it ends or the node opens another one. What is asked over it
-    /// ends with it.
+    /// Drives a node's connection until it closes or the node reconnects. Its sessions end with it.
     ///
     /// # Errors
-    /// When it breaks.
+    ///
+    /// Fails if the connection breaks.
     pub async fn run(&self, node: &str, io: impl Read + Write + Unpin + Send + 'static) -> io::Result<()> {
         let cancel = CancellationToken::new();
-        // Whoever ends this future ends all that goes over the connection.
+        // Dropping this future ends all sessions on the connection.
         let _guard = cancel.clone().drop_guard();
         let io = CancellableIo { io, cancelled: Box::pin(cancel.clone().cancelled_owned()) };
         let mut builder = http2::Builder::new(TokioExecutor::new());
@@ -53,7 +53,7 @@ impl Tunnels {
             .keep_alive_interval(KEEP_ALIVE_INTERVAL)
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
             .keep_alive_while_idle(true)
-            // A pod that ends while something is sent to it is nobody's fault.
+            // Stream resets are normal when a pod exits while data is sent to it.
             .max_local_error_reset_streams(None);
         let (sender, connection) = builder.handshake(io).await.map_err(io::Error::other)?;
         let link = Arc::new(Link::new(node.to_owned(), sender));
@@ -71,7 +71,7 @@ impl Tunnels {
     }
 }
 
-/// A connection's place among the others: empty when that has ended.
+/// Unregisters a connection on drop, unless it has been replaced.
 struct Registration<'a> {
     tunnels: &'a Tunnels,
     link: Arc<Link>,
@@ -86,7 +86,7 @@ impl Drop for Registration<'_> {
     }
 }
 
-/// A connection that can be cut from here, whoever has it.
+/// A connection that a cancellation token can abort, regardless of which task owns it.
 struct CancellableIo<Io> {
     io: Io,
     cancelled: Pin<Box<WaitForCancellationFutureOwned>>,
