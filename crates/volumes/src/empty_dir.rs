@@ -8,13 +8,13 @@ use std::path::Path;
 use crate::error::VolumeError;
 use crate::mounts;
 
-/// Where an emptyDir's bytes are.
+/// The storage medium of an emptyDir.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Medium {
-    /// Where the pod's folder is.
+    /// The file system of the pod's directory.
     #[default]
     Disk,
-    /// In memory, and in no swap; counts against the pod's memory.
+    /// A tmpfs without swap, which counts against the pod's memory.
     Memory,
     /// A hugetlbfs with pages of this size, in bytes.
     HugePages(u64),
@@ -29,12 +29,12 @@ pub struct EmptyDir {
     pub size_limit: Option<u64>,
 }
 
-/// Makes the folder, writable by all (it is for containers of any user, below a private folder): mode 0777 on disk and
-/// 1777 in memory, as upstream. Doing it again changes nothing.
+/// Creates the volume, world-writable for containers of any user, under a private directory. The mode is 0777 on disk
+/// and 1777 in memory, as upstream. Idempotent.
 ///
 /// # Errors
 ///
-/// When the folder cannot be made or mounted on.
+/// Fails if the directory cannot be created or mounted.
 pub fn set_up_empty_dir(path: &Path, volume: &EmptyDir) -> Result<(), VolumeError> {
     create_world_writable_dir(path)?;
     match volume.medium {
@@ -50,7 +50,7 @@ pub fn set_up_empty_dir(path: &Path, volume: &EmptyDir) -> Result<(), VolumeErro
     }
 }
 
-/// A folder that all may write, and those above it for root alone where they are missing.
+/// Creates a world-writable directory. Missing parents are accessible only to root.
 pub(crate) fn create_world_writable_dir(path: &Path) -> Result<(), VolumeError> {
     if let Some(parent) = path.parent() {
         DirBuilder::new()
@@ -61,7 +61,7 @@ pub(crate) fn create_world_writable_dir(path: &Path) -> Result<(), VolumeError> 
     }
     match DirBuilder::new().mode(0o700).create(path) {
         Ok(()) => {}
-        // Its mode may have been changed since, for a group or by the pod.
+        // Keep the mode, which fsGroup or the pod may have changed.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(()),
         Err(error) => return Err(VolumeError::io("make", path)(error)),
     }

@@ -1,73 +1,73 @@
-//! What can go wrong with volumes.
+//! Volume errors.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::persistent::format_gib;
 
-/// Why a volume cannot be made, given or ended.
+/// The error of a volume operation.
 #[derive(Debug, thiserror::Error)]
 pub enum VolumeError {
-    /// A name that is no file name, or could lead elsewhere.
+    /// The name is not a valid file name, or could escape the directory.
     #[error(
         "{name:?} cannot be a volume's name: it must be lower case letters, digits, '-' and '.', as a \
              PersistentVolume's"
     )]
     Name {
-        /// What was given.
+        /// The invalid name.
         name: String,
     },
-    /// More than the file system could ever hold.
+    /// The capacity exceeds the size of the file system.
     #[error("volume {name} is to hold {}, but the file system of {} has only {}: request less, or move --data-dir \
              to a larger one", format_gib(*capacity), path.display(), format_gib(*total))]
     TooLarge {
         /// The volume.
         name: String,
-        /// Asked for, in bytes.
+        /// The requested capacity in bytes.
         capacity: u64,
-        /// What there is, in bytes.
+        /// The file system's size in bytes.
         total: u64,
-        /// Where volumes are kept.
+        /// The volumes directory.
         path: PathBuf,
     },
-    /// Less is free than an image needs: it is allocated in full.
+    /// There is too little free space for an image, which is allocated in full.
     #[error("volume {name} needs {needed} bytes more, and {available} are left for volumes on the file system of \
              {} ({headroom} stay free for the machine): free space, or request less", path.display())]
     NoSpace {
         /// The volume.
         name: String,
-        /// How much more, in bytes.
+        /// The additional bytes needed.
         needed: u64,
-        /// What may be allocated, in bytes.
+        /// The bytes available for volumes.
         available: u64,
-        /// What stays free in any case, in bytes.
+        /// The bytes reserved for the host.
         headroom: u64,
-        /// Where volumes are kept.
+        /// The volumes directory.
         path: PathBuf,
     },
-    /// The file system below cannot set room aside, so an image could run out of it.
+    /// The host file system cannot preallocate, so an image could run out of space.
     #[error("the file system of {} cannot allocate files ahead, which volumes with backing image need: move \
              --data-dir to ext4, XFS or btrfs, or use backing directory", path.display())]
     PreallocationUnsupported {
-        /// Where volumes are kept.
+        /// The volumes directory.
         path: PathBuf,
     },
-    /// A program that the machine lacks.
+    /// A required tool is not installed.
     #[error("{program} is not on this machine: install the package {package}")]
     ToolMissing {
         /// `mkfs.xfs`, …
         program: &'static str,
-        /// Where it is in.
+        /// The package that provides it.
         package: &'static str,
     },
-    /// A program said no.
+    /// An external tool failed.
     #[error("{program} {} failed: {output}", path.display())]
     ToolFailed {
         /// `mkfs.ext4`, …
         program: &'static str,
-        /// What it was to work on.
+        /// The path that it ran on.
         path: PathBuf,
-        /// Its last words.
+        /// The end of its output.
         output: String,
     },
     /// The file system in an image cannot be mounted.
@@ -82,47 +82,47 @@ pub enum VolumeError {
         fs_type: &'static str,
         /// `mountOptions`.
         options: String,
-        /// Why.
+        /// The underlying error.
         error: io::Error,
     },
-    /// Somebody still uses what is mounted.
+    /// The mounted volume is still in use.
     #[error("volume {name} is in use: a process has files of it open")]
     InUse {
         /// The volume.
         name: String,
     },
-    /// The folder holds somebody else's data.
+    /// The directory holds another PVC's data.
     #[error("volume {name} holds the data of PVC {owner} and cannot be provisioned for {claim}")]
     Owned {
         /// The volume.
         name: String,
-        /// The claim that it was made for, as `namespace/name`.
+        /// The PVC that it was provisioned for, as `namespace/name`.
         owner: String,
-        /// The claim that it is wanted for.
+        /// The PVC that now requests it.
         claim: String,
     },
-    /// There is no such folder.
+    /// The volume's directory does not exist.
     #[error("volume {name} has no folder {}: it was never provisioned here, or was removed by hand",
             path.display())]
     Missing {
         /// The volume.
         name: String,
-        /// Where it would be.
+        /// The expected path.
         path: PathBuf,
     },
-    /// It is a volume, which is not removed like that.
+    /// A snapshot operation was applied to a volume.
     #[error("volume {name} is no snapshot: `stead volume rm` deletes it with its data")]
     NotSnapshot {
         /// The volume.
         name: String,
     },
-    /// Nothing to bring back.
+    /// The volume to restore is not in the trash.
     #[error("volume {name} is not in the trash: `stead volume ls` lists all volumes")]
     NotInTrash {
         /// The volume.
         name: String,
     },
-    /// A volume that was made meanwhile is in the way.
+    /// A newer volume has the same name.
     #[error(
         "volume {name} exists: delete it, with its current data, before you restore the one of that name from the trash"
     )]
@@ -138,13 +138,13 @@ pub enum VolumeError {
         /// The original.
         from: String,
     },
-    /// Whoever writes to the original could not be held still.
+    /// The source's writers could not be frozen.
     #[error("{reason}")]
     FreezeFailed {
-        /// One sentence.
+        /// The message for the user.
         reason: String,
     },
-    /// There is more in the original than fits into the copy.
+    /// The source's data does not fit into the copy.
     #[error("the data of {from} does not fit into {name}: request more")]
     DoesNotFit {
         /// The copy.
@@ -158,46 +158,45 @@ pub enum VolumeError {
     NoSpaceForCopy {
         /// The original.
         from: String,
-        /// What stays free in any case, in bytes.
+        /// The bytes reserved for the host.
         headroom: u64,
-        /// Where volumes are kept.
+        /// The volumes directory.
         path: PathBuf,
     },
-    /// There was no room while it was copied; [`VolumeError::DoesNotFit`] and [`VolumeError::NoSpaceForCopy`] say
-    /// where.
+    /// The copy ran out of space. Converted to [`VolumeError::DoesNotFit`] or [`VolumeError::NoSpaceForCopy`].
     #[error("there is no room for the copy")]
     CopyFull,
-    /// Nobody waits for the copy any more.
+    /// The copy is no longer needed.
     #[error("the copy was given up")]
     Cancelled,
-    /// Something is mounted where nothing but the pod's own files should be; it was left alone.
+    /// There is an unexpected mount among the pod's files. It was left untouched.
     #[error("{} is a mount, which is not removed: unmount it", path.display())]
     Mounted {
-        /// The place.
+        /// The mount point.
         path: PathBuf,
     },
-    /// A path within a configMap, secret or projected volume that cannot be.
+    /// An invalid path in a configMap, secret or projected volume.
     #[error("path {path:?} {reason}")]
     ProjectedPath {
-        /// What was given.
+        /// The invalid path.
         path: String,
         /// `is absolute`, …
         reason: &'static str,
     },
-    /// The file system said no.
+    /// A file system operation failed.
     #[error("cannot {action} {}: {error}", path.display())]
     Io {
         /// `make`, `read`, …
         action: &'static str,
-        /// What it was about.
+        /// The affected path.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         error: io::Error,
     },
 }
 
 impl VolumeError {
-    /// For `map_err` on whatever the file system answers.
+    /// Returns a `map_err` function for file system errors.
     pub(crate) fn io<E: Into<io::Error>>(action: &'static str, path: &Path) -> impl FnOnce(E) -> VolumeError {
         move |error| VolumeError::Io { action, path: path.to_owned(), error: error.into() }
     }

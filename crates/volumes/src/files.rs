@@ -1,4 +1,4 @@
-//! Folders of the volumes: made, closed to others, made durable, listed.
+//! Helpers to create, restrict, sync and list volume directories.
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
@@ -10,7 +10,7 @@ use rustix::fs::syncfs;
 use crate::error::VolumeError;
 use crate::persistent::DATA;
 
-/// Makes the folder; answers whether it was missing.
+/// Creates the directory. Returns whether it was missing.
 pub(crate) fn ensure_dir(path: &Path, mode: u32) -> Result<bool, VolumeError> {
     match DirBuilder::new().mode(mode).create(path) {
         Ok(()) => Ok(true),
@@ -24,7 +24,7 @@ pub(crate) fn set_mode(path: &Path, mode: u32) -> Result<(), VolumeError> {
     fs::set_permissions(path, Permissions::from_mode(mode)).map_err(VolumeError::io("set the mode of", path))
 }
 
-/// The folder that pods see, which all of their users may write. A new one comes with its mode, or not at all.
+/// Creates the world-writable directory that pods mount, atomically with its mode, and returns its path.
 pub(crate) fn ensure_data_dir(dir: &Path) -> Result<PathBuf, VolumeError> {
     let data = dir.join(DATA);
     if !data.exists() {
@@ -37,17 +37,17 @@ pub(crate) fn ensure_data_dir(dir: &Path) -> Result<PathBuf, VolumeError> {
     Ok(data)
 }
 
-/// Waits until what is in the folder would survive a power cut.
+/// Syncs the directory's entries to disk.
 pub(crate) fn sync(dir: &Path) -> Result<(), VolumeError> {
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(VolumeError::io("sync", dir))
 }
 
-/// Waits until all that is in the folder's file system would survive a power cut.
+/// Syncs the whole file system that contains the directory.
 pub(crate) fn sync_file_system(dir: &Path) -> Result<(), VolumeError> {
     File::open(dir).and_then(|dir| Ok(syncfs(dir)?)).map_err(VolumeError::io("sync", dir))
 }
 
-/// The names in the folder, in any order.
+/// Returns the names in the directory, in any order.
 pub(crate) fn entries(dir: &Path) -> Result<Vec<String>, VolumeError> {
     let read = || {
         fs::read_dir(dir)?

@@ -1,4 +1,4 @@
-//! `securityContext.fsGroup`: a volume that a group may use (pkg/volume/volume_linux.go).
+//! Applies `securityContext.fsGroup` to a volume (pkg/volume/volume_linux.go).
 
 use std::ffi::{CStr, OsStr};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
@@ -19,22 +19,22 @@ const GROUP_SEARCH: u32 = 0o110;
 /// `securityContext.fsGroupChangePolicy`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FsGroupChangePolicy {
-    /// Every file, each time.
+    /// Update every file on every mount.
     #[default]
     Always,
-    /// Every file, but only if the volume's top folder is not the group's yet.
+    /// Update every file, but only if the volume's root does not match yet.
     OnRootMismatch,
 }
 
-/// Gives the volume and everything in it to the group: group, read and (unless `read_only`) write for owner
-/// and group, and folders whose new files belong to the group too.
+/// Recursively sets the group, adds read and (unless `read_only`) write permission for owner and group, and sets the
+/// setgid bit on directories.
 ///
-/// What cannot be changed (a file system that has no groups) is left and told of in the log, as upstream's
-/// SetVolumeOwnership does. Symbolic links get the group but are not followed; mounts within are left alone.
+/// Files that cannot be changed, for example on a file system without groups, are logged and skipped, as in upstream's
+/// SetVolumeOwnership. Symbolic links get the group but are not followed. Nested mounts are skipped.
 ///
 /// # Errors
 ///
-/// When the volume cannot be opened.
+/// Fails if the volume cannot be opened.
 pub fn apply_fs_group(
     path: &Path,
     gid: u32,
@@ -54,7 +54,7 @@ pub fn apply_fs_group(
             Err(errno) => warn_skipped(&path.join(&directory), errno),
         }
     }
-    // The top comes last, because it tells OnRootMismatch that all the rest is done.
+    // Update the root last, because OnRootMismatch takes it as proof that the rest is done.
     if let Err(errno) = group.apply(root.as_fd(), &root_stat) {
         warn_skipped(path, errno);
     }
@@ -86,7 +86,8 @@ impl Group {
         stat.st_gid == self.gid && stat.st_mode & bits == bits
     }
 
-    /// Gives what is in the folder, `relative` the root, and lists the folders among it.
+    /// Applies the fsGroup to each entry of the directory `relative`, relative to `root`, and returns the
+    /// subdirectories.
     fn apply_to_entries(&self, root: BorrowedFd<'_>, relative: &Path) -> Result<Vec<PathBuf>, Errno> {
         let start = if relative.as_os_str().is_empty() { Path::new(".") } else { relative };
         let directory = tree::open_dir(root, start)?;
@@ -118,7 +119,7 @@ impl Group {
         if kind == FileType::Symlink {
             return Ok(());
         }
-        // A descriptor that was opened only as a place has no mode to set; its name in /proc has.
+        // fchmod does not work on an O_PATH descriptor, but chmod on its /proc path does.
         let mode = Mode::from_raw_mode(stat.st_mode & 0o7777 | self.required_bits(kind));
         chmod(format!("/proc/self/fd/{}", file.as_raw_fd()), mode)
     }
@@ -138,7 +139,7 @@ mod tests {
         fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
     }
 
-    /// `gid mode`, of the link itself.
+    /// Returns `gid mode`, without following links.
     fn gid_and_mode(path: &Path) -> String {
         let stat = fs::symlink_metadata(path).unwrap();
         format!("{} {:o}", stat.gid(), stat.mode() & 0o7777)

@@ -1,17 +1,16 @@
-//! The machine's own programs for file systems. stead brings none of its own: what made a file system is what
-//! repairs it.
+//! Runs the host's file system tools. stead bundles none, so that the tools that created a file system also repair it.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::error::VolumeError;
 
-/// Where programs of the administrator are, whatever the PATH of a service says.
+/// Directories to search in addition to PATH, which may lack them in a service.
 const SBIN_DIRS: [&str; 3] = ["/usr/local/sbin", "/usr/sbin", "/sbin"];
-/// So much is kept of what a program says when it fails: its last line.
+/// The maximum length kept of a failed tool's last line of output.
 const MAX_ERROR_CHARS: usize = 300;
 
-/// A package of Debian, and most others.
+/// A package name on Debian and most other distributions.
 pub(crate) struct Package(&'static str);
 
 /// For ext4.
@@ -19,7 +18,7 @@ pub(crate) const E2FSPROGS: Package = Package("e2fsprogs");
 /// For XFS.
 pub(crate) const XFSPROGS: Package = Package("xfsprogs");
 
-/// Runs a program of the package on a file or folder.
+/// Runs a tool from the package on a file or directory.
 pub(crate) fn run(
     package: &Package,
     program: &'static str,

@@ -1,11 +1,12 @@
-//! Volumes that are a file: `image`, with a file system in it that is mounted at `mount/`, or as a block device.
+//! Volumes backed by a file, `image`, which is a block device or holds a file system mounted at `mount/`.
 //!
-//! The file is allocated in full when it is made. A sparse one would promise room that somebody else may take first,
-//! and a write that finds none comes back to the file system as an I/O error: ext4 stops writing, and a database with
-//! it. So the host can never be filled by what is in an image, and an image is never short of what it was promised.
+//! The file is fully allocated when it is created. A sparse file could run out of host space, which the inner file
+//! system sees as an I/O error: ext4 then stops writing, and so does the database on it. With preallocation, an image's
+//! contents can never fill the host, and its capacity is guaranteed.
 //!
-//! Data lies in a folder *within* the file system: its root belongs to it (`lost+found`), and databases want an empty
-//! folder. And as the folder is not there while nothing is mounted, nobody writes to the host's disk by mistake.
+//! The data is in a directory *within* the file system, because the root contains `lost+found` and databases require an
+//! empty directory. That directory does not exist while the image is unmounted, which prevents accidental writes to the
+//! host's disk.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -27,14 +28,13 @@ use crate::{mounts, usage};
 
 pub(crate) const IMAGE: &str = "image";
 pub(crate) const MOUNT: &str = "mount";
-/// Images have whole pages.
+/// Image sizes are rounded up to whole pages.
 const PAGE_SIZE: u64 = 4096;
-/// What an image leaves of the host's file system, so that stead and the machine can go on writing: a twentieth of
-/// it, or this many bytes if that is less.
+/// The upper limit of the space reserved for stead and the host, which is otherwise 5% of the file system.
 const MAX_HEADROOM: u64 = 1 << 30;
 
 impl Volumes {
-    /// Makes the image, unless it is there.
+    /// Creates the image if it does not exist.
     pub(crate) fn create_image(&self, dir: &Path, spec: &VolumeSpec) -> Result<(), VolumeError> {
         let (image, temporary) = (dir.join(IMAGE), dir.join("image.new"));
         if image.exists() {
@@ -42,7 +42,7 @@ impl Volumes {
         }
         let bytes = whole_pages(spec.capacity_bytes);
         let io = |action| VolumeError::io(action, &temporary);
-        // What an attempt that was cut short has left is begun anew, and gives its room back first.
+        // Truncate any file left by an interrupted attempt, which also frees its space.
         let mut options = OpenOptions::new();
         let options = options.create(true).truncate(true).read(true).write(true).mode(0o600);
         let file = options.open(&temporary).map_err(io("make"))?;
@@ -52,7 +52,7 @@ impl Volumes {
             Some(FsType::Ext4) => fs_tools::run(
                 &E2FSPROGS,
                 "mkfs.ext4",
-                // Nothing is kept for root, who has no business in there; what was allocated is not given back.
+                // Reserve no blocks for root, and do not discard the preallocated space.
                 &["-q", "-F", "-m", "0", "-e", "remount-ro", "-E", "nodiscard"],
                 &temporary,
             )?,
@@ -64,7 +64,7 @@ impl Volumes {
         sync(dir)
     }
 
-    /// The folder for the data of an image with a file system, which is mounted if it is not.
+    /// Mounts the image's file system if necessary, and returns its data directory.
     pub(crate) fn open_image(&self, dir: &Path, spec: &VolumeSpec) -> Result<PathBuf, VolumeError> {
         let _guard = self.attach_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let mount = dir.join(MOUNT);
@@ -85,17 +85,17 @@ impl Volumes {
             })?;
         }
         if !mount.join(DATA).exists() {
-            // The root of the file system hides the folder that it is mounted on.
+            // The mounted root has its own mode, which hides that of the mount point.
             set_mode(&mount, 0o700)?;
         }
         ensure_data_dir(&mount)
     }
 
-    /// The block device of a volume that is one (`volumeMode: Block`).
+    /// Returns the device of a block volume (`volumeMode: Block`).
     ///
     /// # Errors
     ///
-    /// When there is no such volume, it has a file system, or the machine gives no loop device.
+    /// Fails if the volume is missing or has a file system, or no loop device is available.
     pub fn device(&self, name: &str) -> Result<PathBuf, VolumeError> {
         let dir = self.volume_dir(name)?;
         let image = dir.join(IMAGE);
@@ -108,20 +108,19 @@ impl Volumes {
         Ok(device.map_err(VolumeError::io("make a block device of", &image))?.path)
     }
 
-    /// Waits until what was written to the file system in an image would survive a power cut. Unmounting it does that,
-    /// too, and tells nobody what could not be written.
+    /// Syncs the file system in an image. Unmounting also syncs it, but does not report write errors.
     pub(crate) fn sync_image(&self, dir: &Path) -> Result<(), VolumeError> {
         let mount = dir.join(MOUNT);
         if !mounts::is_mounted(&mount)? {
             return Ok(());
         }
         sync_file_system(&mount)?;
-        // A journal that has failed before is told of to those alone who have something for it.
+        // An earlier journal failure is reported only to a new metadata write, so make one.
         set_mode(&mount, 0o700)?;
         sync(&mount)
     }
 
-    /// Unmounts the image and gives its device back; nothing happens to a volume that is none.
+    /// Unmounts the image and detaches its loop device. Does nothing for other volumes.
     pub(crate) fn close_image(&self, name: &str, dir: &Path) -> Result<(), VolumeError> {
         let image = dir.join(IMAGE);
         if !image.exists() {
@@ -137,12 +136,12 @@ impl Volumes {
         device.detach().map_err(VolumeError::io("detach the block device of", &image))
     }
 
-    /// Unmounts all images and gives their devices back: when the machine is to keep nothing but files. The pods that
-    /// used them are gone; what others have mounted of them goes when they do.
+    /// Unmounts all images and detaches their loop devices, leaving only files. The pods that used them must be
+    /// stopped. Mounts held by other processes disappear when those exit.
     ///
     /// # Errors
     ///
-    /// When something cannot be unmounted; doing it again goes on from there.
+    /// Fails if an unmount fails. A retry continues from there.
     pub fn close_all(&self) -> Result<(), VolumeError> {
         mounts::unmount_all(&self.dir)?;
         for name in entries(&self.dir)?.into_iter().filter(|name| is_volume_name(name)) {
@@ -151,12 +150,12 @@ impl Volumes {
         Ok(())
     }
 
-    /// Lets the volume hold more, while it is in use: a file system in it learns of it by
-    /// [`Volumes::grow_file_system`]. It never shrinks.
+    /// Expands the volume, even while it is in use. [`Volumes::grow_file_system`] then expands its file system. Never
+    /// shrinks.
     ///
     /// # Errors
     ///
-    /// When there is no such volume or no room for it; it is then as large as it was.
+    /// Fails if the volume is missing or there is not enough space. Its size is then unchanged.
     pub fn grow(&self, name: &str, capacity_bytes: u64) -> Result<(), VolumeError> {
         let dir = self.volume_dir(name)?;
         let Some(spec) = record::read(&dir) else {
@@ -186,11 +185,11 @@ impl Volumes {
         device.refresh_capacity().map_err(VolumeError::io("grow the block device of", image))
     }
 
-    /// Lets the file system in the volume fill what [`Volumes::grow`] has added; nothing happens where there is none.
+    /// Expands the volume's file system, if it has one, into the space that [`Volumes::grow`] added.
     ///
     /// # Errors
     ///
-    /// When the volume is not there, or the file system's own program fails or is missing.
+    /// Fails if the volume is missing, or the resize tool fails or is not installed.
     pub fn grow_file_system(&self, name: &str) -> Result<(), VolumeError> {
         let dir = self.volume_dir(name)?;
         let spec = record::read(&dir).unwrap_or_default();
@@ -218,7 +217,7 @@ impl Volumes {
         usage::file_system_bytes(&mount)
     }
 
-    /// Allocates more of the file, or leaves it as it was.
+    /// Extends the file by `bytes`. On failure, restores its length.
     fn allocate(
         &self,
         name: &str,
@@ -239,12 +238,12 @@ impl Volumes {
         })
     }
 
-    /// The bytes that stay free for the machine.
+    /// Returns the number of bytes reserved for the host.
     pub(crate) fn headroom(&self) -> Result<u64, VolumeError> {
         Ok((self.space()?.total / 20).min(MAX_HEADROOM))
     }
 
-    /// Whether so many more bytes can be allocated.
+    /// Checks that `bytes` more can be allocated.
     pub(crate) fn check_space(&self, name: &str, bytes: u64) -> Result<(), VolumeError> {
         let (space, headroom) = (self.space()?, self.headroom()?);
         if bytes.saturating_add(headroom) <= space.available {
@@ -266,8 +265,8 @@ impl Volumes {
     }
 }
 
-/// ext4 grows under its users for those alone who may go beyond limits (`ext4_resize_begin`): not for root in every
-/// container.
+/// Explains a permission error: online ext4 resizing needs CAP_SYS_RESOURCE (`ext4_resize_begin`), which root lacks in
+/// some containers.
 fn explain_resize_error(error: VolumeError) -> VolumeError {
     match error {
         VolumeError::ToolFailed { program, path, output } if output.contains("Permission denied") => {
@@ -282,8 +281,8 @@ fn whole_pages(bytes: u64) -> u64 {
     bytes.div_ceil(PAGE_SIZE).saturating_mul(PAGE_SIZE).max(PAGE_SIZE)
 }
 
-/// Removes what an attempt to make a volume has left. **Only for whoever has just made the folder, and has told nobody
-/// of it**: the image goes, whatever is in it.
+/// Cleans up after a failed provisioning. **Call it only for a directory that was just created and never handed out**:
+/// it deletes the image regardless of its contents.
 pub(crate) fn remove_unfinished(dir: &Path) {
     if let Err(error) = mounts::unmount_idle(&dir.join(MOUNT)) {
         tracing::warn!(%error, "{}, of a volume that was not made, stays mounted", dir.display());
@@ -298,7 +297,7 @@ pub(crate) fn remove_unfinished(dir: &Path) {
         }
     }
     for name in [MOUNT, DATA] {
-        // Only what is empty goes.
+        // Only empty directories are removed.
         let _ = fs::remove_dir(dir.join(name));
     }
     let _ = fs::remove_dir(dir);

@@ -1,11 +1,11 @@
-//! Volumes on this machine: persistent ones, a folder or an image each, and those that live as long as a pod.
+//! Local volumes: persistent ones, each a directory or an image file, and ephemeral pod volumes.
 //!
-//! [`Volumes`] keeps persistent volumes; [`set_up_empty_dir`], [`set_up_projected`] and [`write_projected`] make a
-//! pod's own; [`tear_down`] ends those, and [`unmount_below`] only lets them rest; [`apply_fs_group`] gives either to a
-//! group; [`Volumes::copy`] makes snapshots, and volumes from them. It moves bytes and modes, and knows nothing of
-//! Kubernetes' objects. Everything blocks: call it where that is allowed. **Its one rule: data is removed only where
-//! the caller said so, by name. What is mounted there is unmounted and never removed, a symbolic link is a thing to
-//! remove and never a way to go, and a deleted volume rests in the trash first.**
+//! [`Volumes`] manages persistent volumes. [`set_up_empty_dir`], [`set_up_projected`] and [`write_projected`] create
+//! pod volumes; [`tear_down`] removes them, and [`unmount_below`] only unmounts them. [`apply_fs_group`] sets group
+//! ownership on either kind. [`Volumes::copy`] creates snapshots, and volumes from them. The crate handles only files
+//! and is independent of Kubernetes objects. All calls block. **Invariant: data is removed only at paths that the
+//! caller names. Mounts there are unmounted and never emptied, symbolic links are removed and never followed, and a
+//! deleted volume moves to the trash first.**
 //!
 //! ```
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -1,8 +1,8 @@
-//! Loop devices: a file as a block device (loop(4)).
+//! Loop devices, which expose a file as a block device (loop(4)).
 //!
-//! **A file has one loop device at the most**: two would be two caches, and a file system that is mounted from both
-//! would destroy itself. So whoever wants one looks for it first, by the file's device and inode: names change when
-//! a volume goes to the trash, and mount namespaces of containers may keep a device that was unmounted here.
+//! **A file has at most one loop device.** Two would have separate caches, and a file system mounted from both would be
+//! corrupted. So an existing device is always looked up first, by the file's device and inode: paths change when a
+//! volume moves to the trash, and a container's mount namespace may keep a device that was unmounted here.
 
 mod sys;
 
@@ -13,12 +13,12 @@ use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 
-/// The devices that the kernel has, used and free.
+/// The sysfs directory of all block devices.
 const DEVICES: &str = "/sys/block";
-/// Somebody else may take the free device that the kernel named: so often is another one asked for.
+/// The number of attempts to get a free device, which another process may take first.
 const MAX_ATTEMPTS: usize = 32;
 
-/// A loop device, open: as long as it is, it does not go away by itself.
+/// An open loop device. It is not auto-cleared while it is open.
 #[derive(Debug)]
 pub(crate) struct LoopDevice {
     /// `/dev/loop0`, …
@@ -27,13 +27,13 @@ pub(crate) struct LoopDevice {
 }
 
 impl LoopDevice {
-    /// The device of a file, if it has one.
+    /// Returns the loop device of a file, if it has one.
     pub(crate) fn find(image: &Path) -> io::Result<Option<Self>> {
         let image_meta = fs::metadata(image)?;
         for path in attached_devices()? {
             let device = match OpenOptions::new().read(true).write(true).open(&path) {
                 Ok(device) => device,
-                // It has just gone.
+                // The device was just removed.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) if error.raw_os_error() == Some(Errno::NXIO.raw_os_error()) => continue,
                 Err(error) => return Err(error),
@@ -42,7 +42,7 @@ impl LoopDevice {
                 Ok(file) if file == (image_meta.dev(), image_meta.ino()) => {
                     return Ok(Some(Self { path, device }));
                 }
-                // Of another file, or of none any more.
+                // The device belongs to another file, or was just detached.
                 Ok(_) | Err(Errno::NXIO) => {}
                 Err(errno) => return Err(errno.into()),
             }
@@ -50,11 +50,11 @@ impl LoopDevice {
         Ok(None)
     }
 
-    /// The device of a file: the one that it has, or a new one. A new one goes with its last user if it is
-    /// `transient`, and otherwise with [`LoopDevice::detach`].
+    /// Returns the file's loop device, attaching one if necessary. A new device is detached on last close if it is
+    /// `transient`, and otherwise by [`LoopDevice::detach`].
     ///
-    /// It reads and writes past the page cache, where the file system below can: pages would be kept twice, and what
-    /// a database has synced would wait in the lower cache for a second sync.
+    /// The device uses direct I/O where the host file system supports it. Otherwise pages would be cached twice, and
+    /// data that a database has synced would need a second sync.
     pub(crate) fn attach(image: &Path, transient: bool) -> io::Result<Self> {
         if let Some(existing) = Self::find(image)? {
             return Ok(existing);
@@ -79,26 +79,26 @@ impl LoopDevice {
         Err(io::Error::other("no loop device stays free for long enough"))
     }
 
-    /// Takes over the file's size, after that has grown.
+    /// Updates the device's size after the file has grown.
     pub(crate) fn refresh_capacity(&self) -> io::Result<()> {
         Ok(sys::set_capacity(&self.device)?)
     }
 
-    /// Lets the file go, at once or when the last user does.
+    /// Detaches the file, immediately or on last close.
     pub(crate) fn detach(self) -> io::Result<()> {
-        // As the next user of the device finds it who never met this one.
+        // Restore the default discard limit for the device's next user.
         if let Ok(hw_limit) = fs::read_to_string(self.queue().join("discard_max_hw_bytes")) {
             self.set_discards(hw_limit.trim());
         }
         match sys::detach(&self.device) {
-            // It had let go already.
+            // The device was already detached.
             Ok(()) | Err(Errno::NXIO) => Ok(()),
             Err(errno) => Err(errno.into()),
         }
     }
 
-    /// How many bytes its user may discard at a time. None, for whoever has the device itself: that would make holes
-    /// in the file, and its room would be anybody's. (File systems discard only where their mount options say so.)
+    /// Sets the maximum discard size. It is 0 for raw block volumes, because discards would punch holes in the file and
+    /// give up its reserved space. File systems discard only if their mount options enable it.
     fn set_discards(&self, bytes: &str) {
         let setting = self.queue().join("discard_max_bytes");
         if let Err(error) = fs::write(&setting, bytes) {
@@ -111,7 +111,7 @@ impl LoopDevice {
     }
 }
 
-/// The devices that have a file.
+/// Returns the loop devices that have a backing file.
 fn attached_devices() -> io::Result<Vec<PathBuf>> {
     let mut devices = Vec::new();
     for entry in fs::read_dir(DEVICES)? {

@@ -1,18 +1,18 @@
-//! `mountOptions` as mount(2) takes them: some are flags of the mount, the rest is the file system's to read.
+//! Converts `mountOptions` for mount(2): some become mount flags, and the rest are passed to the file system.
 
 use rustix::mount::MountFlags;
 
-/// What to mount with.
+/// The flags and data for mount(2).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MountOptions {
     pub(crate) flags: MountFlags,
-    /// For the file system, separated by commas.
+    /// The comma-separated options for the file system.
     pub(crate) data: String,
 }
 
 impl MountOptions {
-    /// Sorts the options (mount(8), "FILESYSTEM-INDEPENDENT MOUNT OPTIONS"). Device nodes in a volume never work:
-    /// whoever writes there made them.
+    /// Splits the options into flags and data (mount(8), "FILESYSTEM-INDEPENDENT MOUNT OPTIONS"). Always sets `nodev`,
+    /// because any writer could have created the device nodes in a volume.
     pub(crate) fn parse(options: &[String]) -> Self {
         let mut flags = MountFlags::NODEV;
         let mut data: Vec<&str> = Vec::new();

@@ -15,17 +15,17 @@ use crate::mount_options::MountOptions;
 
 /// `TMPFS_MAGIC` of include/uapi/linux/magic.h.
 const TMPFS_MAGIC: u64 = 0x0102_1994;
-/// How long a process may take from its fork to its own program, on a busy machine.
+/// The time that a child process may take from fork to exec on a busy host.
 const BUSY_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long nobody looks whether that is over.
+/// The interval between unmount attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Mounts a file system in memory, unless there is one at the path already. `size` is in bytes; `None` is
-/// the kernel's default of half the memory.
+/// Mounts a tmpfs unless the path already has one. `size` is in bytes; `None` is the kernel's default of half the
+/// memory.
 ///
-/// It is kept out of swap where the kernel can (Linux 6.4): what is in memory is there to be nowhere else. Everybody
-/// may write to it, and delete only what is theirs: a tmpfs is made so, and upstream leaves it at that, while a folder
-/// on the disk has no such bit (`setupTmpfs` and `setupDir` of pkg/volume/emptydir).
+/// It uses `noswap` where supported (Linux 6.4), so that the data never reaches a disk. The mode is 1777, the tmpfs
+/// default that upstream keeps, whereas a directory on disk has no sticky bit (`setupTmpfs` and `setupDir` of
+/// pkg/volume/emptydir).
 pub(crate) fn mount_tmpfs(path: &Path, size: Option<u64>) -> Result<(), VolumeError> {
     if is_tmpfs_mount(path)? {
         return Ok(());
@@ -63,19 +63,18 @@ pub(crate) fn mount_device(
     mount(device, target, fs_type, options.flags, Some(data.as_c_str()))
 }
 
-/// Whether something is mounted at this very path.
+/// Returns whether this exact path is a mount point.
 pub(crate) fn is_mounted(path: &Path) -> Result<bool, VolumeError> {
     Ok(mount_points(path)?.iter().any(|mount| mount == path))
 }
 
-/// Unmounts what is mounted at the path, unless somebody uses it (`Errno::BUSY`). Whatever is open here, each process
-/// that is started from here has open, too, until it runs its own program: who uses it for no longer than that does not
-/// count, and nobody tells when that is over.
+/// Unmounts the path unless it is in use (`Errno::BUSY`). Retries briefly, because forked children hold this process's
+/// open files until they exec, and there is no notification for that.
 pub(crate) fn unmount_idle(path: &Path) -> Result<(), Errno> {
     let deadline = Instant::now() + BUSY_TIMEOUT;
     loop {
         match unmount(path, UnmountFlags::NOFOLLOW) {
-            // Nothing is mounted there, or there is no such place.
+            // The path is not a mount point or does not exist.
             Err(Errno::INVAL | Errno::NOENT) => return Ok(()),
             Err(Errno::BUSY) if Instant::now() < deadline => thread::sleep(RETRY_INTERVAL),
             other => return other,
@@ -89,12 +88,12 @@ fn is_tmpfs_mount(path: &Path) -> Result<bool, VolumeError> {
     Ok(is_tmpfs && mount_points(path)?.iter().any(|mount| mount == path))
 }
 
-/// Unmounts everything at the path or below it, the last one first. The path has no symbolic links in it.
+/// Unmounts everything at or below the path, in reverse order. The path must not contain symbolic links.
 pub(crate) fn unmount_all(path: &Path) -> Result<(), VolumeError> {
     for mount in mount_points(path)?.into_iter().rev() {
-        // A mount that containers still use goes when they do.
+        // Unmount lazily, because containers may still use the mount.
         match unmount(&mount, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW) {
-            // Gone with the one that it was in, or hidden under another.
+            // Already unmounted with its parent, or hidden under another mount.
             Ok(()) | Err(Errno::INVAL | Errno::NOENT) => {}
             Err(errno) => return Err(VolumeError::io("unmount", &mount)(errno)),
         }

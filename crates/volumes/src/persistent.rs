@@ -1,4 +1,4 @@
-//! Persistent volumes: `<dir>/<name>/data`, or an [`image`], with `volume.json` beside it that says whose it is.
+//! Persistent volumes: `<dir>/<name>/data` or an [`image`], with a `volume.json` that records the owning PVC.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -12,32 +12,32 @@ use crate::record::{self, Backing, VolumeSpec};
 use crate::trash::TrashedVolume;
 use crate::{image, usage};
 
-/// The folder of a volume's data, in the volume's folder.
+/// The name of the data directory within a volume's directory.
 pub(crate) const DATA: &str = "data";
 /// The longest name that Kubernetes gives an object.
 const NAME_MAX: usize = 253;
 
-/// A volume that was found.
+/// A volume on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Volume {
-    /// The name of its folder.
+    /// The name of its directory.
     pub name: String,
-    /// Where its data is.
+    /// The path of its data.
     pub path: PathBuf,
-    /// What was written down about it, if it can be read.
+    /// The volume's record, if it is readable.
     pub spec: Option<VolumeSpec>,
 }
 
-/// Room on the file system that volumes are on, in bytes.
+/// The space on the volumes' file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
-    /// In all.
+    /// The total size.
     pub total: u64,
-    /// That may still be used.
+    /// The available space.
     pub available: u64,
 }
 
-/// A size for people: `98.4Gi`.
+/// Formats a size in GiB, such as `98.4Gi`.
 pub fn format_gib(bytes: u64) -> String {
     let tenths = (u128::from(bytes) * 10) >> 30;
     match (tenths / 10, tenths % 10) {
@@ -46,40 +46,40 @@ pub fn format_gib(bytes: u64) -> String {
     }
 }
 
-/// The folder of all persistent volumes.
+/// The directory that holds all persistent volumes.
 #[derive(Clone, Debug)]
 pub struct Volumes {
     pub(crate) dir: PathBuf,
-    /// Held by whoever gives an image its device or takes it away.
+    /// Held while a loop device is attached or detached.
     pub(crate) attach_lock: Arc<Mutex<()>>,
 }
 
 impl Volumes {
-    /// Finds or makes the folder, for root alone: what containers wrote there is nobody else's to read.
+    /// Opens or creates the directory. Only root may access it, because it holds containers' data.
     ///
     /// # Errors
     ///
-    /// When the folder cannot be made or closed to others.
+    /// Fails if the directory cannot be created or its mode cannot be set.
     pub fn open(dir: &Path) -> Result<Volumes, VolumeError> {
         DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(VolumeError::io("make", dir))?;
         set_mode(dir, 0o700)?;
         let dir = dir.canonicalize().map_err(VolumeError::io("look at", dir))?;
         let volumes = Volumes { dir, attach_lock: Arc::default() };
-        // While there is room for it: on a disk that is full by then, volumes are deleted all the same. Without it all
-        // else works, and who deletes tries again.
+        // Create the trash now, so that deletion still works on a full disk. A failure is harmless, because each
+        // deletion tries again.
         if let Err(error) = volumes.ensure_trash() {
             tracing::warn!(%error, "there is no trash yet");
         }
         Ok(volumes)
     }
 
-    /// Makes the volume and answers with where its data is, once that would survive a power cut. A volume that is
-    /// there already is kept as it is; only what is written down about it is brought up to date.
+    /// Creates the volume and returns its data path once it is durable. For an existing volume, only the record is
+    /// updated.
     ///
     /// # Errors
     ///
-    /// When the name is not one, there is no room, the volume was made for another claim, or the machine refuses:
-    /// then nothing stays of a volume that was not there before.
+    /// Fails if the name is invalid, the disk is full, the volume belongs to another PVC, or on an I/O error. A new
+    /// volume is then removed again.
     pub fn provision(&self, spec: &VolumeSpec) -> Result<PathBuf, VolumeError> {
         let volume_dir = self.volume_dir(&spec.name)?;
         let existing = record::read(&volume_dir);
@@ -95,7 +95,7 @@ impl Volumes {
         self.check_total(spec)?;
         let is_new = ensure_dir(&volume_dir, 0o700)?;
         let result = self.create(&volume_dir, existing.as_ref(), spec);
-        // What was there before may have data, even if nothing is written down about it.
+        // An existing directory may hold data, even without a record.
         if result.is_err() && is_new {
             image::remove_unfinished(&volume_dir);
         }
@@ -131,23 +131,22 @@ impl Volumes {
         Ok(data)
     }
 
-    /// Waits until all that was written to the volume would survive a power cut.
+    /// Syncs all writes to the volume to disk.
     ///
     /// # Errors
     ///
-    /// When some of it could not be written.
+    /// Fails if any data could not be written.
     pub fn sync(&self, name: &str) -> Result<(), VolumeError> {
         let volume_dir = self.volume_dir(name)?;
         self.sync_image(&volume_dir)?;
         sync_file_system(&volume_dir)
     }
 
-    /// Where the volume's data is: an image is mounted for that.
+    /// Returns the volume's data directory, mounting its image if necessary. Never creates a volume.
     ///
     /// # Errors
     ///
-    /// When there is no such volume: it is never made by looking for it. When it is a block device
-    /// ([`Volumes::device`]), or its file system cannot be mounted.
+    /// Fails if the volume is missing, is a block device ([`Volumes::device`]), or cannot be mounted.
     pub fn path(&self, name: &str) -> Result<PathBuf, VolumeError> {
         let volume_dir = self.volume_dir(name)?;
         if let Some(spec) = record::read(&volume_dir).filter(|spec| spec.backing == Backing::Image) {
@@ -167,11 +166,11 @@ impl Volumes {
         }
     }
 
-    /// Where the volume's data is: the folder, or the image of a block device, for its object to say.
+    /// Returns the path to record in the PV: the data directory, or the image of a block volume.
     ///
     /// # Errors
     ///
-    /// As [`Volumes::path`].
+    /// See [`Volumes::path`].
     pub fn data_path(&self, name: &str) -> Result<PathBuf, VolumeError> {
         let volume_dir = self.volume_dir(name)?;
         let image = volume_dir.join(image::IMAGE);
@@ -179,11 +178,11 @@ impl Volumes {
         if is_device && image.is_file() { Ok(image) } else { self.path(name) }
     }
 
-    /// All volumes, by name.
+    /// Returns all volumes, sorted by name.
     ///
     /// # Errors
     ///
-    /// When the folder cannot be read.
+    /// Fails if the directory cannot be read.
     pub fn list(&self) -> Result<Vec<Volume>, VolumeError> {
         let mut volumes: Vec<Volume> = entries(&self.dir)?
             .into_iter()
@@ -197,12 +196,11 @@ impl Volumes {
         Ok(volumes)
     }
 
-    /// The bytes that are used in the volume, if that can be seen: of an image only while it is mounted, and of a
-    /// block device never.
+    /// Returns the bytes used in the volume, or `None` for an unmounted image or a block device.
     ///
     /// # Errors
     ///
-    /// When the name is not one.
+    /// Fails if the name is invalid.
     pub fn used(&self, name: &str) -> Result<Option<u64>, VolumeError> {
         let volume_dir = self.volume_dir(name)?;
         if volume_dir.join(image::IMAGE).exists() {
@@ -216,25 +214,25 @@ impl Volumes {
         usage::tree_bytes(&trashed.dir)
     }
 
-    /// Writes down anew whose the volume is: one that nobody's objects know is adopted by a claim.
+    /// Rewrites the volume's record when a PVC adopts an orphaned volume.
     ///
     /// # Errors
     ///
-    /// When there is no such volume, or the file system refuses.
+    /// Fails if the volume is missing, or on an I/O error.
     pub fn reassign(&self, spec: &VolumeSpec) -> Result<(), VolumeError> {
         let volume_dir = self.volume_dir(&spec.name)?;
         if !volume_dir.is_dir() {
             return Err(VolumeError::Missing { name: spec.name.clone(), path: volume_dir });
         }
         if record::read(&volume_dir).as_ref() == Some(spec) {
-            // A full disk would refuse to write the same again.
+            // Skip the redundant write, which would fail on a full disk.
             return Ok(());
         }
         record::write(&volume_dir, spec)
     }
 
-    /// Whether the file system could ever hold so much, where it has to: the size of a folder is only written down, and
-    /// many manifests ask for what another machine's disk has.
+    /// Checks that an image fits the file system's total size. Directories are exempt: their size is only recorded, and
+    /// many manifests request sizes meant for larger disks.
     pub(crate) fn check_total(&self, spec: &VolumeSpec) -> Result<(), VolumeError> {
         let (capacity, total) = (spec.capacity_bytes, self.space()?.total);
         if spec.backing == Backing::Directory || capacity <= total {
@@ -243,7 +241,7 @@ impl Volumes {
         Err(VolumeError::TooLarge { name: spec.name.clone(), capacity, total, path: self.dir.clone() })
     }
 
-    /// The bytes that images of volumes take on disk: whatever is in them, nobody else has any of it.
+    /// Returns the disk space allocated to volume images, regardless of how full they are.
     pub fn allocated(&self) -> u64 {
         let volume_dirs = fs::read_dir(&self.dir).into_iter().flatten().flatten();
         let images =
@@ -251,11 +249,11 @@ impl Volumes {
         images.map(|image| image.blocks() * 512).sum()
     }
 
-    /// The room there is.
+    /// Returns the total and available space.
     ///
     /// # Errors
     ///
-    /// When the file system does not say.
+    /// Fails if statvfs fails.
     pub fn space(&self) -> Result<Space, VolumeError> {
         let stat = rustix::fs::statvfs(&self.dir).map_err(VolumeError::io("look at", &self.dir))?;
         Ok(Space { total: stat.f_blocks * stat.f_frsize, available: stat.f_bavail * stat.f_frsize })
@@ -270,8 +268,8 @@ impl Volumes {
     }
 }
 
-/// A DNS subdomain as object names are (RFC 1123): it has no `/` and begins with a letter or digit, so it
-/// leads nowhere else.
+/// Returns whether `name` looks like an object name (RFC 1123 subdomain). Such a name has no `/` and begins with a
+/// letter or digit, so it cannot escape the directory.
 pub(crate) fn is_volume_name(name: &str) -> bool {
     let is_alphanumeric = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     name.len() <= NAME_MAX

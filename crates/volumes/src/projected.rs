@@ -1,8 +1,8 @@
-//! configMap, secret, downwardAPI and projected volumes: files that change all at once.
+//! configMap, secret, downwardAPI and projected volumes, whose files are updated atomically.
 //!
-//! Upstream's protocol (pkg/volume/util/atomic_writer.go), so that programs that watch such volumes see what
-//! they know: the files are in a folder with the time as its name, `..data` is a symbolic link to it, and
-//! what the pod sees are symbolic links through `..data`. A change is a new folder and one rename.
+//! The layout is upstream's (pkg/volume/util/atomic_writer.go), which programs that watch such volumes expect. The
+//! files are in a timestamped directory, `..data` is a symbolic link to it, and the visible files are symbolic links
+//! through `..data`. An update is a new directory and one rename.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
@@ -20,25 +20,24 @@ const DATA: &str = "..data";
 const DATA_NEW: &str = "..data_tmp";
 const PATH_MAX: usize = 4096;
 
-/// A file to be.
+/// A file to write to the volume.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ProjectedFile {
     /// Relative to the volume: `postgresql.conf` or `tls/server.key`.
     pub path: String,
-    /// What is in it.
+    /// The file's contents.
     pub bytes: Vec<u8>,
     /// 0 to 0o777.
     pub mode: u32,
-    /// The user that it belongs to; 0 is root.
+    /// The owner's UID; 0 is root.
     pub owner: u32,
 }
 
-/// Makes the volume's folder; in memory for what must reach no disk, as secrets. Doing it again changes
-/// nothing.
+/// Creates the volume's directory, as a tmpfs for data such as Secrets that must not reach a disk. Idempotent.
 ///
 /// # Errors
 ///
-/// When the folder cannot be made or mounted on.
+/// Fails if the directory cannot be created or mounted.
 pub fn set_up_projected(path: &Path, medium: Medium) -> Result<(), VolumeError> {
     create_world_writable_dir(path)?;
     if medium == Medium::Memory {
@@ -48,13 +47,13 @@ pub fn set_up_projected(path: &Path, medium: Medium) -> Result<(), VolumeError> 
     Ok(())
 }
 
-/// Makes the volume hold these files and no others, all at once; answers whether anything was changed.
-/// With a group, it may read them.
+/// Atomically replaces the volume's contents with these files, readable by `fs_group` if set. Returns whether anything
+/// changed.
 ///
 /// # Errors
 ///
-/// When a path is absolute, leaves the volume, begins with `..` or is both file and folder; when the file
-/// system refuses. Then the volume holds what it held before.
+/// Fails if a path is absolute, escapes the volume, begins with `..` or is both a file and a directory, or on an I/O
+/// error. The volume then keeps its previous contents.
 pub fn write_projected(
     volume: &Path,
     files: &[ProjectedFile],
@@ -70,7 +69,7 @@ pub fn write_projected(
     }
     let new_dir = new_timestamp_dir(volume)?;
     if let Err(error) = write_payload(volume, &new_dir, &files, fs_group) {
-        // What is left of the attempt is of no use to anybody.
+        // Remove the partial directory.
         let _ = tear_down(&new_dir);
         return Err(error);
     }
@@ -84,7 +83,7 @@ pub fn write_projected(
 
 type Files<'a> = BTreeMap<&'a str, &'a ProjectedFile>;
 
-/// The files by path, if every path is one and none is in the way of another.
+/// Returns the files by path, after checking that the paths are valid and do not conflict.
 fn validated(files: &[ProjectedFile]) -> Result<Files<'_>, VolumeError> {
     let mut by_path = Files::new();
     for file in files {
@@ -108,7 +107,8 @@ fn validated(files: &[ProjectedFile]) -> Result<Files<'_>, VolumeError> {
     Ok(by_path)
 }
 
-/// As upstream's validatePath, and no empty or `.` parts, which upstream cleans away.
+/// Validates a path like upstream's validatePath. Also rejects empty and `.` components, which upstream normalises
+/// away.
 fn path_error(path: &str) -> Option<&'static str> {
     if path.is_empty() {
         Some("is empty")
@@ -129,7 +129,7 @@ fn path_error(path: &str) -> Option<&'static str> {
     }
 }
 
-/// Whether the folder holds just these files. An error means no.
+/// Returns whether the directory contains exactly these files. Callers treat an error as false.
 fn is_up_to_date(dir: &Path, files: &Files<'_>, fs_group: Option<u32>) -> io::Result<bool> {
     let mut matched = 0;
     let mut pending = vec![dir.to_owned()];
@@ -143,7 +143,7 @@ fn is_up_to_date(dir: &Path, files: &Files<'_>, fs_group: Option<u32>) -> io::Re
             }
             let relative = path.strip_prefix(dir).ok().and_then(Path::to_str);
             let Some(file) = relative.and_then(|relative| files.get(relative)) else { return Ok(false) };
-            // A group adds bits to the mode; without one the mode is the file's own.
+            // An fsGroup adds permission bits. Without one, the mode must match exactly.
             let mode = metadata.permissions().mode() & 0o777;
             let same_mode =
                 if fs_group.is_some() { mode & file.mode == file.mode } else { mode == file.mode };
@@ -157,7 +157,7 @@ fn is_up_to_date(dir: &Path, files: &Files<'_>, fs_group: Option<u32>) -> io::Re
     Ok(matched == files.len())
 }
 
-/// A folder that is named after the time, as upstream's: `..2006_01_02_15_04_05.<nanoseconds>`.
+/// Creates a timestamped directory, named as upstream's: `..2006_01_02_15_04_05.<nanoseconds>`.
 fn new_timestamp_dir(volume: &Path) -> Result<PathBuf, VolumeError> {
     loop {
         let name = jiff::Timestamp::now().strftime("..%Y_%m_%d_%H_%M_%S.%N").to_string();
@@ -173,14 +173,14 @@ fn new_timestamp_dir(volume: &Path) -> Result<PathBuf, VolumeError> {
     }
 }
 
-/// Whether `..data` leads to a folder of ours, and not wherever somebody made it lead.
+/// Returns whether the target of `..data` is one of our directories, and has not been redirected.
 fn is_timestamp_dir(target: &Path) -> bool {
     let mut parts = target.components();
     matches!(parts.next(), Some(Component::Normal(name)) if name.as_encoded_bytes().starts_with(b".."))
         && parts.next().is_none()
 }
 
-/// Writes the files into the folder, and makes the folder the volume's data.
+/// Writes the files into the new directory and points `..data` at it.
 fn write_payload(
     volume: &Path,
     new_dir: &Path,
@@ -208,7 +208,7 @@ fn write_payload(
     fs::rename(&link, volume.join(DATA)).map_err(VolumeError::io("replace", &volume.join(DATA)))
 }
 
-/// Links to what is new at the top of the volume.
+/// Creates the missing top-level links.
 fn create_visible_links(volume: &Path, files: &Files<'_>) -> Result<(), VolumeError> {
     for name in top_names(files) {
         let link = volume.join(name);
@@ -220,7 +220,7 @@ fn create_visible_links(volume: &Path, files: &Files<'_>) -> Result<(), VolumeEr
     Ok(())
 }
 
-/// Removes the links to what is no longer there.
+/// Removes the top-level links to files that no longer exist.
 fn remove_stale_links(volume: &Path, files: &Files<'_>) -> Result<(), VolumeError> {
     let entries = fs::read_dir(volume).map_err(VolumeError::io("read", volume))?;
     for entry in entries {
@@ -239,7 +239,7 @@ fn top_names<'a>(files: &Files<'a>) -> impl Iterator<Item = &'a str> {
     files.keys().map(|path| path.split('/').next().unwrap_or(path))
 }
 
-/// Where the symbolic link leads; `None` if there is none.
+/// Returns the target of a symbolic link, or `None` if there is no link.
 fn read_link(path: &Path) -> Result<Option<PathBuf>, VolumeError> {
     match fs::read_link(path) {
         Ok(target) => Ok(Some(target)),

@@ -1,5 +1,4 @@
-//! What is written down about a volume, in `volume.json` beside its data, for those who find it without its
-//! objects.
+//! A volume's metadata, stored in `volume.json` next to its data so that it can be identified without its API objects.
 
 use std::fs;
 use std::path::Path;
@@ -10,14 +9,14 @@ use crate::error::VolumeError;
 
 const RECORD_FILE: &str = "volume.json";
 
-/// What a volume is made of.
+/// The storage that backs a volume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Backing {
-    /// A folder of the host's file system. Nothing keeps what is in it to its capacity.
+    /// A directory on the host's file system. Its capacity is not enforced.
     #[default]
     Directory,
-    /// A file that is allocated in full, with a file system in it or as a block device.
+    /// A fully allocated file that holds a file system or serves as a block device.
     Image,
 }
 
@@ -38,7 +37,7 @@ impl FsType {
         [Self::Ext4, Self::Xfs].into_iter().find(|known| known.name() == name)
     }
 
-    /// As mount(2) calls it.
+    /// Returns the name that mount(2) uses.
     pub fn name(self) -> &'static str {
         match self {
             Self::Ext4 => "ext4",
@@ -47,7 +46,7 @@ impl FsType {
     }
 }
 
-/// A volume to be, and what is written down about it.
+/// The specification of a volume, which is also its stored record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeSpec {
@@ -55,48 +54,48 @@ pub struct VolumeSpec {
     pub name: String,
     /// `spec.capacity.storage`, in bytes.
     pub capacity_bytes: u64,
-    /// The claim's namespace.
+    /// The PVC's namespace.
     pub namespace: String,
-    /// The claim's name.
+    /// The PVC's name.
     pub claim: String,
-    /// The claim's class, so that whoever adopts the volume asks for the same; empty for none.
+    /// The PVC's StorageClass, so that adoption can request the same one. Empty for none.
     #[serde(default)]
     pub storage_class: String,
-    /// The claim's access modes.
+    /// The PVC's access modes.
     #[serde(default)]
     pub access_modes: Vec<String>,
-    /// What it is made of.
+    /// The backing storage.
     #[serde(default)]
     pub backing: Backing,
     /// The file system in an image; none in a block device.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fs_type: Option<FsType>,
-    /// With what the file system in an image is mounted.
+    /// The mount options for the file system in an image.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mount_options: Vec<String>,
-    /// Of what this is a snapshot. Nobody writes to one; one of files is a folder.
+    /// The source, if this is a snapshot. Snapshots are never written to, and a file system snapshot is a directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<SnapshotSource>,
 }
 
-/// What a snapshot is of.
+/// The source and time of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SnapshotSource {
-    /// The volume.
+    /// The name of the source volume.
     pub volume: String,
-    /// The moment, in nanoseconds since 1970.
+    /// The snapshot time, in nanoseconds since 1970.
     pub taken_at: i64,
 }
 
 impl VolumeSpec {
-    /// Whether it is a block device.
+    /// Returns whether the volume is a block device.
     pub fn is_device(&self) -> bool {
         self.backing == Backing::Image && self.fs_type.is_none()
     }
 }
 
-/// What is written down in the volume's folder, if it can be read.
+/// Reads the record in the volume's directory, if it is readable.
 pub(crate) fn read(dir: &Path) -> Option<VolumeSpec> {
     let text = fs::read(dir.join(RECORD_FILE)).ok()?;
     serde_json::from_slice(&text).ok()

@@ -1,4 +1,4 @@
-//! The end of a pod's own volume, or of its being mounted.
+//! Removes or unmounts a pod's ephemeral volumes.
 
 use std::fs::File;
 use std::io;
@@ -8,15 +8,14 @@ use std::path::Path;
 use crate::error::VolumeError;
 use crate::{mounts, tree};
 
-/// Unmounts what is mounted at the path or below it, and removes the path and what is in it.
+/// Unmounts everything at or below the path, then removes the path recursively.
 ///
-/// Nothing happens if it is gone already. What was mounted there (a persistent volume, a host path) loses
-/// nothing, and what cannot be unmounted stops the removal.
-/// Symbolic links are removed, never followed.
+/// Does nothing if the path does not exist. The contents of mounts (persistent volumes, host paths) are never deleted,
+/// and a failed unmount stops the removal. Symbolic links are removed, never followed.
 ///
 /// # Errors
 ///
-/// When something cannot be unmounted or removed; doing it again goes on from there.
+/// Fails if an unmount or removal fails. A retry continues from there.
 pub fn tear_down(path: &Path) -> Result<(), VolumeError> {
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
         return Err(VolumeError::Name { name: path.display().to_string() });
@@ -28,12 +27,12 @@ pub fn tear_down(path: &Path) -> Result<(), VolumeError> {
     }
 }
 
-/// Unmounts what is mounted at the path or below it, and leaves what is there: a pod that is started again
-/// finds what it kept on disk. Nothing happens if there is no such path.
+/// Unmounts everything at or below the path but keeps the files, so that a restarted pod finds them. Does nothing if
+/// the path does not exist.
 ///
 /// # Errors
 ///
-/// When something cannot be unmounted; doing it again goes on from there.
+/// Fails if an unmount fails. A retry continues from there.
 pub fn unmount_below(path: &Path) -> Result<(), VolumeError> {
     match path.canonicalize() {
         Ok(path) => mounts::unmount_all(&path),

@@ -1,8 +1,7 @@
-//! The trash: where deleted volumes rest, and from where they come back.
+//! The trash, which keeps deleted volumes so that they can be restored.
 //!
-//! An entry is the volume's folder under another name, `<volume>@<seconds>[.<count>]`. Whoever empties the
-//! trash and whoever takes something out of it may be two processes: a lock on the folder keeps one from
-//! removing what the other has just given back.
+//! An entry is the volume's directory, renamed to `<volume>@<seconds>[.<count>]`. Emptying and restoring may run in
+//! different processes, so a lock on the directory prevents one from removing what the other has just restored.
 
 use std::fs::File;
 use std::io;
@@ -19,31 +18,31 @@ use crate::persistent::{Volumes, is_volume_name};
 use crate::record::{self, VolumeSpec};
 use crate::tree;
 
-/// No volume has this name: names begin with a letter or digit. Within the folder, so that moving there is a
-/// rename.
+/// The trash directory. It cannot collide with a volume, whose name begins with a letter or digit. It is inside the
+/// volumes directory, so that deletion is a rename.
 const TRASH: &str = ".trash";
 
 /// A deleted volume that still has its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TrashedVolume {
-    /// The name that it had.
+    /// The volume's name.
     pub name: String,
-    /// When it was deleted.
+    /// The time of deletion.
     pub deleted_at: SystemTime,
-    /// Its folder.
+    /// The volume's directory in the trash.
     pub dir: PathBuf,
-    /// What was written down about it, if it can be read.
+    /// The volume's record, if it is readable.
     pub spec: Option<VolumeSpec>,
 }
 
 impl Volumes {
-    /// Moves the volume into the trash, data and all, durably. Answers whether it was there.
+    /// Durably moves the volume and its data to the trash. Returns whether it existed.
     ///
-    /// The data stays until [`Volumes::empty_trash`]; [`Volumes::undelete`] brings it back.
+    /// The data stays until [`Volumes::empty_trash`]; [`Volumes::undelete`] restores it.
     ///
     /// # Errors
     ///
-    /// When the name is not one, somebody still uses what is mounted of it, or the file system refuses.
+    /// Fails if the name is invalid, the volume is in use, or on an I/O error.
     pub fn delete(&self, name: &str, now: SystemTime) -> Result<bool, VolumeError> {
         let directory = self.volume_dir(name)?;
         self.close_image(name, &directory)?;
@@ -63,11 +62,11 @@ impl Volumes {
         Ok(true)
     }
 
-    /// What is in the trash: by name, of one name the oldest first.
+    /// Lists the trash, sorted by name and then oldest first.
     ///
     /// # Errors
     ///
-    /// When the trash cannot be read.
+    /// Fails if the trash cannot be read.
     pub fn trash(&self) -> Result<Vec<TrashedVolume>, VolumeError> {
         let trash = self.trash_dir();
         if !trash.exists() {
@@ -90,12 +89,12 @@ impl Volumes {
         Ok(all)
     }
 
-    /// Takes the volume out of the trash, durably: of several that had the name the one that was deleted
-    /// last. Its folder is then where it was; nobody but [`Volumes::list`] knows of it yet.
+    /// Durably restores the most recently deleted volume with this name. It then appears in [`Volumes::list`], but has
+    /// no API objects yet.
     ///
     /// # Errors
     ///
-    /// When none of that name is in the trash, another volume has the name now, or the file system refuses.
+    /// Fails if the volume is not in the trash, another volume has its name, or on an I/O error.
     pub fn undelete(&self, name: &str) -> Result<(), VolumeError> {
         let directory = self.volume_dir(name)?;
         let _lock = self.lock_trash()?;
@@ -112,12 +111,12 @@ impl Volumes {
         sync(&self.trash_dir())
     }
 
-    /// Removes for good what has been in the trash for `retention` or longer, and lists it. What cannot be removed
-    /// stays, with a word in the log.
+    /// Permanently removes the entries that are at least `retention` old, and returns their names. Entries that cannot
+    /// be removed are logged and kept.
     ///
     /// # Errors
     ///
-    /// When the trash cannot be read.
+    /// Fails if the trash cannot be read.
     pub fn empty_trash(&self, now: SystemTime, retention: Duration) -> Result<Vec<String>, VolumeError> {
         let trash = self.trash_dir();
         let Some(directory) = self.lock_trash()? else { return Ok(Vec::new()) };
@@ -135,26 +134,26 @@ impl Volumes {
         Ok(removed)
     }
 
-    /// Removes for good what is in the trash, before its time: the caller has its user's word for that.
+    /// Permanently removes an entry before it expires. The caller must have the user's consent.
     ///
     /// # Errors
     ///
-    /// When it is not there any more, or the file system refuses.
+    /// Fails if the entry no longer exists, or on an I/O error.
     pub fn remove_trashed(&self, trashed: &TrashedVolume) -> Result<(), VolumeError> {
         let missing = || VolumeError::NotInTrash { name: trashed.name.clone() };
         let directory = self.lock_trash()?.ok_or_else(missing)?;
-        // Somebody may have restored it meanwhile.
+        // Another process may have restored it in the meantime.
         if !self.trash()?.contains(trashed) {
             return Err(missing());
         }
         tree::reclaim(directory.as_fd(), trashed.dir.file_name().unwrap_or_default(), &trashed.dir)
     }
 
-    /// Removes a snapshot for good, without a rest in the trash: for those that were only taken to be read.
+    /// Permanently removes a temporary snapshot, bypassing the trash's retention.
     ///
     /// # Errors
     ///
-    /// When it is no snapshot, or the file system refuses.
+    /// Fails if it is not a snapshot, or on an I/O error.
     pub fn discard_snapshot(&self, name: &str) -> Result<(), VolumeError> {
         if self.describe(name)?.snapshot.is_none() {
             return Err(VolumeError::NotSnapshot { name: name.to_owned() });
@@ -168,7 +167,7 @@ impl Volumes {
         Ok(())
     }
 
-    /// The folder of the trash, which is made if it is missing.
+    /// Returns the trash directory, creating it if necessary.
     pub(crate) fn ensure_trash(&self) -> Result<PathBuf, VolumeError> {
         let trash = self.trash_dir();
         ensure_dir(&trash, 0o700)?;
@@ -179,7 +178,7 @@ impl Volumes {
         self.dir.join(TRASH)
     }
 
-    /// The trash, if there is one, for nobody else to change until it is closed.
+    /// Locks the trash, if it exists, until the returned file is closed.
     fn lock_trash(&self) -> Result<Option<File>, VolumeError> {
         let trash = self.trash_dir();
         let directory = match File::open(&trash) {
@@ -192,12 +191,12 @@ impl Volumes {
     }
 }
 
-/// Renames, and never over something.
+/// Renames without replacing an existing target.
 fn rename_no_replace(from: &Path, to: &Path) -> Result<(), Errno> {
     renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE)
 }
 
-/// The volume's name, and when the entry came into the trash.
+/// Parses an entry's name into the volume name and the time of deletion.
 fn parse(entry: &str) -> Option<(&str, SystemTime)> {
     let (name, stamp) = entry.rsplit_once('@')?;
     let seconds = stamp.split('.').next()?.parse().ok()?;

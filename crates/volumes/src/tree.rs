@@ -1,7 +1,7 @@
-//! Trees of files that containers wrote, walked without trusting what is in them.
+//! Walks untrusted file trees that containers wrote.
 //!
-//! Every step goes from an open folder to a name in it, never over a mount and never through a symbolic
-//! link, so that nobody who can write there can lead us elsewhere (openat2(2), Linux 5.6).
+//! Every step resolves a name relative to an open directory, and never crosses a mount or follows a symbolic link, so a
+//! writer cannot redirect the walk (openat2(2), Linux 5.6).
 
 use std::ffi::{CStr, CString, OsStr};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
@@ -15,13 +15,13 @@ use rustix::path::Arg;
 
 use crate::error::VolumeError;
 
-/// A folder deeper than this is moved up to the top before it is emptied: descriptors and stack are finite,
-/// the depth of what a container makes is not.
+/// Deeper directories are moved to the root before they are emptied. A container can nest without limit, but
+/// descriptors and stack are finite.
 const MAX_DEPTH: usize = 64;
-/// Entries that are read before they are removed.
+/// The number of entries read per batch during removal.
 const BATCH_SIZE: usize = 1024;
 
-/// Opens what is below `dir_fd`; `Errno::XDEV` for a mount.
+/// Opens a path beneath `dir_fd`. Returns `Errno::XDEV` for a mount.
 pub(crate) fn open_beneath(dir_fd: BorrowedFd<'_>, name: impl Arg, flags: OFlags) -> Result<OwnedFd, Errno> {
     openat2(
         dir_fd,
@@ -32,7 +32,7 @@ pub(crate) fn open_beneath(dir_fd: BorrowedFd<'_>, name: impl Arg, flags: OFlags
     )
 }
 
-/// Opens the folder below `dir_fd`; `Errno::NOTDIR` or `Errno::LOOP` for anything else.
+/// Opens a directory beneath `dir_fd`. Returns `Errno::NOTDIR` or `Errno::LOOP` for other file types.
 pub(crate) fn open_dir(dir_fd: BorrowedFd<'_>, name: impl Arg) -> Result<OwnedFd, Errno> {
     openat2(
         dir_fd,
@@ -43,7 +43,7 @@ pub(crate) fn open_dir(dir_fd: BorrowedFd<'_>, name: impl Arg) -> Result<OwnedFd
     )
 }
 
-/// Some of the names in the folder, at most `limit`.
+/// Returns up to `limit` names from the directory.
 pub(crate) fn names(dir_fd: BorrowedFd<'_>, limit: usize) -> Result<Vec<CString>, Errno> {
     let mut names = Vec::new();
     for entry in Dir::read_from(dir_fd)? {
@@ -59,14 +59,13 @@ pub(crate) fn names(dir_fd: BorrowedFd<'_>, limit: usize) -> Result<Vec<CString>
     Ok(names)
 }
 
-/// Removes `name` in `dir_fd` and everything below it; nothing happens if it is not there. A mount stops it. `path` is
-/// for messages.
+/// Recursively removes `name` in `dir_fd`, if it exists. Fails at a mount point. `path` is for error messages.
 pub(crate) fn remove(dir_fd: BorrowedFd<'_>, name: &OsStr, path: &Path) -> Result<(), VolumeError> {
     remove_all(dir_fd, name, path, false)
 }
 
-/// The same, and what is mounted there is unmounted, so that nothing of it is lost. (Looking for it among all mounts of
-/// the machine would take the longer the more pods there are.)
+/// Like [`remove`], but unmounts the mounts that it finds, preserving their contents. Scanning the host's mount table
+/// instead would get slower with the number of pods.
 pub(crate) fn remove_unmounting(
     dir_fd: BorrowedFd<'_>,
     name: &OsStr,
@@ -90,11 +89,11 @@ fn remove_all(dir_fd: BorrowedFd<'_>, name: &OsStr, path: &Path, unmounts: bool)
 
 struct Removal<'a> {
     path: &'a Path,
-    /// Whether mounts do not stop it.
+    /// Whether to unmount mounts instead of failing.
     unmounts: bool,
-    /// The folder that everything is in.
+    /// The root of the tree being removed.
     root: Option<OwnedFd>,
-    /// How many folders were moved up to it.
+    /// The number of directories moved to the root.
     moved: u64,
 }
 
@@ -124,13 +123,13 @@ impl Removal<'_> {
         }
     }
 
-    /// Takes away what is mounted on `name`; answers whether something was.
+    /// Unmounts `name`. Returns whether it was a mount point.
     fn unmount(&self, dir_fd: BorrowedFd<'_>, name: &CStr) -> Result<bool, VolumeError> {
         if !self.unmounts {
             return Ok(false);
         }
         let fd_path = Path::new("/proc/thread-self/fd").join(dir_fd.as_raw_fd().to_string());
-        // A mount that containers still use goes when they do.
+        // Unmount lazily, because containers may still use the mount.
         let flags = UnmountFlags::DETACH | UnmountFlags::NOFOLLOW;
         match unmount(fd_path.join(OsStr::from_bytes(name.to_bytes())), flags) {
             Ok(()) => Ok(true),
@@ -223,7 +222,7 @@ mod tests {
             rustix::fs::mkdirat(&dir_fd, "deeper", Mode::RWXU).unwrap();
             dir_fd = open_dir(dir_fd.as_fd(), "deeper").unwrap();
         }
-        // A name that the removal would like to use itself.
+        // A name that collides with the removal's temporary names.
         fs::create_dir(dir.path().join("a/.removing-1")).unwrap();
         remove_in(dir.path(), "a").unwrap();
         assert!(!dir.path().join("a").exists());

@@ -1,4 +1,4 @@
-//! How much of the disk a volume takes.
+//! The disk usage of volumes.
 
 use std::fs::File;
 use std::os::fd::AsFd;
@@ -12,26 +12,26 @@ use crate::persistent::DATA;
 use crate::record::{self, Backing};
 use crate::{Volumes, tree};
 
-/// What lies in a folder.
+/// The disk usage of a directory tree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TreeSize {
     /// Bytes on disk.
     pub bytes: u64,
-    /// Files and folders.
+    /// The number of files and directories.
     pub files: u64,
 }
 
-/// The bytes on disk of what is in the folder.
+/// Returns the disk usage of the directory's contents in bytes.
 pub(crate) fn tree_bytes(dir: &Path) -> u64 {
     tree_size(dir).bytes
 }
 
-/// What lies in the folder, or as much as could be seen: its containers change it meanwhile. Nothing is followed out of
-/// it, and what is mounted there is not counted.
+/// Measures a directory tree on a best-effort basis, since containers may change it concurrently. Links are not
+/// followed, and mounts are not counted.
 pub fn tree_size(dir: &Path) -> TreeSize {
     let mut size = TreeSize::default();
     let Ok(root) = File::open(dir) else { return size };
-    // Paths, not descriptors: there may be more folders than a process may hold open.
+    // Queue paths, not descriptors: there may be more directories than the open file limit.
     let mut pending = vec![std::path::PathBuf::from(".")];
     while let Some(path) = pending.pop() {
         let Ok(dir_fd) = tree::open_dir(root.as_fd(), &path) else { continue };
@@ -43,7 +43,7 @@ pub fn tree_size(dir: &Path) -> TreeSize {
                 let name: &std::ffi::OsStr = std::os::unix::ffi::OsStrExt::from_bytes(name.to_bytes());
                 pending.push(path.join(name));
             }
-            // A file with several names is counted once, all in all.
+            // Divide by the link count, so that a hard-linked file is counted once in total.
             size.bytes += stat.stx_blocks * 512 / u64::from(stat.stx_nlink).max(1);
             size.files += 1;
         }
@@ -51,29 +51,29 @@ pub fn tree_size(dir: &Path) -> TreeSize {
     size
 }
 
-/// The bytes that are used of a file system that is mounted here.
+/// Returns the used bytes of the file system mounted at `mount`.
 pub(crate) fn file_system_bytes(mount: &Path) -> Option<u64> {
     let stat = rustix::fs::statvfs(mount).ok()?;
     Some((stat.f_blocks - stat.f_bfree) * stat.f_frsize)
 }
 
-/// What the file system of a volume holds (CSI's `NodeGetVolumeStats`).
+/// The statistics of a volume's file system (CSI's `NodeGetVolumeStats`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FsStats {
-    /// Bytes in all.
+    /// The total size in bytes.
     pub capacity: u64,
-    /// Those that a pod may still use.
+    /// The bytes available to a pod.
     pub available: u64,
-    /// Those that are used.
+    /// The bytes in use.
     pub used: u64,
-    /// Files that there can be.
+    /// The total number of inodes.
     pub inodes: u64,
-    /// Those that can still be made.
+    /// The number of free inodes.
     pub inodes_free: u64,
 }
 
 impl FsStats {
-    /// The room in the file system that this lies on.
+    /// Returns the statistics of the file system that contains `path`.
     pub fn for_path(path: &Path) -> Option<Self> {
         let stat = rustix::fs::statvfs(path).ok()?;
         Some(Self {
@@ -87,8 +87,8 @@ impl FsStats {
 }
 
 impl Volumes {
-    /// The room in a volume's file system, which directories share with the machine. `None` when there is no such
-    /// volume, or its image is not mounted.
+    /// Returns the statistics of a volume's file system, which for directory volumes is the host's. Returns `None` if
+    /// the volume is missing or its image is not mounted.
     pub fn stats(&self, name: &str) -> Option<FsStats> {
         let dir = self.volume_dir(name).ok()?;
         let data_path = match record::read(&dir)?.backing {

@@ -1,4 +1,4 @@
-//! Copies of volumes, on a file system that shares blocks (XFS) and on one that cannot (ext4).
+//! Tests volume copies on a file system with reflinks (XFS) and on one without (ext4).
 
 mod common;
 
@@ -16,10 +16,10 @@ use rustix::fs::{XattrFlags, lgetxattr, setxattr};
 use volumes::{Backing, FsType, NoWriters, SnapshotSource, VolumeError, VolumeSpec, Volumes, Writers};
 
 const MIB: u64 = 1 << 20;
-/// What the volumes lie on, and whether it shares blocks.
+/// The host file system types, and whether each supports reflinks.
 const HOST_FILE_SYSTEMS: [(&str, bool); 2] = [("xfs", true), ("ext4", false)];
 
-/// Runs the test on file systems of its own, one after the other.
+/// Runs `test` on a new file system of each type in turn.
 fn on_each_file_system(mib: u64, test: impl Fn(&Volumes, &Path, bool) + Send + Sync) {
     for (fs_type, supports_reflink) in HOST_FILE_SYSTEMS {
         in_mount_namespace(|dir| {
@@ -36,8 +36,8 @@ fn on_each_file_system(mib: u64, test: impl Fn(&Volumes, &Path, bool) + Send + S
     }
 }
 
-/// Nothing may keep it busy for long. A program that another test starts does for a moment: until it runs, it has all
-/// that this one had open.
+/// Unmounts `mount`, retrying while it is busy. A process forked by another test briefly holds this test's file
+/// descriptors, until it calls exec.
 fn unmount(mount: &Path) {
     let deadline = Instant::now() + Duration::from_secs(5);
     while Instant::now() < deadline {
@@ -82,7 +82,7 @@ fn unfinished_copy_count(dir: &Path) -> usize {
     fs::read_dir(dir.join(".copying")).map_or(0, Iterator::count)
 }
 
-/// All that a file has, to be compared.
+/// Formats a file's metadata for comparison.
 fn describe_metadata(path: &Path) -> String {
     let stat = fs::symlink_metadata(path).unwrap();
     let link = fs::read_link(path).ok();
@@ -104,7 +104,7 @@ fn describe_metadata(path: &Path) -> String {
     )
 }
 
-/// One of everything that containers make.
+/// Creates one file of every kind that containers create, and returns the relative paths.
 fn create_sample_files(data: &Path) -> Vec<PathBuf> {
     fs::create_dir_all(data.join("deep/er")).unwrap();
     fs::write(data.join("plain"), vec![7; 3 << 20]).unwrap();
@@ -171,14 +171,14 @@ fn copy_preserves_metadata_links_and_holes() {
         assert_eq!(inode("plain"), inode("deep/second-name"), "one file with two names");
         let added_bytes = used_bytes(dir) - before;
         assert!(added_bytes < if supports_reflink { 2 * MIB } else { 6 * MIB }, "{added_bytes} bytes");
-        // What is overwritten in one is not in the other.
+        // Overwriting the original does not change the copy.
         File::options().write(true).open(data.join("plain")).unwrap().write_all_at(b"new", 0).unwrap();
         assert_eq!(fs::read(copy.join("plain")).unwrap()[0], 7);
         assert_eq!(unfinished_copy_count(dir), 0);
     });
 }
 
-/// A writer that can be held still: it writes a number to many files, one after the other, again and again.
+/// A pausable writer that repeatedly writes an increasing number to several files in order.
 struct CountingWriter {
     paused: Mutex<bool>,
     resumed: Condvar,
@@ -197,8 +197,8 @@ impl CountingWriter {
         Self { paused, resumed, is_done, pause_count, last_written }
     }
 
-    /// Writes until the test is done, a file at a time: whoever has seen a number in one file has seen it in those
-    /// before it.
+    /// Writes one file at a time until the test ends. A number found in one file has already been written to all
+    /// earlier files.
     fn write(&self, data: &Path) {
         let name = |file: u64| data.join(format!("file-{file}"));
         let files: Vec<File> = (0..Self::FILES).map(|file| File::create(name(file)).unwrap()).collect();
@@ -215,7 +215,7 @@ impl CountingWriter {
         }
     }
 
-    /// Runs the test while it writes.
+    /// Runs `test` while the writer is running.
     fn while_writing<T>(&self, data: &Path, test: impl FnOnce() -> T) -> T {
         std::thread::scope(|scope| {
             scope.spawn(|| self.write(data));
@@ -228,7 +228,8 @@ impl CountingWriter {
         })
     }
 
-    /// The copy is of one moment: no file has a number that the one before it lacks, and at least `minimum`.
+    /// Asserts that the copy is point-in-time: no file is ahead of the previous one, and the first has reached
+    /// `minimum`.
     fn assert_point_in_time(copy: &Path, minimum: u64) {
         let number = |file: u64| {
             let bytes = fs::read(copy.join(format!("file-{file}"))).unwrap();
@@ -283,7 +284,7 @@ fn copy_during_writes_is_point_in_time() {
                 volumes.delete(&name, SystemTime::now()).unwrap();
                 volumes.empty_trash(SystemTime::now(), std::time::Duration::ZERO).unwrap();
             }
-            // As after a reboot.
+            // Simulate a reboot.
             volumes.close_all().unwrap();
             assert!(volumes.path(&original.name).unwrap().join("large").exists());
         }
@@ -310,8 +311,8 @@ fn copy_on_full_disk_fails_and_is_cleaned_up() {
         let leaked_bytes = used_bytes(dir).abs_diff(before);
         assert!(leaked_bytes < 2 * MIB, "{leaked_bytes} bytes stay (shares blocks: {supports_reflink})");
         assert_eq!((unfinished_copy_count(dir), volumes.list().unwrap().len()), (0, 1));
-        // A copy that is smaller than what is in it is told in another way.
-        // XFS takes its time with what a removed file had; cutting one off gives it back at once.
+        // A target that is too small for the data gives a different error. XFS frees the blocks of a deleted file
+        // lazily, but truncation frees them immediately.
         fs::File::create(ballast).unwrap().sync_all().unwrap();
         let small = image("pvc-2", 32, Some(FsType::Ext4));
         let error = volumes.copy(&small, "pvc-1", &NoWriters).unwrap_err();
@@ -378,7 +379,7 @@ fn block_device_snapshot_is_sparse() {
     });
 }
 
-/// Writers whom nobody can hold, or for whom nobody waits any more.
+/// Writers that either fail to pause or cancel the copy.
 struct FailingWriters {
     pause_error: Option<&'static str>,
 }
@@ -420,7 +421,7 @@ fn failed_or_interrupted_copy_is_cleaned_up() {
             ));
         }
         assert_eq!((unfinished_copy_count(dir), volumes.list().unwrap().len()), (0, 1));
-        // As after a power cut.
+        // Simulate a power failure.
         fs::create_dir_all(dir.join(".copying/snapshot-1/data/half")).unwrap();
         assert_eq!(volumes.list().unwrap().len(), 1);
         volumes.remove_unfinished_copies().unwrap();

@@ -1,4 +1,4 @@
-//! Volumes with mounts, in a mount namespace of the test's own.
+//! Tests volume mounts, each test in a private mount namespace.
 
 mod common;
 
@@ -127,7 +127,7 @@ fn teardown_does_not_follow_symlinks() {
         assert!(Path::new("/proc/self").exists());
         assert_eq!(fs::read_to_string(data.join("row")).unwrap(), "precious");
 
-        // The volume's own place became a link.
+        // The volume's own path has been replaced by a symlink.
         symlink(&data, &scratch).unwrap();
         tear_down(&scratch).unwrap();
         assert!(!scratch.is_symlink());

@@ -1,4 +1,4 @@
-//! Projected volumes as a program in a pod sees them.
+//! Tests projected volumes as a process in a pod sees them.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -17,7 +17,7 @@ fn volume() -> (tempfile::TempDir, std::path::PathBuf) {
     (dir, volume)
 }
 
-/// What the pod sees at the top, and where it leads.
+/// Returns the top-level symlinks of the volume with their targets.
 fn top_level_links(volume: &Path) -> Vec<String> {
     let mut names: Vec<String> = fs::read_dir(volume)
         .unwrap()
@@ -97,7 +97,7 @@ fn an_empty_volume_has_only_its_data_link() {
 fn interrupted_update_is_completed() {
     let (_dir, volume) = volume();
     write_projected(&volume, &[file("a", "1")], None).unwrap();
-    // As stead leaves it when it is killed before the rename, and after it but before the links.
+    // Simulate stead being killed before the rename, and after the rename but before creating the links.
     std::os::unix::fs::symlink("..2001_01_01_00_00_00.0", volume.join("..data_tmp")).unwrap();
     fs::remove_file(volume.join("a")).unwrap();
     assert!(!write_projected(&volume, &[file("a", "1")], None).unwrap());

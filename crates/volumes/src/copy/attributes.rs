@@ -1,5 +1,4 @@
-//! What a file has besides what is in it: owner, mode, extended attributes (ACLs and capabilities are among them),
-//! times.
+//! Copies file metadata: owner, mode, extended attributes (including ACLs and capabilities) and timestamps.
 
 use std::ffi::CStr;
 use std::os::fd::BorrowedFd;
@@ -10,21 +9,21 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-/// The longest value, and the longest list of names, that the kernel has (`XATTR_SIZE_MAX`, `XATTR_LIST_MAX`).
+/// The kernel's limit for a value and for the list of names (`XATTR_SIZE_MAX`, `XATTR_LIST_MAX`).
 const MAX_XATTR_BYTES: usize = 64 << 10;
-/// Labels are the machine's to give, by where a file is.
+/// SELinux labels are not copied, because the host assigns them by location.
 const SELINUX_LABEL: &CStr = c"security.selinux";
 
-/// Gives a file or folder all that another one has.
+/// Copies all metadata from one file or directory to another.
 pub(crate) fn copy(from: BorrowedFd<'_>, to: BorrowedFd<'_>, stat: &Stat) -> Result<(), Errno> {
-    // In this order: a new owner costs a file its capabilities and set-uid bits, and an ACL speaks of the mode.
+    // The order matters: chown clears capabilities and setuid bits, and an ACL interacts with the mode.
     fchown(to, Some(Uid::from_raw(stat.st_uid)), Some(Gid::from_raw(stat.st_gid)))?;
     fchmod(to, Mode::from_raw_mode(stat.st_mode))?;
     copy_extended(from, to)?;
     futimens(to, &times(stat))
 }
 
-/// Gives what cannot be opened, such as a symbolic link, the owner and times of another one.
+/// Sets the owner and timestamps of an entry that cannot be opened, such as a symbolic link.
 pub(crate) fn copy_at(dir: BorrowedFd<'_>, name: &CStr, stat: &Stat) -> Result<(), Errno> {
     let (owner, group) = (Uid::from_raw(stat.st_uid), Gid::from_raw(stat.st_gid));
     chownat(dir, name, Some(owner), Some(group), AtFlags::SYMLINK_NOFOLLOW)?;
@@ -48,14 +47,14 @@ fn copy_extended(from: BorrowedFd<'_>, to: BorrowedFd<'_>) -> Result<(), Errno> 
         return Ok(());
     }
     for name in split(&existing).filter(|name| !split(&wanted).any(|wanted| wanted == *name)) {
-        // Such as an ACL that a new file got from its folder.
+        // For example, an ACL that a new file inherited from its directory.
         fremovexattr(to, name)?;
     }
     let mut value = vec![0; MAX_XATTR_BYTES];
     for name in split(&wanted) {
         match fgetxattr(from, name, &mut value[..]) {
             Ok(length) => fsetxattr(to, name, &value[..length], XattrFlags::empty())?,
-            // It was taken off meanwhile.
+            // The attribute was removed concurrently.
             Err(Errno::NODATA) => {}
             Err(errno) => return Err(errno),
         }
@@ -63,12 +62,12 @@ fn copy_extended(from: BorrowedFd<'_>, to: BorrowedFd<'_>) -> Result<(), Errno> 
     Ok(())
 }
 
-/// The names, each with a zero behind it.
+/// Returns the names of the extended attributes, each NUL-terminated.
 fn names(file: BorrowedFd<'_>) -> Result<Vec<u8>, Errno> {
     let mut names = vec![0; MAX_XATTR_BYTES];
     match flistxattr(file, &mut names[..]) {
         Ok(length) => names.truncate(length),
-        // A file system without any.
+        // The file system does not support extended attributes.
         Err(Errno::OPNOTSUPP) => names.clear(),
         Err(errno) => return Err(errno),
     }

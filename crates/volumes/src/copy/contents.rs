@@ -1,32 +1,32 @@
-//! What is in a file, copied: shared with the copy where the file system can do that (reflinks), else read and written,
-//! without what is not there (holes).
+//! Copies file contents: with reflinks where the file system supports them, otherwise by reading and writing, skipping
+//! holes.
 
 use std::os::fd::{AsFd, BorrowedFd};
 
 use rustix::fs::{FallocateFlags, SeekFrom, fallocate, fstat, fstatvfs, ftruncate, ioctl_ficlone, seek};
 use rustix::io::{Errno, pread, pwrite};
 
-/// Read and written at a time, in bytes.
+/// The number of bytes read and written at a time.
 const CHUNK_SIZE: usize = 1 << 20;
-/// So many bytes are written before it is asked again whether there is room.
+/// The number of bytes written between checks of the free space.
 const SPACE_CHECK_BYTES: u64 = 64 << 20;
 
-/// What to make of places where the source has nothing, and the copy may have something.
+/// The handling of source holes where the copy may have data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Holes {
-    /// Holes as well.
+    /// Punch holes in the copy.
     Punched,
-    /// Zeros that keep their room: it was promised.
+    /// Zero the range and keep it allocated, because the space is guaranteed.
     Zeros,
 }
 
 /// Copies one file after another.
 pub(crate) struct FileCopier<'a> {
-    /// Whether blocks may be shared; until a file system says that it cannot.
+    /// Whether to try reflinks. Cleared once the file system rejects them.
     pub(crate) use_reflinks: bool,
     /// Bytes that stay free on the file system of the copies.
     pub(crate) headroom: u64,
-    /// Whether anybody still waits for them.
+    /// Returns whether the copy is still needed.
     pub(crate) is_wanted: &'a dyn Fn() -> bool,
     written: u64,
     unchecked_bytes: u64,
@@ -45,13 +45,13 @@ impl<'a> FileCopier<'a> {
         }
     }
 
-    /// The bytes written since this was asked last.
+    /// Returns the number of bytes written since the last call.
     pub(crate) fn take_written(&mut self) -> u64 {
         std::mem::take(&mut self.written)
     }
 
-    /// Makes `to` as long as `from`, with the same in it. What is there already and the same is not written again; a
-    /// fresh copy has nothing yet. `Errno::CANCELED` when nobody wants it any more.
+    /// Gives `to` the length and contents of `from`. Unchanged data is not rewritten. `fresh` means that `to` is empty.
+    /// Returns `Errno::CANCELED` if the copy is no longer needed.
     pub(crate) fn copy(
         &mut self,
         from: BorrowedFd<'_>,
@@ -59,14 +59,14 @@ impl<'a> FileCopier<'a> {
         fresh: bool,
     ) -> Result<(), Errno> {
         if self.use_reflinks {
-            // A clone does not cut what is longer.
+            // A clone does not truncate a longer target.
             ftruncate(to, 0)?;
             match ioctl_ficlone(to, from) {
                 Ok(()) => return Ok(()),
                 Err(Errno::OPNOTSUPP | Errno::XDEV | Errno::NOTTY | Errno::NOSYS) => {
                     self.use_reflinks = false
                 }
-                // This one cannot be, for instance as it is never copied on write (btrfs).
+                // This file cannot be cloned, for example a nodatacow file on btrfs.
                 Err(Errno::INVAL | Errno::TXTBSY) => {}
                 Err(errno) => return Err(errno),
             }
@@ -78,7 +78,7 @@ impl<'a> FileCopier<'a> {
         self.copy_data(from, to, length, fresh, Holes::Punched)
     }
 
-    /// Writes what is in the first `length` bytes of `from`.
+    /// Copies the first `length` bytes of `from`.
     pub(crate) fn copy_data(
         &mut self,
         from: BorrowedFd<'_>,
@@ -106,7 +106,7 @@ impl<'a> FileCopier<'a> {
             }
             offset = match seek(from, SeekFrom::Hole(data)) {
                 Ok(hole) => hole.min(length),
-                // It was cut meanwhile.
+                // The source was truncated concurrently.
                 Err(Errno::NXIO) => break,
                 Err(errno) => return Err(errno),
             };
@@ -143,7 +143,7 @@ impl<'a> FileCopier<'a> {
         Ok(())
     }
 
-    /// A file system that is full for a moment has broken what others write there.
+    /// Counts written bytes and enforces the headroom. Even a briefly full file system would break other writers.
     fn record_written(&mut self, to: BorrowedFd<'_>, bytes: u64) -> Result<(), Errno> {
         self.written += bytes;
         self.unchecked_bytes += bytes;
@@ -162,7 +162,7 @@ fn length(file: impl AsFd) -> Result<u64, Errno> {
     Ok(u64::try_from(fstat(file)?.st_size).unwrap_or(0))
 }
 
-/// Whether the copy has these bytes at this place.
+/// Returns whether the copy already has these bytes at this offset.
 fn has_same_bytes(
     to: BorrowedFd<'_>,
     expected: &[u8],

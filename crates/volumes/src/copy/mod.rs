@@ -1,17 +1,16 @@
-//! A volume that is made with what is in another one: a snapshot, a restored snapshot, a clone. All three are this one
-//! copy, and whoever wants to read a volume in peace (a backup, say) takes a snapshot and reads that.
+//! Creates a volume from the contents of another: a snapshot, a restored snapshot or a clone. All three use this copy.
+//! To read a volume consistently, for example for a backup, take a snapshot and read that.
 //!
-//! The copy is what the disk would hold had the machine lost its power at one moment: whoever writes there is held
-//! still for the end of it ([`Writers`]), and no file system is frozen, as a folder lies on that of stead itself. Where
-//! blocks can be shared (XFS, btrfs), that takes milliseconds. Where they cannot, most is copied before, and what has
-//! changed since then while the writers wait.
+//! The copy is crash-consistent: the writers are frozen for its final phase ([`Writers`]). The file system itself is
+//! not frozen, because directory volumes share it with stead. With reflinks (XFS, btrfs) the freeze lasts milliseconds.
+//! Otherwise most data is copied beforehand, and only the later changes during the freeze.
 //!
-//! A snapshot of files is a folder of files, whatever its volume was made of, so that any volume can be made from it.
-//! An image shares its blocks only for as long as it takes to copy what is in it: it was promised room, and who
-//! overwrites shared blocks needs new ones.
+//! A file system snapshot is always a directory, whatever backs its source, so any volume can be created from it. An
+//! image shares its blocks only while its contents are copied, because its space is guaranteed and overwriting shared
+//! blocks needs new ones.
 //!
-//! Copies are made in `.copying` and moved from there when they are whole and on the disk. What is there when nobody
-//! copies was cut short, and goes.
+//! Copies are staged in `.copying`, and moved once they are complete and synced. Anything there while no copy runs was
+//! interrupted, and is removed.
 
 mod attributes;
 mod contents;
@@ -41,38 +40,38 @@ use crate::usage;
 use contents::{FileCopier, Holes};
 use tree::TreeCopy;
 
-/// No volume has this name: names begin with a letter or digit.
+/// The staging directory. It cannot collide with a volume, whose name begins with a letter or digit.
 const STAGING_DIR: &str = ".copying";
-/// The image as it was at one moment, while what is in it is copied.
+/// The directory for a point-in-time reflink of the image while its contents are copied.
 const FROZEN_DIR: &str = "still";
-/// So often at the most is copied what has changed, before the writers are held still for the rest.
+/// The maximum number of incremental rounds before the writers are frozen for the final one.
 const MAX_LIVE_ROUNDS: usize = 4;
-/// So much is left for the last round without another one before it, in bytes.
+/// If a round copies fewer bytes than this, the final round follows.
 const FINAL_ROUND_BYTES: u64 = 32 << 20;
 
-/// Those who write to a volume while it is copied.
+/// The processes that write to a volume while it is copied.
 pub trait Writers {
-    /// Whether there are any. Without them nothing changes, and nobody needs to be held.
+    /// Returns whether there are any writers. Without them the volume does not change.
     fn exist(&self) -> bool;
-    /// Holds them still: nothing changes in the volume from the return on.
+    /// Freezes the writers. The volume does not change after this returns.
     ///
     /// # Errors
     ///
-    /// When they cannot be held; one sentence says why.
+    /// Returns a message if they cannot be frozen.
     fn freeze(&self) -> Result<(), String>;
-    /// Lets them go on. Always called after `hold`, whatever became of that and of the copy.
+    /// Thaws the writers. Always called after `hold`, even if that or the copy failed.
     ///
     /// # Errors
     ///
-    /// When they have not stood still all the time: the copy is worth nothing then. One sentence says why.
+    /// Returns a message if they did not stay frozen throughout, which invalidates the copy.
     fn thaw(&self) -> Result<(), String>;
-    /// Whether anybody still waits for the copy; asked again and again.
+    /// Returns whether the copy is still needed. Polled repeatedly.
     fn is_copy_wanted(&self) -> bool {
         true
     }
 }
 
-/// Nobody writes: for volumes that no container uses.
+/// The writers of a volume that no container uses.
 pub struct NoWriters;
 
 impl Writers for NoWriters {
@@ -89,12 +88,12 @@ impl Writers for NoWriters {
     }
 }
 
-/// Writers that are held still until this ends or is dropped.
+/// Keeps the writers frozen until it is finished or dropped.
 struct FreezeGuard<'w>(Option<&'w dyn Writers>);
 
 impl<'w> FreezeGuard<'w> {
     fn new(writers: &'w dyn Writers) -> Result<Self, VolumeError> {
-        // Before they are: half of them may be held when it fails.
+        // Create the guard first: a failed freeze may have frozen some writers.
         let guard = Self(Some(writers));
         writers.freeze().map_err(|reason| match writers.is_copy_wanted() {
             true => VolumeError::FreezeFailed { reason },
@@ -111,21 +110,19 @@ impl<'w> FreezeGuard<'w> {
 
 impl Drop for FreezeGuard<'_> {
     fn drop(&mut self) {
-        // Why the copy failed is told already.
+        // The copy's own error is already being reported.
         let _ = self.0.take().map(Writers::thaw);
     }
 }
 
 impl Volumes {
-    /// Makes the volume, or snapshot, with what is in the volume or snapshot `source_name`, and answers with where its
-    /// data
-    /// is, once that would survive a power cut. One that is there already is whole, and kept as it is.
+    /// Creates a volume or snapshot from the volume or snapshot `source_name`, and returns its data path once it is
+    /// durable. An existing target is complete, and is kept unchanged.
     ///
     /// # Errors
     ///
-    /// When `source_name` is not there or holds more than fits, there is no room, the writers cannot be held, or the
-    /// machine
-    /// refuses: then nothing stays of the copy.
+    /// Fails if `source_name` is missing or too large, the disk is full, the writers cannot be frozen, or on an I/O
+    /// error. The partial copy is then removed.
     pub fn copy(
         &self,
         spec: &VolumeSpec,
@@ -152,7 +149,7 @@ impl Volumes {
         self.remove_copy(&spec.name)?;
         let staging = staging_root.join(&spec.name);
         ensure_dir(&staging, 0o700)?;
-        // What the disk fails to write is told to whoever had it open by then, and not surely to others.
+        // Open the directory now: writeback errors are reliably reported only to descriptors that were already open.
         let staging_fd = File::open(&staging).map_err(VolumeError::io("open", &staging))?;
         let taken_at = Cell::new(SystemTime::now());
         let copy = CopyJob {
@@ -176,21 +173,21 @@ impl Volumes {
     }
 
     fn open_copy(&self, spec: &VolumeSpec) -> Result<PathBuf, VolumeError> {
-        // What is written down about a snapshot does not change any more.
+        // A snapshot's record is immutable.
         if spec.snapshot.is_some() { self.data_path(&spec.name) } else { self.provision(spec) }
     }
 
-    /// What is written down about a volume or snapshot.
+    /// Returns the record of a volume or snapshot.
     ///
     /// # Errors
     ///
-    /// When it is not there, or nothing can be read of it.
+    /// Fails if it is missing or unreadable.
     pub fn describe(&self, name: &str) -> Result<VolumeSpec, VolumeError> {
         let dir = self.volume_dir(name)?;
         record::read(&dir).ok_or_else(|| VolumeError::Missing { name: name.to_owned(), path: dir })
     }
 
-    /// Puts a whole copy in its place, durably.
+    /// Syncs a complete copy and renames it to its final path.
     fn finish(
         &self,
         spec: &VolumeSpec,
@@ -207,11 +204,11 @@ impl Volumes {
         sync(&self.dir)
     }
 
-    /// Removes what copies have left that were cut short. Nobody may be copying.
+    /// Removes the leftovers of interrupted copies. No copy may be running.
     ///
     /// # Errors
     ///
-    /// When the file system refuses.
+    /// Fails on an I/O error.
     pub fn remove_unfinished_copies(&self) -> Result<(), VolumeError> {
         let staging_root = self.dir.join(STAGING_DIR);
         if !staging_root.exists() {
@@ -229,7 +226,7 @@ impl Volumes {
     }
 }
 
-/// One copy.
+/// A copy in progress.
 struct CopyJob<'a> {
     volumes: &'a Volumes,
     spec: &'a VolumeSpec,
@@ -238,12 +235,12 @@ struct CopyJob<'a> {
     source: &'a Path,
     source_spec: &'a VolumeSpec,
     writers: &'a dyn Writers,
-    /// The moment of which the copy is.
+    /// The point in time that the copy captures.
     taken_at: Cell<SystemTime>,
 }
 
 impl CopyJob<'_> {
-    /// What is written down about the copy.
+    /// Returns the record to store for the copy.
     fn final_spec(&self) -> VolumeSpec {
         let mut spec = self.spec.clone();
         if let Some(snapshot) = &mut spec.snapshot {
@@ -290,26 +287,26 @@ impl CopyJob<'_> {
         }
     }
 
-    /// Lets XFS find that the image shares no blocks any more: until then, nobody writes to it past the page cache.
+    /// Makes XFS detect that the image no longer shares blocks. Until then, direct writes to it are not possible.
     fn unshare_source(&self) {
         let image = OpenOptions::new().read(true).write(true).open(self.source.join(IMAGE));
         if let Ok(image) = image
             && let Ok(length) = image.metadata().map(|metadata| metadata.len())
         {
-            // Others have nothing to forget, and refuse.
+            // Other file systems do not need this and reject it.
             let _ = fallocate(&image, FallocateFlags::UNSHARE_RANGE, 0, length);
         }
     }
 
-    /// The source's image as it is at one moment, if its file system can share blocks, there is room for what is
-    /// overwritten meanwhile, and somebody writes there at all.
+    /// Creates a point-in-time reflink of the source image, if it has writers, reflinks are supported, and there is
+    /// space for blocks overwritten in the meantime.
     fn reflink_image(&self) -> Result<Option<PathBuf>, VolumeError> {
         let image = self.source.join(IMAGE);
         let used = match self.source_spec.fs_type {
             Some(_) => usage::file_system_bytes(&self.source.join(MOUNT)).unwrap_or(0),
             None => self.source_spec.capacity_bytes,
         };
-        // Once for the copy, and once for that.
+        // Twice the used size: once for the copy, and once for overwritten blocks.
         if !self.writers.exist() || self.volumes.check_space(&self.spec.name, used.saturating_mul(2)).is_err()
         {
             return Ok(None);
@@ -322,7 +319,7 @@ impl CopyJob<'_> {
         };
         let from = open(&mut OpenOptions::new(), &image)?;
         let to = open(OpenOptions::new().write(true).create(true), &path)?;
-        // Once before, so that most is on the disk and little is left to do while they wait.
+        // Clone once beforehand, which flushes most data and shortens the freeze.
         if ioctl_ficlone(&to, &from).is_err() {
             return Ok(None);
         }
@@ -333,7 +330,7 @@ impl CopyJob<'_> {
         Ok(Some(path))
     }
 
-    /// Brings what was written to an image's device or file system into the image.
+    /// Flushes writes from the image's device or file system to the image file.
     fn flush(&self) -> Result<(), VolumeError> {
         let open = |path: &Path| File::open(path).map_err(VolumeError::io("open", path));
         if self.source_spec.fs_type.is_some() {
@@ -346,12 +343,12 @@ impl CopyJob<'_> {
         }
     }
 
-    /// Mounts the image that is kept still, to be read, and answers with where its data is.
+    /// Mounts the point-in-time image read-only and returns its data path.
     fn mount_frozen(&self, image: &Path) -> Result<PathBuf, VolumeError> {
         let mount = self.staging.join(FROZEN_DIR).join(MOUNT);
         ensure_dir(&mount, 0o700)?;
         let fs_type = self.source_spec.fs_type.unwrap_or_default();
-        // The journal is replayed all the same. XFS refuses what has the identity of another one that is mounted.
+        // The journal is replayed even for a read-only mount. XFS rejects a duplicate of a mounted UUID.
         let flags = if fs_type == FsType::Xfs { "ro,nouuid" } else { "ro" };
         let _guard = self.volumes.attach_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let device =
@@ -368,7 +365,7 @@ impl CopyJob<'_> {
         Ok(mount.join(DATA))
     }
 
-    /// Copies a folder of files, in which nothing changes if it `is_frozen`, to where the new volume has its data.
+    /// Copies a directory to the new volume's data path. If `is_frozen` is set, the source does not change.
     fn copy_files(&self, from: &Path, is_frozen: bool) -> Result<(), VolumeError> {
         let to = match self.spec.backing {
             Backing::Directory => {
@@ -381,19 +378,19 @@ impl CopyJob<'_> {
                 self.volumes.open_image(self.staging, self.spec)?
             }
         };
-        // An image of its own may be filled to the brim.
+        // An image may be filled completely.
         let headroom = if self.spec.backing == Backing::Image { 0 } else { self.volumes.headroom()? };
         let is_wanted = || self.writers.is_copy_wanted();
         let mut copy = TreeCopy::new(from, &to, FileCopier::new(true, headroom, &is_wanted))?;
         self.run_rounds(is_frozen, &mut |is_live| copy.round(is_live))
     }
 
-    /// Copies a block device, likewise.
+    /// Copies a block device. If `is_frozen` is set, the source does not change.
     fn copy_device(&self, from: &Path, is_frozen: bool) -> Result<(), VolumeError> {
         let to = self.staging.join(IMAGE);
         let is_snapshot = self.spec.snapshot.is_some();
         if is_snapshot {
-            // It is never written to, and needs no room for what is not in it.
+            // A snapshot is never written to, so it can be sparse.
             let result = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&to);
             let result =
                 result.and_then(|file| file.set_len(self.spec.capacity_bytes.next_multiple_of(4096)));
@@ -423,8 +420,8 @@ impl CopyJob<'_> {
         })
     }
 
-    /// Rounds while writers write, until little is left; then the last one while they are held still. Where there are
-    /// none, they are held all the same: one may come.
+    /// Runs live rounds until little remains, then a final round with the writers frozen. Freezes even without writers,
+    /// because one may start.
     fn run_rounds(
         &self,
         is_frozen: bool,
@@ -436,7 +433,7 @@ impl CopyJob<'_> {
         let mut previous = u64::MAX;
         for _ in 0..if self.writers.exist() { MAX_LIVE_ROUNDS } else { 0 } {
             let written = round(true)?;
-            // Who writes faster than this copies is held longer, and no later.
+            // If the rounds do not converge, freeze now and accept a longer freeze.
             if written < FINAL_ROUND_BYTES || written > previous / 2 {
                 break;
             }
@@ -447,7 +444,7 @@ impl CopyJob<'_> {
         guard.finish()
     }
 
-    /// The error as whoever asked for the copy can understand it.
+    /// Converts an out-of-space error to one that the user can act on.
     fn explain_error(&self, error: VolumeError) -> VolumeError {
         let VolumeError::CopyFull = error else { return error };
         let (name, from) = (self.spec.name.clone(), self.source_name.to_owned());

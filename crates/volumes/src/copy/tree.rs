@@ -1,11 +1,10 @@
-//! A copy of a folder with all that is in it, made in rounds: the first ones while containers write there, the last
-//! one while they are held still. Each round copies only what has changed since the one before, so that the last is
-//! short.
+//! Copies a directory tree in rounds: the first ones while containers write to it, the last while they are frozen. Each
+//! round copies only the changes since the previous one, so the last is short.
 //!
-//! A file has changed when its inode or its change time is another (`st_ctime`, which nobody can set). Two cases need
-//! care. The kernel's clock for it ticks every few milliseconds: a file that changed a moment ago may change again
-//! without a trace, and is copied again. And who writes by `mmap` leaves a trace only with the first write to a page
-//! since that was last written to disk: so what is new is written to disk before it is read.
+//! A file has changed if its inode or its `st_ctime`, which cannot be set, differs. Two cases need care. The kernel's
+//! clock for ctime ticks only every few milliseconds, so a file that has just changed may change again undetected, and
+//! is copied again. And an `mmap` write updates ctime only when it dirties a clean page, so recently modified files are
+//! synced before they are read.
 
 use std::collections::{HashMap, HashSet};
 use std::ffi::{CStr, CString, OsStr};
@@ -27,10 +26,10 @@ use crate::tree::{self, names, open_beneath, open_dir};
 
 /// The kernel's clock for change times is never further behind than this.
 const CTIME_GRANULARITY: Duration = Duration::from_millis(100);
-/// What was written longer ago than this is on the disk: the kernel writes it after 30 s.
+/// Data older than this is on disk: the kernel writes it back after 30 s.
 const WRITEBACK_PERIOD: Duration = Duration::from_secs(600);
 
-/// Which state of a file was copied.
+/// Identifies the version of a file that was copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct FileVersion {
     inode: u64,
@@ -43,23 +42,23 @@ impl FileVersion {
     }
 }
 
-/// A folder that is being copied.
+/// An incremental copy of a directory tree.
 pub(crate) struct TreeCopy<'a> {
     from: OwnedFd,
     to: OwnedFd,
-    /// For messages.
+    /// The source path, for error messages.
     from_path: &'a Path,
     copier: FileCopier<'a>,
-    /// What is copied, by its path in the folder.
+    /// The copied files, by relative path.
     copied: HashMap<PathBuf, FileVersion>,
-    /// Files with several names, by inode: one of them that is copied in this round.
+    /// For each hard-linked inode, one path that has been copied in this round.
     hard_links: HashMap<u64, PathBuf>,
-    /// Whether somebody may be writing there.
+    /// Whether the source may be changing.
     is_live: bool,
 }
 
 impl<'a> TreeCopy<'a> {
-    /// Both folders are there.
+    /// Opens both directories, which must exist.
     pub(crate) fn new(from: &'a Path, to: &Path, copier: FileCopier<'a>) -> Result<Self, VolumeError> {
         let open = |path: &Path| {
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -77,7 +76,7 @@ impl<'a> TreeCopy<'a> {
         })
     }
 
-    /// Copies what has changed since the last round. Answers with how many bytes had to be written.
+    /// Copies the changes since the last round. Returns the number of bytes written.
     pub(crate) fn round(&mut self, is_live: bool) -> Result<u64, VolumeError> {
         self.is_live = is_live;
         self.hard_links.clear();
@@ -85,10 +84,10 @@ impl<'a> TreeCopy<'a> {
         let empty = HashMap::new();
         let mut pending = vec![PendingDir { path: PathBuf::from("."), is_new: false }];
         while let Some(PendingDir { path, is_new }) = pending.pop() {
-            // A new one has nothing of what was copied below its name.
+            // A recreated directory contains none of the files previously copied under its path.
             let previous = if is_new { &empty } else { &previous };
             match self.copy_dir(&path, previous, &mut pending) {
-                // It was removed or replaced meanwhile: the next round sees what is there then.
+                // The directory was removed or replaced concurrently. The next round handles it.
                 Err((_, Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::STALE)) if is_live => {}
                 Err((name, errno)) => return Err(self.error(&path.join(name), errno)),
                 Ok(()) => {}
@@ -107,7 +106,7 @@ impl<'a> TreeCopy<'a> {
         }
     }
 
-    /// Copies one folder, without those in it: they are left for later. An error comes with the name that it is about.
+    /// Copies one directory and queues its subdirectories. An error includes the name of the failing entry.
     fn copy_dir(
         &mut self,
         path: &Path,
@@ -166,14 +165,15 @@ impl<'a> TreeCopy<'a> {
         if stat.st_nlink > 1 {
             self.hard_links.entry(version.inode).or_insert_with(|| entry.path.clone());
         }
-        // What may change yet without a trace is copied again, over what is there of it.
+        // A file that may still change undetected is copied again in place.
         let is_settled = !self.is_live || age(version.ctime, seen_at) > CTIME_GRANULARITY;
         let ctime = if is_settled { version.ctime } else { (i64::MIN, 0) };
         self.copied.insert(entry.path.clone(), FileVersion { ctime, ..version });
         Ok(())
     }
 
-    /// Anything but a folder. What is there of the same file is made the same again; anything else gives way.
+    /// Copies any entry but a directory. An earlier copy of the same file is updated in place. Anything else is
+    /// replaced.
     fn copy_non_dir(
         &mut self,
         entry: &EntryPair<'_>,
@@ -193,14 +193,14 @@ impl<'a> TreeCopy<'a> {
             symlinkat(readlinkat(from, name, Vec::new())?.as_c_str(), to, name)?;
         } else {
             mknodat(to, name, kind, Mode::from_raw_mode(stat.st_mode), stat.st_rdev)?;
-            // Whatever the umask.
+            // Set the mode regardless of the umask.
             rustix::fs::chmodat(to, name, Mode::from_raw_mode(stat.st_mode), AtFlags::empty())?;
         }
         attributes::copy_at(to, name, stat)
     }
 
     fn copy_regular(&mut self, entry: &EntryPair<'_>, stat: &Stat, fresh: bool) -> Result<(), Errno> {
-        // Without blocking: a pipe may have taken its place.
+        // Open without blocking, in case a FIFO has replaced the file.
         let flags = OFlags::RDONLY | OFlags::NOATIME | OFlags::NONBLOCK;
         let from = open_beneath(entry.from, entry.name, flags)?;
         let opened = fstat(&from)?;
@@ -218,20 +218,20 @@ impl<'a> TreeCopy<'a> {
     }
 }
 
-/// A folder that is yet to be copied.
+/// A directory that is yet to be copied.
 struct PendingDir {
-    /// From the top.
+    /// The path relative to the root of the copy.
     path: PathBuf,
-    /// Whether another one, or none, was copied under its name.
+    /// Whether this directory was not copied under this name before.
     is_new: bool,
 }
 
-/// A name in both folders.
+/// An entry's name with its source and target directories.
 struct EntryPair<'p> {
     from: BorrowedFd<'p>,
     to: BorrowedFd<'p>,
     name: &'p CStr,
-    /// From the top.
+    /// The path relative to the root of the copy.
     path: PathBuf,
 }
 
@@ -239,7 +239,7 @@ fn as_os_str(name: &CStr) -> &OsStr {
     OsStr::from_bytes(name.to_bytes())
 }
 
-/// How long ago that was; nothing for what is yet to come.
+/// Returns the age of a timestamp, or zero if it is in the future.
 fn age((seconds, nanoseconds): (i64, u64), now: SystemTime) -> Duration {
     let at = Duration::from_secs(u64::try_from(seconds).unwrap_or(0)) + Duration::from_nanos(nanoseconds);
     now.duration_since(UNIX_EPOCH + at).unwrap_or_default()

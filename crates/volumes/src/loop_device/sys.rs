@@ -1,4 +1,4 @@
-//! The calls to loop devices and file systems that no safe library at hand offers.
+//! Loop device ioctls that no available safe library offers.
 #![allow(unsafe_code)]
 
 use std::fs::File;
@@ -15,8 +15,8 @@ const CONFIGURE: Opcode = 0x4C0A;
 const CTL_GET_FREE: Opcode = 0x4C82;
 const AUTOCLEAR: u32 = 4;
 const DIRECT_IO: u32 = 16;
-/// What file systems in images count with. Left to the kernel, it is what suits the file at that moment, which changes
-/// when blocks of it are shared: what is in it could not be mounted any more.
+/// The fixed logical block size. The kernel's default depends on the file and changes when its blocks are shared, which
+/// would make the file system in it unmountable.
 const BLOCK_SIZE: u32 = 512;
 
 /// `struct loop_info64`.
@@ -65,9 +65,9 @@ struct Config {
     reserved: [u64; 8],
 }
 
-/// The number of a device that nobody uses.
+/// Returns the number of a free device.
 pub(super) fn free_device(control: &File) -> Result<u32, Errno> {
-    /// The answer is what the call returns.
+    /// An ioctl whose result is its return value.
     struct GetFree;
     // SAFETY: the call takes no argument, and its return value is the number.
     unsafe impl rustix::ioctl::Ioctl for GetFree {
@@ -90,7 +90,7 @@ pub(super) fn free_device(control: &File) -> Result<u32, Errno> {
     unsafe { ioctl(control, GetFree) }
 }
 
-/// Makes `device` the device of `file`.
+/// Attaches `file` to `device`.
 pub(super) fn configure(device: &File, file: &File, transient: bool) -> Result<(), Errno> {
     let fd = u32::try_from(file.as_raw_fd()).map_err(|_| Errno::BADF)?;
     let flags = DIRECT_IO | if transient { AUTOCLEAR } else { 0 };
@@ -100,7 +100,7 @@ pub(super) fn configure(device: &File, file: &File, transient: bool) -> Result<(
     unsafe { ioctl(device, Setter::<CONFIGURE, Config>::new(config)) }
 }
 
-/// Device and inode of the file that the device is of.
+/// Returns the device and inode numbers of the backing file.
 pub(super) fn backing_file(device: &File) -> Result<(u64, u64), Errno> {
     let mut info = Info::ZEROED;
     // SAFETY: LOOP_GET_STATUS64 writes a `struct loop_info64`, which `Info` is: numbers and bytes only.
@@ -108,13 +108,13 @@ pub(super) fn backing_file(device: &File) -> Result<(u64, u64), Errno> {
     Ok((info.device, info.inode))
 }
 
-/// Lets the device take over its file's size.
+/// Updates the device's size from its backing file.
 pub(super) fn set_capacity(device: &File) -> Result<(), Errno> {
     // SAFETY: LOOP_SET_CAPACITY takes no argument.
     unsafe { ioctl(device, NoArg::<SET_CAPACITY>::new()) }
 }
 
-/// Lets the device let go of its file.
+/// Detaches the device from its backing file.
 pub(super) fn detach(device: &File) -> Result<(), Errno> {
     // SAFETY: LOOP_CLR_FD takes no argument.
     unsafe { ioctl(device, IntegerSetter::<CLR_FD>::new_usize(0)) }

@@ -1,11 +1,11 @@
-//! What tests with mounts share.
+//! Shared helpers for tests that mount file systems.
 
 use std::path::Path;
 
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 
-/// Runs the test on a thread whose mounts nobody else sees and which go with it.
+/// Runs `test` on a thread with a private mount namespace, whose mounts disappear when the thread exits.
 pub(crate) fn in_mount_namespace(test: impl FnOnce(&Path) + Send) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().canonicalize().unwrap();

@@ -1,13 +1,13 @@
-//! Disks that are full to the last block, and disks that fail.
+//! Tests with completely full disks and failing disks.
 
 use super::*;
 
-/// A volume that is a folder.
+/// Returns the spec of a directory-backed volume.
 fn directory_volume(name: &str) -> VolumeSpec {
     VolumeSpec { backing: Backing::Directory, fs_type: None, ..ext4(name, 1) }
 }
 
-/// A disk of 32 MiB that nothing fits on any more, not even a folder, with these volumes, each with a row.
+/// Returns a 32 MiB disk that is too full even for a new directory. It holds `volumes`, each with a `row` file.
 fn full_disk(outer: &Disk, volumes: &[&str]) -> Disk {
     let small = outer.volumes.provision(&ext4("pvc-0", 32)).unwrap();
     let disk = Disk::open(&small);
@@ -15,7 +15,7 @@ fn full_disk(outer: &Disk, volumes: &[&str]) -> Disk {
         fs::write(disk.volumes.provision(&directory_volume(name)).unwrap().join("row"), name).unwrap();
     }
     fill(&small.join("rest"));
-    // The file system keeps a little for folders that it has to make.
+    // The file system reserves some space for new directories.
     let first_failure =
         (0..5000).find_map(|number| fs::create_dir(small.join(format!("more-{number}"))).err());
     assert_eq!(first_failure.expect("a full disk").kind(), io::ErrorKind::StorageFull);
@@ -68,7 +68,7 @@ fn provisioning_on_full_disk_fails_and_is_cleaned_up() {
         assert!(failure.starts_with("volume pvc-2 needs 38797312 bytes more"), "{failure}");
         assert_eq!(fs::metadata(disk.dir.join("pvc-2/image")).unwrap().len(), 16 * MIB);
         fill(&small.join("rest"));
-        // The file system keeps a little for folders that it has to make; then that is full, too.
+        // The file system reserves some space for new directories, so exhaust that too.
         let first_failure = (3..5000).find_map(|n| {
             let spec =
                 VolumeSpec { backing: Backing::Directory, fs_type: None, ..ext4(&format!("pvc-{n}"), 1) };
@@ -80,7 +80,7 @@ fn provisioning_on_full_disk_fails_and_is_cleaned_up() {
             disk.volumes.list().unwrap().iter().all(|volume| volume.name != name),
             "nothing stays of {name}"
         );
-        // What has its room has it still.
+        // A preallocated volume keeps its space.
         let data = disk.volumes.path("pvc-2").unwrap();
         let mut row = File::create(data.join("row")).unwrap();
         row.write_all(&vec![1; 8 << 20]).unwrap();
@@ -88,8 +88,8 @@ fn provisioning_on_full_disk_fails_and_is_cleaned_up() {
     });
 }
 
-/// A disk that fails once there is no room around it. It is what images are not: a sparse file, on a disk that others
-/// fill. Its file system takes on what it cannot keep.
+/// A disk that fails once its host file system is full. Unlike a volume image it is a sparse file, so its file system
+/// accepts writes that it cannot persist.
 struct FailingDisk<'o> {
     host_dir: PathBuf,
     disk: Option<Disk>,
@@ -97,12 +97,12 @@ struct FailingDisk<'o> {
 }
 
 impl<'o> FailingDisk<'o> {
-    /// A disk that does not fail yet.
+    /// Creates a disk that is still healthy.
     fn new(outer: &'o Disk) -> Self {
         let host_dir = outer.volumes.provision(&ext4("pvc-0", 64)).unwrap();
         let sparse = host_dir.join("sparse");
         File::create(&sparse).unwrap().set_len(128 * MIB).unwrap();
-        // A journal that is empty at first: each commit takes new blocks.
+        // With an uninitialized journal, each commit allocates new blocks.
         run("mkfs.ext4", &["-q", "-F", "-J", "size=32", "-E", "lazy_journal_init=1"], &[&sparse]);
         fs::create_dir(host_dir.join("disk")).unwrap();
         let mut this = Self { host_dir, disk: None, _outer: outer };
@@ -120,18 +120,18 @@ impl<'o> FailingDisk<'o> {
         &self.disk.as_ref().expect("it is mounted").volumes
     }
 
-    /// From now on nothing new reaches it.
+    /// Fills the host file system, so that writes to new blocks fail.
     fn fail(&self) {
         let filler_dir = self.host_dir.join("rest");
         fs::create_dir(&filler_dir).unwrap();
         nix::unistd::sync();
-        // What is written at last gives a little back that was kept for it.
+        // Writeback releases some reserved space, so fill repeatedly.
         while fill(&filler_dir.join(fs::read_dir(&filler_dir).unwrap().count().to_string())) > 0 {
             nix::unistd::sync();
         }
     }
 
-    /// What somebody finds who mends it: only what had reached it.
+    /// Repairs and remounts the disk. Only persisted data remains.
     fn repair(&mut self) {
         self.disk = None;
         run("umount", &[], &[&self.host_dir.join("disk")]);
@@ -150,7 +150,7 @@ fn provisioning_succeeds_only_once_durable() {
         let mut disk = FailingDisk::new(outer);
         disk.fail();
         let name = |number: u32| format!("pvc-{number}");
-        // Few writes are sure to need a new block; none is told as done that was not.
+        // Not every write needs a new block, so some succeed. Each reported success must be durable.
         let created = (1..1000).take_while(|number| {
             match disk.volumes().provision(&directory_volume(&name(*number))) {
                 Ok(_) => true,
@@ -226,10 +226,10 @@ fn expansion_and_copy_fail_cleanly_on_failing_disk() {
     });
 }
 
-/// Takes all but its beginning from an image that is mounted, and writes more to it than that can hold.
+/// Truncates a mounted image, then writes more data than the remainder can hold.
 fn truncate_mounted_image(image: &Path) {
     let mount = image.with_file_name("mount");
-    // What is being written as a file gets shorter makes it longer again.
+    // Freeze first: a write in flight during truncation would extend the file again.
     run("fsfreeze", &["--freeze"], &[&mount]);
     OpenOptions::new().write(true).open(image).unwrap().set_len(8 * MIB).unwrap();
     let mut devices = fs::read_dir("/sys/block").unwrap().map(|entry| entry.unwrap().path());
@@ -240,11 +240,11 @@ fn truncate_mounted_image(image: &Path) {
     let device = devices.find(is_backed_by_image).expect("it has a device");
     run("losetup", &["--set-capacity"], &[&Path::new("/dev").join(device.file_name().unwrap())]);
     run("fsfreeze", &["--unfreeze"], &[&mount]);
-    // Refused only if somebody else has met the end before.
+    // This fails only if an earlier write has already hit the end of the device.
     let _ = fs::write(mount.join("more"), vec![7; 6 << 20]);
 }
 
-/// Nobody writes; but an image breaks once all has been copied.
+/// Reports no writers, and truncates the image once all data has been copied.
 struct TruncateAfterCopy(PathBuf);
 
 impl volumes::Writers for TruncateAfterCopy {

@@ -1,5 +1,5 @@
-//! Volumes that are images: with real loop devices, in a mount namespace of the test's own, which takes along what is
-//! mounted when the test fails.
+//! Tests image-backed volumes with real loop devices. Each test has a private mount namespace, so a failing test leaks
+//! no mounts.
 
 #[path = "../common/mod.rs"]
 mod common;
@@ -16,7 +16,7 @@ use volumes::{Backing, FsType, VolumeError, VolumeSpec, Volumes};
 
 const MIB: u64 = 1 << 20;
 
-/// A folder of volumes, whose devices are given back whatever becomes of the test.
+/// A volume directory whose loop devices are detached on drop, even if the test fails.
 struct Disk {
     volumes: Volumes,
     dir: PathBuf,
@@ -27,7 +27,8 @@ impl Disk {
         Self { volumes: Volumes::open(&dir.join("volumes")).unwrap(), dir: dir.join("volumes") }
     }
 
-    /// That none of its images has a device. Who looks through all devices, as other tests do, keeps each for a moment.
+    /// Waits until none of the images has a loop device. Other tests scan all devices, which briefly holds each one
+    /// open.
     fn assert_no_loop_devices(&self) {
         let deadline = Instant::now() + Duration::from_secs(60);
         while !self.loop_devices().is_empty() {
@@ -35,7 +36,7 @@ impl Disk {
         }
     }
 
-    /// The devices of its images.
+    /// Returns the backing file of each loop device attached to one of this disk's images.
     fn loop_devices(&self) -> Vec<String> {
         let all = fs::read_dir("/sys/block").unwrap().map(|entry| entry.unwrap().path());
         let file = |device: PathBuf| fs::read_to_string(device.join("loop/backing_file")).ok();
@@ -53,7 +54,7 @@ impl Drop for Disk {
     }
 }
 
-/// Runs the test with a disk of its own.
+/// Runs `test` with its own `Disk`.
 fn with_disk(test: impl FnOnce(&Disk) + Send) {
     in_mount_namespace(|dir| test(&Disk::open(dir)));
 }
@@ -91,7 +92,7 @@ fn has_cap_sys_resource() -> bool {
     u64::from_str_radix(caps.trim(), 16).unwrap() & (1 << 24) != 0
 }
 
-/// Writes until the file system has no room left, not even for little; answers how much it took.
+/// Writes until even small writes fail with ENOSPC. Returns the number of bytes written.
 fn fill(path: &Path) -> u64 {
     let mut file = File::create(path).unwrap();
     let mut written = 0;
@@ -142,7 +143,7 @@ fn image_is_remounted_at_same_path_after_reboot() {
         assert_eq!(disk.volumes.used("pvc-1").unwrap(), None);
         assert_eq!(disk.volumes.path("pvc-1").unwrap(), data);
         assert_eq!(fs::read_to_string(data.join("row")).unwrap(), "1");
-        // Asked again, by somebody else: it is the same device.
+        // A second `Volumes` instance reuses the same device.
         let other = Volumes::open(&disk.dir).unwrap();
         assert_eq!(other.path("pvc-1").unwrap(), data);
         assert_eq!(disk.loop_devices().len(), 1);
@@ -173,7 +174,7 @@ fn file_system_expands_online() {
             disk.volumes.grow(name, after * MIB).unwrap();
             let grown = disk.volumes.grow_file_system(name);
             if fs_type == FsType::Ext4 && !has_cap_sys_resource() {
-                // As in a container: then that is what is said.
+                // Without the capability, as in a container, the error names it.
                 let error = grown.unwrap_err().to_string();
                 assert!(error.ends_with("needs CAP_SYS_RESOURCE to grow an ext4 that is mounted"), "{error}");
                 continue;
@@ -183,7 +184,7 @@ fn file_system_expands_online() {
             assert!(gained > (after - before) * MIB * 8 / 10, "{name}: {gained}");
             open.write_all(b"still open").unwrap();
             open.sync_all().unwrap();
-            // Done twice, as after a crash in between: nothing changes. Less is no wish to shrink.
+            // Repeating the expansion, as after a crash, is a no-op. A smaller size does not shrink the volume.
             disk.volumes.grow(name, after * MIB).unwrap();
             disk.volumes.grow_file_system(name).unwrap();
             disk.volumes.grow(name, MIB).unwrap();
@@ -208,7 +209,7 @@ fn block_device_has_requested_size_and_expands() {
         let grown = OpenOptions::new().read(true).open(&device).unwrap().seek(io::SeekFrom::End(0)).unwrap();
         assert_eq!(grown, 16 * MIB);
         assert!(matches!(disk.volumes.path("pvc-1"), Err(VolumeError::Missing { .. })), "it has no files");
-        // What was allocated stays so, whatever its user does with it.
+        // The user of the device cannot deallocate its blocks.
         let discarded = std::process::Command::new("blkdiscard").arg(&device).output().unwrap();
         assert!(!discarded.status.success(), "{discarded:?}");
         assert!(fs::metadata(disk.dir.join("pvc-1/image")).unwrap().blocks() * 512 >= 16 * MIB);
