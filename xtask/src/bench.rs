@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: measures stead as it ships.
+//! `cargo xtask bench`: benchmarks the release build of stead.
 
 use std::ffi::OsString;
 use std::process::Command;
@@ -12,17 +12,17 @@ use crate::{cargo, images, root, shipped};
 /// The command line of `cargo xtask bench`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Flags of the bench itself: see `cargo xtask bench -- --help`
+    /// Flags for the benchmark: see `cargo xtask bench -- --help`
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     flags: Vec<OsString>,
 }
 
-/// Builds stead and the bench, sees to the image that it runs, and runs it.
+/// Builds stead, the benchmark and its image, then runs the benchmark.
 pub(crate) fn run(args: &Args) -> Result<()> {
     setup::require_root("cargo xtask bench")?;
     setup::ensure_to_build(&[MMDEBSTRAP, FIO, MKFS_EXT4, MKFS_XFS])?;
     let runner = Runner::new()?;
-    // One after the other: together, the bench's wishes would become part of stead.
+    // Build them separately, or feature unification would add the benchmark's features to stead.
     shipped::build(|build| runner.run(build))?;
     let mut bench = bench_command(&runner)?;
     images::ensure(&["busybox:latest"], &root().join("target/images"))?;
@@ -31,7 +31,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     runner.run(bench.args(&args.flags))
 }
 
-/// Builds the bench, and what runs it.
+/// Builds the benchmark and returns the command that runs it.
 pub(crate) fn bench_command(runner: &Runner) -> Result<Command> {
     runner.run(cargo().args(["build", "--release", "--locked", "--package", "bench"]))?;
     let mut bench = Command::new(root().join("target/release/bench"));

@@ -1,4 +1,4 @@
-//! `cargo xtask demo`: from a fresh machine to three PostgreSQL servers, told as it happens.
+//! `cargo xtask demo`: takes a fresh host to three PostgreSQL servers, reporting each step.
 
 pub(crate) mod addresses;
 mod images;
@@ -20,30 +20,30 @@ use crate::{root, shell, sweep};
 use images::ImageBuild;
 use progress::Progress;
 
-/// What a user would apply.
+/// The manifests that the demo applies.
 const MANIFESTS: &str = "examples/postgres";
 const REPLICAS: usize = 3;
-/// How long the servers may take to come up.
+/// The timeout for the servers to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The command line of `cargo xtask demo`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Stop it all and remove every trace; the images that were built stay in target/images
+    /// Stop the demo and remove everything except the built images in target/images
     #[arg(long)]
     down: bool,
-    /// Build the images here even when a registry is in reach
+    /// Build the images locally even if a registry is reachable
     #[arg(long)]
     local_images: bool,
     /// Run this stead instead of building one
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
-    /// Where stead keeps the demo's state and volumes
+    /// Data directory for the demo's state and volumes
     #[arg(long, value_name = "DIR", default_value = "target/demo")]
     data_dir: PathBuf,
 }
 
-/// Starts the demo, or goes on with the one that runs; or ends it.
+/// Starts, resumes or stops the demo.
 pub(crate) fn run(args: &Args) -> Result<()> {
     setup::require_root("cargo xtask demo")?;
     let data = root().join(&args.data_dir);
@@ -51,7 +51,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     if args.down {
         return stead.down();
     }
-    // What makes images is installed with them, while the compiler is at work.
+    // The image build installs its own tools, in parallel with compilation.
     setup::ensure_compiler()?;
     let line = Arc::new(StatusLine::new());
     let images = ImageBuild::start(args.local_images, &line);
@@ -66,8 +66,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// The command that plays the demo for `cargo xtask test` with the stead `program`, and with everything of its
-/// own in `data`; and the one that ends it.
+/// Returns the commands that start and stop the demo for `cargo xtask test`, with the binary `program` and the data
+/// directory `data`.
 pub(crate) fn test_commands(program: &Path, data: &Path) -> Result<[Command; 2]> {
     let xtask = std::env::current_exe().context("where is this program?")?;
     Ok(["--local-images", "--down"].map(|last| {
@@ -77,7 +77,7 @@ pub(crate) fn test_commands(program: &Path, data: &Path) -> Result<[Command; 2]>
     }))
 }
 
-/// The program, and the instance that the demo runs.
+/// The stead binary and the demo's data directory.
 struct Stead {
     program: PathBuf,
     data: PathBuf,
@@ -86,7 +86,7 @@ struct Stead {
 impl Stead {
     fn command(&self, argv: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
-        // In front: what follows `--` is not for stead.
+        // Put the flag first, because stead does not parse arguments after `--`.
         command.arg("--data-dir").arg(&self.data).args(argv).current_dir(root()).stdin(Stdio::null());
         command
     }
@@ -137,11 +137,11 @@ impl Stead {
         anyhow::anyhow!("{summary}\n{explanation}\nstead's log: {}", self.data.join("stead.log").display())
     }
 
-    /// Shows what there is, and that it works: a row written over the network, by name.
+    /// Lists the pods and PVCs, then writes a row over the network using a pod's DNS name.
     fn show(&self) -> Result<()> {
         println!("\n$ stead get pods,pvc");
         shell::run(&mut self.command(&["get", "pods,pvc"]))?;
-        // Ready without a readiness probe means started; the first start makes the database first.
+        // Without a readiness probe, Ready only means started, and the first start must initialise the database.
         let wait_script = "until pg_isready --quiet --host 127.0.0.1; do sleep 0.1; done";
         for ordinal in 0..REPLICAS {
             let pod = format!("postgres-{ordinal}");
@@ -207,7 +207,7 @@ struct Watch {
 impl Watch {
     fn start(stead: &Stead) -> Result<Self> {
         let argv = ["get", "pods", "--selector", "app=postgres", "--watch", "--no-headers"];
-        // That nothing is there yet is no news.
+        // Discard the notice that there are no pods yet.
         let mut command = stead.command(&argv);
         let mut child =
             command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().context("cannot watch")?;
@@ -231,7 +231,7 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        // Ended already, when all went well.
+        // On success the watch has already been stopped.
         let _ = self.stop();
     }
 }

@@ -1,5 +1,5 @@
-//! `cargo xtask fresh`: what somebody meets who has a new machine with Rust and a C compiler, and types the README's
-//! first command. Here nothing is installed by hand, so a missing step shows.
+//! `cargo xtask fresh`: runs the README's first command on a clean system with only Rust and a C compiler. Nothing is
+//! installed by hand, so any missing setup step is exposed.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,9 +11,9 @@ use anyhow::{Context, Result};
 use crate::setup::{self, MMDEBSTRAP};
 use crate::{images, root, shell};
 
-/// What the machine has besides Debian's essential packages. Whoever clones has git.
+/// The packages installed in addition to Debian's essential ones. A user who clones the repository has git.
 const PACKAGES: &str = "apt,ca-certificates,gcc,git,libc6-dev";
-/// How this machine reaches its package sources.
+/// The host files needed to reach the package sources.
 const NETWORK_CONFIG: [&str; 5] = [
     "/etc/apt/apt.conf.d",
     "/etc/hosts",
@@ -21,8 +21,8 @@ const NETWORK_CONFIG: [&str; 5] = [
     "/etc/ssl/certs",
     "/usr/local/share/ca-certificates",
 ];
-/// Run in mount and process namespaces of its own: `$1` is the root, `$2` Rust's folder, the rest the command. With
-/// the last process its mounts are gone.
+/// A script that runs in new mount and PID namespaces. `$1` is the root, `$2` the Rust sysroot, and the rest is the
+/// command. Its mounts disappear with the last process.
 const ENTER_SCRIPT: &str = r#"set -eu
 machine=$1 rust=$2; shift 2
 mount --bind "$machine" "$machine"
@@ -43,12 +43,12 @@ exec env -i HOME=/root LANG=C.UTF-8 TERM="${TERM:-dumb}" \
 /// The command line of `cargo xtask fresh`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// What to run there; the demo, and its end, when nothing is said
+    /// Command to run (default: start the demo, then stop it)
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<String>,
 }
 
-/// Makes the machine, clones the last commit into it, and runs the command there.
+/// Creates the system, clones the last commit into it, and runs the command there.
 pub(crate) fn run(args: &Args) -> Result<()> {
     setup::require_root("cargo xtask fresh")?;
     setup::ensure(&[MMDEBSTRAP])?;
@@ -71,7 +71,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// A Debian like this machine's, in a folder.
+/// A root directory with the same Debian release as the host.
 struct CleanSystem {
     root: PathBuf,
 }
@@ -89,7 +89,7 @@ impl CleanSystem {
             let target = machine.join(path.trim_start_matches('/'));
             let parent = target.parent().context("none of them is the root")?;
             fs::create_dir_all(parent).with_context(|| format!("cannot make {}", parent.display()))?;
-            // With what links lead to: it may be anywhere on this machine.
+            // Dereference links, whose targets may be anywhere on the host.
             shell::run(Command::new("cp").args(["-rLT", "--remove-destination", path]).arg(&target))?;
         }
         let clone = machine.join("root/stead");
@@ -97,7 +97,7 @@ impl CleanSystem {
         Ok(Self { root: machine })
     }
 
-    /// Runs a command there; answers with how long it took, and how long processors worked for it.
+    /// Runs a command in the system. Returns its wall-clock time and CPU time.
     fn run(&self, command: &[&str]) -> Result<(Duration, Duration)> {
         let rust = shell::output(Command::new("rustc").args(["--print", "sysroot"]))?;
         let (start, before) = (Instant::now(), children_cpu_time()?);
@@ -109,13 +109,13 @@ impl CleanSystem {
     }
 }
 
-/// The processor time of all programs that this one, and those that it ran, have waited for (proc_pid_stat(5)).
+/// Returns the CPU time of all waited-for descendants of this process (proc_pid_stat(5)).
 fn children_cpu_time() -> Result<Duration> {
     let stat = fs::read_to_string("/proc/self/stat").context("cannot read the processor time")?;
     // The name may have spaces, and ends with a bracket; `cutime` and `cstime` are the 14th and 15th after it.
     let (_, fields) = stat.rsplit_once(')').context("/proc/self/stat has no name")?;
     let ticks =
         fields.split_whitespace().skip(13).take(2).map(|ticks| ticks.parse::<u64>().unwrap_or_default());
-    // A hundredth of a second each, whatever the kernel counts with (time(7)).
+    // Each tick is 10 ms, regardless of the kernel's timer frequency (time(7)).
     Ok(Duration::from_millis(10 * ticks.sum::<u64>()))
 }

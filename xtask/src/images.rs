@@ -1,5 +1,5 @@
-//! `cargo xtask images`: container images from the machine's own Debian packages and from conda-forge, for when no
-//! registry is in reach. See images/README.md.
+//! `cargo xtask images`: builds container images from the host's Debian packages and from conda-forge, for use without
+//! a registry. See images/README.md.
 
 mod conda;
 mod debian;
@@ -23,20 +23,20 @@ use recipe::{Recipe, Root};
 
 use crate::setup::{self, MMDEBSTRAP};
 
-/// Raised when what is built from an unchanged recipe changes.
+/// Increment this when the output for an unchanged recipe changes.
 const BUILDER_VERSION: &str = "2";
-/// So many big layers are made at the same time: each waits for the network and the disk now and then.
+/// The number of base layers built concurrently. Each often waits for the network or the disk.
 const BUILD_THREADS: usize = 2;
 
 /// The command line of `cargo xtask images`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Images (`postgres:14`) or recipes (`postgres`); all of them when none is named
+    /// Images (`postgres:14`) or recipes (`postgres`) to build (default: all)
     names: Vec<String>,
-    /// Where the archives go
+    /// Output directory for the archives
     #[arg(long, default_value = "target/images")]
     out: PathBuf,
-    /// Build again what is there, with today's packages
+    /// Rebuild existing images with the current packages
     #[arg(long)]
     rebuild: bool,
 }
@@ -53,8 +53,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// Sees to it that the archives with these images (all images when none is named) are in a folder and up to
-/// date; returns their paths, each fit for `stead image import`.
+/// Ensures that `out` has up-to-date archives of these images, or of all if none is named. Returns their paths, for
+/// `stead image import`.
 pub(crate) fn ensure(names: &[&str], out: &Path) -> Result<Vec<PathBuf>> {
     let recipes = recipe::read_all(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../images"))?;
     for name in names {
@@ -97,7 +97,7 @@ fn buildable<'a>(
     Ok(buildable)
 }
 
-/// Makes the big layers that these recipes lack. What several share is made once.
+/// Builds the missing base layers of these recipes. Shared layers are built once.
 fn ensure_roots(wanted: &[&Recipe], all: &[Recipe], essentials: &Essentials, out: &Path) -> Result<()> {
     let mut bases = Vec::<&Recipe>::new();
     for recipe in wanted {
@@ -122,7 +122,7 @@ fn ensure_roots(wanted: &[&Recipe], all: &[Recipe], essentials: &Essentials, out
     })
 }
 
-/// The big layer of a recipe as a tar archive, for who needs a root folder and no image.
+/// Returns a recipe's base layer as a tar archive, for callers that need a root file system instead of an image.
 pub(crate) fn layer(name: &str, out: &Path) -> Result<PathBuf> {
     let recipes = recipe::read_all(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../images"))?;
     let recipe = recipes.iter().find(|recipe| recipe.name == name);
@@ -131,17 +131,17 @@ pub(crate) fn layer(name: &str, out: &Path) -> Result<PathBuf> {
     root::ensure(base, &Essentials::in_dir(out)?, out)
 }
 
-/// Installs what the big layers of these recipes are made with.
+/// Installs the tools that build the base layers of these recipes.
 fn ensure_tools(bases: &[&Recipe]) -> Result<()> {
     if bases.iter().any(|base| matches!(base.root, Root::Debian(_))) {
         setup::require_root("cargo xtask images")?;
         return setup::ensure(&[MMDEBSTRAP]);
     }
-    // busybox is only downloaded, for which apt must know its packages.
+    // busybox is only downloaded, which needs apt's package lists.
     if bases.is_empty() { Ok(()) } else { setup::ensure(&[]) }
 }
 
-/// This machine's package sources as they would be on another release of its distribution, by file name.
+/// Returns the host's package sources, rewritten for another release of its distribution, by file name.
 pub(crate) fn sources_of(suite: &str) -> Result<Vec<(&'static str, String)>> {
     let host_suite = sources::suite()?;
     let sources = sources::sources(&host_suite)?.into_iter();
@@ -152,7 +152,7 @@ fn archive(recipe: &Recipe, out: &Path) -> PathBuf {
     out.join(format!("{}.tar", recipe.name))
 }
 
-/// Says what an archive was built from.
+/// Returns the path of the file that records an archive's build inputs.
 fn key_file(recipe: &Recipe, out: &Path) -> PathBuf {
     out.join(format!("{}.key", recipe.name))
 }

@@ -1,4 +1,4 @@
-//! What one stead has on a machine, seen from outside: for those who must know that nothing of it is left.
+//! Finds the host resources of a stead instance, to verify that none are left behind.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use nix::fcntl::{Flock, FlockArg};
 pub(crate) struct Instance {
     /// The data directory, absolute.
     pub(crate) dir: PathBuf,
-    /// As `stead` derives it from the path (crates/stead/src/instance.rs).
+    /// The instance ID, derived from the path as stead derives it.
     id: String,
 }
 
@@ -31,14 +31,13 @@ impl Instance {
         dir.join("lock").is_file() && (dir.join("state.redb").exists() || dir.join("pki").exists())
     }
 
-    /// Whether stead itself runs, whose lock this is.
+    /// Returns whether a running stead holds the lock.
     pub(crate) fn is_up(&self) -> bool {
         let Ok(lock) = File::open(self.dir.join("lock")) else { return false };
         Flock::lock(lock, FlockArg::LockSharedNonblock).is_err()
     }
 
-    /// All that is there besides files: stead itself, processes, cgroups, mounts, loop devices, links, sockets. A line
-    /// each.
+    /// Lists the instance's daemon, processes, cgroups, mounts, loop devices, interfaces and sockets.
     pub(crate) fn leftovers(&self) -> Result<Vec<String>> {
         let mounts = fs::read_to_string("/proc/self/mountinfo").context("cannot read mountinfo")?;
         let mut traces = Vec::new();
@@ -92,7 +91,7 @@ fn cgroup_mounts(mountinfo: &str) -> impl Iterator<Item = PathBuf> {
     cgroups.map(|(mount, _)| PathBuf::from(mount))
 }
 
-/// What is mounted at a path or below it.
+/// Returns the mount points at or below a path.
 pub(crate) fn mounts_below<'a>(mountinfo: &'a str, dir: &'a Path) -> impl Iterator<Item = String> {
     let below = mount_points(mountinfo).filter(move |(mount, _)| Path::new(mount).starts_with(dir));
     below.map(|(mount, _)| mount)

@@ -1,5 +1,4 @@
-//! A Linux kernel from Debian's packages, and QEMU to run it in: tests start machines of their own, whose cgroups are
-//! not this machine's, and whose plug can be pulled.
+//! Fetches a Debian kernel and QEMU, for tests that need other cgroups than the host's or a power cut.
 
 use std::fs;
 use std::path::Path;
@@ -11,10 +10,10 @@ use crate::clients::link;
 use crate::setup::{self, BUSYBOX, Requirement};
 use crate::shell;
 
-/// Names the unpacked package of the kernel to the tests.
+/// The environment variable that passes the kernel's directory to tests.
 pub(crate) const KERNEL: &str = "STEAD_KERNEL";
 
-/// Depends on today's kernel for virtual machines.
+/// The metapackage of the current kernel for virtual machines.
 const PACKAGE: &str = "linux-image-cloud-amd64";
 const QEMU: Requirement = Requirement {
     program: "qemu-system-x86_64",
@@ -22,16 +21,16 @@ const QEMU: Requirement = Requirement {
     purpose: "tests start machines of their own in it",
 };
 
-/// What the kernel runs before it has a disk: it goes on with `/sbin/init` of the first one of virtio. Without modules
-/// it drives only NVMe, and such a disk of QEMU 7.2 was seen to stop answering for good.
+/// The initrd's init script, which switches to `/sbin/init` on the first virtio disk. Without modules the kernel
+/// supports only NVMe, which can hang in QEMU 7.2.
 const INITRD_SCRIPT: &str = "#!/bin/sh
 mount -t devtmpfs dev /dev
 modprobe -a virtio_pci virtio_blk
 mount -t ext4 /dev/vda /disk
 exec switch_root /disk /sbin/init
 ";
-/// Packs that (`$2`), busybox and the modules of the package (`$1`) as the kernel wants them, in an empty folder.
-/// The kernel gets a name without its release.
+/// Builds the initrd in an empty directory from the init script (`$2`), busybox and the package's modules (`$1`). It
+/// also gives the kernel an unversioned name.
 const BUILD_INITRD_SCRIPT: &str = r#"set -eu
 mkdir bin dev disk lib
 printf %s "$2" > init
@@ -49,12 +48,12 @@ find . | busybox cpio -o -H newc > "$1/initrd.new"
 mv "$1/initrd.new" "$1/initrd"
 "#;
 
-/// Unpacks the kernel into `tools/kernel`, with `vmlinuz` and `initrd` to start it by, if the distribution has it:
-/// Debian does, and Ubuntu does not.
+/// Unpacks `vmlinuz` and `initrd` into `tools/kernel`, if the distribution has the package. Debian does; Ubuntu does
+/// not.
 ///
 /// # Errors
 ///
-/// When the distribution has the package, and it cannot be had.
+/// Fails if the package exists but cannot be fetched.
 pub(crate) fn ensure(tools: &Path) -> Result<()> {
     // apt-cache knows what the last `apt-get update` has found.
     setup::ensure(&[])?;
@@ -87,7 +86,7 @@ pub(crate) fn ensure(tools: &Path) -> Result<()> {
     link(&kernel, &tools.join("kernel"))
 }
 
-/// What the kernel runs in, where the distribution is known to have the kernel.
+/// Returns QEMU as a requirement, if the distribution has the kernel.
 pub(crate) fn emulator() -> Option<Requirement> {
     has_kernel(&fs::read_to_string("/etc/os-release").unwrap_or_default()).then_some(QEMU)
 }

@@ -1,7 +1,7 @@
-//! The project's own commands, run as `cargo xtask COMMAND`.
+//! The project's development commands, run as `cargo xtask COMMAND`.
 //!
-//! Each command is a file of its own; this one only names them. They need nothing but Rust, apt and root: what
-//! else they use they install, and say so.
+//! Each command has its own module; this file only dispatches. They require only Rust, apt and root, and report any
+//! other tools that they install.
 
 mod bench;
 mod clients;
@@ -31,49 +31,49 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-/// The project's own commands.
+/// The project's development commands.
 #[derive(Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask", max_term_width = 110)]
 enum Command {
     /// Build stead, start it, and bring up three PostgreSQL servers with it
     Demo(demo::Args),
-    /// Run the demo on a new machine that has nothing but Rust and a C compiler, and say how long it takes
+    /// Run and time the demo on a clean system that has only Rust and a C compiler
     Fresh(fresh::Args),
-    /// Everything that CI checks: format, lints, tidiness, and all tests
+    /// Run all CI checks: formatting, lints, tidy and all tests
     Test,
-    /// Run the applications of examples/ for real, and ask each whether it works
+    /// Deploy the applications in examples/ and check that each one works
     Examples(test::examples::Args),
-    /// Let everything break around applications that are written to, and see that no write is lost
+    /// Inject faults while applications take writes, and check that no write is lost
     Chaos(test::chaos::Args),
     /// Repeat equal rounds of operations on one node and on three, and fail if a resource keeps growing
     Soak(test::soak::Args),
-    /// Upgrade several machines from an older release, one after the other, while pods run and clients write
+    /// Run a rolling upgrade of several nodes from an older release, while pods run and clients write
     Upgrade(upgrade::Args),
-    /// Build container images from Debian and conda-forge packages, for when no registry is in reach
+    /// Build container images from Debian and conda-forge packages, for use without a registry
     Images(images::Args),
-    /// Install the packages of Debian that the tests need
+    /// Install the Debian packages that the tests need
     Tools,
-    /// Fetch the clients of others that the tests hold stead against
+    /// Fetch the third-party clients that the tests run against stead
     Clients,
-    /// Fetch the kernel that tests start on machines of their own
+    /// Fetch the kernel that the tests boot in virtual machines
     Kernel,
-    /// Make the packages that others install: a .deb, and a .tar.gz for every other Linux
+    /// Build the release packages: a .deb, and a .tar.gz for other distributions
     Package(package::Args),
-    /// Check the page of `stead ui`, and that its built files are those of its sources
+    /// Check the `stead ui` page, and that its built files match its sources
     Page(page::Args),
-    /// Measure stead beside its goals and beside real Kubernetes
+    /// Benchmark stead against its targets and against upstream Kubernetes
     Bench(bench::Args),
-    /// Find out which functions of stead run often, so that the compiler knows
+    /// Record the profile for profile-guided optimisation
     Profile,
-    /// Run whole clusters from seeds, with faults, in one thread each
+    /// Simulate whole clusters from random seeds, with faults, one per thread
     Simulate(simulate::Args),
     /// Fuzz the parsers with libFuzzer
     Fuzz(fuzz::Args),
-    /// Check the rules of the house that a program can check
+    /// Check the project conventions that can be automated
     Tidy,
-    /// Break the StatefulSet planner on purpose, and show which check finds out
+    /// Inject bugs into the StatefulSet planner, and show which check detects each
     Sabotage(sabotage::Args),
-    /// Make the table of field facts anew from public packages, and compare
+    /// Regenerate the field metadata table from public packages, and compare it
     Schema,
 }
 
@@ -109,18 +109,18 @@ fn main() -> ExitCode {
     }
 }
 
-/// The workspace's folder.
+/// Returns the workspace root.
 fn root() -> PathBuf {
     let xtask = Path::new(env!("CARGO_MANIFEST_DIR"));
     xtask.parent().unwrap_or(xtask).to_owned()
 }
 
-/// The cargo that runs this program.
+/// Returns a command for the cargo that runs this program.
 fn cargo() -> std::process::Command {
     let mut command = std::process::Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(root());
-    // Set by the cargo that runs this program. Some build scripts look at them (ring's), and half the tree would be
-    // built again whenever somebody calls cargo by hand in between.
+    // Remove the variables that the parent cargo set. Some build scripts (ring's) track them, so alternating with
+    // manual cargo runs would rebuild half the tree.
     for (name, _) in std::env::vars_os() {
         let is_package_var =
             |name: &str| ["CARGO_MANIFEST_", "CARGO_PKG_"].iter().any(|prefix| name.starts_with(prefix));

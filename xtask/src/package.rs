@@ -1,6 +1,6 @@
-//! `cargo xtask package`: stead as others install it, a Debian package and an archive for every other Linux.
+//! `cargo xtask package`: builds a Debian package, and a tarball for other distributions.
 //!
-//! What both hold stands once, in `contents.rs`; what is only text lies in `packaging/`.
+//! `contents.rs` lists the files of both. Static text files are in `packaging/`.
 
 mod archive;
 mod contents;
@@ -20,13 +20,13 @@ use crate::{root, setup, shell, shipped};
 /// Flags of `package`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Pack this program, and take little time for it; without it, the one that ships is built first
+    /// Package this binary, with fast compression; default: build the release binary
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
-    /// The packages' version; without it, that of the sources with the time of the last commit
+    /// Package version; default: the workspace version plus the time of the last commit
     #[arg(long, value_name = "VERSION")]
     version: Option<String>,
-    /// Where the packages are put
+    /// Output directory
     #[arg(long, value_name = "DIR", default_value_os_t = root().join("target/package"))]
     out: PathBuf,
     /// Then install, use, upgrade and remove the packages, each in a root of its own
@@ -34,10 +34,10 @@ pub(crate) struct Args {
     trial: Option<TrialScope>,
 }
 
-/// Where the packages are tried.
+/// The systems on which the packages are tested.
 #[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
 enum TrialScope {
-    /// On Debian 11, 12 and 13, and where there is no library at all
+    /// On Debian 11, 12 and 13, and in a root without libraries
     Everywhere,
     /// On this machine's release
     Here,
@@ -45,17 +45,16 @@ enum TrialScope {
     Reboot,
 }
 
-/// What the packages say of themselves.
+/// The metadata of the packages.
 struct Release {
     version: String,
-    /// When the sources were last changed, in seconds since 1970: nothing in a package is younger, so that packing the
-    /// same again gives the same.
+    /// The time of the last commit, in Unix seconds. It caps file timestamps, so that packages are reproducible.
     time: u64,
-    /// Whether packing may take long, to save room.
+    /// Whether to use slower, stronger compression.
     use_best_compression: bool,
 }
 
-/// Makes both packages, and says where they are.
+/// Builds both packages and prints their paths.
 pub(crate) fn run(args: &Args) -> Result<()> {
     setup::ensure_to_build(&[])?;
     let program = match &args.program {
@@ -124,7 +123,7 @@ fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
-/// A copy of the program without the names of its functions, which are a third of it.
+/// Returns a copy of the binary without symbols, which are a third of its size.
 fn stripped(program: &Path, scratch: &Path) -> Result<PathBuf> {
     let copy = scratch.join("stead");
     shell::run(Command::new("strip").arg("-o").arg(&copy).arg(program))

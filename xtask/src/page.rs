@@ -1,5 +1,5 @@
-//! `cargo xtask page`: checks the page of `stead ui`, whose sources are in `ui/`. Its built files lie in the
-//! repository, so that nobody needs Node.js to build stead; here they are built again and compared.
+//! `cargo xtask page`: checks the web UI in `ui/`. Its build output is committed, so that building stead needs no
+//! Node.js; this command rebuilds and compares it.
 
 mod picture;
 
@@ -13,22 +13,22 @@ use anyhow::{Context, Result, bail};
 use crate::setup::{self, NODE, NPM, Requirement};
 use crate::{root, shell};
 
-/// The fonts are those that the page is seen with where nothing else is installed.
+/// The browser for UI tests, with the fallback fonts.
 pub(crate) const CHROMIUM: Requirement = Requirement {
     program: "chromium",
     packages: &["chromium", "fonts-liberation"],
     purpose: "tests look at the page with a real browser",
 };
-/// What was installed, beside the modules.
+/// A copy of the lock file from which `node_modules` was installed.
 const INSTALLED: &str = "node_modules/.installed-lock.json";
 
 /// The command line of `cargo xtask page`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Write ui/dist anew from the sources
+    /// Rebuild ui/dist from the sources
     #[arg(long)]
     build: bool,
-    /// Make docs/ui.webp anew: what the page shows of a few sets that run
+    /// Regenerate the screenshot docs/ui.webp
     #[arg(long)]
     picture: bool,
     /// Run this stead for the picture instead of building one
@@ -36,7 +36,7 @@ pub(crate) struct Args {
     program: Option<PathBuf>,
 }
 
-/// Checks sources and built files, or makes something anew.
+/// Checks the sources and the build output, or regenerates one of the outputs.
 pub(crate) fn run(args: &Args) -> Result<()> {
     let ui = root().join("ui");
     setup::ensure(&[NODE, NPM, CHROMIUM])?;
@@ -86,7 +86,7 @@ fn files(dir: &Path) -> Result<BTreeMap<String, Vec<u8>>> {
         .with_context(|| format!("cannot read {}", dir.display()))
 }
 
-/// Whether what lies in the repository is what the sources build.
+/// Checks that the committed files equal the build output.
 fn compare(committed: &BTreeMap<String, Vec<u8>>, built: &BTreeMap<String, Vec<u8>>) -> Result<()> {
     let names = committed.keys().chain(built.keys().filter(|name| !committed.contains_key(*name)));
     let other: Vec<&str> =

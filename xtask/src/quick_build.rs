@@ -1,5 +1,5 @@
-//! Stead for a first look: built in minutes, so that nobody has left when it is done. It does what the one that ships
-//! does ([`crate::shipped`]), but slower, and takes more memory.
+//! An evaluation build of stead that compiles in minutes. It behaves like the release build ([`crate::shipped`]), but
+//! is slower and uses more memory.
 
 mod progress;
 
@@ -13,8 +13,8 @@ use crate::{cargo, root};
 pub(crate) use progress::StatusLine;
 use progress::{CargoOutput, Progress};
 
-/// Settings besides those of cargo's `dev` profile, which xtask was just built with: what both need is built once. What
-/// the tests want optimised because they run it for minutes, a first look does without.
+/// Overrides for cargo's `dev` profile, which xtask was just built with, so shared dependencies are built once. They
+/// drop the optimisations that only long-running tests need.
 const PROFILE_OVERRIDES: [&str; 8] = [
     "profile.dev.debug=false",
     "profile.dev.incremental=false",
@@ -26,21 +26,21 @@ const PROFILE_OVERRIDES: [&str; 8] = [
     "profile.dev.package.zstd-sys.opt-level=0",
 ];
 
-/// Where stead lies when it has been built.
+/// Returns the path of the built binary.
 pub(crate) fn binary_path() -> PathBuf {
     root().join("target/debug/stead")
 }
 
-/// Builds stead, and says on `line` how far it is and how long it takes.
+/// Builds stead, showing the progress and remaining time on `line`.
 ///
 /// # Errors
 ///
-/// When it does not compile; what the compiler said is printed.
+/// Fails with the compiler's output if the build fails.
 pub(crate) fn build(line: &StatusLine) -> Result<()> {
     let mut command = cargo();
     command.args(["build", "--locked", "--package", "stead"]);
     command.args(PROFILE_OVERRIDES.iter().flat_map(|setting| ["--config", setting]));
-    // Its bar says how many crates are done; it is not made to be read by anyone else.
+    // Force cargo's progress bar, which has the crate count. It is not a stable interface.
     command.env("CARGO_TERM_PROGRESS_WHEN", "always").env("CARGO_TERM_PROGRESS_WIDTH", "80");
     command.env("CARGO_TERM_COLOR", "never");
     let mut child = command

@@ -1,5 +1,5 @@
-//! `cargo xtask sabotage`: breaks the planners of StatefulSets and Jobs on purpose, one way at a time, in a copy of the
-//! tree, and prints which check finds it out. A breakage that none finds is a hole in the tests, and an error.
+//! `cargo xtask sabotage`: mutation tests for the StatefulSet and Job planners. It applies one breakage at a time to a
+//! copy of the tree, prints which suites detect it, and fails if none does.
 
 mod breakages;
 
@@ -20,9 +20,9 @@ struct Suite {
     package: &'static str,
     /// The test's target.
     test: &'static str,
-    /// Whether the suite is asked what the planner's own checker says.
+    /// Whether the suite also runs with the planner's checker enabled.
     shows_checker: bool,
-    /// Tests that are about the checker itself: they say nothing about a suite without it.
+    /// Tests of the checker itself, which are skipped while it is disabled.
     checker_tests: Option<&'static str>,
 }
 
@@ -43,14 +43,14 @@ const fn of_planner(name: &'static str, shows_checker: bool) -> Suite {
     Suite { name, package: "planner", test: name, shows_checker, checker_tests: None }
 }
 
-/// How the checker's assertion begins in a test's output: where it stands, and the first rule that is broken.
+/// The files that assert on the checker, and the output prefix of the first violated rule.
 const CHECKER_ASSERTION: ([&str; 2], &str) =
     (["crates/planner/src/stateful_set/mod.rs", "crates/planner/src/job/mod.rs"], "left: [\"");
 
-/// What the copy's packages have behind their version: what is built of them is never taken for the tree's own.
+/// The version suffix of the copied packages, which keeps their artefacts apart from the real ones.
 const VERSION_SUFFIX: &str = "-sabotage";
 
-/// What to run.
+/// The command line of `cargo xtask sabotage`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Only these suites: scenarios, exhaustive, model, simulator
@@ -58,11 +58,11 @@ pub(crate) struct Args {
     suites: Vec<String>,
 }
 
-/// Breaks the planner in every known way.
+/// Tries every breakage.
 ///
 /// # Errors
 ///
-/// When an edit does not apply any more or does not compile, a suite fails without a breakage, or nobody notices one.
+/// Fails if an edit no longer applies or compiles, a suite fails on unchanged code, or a breakage goes undetected.
 pub(crate) fn run(args: &Args) -> Result<()> {
     let is_selected =
         |suite: &&Suite| args.suites.is_empty() || args.suites.iter().any(|name| name == suite.name);
@@ -98,11 +98,11 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// Who noticed a breakage.
+/// The checks that detected a breakage.
 struct Caught {
-    /// What the planner's own checker said first.
+    /// The first violation that the checker reported.
     checker: Option<String>,
-    /// By suite, while the checker was switched off.
+    /// Whether each suite failed with the checker disabled.
     suites: Vec<bool>,
 }
 
@@ -115,7 +115,7 @@ impl Caught {
 /// A copy of the tree that may be broken.
 struct Tree {
     root: PathBuf,
-    /// Where the original is built: what is not broken need not be built again.
+    /// The original target directory, shared to reuse dependencies.
     target: PathBuf,
 }
 
@@ -191,7 +191,7 @@ impl Tree {
         Ok(Caught { checker, suites })
     }
 
-    /// Builds the suites' programs: all at once, for every cargo waits for all others.
+    /// Builds all suites in one cargo invocation, because cargo locks the target directory.
     fn compile(&self, suites: &[&Suite]) -> Result<Vec<PathBuf>> {
         let mut cargo = cargo();
         cargo.current_dir(&self.root).env("CARGO_TARGET_DIR", &self.target);
@@ -224,7 +224,7 @@ impl Tree {
     }
 }
 
-/// Copies a folder, but for what `is_wanted` does not want of its top.
+/// Copies a directory, filtering its top-level entries with `is_wanted`.
 fn copy(from: &Path, to: &Path, is_wanted: &dyn Fn(&str) -> bool) -> Result<()> {
     fs::create_dir_all(to).with_context(|| format!("cannot make {}", to.display()))?;
     for entry in fs::read_dir(from).with_context(|| format!("cannot read {}", from.display()))? {
@@ -246,7 +246,7 @@ fn output_text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
-/// The rule that the planner's own checker says is broken, if it says so.
+/// Extracts the checker's first violation from test output.
 fn checker_violation(output: &str) -> Option<String> {
     let mut lines =
         output.lines().skip_while(|line| !CHECKER_ASSERTION.0.iter().any(|file| line.contains(file)));

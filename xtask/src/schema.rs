@@ -1,9 +1,9 @@
-//! `cargo xtask schema`: makes the table of field facts (`crates/apimachinery/data/fields.txt`) and the descriptions
-//! beside it from public packages, and says where those that are checked in differ.
+//! `cargo xtask schema`: regenerates the field table (`crates/apimachinery/data/fields.txt`) and the descriptions from
+//! public packages, and reports differences from the committed files.
 //!
-//! Three sources are joined: the OpenAPI definitions in a Python wheel (fields, types, required, list and patch
-//! facts, kinds), the field numbers in a crate, and a file kept by hand for what neither says. The next
-//! Kubernetes release is a change of the versions below and of that file.
+//! It combines three sources: OpenAPI definitions from a Python wheel (fields, types, required, list and patch
+//! strategies, kinds), protobuf field numbers from a crate, and a hand-written file for the rest. For a new Kubernetes
+//! release, update the versions below and that file.
 
 mod descriptions;
 mod facts;
@@ -30,7 +30,7 @@ const HEADER: &str = "\
 # crates/apimachinery/src/schema/table.rs says what each line means.
 ";
 
-/// Makes the table anew and compares it with the one that is checked in.
+/// Regenerates the table and compares it with the committed one.
 pub(crate) fn run() -> anyhow::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("xtask stands in the workspace")?;
     let scratch = tempfile::tempdir()?;
@@ -130,7 +130,7 @@ impl Generator {
         types
     }
 
-    /// Those of `outer`'s properties that its inlined struct `inner` has: OpenAPI does not tell them apart.
+    /// Returns the properties of `outer` that belong to its inlined struct `inner`, which OpenAPI flattens.
     fn inlined<'d>(&'d self, inner: &str, outer: &'d Definition) -> BTreeMap<&'d str, &'d Property> {
         let of_inner = |name: &str| match self.definitions.get(inner) {
             Some(definition) => definition.properties.contains_key(name),
@@ -167,7 +167,7 @@ impl Generator {
     }
 }
 
-/// What Go's declarations usually say: whether OpenAPI requires a field tells most of it.
+/// Infers a field's Go declaration flags, mostly from whether OpenAPI requires it.
 fn usual_flags(name: &str, shape: &str, property: &Property) -> &'static str {
     let is_struct = shape.len() > 1 && !shape.starts_with(['[', '{']);
     match (property.required, is_struct && !matches!(name, "metadata" | "spec" | "status")) {

@@ -1,4 +1,4 @@
-//! Installs what the other commands need, with apt-get, and says what and why. Nothing is touched that is there.
+//! Installs missing tools with apt-get, and prints each package with its purpose.
 
 use std::ffi::OsString;
 use std::fs;
@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::{cargo, root, shell};
 
-/// A program, and where it comes from.
+/// A required program and the packages that provide it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Requirement {
     pub(crate) program: &'static str,
@@ -56,7 +56,7 @@ pub(crate) const SYSCTL: Requirement = Requirement {
     purpose: "tests run advised commands that use sysctl",
 };
 
-/// For tests that look at the firewall as people do.
+/// For tests that inspect the firewall.
 pub(crate) const NFTABLES: Requirement = Requirement {
     program: "nft",
     packages: &["nftables"],
@@ -66,7 +66,7 @@ pub(crate) const NFTABLES: Requirement = Requirement {
 /// For tests of volumes with a file system of their own.
 pub(crate) const MKFS_EXT4: Requirement =
     Requirement { program: "mkfs.ext4", packages: &["e2fsprogs"], purpose: "tests make volumes with ext4" };
-/// The same, of the other file system.
+/// For tests of XFS volumes.
 pub(crate) const MKFS_XFS: Requirement =
     Requirement { program: "mkfs.xfs", packages: &["xfsprogs"], purpose: "tests make volumes with XFS" };
 
@@ -76,7 +76,7 @@ pub(crate) const NODE: Requirement = Requirement {
     packages: &["nodejs"],
     purpose: "it builds and checks the page, and tests drive stead with the JavaScript client",
 };
-/// For their modules.
+/// For installing Node.js modules.
 pub(crate) const NPM: Requirement =
     Requirement { program: "npm", packages: &["npm"], purpose: "it fetches modules for Node.js" };
 
@@ -91,7 +91,7 @@ pub(crate) const SHELLCHECK: Requirement = Requirement {
 pub(crate) const FIO: Requirement =
     Requirement { program: "fio", packages: &["fio"], purpose: "the bench measures disks with it" };
 
-/// Containers, mounts and apt-get are root's.
+/// Fails unless running as root, which containers, mounts and apt-get need.
 pub(crate) fn require_root(command: &str) -> Result<()> {
     if nix::unistd::geteuid().is_root() {
         return Ok(());
@@ -99,11 +99,11 @@ pub(crate) fn require_root(command: &str) -> Result<()> {
     bail!("{command} runs real containers and installs packages, which is root's to do: run it as root");
 }
 
-/// Installs what is missing, after a fresh look at what the package sources have.
+/// Updates the package lists and installs missing requirements.
 ///
 /// # Errors
 ///
-/// When something is missing and this is not a Debian, or apt-get fails.
+/// Fails if apt-get is needed but missing, or fails.
 pub(crate) fn ensure(needs: &[Requirement]) -> Result<()> {
     let missing: Vec<&Requirement> =
         needs.iter().filter(|need| shell::on_path(need.program).is_none()).collect();
@@ -132,7 +132,7 @@ pub(crate) fn ensure_compiler() -> Result<()> {
     if shell::on_path(BUILD.program).is_some() { Ok(()) } else { ensure(&[BUILD]) }
 }
 
-/// As [`ensure`], for who builds stead, too.
+/// Like [`ensure`], plus the tools for building stead.
 ///
 /// # Errors
 ///
@@ -141,11 +141,11 @@ pub(crate) fn ensure_to_build(needs: &[Requirement]) -> Result<()> {
     ensure(&[&[BUILD], needs].concat())
 }
 
-/// Installs the packages of some needs, whether their programs are there or not.
+/// Installs the requirements' packages unconditionally.
 ///
 /// # Errors
 ///
-/// When apt-get fails for one of them; the others are installed then.
+/// Fails if any cannot be installed; the others still are.
 pub(crate) fn install(needs: &[&Requirement]) -> Result<()> {
     for need in needs {
         eprintln!("apt-get install {} ({})", need.packages.join(" "), need.purpose);
@@ -157,7 +157,8 @@ pub(crate) fn install(needs: &[&Requirement]) -> Result<()> {
     })
 }
 
-/// All in one go, since each takes seconds besides what it installs. But apt-get installs nothing if one is not there.
+/// Installs everything in one call to save time. apt-get installs nothing if one package is missing, so each is then
+/// retried separately.
 fn together_or_each(
     needs: &[&Requirement],
     mut install: impl FnMut(&[&Requirement]) -> Result<()>,
@@ -185,7 +186,7 @@ pub(crate) fn unpack(package: &str, purpose: &str, tools: &Path) -> Result<PathB
         fs::remove_dir_all(&unfinished).with_context(|| format!("cannot clear {}", unfinished.display()))?;
     }
     fs::create_dir_all(&unfinished).with_context(|| format!("cannot make {}", unfinished.display()))?;
-    // Left to itself, apt would download as a user of its own, who may not write here.
+    // By default apt downloads as the user `_apt`, which cannot write here.
     apt_get(&["download", "-qq", "-o", "APT::Sandbox::User=root", package], &unfinished)?;
     let deb = fs::read_dir(&unfinished)?
         .filter_map(|entry| Some(entry.ok()?.path()))
@@ -196,8 +197,8 @@ pub(crate) fn unpack(package: &str, purpose: &str, tools: &Path) -> Result<PathB
     Ok(dir)
 }
 
-/// The PATH with these programs of packages in it: (program, package, why). Installed, some would be a service that
-/// runs from then on.
+/// Returns a `PATH` that includes the given (program, package, purpose) entries. Packages are only unpacked, because
+/// installing some would start a service.
 pub(crate) fn path_with(programs: &[(&str, &str, &str)], tools: &Path) -> Result<OsString> {
     let mut dirs = Vec::new();
     for (program, package, purpose) in programs {
@@ -210,7 +211,7 @@ pub(crate) fn path_with(programs: &[(&str, &str, &str)], tools: &Path) -> Result
     std::env::join_paths(dirs).context("the PATH cannot be extended")
 }
 
-/// Adds cargo's own helpers, which a minimal Rust lacks.
+/// Installs rustfmt and clippy, which a minimal toolchain lacks.
 pub(crate) fn ensure_components() -> Result<()> {
     for (command, component) in [("fmt", "rustfmt"), ("clippy", "clippy")] {
         let status =
@@ -225,7 +226,7 @@ pub(crate) fn ensure_components() -> Result<()> {
     Ok(())
 }
 
-/// The program that works on profiles, which a minimal Rust lacks. It must be of the same LLVM as the compiler.
+/// Installs `llvm-profdata`, which must match the compiler's LLVM version, and returns its path.
 pub(crate) fn ensure_profdata(host: &str) -> Result<PathBuf> {
     let sysroot = shell::output(Command::new("rustc").args(["--print", "sysroot"]))?;
     let tool = Path::new(sysroot.trim()).join("lib/rustlib").join(host).join("bin/llvm-profdata");
@@ -243,7 +244,8 @@ fn has_package_lists() -> bool {
     lists.map(|entry| entry.file_name()).any(|name| name.to_string_lossy().contains("_Packages"))
 }
 
-/// A program of apt's, with a place for its cache: images of Debian keep none, and it takes seconds to make.
+/// Builds an apt command with a persistent cache. Debian's container images disable it, and rebuilding it takes
+/// seconds.
 pub(crate) fn apt(program: &str) -> Command {
     let (mut command, dir) = (Command::new(program), root().join("target/apt"));
     if fs::create_dir_all(&dir).is_ok() {
@@ -257,14 +259,14 @@ pub(crate) fn apt(program: &str) -> Command {
 fn apt_get(args: &[&str], dir: &Path) -> Result<()> {
     let mut command = apt("apt-get");
     command.args(args).current_dir(dir).env("DEBIAN_FRONTEND", "noninteractive").stdin(Stdio::null());
-    // dpkg has three lines for each package, whatever apt-get is told: they are of use only when it fails.
+    // dpkg prints three lines per package even in quiet mode, so show them only on failure.
     let output = command.output().context("cannot start apt-get")?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     if !output.status.success() {
         eprint!("{}", String::from_utf8_lossy(&output.stdout));
         bail!("apt-get {} failed: {}", args[0], stderr.trim());
     }
-    // A source that is out of reach is only a warning, and the reason for what fails next.
+    // An unreachable source is only a warning, but explains later failures.
     stderr.lines().filter(|line| line.starts_with("W: ")).for_each(|line| eprintln!("{line}"));
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Running other programs, so that an interrupt ends them and not what has to be cleaned up after them.
+//! Runs child processes, forwarding interrupts to them so that xtask itself can still clean up.
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -13,13 +13,13 @@ use nix::unistd::Pid;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-/// Where a program is found.
+/// Searches the `PATH` for a program.
 pub(crate) fn on_path(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).map(|dir| dir.join(program)).find(|path| path.is_file())
 }
 
-/// Runs a program to its end; that it fails is an error.
+/// Runs a command, and fails on a non-zero exit status.
 pub(crate) fn run(command: &mut Command) -> Result<()> {
     let program = command.get_program().to_string_lossy().into_owned();
     let status = command.status().with_context(|| format!("cannot start {program}"))?;
@@ -29,7 +29,7 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// What a program says on its standard output; that it fails is an error with what it says elsewhere.
+/// Runs a command and returns its stdout. On failure, the error contains its stderr.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
     let program = command.get_program().to_string_lossy().into_owned();
     let output = command.output().with_context(|| format!("cannot start {program}"))?;
@@ -46,7 +46,7 @@ struct State {
     interrupted: Option<Signal>,
 }
 
-/// Runs programs, and passes on to them the signals that ask this one to end.
+/// Runs child processes and forwards termination signals to them.
 pub(crate) struct Runner {
     state: Arc<Mutex<State>>,
 }
@@ -62,7 +62,7 @@ impl Runner {
                 let mut state = lock(&shared);
                 state.interrupted = Some(signal);
                 for group in &state.running {
-                    // It may have ended by itself just now.
+                    // The group may have exited already.
                     let _ = killpg(*group, signal);
                 }
             }
@@ -70,21 +70,22 @@ impl Runner {
         Ok(Self { state })
     }
 
-    /// The signal that asked this process to end, if one did.
+    /// Returns the termination signal that was received, if any.
     pub(crate) fn interrupted(&self) -> Option<Signal> {
         lock(&self.state).interrupted
     }
 
-    /// Runs a program to its end in a process group of its own, without input.
+    /// Runs a command in its own process group, without stdin.
     ///
     /// # Errors
     ///
-    /// When it fails, and when this process is asked to end meanwhile; then nothing of the group runs any more.
+    /// Fails if the command fails or this process is interrupted; an interrupt kills the whole group.
     pub(crate) fn run(&self, command: &mut Command) -> Result<()> {
         self.run_watched(command, || Ok(Duration::MAX))
     }
 
-    /// The same; `watch` answers when to ask it again, or why the program is to be ended.
+    /// Like [`Self::run`], with a watchdog. `watch` returns the delay until its next call, or an error that kills the
+    /// command.
     pub(crate) fn run_watched(
         &self,
         command: &mut Command,
@@ -113,7 +114,7 @@ impl Runner {
         state.running.retain(|other| *other != group);
         watched?;
         if let Some(signal) = state.interrupted {
-            // What it started and did not end; nothing may be left.
+            // Kill any remaining descendants.
             let _ = killpg(group, Signal::SIGKILL);
             bail!("interrupted by {signal}");
         }
@@ -125,11 +126,11 @@ impl Runner {
     }
 }
 
-/// Asks `watch` until the program has ended, and kills its group where that finds something.
+/// Polls `watch` until the command exits, and kills its group on an error.
 fn supervise(group: Pid, exited: &Receiver<()>, watch: impl Fn() -> Result<Duration>) -> Result<()> {
     loop {
         let delay = watch().inspect_err(|_| {
-            // It may have ended by itself just now.
+            // The group may have exited already.
             let _ = killpg(group, Signal::SIGKILL);
         })?;
         if exited.recv_timeout(delay) != Err(RecvTimeoutError::Timeout) {

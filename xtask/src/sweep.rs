@@ -1,7 +1,7 @@
-//! What tests left behind: found, told, and removed.
+//! Finds, reports and removes resources that tests left behind.
 //!
-//! Other steads may run on the machine. So the tests of one run keep everything below one folder, which their
-//! processes name in an environment variable: what is not below it or does not say so is not touched.
+//! Other stead instances may run on the host. Each test run therefore uses one directory, which its processes carry in
+//! an environment variable; nothing else is touched.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,16 +14,16 @@ use nix::unistd::Pid;
 use crate::instance::{Instance, mounts_below};
 use crate::shell;
 
-/// Names the folder of a run to its tests.
+/// The environment variable that passes a run's directory to its tests.
 pub(crate) const TEST_ROOT: &str = "STEAD_TEST_ROOT";
-/// Data directories are not looked for deeper than this below the folder of a run.
+/// The maximum depth at which data directories are searched.
 const MAX_DEPTH: usize = 6;
 
-/// Removes what is left of a run, its folder too.
+/// Removes a run's leftovers and its directory.
 ///
 /// # Errors
 ///
-/// When anything but files was left: a test did not clean up after itself. All of it is named.
+/// Fails with a list of the leftovers if there were any besides files.
 pub(crate) fn sweep(run: &Path, stead: &Path) -> Result<()> {
     if !run.exists() {
         return Ok(());
@@ -45,7 +45,7 @@ pub(crate) fn sweep(run: &Path, stead: &Path) -> Result<()> {
     }
     for pid in processes_of(&run) {
         leftovers.push(format!("process {pid}, {}", command_line(pid)));
-        // It may have ended just now.
+        // The process may have exited already.
         let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
     }
     let mountinfo = fs::read_to_string("/proc/self/mountinfo").context("cannot read mountinfo")?;
@@ -60,7 +60,7 @@ pub(crate) fn sweep(run: &Path, stead: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Removes what runs left that could not clean up: those of processes that are no more.
+/// Removes the leftovers of earlier runs whose xtask process has died.
 pub(crate) fn sweep_older(runs: &Path, stead: &Path) {
     for entry in fs::read_dir(runs).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
@@ -140,7 +140,7 @@ mod tests {
     fn leftover_process_is_killed_and_reported() {
         let run = tempfile::tempdir().unwrap();
         let run = run.path().canonicalize().unwrap();
-        // The kernel shows a process's environment a moment after it was started: it says when.
+        // The environment is visible only after exec, so wait for the child's first output.
         let mut child = Command::new("sh")
             .args(["-c", "echo up; read end"])
             .env(TEST_ROOT, &run)

@@ -28,7 +28,7 @@ use report::Report;
 use results::Results;
 use suites::TestEnv;
 
-/// Runs every step, whatever becomes of those before it, and fails if one of them failed.
+/// Runs every step, even after a failure, and fails if any step failed.
 pub(crate) fn run() -> Result<()> {
     setup::require_root("cargo xtask test")?;
     let runner = Runner::new()?;
@@ -42,7 +42,7 @@ pub(crate) fn run() -> Result<()> {
     let ((e2e_sender, e2e_binaries), (other_sender, other_binaries)) = (channel(), channel());
     let (on_ended, ended) = channel();
     thread::scope(|scope| {
-        // What waits for the network, the disk and containers goes on while the compiler has the processor.
+        // I/O-bound steps run while the compiler uses the CPU.
         let (runner, paths, environment, end_to_end) = (&runner, &paths, &environment, &end_to_end);
         let background_task = scope.spawn(move || {
             let mut steps = fetch(runner, paths);
@@ -58,7 +58,7 @@ pub(crate) fn run() -> Result<()> {
         });
         let is_built = check_and_build(runner, &mut report, move |program| {
             let to = if program.is_end_to_end() { &e2e_sender } else { &other_sender };
-            // Nobody waits for it any more after an interrupt.
+            // The receiver is gone after an interrupt.
             let _ = to.send(program);
         });
         for step in background_task.join().expect("what is done beside does not panic") {
@@ -87,24 +87,24 @@ pub(crate) fn run() -> Result<()> {
         let mut commands = demo::test_commands(&paths.stead, &paths.run.join("demo"))?;
         commands.iter_mut().try_for_each(|command| runner.run(command.env(TEST_ROOT, &paths.run)))
     });
-    // Also after an interrupt: what the tests started must not stay.
+    // Clean up even after an interrupt.
     report.begin("what tests left");
     report.end(sweep::sweep(&paths.run, &paths.stead));
     report.print()
 }
 
-/// The steps that need the tree alone; answers whether all tests were built. `on_ready` hears of each program of them.
+/// Runs the static checks and the build. Calls `on_ready` for each test binary, and returns whether all were built.
 fn check_and_build(runner: &Runner, report: &mut Report, on_ready: impl FnMut(TestBinary) + Send) -> bool {
     report.step(runner, "format", || runner.run(cargo().args(["fmt", "--all", "--check"])));
     report.step(runner, "tidy", || tidy::run(&root()));
     match shell::on_path("cargo-deny") {
         Some(_) => report.step(runner, "advisories", || runner.run(cargo().args(["deny", "check"]))),
-        // Licences are tidy's, too.
+        // tidy checks licences too.
         None => report.skip("advisories", "cargo-deny is not installed (cargo install cargo-deny)"),
     }
     let mut built = None;
     report.step(runner, "build", || compile::build(runner, on_ready).map(|all| built = Some(all)));
-    // Compiling told it: nothing is compiled only to be looked at.
+    // The build ran clippy, so no separate lint pass is needed.
     report.step(runner, "lints", || built.as_ref().map_or(Ok(()), BuildSummary::refuse_warnings));
     built.is_some()
 }
@@ -119,8 +119,8 @@ pub(crate) fn install() -> Result<()> {
     setup::ensure(&needs.collect::<Vec<_>>())
 }
 
-/// What tests need besides programs. Images wait for the network for a long time; of the others each may ask apt-get
-/// for something, and only one at a time can.
+/// Fetches the tests' images and tools. Images are built in parallel; the other steps run in sequence because each may
+/// need apt's lock.
 fn fetch(runner: &Runner, paths: &RunPaths) -> Vec<BackgroundStep> {
     let fetch = |name| {
         let mut command = std::process::Command::new(&paths.xtask);
@@ -144,12 +144,12 @@ fn package(runner: &Runner, paths: &RunPaths) -> BackgroundStep {
 
 struct RunPaths {
     images: PathBuf,
-    /// Where this run's tests have their data directories.
+    /// The parent of this run's data directories.
     run: PathBuf,
     /// The stead that tests run.
     stead: PathBuf,
     tools: PathBuf,
-    /// This program.
+    /// The xtask binary.
     xtask: PathBuf,
 }
 

@@ -1,7 +1,7 @@
-//! `cargo xtask tidy`: the rules of the house that a program can check. ARCHITECTURE.md says them; its tables of
-//! floors and of dependencies are read from there, so that they stay true.
+//! `cargo xtask tidy`: checks the repository's conventions. The tables of layers and dependencies are read from
+//! ARCHITECTURE.md, which keeps them accurate.
 //!
-//! Rules look at Rust's tokens, so that a word in a comment or in a text is not taken for code.
+//! Rules work on Rust tokens, so comments and strings are not mistaken for code.
 
 mod dependencies;
 mod deviations;
@@ -23,11 +23,11 @@ use anyhow::{Result, bail};
 use repository::Repository;
 use source::Source;
 
-/// A place that breaks a rule.
+/// A violation of a rule.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Finding {
     path: String,
-    /// From 1; 0 when it is about the whole file.
+    /// The 1-based line; 0 for the whole file.
     line: usize,
     message: String,
 }
@@ -47,11 +47,11 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Checks the tree whose top folder this is.
+/// Checks the repository at `root`.
 ///
 /// # Errors
 ///
-/// When a rule is broken; each place is printed.
+/// Fails after printing the violations, if there are any.
 pub(crate) fn run(root: &Path) -> Result<()> {
     let repository = Repository::read(root)?;
     let mut findings = text::check(&repository.files);

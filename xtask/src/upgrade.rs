@@ -1,4 +1,4 @@
-//! `cargo xtask upgrade`: machines with an older release get this one, one after the other, and then go back.
+//! `cargo xtask upgrade`: performs a rolling upgrade from an older release, and then a downgrade.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,18 +11,18 @@ use crate::shell::{self, Runner};
 use crate::sweep::{self, TEST_ROOT};
 use crate::{cargo, images, root};
 
-/// The test that does it; it is among the end-to-end tests, too, and then all machines have the same release.
+/// The upgrade test. The end-to-end suite runs it with the same release on both sides.
 const TEST: &str =
     "upgrades::machines::machines_are_upgraded_one_after_the_other_while_pods_run_and_writes_go_on";
-/// Names the older program to it.
+/// The environment variable with the older binary's path.
 const OLDER: &str = "STEAD_TEST_OLDER";
-/// From here on, releases promise to work beside the next one.
+/// The first commit that supports mixed-version clusters.
 const OLDEST_COMPATIBLE_COMMIT: &str = "7254a90f00fad2b90a36f67f0211d1ad2e4a3ec3";
 
 /// The command line of `cargo xtask upgrade`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// What the machines begin with: a commit, or its tag
+    /// The commit or tag to upgrade from
     #[arg(long, value_name = "COMMIT", default_value = OLDEST_COMPATIBLE_COMMIT)]
     from: String,
 }
@@ -50,7 +50,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     outcome
 }
 
-/// The program of a commit, which is built once.
+/// Builds and caches the binary of a commit.
 fn build(runner: &Runner, commit: &str, target: &Path) -> Result<PathBuf> {
     let commit = format!("{commit}^{{commit}}");
     let found = shell::output(git().args(["rev-parse", "--verify", "--quiet", &commit]));
@@ -63,12 +63,12 @@ fn build(runner: &Runner, commit: &str, target: &Path) -> Result<PathBuf> {
     fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
     let source = dir.join("source");
     if !source.exists() {
-        // One that somebody has removed by hand is still on git's list.
+        // --force, because git still lists a worktree that was deleted by hand.
         shell::run(git().args(["worktree", "add", "--force", "--detach"]).arg(&source).arg(found.trim()))?;
     }
     println!("building stead as of {} (once)", found.trim());
     let mut build = cargo();
-    // What both have in common is built already.
+    // Share the target directory to reuse dependencies.
     build.args(["build", "--locked", "-p", "stead"]).current_dir(&source).env("CARGO_TARGET_DIR", target);
     runner.run(&mut build)?;
     let unfinished = dir.join("stead.new");

@@ -1,4 +1,4 @@
-//! A place for one more stead on this machine: a port and ranges of addresses that nobody uses.
+//! Finds a free port and free CIDRs for another stead instance on this host.
 
 use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
@@ -6,12 +6,12 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
-/// The API's usual port.
+/// The default API port.
 const PORT: u16 = 6443;
-/// The pods' range is 10.N.0.0/16, the services' the next one.
+/// The pod CIDR is 10.N.0.0/16, and the service CIDR is the next /16.
 const SECOND_OCTETS: std::ops::Range<u8> = 42..250;
 
-/// Flags of `stead up`; as few as possible.
+/// Returns the flags that `stead up` needs to avoid conflicts.
 pub(crate) fn flags(data: &Path) -> Result<Vec<String>> {
     let mut flags = Vec::new();
     if TcpListener::bind((Ipv4Addr::LOCALHOST, PORT)).is_err() {
@@ -20,7 +20,7 @@ pub(crate) fn flags(data: &Path) -> Result<Vec<String>> {
         flags.push(format!("--listen={}", free.local_addr()?));
     }
     let routes = fs::read_to_string("/proc/net/route").context("cannot read the routes")?;
-    // What an earlier start chose: running pods have addresses of it.
+    // Reuse the CIDR of an earlier start, because running pods have addresses in it.
     let chosen = fs::read_to_string(data.join("pod-cidr")).ok().and_then(|cidr| second_octet(&cidr));
     let octet = match chosen {
         Some(octet) => octet,
@@ -45,8 +45,8 @@ fn free_octet(routes: &str) -> Option<u8> {
     })
 }
 
-/// Destination and mask of a line of /proc/net/route, save the default route's: hexadecimal numbers in the
-/// machine's order of bytes.
+/// Parses the destination and mask, which are hexadecimal in host byte order, from a line of /proc/net/route. Skips the
+/// default route.
 fn parse_route(line: &str) -> Option<(u32, u32)> {
     let mut fields = line.split_whitespace();
     let number = |field: Option<&str>| {

@@ -1,4 +1,4 @@
-//! The demo's images: from their registry when it is in reach, else made here, while the compiler is at work.
+//! The demo's images: pulled if their registry is reachable, otherwise built locally during compilation.
 
 use std::io::{BufRead, BufReader};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -15,27 +15,27 @@ use super::Stead;
 use crate::quick_build::StatusLine;
 use crate::{images, root, shell};
 
-/// The smallest one comes first: it shows whether a registry is in reach.
+/// The public images. The smallest is first, and tests whether the registry is reachable.
 const PUBLIC_IMAGES: [&str; 3] = ["busybox:latest", "postgres:17", "postgres:17.10"];
-/// The user's own program in the example; no registry has it.
+/// The example's application image, which no registry has.
 const APP_IMAGE: &str = "myapp:latest";
-/// How long the smallest image may take.
+/// The timeout for pulling the smallest image.
 const PULL_TIMEOUT: Duration = Duration::from_secs(15);
-/// Where Docker Hub has its images.
+/// Docker Hub's registry endpoint.
 const REGISTRY: (&str, u16) = ("registry-1.docker.io", 443);
 
-/// Images that are being made from Debian's packages.
+/// A background build of images from Debian packages.
 pub(super) struct ImageBuild(JoinHandle<Result<BuildScope>>);
 
 #[derive(Clone, Copy, PartialEq)]
 enum BuildScope {
     All,
-    /// The others can probably be pulled, once there is a stead to do it.
+    /// Only the application image. The others can probably be pulled once stead is built.
     AppOnly,
 }
 
 impl ImageBuild {
-    /// Begins with those that no registry in reach has.
+    /// Starts building the images that cannot be pulled.
     pub(super) fn start(local: bool, line: &Arc<StatusLine>) -> Self {
         let line = Arc::clone(line);
         Self(thread::spawn(move || {
@@ -45,10 +45,10 @@ impl ImageBuild {
         }))
     }
 
-    /// Sees to it that stead has all images, and says where they come from.
+    /// Pulls or imports all images into stead, and reports their source.
     pub(super) fn load_into(self, stead: &Stead) -> Result<()> {
         let built = self.0.join().map_err(|_| anyhow!("making images panicked"))??;
-        // The first time there is no data directory to look into.
+        // On the first run the data directory does not exist yet.
         let listing = match stead.data.exists() {
             true => shell::output(&mut stead.command(&["image", "ls"]))?,
             false => String::new(),
@@ -81,13 +81,14 @@ impl BuildScope {
     }
 }
 
-/// Whether somebody accepts connections there. That is no proof of a registry, but says what to do in the meantime.
+/// Returns whether the address accepts TCP connections. That does not prove it is a registry, but decides what to build
+/// meanwhile.
 fn accepts_connections(address: (&str, u16)) -> bool {
     let addresses = address.to_socket_addrs().into_iter().flatten();
     addresses.take(2).any(|address| TcpStream::connect_timeout(&address, PULL_TIMEOUT / 5).is_ok())
 }
 
-/// Runs `cargo xtask images`, and passes on what it says line by line.
+/// Runs `cargo xtask images` and forwards its output line by line.
 fn build(scope: BuildScope, line: &StatusLine) -> Result<()> {
     let mut command = Command::new(std::env::current_exe().context("where is this program?")?);
     command.arg("images").args(scope.names()).current_dir(root());
@@ -100,7 +101,7 @@ fn build(scope: BuildScope, line: &StatusLine) -> Result<()> {
     }
 }
 
-/// Whether a line of `stead image ls` is about an image: names are shown in full.
+/// Returns whether a line of `stead image ls`, which prints full names, refers to `image`.
 fn is_named(line: &str, image: &str) -> bool {
     let name = line.split_whitespace().next().unwrap_or_default();
     name.strip_suffix(image).is_some_and(|prefix| prefix.is_empty() || prefix.ends_with('/'))
@@ -114,13 +115,13 @@ fn can_pull(stead: &Stead, image: &str) -> Result<bool> {
     let (done, wait) = std::sync::mpsc::channel::<()>();
     let watchdog = std::thread::spawn(move || {
         if wait.recv_timeout(PULL_TIMEOUT) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
-            // Not waited for yet, so the number is still its own.
+            // The child has not been reaped, so its PID is still valid.
             let _ = kill(pid, Signal::SIGKILL);
         }
     });
     let status = child.wait();
     drop(done);
-    // It has nothing to say.
+    // The watchdog returns no result.
     let _ = watchdog.join();
     Ok(status.context("cannot pull")?.success())
 }

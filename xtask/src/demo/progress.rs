@@ -1,16 +1,16 @@
-//! From the lines of `stead get pods --watch` to what happened.
+//! Converts the output of `stead get pods --watch` to progress events.
 
 use std::collections::BTreeMap;
 
-/// What is known of each pod.
+/// The last known state of each pod.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// Whether it is ready, by name.
+    /// Readiness by pod name.
     pods: BTreeMap<String, bool>,
 }
 
 impl Progress {
-    /// Takes in one line (name, ready/all, status, …) and returns what is new in it.
+    /// Parses one line (name, ready/total, status, …) and returns the resulting events.
     pub(super) fn read(&mut self, line: &str) -> Vec<String> {
         let columns: Vec<&str> = line.split_whitespace().collect();
         let [name, ready, status, ..] = columns[..] else { return Vec::new() };
@@ -26,7 +26,7 @@ impl Progress {
         }
     }
 
-    /// How many pods are ready.
+    /// Returns the number of ready pods.
     pub(super) fn ready(&self) -> usize {
         self.pods.values().filter(|ready| **ready).count()
     }

@@ -115,7 +115,7 @@ impl Conda {
         let mut npm = Command::new("npm");
         npm.args(["install", "--ignore-scripts", "--omit=optional", "--no-audit", "--no-fund", "--no-save"]);
         run(npm.args(["--prefer-offline", "--loglevel=error", "--prefix"]).arg(prefix).args(&self.npm))?;
-        // It records this machine's registry.
+        // The lock file contains this host's registry URL.
         fs::remove_file(prefix.join("node_modules/.package-lock.json"))?;
         Ok(())
     }

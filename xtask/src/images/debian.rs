@@ -1,4 +1,4 @@
-//! Root folders of Debian, installed by mmdebstrap.
+//! Debian root file systems, installed by mmdebstrap.
 
 use std::fs;
 use std::io::Write;
@@ -13,40 +13,40 @@ use super::recipe::Debian;
 use super::root::{EPOCH, ROOTS, run};
 use super::sources::{suite, write_sources};
 
-/// Left out of every image: nobody reads them there.
+/// Documentation and locales, which are excluded from every image.
 const EXCLUDED: [&str; 5] =
     ["/usr/share/man/*", "/usr/share/info/*", "/usr/share/locale/*", "/usr/share/i18n/*", "/usr/share/doc/*"];
-/// The packages' licences stay with the packages. And dpkg need not sync: what is not finished is thrown away.
+/// Keeps the packages' licences, and disables dpkg's syncs, since unfinished builds are discarded.
 const DPKG_CONFIG: &str = "cat >> \"$1\"/etc/dpkg/dpkg.cfg.d/excluded <<'END'\n\
                         path-include=/usr/share/doc/*/copyright\nforce-unsafe-io\nEND";
-/// Names the folder with the essential packages to the two scripts below.
+/// The variable that passes the root with the essential packages to the two scripts below.
 const ESSENTIALS: &str = "ESSENTIALS";
-/// A root begins as a copy of that folder, without what apt knows of packages.
+/// Initialises a root as a copy of that directory, without apt's lists and cache.
 const COPY: &str = "tar -C \"$ESSENTIALS\" -c --exclude=./dev --exclude=./var/lib/apt/lists --exclude=./var/cache/apt . \
                     | tar -C \"$1\" -x --numeric-owner";
-/// This machine's apt installs into the root, as it does for mmdebstrap's `--include`. It reads the lists where they
-/// were fetched: its cache of them knows them by their paths, and takes seconds to make.
+/// Installs packages into the root with the host's apt, as mmdebstrap's `--include` does. It reads the lists at their
+/// original location, because apt's cache is keyed by their paths and takes seconds to rebuild.
 const INSTALL: &str = "APT_CONFIG=\"$MMDEBSTRAP_APT_CONFIG\" apt-get install -qq \
                        -o Dir::State::lists=\"$ESSENTIALS\"/var/lib/apt/lists \
                        -o Dir::Cache::srcpkgcache=\"$ESSENTIALS\"/var/cache/apt/srcpkgcache.bin \
                        -o Dir::Cache::pkgcache= -o DPkg::Chroot-Directory=\"$1\" -o Dpkg::Use-Pty=false \
                        -o APT::Sandbox::User=root -o Dir::Bin::dpkg=env -o DPkg::Options::=dpkg";
-/// What packages leave in /run is gone when a machine starts, and so in an image; what a recipe makes there is not.
-/// Debian's policy wants the one that stays (9.1.4).
+/// Clears what packages left in /run, as a boot would. Files that a recipe creates later are kept. Debian policy
+/// (9.1.4) requires /run/lock.
 const EMPTY_RUN: &str = "find \"$1/run\" -mindepth 1 -maxdepth 1 ! -name lock -exec rm -rf {} +";
-/// What installing leaves behind, some of it different every time.
+/// Removes the logs and caches of the installation, some of which are not reproducible.
 const CLEAN_UP: &str = "rm -rf \"$1\"/var/cache/debconf/* \"$1\"/var/log/* \"$1\"/var/lib/apt/lists/* \
                         \"$1\"/var/cache/ldconfig/* \"$1\"/var/cache/apt/*";
 
-/// The packages that every Debian has. They are installed once, when the first root needs them.
+/// Debian's essential packages. They are installed once, when the first root needs them.
 pub(crate) struct Essentials {
-    /// A root with them, and with apt's lists of all others.
+    /// A root with those packages and apt's package lists.
     root: PathBuf,
     installed: OnceLock<Result<()>>,
 }
 
 impl Essentials {
-    /// They will be among the roots of the images, and under one name: what an interrupt leaves goes the next time.
+    /// Uses a fixed directory among the image roots, so that the next run removes the leftovers of an interrupted one.
     pub(super) fn in_dir(images: &Path) -> Result<Self> {
         Ok(Self {
             root: std::path::absolute(images.join(ROOTS).join("essentials"))?,
@@ -54,12 +54,12 @@ impl Essentials {
         })
     }
 
-    /// Writes a root with them and with the packages of a recipe, as a tar archive.
+    /// Builds a root with the essential packages and a recipe's packages, as a tar archive.
     pub(super) fn build_root(&self, debian: &Debian, archive: &Path) -> Result<()> {
         self.installed.get_or_init(|| self.install()).as_ref().map_err(|error| anyhow!("{error:#}"))?;
         eprintln!("installing {} with mmdebstrap (half a minute)", debian.packages.join(", "));
         let options = ["--variant=custom", "--skip=update,output/dev,cleanup/run,cleanup/apt"];
-        // What goes well is not told: every package has a line or two.
+        // Print the output only on failure, since every package adds a line or two.
         let install = format!(
             "said=$({INSTALL} {} 2>&1) || {{ echo \"$said\" >&2; exit 1; }}",
             debian.packages.join(" ")
@@ -76,7 +76,7 @@ impl Essentials {
         let mut command = mmdebstrap(&options);
         command.env(ESSENTIALS, &self.root).env("SOURCE_DATE_EPOCH", EPOCH.to_string());
         bootstrap(command, &hooks, archive).inspect_err(|_| {
-            // What it has not finished is of no use; its scratch folder it removes itself.
+            // Remove the incomplete archive. mmdebstrap removes its own scratch directory.
             let _absent_is_fine = fs::remove_file(archive);
         })
     }
@@ -97,19 +97,19 @@ impl Essentials {
 impl Drop for Essentials {
     fn drop(&mut self) {
         if self.installed.get().is_some() {
-            // What stays is cleared before the next ones are installed.
+            // Any leftovers are cleared before the next installation.
             let _ = fs::remove_dir_all(&self.root);
         }
     }
 }
 
-/// A folder with this machine's Debian and these packages, separated by commas.
+/// Installs the host's Debian release and these comma-separated packages into a directory.
 pub(crate) fn bootstrap_system(packages: &str, dir: &Path) -> Result<()> {
     bootstrap(mmdebstrap(&["--variant=required", "--include", packages]), &[], dir)
 }
 
-/// A script that does what `--dpkgopt=path-exclude` would, which starts a Python program for every package. What is
-/// unpacked already goes.
+/// Returns a script equivalent to `--dpkgopt=path-exclude`, which would start Python for every package. It also removes
+/// files that are already unpacked.
 fn exclude<'a>(patterns: impl Iterator<Item = &'a str>) -> String {
     let lines = |pattern| {
         format!(
@@ -121,7 +121,7 @@ fn exclude<'a>(patterns: impl Iterator<Item = &'a str>) -> String {
 
 fn mmdebstrap(options: &[&str]) -> Command {
     let mut command = Command::new("mmdebstrap");
-    // It starts the system's Python for every package; somebody's own, found first, may take long for that.
+    // mmdebstrap starts Python for every package, and a user's own Python earlier on the PATH may start slowly.
     command.env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").args(["--mode=root", "--quiet"]).args(options);
     command
 }
@@ -136,7 +136,7 @@ fn bootstrap(mut command: Command, hooks: &[(&str, &str)], target: &Path) -> Res
     run(&mut command).context("packages were not installed: is a mirror of Debian in reach (apt-get update)?")
 }
 
-/// A program for mmdebstrap to run; it gives the root as the one argument.
+/// Writes a hook script for mmdebstrap, which passes the root as its only argument.
 fn script(dir: &Path, text: &str) -> Result<PathBuf> {
     let (mut file, path) = tempfile::NamedTempFile::new_in(dir)?.keep()?;
     write!(file, "#!/bin/bash\nset -euo pipefail\n{text}")?;

@@ -26,7 +26,7 @@ pub(crate) struct Layer {
 }
 
 impl Layout {
-    /// Starts an archive, in place of what is at the path.
+    /// Creates an archive, replacing any file at the path.
     pub(crate) fn create(path: &Path) -> Result<Self> {
         let tar = tar::Builder::new(BufWriter::new(File::create(path)?));
         let mut layout = Self { tar, blobs: BTreeSet::new(), manifests: Vec::new() };
@@ -79,7 +79,7 @@ impl Layout {
         Ok(())
     }
 
-    /// Ends the archive.
+    /// Writes the index and finishes the archive.
     pub(crate) fn finish(mut self) -> Result<()> {
         let manifests = std::mem::take(&mut self.manifests);
         self.file("index.json", json!({"schemaVersion": 2, "manifests": manifests}).to_string().as_bytes())?;
@@ -101,7 +101,7 @@ impl Layout {
     }
 }
 
-/// Takes in what is written to it.
+/// A writer that hashes its input.
 struct HashWriter(Sha256);
 
 impl Write for HashWriter {
@@ -137,7 +137,7 @@ fn architecture() -> &'static str {
     }
 }
 
-/// Adds a file or folder to a layer: owned by root, its time fixed.
+/// Adds a file or directory to a layer, owned by root and with a fixed mtime.
 pub(crate) fn append<W: Write>(tar: &mut tar::Builder<W>, path: &Path, name: &Path, mode: u32) -> Result<()> {
     let mut header = header(0);
     header.set_mode(mode);

@@ -1,4 +1,4 @@
-//! What an image is made of: a folder under images/.
+//! Image recipes: one directory under images/ per image.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,15 +14,15 @@ use super::conda::{self, Conda};
 /// `recipe.yaml` and its folder.
 #[derive(Clone, Debug)]
 pub(crate) struct Recipe {
-    /// The folder's name, and the last word of the repository's.
+    /// The directory's name, which is also the last component of the repository.
     pub(crate) name: String,
-    /// As manifests name it: `postgres`, `rancher/mirrored-coreos-etcd`, `ghcr.io/zalando/spilo-15`.
+    /// The repository that manifests use: `postgres`, `rancher/mirrored-coreos-etcd`, `ghcr.io/zalando/spilo-15`.
     repository: String,
-    /// Changes when anything in the folder does.
+    /// A cache key over the directory's content.
     pub(crate) key: String,
-    /// What the image really is.
+    /// A description of the image's actual content.
     pub(crate) note: String,
-    /// Where the big layer comes from.
+    /// The source of the base layer.
     pub(crate) root: Root,
     /// Tags, each with environment variables of its own.
     pub(crate) tags: BTreeMap<String, BTreeMap<String, String>>,
@@ -36,23 +36,23 @@ pub(crate) struct Recipe {
     dir: PathBuf,
 }
 
-/// The big layer.
+/// The source of an image's base layer.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Root {
-    /// Essential packages of Debian, and these.
+    /// Debian's essential packages, plus the listed ones.
     Debian(Debian),
     /// A package with a static busybox.
     Busybox(String),
-    /// The big layer of another recipe.
+    /// The base layer of another recipe.
     From(String),
 }
 
-/// What mmdebstrap is told.
+/// Options for mmdebstrap.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Debian {
-    /// Packages; their dependencies follow, what they recommend does not.
+    /// The packages to install, with dependencies but without recommendations.
     pub(crate) packages: Vec<String>,
     /// Files that are left out (dpkg's patterns).
     #[serde(default)]
@@ -60,24 +60,24 @@ pub(crate) struct Debian {
     /// A shell script, run before the packages are installed; `$1` is the root.
     #[serde(default)]
     pub(crate) before: String,
-    /// The same, run at the end.
+    /// A shell script that runs after the packages are installed.
     #[serde(default)]
     pub(crate) after: String,
 }
 
-/// How the image is run, in the words of the OCI's configuration.
+/// The OCI image configuration.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Config {
     /// The start of the command line.
     pub(crate) entrypoint: Vec<String>,
-    /// Its arguments.
+    /// The default arguments.
     pub(crate) cmd: Vec<String>,
     /// Environment variables.
     pub(crate) env: BTreeMap<String, String>,
     /// Paths that should be volumes.
     pub(crate) volumes: Vec<String>,
-    /// `5432/tcp`.
+    /// The exposed ports, such as `5432/tcp`.
     pub(crate) ports: Vec<String>,
     /// The signal to stop it with.
     pub(crate) stop_signal: Option<String>,
@@ -87,7 +87,7 @@ pub(crate) struct Config {
 #[serde(deny_unknown_fields)]
 struct File {
     note: String,
-    /// When it is not that of the folder.
+    /// The repository, if it differs from the directory's name.
     repository: Option<String>,
     #[serde(with = "serde_yaml_ng::with::singleton_map")]
     root: Root,
@@ -177,7 +177,7 @@ fn hash_dir(dir: &Path, hash: &mut Sha256) -> Result<()> {
     Ok(())
 }
 
-/// What is in a folder, in an order that does not depend on the disk.
+/// Returns a directory's entries, sorted by name.
 pub(crate) fn sorted(dir: &Path) -> Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -188,17 +188,17 @@ pub(crate) fn sorted(dir: &Path) -> Result<Vec<PathBuf>> {
 }
 
 impl Recipe {
-    /// `postgres:14` and so on.
+    /// Returns the tagged names, such as `postgres:14`.
     pub(crate) fn names(&self) -> Vec<String> {
         self.tags.keys().map(|tag| format!("{}:{tag}", self.repository)).collect()
     }
 
-    /// Whether this is the recipe for an image, or goes by that name itself.
+    /// Returns whether `name` is this recipe or one of its images.
     pub(crate) fn provides(&self, name: &str) -> bool {
         self.name == name || self.names().iter().any(|own| own == name)
     }
 
-    /// The name as docker completes it.
+    /// Returns the fully qualified name, as Docker normalizes it.
     pub(crate) fn full_name(&self, tag: &str) -> String {
         let registry = match self.repository.split_once('/') {
             None => "docker.io/library/",
@@ -208,7 +208,7 @@ impl Recipe {
         format!("{registry}{}:{tag}", self.repository)
     }
 
-    /// The recipe that makes the big layer: this one, or the one that it refers to.
+    /// Returns the recipe that builds the base layer.
     pub(crate) fn base<'a>(&'a self, all: &'a [Self]) -> Result<&'a Self> {
         let Root::From(name) = &self.root else { return Ok(self) };
         match all.iter().find(|recipe| recipe.name == *name) {
@@ -218,7 +218,7 @@ impl Recipe {
         }
     }
 
-    /// Changes when the big layer would.
+    /// Returns the cache key of the base layer.
     pub(crate) fn root_key(&self) -> String {
         hex::encode(Sha256::digest(format!("{:?}", self.root)))
     }
@@ -234,7 +234,7 @@ impl Recipe {
         self.remove.iter().filter(|path| !is_kept(*path)).map(PathBuf::as_path).collect()
     }
 
-    /// The files of the small layer, when there are any.
+    /// Returns the directory with the top layer's files, if it exists.
     pub(crate) fn rootfs(&self) -> Option<PathBuf> {
         Some(self.dir.join("rootfs")).filter(|rootfs| rootfs.is_dir())
     }

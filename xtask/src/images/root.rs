@@ -1,4 +1,4 @@
-//! The layers' content: what mmdebstrap installs, what a package holds, what a recipe's folder has.
+//! Builds image layers from mmdebstrap, a package, or a recipe's directory.
 
 use std::fs::{self, File};
 use std::io::Cursor;
@@ -12,12 +12,12 @@ use super::debian::Essentials;
 use super::layout::{append, append_link};
 use super::recipe::{Recipe, Root, sorted};
 
-/// Nothing in an image is younger than this (seconds since 1970), so that building it again gives the same.
+/// The maximum file timestamp, in Unix seconds, which makes builds reproducible.
 pub(crate) const EPOCH: u64 = 1_700_000_000;
-/// The folder with the big layers, in that of the images.
+/// The subdirectory that caches base layers.
 pub(super) const ROOTS: &str = "roots";
 
-/// Sees to it that the big layer of a recipe is there, as a tar archive. Recipes that share it build it once.
+/// Builds a recipe's base layer as a tar archive, unless it is cached.
 pub(crate) fn ensure(recipe: &Recipe, essentials: &Essentials, out: &Path) -> Result<PathBuf> {
     let roots = out.join(ROOTS);
     fs::create_dir_all(&roots)?;
@@ -44,7 +44,7 @@ fn remove_older(roots: &Path, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// The small layer: a recipe's `rootfs/`.
+/// Packs a recipe's `rootfs/` as the top layer.
 pub(crate) fn pack(rootfs: &Path) -> Result<Cursor<Vec<u8>>> {
     let mut tar = tar::Builder::new(Vec::new());
     pack_dir(&mut tar, rootfs, Path::new(""))?;
@@ -66,7 +66,7 @@ fn pack_dir(tar: &mut tar::Builder<Vec<u8>>, dir: &Path, name: &Path) -> Result<
 /// One static program and a link for each of its applets.
 fn busybox(package: &str, archive: &Path) -> Result<()> {
     let scratch = tempfile::tempdir()?;
-    // Left to itself, apt would download as a user of its own, who cannot get in here.
+    // By default apt downloads as the user `_apt`, which cannot access this directory.
     let download = ["download", "-qq", "-o", "APT::Sandbox::User=root", package];
     run(Command::new("apt-get").args(download).current_dir(scratch.path()))
         .with_context(|| format!("cannot download package {package}: try apt-get update"))?;

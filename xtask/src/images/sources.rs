@@ -1,4 +1,4 @@
-//! Where this machine has its packages from: images have theirs from there, too.
+//! Reads the host's apt sources, which image builds reuse.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 
 use super::recipe::sorted;
 
-/// The machine's release of Debian (or of what descends from it): `bookworm`.
+/// Returns the codename of the host's release, such as `bookworm`.
 pub(crate) fn suite() -> Result<String> {
     let release = fs::read_to_string("/etc/os-release").context("cannot tell which Debian this is")?;
     let suite = release.lines().find_map(|line| line.strip_prefix("VERSION_CODENAME="));

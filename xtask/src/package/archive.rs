@@ -1,4 +1,4 @@
-//! The archive: one folder, with the program on top and a text that says where the rest goes.
+//! The tarball: one directory with the binary, the other files and installation instructions.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -11,7 +11,7 @@ use flate2::write::GzEncoder;
 use super::{Release, contents};
 use crate::root;
 
-/// Packs the files, and answers where.
+/// Writes the tarball and returns its path.
 pub(super) fn pack(files: &[contents::File], release: &Release, out: &Path) -> Result<PathBuf> {
     let dir = format!("stead-{}", release.version);
     let path = out.join(format!("{dir}-linux-{}.tar.gz", std::env::consts::ARCH));

@@ -13,22 +13,22 @@ use crate::{root, shell};
 
 /// One file of a package.
 pub(super) struct File {
-    /// Where a Debian package puts it, from the root.
+    /// The path in the Debian package, relative to `/`.
     pub(super) installed: String,
-    /// Where it lies in the archive.
+    /// The path in the tarball.
     pub(super) archived: String,
     pub(super) mode: u32,
     pub(super) bytes: Vec<u8>,
 }
 
-/// The shells, with where they look for the words of a program: in Debian, and in the archive.
+/// Each shell, with the path of its completion script in the Debian package and in the tarball.
 const SHELLS: [(&str, &str, &str); 3] = [
     ("bash", "usr/share/bash-completion/completions/stead", "completions/stead.bash"),
     ("zsh", "usr/share/zsh/vendor-completions/_stead", "completions/_stead"),
     ("fish", "usr/share/fish/vendor_completions.d/stead.fish", "completions/stead.fish"),
 ];
 
-/// All that both packages hold. The program itself makes what describes it.
+/// Returns the files of both packages. The binary generates its man pages and completions.
 pub(super) fn files(program: &Path) -> Result<Vec<File>> {
     let read = |path: &Path| fs::read(path).with_context(|| format!("cannot read {}", path.display()));
     let file = |installed: &str, archived: &str, bytes| File {
@@ -64,7 +64,7 @@ pub(super) fn files(program: &Path) -> Result<Vec<File>> {
     Ok(files)
 }
 
-/// Text as gzip has it, without a name and a time.
+/// Compresses text with gzip, without a name or timestamp.
 fn gzip(text: &[u8]) -> Result<Vec<u8>> {
     let mut packed = GzEncoder::new(Vec::new(), Compression::best());
     packed.write_all(text)?;

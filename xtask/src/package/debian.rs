@@ -11,13 +11,12 @@ use super::Release;
 use super::contents::File;
 use crate::{root, shell};
 
-/// What dpkg runs, from `packaging/debian`.
+/// The maintainer scripts in `packaging/debian`.
 const SCRIPTS: [&str; 3] = ["postinst", "postrm", "prerm"];
-/// Files below this folder are the administrator's once they are installed: an upgrade asks before it replaces one that
-/// was changed.
+/// Files in this directory are conffiles: dpkg prompts before it replaces a modified one.
 const CONFFILES_DIR: &str = "etc/";
 
-/// Packs the files, and answers where.
+/// Builds the package and returns its path.
 pub(super) fn pack(files: &[File], release: &Release, scratch: &Path, out: &Path) -> Result<PathBuf> {
     let tree = scratch.join("tree");
     let texts = root().join("packaging/debian");
@@ -64,7 +63,7 @@ fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<()> {
     write().with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// What Debian calls the machine that this program was built for.
+/// Returns Debian's name for the target architecture.
 fn architecture() -> Result<&'static str> {
     match std::env::consts::ARCH {
         "x86_64" => Ok("amd64"),

@@ -12,15 +12,15 @@ use crate::{images, root, shell};
 
 /// Debian's releases that the packages are for.
 const SUITES: [&str; 3] = ["bullseye", "bookworm", "trixie"];
-/// What a machine needs besides to start by itself.
+/// The extra packages that a bootable system needs.
 const SYSTEMD: [&str; 3] = ["iproute2", "kmod", "systemd-sysv"];
-/// Where a system has its own programs.
+/// The standard system `PATH`.
 const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// What is tried.
+/// The packages under test.
 pub(super) struct Packages {
     pub(super) debian: PathBuf,
-    /// The next version of the same.
+    /// A later version of the Debian package.
     pub(super) upgrade: PathBuf,
     pub(super) archive: PathBuf,
 }
@@ -72,7 +72,7 @@ fn with_packages(packages: &Packages, root: &Path, scratch: &Path) -> Result<tem
     Ok(system)
 }
 
-/// A root folder with what is in a tar archive, and what the scripts need in `/trial`.
+/// Unpacks a root file system, and adds the test scripts in `/trial`.
 fn system(layer: &Path, scratch: &Path) -> Result<tempfile::TempDir> {
     let system = tempfile::tempdir_in(scratch).context("cannot make a folder")?;
     shell::run(Command::new("tar").arg("-xf").arg(layer).arg("-C").arg(system.path()))?;
@@ -116,13 +116,13 @@ fn debian(suite: &str, others: &[&str]) -> Result<PathBuf> {
         fs::write(&path, text)?;
         command.arg(path);
     }
-    // It starts the system's Python for every package; somebody's own, found first, may take long for that.
+    // mmdebstrap starts Python for every package, and a user's shim on the `PATH` can be slow.
     shell::run(command.env("PATH", SYSTEM_PATH))?;
     fs::rename(&unfinished, &archive)?;
     Ok(archive)
 }
 
-/// Where images and their layers are kept.
+/// Returns the directory that caches images and layers.
 fn images_dir() -> PathBuf {
     root().join("target/images")
 }

@@ -1,4 +1,4 @@
-//! A machine of its own, in QEMU, that Debian's systemd starts: does stead come back with it?
+//! Boots Debian with systemd in QEMU, to test that stead survives a reboot.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -11,16 +11,16 @@ use anyhow::{Context, Result, bail};
 use crate::setup::{self, MKFS_EXT4};
 use crate::{kernel, root, shell};
 
-/// How large its disk is.
+/// The size of the VM's disk.
 const DISK_BYTES: u64 = 8 << 30;
-/// What the machine says when all went well, at its first start and at its second.
+/// The console lines that mark success on the first and second boot.
 const SUCCESS_MARKERS: [&str; 2] = ["FIRST START DONE", "SECOND START DONE"];
-/// How long it may be on each time.
+/// The timeout of each boot.
 const TIMEOUT_MINUTES: u32 = 15;
-/// What timeout(1) ends with when it has ended its program.
+/// The exit code of timeout(1) on a timeout.
 const TIMED_OUT: i32 = 124;
 
-/// Starts a machine twice whose disk has all that is in `files`, a system with `/trial/boot.sh`.
+/// Boots a VM twice from the root file system in `files`, which contains `/trial/boot.sh`.
 pub(super) fn start_twice(files: &Path, scratch: &Path) -> Result<()> {
     let tools = root().join("target/tools");
     kernel::ensure(&tools)?;
@@ -45,7 +45,7 @@ pub(super) fn start_twice(files: &Path, scratch: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Runs the machine until it switches itself off. Answers with the lines that it has said, and shows them as they come.
+/// Runs the VM until it powers off. Prints its console lines and returns them.
 fn start(package: &Path, disk: &Path) -> Result<Vec<String>> {
     let mut machine = Command::new("timeout");
     machine.args(["--foreground", &format!("{TIMEOUT_MINUTES}m"), "qemu-system-x86_64"]);

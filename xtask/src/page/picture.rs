@@ -1,4 +1,4 @@
-//! The README's picture of the page: a few sets that really run, in states that last, seen by a real browser.
+//! Takes the README's screenshot of the web UI, with real StatefulSets in stable states.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -12,10 +12,10 @@ use crate::quick_build::{self, StatusLine};
 use crate::setup::{self, MMDEBSTRAP};
 use crate::{images, root, shell, sweep};
 
-/// From the top of the tree.
+/// The screenshot's path, relative to the repository root.
 const PICTURE: &str = "docs/ui.webp";
 const SETS: &str = "ui/test/browser/picture.yaml";
-/// More than that makes the README slow to read.
+/// The size limit, which keeps the README quick to load.
 const MAX_BYTES: u64 = 200_000;
 /// The images that the sets run.
 const IMAGES: [&str; 3] = ["postgres:17.10", "redis:7", "busybox"];
@@ -50,13 +50,13 @@ pub(super) fn generate(program: Option<&Path>) -> Result<()> {
     Ok(())
 }
 
-/// Ends and removes itself.
+/// A stead instance that is purged on drop.
 struct Stead {
     program: PathBuf,
     data: PathBuf,
 }
 
-/// `stead ui`, while it is looked at.
+/// A running `stead ui`, killed on drop.
 struct Page(Child);
 
 impl Stead {
@@ -66,7 +66,7 @@ impl Stead {
         command
     }
 
-    /// Starts the page's server; answers with its address.
+    /// Starts the UI server and returns it with its URL.
     fn page(&self) -> Result<(Page, String)> {
         let mut command = self.command(&["ui", "--no-browser", "--listen", "127.0.0.1:0"]);
         let mut child = command.stdout(Stdio::piped()).spawn().context("stead ui does not start")?;
@@ -89,7 +89,7 @@ impl Drop for Stead {
 
 impl Drop for Page {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

@@ -1,13 +1,13 @@
-//! How far cargo is, and how long it still takes.
+//! Tracks cargo's progress and estimates the remaining time.
 
 use std::io::{IsTerminal, Write};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-/// Where no terminal can be written over, one line follows the other this slowly.
+/// The interval between progress lines when the output is not a terminal.
 const PRINT_INTERVAL: Duration = Duration::from_secs(15);
-/// How much of the time has gone when that much of the crates is done, in percent: the large ones come last.
-/// (By the times at which `cargo xtask demo` says its lines, on two processors.)
+/// Pairs of (percent of crates built, percent of time elapsed). The large crates come last. Measured from the output of
+/// `cargo xtask demo` on two CPUs.
 const TIME_CURVE: [(f64, f64); 8] = [
     (0.0, 0.0),
     (20.0, 10.0),
@@ -18,17 +18,17 @@ const TIME_CURVE: [(f64, f64); 8] = [
     (99.8, 84.0),
     (100.0, 100.0),
 ];
-/// Before that, the past says little about the future, in percent of the time.
+/// The percentage of elapsed time below which an estimate is unreliable.
 const MIN_PERCENT_FOR_ESTIMATE: f64 = 4.0;
 
-/// How many crates are done, and how many there are.
+/// The number of crates built, and the total.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Count {
     done: u32,
     total: u32,
 }
 
-/// What cargo says, taken apart: its progress bar, and words that somebody may want to read.
+/// Splits cargo's output into progress bar updates and diagnostics.
 #[derive(Default)]
 pub(super) struct CargoOutput {
     partial_line: String,
@@ -36,13 +36,13 @@ pub(super) struct CargoOutput {
 }
 
 impl CargoOutput {
-    /// Takes in what was said next; answers with the newest count in it.
+    /// Consumes more output and returns the latest count in it.
     pub(super) fn feed(&mut self, bytes: &[u8]) -> Option<Count> {
         self.partial_line.push_str(&String::from_utf8_lossy(bytes));
         let mut newest = None;
         while let Some(end) = self.partial_line.find(['\r', '\n']) {
             let line: String = self.partial_line.drain(..=end).collect();
-            // What clears the bar stands before the next line.
+            // Strip the escape sequence that clears the bar before the next line.
             let line = line.trim_end().trim_start_matches("\u{1b}[K");
             match parse_count(line) {
                 Some(count) => newest = Some(count),
@@ -67,7 +67,7 @@ fn parse_count(line: &str) -> Option<Count> {
     Some(Count { done: done.parse().ok()?, total: total.parse().ok()? })
 }
 
-/// Whether a line is more than the name of what is being done.
+/// Returns whether a line is more than a routine status message.
 fn is_diagnostic(line: &str) -> bool {
     const STEPS: [&str; 9] = [
         "Blocking",
@@ -83,7 +83,7 @@ fn is_diagnostic(line: &str) -> bool {
     !line.trim().is_empty() && !STEPS.iter().any(|step| line.trim_start().starts_with(step))
 }
 
-/// The time since it began, and what it says about the time to come.
+/// Estimates the remaining build time from the elapsed time.
 pub(super) struct Progress {
     start: Instant,
 }
@@ -97,7 +97,7 @@ impl Progress {
         self.start.elapsed()
     }
 
-    /// A line about a count.
+    /// Formats the status line for a count.
     pub(super) fn status(&mut self, count: Count) -> String {
         describe(count, self.elapsed())
     }
@@ -114,14 +114,14 @@ fn describe(Count { done, total }: Count, elapsed: Duration) -> String {
     format!("building stead: {done} of {total} parts, {remaining}")
 }
 
-/// By [`TIME_CURVE`], with straight lines between its points.
+/// Returns the percentage of time elapsed, interpolated linearly from [`TIME_CURVE`].
 fn percent_elapsed(crates: f64) -> f64 {
     let segment = TIME_CURVE.windows(2).find(|pair| crates <= pair[1].0);
     let Some(&[(from, before), (to, after)]) = segment else { return 100.0 };
     before + (after - before) * (crates - from) / (to - from)
 }
 
-/// `2 min 10 s`, to ten seconds above a minute.
+/// Formats a duration like `2 min 10 s`, rounded down to ten seconds above a minute.
 pub(super) fn format_duration(time: Duration) -> String {
     match time.as_secs() {
         seconds @ 0..60 => format!("{} s", seconds.max(1)),
@@ -129,19 +129,19 @@ pub(super) fn format_duration(time: Duration) -> String {
     }
 }
 
-/// One line that changes, and others that go by above it.
+/// A status line that is redrawn in place, with permanent lines scrolling above it.
 pub(crate) struct StatusLine {
     is_terminal: bool,
     last: Mutex<Option<Instant>>,
 }
 
 impl StatusLine {
-    /// On standard output.
+    /// Creates a status line on standard output.
     pub(crate) fn new() -> Self {
         Self { is_terminal: std::io::stdout().is_terminal(), last: Mutex::new(None) }
     }
 
-    /// Says it in place of what was shown before.
+    /// Replaces the status text.
     pub(super) fn show(&self, text: &str) {
         let mut last = self.last.lock().expect("nobody panics while writing");
         if self.is_terminal {
@@ -152,7 +152,7 @@ impl StatusLine {
             return;
         }
         *last = Some(Instant::now());
-        // Who does not want to read it any more does not keep the demo from going on.
+        // A failed flush must not stop the demo.
         let _ = std::io::stdout().flush();
     }
 
@@ -162,7 +162,7 @@ impl StatusLine {
         }
     }
 
-    /// Says something that stays.
+    /// Prints a permanent line.
     pub(crate) fn print(&self, text: &str) {
         let _guard = self.last.lock().expect("nobody panics while writing");
         self.clear();

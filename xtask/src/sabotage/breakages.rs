@@ -1,22 +1,22 @@
-//! Ways to break the planners of StatefulSets and Jobs: each is a mistake that somebody could make in good faith.
+//! Plausible bugs to inject into the StatefulSet and Job planners.
 
-/// A change of one place in a source file of the planner.
+/// A text replacement in one source file.
 pub(super) struct Edit {
     /// The package that the file is a source of.
     pub(super) package: &'static str,
     /// The file, below the package's `src`.
     pub(super) file: &'static str,
-    /// What stands there, once.
+    /// The text to replace, which must occur exactly once.
     pub(super) find: &'static str,
-    /// What comes in its place.
+    /// The replacement text.
     pub(super) replacement: &'static str,
 }
 
 /// One way to break the planner.
 pub(super) struct Breakage {
-    /// What is broken.
+    /// A description of the bug.
     pub(super) description: &'static str,
-    /// How.
+    /// The edits that introduce the bug.
     pub(super) edits: &'static [Edit],
 }
 
@@ -24,8 +24,7 @@ const fn edit(file: &'static str, find: &'static str, replacement: &'static str)
     Edit { package: "planner", file, find, replacement }
 }
 
-/// The planner judges its own plans in debug builds, and the simulator does in all; without that, suites show what
-/// they find by themselves.
+/// Edits that disable the plan checker in the planner and the simulator, to show what each suite detects by itself.
 pub(super) const NO_CHECKER: [Edit; 3] = [
     edit(
         "stateful_set/mod.rs",
@@ -45,7 +44,7 @@ pub(super) const NO_CHECKER: [Edit; 3] = [
     },
 ];
 
-/// All of them.
+/// All breakages.
 pub(super) const BREAKAGES: &[Breakage] = &[
     Breakage {
         description: "a pod's successor does not wait for its termination",

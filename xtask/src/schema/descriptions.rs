@@ -1,4 +1,5 @@
-//! The descriptions of types and fields, packed; `apimachinery::schema::descriptions` tells their form.
+//! Generates the compressed descriptions of types and fields. `apimachinery::schema::descriptions` documents the
+//! format.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -14,8 +15,7 @@ use super::openapi::Definitions;
 
 const PACKED: &str = "crates/apimachinery/data/descriptions.txt.gz";
 
-/// Makes the descriptions of the table's types anew and compares them with those that are checked in. How they are
-/// packed does not count.
+/// Regenerates the descriptions and compares them with the committed ones, ignoring compression.
 pub(super) fn compare(root: &Path, definitions: &Definitions, table: &str) -> anyhow::Result<()> {
     let generated = text(definitions, table)?;
     let checked_in = std::fs::File::open(root.join(PACKED)).ok().map(GzDecoder::new);
@@ -34,7 +34,7 @@ pub(super) fn compare(root: &Path, definitions: &Definitions, table: &str) -> an
     bail!("{PACKED} is not what the packages say; if they are right, replace it with {}", target.display());
 }
 
-/// The texts of all types of released APIs that the table has: what is alpha or beta is not served.
+/// Returns the descriptions of the table's stable types. Alpha and beta APIs are not served.
 fn text(definitions: &Definitions, table: &str) -> anyhow::Result<String> {
     let types: BTreeSet<&str> = table.lines().filter_map(|line| line.strip_prefix("type ")).collect();
     let mut text = String::new();

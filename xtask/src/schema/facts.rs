@@ -1,4 +1,4 @@
-//! The facts that are kept by hand; the file's own head tells its form.
+//! Parses the hand-written field overrides. The file's header documents its format.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -80,7 +80,7 @@ impl Facts {
         self.of_field("tags", type_name, field)?.parse().ok()
     }
 
-    /// Empty when the facts say that there are none.
+    /// Returns a field's flags; empty if the override clears them.
     pub(super) fn flags(&self, type_name: &str, field: &str) -> Option<&str> {
         self.of_field("flags", type_name, field).map(|flags| if flags == "-" { "" } else { flags })
     }

@@ -1,4 +1,4 @@
-//! The OpenAPI definitions: fields, their types, and what Kubernetes' extensions say about lists and patches.
+//! Parses the OpenAPI definitions: fields, types, and Kubernetes' list and patch extensions.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,10 +17,10 @@ pub(super) struct Definition {
 }
 
 pub(super) struct Property {
-    /// As the table writes it: `[]core.v1.Container`.
+    /// The type in the table's syntax: `[]core.v1.Container`.
     pub(super) shape: String,
     pub(super) required: bool,
-    /// As the table writes them: `list=map keys=name patch=merge merge=name`.
+    /// The extensions in the table's syntax: `list=map keys=name patch=merge merge=name`.
     pub(super) facts: String,
     pub(super) description: String,
 }
@@ -90,7 +90,7 @@ fn shape(property: &Value) -> anyhow::Result<String> {
     if let Some(reference) = property["$ref"].as_str() {
         return Ok(short_name(reference.rsplit('/').next().unwrap_or(reference)));
     }
-    // A field that may be null says `["string", "null"]`.
+    // A nullable field has the type `["string", "null"]`.
     let types = match &property["type"] {
         Value::Array(_) => texts(&property["type"]),
         one => one.as_str().into_iter().collect(),

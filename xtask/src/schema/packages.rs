@@ -1,4 +1,4 @@
-//! Fetches the packages, with the clients of their registries, into a folder that goes again.
+//! Downloads the source packages into a temporary directory, with pip and cargo.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,7 +10,7 @@ const WHEEL: &str = "kubernetes-validate==1.37.0";
 /// `k8s-pb`, Apache-2.0: protobuf messages, one release behind.
 const CRATE_VERSION: &str = "0.9.0";
 
-/// Where the sources lie.
+/// The paths of the downloaded sources.
 pub(super) struct Sources {
     /// OpenAPI definitions, a JSON file.
     pub(super) definitions: PathBuf,

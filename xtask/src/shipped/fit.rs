@@ -1,13 +1,13 @@
-//! Whether a profile still knows the functions of the program. The compiler says nothing when it does not.
+//! Measures how well a PGO profile matches a binary, which the compiler does not report.
 
 use std::collections::HashSet;
 
 use memchr::memmem;
 
-/// How a symbol of Rust ends: `17h`, sixteen digits of a hash, and `E`.
+/// The length of a Rust symbol's suffix: `17h`, sixteen hash digits and `E`.
 const HASH_BYTES: usize = 20;
 
-/// Below so many percent a profile is of little use.
+/// The match rate below which a profile is considered stale.
 const MIN_MATCH_PERCENT: usize = 50;
 
 /// The symbols of Rust's functions in a program or a profile.
@@ -20,8 +20,8 @@ pub(super) fn symbols(file: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// A line for whoever has built the program. Most functions of a profile are inlined, and cannot be looked for: it is
-/// about those of whose name, but for the hash, the program has one.
+/// Describes the match rate. Most profiled functions are inlined, so only those whose name occurs in the binary,
+/// ignoring the hash, are compared.
 pub(super) fn summary(profile: &[u8], program: &[u8]) -> String {
     let name = |symbol: &[u8]| symbol[..symbol.len() - HASH_BYTES].to_vec();
     let in_binary: HashSet<&[u8]> = symbols(program).collect();

@@ -1,5 +1,4 @@
-//! What is done beside something else: nobody wants to read two programs' words mixed, so that what it says waits in
-//! a file until the other is done.
+//! Steps that run in the background. Their output goes to a file and is printed later, so that it does not interleave.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -12,11 +11,11 @@ use crate::shell::Runner;
 use crate::test::report::Report;
 use crate::test::results::{self, Results};
 
-/// A program that ran beside something else.
+/// The result of a background step.
 pub(super) struct BackgroundStep {
     name: &'static str,
     log: PathBuf,
-    /// What it said, when the file is not kept for it.
+    /// The output, once it has been read into memory.
     output: Option<String>,
     elapsed: Duration,
     result: Result<()>,
@@ -25,12 +24,12 @@ pub(super) struct BackgroundStep {
 }
 
 impl BackgroundStep {
-    /// Runs a program to its end; what it says goes into a file in `dir`.
+    /// Runs a command, writing its output to a file in `dir`.
     pub(super) fn run(runner: &Runner, name: &'static str, dir: &Path, command: &mut Command) -> Self {
         Self::run_with_idle_timeout(runner, name, dir, command, Duration::MAX)
     }
 
-    /// The same, but it is ended once it has said nothing for as long as `idle_timeout`.
+    /// Like [`Self::run`], but kills the command after `idle_timeout` without output.
     pub(super) fn run_with_idle_timeout(
         runner: &Runner,
         name: &'static str,
@@ -50,25 +49,25 @@ impl BackgroundStep {
         Self { name, log, output: None, elapsed: start.elapsed(), result, retry: None }
     }
 
-    /// Whether it ended well.
+    /// Returns whether the step succeeded.
     pub(super) fn is_ok(&self) -> bool {
         self.result.is_ok()
     }
 
-    /// What it said.
+    /// Returns the step's output.
     pub(super) fn output(&self) -> String {
-        // Without the file it has not begun, and the result says why.
+        // A missing file means that the command did not start, which the result reports.
         let read = || String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned();
         self.output.clone().unwrap_or_else(read)
     }
 
-    /// The same, when another one is to have its file.
+    /// Reads the output into memory, so that the file can be reused.
     pub(super) fn buffered(mut self) -> Self {
         self.output = Some(self.output());
         self
     }
 
-    /// The same, with what `summarize` finds in its words as the reason, should it have failed.
+    /// On failure, adds the summary that `summarize` extracts from the output to the error.
     pub(super) fn with_failure_summary(mut self, summarize: impl FnOnce(&str) -> String) -> Self {
         if self.result.is_ok() {
             return self;
@@ -109,13 +108,13 @@ impl BackgroundStep {
         }
     }
 
-    /// Prints what it said, and answers with what became of it.
+    /// Prints the output and returns the result.
     pub(super) fn into_result(self) -> Result<()> {
         self.print();
         self.result
     }
 
-    /// Prints what it said, and notes what became of it.
+    /// Prints the output and adds the result to the report.
     pub(super) fn report_to(self, report: &mut Report) {
         println!("\n== {}", self.name);
         self.print();

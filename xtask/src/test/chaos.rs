@@ -1,4 +1,4 @@
-//! `cargo xtask chaos`: everything breaks around the applications of `examples/`, for as long as you like.
+//! `cargo xtask chaos`: injects faults while the example applications serve writes.
 
 use anyhow::{Context, Result};
 
@@ -9,27 +9,27 @@ use crate::setup::{self, BUSYBOX, IPROUTE2, MKFS_EXT4, MMDEBSTRAP, NFTABLES};
 use crate::shell::Runner;
 use crate::{images, sweep};
 
-/// The test that does it; the same one is among the end-to-end tests, and short there.
+/// The chaos test. The end-to-end suite runs a short version of it.
 const TEST: &str = "chaos::no_acknowledged_write_is_lost_and_every_set_recovers_when_everything_breaks";
 /// The tests over several machines: WireGuard and a power cut in QEMU, and random faults.
 const TESTS_OF_MACHINES: [&str; 3] = ["chaos::encrypted::", "chaos::machines::", "chaos::power::"];
-/// Tells that one how many machines.
+/// The environment variable with the number of nodes.
 const MACHINES: &str = "STEAD_CHAOS_MACHINES";
-/// Tells it how long, in seconds.
+/// The environment variable with the duration, in seconds.
 const SECONDS: &str = "STEAD_CHAOS_SECONDS";
-/// Tells it what fixes the faults and their order.
+/// The environment variable with the random seed.
 const SEED: &str = "STEAD_CHAOS_SEED";
 
 /// The command line of `cargo xtask chaos`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// How long things break; recovering comes on top
+    /// Minutes of fault injection, excluding recovery
     #[arg(long, default_value_t = 5)]
     minutes: u64,
     /// Repeats the faults of an earlier run, in their order
     #[arg(long)]
     seed: Option<u64>,
-    /// Break machines instead: a set over so many, each of them a network namespace
+    /// Inject node failures instead, with this many nodes in network namespaces
     #[arg(long, value_parser = clap::value_parser!(u8).range(3..=20))]
     machines: Option<u8>,
 }

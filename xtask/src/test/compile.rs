@@ -12,18 +12,18 @@ use serde::Deserialize;
 use crate::shell::Runner;
 use crate::{cargo, root};
 
-/// The tests that wait more than they compute.
+/// The source of the end-to-end tests, which are mostly idle.
 const E2E_SOURCE: &str = "crates/stead/tests/e2e/main.rs";
-/// The tests that keep all processors busy from their beginning to their end.
+/// The source prefixes of CPU-bound tests.
 const CPU_BOUND_SOURCES: [&str; 3] =
     ["crates/apiserver/tests/", "crates/planner/", "crates/simulator/tests/"];
 /// The `nice` value of the compiler and of CPU-bound tests.
 pub(super) const NICE: &str = "10";
 
-/// A program full of tests, as cargo built it.
+/// A test binary that cargo built.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct TestBinary {
-    /// The file it begins with, from the workspace's folder: `crates/store/src/lib.rs`.
+    /// The crate root, relative to the workspace: `crates/store/src/lib.rs`.
     pub(super) source: String,
     /// Its package's folder, in which cargo would run it.
     pub(super) dir: PathBuf,
@@ -31,12 +31,12 @@ pub(super) struct TestBinary {
 }
 
 impl TestBinary {
-    /// Whether it is the one that waits more than it computes: the end-to-end tests.
+    /// Returns whether this is the end-to-end suite.
     pub(super) fn is_end_to_end(&self) -> bool {
         self.source == E2E_SOURCE
     }
 
-    /// Whether it only computes.
+    /// Returns whether the tests are CPU-bound.
     pub(super) fn is_cpu_bound(&self) -> bool {
         CPU_BOUND_SOURCES.iter().any(|dir| self.source.starts_with(dir))
     }
@@ -49,12 +49,12 @@ impl TestBinary {
     }
 }
 
-/// What compiling came to.
+/// The summary of a build.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct BuildSummary {
-    /// How many programs there are with tests.
+    /// The number of test binaries.
     programs: usize,
-    /// How often rustc and clippy warned.
+    /// The number of rustc and clippy warnings.
     warnings: usize,
 }
 
@@ -70,7 +70,7 @@ impl BuildSummary {
     }
 }
 
-/// A line of `--message-format=json`: what of it is needed here.
+/// The relevant fields of a `--message-format=json` line.
 #[derive(Deserialize)]
 struct Message {
     reason: String,
@@ -82,12 +82,12 @@ struct Message {
     message: Option<Diagnostic>,
 }
 
-/// What the compiler, or clippy, has to say.
+/// A diagnostic of rustc or clippy.
 #[derive(Deserialize)]
 struct Diagnostic {
     level: String,
     rendered: Option<String>,
-    /// Where; nowhere in what only sums up.
+    /// The source locations; empty for summaries.
     spans: Vec<serde_json::Value>,
 }
 
@@ -101,13 +101,12 @@ struct Profile {
     test: bool,
 }
 
-/// Builds all tests, and what they run, with clippy as the compiler of the workspace: it says what `cargo clippy` would
-/// say, which compiles everything a second time for that. `on_ready` hears of each program as soon as it can be run,
-/// which is long before the rest is built.
+/// Builds all tests with clippy as the workspace's compiler, which avoids a second pass for lints. Calls `on_ready` for
+/// each test binary as soon as it can run.
 ///
 /// # Errors
 ///
-/// When something does not compile.
+/// Fails on a compile error.
 pub(super) fn build(runner: &Runner, on_ready: impl FnMut(TestBinary) + Send) -> Result<BuildSummary> {
     let (output, writer) = io::pipe().context("cannot make a pipe for what cargo says")?;
     let mut command = cargo_with_clippy();
@@ -115,7 +114,7 @@ pub(super) fn build(runner: &Runner, on_ready: impl FnMut(TestBinary) + Send) ->
     let (outcome, parsed) = thread::scope(|scope| {
         let parsed = scope.spawn(|| parse_messages(BufReader::new(output), &root(), has_binary, on_ready));
         let outcome = runner.run(command.stdout(writer));
-        // It holds the pipe open, too.
+        // The command holds the pipe's write end open.
         drop(command);
         (outcome, parsed.join().expect("understanding does not panic"))
     });
@@ -125,11 +124,11 @@ pub(super) fn build(runner: &Runner, on_ready: impl FnMut(TestBinary) + Send) ->
     outcome.map(|()| built)
 }
 
-/// Builds all tests; answers with the end-to-end tests.
+/// Builds all tests and returns the end-to-end binary.
 ///
 /// # Errors
 ///
-/// When something does not compile.
+/// Fails on a compile error.
 pub(super) fn end_to_end(runner: &Runner) -> Result<TestBinary> {
     let mut tests = None;
     let on_ready =
@@ -138,8 +137,8 @@ pub(super) fn end_to_end(runner: &Runner) -> Result<TestBinary> {
     tests.context("the tests were not built")
 }
 
-/// cargo with clippy in the place of rustc wherever it compiles tests (`compiler.sh`). What is built in another way
-/// does not fit what this builds.
+/// Returns a cargo command that compiles tests with clippy (`compiler.sh`). Its artefacts are not shared with plain
+/// cargo builds.
 pub(super) fn cargo_with_clippy() -> Command {
     let cargo = cargo();
     let beside_cargo = PathBuf::from(cargo.get_program()).with_file_name("clippy-driver");
@@ -152,12 +151,12 @@ pub(super) fn cargo_with_clippy() -> Command {
     command
 }
 
-/// Whether the package in this folder is a program itself, or has one: its tests may run that.
+/// Returns whether a package has a binary, which its tests may run.
 fn has_binary(package: &Path) -> bool {
     ["src/main.rs", "src/bin"].iter().any(|source| package.join(source).exists())
 }
 
-/// What cargo tells of: the programs with tests, and what the compiler said, to be read.
+/// Parses cargo's messages into a build summary and the rendered diagnostics.
 fn parse_messages(
     messages: impl BufRead,
     root: &Path,
@@ -165,7 +164,7 @@ fn parse_messages(
     mut on_ready: impl FnMut(TestBinary),
 ) -> Result<(BuildSummary, String)> {
     let (mut programs, mut warnings, mut diagnostics) = (0, 0, String::new());
-    // Tests that wait for the program of their package, which is another artifact, and packages that have it.
+    // Test binaries that wait for their package's binary, and the packages whose binary is built.
     let (mut waiting, mut complete) = (Vec::<TestBinary>::new(), HashSet::new());
     for line in messages.lines() {
         let line = line.context("cannot read what cargo says")?;

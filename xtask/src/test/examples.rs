@@ -14,13 +14,13 @@ use crate::setup::{self, BUSYBOX, IPROUTE2, MKFS_EXT4, MKFS_XFS, MMDEBSTRAP};
 use crate::shell::{self, Runner};
 use crate::{images, sweep};
 
-/// Tells the tests to import no images, so that stead pulls them.
+/// The environment variable that makes tests pull images instead of importing them.
 const ONLINE: &str = "STEAD_ONLINE";
-/// Where the tests of examples begin: `examples::postgres::…`.
+/// The name prefix of the examples' tests.
 const MODULE: &str = "examples::";
 /// The module of the fault matrix. Its tests run with the example that they belong to.
 const FAULTS: &str = "faults";
-/// How lines of tests begin that are for whoever runs them by name: why one cannot be run here, and what was measured.
+/// Prefixes of test output that is always shown: skip reasons and measurements.
 const REPORTED_PREFIXES: [&str; 2] = [SKIPPED, "measured: "];
 
 /// The command line of `cargo xtask examples`.
@@ -33,11 +33,11 @@ pub(crate) struct Args {
     online: bool,
 }
 
-/// Runs the examples one after the other.
+/// Runs the examples in sequence.
 ///
 /// # Errors
 ///
-/// When one of them fails; what it said is printed.
+/// Fails if an example fails, after printing its output.
 pub(crate) fn run(args: &Args) -> Result<()> {
     setup::require_root("cargo xtask examples")?;
     setup::ensure_to_build(&[MMDEBSTRAP, BUSYBOX, IPROUTE2, MKFS_EXT4, MKFS_XFS, setup::SHELLCHECK])?;
@@ -85,7 +85,7 @@ fn run_each(runner: &Runner, paths: &RunPaths, tests: &TestBinary, args: &Args) 
     if failed.is_empty() { Ok(()) } else { bail!("not as they should be: {}", failed.join(", ")) }
 }
 
-/// The examples that tests are named after, from what `--list` says: `postgres_replicated` tests `postgres-replicated`.
+/// Derives example names from the output of `--list`: the module `postgres_replicated` tests `postgres-replicated`.
 fn names(list: &str) -> BTreeSet<String> {
     let tests = list.lines().filter_map(|line| line.strip_prefix(MODULE)?.strip_suffix(": test"));
     tests

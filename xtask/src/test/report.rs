@@ -1,4 +1,4 @@
-//! What became of the steps of `cargo xtask test`, and how long each took.
+//! The outcomes and durations of the steps of `cargo xtask test`.
 
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ enum Outcome {
     Passed,
     Failed(anyhow::Error),
     LeftOut,
-    /// It could not be done here, and that is no failure; why.
+    /// The step cannot run on this host, for the given reason.
     Skipped(&'static str),
 }
 
@@ -28,7 +28,7 @@ impl Report {
         Self { start: Instant::now(), current: None, steps: Vec::new(), results: Results::default() }
     }
 
-    /// Does a step, unless somebody has asked to end.
+    /// Runs a step, unless the run was interrupted.
     pub(super) fn step(&mut self, runner: &Runner, name: &'static str, work: impl FnOnce() -> Result<()>) {
         if runner.interrupted().is_some() {
             self.steps.push((name, Duration::ZERO, Outcome::LeftOut));
@@ -38,7 +38,7 @@ impl Report {
         self.end(work());
     }
 
-    /// Notes a step that cannot be done here, and why that is no failure.
+    /// Records a skipped step and the reason.
     pub(super) fn skip(&mut self, name: &'static str, cause: &'static str) {
         self.steps.push((name, Duration::ZERO, Outcome::Skipped(cause)));
     }
@@ -54,7 +54,7 @@ impl Report {
         }
     }
 
-    /// Notes a step that was done beside others.
+    /// Records a step that ran in the background.
     pub(super) fn record(&mut self, name: &'static str, elapsed: Duration, result: Result<()>) {
         let outcome = match result {
             Ok(()) => Outcome::Passed,
@@ -71,12 +71,11 @@ impl Report {
         self.results.add(results);
     }
 
-    /// Prints a line for each step, below all that is to be said of those that failed: whoever reads the end of a log
-    /// needs nothing before it.
+    /// Prints the details of each failure, then one line per step, so that the end of the log is self-contained.
     ///
     /// # Errors
     ///
-    /// When a step failed or was left out.
+    /// Fails if a step failed or did not run.
     pub(super) fn print(&self) -> Result<()> {
         for (name, _, outcome) in &self.steps {
             if let Outcome::Failed(error) = outcome {
@@ -96,14 +95,14 @@ impl Report {
         for (name, duration, outcome) in &self.steps {
             let outcome = match outcome {
                 Outcome::Passed => "passed".to_owned(),
-                // All of them are above.
+                // The full error is printed above.
                 Outcome::Failed(error) => format!("FAILED: {}", first_line(error)),
                 Outcome::LeftOut => "left out".to_owned(),
                 Outcome::Skipped(cause) => format!("skipped: {cause}"),
             };
             println!("{name:<24} {:>7.1} s  {outcome}", duration.as_secs_f64());
         }
-        // Less than the sum: some were done beside others.
+        // The total is less than the sum, because steps overlap.
         println!("{:<24} {:>7.1} s", "", self.start.elapsed().as_secs_f64());
         let passed =
             |(_, _, outcome): &&(_, _, Outcome)| matches!(outcome, Outcome::Passed | Outcome::Skipped(_));

@@ -20,21 +20,21 @@ use crate::setup;
 use crate::shell::Runner;
 use crate::sweep::TEST_ROOT;
 
-/// Names the folder with images to the tests.
+/// The environment variable that passes the image directory to tests.
 const IMAGES: &str = "STEAD_IMAGES";
 
-/// Of what a test says as it fails, the summary repeats so much.
+/// The number of lines of a panic message that the summary repeats.
 const PANIC_LINES: usize = 12;
 
 /// The test that runs an etcd member in QEMU. Beside other tests the emulated member cannot keep up with its peers.
 const POWER_CUT: &str = "chaos::power::";
 
-/// Tests that say nothing for so long wait for what never comes: none of them is as patient.
+/// A test binary without output for this long is hung; no test has a longer timeout.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 
-/// Runs the end-to-end tests beside something else.
+/// Runs the end-to-end tests in the background.
 pub(super) fn run_e2e(runner: &Runner, environment: &TestEnv, program: &TestBinary) -> BackgroundStep {
-    // Most wait most of the time.
+    // These tests are mostly idle, so use more threads than cores.
     let at_once = std::thread::available_parallelism().map_or(1, usize::from) + 2;
     let arguments = [&format!("--test-threads={at_once}"), "--skip", POWER_CUT];
     end_to_end(runner, environment, program, "end-to-end tests", &arguments)
@@ -59,7 +59,7 @@ fn end_to_end(
     )
 }
 
-/// A program that computed, and what became of it.
+/// A finished test binary and its result.
 pub(super) struct FinishedSuite {
     name: String,
     elapsed: Duration,
@@ -84,7 +84,7 @@ pub(super) fn run_others(
         let start = Instant::now();
         let step = environment.run(runner, lane, &mut command_for(&program));
         let step = step.with_failure_summary(failure_summary).buffered();
-        // Nobody waits for it any more after an interrupt.
+        // The receiver is gone after an interrupt.
         let _ = finished.send(FinishedSuite { name: program.source, elapsed: start.elapsed(), step });
     };
     let (at_once, left) = channel();
@@ -107,7 +107,7 @@ pub(super) fn run_others(
     });
 }
 
-/// Runs what documentation shows, which cargo builds when it has built the others.
+/// Builds and runs the doctests.
 pub(super) fn run_doctests(runner: &Runner, environment: &TestEnv) -> FinishedSuite {
     let (mut command, start) = (cargo_with_clippy(), Instant::now());
     command.args(["test", "--workspace", "--locked", "--no-fail-fast", "--doc"]);
@@ -115,11 +115,11 @@ pub(super) fn run_doctests(runner: &Runner, environment: &TestEnv) -> FinishedSu
     FinishedSuite { name: "what documentation shows".to_owned(), elapsed: start.elapsed(), step }
 }
 
-/// Prints what programs that computed said, as they end. Their outcomes are added to `results`.
+/// Prints each binary's output as it finishes, and adds its outcomes to `results`.
 ///
 /// # Errors
 ///
-/// When a program failed; all that did are named.
+/// Fails with the names of all failed binaries.
 pub(super) fn print_results(
     finished: impl Iterator<Item = FinishedSuite>,
     results: &mut Results,
@@ -134,12 +134,12 @@ pub(super) fn print_results(
     if failed.is_empty() { Ok(()) } else { bail!("{}", failed.join("\n")) }
 }
 
-/// What the summary repeats of a program that failed.
+/// Summarizes the output of a failed test binary.
 fn failure_summary(output: &str) -> String {
     panics(&super::results::for_display(output)) + &unfinished(output)
 }
 
-/// The tests that a program called slow and never named again, a line below the other.
+/// Lists the tests that were reported as slow and never finished.
 fn unfinished(output: &str) -> String {
     let slow =
         output.lines().filter_map(|line| line.strip_prefix("test ")?.split_once(" has been running for"));
@@ -147,7 +147,7 @@ fn unfinished(output: &str) -> String {
     unfinished.map(|(test, _)| format!("\n  {test} did not end")).collect()
 }
 
-/// Who panicked, where and with which words, a line below the other; without the stack, which is above.
+/// Lists each panic's thread, location and message, without the backtrace.
 fn panics(output: &str) -> String {
     let is_rest = |line: &&str| !line.starts_with("stack backtrace:") && !line.starts_with("note: ");
     let panics = output.split("\nthread ").skip(1).filter(|words| words.contains(" panicked at "));
@@ -157,7 +157,7 @@ fn panics(output: &str) -> String {
     lines.map(|line| format!("\n  {line}")).collect()
 }
 
-/// What tests find in their environment.
+/// The environment of test processes.
 pub(super) struct TestEnv<'a> {
     paths: &'a RunPaths,
     clients: PathBuf,
@@ -178,7 +178,7 @@ impl<'a> TestEnv<'a> {
         Ok(Self { paths, clients, path })
     }
 
-    /// Runs a program with tests beside others.
+    /// Runs a test binary in the background.
     fn run(&self, runner: &Runner, name: &'static str, command: &mut Command) -> BackgroundStep {
         BackgroundStep::run_with_idle_timeout(
             runner,

@@ -1,4 +1,4 @@
-//! Every dependency has a line in ARCHITECTURE.md that says why, and every such line has a dependency.
+//! Checks that ARCHITECTURE.md lists exactly the dependencies in use, each with its purpose.
 
 use std::collections::BTreeSet;
 

@@ -1,11 +1,11 @@
-//! docs/COMPATIBILITY.md: a deviation that no test holds stead to may be gone, or have grown.
+//! Checks that every difference in docs/COMPATIBILITY.md has a reason and a test.
 
 use super::Finding;
 use super::repository::{File, cells, in_backticks};
 
 const PAGE: &str = "docs/COMPATIBILITY.md";
 
-/// Every deviation without its reason, or without a test that there is.
+/// Returns the rows that lack a reason or an existing test.
 pub(crate) fn check(files: &[File]) -> Vec<Finding> {
     let lines = files.iter().filter(|file| file.path == PAGE).flat_map(|file| file.text.lines());
     let mut findings = Vec::new();
@@ -27,7 +27,7 @@ pub(crate) fn check(files: &[File]) -> Vec<Finding> {
     findings
 }
 
-/// What a cell lacks that names a test as `` `path` `function` ``.
+/// Returns the problem with a cell that should name a test as `` `path` `function` ``.
 fn missing(test: &str, files: &[File]) -> Option<String> {
     let words: Vec<&str> = test.split_whitespace().filter_map(in_backticks).collect();
     let [path, function] = words[..] else {

@@ -1,4 +1,4 @@
-//! What is not finished, what is left over from looking for an error, and tests that do not test.
+//! Checks for unfinished code, leftover debug output, ignored tests and sleeps in tests.
 
 use super::Finding;
 use super::source::Source;
@@ -12,11 +12,11 @@ const UNFINISHED: &[(&[&str], &str)] = &[
 
 const SLEEPS: &[&[&str]] = &[&["thread", ":", ":", "sleep"], &["time", ":", ":", "sleep"]];
 
-/// Helpers that wait for something that no event tells of, bounded, for all tests of their crate.
+/// Shared helpers that may sleep, because they poll with a timeout for state that has no event.
 const POLLING_HELPERS: &[&str] =
     &["crates/runtime/tests/common/mod.rs", "crates/stead/tests/e2e/harness/poll.rs"];
 
-/// Every such place in a file.
+/// Returns the violations in a file.
 pub(crate) fn check(source: &Source) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (sequence, message) in UNFINISHED {

@@ -1,4 +1,4 @@
-//! Crates depend on lower floors only; their tests may also use neighbours.
+//! Checks that crates depend only on lower layers. Tests may also use the same layer.
 
 use super::Finding;
 use super::purity::FORBIDDEN_CRATES;
@@ -6,7 +6,7 @@ use super::repository::{Layer, Repository};
 
 const MAP: &str = "ARCHITECTURE.md";
 
-/// Arrows that go up or sideways, crates that the map lacks, and the other way round.
+/// Returns forbidden dependencies, and mismatches between the workspace and the crate table.
 pub(crate) fn check(repository: &Repository) -> Vec<Finding> {
     let mut findings = Vec::new();
     for member in &repository.crates {

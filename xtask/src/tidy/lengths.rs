@@ -12,7 +12,7 @@ const LONG_FILES: &[(&str, usize)] = &[];
 /// Functions that are longer: file, name, lines of code. May only shrink.
 const LONG_FUNCTIONS: &[(&str, &str, usize)] = &[];
 
-/// Files and functions over their limits, and exceptions that are none any more.
+/// Returns files and functions over their limits, and obsolete exceptions.
 pub(crate) fn check(sources: &[Source]) -> Vec<Finding> {
     check_with(sources, LONG_FILES, LONG_FUNCTIONS)
 }
@@ -41,7 +41,7 @@ fn check_with(
     findings
 }
 
-/// What is wrong with a length, if anything is.
+/// Returns a message if a length violates its limit or its exception.
 fn length_violation(name: &str, lines: usize, limit: usize, allowed: Option<usize>) -> Option<String> {
     match allowed {
         None if lines > limit => {
@@ -57,13 +57,13 @@ fn length_violation(name: &str, lines: usize, limit: usize, allowed: Option<usiz
     }
 }
 
-/// How many files are longer than what is aimed at.
+/// Summarizes how many files exceed the target length.
 pub(crate) fn summary(sources: &[Source]) -> String {
     let longer = sources.iter().filter(|source| file_lines(source) > FILE_AIM).count();
     format!("{} Rust files, {longer} of them with more than {FILE_AIM} lines of code", sources.len())
 }
 
-/// Tests in the file are not counted: they may not keep a file from having them.
+/// Counts a file's code lines. Inline tests are excluded, so that the limit does not discourage them.
 fn file_lines(source: &Source) -> usize {
     Source::code_lines(&source.without_tests())
 }

@@ -1,5 +1,4 @@
-//! Every package in the program is there under a licence on deny.toml's list. cargo-deny checks this too, and more;
-//! this needs nothing that has to be installed.
+//! Checks every package's licence against deny.toml. cargo-deny does this too, but must be installed first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,22 +9,22 @@ use super::repository::Repository;
 
 const LIST: &str = "deny.toml";
 
-/// A package of somebody else, as cargo describes it.
+/// A third-party package from `cargo metadata`.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Package {
     pub(crate) id: String,
     name: String,
     version: String,
     license: Option<String>,
-    /// Where it comes from; nothing for our own.
+    /// The package's source; `None` for workspace members.
     pub(crate) source: Option<String>,
 }
 
-/// What deny.toml allows.
+/// The licences that deny.toml allows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Allowed {
     licences: BTreeSet<String>,
-    /// More of them, for one package each.
+    /// Additional licences for specific packages.
     exceptions: BTreeMap<String, BTreeSet<String>>,
 }
 
@@ -68,7 +67,7 @@ pub(crate) fn check(repository: &Repository) -> Vec<Finding> {
     refused.map(finding).collect()
 }
 
-/// What is left of an SPDX expression (SPDX 2.3, annex D); older packages write `/` for `OR`.
+/// A parser for an SPDX expression (SPDX 2.3, annex D). Older packages write `/` for `OR`.
 struct Expression<'a> {
     words: Vec<&'a str>,
     at: usize,

@@ -1,9 +1,9 @@
-//! The lowest floors hold no tokio, files, sockets, clocks or randomness.
+//! Checks that pure crates use no tokio, files, sockets, clocks or randomness.
 
 use super::Finding;
 use super::source::{Source, Token};
 
-/// What a path may not begin with. Addresses (`std::net::IpAddr`) are only data.
+/// Forbidden path prefixes. Address types such as `std::net::IpAddr` are plain data and allowed.
 const FORBIDDEN: &[&str] = &[
     "tokio",
     "rand",
@@ -131,7 +131,7 @@ fn use_tree(
     if let Some(token) = tokens.get(start) {
         paths.push((path, token.line));
     }
-    // Something that belongs to no path would be read for ever.
+    // Skip an unexpected token, which would otherwise cause an infinite loop.
     let stopped_at = tokens.get(index).map(|token| token.text.as_str());
     if matches!(stopped_at, Some("*")) || (index == start && stopped_at != Some(",")) {
         index + 1

@@ -1,4 +1,4 @@
-//! What the tree consists of: files, crates, and what ARCHITECTURE.md says of them.
+//! Loads the repository's files and crates, and the tables of ARCHITECTURE.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -14,26 +14,26 @@ use crate::{cargo, root, shell};
 /// A file that belongs to the project.
 #[derive(Clone, Debug)]
 pub(crate) struct File {
-    /// From the top folder.
+    /// The path relative to the repository root.
     pub(crate) path: String,
     pub(crate) text: String,
 }
 
-/// Everything that rules look at.
+/// The input of all rules.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Repository {
     /// Files of text.
     pub(crate) files: Vec<File>,
     pub(crate) crates: Vec<Crate>,
-    /// The floor of each crate, by ARCHITECTURE.md.
+    /// The layer of each crate, from ARCHITECTURE.md.
     pub(crate) layers: BTreeMap<String, Layer>,
     /// Dependencies with a reason, by ARCHITECTURE.md.
     pub(crate) reasons: BTreeSet<String>,
     /// The names in the workspace's table of dependencies.
     pub(crate) workspace_dependencies: BTreeSet<String>,
-    /// Everything of others that goes into the program or its tests on this kind of machine.
+    /// The third-party packages that are built for this platform.
     pub(crate) packages: Vec<Package>,
-    /// Their licences, by deny.toml.
+    /// The licences that deny.toml allows.
     pub(crate) allowed: Allowed,
 }
 
@@ -64,12 +64,12 @@ impl Dependency {
     }
 }
 
-/// Higher ones stand on lower ones.
+/// A dependency layer. Crates depend only on lower layers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Layer {
     /// F0 to F5.
     F(u32),
-    /// Tools, which nothing stands on.
+    /// Development tools, on which no crate depends.
     T,
 }
 
@@ -83,7 +83,7 @@ impl Layer {
 }
 
 impl Repository {
-    /// Reads the tree whose top folder this is.
+    /// Loads the repository at `root`.
     pub(crate) fn read(root: &Path) -> Result<Self> {
         let architecture =
             fs::read_to_string(root.join("ARCHITECTURE.md")).context("cannot read ARCHITECTURE.md")?;
@@ -100,7 +100,7 @@ impl Repository {
         })
     }
 
-    /// Whether a file is the source of a crate on the lowest floors.
+    /// Returns whether a file is source code of a pure crate.
     pub(crate) fn is_pure(&self, path: &str) -> bool {
         let name = path.strip_prefix("crates/").and_then(|rest| rest.split_once("/src/"));
         name.is_some_and(|(name, _)| self.layers.get(name).is_some_and(|layer| *layer <= Layer::F(1)))
@@ -200,7 +200,7 @@ fn workspace_dependencies(manifest: &str) -> BTreeSet<String> {
 
 #[cfg(test)]
 impl Repository {
-    /// A house of crates, each with its floor and its dependencies: `("a", "F1", &["b", "dev c", "their d"])`.
+    /// Builds a repository from crates with their layers and dependencies: `("a", "F1", &["b", "dev c", "their d"])`.
     pub(crate) fn with_crates(crates: &[(&str, &str, &[&str])]) -> Self {
         let mut repository = Self::default();
         for (name, layer, dependencies) in crates {

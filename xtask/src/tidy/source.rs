@@ -1,4 +1,4 @@
-//! A Rust file as a flat list of tokens with their lines: no comments, and texts are single tokens.
+//! A Rust file as a flat list of tokens with line numbers. Comments are dropped, and each string is one token.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -11,17 +11,17 @@ use super::Finding;
 #[derive(Clone, Debug)]
 pub(crate) struct Token {
     pub(crate) text: String,
-    /// From 1.
+    /// The 1-based line.
     pub(crate) line: usize,
     last_line: usize,
     /// For an opening bracket, the index of the closing one.
     pub(crate) close: usize,
 }
 
-/// A file, taken apart.
+/// A tokenized file.
 #[derive(Clone, Debug)]
 pub(crate) struct Source {
-    /// From the top folder.
+    /// The path relative to the repository root.
     pub(crate) path: String,
     pub(crate) tokens: Vec<Token>,
 }
@@ -77,14 +77,13 @@ impl Source {
         self.tokens.push(Token { text, line, last_line, close: self.tokens.len() });
     }
 
-    /// Where a sequence of tokens begins, everywhere: `["thread", ":", ":", "sleep"]`.
+    /// Returns the first token of each occurrence of a sequence, such as `["thread", ":", ":", "sleep"]`.
     pub(crate) fn find<'a>(&'a self, sequence: &'a [&str]) -> impl Iterator<Item = &'a Token> {
         let windows = self.tokens.windows(sequence.len());
         windows.filter(|window| matches(window, sequence)).map(|window| &window[0])
     }
 
-    /// How many lines have code in these tokens. A text counts where it begins and ends: golden output is read,
-    /// not maintained line by line.
+    /// Counts the lines with code. A multi-line string, such as golden output, counts only its first and last line.
     pub(crate) fn code_lines(tokens: &[Token]) -> usize {
         let lines: BTreeSet<usize> = tokens.iter().flat_map(|token| [token.line, token.last_line]).collect();
         lines.len()
@@ -118,7 +117,7 @@ fn matches(tokens: &[Token], sequence: &[&str]) -> bool {
     tokens.len() >= sequence.len() && tokens.iter().zip(sequence).all(|(token, text)| token.text == *text)
 }
 
-/// Doc comments arrive as attributes; their tokens bear the comment's place.
+/// Returns whether an attribute token comes from a doc comment, whose span it has.
 fn is_doc_comment(tree: &TokenTree, lines: &[&str]) -> bool {
     let TokenTree::Punct(punct) = tree else { return false };
     let start = punct.span().start();

@@ -1,10 +1,10 @@
-//! What a file of any kind may not say: where somebody's machine keeps things, and which registry it used. And how
-//! long a line of a comment is: rustfmt leaves those as they are.
+//! Checks all files for machine-specific paths and package registry hosts, and for long comment lines, which rustfmt
+//! does not wrap.
 
 use super::Finding;
 use super::repository::File;
 
-/// In pieces, so that this file may say them. A path counts when it begins there.
+/// Forbidden path prefixes, split so that this file passes its own check.
 const MACHINE_PATHS: &[&str] =
     &[concat!("/wo", "rk/main"), concat!("/wo", "rk/shared"), concat!("/ro", "ot/.")];
 const HOSTS: &[&str] = &[
@@ -15,12 +15,12 @@ const HOSTS: &[&str] = &[
     concat!("deb.debian", ".org"),
     concat!("security.debian", ".org"),
 ];
-/// The most characters of a line of a comment.
+/// The maximum length of a comment line.
 const MAX_COMMENT_WIDTH: usize = 120;
 /// Written by cargo.
 const EXEMPT: &[&str] = &["Cargo.lock"];
 
-/// Every line that does.
+/// Returns every offending line.
 pub(crate) fn check(files: &[File]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for file in files.iter().filter(|file| !EXEMPT.contains(&file.path.as_str())) {
@@ -44,7 +44,7 @@ pub(crate) fn check(files: &[File]) -> Vec<Finding> {
     findings
 }
 
-/// Whether a line is a comment that could end sooner: a link cannot.
+/// Returns whether a comment line is too long. Lines with a URL are exempt.
 fn is_too_wide(line: &str) -> bool {
     line.trim_start().starts_with("//") && line.chars().count() > MAX_COMMENT_WIDTH && !line.contains("://")
 }
