@@ -14,7 +14,8 @@ pub(super) struct FieldSet(pub(super) Map<String, Value>);
 /// An error for invalid FieldsV1.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "fieldsV1: {0:?} is no step of a path: it must begin with f:, k:, v: or i:, and an object must follow"
+    "fieldsV1: {0:?} is not a valid path element: it must start with f:, k:, v: or i:, and its value must \
+     be an object"
 )]
 pub(super) struct MalformedFieldsV1(pub(super) String);
 

@@ -67,7 +67,7 @@ pub(super) struct Entry {
 /// An error in client-supplied `managedFields`. The object keeps its previous entries.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DecodeError {
-    #[error("an entry has no operation, apiVersion or fieldsType that is known")]
+    #[error("an entry has a missing or unknown operation, apiVersion or fieldsType")]
     Entry,
     #[error(transparent)]
     Fields(#[from] MalformedFieldsV1),

@@ -158,7 +158,7 @@ impl<'a> Lexer<'a> {
             let rest = self.rest();
             let Some(ch) = rest.chars().next().filter(|c| delimiter.len() == 3 || !matches!(c, '\n' | '\r'))
             else {
-                return Err(Issue::syntax(start, "token recognition error: the text has no end"));
+                return Err(Issue::syntax(start, "token recognition error: unterminated string"));
             };
             if rest.starts_with(delimiter) {
                 self.offset += delimiter.len();

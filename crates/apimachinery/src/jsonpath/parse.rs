@@ -92,7 +92,9 @@ impl<'a> Scanner<'a> {
                 Some("true") => steps.push(Step::Literal(Value::Bool(true))),
                 Some("false") => steps.push(Step::Literal(Value::Bool(false))),
                 Some(other) => {
-                    return Err(Error::new(format!("unrecognized identifier {other}: a text needs quotes")));
+                    return Err(Error::new(format!(
+                        "unrecognized identifier {other}: strings must be quoted"
+                    )));
                 }
                 None => scanner.step(&mut steps)?,
             }

@@ -187,7 +187,7 @@ impl Operation<'_> {
 
     fn remove(&self, object: &mut Value, path: &str) -> Result<Value, Error> {
         let Some((parent, last)) = path.rsplit_once('/') else {
-            return Err(self.malformed("may not take away the whole object"));
+            return Err(self.malformed("cannot remove the whole object"));
         };
         let removed = match self.find(object, parent)? {
             Value::Object(fields) => fields.remove(&unescape(last)),

@@ -29,7 +29,7 @@ pub const MAGIC: &[u8] = b"k8s\0";
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The first four bytes are not [`MAGIC`].
-    #[error("the body is no Kubernetes protobuf: it does not begin with k8s\\0")]
+    #[error("the body is not Kubernetes protobuf: it does not begin with k8s\\0")]
     NoMagic,
     /// The enclosed object uses an encoding other than protobuf.
     #[error("the body's object is encoded as {encoding:?}; send it as plain protobuf or as JSON")]
@@ -70,7 +70,7 @@ pub enum Error {
         field: &'static str,
     },
     /// An invalid quantity.
-    #[error("protobuf: {text:?} is no quantity: {source}")]
+    #[error("protobuf: {text:?} is not a valid quantity: {source}")]
     Quantity {
         /// The text found.
         text: String,

@@ -91,12 +91,12 @@ fn repeated_message_occurrences_merge() {
 #[test]
 fn decode_errors_are_reported() {
     let error_message = |body: &[u8]| decode(body, None).expect_err("refused").to_string();
-    insta::assert_snapshot!(error_message(b"{}"), @r"the body is no Kubernetes protobuf: it does not begin with k8s\0");
+    insta::assert_snapshot!(error_message(b"{}"), @r"the body is not Kubernetes protobuf: it does not begin with k8s\0");
     insta::assert_snapshot!(error_message(MAGIC), @r#"no kind "" is registered for version ""; send it as JSON"#);
     insta::assert_snapshot!(error_message(&body("example.com/v1", "Thing", &[])), @r#"no kind "Thing" is registered for version "example.com/v1"; send it as JSON"#);
-    insta::assert_snapshot!(error_message(&body("v1", "Pod", &[0x0a, 5, 1])), @"protobuf: core.v1.Pod: the bytes end early");
+    insta::assert_snapshot!(error_message(&body("v1", "Pod", &[0x0a, 5, 1])), @"protobuf: core.v1.Pod: unexpected end of input");
     insta::assert_snapshot!(error_message(&body("v1", "Pod", &[0x08, 1])), @"protobuf: core.v1.Pod.metadata is of the wrong type");
-    insta::assert_snapshot!(error_message(&body("v1", "Pod", &[0x0b])), @"protobuf: core.v1.Pod: a wire type that does not exist");
+    insta::assert_snapshot!(error_message(&body("v1", "Pod", &[0x0b])), @"protobuf: core.v1.Pod: unknown wire type");
     let data = [0x12, 3, 0x0a, 1, b'x'];
     insta::assert_snapshot!(error_message(&body("apps/v1", "ControllerRevision", &data)), @"protobuf: embedded JSON: couldn't read the body as JSON: expected value at line 1 column 1");
 }

@@ -42,7 +42,7 @@ impl<'a> Reader<'a> {
                 self.take(4)?;
                 WireValue::Fixed32
             }
-            _ => return Err(self.malformed("a wire type that does not exist")),
+            _ => return Err(self.malformed("unknown wire type")),
         };
         Ok(Some((tag, wire)))
     }
@@ -58,27 +58,27 @@ impl<'a> Reader<'a> {
 
     fn take(&mut self, length: usize) -> Result<&'a [u8], Error> {
         let (taken, rest) =
-            self.rest.split_at_checked(length).ok_or_else(|| self.malformed("the bytes end early"))?;
+            self.rest.split_at_checked(length).ok_or_else(|| self.malformed("unexpected end of input"))?;
         self.rest = rest;
         Ok(taken)
     }
 
     fn fixed64(&mut self) -> Result<u64, Error> {
         let bytes = self.take(8)?;
-        Ok(u64::from_le_bytes(bytes.try_into().map_err(|_| self.malformed("the bytes end early"))?))
+        Ok(u64::from_le_bytes(bytes.try_into().map_err(|_| self.malformed("unexpected end of input"))?))
     }
 
     fn varint(&mut self) -> Result<u64, Error> {
         let mut value = 0_u64;
         for shift in (0..64).step_by(7) {
             let (&byte, rest) =
-                self.rest.split_first().ok_or_else(|| self.malformed("the bytes end early"))?;
+                self.rest.split_first().ok_or_else(|| self.malformed("unexpected end of input"))?;
             self.rest = rest;
             value |= u64::from(byte & 0x7f) << shift;
             if byte < 0x80 {
                 return Ok(value);
             }
         }
-        Err(self.malformed("a number of more than 64 bits"))
+        Err(self.malformed("varint exceeds 64 bits"))
     }
 }

@@ -247,7 +247,7 @@ impl Schema {
     pub fn builtin() -> &'static Self {
         static BUILTIN: OnceLock<Schema> = OnceLock::new();
         BUILTIN.get_or_init(|| {
-            table::parse(TABLE).expect("the table that is compiled in parses: a test tries it")
+            table::parse(TABLE).expect("the embedded field table is valid, as a test verifies")
         })
     }
 

@@ -99,7 +99,7 @@ impl TableParser {
                 Some(("keys", keys)) => field.list_map_keys = keys,
                 Some(("patch", strategy)) => field.patch_strategy = strategy,
                 Some(("merge", key)) => field.patch_merge_key = key,
-                Some(_) => return Err("unknown fact"),
+                Some(_) => return Err("unknown attribute"),
             }
         }
         Ok(field)

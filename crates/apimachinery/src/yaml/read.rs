@@ -80,7 +80,7 @@ pub fn parse(text: &str) -> Result<Vec<Value>, Error> {
     match duplicates.into_iter().next() {
         None => Ok(documents),
         Some(Duplicate { line, key }) => {
-            Err(Error { line, message: format!("key {key:?} stands twice in this map") })
+            Err(Error { line, message: format!("duplicate key {key:?} in this map") })
         }
     }
 }
@@ -169,7 +169,7 @@ impl Builder {
                     Some(OpenCollection::Map { fields, merged, anchor, .. }) => {
                         (with_merged(fields, merged), anchor)
                     }
-                    None => return Err(fail("a collection ends that never started")),
+                    None => return Err(fail("unexpected end of a list or map")),
                 };
                 let has_entries = value.as_object().is_some_and(|fields| !fields.is_empty());
                 self.spend(
@@ -180,7 +180,7 @@ impl Builder {
             }
             Event::Alias(anchor) => {
                 let value = self.anchors.get(&anchor).cloned();
-                let value = value.ok_or_else(|| fail("an alias inside the value that it names"))?;
+                let value = value.ok_or_else(|| fail("an alias refers to the value that contains it"))?;
                 self.charge_copy(&value, line)?;
                 self.insert_value(value, 0, line)?;
             }
@@ -232,30 +232,34 @@ impl Builder {
         match self.open.last_mut() {
             None => self.documents.push(value),
             Some(OpenCollection::List { items, .. }) => items.push(value),
-            Some(OpenCollection::Map { fields, merged, key, .. }) => match key.take() {
-                None => *key = Some(Key::Field(key_text(&value).ok_or_else(|| {
-                    fail("the key of a map must be a word, not a list or a map; is a quote or a brace missing?")
-                })?)),
-                Some(Key::Merge) => {
-                    let maps = if let Value::Array(maps) = value { maps } else { vec![value] };
-                    // Go assigns in document order, so a merge overrides the keys above it.
-                    for map in maps.into_iter().rev() {
-                        let Value::Object(map) = map else {
-                            return Err(fail("what is merged with << must be a map or a list of maps"));
-                        };
-                        for (name, value) in map {
-                            fields.remove(&name);
-                            merged.insert(name, value);
+            Some(OpenCollection::Map { fields, merged, key, .. }) => {
+                match key.take() {
+                    None => *key = Some(Key::Field(key_text(&value).ok_or_else(|| {
+                        fail(
+                            "a map key must be a scalar, not a list or a map; is a quote or a brace missing?",
+                        )
+                    })?)),
+                    Some(Key::Merge) => {
+                        let maps = if let Value::Array(maps) = value { maps } else { vec![value] };
+                        // Go assigns in document order, so a merge overrides the keys above it.
+                        for map in maps.into_iter().rev() {
+                            let Value::Object(map) = map else {
+                                return Err(fail("the value of << must be a map or a list of maps"));
+                            };
+                            for (name, value) in map {
+                                fields.remove(&name);
+                                merged.insert(name, value);
+                            }
                         }
                     }
-                }
-                Some(Key::Field(name)) => {
-                    if fields.contains_key(&name) && self.duplicates.len() < MAX_DUPLICATES {
-                        self.duplicates.push(Duplicate { line, key: name.clone() });
+                    Some(Key::Field(name)) => {
+                        if fields.contains_key(&name) && self.duplicates.len() < MAX_DUPLICATES {
+                            self.duplicates.push(Duplicate { line, key: name.clone() });
+                        }
+                        fields.insert(name, value);
                     }
-                    fields.insert(name, value);
                 }
-            },
+            }
         }
         Ok(())
     }
@@ -328,11 +332,9 @@ mod tests {
 
     #[test]
     fn errors_name_the_line() {
-        assert_eq!(parse_error("a: 1\nb: 2\na: 3\n"), "line 3: key \"a\" stands twice in this map");
+        assert_eq!(parse_error("a: 1\nb: 2\na: 3\n"), "line 3: duplicate key \"a\" in this map");
         assert!(parse_error("a:\n  - b\n c: d\n").starts_with("line 3: "));
-        assert!(
-            parse_error("{{ .Values.name }}: x\n").starts_with("line 1: the key of a map must be a word")
-        );
+        assert!(parse_error("{{ .Values.name }}: x\n").starts_with("line 1: a map key must be a scalar"));
     }
 
     #[test]
@@ -360,10 +362,7 @@ mod tests {
 
     #[test]
     fn only_maps_are_merged() {
-        assert_eq!(
-            parse_error("a:\n  <<: 5\n"),
-            "line 2: what is merged with << must be a map or a list of maps"
-        );
+        assert_eq!(parse_error("a:\n  <<: 5\n"), "line 2: the value of << must be a map or a list of maps");
     }
 
     #[test]

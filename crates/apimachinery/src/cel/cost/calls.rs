@@ -24,7 +24,7 @@ const IP_ADDRESS_BYTES: u64 = 16;
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
     clippy::cast_precision_loss,
-    reason = "too much is the most"
+    reason = "the cast saturates on overflow"
 )]
 fn scaled(count: u64, factor: f64) -> u64 {
     (count as f64 * factor).ceil() as u64

@@ -115,7 +115,7 @@ fn uint<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
     let value = match args {
         [Uint(value)] => *value,
         [Int(value)] => u64::try_from(*value).map_err(|_| overflow())?,
-        #[expect(clippy::cast_sign_loss, reason = "it is none below zero")]
+        #[expect(clippy::cast_sign_loss, reason = "the value is not negative")]
         [Double(value)] if *value >= 0.0 && *value < u64::MAX as f64 => *value as u64,
         [Double(_)] => return Err(overflow()),
         [String(text)] => text.parse().map_err(|_| conversion_error("string", "uint"))?,

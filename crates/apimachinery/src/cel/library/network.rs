@@ -140,7 +140,8 @@ fn parse_ip(text: &str) -> Result<IpAddr, std::string::String> {
 }
 
 fn parse_cidr(text: &str) -> Result<(IpAddr, u8), std::string::String> {
-    let error = || format!("network address parse error during conversion from string: {text:?} is no CIDR");
+    let error =
+        || format!("network address parse error during conversion from string: {text:?} is not a valid CIDR");
     let (ip_text, bits) = text.split_once('/').ok_or_else(error)?;
     let is_canonical = bits == "0" || !bits.starts_with(['0', '+']);
     let bits: u8 = bits.parse().ok().filter(|_| is_canonical).ok_or_else(error)?;
