@@ -305,7 +305,7 @@ impl ApiServer {
             Ok(Err(status)) => respond::error_response(&status),
             Err(_) => {
                 tracing::error!(path, "a handler panicked");
-                respond::error_response(&Status::internal("a handler of stead failed; its log says why"))
+                respond::error_response(&Status::internal("the request handler panicked; see the server log"))
             }
         }
     }

@@ -68,10 +68,14 @@ impl Metrics {
         let mut registry = Registry::default();
         let requests = Family::<ResponseLabels, Counter>::default();
         let durations = Family::<RequestLabels, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS));
-        registry.register("apiserver_request", "Requests, by what was asked and answered", requests.clone());
+        registry.register(
+            "apiserver_request",
+            "Number of requests by verb, resource, scope and response code",
+            requests.clone(),
+        );
         registry.register_with_unit(
             "apiserver_request_duration",
-            "How long requests took until they were answered, watches left out",
+            "Request latency, excluding watches",
             Unit::Seconds,
             durations.clone(),
         );

@@ -48,7 +48,7 @@ impl ApiServer {
             return Ok(Arc::clone(local));
         }
         let message = format!(
-            "node {name} is not connected to this server: see that its machine is on and that stead runs there \
+            "node {name} is not connected to this server: check that its host is up and running stead \
              (`stead why node/{name}`)"
         );
         Err(Status::new(503, "ServiceUnavailable", message))

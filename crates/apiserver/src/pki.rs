@@ -56,7 +56,7 @@ pub enum PkiError {
         path: PathBuf,
     },
     /// Generating a certificate failed.
-    #[error("cannot make a certificate: {0}")]
+    #[error("cannot generate a certificate: {0}")]
     Generate(#[from] rcgen::Error),
     /// Generating the service account signing key failed.
     #[error(transparent)]

@@ -56,7 +56,7 @@ pub(crate) struct AdmissionGuard {
     /// Blocks other writes of kinds whose admission reads other objects.
     lock: Option<OwnedMutexGuard<()>>,
     /// Reserves the quota that the write consumes.
-    #[expect(dead_code, reason = "it is held, not read")]
+    #[expect(dead_code, reason = "held only for its Drop implementation")]
     quota_reservation: Option<quota::ReservationGuard>,
 }
 

@@ -359,7 +359,7 @@ impl WebhookRequest<'_> {
         }
         let invalid_object = |cause: Status| {
             Status::internal(format!(
-                "admission webhook {:?} made an object that is none: {}",
+                "admission webhook {:?} produced an invalid object: {}",
                 webhook.name, cause.message
             ))
         };
@@ -461,7 +461,10 @@ impl WebhookRequest<'_> {
         match response {
             Ok(response) => Ok(Some(response)),
             Err(cause) if webhook.ignores_failure => {
-                tracing::warn!(webhook = webhook.name, "it did not answer, which is ignored: {cause}");
+                tracing::warn!(
+                    webhook = webhook.name,
+                    "webhook call failed; continuing because failurePolicy is Ignore: {cause}"
+                );
                 Ok(None)
             }
             Err(cause) => {

@@ -49,7 +49,7 @@ impl ApiServer {
             let delay = match self.reconcile_aggregation().await {
                 Ok(delay) => delay,
                 Err(status) => {
-                    tracing::warn!("cannot look after other API servers: {status}");
+                    tracing::warn!("cannot check aggregated API servers: {status}");
                     Some(CHECK_INTERVAL)
                 }
             };

@@ -84,7 +84,7 @@ async fn delete_collection(
     let list = api.request_aggregated_server(server, &Method::GET, &path).await?;
     match list["items"].as_array().map_or(0, Vec::len) {
         0 => Ok(()),
-        count => Err(format!("{count} of them are not gone yet")),
+        count => Err(format!("{count} objects are not deleted yet")),
     }
 }
 

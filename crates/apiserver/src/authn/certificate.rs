@@ -47,7 +47,7 @@ impl Client {
         let verified =
             verifier.verify_client_cert(leaf, intermediates, UnixTime::since_unix_epoch(since_epoch));
         if let Err(error) = &verified {
-            tracing::debug!(%error, "a client certificate is refused");
+            tracing::debug!(%error, "rejected a client certificate");
         }
         let Some((not_before, not_after)) = verified.ok().and(validity) else {
             return Self { expires_at: Some(Timestamp::MIN), ..UserInfo::anonymous().into() };

@@ -43,8 +43,8 @@ pub(super) fn parse_headers(headers: &HeaderMap) -> Result<Option<UserInfo>, Sta
     }
     if requested.name.is_empty() {
         return Err(Status::bad_request(
-            "the request is to be made as a group, a uid or with extra fields without impersonating a user: name the \
-             user in Impersonate-User",
+            "requested a group, UID or extra fields without impersonating a user: name the user in \
+             Impersonate-User",
         ));
     }
     Ok(Some(requested))

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 /// An error from generating, loading or using the signing key.
 #[derive(Debug, thiserror::Error)]
-#[error("the key of service-account tokens cannot be used: {0}")]
+#[error("cannot use the service account signing key: {0}")]
 pub struct KeyError(String);
 
 /// Signs and verifies service account tokens.
@@ -59,7 +59,8 @@ impl TokenKey {
         let header = json!({"alg": "ES256", "kid": self.id});
         let signed = format!("{}.{}", encode_segment(&header), encode_segment(claims));
         let signature = self.pair.sign(&self.random, signed.as_bytes());
-        let signature = signature.map_err(|_| KeyError("the machine has no chance to give".to_owned()))?;
+        let signature =
+            signature.map_err(|_| KeyError("the system random number generator failed".to_owned()))?;
         Ok(format!("{signed}.{}", BASE64.encode(signature)))
     }
 

@@ -49,7 +49,7 @@ pub(crate) async fn authenticate(
         Arc::clone(&client.user)
     } else if let Some(token) = token(headers)? {
         let verified = verify(api, &token, &[ISSUER]).await?.map_err(|reason| {
-            tracing::debug!("a bearer token is refused: {reason}");
+            tracing::debug!("rejected a bearer token: {reason}");
             Status::unauthorized()
         })?;
         Arc::new(verified.user)

@@ -274,7 +274,8 @@ impl User {
 
 /// Returns a 429 status with a retry delay.
 pub(crate) fn too_many_requests(user: &str, resource: &str) -> Status {
-    let message = format!("too many {resource} of {user:?}, please try again later: have fewer at once");
+    let message =
+        format!("too many {resource} from user {user:?}, please try again later or reduce concurrency");
     with_retry_after(Status::new(429, "TooManyRequests", message), RETRY_AFTER_SECONDS)
 }
 

@@ -95,7 +95,7 @@ impl ApiServer {
         tasks.close();
         self.end_streams();
         if tokio::time::timeout(DRAIN_TIMEOUT + FLUSH_TIMEOUT, tasks.wait()).await.is_err() {
-            tracing::info!("some connections were still open at the end");
+            tracing::info!("some connections were still open when the shutdown timeout expired");
         }
     }
 }
@@ -119,7 +119,7 @@ impl Connection {
 
     async fn run(self, stream: TcpStream, mut handshake_guard: Handshake) {
         if let Err(error) = stream.set_nodelay(true) {
-            tracing::debug!(%error, "a connection without TCP_NODELAY");
+            tracing::debug!(%error, "cannot set TCP_NODELAY on a connection");
         }
         let handshake = tokio::time::timeout(
             HANDSHAKE_TIMEOUT,
@@ -143,7 +143,7 @@ impl Connection {
             false => client.user.name.clone(),
         };
         let Some(_permit) = self.limit.try_acquire(&client_key) else {
-            return tracing::warn!(client_key, "too many connections of one client");
+            return tracing::warn!(client_key, "too many connections from one client");
         };
         let (origin, service) = self.api.connection(client);
         let is_h2 = tls.get_ref().1.alpn_protocol() == Some(b"h2");
@@ -214,9 +214,9 @@ async fn serve_until_stuck<E: Display>(
     tokio::select! {
         biased;
         outcome = serving => if let Err(error) = outcome {
-            tracing::debug!(%error, "a connection broke");
+            tracing::debug!(%error, "connection failed");
         },
-        () = origin.stalled() => tracing::debug!("a client takes nothing of what is sent to it"),
+        () = origin.stalled() => tracing::debug!("disconnecting a client that stopped reading"),
     }
 }
 

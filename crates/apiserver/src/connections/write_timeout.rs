@@ -42,7 +42,7 @@ impl<S> WriteTimeoutStream<S> {
         ready!(timer.as_mut().poll(cx));
         Poll::Ready(Err(io::Error::new(
             io::ErrorKind::TimedOut,
-            "the client takes nothing of what is sent to it",
+            "write timed out: the client stopped reading",
         )))
     }
 }

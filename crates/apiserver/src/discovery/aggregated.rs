@@ -34,7 +34,7 @@ pub(super) fn list(
     } else {
         "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList"
     };
-    let bytes = serde_json::to_vec(&list).expect("a JSON value can be written");
+    let bytes = serde_json::to_vec(&list).expect("JSON values always serialize");
     let mut response = conditional::typed(request, media_type, bytes);
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("public"));
     response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));

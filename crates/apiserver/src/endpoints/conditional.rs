@@ -16,7 +16,7 @@ pub(crate) fn hash(bytes: &[u8]) -> String {
 
 /// Returns a conditional JSON response.
 pub(crate) fn json(request: &Request, value: &Value) -> ApiResponse {
-    typed(request, "application/json", serde_json::to_vec(value).expect("a JSON value can be written"))
+    typed(request, "application/json", serde_json::to_vec(value).expect("JSON values always serialize"))
 }
 
 /// Returns a response of the given media type, or 304 if the `ETag` matches.

@@ -89,7 +89,7 @@ fn parse_yaml(body: &[u8]) -> Result<(Value, Vec<String>), Status> {
     let mut documents = parsed.documents.into_iter().filter(|document| !document.is_null());
     match (documents.next(), documents.next()) {
         (object, None) => Ok((object.unwrap_or_default(), duplicates)),
-        (_, Some(_)) => Err(fail(&"it holds several documents: send each in a request of its own")),
+        (_, Some(_)) => Err(fail(&"it contains several documents: send each in a separate request")),
     }
 }
 

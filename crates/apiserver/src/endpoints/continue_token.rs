@@ -62,14 +62,15 @@ impl Token {
             start: self.start.clone(),
             issued: self.issued,
         };
-        BASE64.encode(serde_json::to_vec(&wire).expect("a token can be written"))
+        BASE64.encode(serde_json::to_vec(&wire).expect("tokens always serialize"))
     }
 
     /// Parses a token. Fails with 400 if it is malformed.
     pub(crate) fn decode(text: &str) -> Result<Self, Status> {
         let invalid = |detail: String| {
             let detail = format!(
-                "invalid continue token: continue key is not valid{detail}: take it from the page before"
+                "invalid continue token: continue key is not valid{detail}: use the token from the previous \
+                 page"
             );
             Status::bad_request(detail)
         };

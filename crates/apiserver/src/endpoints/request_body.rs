@@ -46,7 +46,7 @@ where
     }
     let mut body = pin!(body);
     match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body.as_mut(), MAX_BODY_BYTES).collect()).await {
-        Err(_) => Err(Status::new(408, "Timeout", "the body of the request did not arrive in time")),
+        Err(_) => Err(Status::new(408, "Timeout", "timed out reading the request body")),
         Ok(Ok(collected)) => Ok(collected.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => {
             // A client that is still sending may miss the response, so drain a moderately oversized body.
@@ -54,6 +54,6 @@ where
             let _ = tokio::time::timeout(DISCARD_TIMEOUT, discard).await;
             Err(Status::too_large(MAX_BODY_BYTES))
         }
-        Ok(Err(error)) => Err(Status::bad_request(format!("the body of the request broke off: {error}"))),
+        Ok(Err(error)) => Err(Status::bad_request(format!("cannot read the request body: {error}"))),
     }
 }

@@ -26,7 +26,7 @@ pub(crate) fn json_bytes(code: StatusCode, bytes: impl Into<Bytes>) -> ApiRespon
 
 /// Builds a response from a JSON value.
 pub(crate) fn json_value(code: StatusCode, value: &Value) -> ApiResponse {
-    let mut bytes = serde_json::to_vec(value).expect("a JSON value can be written");
+    let mut bytes = serde_json::to_vec(value).expect("JSON values always serialize");
     // Like upstream's encoder, end with a newline for terminal output.
     bytes.push(b'\n');
     json_bytes(code, bytes)

@@ -106,8 +106,9 @@ impl ResponseFormat {
             MediaType::Protobuf => {
                 let transcoded = apimachinery::protobuf::encode(json);
                 // Falling back is safe: protobuf clients also decode JSON, based on the `Content-Type`.
-                let transcoded =
-                    transcoded.inspect_err(|error| tracing::warn!(%error, "an answer stays JSON"));
+                let transcoded = transcoded.inspect_err(
+                    |error| tracing::warn!(%error, "cannot encode the response as protobuf; sending JSON"),
+                );
                 Some((transcoded.ok()??.into(), MediaType::Protobuf))
             }
             MediaType::Json => self.pretty.then(|| (indented(json).into(), MediaType::Json)),

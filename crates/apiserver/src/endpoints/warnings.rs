@@ -26,7 +26,7 @@ pub(crate) fn on_update(kind: &Kind, new: &Value, old: &Value) -> Vec<String> {
 fn storage_only_warning(kind: &Kind) -> Vec<String> {
     let message = || {
         let name = kind.kind;
-        format!("stead stores this {name} and does nothing about it: it acts on no objects of that kind")
+        format!("stead stores this {name} but does not act on objects of this kind")
     };
     STORAGE_ONLY_KINDS.contains(&(kind.group, kind.kind)).then(message).into_iter().collect()
 }

@@ -23,7 +23,7 @@ pub(super) async fn component_status(
 ) -> Result<ApiResponse, Status> {
     let store = api.store().get(PROBE_KEY).await.map(drop).map_err(|error| error.to_string());
     // The controllers and the scheduler only ever run in this process.
-    let controllers = api.metrics().source().map(drop).ok_or_else(|| "it does not run here".to_owned());
+    let controllers = api.metrics().source().map(drop).ok_or_else(|| "not running on this server".to_owned());
     let components =
         [("controller-manager", controllers.clone()), ("etcd-0", store), ("scheduler", controllers)];
     let components = components.map(|(name, health)| {

@@ -60,7 +60,9 @@ fn negotiate_protocol(offered: &[String]) -> Result<(Option<&'static str>, Messa
         None if offered.is_empty() => Ok((None, MessageEncoding::Bytes)),
         None => {
             let supported = PROTOCOLS.map(|(protocol, _)| protocol).join(", ");
-            Err(Status::bad_request(format!("a log is sent over a WebSocket as one of {supported}")))
+            Err(Status::bad_request(format!(
+                "unsupported WebSocket subprotocol for logs: use one of {supported}"
+            )))
         }
     }
 }
@@ -85,9 +87,7 @@ fn log_options(query: &Query, pod: &str, now: Timestamp) -> Result<LogOptions, S
     let since_time = match query.get("sinceTime") {
         None => None,
         Some(text) => Some(time::parse(text).ok_or_else(|| {
-            Status::bad_request(format!(
-                "sinceTime: Invalid value: {text:?}: must be a time as RFC 3339 has it"
-            ))
+            Status::bad_request(format!("sinceTime: Invalid value: {text:?}: must be an RFC 3339 timestamp"))
         })?),
     };
     let stream = parse_stream(&mut errors, query.get("stream"), tail_lines.is_some());
@@ -140,7 +140,7 @@ mod tests {
         );
         assert_eq!(
             check("sinceTime=yesterday").expect_err("no time").message,
-            "sinceTime: Invalid value: \"yesterday\": must be a time as RFC 3339 has it"
+            "sinceTime: Invalid value: \"yesterday\": must be an RFC 3339 timestamp"
         );
         assert!(check("sinceTime=2026-01-01T00:00:00Z&sinceSeconds=5").is_err());
         let options = check("follow=true&tailLines=0&sinceSeconds=5").expect("sensible options");

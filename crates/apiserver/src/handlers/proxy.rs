@@ -73,8 +73,8 @@ async fn serve_kubelet_path(
         }
     }
     let message = format!(
-        "node {node} serves no kubelet API but {SUMMARY} and {METRICS}: ask this API for logs, exec, attach and port-forward of its \
-         pods"
+        "node {node} serves only {SUMMARY} and {METRICS} of the kubelet API: use the pod subresources for \
+         logs, exec, attach and port-forward"
     );
     Err(Status::new(501, "NotImplemented", message))
 }

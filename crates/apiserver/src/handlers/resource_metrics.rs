@@ -34,7 +34,7 @@ pub(crate) async fn handle(
         MetricsSource::Components => return component_status(api, request, target).await,
     };
     if !api.has_metrics_source() {
-        let message = "nothing is measured here: this stead runs no node, and none is connected";
+        let message = "metrics are unavailable: this server runs no node, and no node is connected";
         return Err(Status::new(503, "ServiceUnavailable", message));
     }
     let source_target = Target { kind: source_kind, ..target.clone() };

@@ -48,7 +48,7 @@ async fn review_status(
     spec: &Value,
 ) -> Result<Value, Status> {
     match review_kind {
-        ReviewType::Binding => unreachable!("done, and not answered"),
+        ReviewType::Binding => unreachable!("bindings are handled before reviews"),
         ReviewType::SelfSubject => Ok(json!({"userInfo": request.user.to_json()})),
         ReviewType::Token => review_token(api, spec).await,
         ReviewType::SelfSubjectAccess => review_access(api, &request.user, spec).await,

@@ -74,7 +74,7 @@ impl Handshake {
         let accept = HeaderValue::from_str(&derive_accept_key(key)).ok().filter(|_| !key.is_empty());
         let (Some(accept), Some(upgrade)) = (accept, request.upgrade.take()) else {
             return Err(Status::bad_request(
-                "unable to upgrade: a WebSocket needs Sec-WebSocket-Key and an HTTP/1.1 connection of its own",
+                "unable to upgrade: a WebSocket needs Sec-WebSocket-Key and a dedicated HTTP/1.1 connection",
             ));
         };
         let offered = protocols(&request.headers).map(str::to_owned).collect();

@@ -18,7 +18,7 @@ pub(crate) fn tunnel(api: &ApiServer, mut request: Request) -> Result<ApiRespons
     let node =
         nodes::node_identity(request.user.subject()).filter(|node| !node.is_empty()).ok_or_else(|| {
             let message = format!(
-                "{:?} is no node: only nodes connect here, with their certificates",
+                "user {:?} is not a node: opening a tunnel requires a node certificate",
                 request.user.name
             );
             Status::new(403, "Forbidden", message)
@@ -29,7 +29,7 @@ pub(crate) fn tunnel(api: &ApiServer, mut request: Request) -> Result<ApiRespons
     let is_supported = offered.split(',').any(|protocol| protocol.trim() == ::tunnel::PROTOCOL);
     let connection = request.upgrade.take().filter(|_| is_supported).ok_or_else(|| {
         Status::bad_request(format!(
-            "unable to upgrade: a node speaks {} here, over an HTTP/1.1 connection of its own",
+            "unable to upgrade: a tunnel requires the {} protocol on a dedicated HTTP/1.1 connection",
             ::tunnel::PROTOCOL
         ))
     })?;

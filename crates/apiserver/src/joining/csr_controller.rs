@@ -45,7 +45,7 @@ impl ApiServer {
             let delay = match self.reconcile_csrs(kind, &prefix, pki).await {
                 Ok(next) => next,
                 Err(status) => {
-                    tracing::warn!("cannot look after requests for certificates: {status}");
+                    tracing::warn!("cannot process certificate signing requests: {status}");
                     Some(RETRY_INTERVAL)
                 }
             };
@@ -125,8 +125,8 @@ impl ApiServer {
                     .await?;
                 if uid.is_none() && !is_approved {
                     let message = format!(
-                        "there is a node {node} already: choose another name with --node-name, or remove that node first \
-                         with `stead node remove {node}`"
+                        "node {node} already exists: choose another name with --node-name, or remove that \
+                         node first with `stead node remove {node}`"
                     );
                     return self.add_csr_condition(target, "Denied", "NameTaken", &message).await;
                 }

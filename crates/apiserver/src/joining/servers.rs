@@ -90,7 +90,8 @@ pub(crate) async fn admit(
     }
     let admission = api.ha_state().admission.get().ok_or_else(Status::no_such_path)?;
     let body = serde_json::from_slice::<Value>(&request.body);
-    let body = body.map_err(|error| Status::bad_request(format!("this is no JSON: {error}")))?;
+    let body =
+        body.map_err(|error| Status::bad_request(format!("the request body is not valid JSON: {error}")))?;
     let response = match task {
         Some(ApiServer::DRAIN_TASK) => drain(api, &body).await?,
         Some(task) => admission.run_task(task, body).await?,

@@ -49,9 +49,8 @@ struct ShallowMeta<'a> {
 impl Attributes {
     /// Parses the attributes. Kind-specific fields cost more to parse and are included only if `with_fields` is set.
     pub(crate) fn read(kind: &Kind, bytes: &[u8], with_fields: bool) -> Result<Self, Status> {
-        let invalid_json = |e: serde_json::Error| {
-            Status::internal(format!("the store holds an object that is no JSON: {e}"))
-        };
+        let invalid_json =
+            |e: serde_json::Error| Status::internal(format!("a stored object is not valid JSON: {e}"));
         if with_fields && kind.strategy.custom().is_some() {
             // A custom resource's selectable fields can be at any depth.
             return Ok(Self::from_object(kind, &serde_json::from_slice(bytes).map_err(invalid_json)?));

@@ -90,7 +90,7 @@ pub(crate) fn write_object(out: &mut Vec<u8>, prefix: &str, bytes: &[u8], revisi
 /// Decodes a stored object and sets its `resourceVersion`.
 pub(crate) fn decode(stored: &Stored) -> Result<Value, Status> {
     let mut object: Value = serde_json::from_slice(&stored.bytes)
-        .map_err(|error| Status::internal(format!("the store holds an object that is no JSON: {error}")))?;
+        .map_err(|error| Status::internal(format!("a stored object is not valid JSON: {error}")))?;
     // A dry run has no revision.
     if stored.revision > 0 {
         object.meta_mut().insert("resourceVersion".to_owned(), stored.revision.to_string().into());

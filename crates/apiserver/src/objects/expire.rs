@@ -26,7 +26,7 @@ impl ApiServer {
             let page = match self.store().list(&registry::storage_prefix(kind), None, 0, None).await {
                 Ok(page) => page,
                 Err(error) => {
-                    tracing::warn!("looking for old {}: {error}", kind.plural);
+                    tracing::warn!("cannot list {} to delete expired ones: {error}", kind.plural);
                     continue;
                 }
             };

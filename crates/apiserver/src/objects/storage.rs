@@ -398,7 +398,7 @@ impl ApiServer {
         match written.await.map_err(JoinError::try_into_panic) {
             Ok(written) => written,
             Err(Ok(panic)) => std::panic::resume_unwind(panic),
-            Err(Err(_)) => Err(Error::Backend("the server stops".to_owned())),
+            Err(Err(_)) => Err(Error::Backend("the server is shutting down".to_owned())),
         }
     }
 

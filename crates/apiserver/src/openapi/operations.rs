@@ -15,9 +15,9 @@ type Parameter = (&'static str, &'static str, &'static str);
 
 const PRETTY: Parameter = ("pretty", "string", "If 'true', then the output is pretty printed.");
 const DRY_RUN: Parameter =
-    ("dryRun", "string", "'All' goes through all stages of the request and stores nothing.");
+    ("dryRun", "string", "If 'All', the request is fully processed but not persisted.");
 const FIELD_MANAGER: Parameter =
-    ("fieldManager", "string", "The name that stands in managedFields for who makes the change.");
+    ("fieldManager", "string", "The name of the actor making the change, recorded in managedFields.");
 const FIELD_VALIDATION: Parameter = (
     "fieldValidation",
     "string",
@@ -31,17 +31,23 @@ const FIELD_SELECTOR: Parameter =
     ("fieldSelector", "string", "Restricts the objects by their fields. Defaults to everything.");
 const GRACE_PERIOD: Parameter =
     ("gracePeriodSeconds", "integer", "Seconds before the object is deleted; 0 means at once.");
-const PROPAGATION: Parameter =
-    ("propagationPolicy", "string", "What becomes of dependents: 'Orphan', 'Background' or 'Foreground'.");
-const CONTINUE: Parameter = ("continue", "string", "The token of the page before, to go on with the list.");
-const LIMIT: Parameter = ("limit", "integer", "How many objects a page has at the most.");
-const RESOURCE_VERSION: Parameter =
-    ("resourceVersion", "string", "How old the answer may be. Defaults to the newest state.");
+const PROPAGATION: Parameter = (
+    "propagationPolicy",
+    "string",
+    "How dependents are garbage collected: 'Orphan', 'Background' or 'Foreground'.",
+);
+const CONTINUE: Parameter = ("continue", "string", "The continue token from the previous page of the list.");
+const LIMIT: Parameter = ("limit", "integer", "The maximum number of objects to return.");
+const RESOURCE_VERSION: Parameter = (
+    "resourceVersion",
+    "string",
+    "Constrains the resource version that the request is served from. Defaults to the latest.",
+);
 const RESOURCE_VERSION_MATCH: Parameter =
     ("resourceVersionMatch", "string", "How resourceVersion is understood: 'Exact' or 'NotOlderThan'.");
 const SEND_INITIAL_EVENTS: Parameter =
     ("sendInitialEvents", "boolean", "Whether a watch begins with the present state as events.");
-const TIMEOUT: Parameter = ("timeoutSeconds", "integer", "How long the call may last.");
+const TIMEOUT: Parameter = ("timeoutSeconds", "integer", "The timeout for the call, in seconds.");
 const BOOKMARKS: Parameter =
     ("allowWatchBookmarks", "boolean", "Whether the watch may send events of the type BOOKMARK.");
 const WATCH: Parameter = ("watch", "boolean", "Whether changes are sent as they happen.");

@@ -47,7 +47,7 @@ struct HostPort {
 impl HostPort {
     fn from_config(config: &ClientConfig) -> Result<Self, String> {
         let url = config.url();
-        let uri: http::Uri = url.parse().map_err(|error| format!("the URL {url:?} is none: {error}"))?;
+        let uri: http::Uri = url.parse().map_err(|error| format!("invalid URL {url:?}: {error}"))?;
         let host = uri.host().ok_or_else(|| format!("the URL {url:?} has no host"))?;
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         Ok(Self { host, port: uri.port_u16().unwrap_or(443) })

@@ -65,7 +65,7 @@ impl ApiServer {
     ) -> Result<Value, String> {
         let url = format!("{}{query}", config.url());
         let post_error = |reason: String| format!("Post {url:?}: {reason}");
-        let uri: Uri = url.parse().map_err(|error| format!("the URL {url:?} is none: {error}"))?;
+        let uri: Uri = url.parse().map_err(|error| format!("invalid URL {url:?}: {error}"))?;
         let body = Bytes::from(body.to_string());
         let call = async {
             let (status, response) = self.post(config, &uri, body).await.map_err(post_error)?;
@@ -128,7 +128,7 @@ impl ApiServer {
 fn parse_response(status: StatusCode, response: &[u8]) -> Result<Value, String> {
     let parsed: Result<Value, _> = serde_json::from_slice(response);
     if status.is_success() {
-        return parsed.map_err(|error| format!("the answer is no JSON: {error}"));
+        return parsed.map_err(|error| format!("the response is not valid JSON: {error}"));
     }
     if let Ok(error_body) = &parsed
         && error_body["kind"] == "Status"

@@ -53,8 +53,7 @@ pub(crate) async fn forward(
     let upgrade = parts.headers.get(header::UPGRADE).cloned();
     let query = parts.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     let target = PathAndQuery::try_from(format!("/{}{query}", backend.path.trim_start_matches('/')));
-    parts.uri =
-        target.map(Uri::from).map_err(|e| Status::bad_request(format!("the path to proxy to: {e}")))?;
+    parts.uri = target.map(Uri::from).map_err(|e| Status::bad_request(format!("invalid proxy path: {e}")))?;
     parts.version = http::Version::HTTP_11;
     let original_host = parts.headers.get(header::HOST).cloned();
     strip_headers(&mut parts.headers);

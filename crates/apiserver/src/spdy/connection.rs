@@ -240,7 +240,7 @@ async fn read(mut reader: impl AsyncRead + Unpin, shared: Arc<Shared>, new_strea
         }
     };
     if let Err(error) = reading.await {
-        tracing::debug!(%error, "a SPDY connection broke");
+        tracing::debug!(%error, "cannot read from a SPDY connection");
     }
     shared.end();
 }
@@ -316,7 +316,7 @@ async fn write(mut writer: impl AsyncWrite + Unpin, mut queued: mpsc::Receiver<F
         Ok(())
     };
     if let Err(error) = writing.await {
-        tracing::debug!(%error, "a SPDY connection takes no more");
+        tracing::debug!(%error, "cannot write to a SPDY connection");
         shared.end();
     }
 }

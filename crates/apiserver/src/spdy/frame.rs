@@ -67,7 +67,7 @@ pub(super) enum Frame {
 /// A protocol violation that is fatal for the connection.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Error {
-    #[error("frames of SPDY version {0}, not 3")]
+    #[error("unsupported SPDY version {0}, expected 3")]
     Version(u16),
     #[error("{0} is too long")]
     TooLong(&'static str),

@@ -41,7 +41,7 @@ impl HeaderCompressor {
             let rest = plain.get(consumed..).unwrap_or_default();
             self.0
                 .compress_vec(rest, &mut compressed, FlushCompress::Sync)
-                .map_err(|_| Error::Malformed("a block of headers cannot be packed"))?;
+                .map_err(|_| Error::Malformed("cannot compress a header block"))?;
             // The output is complete only if the buffer was not filled.
             if compressed.len() < compressed.capacity() {
                 return Ok(compressed);
@@ -60,7 +60,7 @@ impl HeaderDecompressor {
     }
 
     pub(super) fn decompress(&mut self, compressed: &[u8]) -> Result<Headers, Error> {
-        let malformed = Error::Malformed("a block of headers is no zlib");
+        let malformed = Error::Malformed("a header block is not valid zlib data");
         let mut plain = Vec::with_capacity(BUFFER_STEP);
         let begin = self.0.total_in();
         loop {

@@ -84,7 +84,7 @@ impl Upgrade {
         let operation = protocols.operation;
         let connection = request.upgrade.take().ok_or_else(|| {
             Status::bad_request(format!(
-                "unable to upgrade: {operation} needs an HTTP/1.1 connection of its own"
+                "unable to upgrade: {operation} needs a dedicated HTTP/1.1 connection"
             ))
         })?;
         Ok(Self { transport, protocol, connection })

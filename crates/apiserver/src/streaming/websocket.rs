@@ -160,7 +160,7 @@ pub(super) async fn next_message(
             Ok(Message::Close(_)) | Err(Error::ConnectionClosed | Error::AlreadyClosed) => return None,
             Ok(_) => {}
             Err(error) => {
-                tracing::debug!(%error, "a WebSocket broke");
+                tracing::debug!(%error, "cannot read from a WebSocket");
                 return None;
             }
         }

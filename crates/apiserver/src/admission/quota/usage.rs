@@ -49,7 +49,9 @@ impl UsageCache {
             }
         }
         let cached = self.accounts.get(namespace).map(Vec::as_slice);
-        cached.ok_or_else(|| Error::Backend("too much is written to count what quotas bound".to_owned()))
+        cached.ok_or_else(|| {
+            Error::Backend("cannot compute quota usage: too many concurrent writes".to_owned())
+        })
     }
 
     /// Applies the available watch events. Returns `false` if the watch must be restarted.
@@ -105,7 +107,14 @@ fn stored_json(value: &Versioned) -> &str {
 
 fn decode_item(resource: &str, value: &Versioned) -> Option<QuotaItem> {
     let decoded = QuotaItem::read(resource, stored_json(value));
-    decoded.inspect_err(|error| tracing::warn!(key = &*value.key, "no quota counts it: {error}")).ok()
+    decoded
+        .inspect_err(|error| {
+            tracing::warn!(
+                key = &*value.key,
+                "cannot decode the object, so it is not counted against quotas: {error}"
+            )
+        })
+        .ok()
 }
 
 /// Computes the usage of a namespace's quotas, reading only the resources they track.

@@ -264,7 +264,7 @@ async fn watch_limit_is_enforced_per_user() {
     let status: Value = serde_json::from_slice(&body).expect("JSON");
     assert_eq!(
         status["message"],
-        "too many watches of \"greedy\", please try again later: have fewer at once"
+        "too many watches from user \"greedy\", please try again later or reduce concurrency"
     );
     let (_, other) = api.connection(UserInfo::internal("modest"));
     assert_eq!(send_request(other, "GET", &path, String::new()).await.status(), 200);

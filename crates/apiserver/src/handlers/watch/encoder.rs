@@ -83,7 +83,7 @@ impl EventEncoder {
             Representation::Table(..) => {
                 let bytes = codec::encode(self.target.kind, &json!({"metadata": metadata}));
                 let written = self.object(out, "BOOKMARK", &Stored { bytes, revision });
-                return written.expect("what was just encoded can be read");
+                return written.expect("a freshly encoded object decodes");
             }
         };
         line(out, &json!({"type": "BOOKMARK", "object": object}));

@@ -23,9 +23,9 @@ fn encode_frames(chunk: &[u8]) -> io::Result<Bytes> {
     for line in chunk.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
         match protobuf::encode_event(line) {
             Ok(Some(frame)) => out.extend_from_slice(&frame),
-            Ok(None) => return Err(io::Error::other("an event without a message")),
+            Ok(None) => return Err(io::Error::other("the event has no protobuf encoding")),
             Err(error) => {
-                tracing::warn!(%error, "a watch in protobuf ends early");
+                tracing::warn!(%error, "ending a watch: cannot encode an event as protobuf");
                 return Err(io::Error::other(error));
             }
         }
