@@ -131,7 +131,7 @@ fn read_xattrs(path: &Path) -> io::Result<Vec<Attribute>> {
     for name in names {
         let length = lgetxattr(path, name, &mut value[..])?;
         let Some(name) = OsStr::from_bytes(name.to_bytes()).to_str() else {
-            return Err(io::Error::other("an extended attribute has a name that is no text"));
+            return Err(io::Error::other("an extended attribute name is not valid UTF-8"));
         };
         attributes.push(Attribute { name: name.to_owned(), value: value[..length].to_vec() });
     }

@@ -11,7 +11,8 @@ use crate::storage::StorageError;
 pub enum Error {
     /// The repository location is invalid.
     #[error(
-        "{text:?} is no place for backups ({reason}): write a folder, s3://BUCKET/FOLDER or s3:HOST/BUCKET/FOLDER"
+        "invalid backup location {text:?} ({reason}): use a directory, s3://BUCKET/PREFIX or \
+         s3:HOST/BUCKET/PREFIX"
     )]
     InvalidLocation {
         /// The location as specified.
@@ -20,7 +21,7 @@ pub enum Error {
         reason: String,
     },
     /// No S3 credentials are configured.
-    #[error("who may use {location} is not said: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")]
+    #[error("no credentials for {location}: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")]
     NoCredentials {
         /// The repository.
         location: String,
@@ -32,13 +33,13 @@ pub enum Error {
         location: String,
     },
     /// The password is wrong.
-    #[error("the password is not that of the backups in {location}")]
+    #[error("wrong password for the backups in {location}")]
     Password {
         /// The repository.
         location: String,
     },
     /// No backup, or more than one, has this name.
-    #[error("there is no backup {name:?} in {location}: `stead backup ls '{}'` lists those that there are", .location.replace('\'', r"'\''"))]
+    #[error("there is no backup {name:?} in {location}: `stead backup ls '{}'` lists the available backups", .location.replace('\'', r"'\''"))]
     Unknown {
         /// The repository.
         location: String,
@@ -47,8 +48,8 @@ pub enum Error {
     },
     /// Another process holds an exclusive lock to delete data.
     #[error(
-        "the backups in {location} are locked by {holder}, which removes old data: try again when it has ended, or \
-         run `restic unlock` if it was killed"
+        "the backups in {location} are locked by {holder}, which is deleting old data: try again when it \
+         has finished, or run `restic unlock` if it was killed"
     )]
     Locked {
         /// The repository.
@@ -65,7 +66,7 @@ pub enum Error {
         reason: String,
     },
     /// Part of a backup is corrupt.
-    #[error("backup {backup} in {location} is damaged: {path} cannot be brought back ({reason})")]
+    #[error("backup {backup} in {location} is damaged: {path} cannot be restored ({reason})")]
     Damaged {
         /// The repository.
         location: String,

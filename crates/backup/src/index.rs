@@ -94,7 +94,7 @@ impl Index {
         id: &Id,
     ) -> Result<Bytes, StorageError> {
         let location =
-            self.locations.get(&(kind, *id)).ok_or_else(|| FormatError(format!("piece {id} is missing")))?;
+            self.locations.get(&(kind, *id)).ok_or_else(|| FormatError(format!("blob {id} is missing")))?;
         let pack = &self.packs[location.pack as usize];
         let (offset, length) = (location.offset.into(), location.length.into());
         let ciphertext = files.storage.read_range(storage::Kind::Pack, pack, offset, length)?;
@@ -102,10 +102,10 @@ impl Index {
         if let Some(length) = location.uncompressed_length {
             let decompressed = zstd::bulk::decompress(&plain, length as usize);
             plain = decompressed
-                .map_err(|error| FormatError(format!("piece {id} cannot be decompressed: {error}")))?;
+                .map_err(|error| FormatError(format!("blob {id} cannot be decompressed: {error}")))?;
         }
         if Id::digest(&plain) != *id {
-            return Err(FormatError(format!("piece {id} is another one")).into());
+            return Err(FormatError(format!("blob {id} does not match its checksum")).into());
         }
         Ok(plain.into())
     }

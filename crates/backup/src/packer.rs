@@ -144,7 +144,7 @@ impl Packer<'_> {
         bytes: &[u8],
         compressor: &mut Option<Compressor<'static>>,
     ) -> Result<(), StorageError> {
-        let failed = |error: std::io::Error| FormatError(format!("a piece cannot be compressed: {error}"));
+        let failed = |error: std::io::Error| FormatError(format!("cannot compress a blob: {error}"));
         let mut uncompressed_length = None;
         let ciphertext = if self.files.compresses {
             uncompressed_length = Some(length(bytes.len())?);
@@ -218,5 +218,5 @@ fn length(length: usize) -> Result<u32, FormatError> {
 }
 
 fn too_long() -> FormatError {
-    FormatError("a folder has more files than the format allows (several millions)".to_owned())
+    FormatError("a directory has more entries than the format allows (several million)".to_owned())
 }

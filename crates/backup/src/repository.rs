@@ -183,8 +183,8 @@ impl Repository {
             reader.finish()
         })?;
         if !lock.is_held().map_err(self.map_error())? {
-            let reason =
-                "somebody removed this backup's lock, and may have removed data with it: make it again";
+            let reason = "another process removed this backup's lock and may have deleted its data: run the backup \
+                 again";
             return Err(self.map_error()(FormatError(reason.to_owned()).into()));
         }
         let summary = Summary {

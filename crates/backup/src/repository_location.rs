@@ -73,7 +73,7 @@ impl RepositoryLocation {
     pub fn prepare(text: &str, runtime: &Handle) -> Result<Self, Error> {
         if let Ok(Location::Directory(path)) = Location::parse(text) {
             let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
-            created.map_err(Error::file("make the folder", path))?;
+            created.map_err(Error::file("create directory", path))?;
         }
         Self::parse(text, runtime)
     }

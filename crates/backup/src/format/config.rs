@@ -32,9 +32,9 @@ impl Config {
         match self.version {
             1 => Ok(false),
             2 => Ok(true),
-            other => {
-                Err(FormatError(format!("they have format {other} of restic, and this stead knows 1 and 2")))
-            }
+            other => Err(FormatError(format!(
+                "restic repository version {other} is not supported, only versions 1 and 2"
+            ))),
         }
     }
 }

@@ -45,7 +45,7 @@ impl Key {
         ciphertext.extend(plain);
         let tag = self.0.encrypt_in_place_detached(&nonce.into(), b"", &mut ciphertext[NONCE_BYTES..]);
         // Encryption fails only for input over 64 GiB, which no repository file reaches.
-        ciphertext.extend(tag.expect("a piece of a file is not too long to be encrypted"));
+        ciphertext.extend(tag.expect("a blob is within the cipher's length limit"));
         ciphertext
     }
 
@@ -126,7 +126,7 @@ impl KeyFile {
 
     /// Derives a key from the password with scrypt.
     fn derive_key(&self, password: &str) -> Result<Key, FormatError> {
-        let unsupported = || FormatError("it asks for what no program does to look at a password".to_owned());
+        let unsupported = || FormatError("its key derivation parameters are unsupported".to_owned());
         let memory = self.n.checked_mul(128 * u64::from(self.r));
         let is_supported = self.kdf == "scrypt" && self.n.is_power_of_two();
         if !is_supported || memory.is_none_or(|bytes| bytes > MAX_KDF_MEMORY) || self.p > 64 {

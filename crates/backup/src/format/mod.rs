@@ -60,7 +60,7 @@ pub(crate) fn decode_file<T: de::DeserializeOwned>(bytes: &[u8]) -> Result<T, Fo
         [COMPRESSED, rest @ ..] => zstd::decode_all(rest)
             .map_err(|error| FormatError(format!("it cannot be decompressed: {error}")))?,
         [b'{' | b'[', ..] => bytes.to_vec(),
-        _ => return Err(FormatError("it has a form that only newer programs know".to_owned())),
+        _ => return Err(FormatError("its format requires a newer version".to_owned())),
     };
-    serde_json::from_slice(&json).map_err(|error| FormatError(format!("it cannot be understood: {error}")))
+    serde_json::from_slice(&json).map_err(|error| FormatError(format!("it cannot be parsed: {error}")))
 }

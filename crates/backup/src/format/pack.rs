@@ -67,7 +67,7 @@ pub(crate) fn trailer_length(last: [u8; 4]) -> u64 {
 
 /// Parses the blob list from the trailer of a pack of `length` bytes.
 pub(crate) fn parse_trailer(trailer: &[u8], length: u64, key: &Key) -> Result<Vec<Blob>, FormatError> {
-    let damaged = || FormatError("a pack's list of what is in it cannot be understood".to_owned());
+    let damaged = || FormatError("cannot parse a pack's blob list".to_owned());
     let list = key.decrypt(trailer.split_last_chunk::<LENGTH_FIELD_BYTES>().ok_or_else(damaged)?.0)?;
     let (mut blobs, mut rest, mut offset) = (Vec::new(), &*list, 0_u32);
     while let Some((first, after)) = rest.split_first() {

@@ -168,9 +168,11 @@ pub(crate) fn write(mut nodes: Vec<Node>) -> Result<Vec<u8>, FormatError> {
 /// Parses a tree blob and validates its file names.
 pub(crate) fn read(bytes: &[u8]) -> Result<Vec<Node>, FormatError> {
     let tree: Tree = serde_json::from_slice(bytes)
-        .map_err(|error| FormatError(format!("a folder cannot be understood: {error}")))?;
+        .map_err(|error| FormatError(format!("cannot parse a directory listing: {error}")))?;
     match tree.nodes.iter().find(|node| name::unquote(&node.name).is_none()) {
-        Some(node) => Err(FormatError(format!("a file is called {:?}, which no file can be", node.name))),
+        Some(node) => {
+            Err(FormatError(format!("an entry is named {:?}, which is not a valid file name", node.name)))
+        }
         None => Ok(tree.nodes),
     }
 }
@@ -198,7 +200,7 @@ mod tests {
             read(path_traversal.as_bytes())
                 .unwrap_err()
                 .to_string()
-                .ends_with(r#""../x", which no file can be"#)
+                .ends_with(r#""../x", which is not a valid file name"#)
         );
     }
 
