@@ -30,9 +30,9 @@ impl BenchPaths {
             .with_context(|| format!("no stead at {}: `cargo xtask bench` builds it", stead.display()))?;
         let busybox = images.join("busybox.tar");
         let busybox = busybox.canonicalize().with_context(|| {
-            format!("no image at {}: make it with `cargo xtask images`", busybox.display())
+            format!("no image at {}: build it with `cargo xtask images`", busybox.display())
         })?;
-        std::fs::create_dir_all(work).with_context(|| format!("cannot make {}", work.display()))?;
+        std::fs::create_dir_all(work).with_context(|| format!("cannot create {}", work.display()))?;
         let work = work.canonicalize()?;
         // Use a private copy: PSS divides shared pages among processes, so other stead instances would lower the
         // measurement.
@@ -126,7 +126,7 @@ impl Daemon {
 
     /// Kills only the stead process. Its pods keep running, and [`Daemon::start`] restarts it.
     pub(crate) async fn kill(&mut self) -> Result<()> {
-        let mut process = self.process.take().context("stead does not run")?;
+        let mut process = self.process.take().context("stead is not running")?;
         Ok(process.kill().await?)
     }
 
@@ -143,7 +143,7 @@ impl Daemon {
 
     /// Returns the PID of the stead process.
     pub(crate) fn pid(&self) -> Result<u32> {
-        self.process.as_ref().and_then(tokio::process::Child::id).context("stead does not run")
+        self.process.as_ref().and_then(tokio::process::Child::id).context("stead is not running")
     }
 
     /// Returns the data directory, which appears in each shim's command line.

@@ -60,7 +60,7 @@ pub(crate) async fn measure(paths: &BenchPaths, report: &mut Report) -> Result<(
         let has_class = |volume: &&PersistentVolume| {
             volume.spec.as_ref().is_some_and(|spec| spec.storage_class_name.as_deref() == Some(name))
         };
-        let volume = volumes.iter().find(has_class).context("the claim has no volume")?;
+        let volume = volumes.iter().find(has_class).context("the PVC has no volume")?;
         run_workloads(&format!("a volume, {name}"), &volume_dir(daemon.dir(), &volume.name_any()), report)?;
         set.remove().await?;
     }
@@ -86,9 +86,9 @@ fn run_workloads(label: &str, dir: &Path, report: &mut Report) -> Result<()> {
             .context("cannot run fio: install it, or run `cargo xtask bench`, which does")?;
         ensure!(fio.status.success(), "fio: {}", String::from_utf8_lossy(&fio.stderr));
         std::fs::remove_file(&file)?;
-        let results: Value = serde_json::from_slice(&fio.stdout).context("what fio says is not JSON")?;
+        let results: Value = serde_json::from_slice(&fio.stdout).context("fio's output is not valid JSON")?;
         let value = results["jobs"][0][direction][field].as_f64();
-        let value = value.with_context(|| format!("fio tells no {field}"))?;
+        let value = value.with_context(|| format!("fio's output has no {field}"))?;
         let row = report.row(format!("disk, {label}: {workload}"), unit, Goal::NONE);
         report.add(row, if unit == Unit::MegabytesPerSecond { value / 1e6 } else { value });
     }

@@ -130,7 +130,7 @@ impl Nodes {
         let status = json!({"status": {
             "capacity": capacity, "allocatable": capacity,
             "conditions": [{"type": "Ready", "status": "True", "reason": "KubeletReady",
-                "message": "it answers at once", "lastHeartbeatTime": now, "lastTransitionTime": now}],
+                "message": "fake node is ready", "lastHeartbeatTime": now, "lastTransitionTime": now}],
         }});
         self.send("PATCH", &format!("/api/v1/nodes/{name}/status"), &status).await?;
         let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
@@ -149,7 +149,10 @@ impl Nodes {
             let _permit = permit;
             let PartialPod { metadata, .. } = &pod;
             if let Err(error) = self.sync_pod(&pod).await {
-                eprintln!("bench: a fake node over pod {}/{}: {error:#}", metadata.namespace, metadata.name);
+                eprintln!(
+                    "bench: a fake node cannot sync pod {}/{}: {error:#}",
+                    metadata.namespace, metadata.name
+                );
             }
         });
         Ok(())

@@ -128,7 +128,7 @@ async fn remove(client: &Client, namespace: &str) -> Result<()> {
     let resource_version = list.metadata.resource_version.unwrap_or_default();
     let mut events = pods.watch(&WatchParams::default().timeout(290), &resource_version).await?.boxed();
     while !remaining.is_empty() {
-        match events.try_next().await?.context("pods are left")? {
+        match events.try_next().await?.context("the watch ended before all pods were deleted")? {
             WatchEvent::Deleted(pod) => drop(remaining.remove(&pod.name_any())),
             WatchEvent::Error(error) => bail!("the watch ended: {error:?}"),
             _ => {}

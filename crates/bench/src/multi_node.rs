@@ -34,7 +34,7 @@ pub(crate) async fn measure(paths: &BenchPaths, runs: u32, report: &mut Report) 
     measure_etcd(paths, runs, report).await?;
     measure_overlays(paths, report).await?;
     for run in 1..=runs.min(MAX_FAILOVER_RUNS) {
-        eprintln!("a server is lost, {run} of {}", runs.min(MAX_FAILOVER_RUNS));
+        eprintln!("leader failover, {run} of {}", runs.min(MAX_FAILOVER_RUNS));
         measure_failover(paths, report).await?;
     }
     Ok(())
@@ -101,7 +101,9 @@ async fn measure_overlays(paths: &BenchPaths, report: &mut Report) -> Result<()>
             server.run_cli(&["wait", "--for=condition=Ready", &format!("pod/{name}")])?;
         }
         let pod = |daemon: &Daemon| -> Result<network::NetNamespace> {
-            Ok(network::net_namespace(*idle::shims(daemon.dir())?.first().context("no pod runs there")?))
+            Ok(network::net_namespace(
+                *idle::shims(daemon.dir())?.first().context("no pod is running on the host")?,
+            ))
         };
         network::measure_pair(&format!("pods of two hosts, {kind}"), pod(server)?, pod(agent)?, report)?;
         // Stop the joined node first, because it notifies the server.
@@ -131,13 +133,16 @@ async fn measure_failover(paths: &BenchPaths, report: &mut Report) -> Result<()>
     let start = Instant::now();
     let node = format!("node/{}", hosts[1].name());
     while !leader.run_cli(&["why", &node])?.contains("and one can be lost") {
-        ensure!(start.elapsed() < CLUSTER_TIMEOUT, "three servers have not got three votes");
+        ensure!(
+            start.elapsed() < CLUSTER_TIMEOUT,
+            "timed out waiting for all three servers to become voters"
+        );
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let start = Instant::now();
     leader.kill().await?;
     while second.run_cli(&["create", "configmap", "written"]).is_err() {
-        ensure!(start.elapsed() < CLUSTER_TIMEOUT, "no other server leads");
+        ensure!(start.elapsed() < CLUSTER_TIMEOUT, "timed out waiting for a new leader");
     }
     let goal = Goal::target(3.0);
     let row =

@@ -27,7 +27,9 @@ pub(crate) type NetNamespace = Option<PathBuf>;
 /// Runs the same test between two pods of `daemon` and over loopback.
 pub(crate) fn measure(daemon: &Daemon, report: &mut Report) -> Result<()> {
     let shims = idle::shims(daemon.dir())?;
-    let [first, second] = shims.get(..2).context("there are no two pods")? else { bail!("two are two") };
+    let [first, second] = shims.get(..2).context("fewer than two pods are running")? else {
+        bail!("expected exactly two pods")
+    };
     measure_pair("two pods", net_namespace(*first), net_namespace(*second), report)?;
     measure_pair("loopback", None, None, report)
 }
@@ -60,7 +62,9 @@ fn run_transfer(from: NetNamespace, to: NetNamespace) -> Result<(f64, f64)> {
         enter(to.as_deref())?;
         let address = if to.is_some() { own_address()? } else { Ipv4Addr::LOCALHOST };
         let listener = TcpListener::bind((address, 0))?;
-        address_tx.send(listener.local_addr()?).map_err(|_| anyhow!("nobody wants to connect"))?;
+        address_tx
+            .send(listener.local_addr()?)
+            .map_err(|_| anyhow!("the client exited before connecting"))?;
         let (mut stream, _) = listener.accept()?;
         stream.set_nodelay(true)?;
         let mut buffer = vec![0; CHUNK_BYTES];
@@ -79,7 +83,11 @@ fn run_transfer(from: NetNamespace, to: NetNamespace) -> Result<(f64, f64)> {
     });
     let address: SocketAddr = match address_rx.recv() {
         Ok(address) => address,
-        Err(_) => return Err(join_result(server.join()).err().unwrap_or_else(|| anyhow!("nobody listens"))),
+        Err(_) => {
+            return Err(join_result(server.join())
+                .err()
+                .unwrap_or_else(|| anyhow!("the server exited before listening")));
+        }
     };
     let client = thread::spawn(move || -> Result<(f64, f64)> {
         enter(from.as_deref())?;
@@ -106,7 +114,7 @@ fn run_transfer(from: NetNamespace, to: NetNamespace) -> Result<(f64, f64)> {
 }
 
 fn join_result<T>(thread: thread::Result<Result<T>>) -> Result<T> {
-    thread.map_err(|_| anyhow!("one end panicked"))?
+    thread.map_err(|_| anyhow!("a benchmark thread panicked"))?
 }
 
 /// Moves the current thread into a network namespace permanently.

@@ -65,7 +65,7 @@ async fn measure_startup_steps(daemon: &Daemon, run: u32, report: &mut Report) -
 /// Kills stead and then one process in each of 100 pods, and measures the time until the restarted stead has restarted
 /// them all.
 async fn measure_recovery(daemon: &mut Daemon, report: &mut Report) -> Result<()> {
-    eprintln!("stead killed under {RECOVERY_PODS} pods");
+    eprintln!("killing stead with {RECOVERY_PODS} pods running");
     // This StatefulSet is deleted with the instance, whose address changes on restart.
     StatefulSetRun::create(&daemon.client().await?, "survivors", &Workload::minimal(RECOVERY_PODS, true))
         .await?;

@@ -34,7 +34,7 @@ pub(crate) async fn measure(paths: &BenchPaths, report: &mut Report) -> Result<(
     let mut daemon = Daemon::prepare(paths, "snapshot")?;
     let free = nix::sys::statvfs::statvfs(daemon.dir().parent().unwrap_or(Path::new("/")))?;
     if free.blocks_available() * free.fragment_size() < MIN_FREE_BYTES {
-        eprintln!("snapshot: left out, as the disk has less than {} GiB free", MIN_FREE_BYTES >> 30);
+        eprintln!("snapshot: skipped because the disk has less than {} GiB free", MIN_FREE_BYTES >> 30);
         return Ok(());
     }
     daemon.start(&[]).await?;
@@ -47,7 +47,7 @@ pub(crate) async fn measure(paths: &BenchPaths, report: &mut Report) -> Result<(
     .await?;
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), "default");
     let claim = claims.get("data-b-0").await?;
-    let volume = claim.spec.and_then(|spec| spec.volume_name).context("the claim has no volume")?;
+    let volume = claim.spec.and_then(|spec| spec.volume_name).context("the PVC has no volume")?;
     let dir = disk::volume_dir(daemon.dir(), &volume);
     eprintln!("snapshot: writing {} GiB", DATA_BYTES >> 30);
     fill(&dir.join("data"))?;
@@ -102,7 +102,7 @@ async fn take_snapshot(client: &kube::Client) -> Result<Duration> {
 /// Returns the longest gap between consecutive timestamps.
 fn longest_pause(clock: &str) -> Result<Duration> {
     let times: Vec<f64> = clock.lines().filter_map(|line| line.parse().ok()).collect();
-    ensure!(times.len() > 1, "the pod's clock says nothing");
+    ensure!(times.len() > 1, "the pod logged fewer than two timestamps");
     let longest = times.windows(2).map(|pair| pair[1] - pair[0]).fold(0.0, f64::max);
     Ok(Duration::try_from_secs_f64(longest)?)
 }

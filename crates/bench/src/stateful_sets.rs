@@ -90,7 +90,7 @@ impl StatefulSetRun {
         let start = Instant::now();
         self.pods.delete(&victim, &DeleteParams::default()).await?;
         let is_replacement = |pod: &Pod| pod.name_any() == victim && pod.uid() != uid && is_ready(pod);
-        watch_until(&self.pods, resource_version, "a successor", |event| match event {
+        watch_until(&self.pods, resource_version, "a replacement pod", |event| match event {
             WatchEvent::Added(pod) | WatchEvent::Modified(pod) => is_replacement(pod),
             _ => false,
         })
@@ -120,7 +120,7 @@ impl StatefulSetRun {
         let mut remaining: Vec<String> = list.items.iter().map(ResourceExt::name_any).collect();
         if !remaining.is_empty() {
             let resource_version = list.metadata.resource_version.unwrap_or_default();
-            watch_until(&self.pods, resource_version, "no pods", |event| {
+            watch_until(&self.pods, resource_version, "all pods to be deleted", |event| {
                 if let WatchEvent::Deleted(pod) = event {
                     remaining.retain(|name| *name != pod.name_any());
                 }
@@ -151,7 +151,7 @@ impl StatefulSetRun {
             _ => false,
         })
         .await
-        .with_context(|| format!("set {}/{}", self.namespace, self.name))
+        .with_context(|| format!("StatefulSet {}/{}", self.namespace, self.name))
     }
 }
 

@@ -89,7 +89,7 @@ async fn with_watch_events<T>(
             result = &mut work => break result?,
         }
     };
-    lines.push((Timestamp::now(), "the client knows that it is done".to_owned()));
+    lines.push((Timestamp::now(), "the client observed completion".to_owned()));
     Ok((result, lines))
 }
 

@@ -46,7 +46,8 @@ impl Usage {
 pub(crate) fn host_cpu_time() -> Result<Duration> {
     const BUSY_COLUMNS: [usize; 6] = [0, 1, 2, 5, 6, 7];
     let stat = fs::read_to_string("/proc/stat").context("cannot read /proc/stat")?;
-    let line = stat.lines().find_map(|line| line.strip_prefix("cpu ")).context("/proc/stat has no sum")?;
+    let line =
+        stat.lines().find_map(|line| line.strip_prefix("cpu ")).context("/proc/stat has no cpu line")?;
     let columns: Vec<u64> = line.split_whitespace().filter_map(|ticks| ticks.parse().ok()).collect();
     let ticks = BUSY_COLUMNS.iter().filter_map(|column| columns.get(*column)).sum::<u64>();
     Ok(Duration::from_millis(ticks * 10))
