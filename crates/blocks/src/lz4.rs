@@ -99,13 +99,13 @@ pub fn unpack(compressed: &[u8], size: usize) -> Result<Vec<u8>, &'static str> {
         let distance = byte(&mut rest)? | byte(&mut rest)? << 8;
         let count = length(&mut rest, token & 15)? + MIN_MATCH;
         let from = out.len().checked_sub(distance).filter(|_| distance > 0 && out.len() + count <= size);
-        let from = from.ok_or("a block repeats what it does not have")?;
+        let from = from.ok_or("a block has an invalid back-reference")?;
         // Copy byte by byte, because the match may overlap its own output.
         for pos in from..from + count {
             out.push(out[pos]);
         }
     }
-    if out.len() == size { Ok(out) } else { Err("a block has another length") }
+    if out.len() == size { Ok(out) } else { Err("a block has the wrong decompressed length") }
 }
 
 #[cfg(test)]
