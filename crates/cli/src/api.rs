@@ -138,7 +138,7 @@ impl Api {
         }
         let request = request
             .body(Body::from(body))
-            .map_err(|e| Error::plain(format!("cannot ask for {}: {e}", url.as_str())))?;
+            .map_err(|e| Error::plain(format!("cannot build the request for {}: {e}", url.as_str())))?;
         let response = self.client.send(request).await.map_err(|e| self.unreachable(&e))?;
         for warning in response.headers().get_all(WARNING) {
             if let Some(text) = warning.to_str().ok().and_then(warning_text) {
@@ -171,7 +171,7 @@ impl Api {
         let response = self.send(method, url, headers, body).await?;
         let bytes = self.collect(response).await?;
         serde_json::from_slice(&bytes)
-            .map_err(|e| Error::plain(format!("the server's answer to {} is not JSON: {e}", url.as_str())))
+            .map_err(|e| Error::plain(format!("the server's response to {} is not JSON: {e}", url.as_str())))
     }
 
     /// Gets `url` and returns the body as text.
@@ -254,7 +254,7 @@ impl Api {
         loop {
             let kind = cause.downcast_ref::<io::Error>().map(io::Error::kind);
             if kind == Some(io::ErrorKind::ConnectionRefused) {
-                let reason = format!("nothing answers at {}", self.server);
+                let reason = format!("connection to {} refused", self.server);
                 return Error::NotRunning { cause: reason, start_command: self.start_command.clone() };
             }
             match cause.source() {
@@ -308,7 +308,7 @@ impl Watch<'_> {
     pub(crate) async fn next(&mut self) -> Result<Option<Value>, Error> {
         let Some(line) = self.0.next().await? else { return Ok(None) };
         let event: Value = serde_json::from_slice(&line)
-            .map_err(|e| Error::plain(format!("an event of a watch is not JSON: {e}")))?;
+            .map_err(|e| Error::plain(format!("a watch event is not JSON: {e}")))?;
         if event["type"] == "ERROR" {
             return Err(Error::from_status(500, event["object"].to_string().as_bytes()));
         }

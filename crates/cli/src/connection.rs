@@ -174,7 +174,7 @@ impl Connection {
             return Ok(Source::File(path.clone()));
         }
         let specified = kubeconfig_from_env()
-            .map_err(|e| Error::plain(format!("cannot use what KUBECONFIG names: {}", first_line(&e))))?;
+            .map_err(|e| Error::plain(format!("cannot use the files in KUBECONFIG: {}", first_line(&e))))?;
         Ok(match specified {
             Some(kubeconfig) => Source::Environment(Box::new(kubeconfig)),
             None => Source::DataDir(PathBuf::from(DEFAULT_DATA_DIR)),
@@ -212,7 +212,7 @@ fn read(path: &Path, missing: impl FnOnce(String) -> Error) -> Result<Kubeconfig
         return Err(match error.kind() {
             std::io::ErrorKind::NotFound => missing(format!("there is no {display}")),
             std::io::ErrorKind::PermissionDenied => Error::plain(format!(
-                "cannot read {display}: it is for its owner alone; become that user (sudo), or name a copy with \
+                "cannot read {display}: permission denied; run as its owner (sudo), or pass a copy with \
                  --kubeconfig"
             )),
             _ => Error::plain(format!("cannot read {display}: {error}")),

@@ -11,7 +11,7 @@ const WEEK: SignedDuration = SignedDuration::from_hours(7 * 24);
 ///
 /// Returns a user-facing message if `text` is not a valid duration.
 pub fn parse(text: &str) -> Result<SignedDuration, String> {
-    let invalid = || format!("{text:?} is no span of time: write for instance 30s, 5m or 1h30m");
+    let invalid = || format!("{text:?} is not a valid duration: use a value such as 30s, 5m or 1h30m");
     apimachinery::duration::parse(text).ok_or_else(invalid)
 }
 
@@ -30,7 +30,7 @@ mod tests {
         assert_eq!(parse("1m30s"), Ok(SignedDuration::from_secs(90)));
         assert_eq!(
             parse("30"),
-            Err("\"30\" is no span of time: write for instance 30s, 5m or 1h30m".to_owned())
+            Err("\"30\" is not a valid duration: use a value such as 30s, 5m or 1h30m".to_owned())
         );
         assert_eq!(effective_timeout(SignedDuration::from_secs(-1)).as_secs(), 7 * 24 * 3600);
     }

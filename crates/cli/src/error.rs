@@ -64,7 +64,7 @@ impl Error {
         };
         if status_error.message.is_empty() {
             status_error.message = match String::from_utf8_lossy(body).trim() {
-                "" => format!("the server answered with HTTP code {code}"),
+                "" => format!("the server responded with HTTP status {code}"),
                 body_text => body_text.to_owned(),
             };
         }

@@ -113,7 +113,8 @@ impl Files {
             }
             if display_path.starts_with("https://") || display_path.starts_with("http://") {
                 return Err(Error::plain(format!(
-                    "{display_path} is not fetched: download it and name the file"
+                    "cannot fetch {display_path}: URLs are not supported; download the file and pass its \
+                     path"
                 )));
             }
             for file in expand_path(path, self.recursive)? {

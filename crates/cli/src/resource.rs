@@ -126,7 +126,7 @@ pub(crate) fn unknown_resource_type(all: &[Resource], name: &str) -> Error {
     });
     let hint = match spelling::nearest(name, names) {
         Some(closest) => format!("did you mean {closest:?}?"),
-        None => "api-resources lists those it has".to_owned(),
+        None => "run api-resources to list the supported types".to_owned(),
     };
     Error::plain(format!("the server doesn't have a resource type {name:?}; {hint}"))
 }
@@ -137,7 +137,7 @@ pub(crate) fn unknown_kind(all: &[Resource], api_version: &str, kind: &str) -> E
     let hint = match all.iter().find(|resource| Some(resource.kind.as_str()) == closest) {
         Some(closest) if closest.kind == kind => format!("write apiVersion: {}", closest.api_version()),
         Some(closest) => format!("did you mean kind {} in version {}?", closest.kind, closest.api_version()),
-        None => "api-resources lists the kinds that there are".to_owned(),
+        None => "run api-resources to list the supported kinds".to_owned(),
     };
     Error::plain(format!("no matches for kind {kind:?} in version {api_version:?}: {hint}"))
 }
@@ -240,12 +240,12 @@ mod tests {
             "error: no matches for kind \"Statefulset\" in version \"apps/v1\": \
              did you mean kind StatefulSet in version apps/v1?"
         );
-        assert!(kind("example.com/v1", "Tree").ends_with(": api-resources lists the kinds that there are"));
+        assert!(kind("example.com/v1", "Tree").ends_with(": run api-resources to list the supported kinds"));
         let name = |name| unknown_resource_type(&all, name).to_string();
         assert_eq!(
             name("stss"),
             "error: the server doesn't have a resource type \"stss\"; did you mean \"sts\"?"
         );
-        assert!(name("trees").ends_with("; api-resources lists those it has"));
+        assert!(name("trees").ends_with("; run api-resources to list the supported types"));
     }
 }

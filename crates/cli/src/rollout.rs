@@ -284,9 +284,8 @@ pub(crate) fn restored(kind: &str, object: &Value, revision: &Value) -> Result<V
 /// # Errors
 /// When the patch does not fit the kind.
 pub(crate) fn patched(kind: &str, object: &Value, patch: &Value) -> Result<Value, String> {
-    let type_id = Schema::builtin()
-        .gvk("apps/v1", kind)
-        .ok_or_else(|| format!("nothing is known about {kind} of apps/v1"))?;
+    let type_id =
+        Schema::builtin().gvk("apps/v1", kind).ok_or_else(|| format!("no schema for {kind} in apps/v1"))?;
     let mut patched = object.clone();
     strategic::apply(&mut patched, patch, type_id).map_err(|e| e.to_string())?;
     Ok(patched)

@@ -4,7 +4,7 @@ use serde_json::json;
 use super::{Subject, describe};
 
 fn now() -> Timestamp {
-    "2026-01-02T03:10:00Z".parse().expect("a moment")
+    "2026-01-02T03:10:00Z".parse().expect("valid timestamp")
 }
 
 fn describe_object(object: serde_json::Value) -> String {

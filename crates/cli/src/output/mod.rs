@@ -84,7 +84,9 @@ impl FromStr for Format {
                 DataFormat::CustomColumns(CustomColumns::from_file(&file(require_argument("FILE")?)?)?)
             }
             "go-template" | "go-template-file" | "template" | "templatefile" => {
-                return Err(format!("stead has no {format_name}: use -o jsonpath=TEMPLATE, or kubectl"));
+                return Err(format!(
+                    "stead does not support {format_name}: use -o jsonpath=TEMPLATE, or kubectl"
+                ));
             }
             _ => {
                 return Err(format!(

@@ -40,7 +40,7 @@ pub(crate) struct Streams {
 pub(crate) fn can_use_tty(session: &Session, stdin: bool, tty: bool) -> Result<bool, Error> {
     let usable = tty && stdin && terminal::is_terminal();
     if tty && !usable {
-        let hint = if stdin { "input is not a terminal" } else { "-t goes with -i" };
+        let hint = if stdin { "input is not a terminal" } else { "-t requires -i" };
         session.eprintln(format!("Unable to use a TTY - {hint}"))?;
     }
     Ok(usable)
@@ -81,7 +81,7 @@ pub(crate) async fn command_url(
 pub(crate) async fn connect(session: &Session, url: &Url) -> Result<Connection, Error> {
     let request = Request::get(url.as_str())
         .body(Vec::new())
-        .map_err(|e| Error::plain(format!("cannot ask for {}: {e}", url.as_str())))?;
+        .map_err(|e| Error::plain(format!("cannot build a request for {}: {e}", url.as_str())))?;
     session.api.client().connect(request).await.map_err(|error| match error {
         kube::Error::Api(status) => {
             let body = serde_json::to_vec(&*status).unwrap_or_default();

@@ -115,7 +115,7 @@ impl Step {
     pub(crate) fn sentence(&self) -> String {
         match self.count {
             ..=1 => self.description.clone(),
-            count => format!("{} ({count} times by now)", self.description),
+            count => format!("{} ({count} times so far)", self.description),
         }
     }
 

@@ -160,8 +160,8 @@ impl StepCollector {
             Some(StepTime { at, ..end })
         });
         let description = match grace {
-            0 => "told to go".to_owned(),
-            grace => format!("told to stop within {grace} s"),
+            0 => "deletion requested".to_owned(),
+            grace => format!("terminating with a grace period of {grace} s"),
         };
         self.push(requested_at, Rank::Stopping, description);
     }

@@ -87,7 +87,7 @@ impl Apply {
     async fn apply_client_side(&self, session: &Session, manifest: &ResolvedObject) -> Result<(), Error> {
         if manifest.name.is_empty() {
             return Err(Error::plain(format!(
-                "{}: apply needs metadata.name; an object with generateName is made with create",
+                "{}: apply needs metadata.name; use create for an object with generateName",
                 manifest.source
             )));
         }
@@ -109,7 +109,8 @@ impl Apply {
         };
         if current.annotation(LAST_APPLIED).is_none() {
             session.eprintln(format!(
-                "Warning: {}/{} was not made by apply and has no annotation {LAST_APPLIED}; it is added now",
+                "Warning: {}/{} was not created by apply and has no annotation {LAST_APPLIED}; it is added \
+                 now",
                 manifest.resource.plural_name(),
                 manifest.name
             ))?;

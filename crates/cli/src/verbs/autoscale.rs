@@ -45,14 +45,14 @@ fn parse_target(text: &str, unit: &str) -> Result<Value, String> {
         let percent = percent.parse::<i32>().ok().filter(|percent| *percent > 0);
         return percent
             .map(|percent| json!({"type": "Utilization", "averageUtilization": percent}))
-            .ok_or_else(|| format!("{text:?} is no share: write for instance 70%"));
+            .ok_or_else(|| format!("{text:?} is not a valid percentage: use a value such as 70%"));
     }
     let is_bare = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let text = if is_bare { format!("{text}{unit}") } else { text.to_owned() };
     let amount = Quantity::parse(&text).ok().filter(|amount| !amount.is_zero() && !amount.is_negative());
     amount
         .map(|_| json!({"type": "AverageValue", "averageValue": text}))
-        .ok_or_else(|| format!("{text:?} is no amount: write for instance 500m, 200Mi or 70%"))
+        .ok_or_else(|| format!("{text:?} is not a valid quantity: use a value such as 500m, 200Mi or 70%"))
 }
 
 impl Autoscale {

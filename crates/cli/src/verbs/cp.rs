@@ -75,11 +75,11 @@ impl Cp {
                 self.resolve_container(session, namespace, pod).await?.download(path, to).await
             }
             (Spec::Local(_), Spec::Local(_)) => {
-                Err(Error::plain("one of the two must be in a pod: [NAMESPACE/]POD:PATH"))
+                Err(Error::plain("the source or the destination must be in a pod: [NAMESPACE/]POD:PATH"))
             }
-            (Spec::Remote { .. }, Spec::Remote { .. }) => {
-                Err(Error::plain("one of the two must be a local path: copy from pod to pod in two steps"))
-            }
+            (Spec::Remote { .. }, Spec::Remote { .. }) => Err(Error::plain(
+                "the source or the destination must be a local path: copy from pod to pod in two steps",
+            )),
         }
     }
 

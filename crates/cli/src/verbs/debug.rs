@@ -88,9 +88,7 @@ const START_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 impl Debug {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
         if self.pod.starts_with("node/") || self.pod.starts_with("no/") {
-            return Err(Error::plain(
-                "debug looks into pods: the node is this machine, where you are already",
-            ));
+            return Err(Error::plain("debug supports only pods: to debug a node, log in to its host"));
         }
         let pod = pods::resolve_pods(session, &self.pod).await?.swap_remove(0);
         let name = self.name(&pod);

@@ -125,7 +125,7 @@ fn split(args: &[String]) -> Result<(Vec<String>, Changes), Error> {
         };
         match change {
             Some((key, _)) if changes.iter().any(|(earlier, _)| *earlier == key) => {
-                return Err(Error::plain(format!("{key} is named twice: say once what becomes of it")));
+                return Err(Error::plain(format!("{key} is specified twice: set or remove it only once")));
             }
             Some((key, _)) if key.is_empty() => {
                 return Err(Error::plain(format!("{arg:?} has no key: write KEY=VALUE or KEY-")));
@@ -133,7 +133,7 @@ fn split(args: &[String]) -> Result<(Vec<String>, Changes), Error> {
             Some(change) => changes.push(change),
             None if !changes.is_empty() => {
                 return Err(Error::plain(format!(
-                    "{arg:?} stands after the changes: name all objects first"
+                    "{arg:?} comes after the changes: specify all objects first"
                 )));
             }
             None => objects.push(arg.clone()),

@@ -142,7 +142,7 @@ fn parse_mapping(arg: &str, pod: &Value, service: Option<&Value>) -> Result<Mapp
         Some(service) => service_port(service, remote, pod),
         None => numeric.or_else(|| pod_port(pod, remote)).map(|port| (port, port)),
     }
-    .ok_or_else(|| invalid(&format!("{remote:?} is no port, and nothing has it as a name")))?;
+    .ok_or_else(|| invalid(&format!("{remote:?} is neither a port number nor a known port name")))?;
     let local = match local {
         None => numeric.unwrap_or(requested),
         Some("") => 0,

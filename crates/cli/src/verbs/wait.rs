@@ -147,7 +147,9 @@ impl Wait {
         selection.require_names(&self.filters, self.all)?;
         selection.forbid_names_with(&self.filters)?;
         if self.what == WaitCondition::Create && !selection.has_names() {
-            return Err(Error::plain("--for=create needs names: what is not there yet cannot be selected"));
+            return Err(Error::plain(
+                "--for=create needs names: a selector cannot match objects that do not exist yet",
+            ));
         }
         let mut failures = Failures::default();
         let mut observed = 0;

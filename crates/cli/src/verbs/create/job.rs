@@ -84,7 +84,7 @@ async fn cron_job(session: &Session, from: &str) -> Result<Value, Error> {
         _ => None,
     };
     let name =
-        of.ok_or_else(|| Error::plain(format!("{from:?} is no CronJob: write --from=cronjob/NAME")))?;
+        of.ok_or_else(|| Error::plain(format!("{from:?} is not a CronJob: use --from=cronjob/NAME")))?;
     session.api.get(&crons.url(&session.namespace, name)).await
 }
 

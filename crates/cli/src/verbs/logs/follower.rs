@@ -207,7 +207,7 @@ impl Follower<'_> {
             // Restart the timeout if the server was available in between.
             let before = unavailable_since.filter(|_| started.elapsed() < IDLE_RETRY_DELAY);
             if before.is_none() {
-                self.session.eprintln("stead does not answer; the log goes on when it does")?;
+                self.session.eprintln("stead is not responding; the log will resume when it is back")?;
             }
             let since = before.unwrap_or_else(Instant::now);
             if since.elapsed() > RECONNECT_TIMEOUT {

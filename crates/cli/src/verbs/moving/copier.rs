@@ -62,7 +62,7 @@ impl<'p> Copier<'p> {
         if result {
             Ok(())
         } else {
-            Err(Error::plain(format!("cannot put the copier into pod/{}", self.pod.name())))
+            Err(Error::plain(format!("cannot upload the copier to pod/{}", self.pod.name())))
         }
     }
 
@@ -98,7 +98,7 @@ impl<'p> Copier<'p> {
         };
         let listen = self.exec("listen", "-", tokio::io::empty(), on_data, |_, _| {});
         let connect = async {
-            let Ok(port) = port.await else { return Ok(Err("nobody listens there".to_owned())) };
+            let Ok(port) = port.await else { return Ok(Err("the listener did not start".to_owned())) };
             let host = self.pod["status"]["podIP"].as_str().unwrap_or_default();
             let address = mover::peers::host_and_port(host, port);
             let result =
@@ -141,7 +141,9 @@ impl<'p> Copier<'p> {
         };
         let command = [program.as_str(), job, target];
         remote::pipe(&self.site.session, (&self.pod, CONTAINER), &command, input, output).await?;
-        end.ok_or_else(|| Error::Unreachable(format!("the copier in pod/{} was cut off", self.pod.name())))
+        end.ok_or_else(|| {
+            Error::Unreachable(format!("lost the connection to the copier in pod/{}", self.pod.name()))
+        })
     }
 }
 
@@ -179,8 +181,8 @@ pub(super) async fn pull_images(site: &Site, pod: &Value) -> Result<(), Error> {
 /// Returns the error for an image that the cluster cannot pull.
 fn image_pull_error(site: &Site, container: &Value, waiting: &Value) -> Error {
     Error::plain(format!(
-        "{} cannot have the image {}: {}\n→ push it to a registry that the cluster can reach; the set runs on where it \
-         was",
+        "{} cannot pull the image {}: {}\n\
+         → push it to a registry that the cluster can reach; the source keeps running",
         site.describe(),
         container["image"].as_str().unwrap_or_default(),
         waiting["message"].as_str().unwrap_or_default()
@@ -251,7 +253,7 @@ impl Volume<'_> {
             };
             match self.copy_once(index_file, progress).await {
                 Err(Error::Unreachable(cause) | Error::NotRunning { cause, .. }) => {
-                    self.source.site.session.eprintln(format!("{}: {cause}; it goes on", self.claim.name))?;
+                    self.source.site.session.eprintln(format!("{}: {cause}; retrying", self.claim.name))?;
                     tokio::time::sleep(backoff).await;
                 }
                 result => return result,

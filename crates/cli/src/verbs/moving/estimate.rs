@@ -54,7 +54,7 @@ impl Estimate {
         let there = destination.list("nodes").await.unwrap_or_default();
         for image in local_only_images(&own, &there) {
             lines.push(format!(
-                "Note: the image {image} came from no registry: push it to one that {} can reach",
+                "Note: the image {image} was not pulled from a registry: push it to one that {} can reach",
                 destination.session.api.server()
             ));
         }
@@ -68,11 +68,11 @@ async fn duration_summary(source: &Site, destination: &Site, survey: &MovePlan, 
     let set = &source.set;
     let total = format_size(bytes);
     if survey.mode == MoveMode::Copy {
-        return format!("{total} to copy, {}; {set} runs on", format_approximate(copy));
+        return format!("{total} to copy, {}; {set} keeps running", format_approximate(copy));
     }
     if survey.mode == MoveMode::OneByOne {
         return format!(
-            "{total} to copy, {}; each replica is away for a few seconds in its turn",
+            "{total} to copy, {}; each replica in turn is down for a few seconds",
             format_approximate(copy)
         );
     }
@@ -84,7 +84,7 @@ async fn duration_summary(source: &Site, destination: &Site, survey: &MovePlan, 
         );
     }
     format!(
-        "{total} to copy, {} while {set} runs; then it is away for {}",
+        "{total} to copy, {} while {set} runs; then it is down for {}",
         format_approximate(copy),
         format_approximate(away)
     )

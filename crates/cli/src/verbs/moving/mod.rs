@@ -136,8 +136,8 @@ impl Move {
         }
         if self.undo {
             let prompt = format!(
-                "Stop statefulset/{name} in {}, and start it again in {}? What was written in the former since the \
-                 move stays there",
+                "Stop statefulset/{name} in {}, and start it again in {}? Data written since the move is \
+                 not copied back",
                 new.describe(),
                 old.describe()
             );
@@ -151,8 +151,8 @@ impl Move {
             }
             if !steps.is_destination_ready() {
                 return Err(Error::plain(format!(
-                    "statefulset/{name} is not ready in {}, and nothing was deleted: see what it waits for with stead \
-                     why sts/{name}",
+                    "statefulset/{name} is not ready in {}, and nothing was deleted: find the cause with \
+                     stead why sts/{name}",
                     new.describe()
                 )));
             }
@@ -182,13 +182,14 @@ impl Move {
             return Ok(());
         }
         if self.copy {
-            let prompt = "The set runs on here, and a copy of it starts there. Go on?";
+            let prompt = "The source keeps running, and a copy starts at the destination. Continue?";
             return if self.confirm(prompt)? { steps.copy().await } else { cancelled() };
         }
         let prompt = if steps.survey.mode == MoveMode::OneByOne {
-            "One replica after the other is copied, stops here and starts there. Go on?"
+            "Each replica in turn is copied, stopped and started at the destination. Continue?"
         } else {
-            "Data is copied while the set runs, then the set stops here and starts there. Go on?"
+            "Data is copied while the StatefulSet runs; then it stops and starts at the destination. \
+             Continue?"
         };
         if !self.confirm(prompt)? {
             return cancelled();
@@ -198,7 +199,7 @@ impl Move {
         } else {
             steps.resume().await?;
         }
-        session.println(format!("The old set is stopped and keeps its PVCs{NEXT_STEPS_HINT}"))
+        session.println(format!("The source StatefulSet is stopped and keeps its PVCs{NEXT_STEPS_HINT}"))
     }
 
     /// Connects to the source and the destination.
@@ -234,7 +235,7 @@ impl Move {
 
 /// The hint that is printed after a move.
 const NEXT_STEPS_HINT: &str =
-    ": the same command with --done deletes them, with --undo it starts the old set again";
+    ": repeat the command with --done to delete the source and its PVCs, or with --undo to restart it";
 
 fn cancelled() -> Result<(), Error> {
     Err(Error::plain("nothing was changed"))

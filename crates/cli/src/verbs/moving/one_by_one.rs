@@ -59,7 +59,8 @@ impl Migration<'_> {
                 return Err(error);
             }
             self.session.eprintln(format!(
-                "statefulset/{} is at two places: the same command goes on with its move, --undo brings all replicas back",
+                "statefulset/{} is split across two clusters: repeat the command to resume the move, or add \
+                 --undo to move all replicas back",
                 self.source.set
             ))?;
         }
@@ -88,7 +89,7 @@ impl Migration<'_> {
         let back = State::from_set(&survey.set).is_some_and(|state| state.moving_back);
         let mut split =
             OrdinalSplit::from_sets(&survey.set, survey.destination_set.as_ref(), survey.replicas);
-        let state = self.source_state(split, back, "the first one follows");
+        let state = self.source_state(split, back, "preparing the first replica");
         self.source.patch_set(Precondition::Unchanged(&survey.set), &split.old_patch(&state)).await?;
         if let Some(there) =
             survey.destination_set.as_ref().filter(|_| split.new > 0 || direction == Direction::Back)
@@ -136,7 +137,7 @@ impl Migration<'_> {
         let only = Migration { only_ordinal: Some(ordinal), run_id: self.run_id.clone(), ..*self };
         let (mut since, runs) = (Instant::now(), split.in_transit().is_none());
         if is_newest_behind {
-            self.record_progress(*split, is_back, &format!("the data of {pod} is copied")).await?;
+            self.record_progress(*split, is_back, &format!("copying the data of {pod}")).await?;
             let there = only.copiers(to).await?;
             let is_shared = !self.survey.claims.iter().any(|(claim, _)| claim.is_read_write_once_pod());
             let here = if runs && is_shared { Some(only.copiers(from).await?) } else { None };
@@ -160,7 +161,7 @@ impl Migration<'_> {
         self.start_one(split, direction, &pod).await?;
         future::try_join(self.remove_copiers(), to.wait_until_ready()).await?;
         let downtime = if runs {
-            format!("; it was away for {}", format_duration(since.elapsed()))
+            format!("; it was down for {}", format_duration(since.elapsed()))
         } else {
             String::new()
         };
@@ -178,7 +179,7 @@ impl Migration<'_> {
 
     async fn stop_one(&self, split: &mut OrdinalSplit, direction: Direction, pod: &str) -> Result<(), Error> {
         let run = Precondition::OwnedBy(&self.run_id);
-        let activity = format!("{pod} is stopped until what changed last has been copied");
+        let activity = format!("{pod} is stopped until its last changes are copied");
         if direction == Direction::Forward {
             split.old -= 1;
             return self
@@ -249,7 +250,7 @@ impl Migration<'_> {
         self.source.patch_set(run, &annotation_patch(Some(&moved))).await?;
         peers.sync().await?;
         self.session.println(format!(
-            "all replicas of statefulset/{set} run in {}; the Services in {} lead there",
+            "all replicas of statefulset/{set} run in {}; the Services in {} point to them",
             self.destination.describe(),
             self.source.describe()
         ))

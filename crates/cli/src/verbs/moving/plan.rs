@@ -86,8 +86,8 @@ impl MovePlan {
         };
         if !are_ordinals_contiguous(&set, replicas) && !destination.is_stead().await? {
             return Err(Error::plain(format!(
-                "statefulset/{name} leaves out ordinals (annotation {RESERVE_ORDINALS}), which only stead can do: its \
-                 pods would get other PVCs in {}",
+                "statefulset/{name} skips ordinals (annotation {RESERVE_ORDINALS}), which only stead \
+                 supports: its pods would get different PVCs in {}",
                 destination.describe()
             )));
         }
@@ -155,7 +155,8 @@ impl MovePlan {
                 None => {
                     let classes = classes.as_deref().ok_or_else(|| {
                         Error::plain(format!(
-                            "you may not see the StorageClasses in {}: choose one with --storage-class",
+                            "you have no permission to list StorageClasses in {}: choose one with \
+                             --storage-class",
                             destination.describe()
                         ))
                     })?;
@@ -173,8 +174,10 @@ impl MovePlan {
             for (site, found) in [(source, &mut at_source), (destination, &mut at_destination)] {
                 match site.list(kind).await {
                     Err(error) if error.is_forbidden() => {
-                        let note =
-                            format!("you may not see the {kind} in {}: they are left out", site.describe());
+                        let note = format!(
+                            "you have no permission to list {kind} in {}: they are skipped",
+                            site.describe()
+                        );
                         self.notes.push(note);
                     }
                     objects => found.extend(objects?),
@@ -207,7 +210,7 @@ impl MovePlan {
                 all.filter(|o| o.to_string().contains(&address)).map(type_and_name).collect();
             if !named.is_empty() {
                 self.notes.push(format!(
-                    "{} has names that end with {address}: they lead to the old namespace",
+                    "{} has names that end with {address}: they resolve to the source namespace",
                     named.join(", ")
                 ));
             }
@@ -247,7 +250,7 @@ impl MovePlan {
         }
         for (claim, class) in &self.claims {
             let status = if self.existing_claims.contains(&claim.name) {
-                "exists, gets what differs"
+                "exists, differences will be copied"
             } else {
                 "will be created"
             };
@@ -259,16 +262,16 @@ impl MovePlan {
             let fate = match fate {
                 ObjectStatus::New => "will be created",
                 ObjectStatus::Same => "exists and is the same",
-                ObjectStatus::Differs => "exists and differs: it stays as it is there",
+                ObjectStatus::Differs => "exists and differs; it will not be changed",
             };
             text += &format!("  {}: {fate}\n", type_and_name(object));
         }
         if self.mode == MoveMode::OneByOne {
             let services: Vec<&str> = self.services().into_iter().collect();
             text += &format!(
-                "  One replica after the other moves while the others run on. Pods of both places must reach each other: \
-                 that is checked first.\n  Meanwhile the names and addresses of these Services lead to the pods of both \
-                 places: {}\n",
+                "  Replicas move one at a time while the others keep running. Pods of both clusters must \
+                 reach each other, which is checked first.\n  During the move, these Services include the \
+                 pods of both clusters: {}\n",
                 services.join(", ")
             );
         }
@@ -302,7 +305,8 @@ fn check_conflicts(
     match phase {
         Some(Phase::Receiving | Phase::Joining) => {
             return Err(Error::plain(format!(
-                "statefulset/{name} in {} has not got all its data yet: first finish or undo its move from {other}",
+                "statefulset/{name} in {} has not received all its data yet: first finish or undo its move \
+                 from {other}",
                 source.describe()
             )));
         }
@@ -320,13 +324,13 @@ fn check_conflicts(
         && at_destination.is_some_and(|at_destination| replicas(at_destination) > 0)
     {
         return Err(Error::plain(format!(
-            "statefulset/{name} runs at both places, and they write different data: scale the one to 0 whose data is \
-             old (stead scale sts/{name} --replicas=0), and move the other one"
+            "statefulset/{name} is running in both clusters, and their data diverges: scale the outdated \
+             one to 0 (stead scale sts/{name} --replicas=0), and move the other one"
         )));
     }
     if phase.is_none() && replicas(set) == 0 {
         return Err(Error::plain(format!(
-            "statefulset/{name} has no replicas, so nothing says which PVCs are to move: scale it up first"
+            "statefulset/{name} has no replicas, so its PVCs cannot be determined: scale it up first"
         )));
     }
     let Some(at_destination) = at_destination else { return Ok(()) };
@@ -339,8 +343,8 @@ fn check_conflicts(
             Ok(())
         }
         _ => Err(Error::plain(format!(
-            "statefulset/{name} exists in {}, and not from a move of this one: choose another namespace with \
-             --to-namespace, or delete that StatefulSet, which can delete its PVCs and their data",
+            "statefulset/{name} exists in {}, and does not belong to this move: choose another namespace \
+             with --to-namespace, or delete that StatefulSet, which can delete its PVCs and their data",
             destination.describe()
         ))),
     }

@@ -28,7 +28,7 @@ pub(super) enum Precondition<'e> {
 
 /// Returns the error for a command that another one has superseded.
 pub(super) fn superseded_error() -> Error {
-    Error::plain("another command works on this move now, and this one ends")
+    Error::plain("another command has taken over this move")
 }
 
 /// The source or destination of a StatefulSet.
@@ -127,7 +127,7 @@ impl Site {
                 patched => return patched.map(drop),
             }
         }
-        Err(Error::plain(format!("statefulset/{} changes again and again: try again later", self.set)))
+        Err(Error::plain(format!("updates of statefulset/{} keep conflicting: try again later", self.set)))
     }
 
     /// Waits until the controller has observed the latest generation. Until then it may still recreate pods.

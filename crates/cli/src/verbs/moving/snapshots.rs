@@ -82,7 +82,8 @@ impl Migration<'_> {
 
     fn no_snapshots(&self) -> Error {
         Error::plain(format!(
-            "{} has no VolumeSnapshots, and a set that runs cannot be copied at one moment without: leave --copy out",
+            "{} does not support VolumeSnapshots, which are needed to copy a running StatefulSet: omit \
+             --copy",
             self.source.describe()
         ))
     }

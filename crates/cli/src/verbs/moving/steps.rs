@@ -64,7 +64,8 @@ impl Migration<'_> {
                 .is_some_and(|state| state.phase == Phase::Stopped && state.run_id == self.run_id)
         {
             self.session.eprintln(format!(
-                "statefulset/{} is stopped: the same command goes on with its move, with --undo it starts again",
+                "statefulset/{} is stopped: repeat the command to resume the move, or add --undo to start \
+                 it again",
                 self.source.set
             ))?;
         }
@@ -84,8 +85,8 @@ impl Migration<'_> {
         }
         if phase == Phase::Moved && !is_running && !self.survey.existing_claims.is_empty() {
             return Err(Error::plain(format!(
-                "statefulset/{0} has been moved to {1}, and deleted there: its newest data is in the PVCs that it has \
-                 left there. Create the set there again, or start the old one with --undo",
+                "statefulset/{0} has been moved to {1}, and deleted there: its newest data is in the \
+                 remaining PVCs. Recreate the StatefulSet there, or start the source with --undo",
                 self.source.set,
                 self.destination.describe()
             )));
@@ -312,7 +313,7 @@ impl Migration<'_> {
                 .patch_set(Precondition::OwnedBy(&self.run_id), &stop_patch(&self.move_state(Phase::Stopped)))
                 .await?;
             self.session.println(format!(
-                "statefulset/{} stops in {}",
+                "stopping statefulset/{} in {}",
                 self.source.set,
                 self.source.describe()
             ))?;
@@ -339,8 +340,8 @@ impl Migration<'_> {
             }
         }
         Err(Error::plain(format!(
-            "names, owners, modes or times of files do not stay as they are copied in {}: its volumes cannot hold them. \
-             {} is stopped: start it again with --undo, or choose another --storage-class",
+            "the volumes in {} do not preserve file names, owners, modes or timestamps. {} is stopped: \
+             start it again with --undo, or choose another --storage-class",
             self.destination.describe(),
             self.source.set
         )))
@@ -354,7 +355,7 @@ impl Migration<'_> {
         self.destination.patch_set(expected, &start_patch(&state, Some(&state))).await?;
         self.settle().await?;
         let downtime = started.map_or_else(String::new, |started| {
-            format!("; it was away for {}", format_duration(started.elapsed()))
+            format!("; it was down for {}", format_duration(started.elapsed()))
         });
         self.session.println(format!("statefulset/{set} runs in {}{downtime}", self.destination.describe()))
     }
@@ -371,7 +372,7 @@ impl Migration<'_> {
             .filter(|s| matches!(s.phase, Phase::Copying | Phase::Stopped | Phase::Moved | Phase::Leaving))
         else {
             return Err(Error::plain(format!(
-                "statefulset/{set} is in no move from {}",
+                "statefulset/{set} is not being moved from {}",
                 self.source.describe()
             )));
         };

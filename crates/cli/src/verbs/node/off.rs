@@ -44,10 +44,14 @@ impl Off {
         let patch =
             json!({"metadata": {"resourceVersion": node.resource_version()}, "spec": {"taints": taints}});
         session.api.patch(&url, PatchType::Merge, &patch).await?;
-        let summary =
-            if pods == 1 { "1 pod is given up".to_owned() } else { format!("{pods} pods are given up") };
-        session
-            .println(format!("node/{name} is off: {summary}; the node takes pods again when its stead runs"))
+        let summary = if pods == 1 {
+            "1 pod is force-deleted".to_owned()
+        } else {
+            format!("{pods} pods are force-deleted")
+        };
+        session.println(format!(
+            "node/{name} is off: {summary}; the node accepts pods again when stead runs on it"
+        ))
     }
 
     /// Resets the Ready condition of a node. If its agent is alive, it restores the condition immediately.
@@ -56,13 +60,14 @@ impl Off {
         let runtime = node["status"]["nodeInfo"]["containerRuntimeVersion"].as_str().unwrap_or_default();
         if !runtime.starts_with("stead://") {
             return Err(Error::plain(format!(
-                "node {name} is Ready, and not a stead's that could be asked: wait until it is no longer Ready"
+                "node {name} is Ready, and cannot be probed because it does not run stead: wait until it is \
+                 no longer Ready"
             )));
         }
-        session.eprintln(format!("asking node {name} whether it runs"))?;
+        session.eprintln(format!("checking whether node {name} is running"))?;
         let now = apimachinery::time::format_seconds(jiff::Timestamp::now());
         let doubt = json!({"type": "Ready", "status": "Unknown", "reason": "DeclaredOff",
-            "message": "Somebody said that the machine is off.", "lastTransitionTime": now});
+            "message": "An administrator declared that the node is powered off.", "lastTransitionTime": now});
         let status = Url::new(format!("/api/v1/nodes/{}/status", segment(name)));
         session.api.patch(&status, PatchType::Strategic, &json!({"status": {"conditions": [doubt]}})).await?;
         let all = Url::new("/api/v1/nodes").with("fieldSelector", format!("metadata.name={name}"));
@@ -82,8 +87,7 @@ impl Off {
     fn still_running_error(&self) -> Error {
         let name = &self.name;
         Error::plain(format!(
-            "node {name} says that it runs: turn its machine off first, or let its pods move with \
-             `stead node remove {name}`"
+            "node {name} is still running: power it off first, or drain it with `stead node remove {name}`"
         ))
     }
 }

@@ -43,7 +43,8 @@ impl Remove {
         };
         if node.annotation(JOINED).is_none() {
             return Err(Error::plain(format!(
-                "node {name} is no machine that has joined: its own stead looks after it"
+                "node {name} cannot be removed because it did not join this cluster: its own server manages \
+                 it"
             )));
         }
         if !self.leave_volumes {
@@ -68,8 +69,8 @@ impl Remove {
             }
         }
         session.println(format!(
-            "node/{name} removed: its certificate no longer counts; `stead down --purge` there permanently deletes \
-             its volumes and their data"
+            "node/{name} removed: its certificate is revoked; `stead down --purge` there permanently \
+             deletes its volumes and their data"
         ))
     }
 
@@ -87,7 +88,7 @@ impl Remove {
         }
         let orphans = orphans.join(", ");
         Err(Error::plain(format!(
-            "nobody makes these pods again: {orphans}; delete them, or have it done by --force"
+            "these pods have no controller and will not be recreated: {orphans}; delete them, or add --force"
         )))
     }
 
@@ -115,8 +116,8 @@ fn reject_unready_node(node: &Value, pods: &[Value]) -> Result<(), Error> {
     }
     let (name, pods) = (node.name(), pods.iter().map(namespaced_name).collect::<Vec<_>>().join(", "));
     Err(Error::plain(format!(
-        "node {name} is not Ready, and it alone can say that these pods have ended: {pods}; start stead there again, or see \
-         `stead why node/{name}` when its machine is gone for good"
+        "node {name} is not Ready, so it cannot confirm the termination of these pods: {pods}; start stead \
+         on it, or see `stead why node/{name}` if it is permanently lost"
     )))
 }
 

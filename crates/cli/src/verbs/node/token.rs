@@ -58,7 +58,7 @@ impl Token {
                 session.api.delete(&Url::new(format!("{SECRETS_PATH}/{PREFIX}{id}")), &json!({})).await;
             return match deleted {
                 Err(error) if error.is_not_found() => Err(Error::plain(format!(
-                    "there is no token {id}: `node token --list` shows those that there are"
+                    "there is no token {id}: `node token --list` shows the existing tokens"
                 ))),
                 deleted => deleted.and_then(|_| session.println(format!("token {id} deleted"))),
             };
@@ -119,7 +119,7 @@ fn rows(all: &Value, now: Timestamp) -> Vec<[String; 3]> {
 /// Returns the server's URL for other nodes. The kubeconfig names loopback even if the server listens on all addresses,
 /// so in that case the default route's source address is probed.
 async fn join_url(server: &str) -> Result<String, Error> {
-    let uri: http::Uri = server.parse().map_err(|_| Error::plain(format!("{server} is no address")))?;
+    let uri: http::Uri = server.parse().map_err(|_| Error::plain(format!("{server} is not a valid URL")))?;
     let is_here = match uri.host().unwrap_or_default().trim_matches(['[', ']']).parse::<IpAddr>() {
         Ok(address) => address.is_loopback(),
         Err(_) => uri.host() == Some("localhost"),
@@ -135,8 +135,8 @@ async fn join_url(server: &str) -> Result<String, Error> {
         }
     }
     Err(Error::plain(format!(
-        "no other machine reaches stead at {server}: start it with --listen ADDR:{port}, where ADDR is an address of this \
-         machine that the others reach"
+        "other machines cannot reach stead at {server}: start it with --listen ADDR:{port}, where ADDR is \
+         an address that they can reach"
     )))
 }
 
@@ -152,7 +152,7 @@ fn certificate_hash(pem: &str) -> Result<String, Error> {
     let lines = pem.lines().skip_while(|line| !line.starts_with("-----BEGIN CERTIFICATE")).skip(1);
     let body: String = lines.take_while(|line| !line.starts_with("-----END")).map(str::trim).collect();
     let der = BASE64_STANDARD.decode(&body).ok().filter(|der| !der.is_empty());
-    let der = der.ok_or_else(|| Error::plain("the server's authority has no certificate"))?;
+    let der = der.ok_or_else(|| Error::plain("the cluster's CA bundle has no certificate"))?;
     Ok(Sha256::digest(&der).iter().map(|byte| format!("{byte:02x}")).collect())
 }
 

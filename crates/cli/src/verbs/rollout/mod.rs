@@ -91,8 +91,8 @@ impl Targets {
                 "statefulset.apps" | "deployment.apps" | "daemonset.apps"
             ) {
                 return Err(Error::plain(format!(
-                    "rollout knows StatefulSets, Deployments and DaemonSets, not {}: name one, as in rollout status \
-                     sts/NAME",
+                    "rollout supports StatefulSets, Deployments and DaemonSets, not {}: name one, as in \
+                     rollout status sts/NAME",
                     query.resource.type_name()
                 )));
             }

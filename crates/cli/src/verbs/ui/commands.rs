@@ -50,7 +50,7 @@ impl Write for OutputBuffer {
         let mut buffer = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if buffer.len() + bytes.len() > MAX_OUTPUT {
             return Err(io::Error::other(format!(
-                "the output is longer than {MAX_OUTPUT} bytes: ask for less"
+                "the output is longer than {MAX_OUTPUT} bytes: narrow the request"
             )));
         }
         buffer.extend_from_slice(bytes);
@@ -105,10 +105,10 @@ fn parse_command(arguments: &[String]) -> Result<Line, Error> {
     })?;
     if !is_allowed(&line.command) {
         let verb = arguments.first().map_or("", String::as_str);
-        return Err(Error::plain(format!("the page does not run {verb:?}: run it in a terminal")));
+        return Err(Error::plain(format!("the UI does not run {verb:?}: run it in a terminal")));
     }
     if names_files {
-        let cause = "the page reads no files of this machine: send the manifest as stdin, with -f -";
+        let cause = "the UI reads no files of this machine: send the manifest as stdin, with -f -";
         return Err(Error::plain(cause));
     }
     Ok(line)

@@ -57,7 +57,7 @@ pub(super) fn respond<T: Future<Output = ()> + 'static>(
     }
     let Some(key) = request.headers().get(SEC_WEBSOCKET_KEY).map(|key| derive_accept_key(key.as_bytes()))
     else {
-        return status_error(StatusCode::BAD_REQUEST, "only a change to WebSocket is understood");
+        return status_error(StatusCode::BAD_REQUEST, "only an upgrade to WebSocket is supported");
     };
     spawn_local(produce);
     spawn_local(as_messages(request, receiver));

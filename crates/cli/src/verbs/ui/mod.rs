@@ -60,8 +60,8 @@ impl Ui {
         let address = listener.local_addr()?;
         if !address.ip().is_loopback() {
             session.eprintln(format!(
-                "Warning: {address} can be reached from other machines, and the connection is not encrypted: whoever \
-                 has the page's address acts with your rights"
+                "Warning: {address} can be reached from other machines, and the connection is not \
+                 encrypted: anyone with the URL gets your permissions"
             ))?;
         }
         let server = Rc::new(Server::new(session));

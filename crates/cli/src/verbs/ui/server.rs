@@ -181,7 +181,7 @@ fn deny<B>(request: &Request<B>, denial: AccessDenied) -> Response<Content> {
     let (code, message) = match denial {
         AccessDenied::Host => (
             StatusCode::FORBIDDEN,
-            "This page answers to localhost and to the address that it listens on, not to other names.",
+            "This page is served only on localhost and on its listen address, not under other host names.",
         ),
         AccessDenied::Origin => (StatusCode::FORBIDDEN, "This request comes from another site's page."),
         AccessDenied::NoSession => (

@@ -27,7 +27,7 @@ pub(super) fn handle(api: &Api, request: Request<Incoming>) -> Response<Content>
     {
         return status_error(
             StatusCode::BAD_REQUEST,
-            &format!("path {invalid:?} is no list of the API: it begins with /api/ or /apis/"),
+            &format!("path {invalid:?} is not an API collection: it must start with /api/ or /apis/"),
         );
     }
     let api = api.quiet();

@@ -153,7 +153,7 @@ fn warn_about_hidden(session: &Session, world: &World) -> Result<(), Error> {
     match hidden(world).as_slice() {
         [] => Ok(()),
         hidden => session.eprintln(format!(
-            "Note: you may not list {}: why something waits may lie there",
+            "Note: you may not list {}, so the explanation may be incomplete",
             hidden.join(", ")
         )),
     }
@@ -189,10 +189,10 @@ fn format_survey(
     }
     if found.waiting.is_empty() {
         let all = match found.checked {
-            1 => "the only one is as it should be".to_owned(),
-            count => format!("all {count} are as they should be"),
+            1 => "the only one is healthy".to_owned(),
+            count => format!("all {count} are healthy"),
         };
-        return format!("no {resource_name} wait{scope}: {all}\n");
+        return format!("no {resource_name} are waiting{scope}: {all}\n");
     }
     let chains =
         |explained: &[ExplainedObject]| render_chains(explained.iter().map(|explained| &explained.chain));
@@ -218,7 +218,7 @@ fn unsupported_kind(resource: &Resource) -> Error {
         explained_kinds().into_iter().filter_map(registry::by_name).map(display_name).collect();
     let (last, others) = words.split_last().unwrap_or((&"pod", &[]));
     Error::plain(format!(
-        "nothing waits in objects of kind {}: ask about {} or {last}",
+        "cannot explain objects of kind {}: use {} or {last}",
         resource.kind,
         others.join(", ")
     ))
