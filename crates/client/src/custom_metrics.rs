@@ -71,7 +71,7 @@ impl Executor {
     }
 
     async fn get_metrics(&self, target: &ObjectRef, path: String) -> Result<Value, String> {
-        read(self.request("measure what scales", target, Method::GET, Some(path), &Value::Null).await)
+        read(self.request("get the metrics of", target, Method::GET, Some(path), &Value::Null).await)
     }
 
     /// Returns the path of an object's metrics, such as `ingresses.networking.k8s.io/front`. Namespaces have a special

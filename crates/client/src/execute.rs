@@ -325,7 +325,8 @@ impl Executor {
         namespace: &str,
     ) -> Result<(), ExecuteError> {
         let path = self.collection(version, kind, namespace).map(|path| path + "?limit=1");
-        let list = match self.request("look into", subject, Method::GET, path, &Value::Null).await {
+        let list = match self.request("list the contents of", subject, Method::GET, path, &Value::Null).await
+        {
             Err(error) if error.is_not_found() => return Ok(()),
             list => list?,
         };
@@ -355,7 +356,7 @@ impl Executor {
     /// Fails if the request fails.
     pub async fn refresh(&self, target: &ObjectRef) -> Result<Option<String>, ExecuteError> {
         let path = self.path(target, Part::Object);
-        match self.request("look for", target, Method::GET, path, &Value::Null).await {
+        match self.request("get", target, Method::GET, path, &Value::Null).await {
             Ok(object) => {
                 self.informers.observe(&object);
                 Ok(Some(Head::parse(&object).uid().to_owned()))

@@ -172,7 +172,7 @@ impl Informers {
                 self.change(|world| world.apply_object(object).into_iter().collect());
             }
             Ok(object) => self.change(|world| world.observe_object(object).into_iter().collect()),
-            Err(error) => tracing::warn!("answer of a write: {error}"),
+            Err(error) => tracing::warn!("cannot decode a write response: {error}"),
         }
     }
 
@@ -495,5 +495,5 @@ impl Backoff {
 }
 
 fn log_undecodable(kind: KindName, error: &serde_json::Error) {
-    tracing::warn!(kind = kind.1, "passing over an object that is not what its kind says: {error}");
+    tracing::warn!(kind = kind.1, "skipping an object that cannot be decoded: {error}");
 }
