@@ -41,7 +41,7 @@ pub(crate) async fn run(informers: Arc<Informers>, executor: Executor, clock: Cl
         if !actions.is_empty() {
             let plan = Plan { actions, independent: true, ..Plan::default() };
             if let Err(error) = executor.execute(&plan).await {
-                tracing::debug!("a silent node was not given up: {error}");
+                tracing::debug!("cannot mark an unreachable node as fenced: {error}");
             }
             wait = Some(wait.map_or(RETRY_INTERVAL, |wait| wait.min(RETRY_INTERVAL)));
         }

@@ -54,10 +54,10 @@ impl Default for Metrics {
         let work = Family::<NameLabel, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS));
         registry.register("workqueue_depth", "Keys that wait for a worker", depth.clone());
         registry.register("workqueue_adds", "Keys that were put into the queue", adds.clone());
-        registry.register("workqueue_retries", "Plans that could not be carried out", retries.clone());
+        registry.register("workqueue_retries", "Plans that failed and were retried", retries.clone());
         registry.register_with_unit(
             "workqueue_work_duration",
-            "How long planning for a key took, and carrying that out",
+            "Time taken to plan and execute one key",
             Unit::Seconds,
             work.clone(),
         );
@@ -98,11 +98,7 @@ impl Metrics {
         let mut now = Registry::default();
         let waits = Family::<Waits, Gauge>::default();
         let objects = Family::<Phase, Gauge>::default();
-        now.register(
-            "stead_planner_waits",
-            "Things that keys of a planner wait for, by reason",
-            waits.clone(),
-        );
+        now.register("stead_planner_waits", "Waiting objects, by planner and reason", waits.clone());
         now.register("stead_objects", "Pods, claims and volumes, by their phase", objects.clone());
         for ((planner, _), reasons) in self.waits.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             for reason in reasons {
