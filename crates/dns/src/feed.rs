@@ -60,7 +60,7 @@ async fn follow_kind<K: Source>(api: Api<K>, listed: oneshot::Sender<()>, zone: 
                     let _ = listed.send(());
                 }
                 let error = watch(&api, version, zone, &mut backoff).await;
-                tracing::debug!(%error, "a watch lost its place; listing again");
+                tracing::debug!(%error, "a watch cannot be resumed; relisting");
             }
             Err(error) => tracing::debug!(%error, "a list failed; trying again"),
         }

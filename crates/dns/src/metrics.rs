@@ -30,7 +30,7 @@ impl Default for Metrics {
         let mut registry = Registry::default();
         let (queries, answers) =
             (Family::<SourceLabel, Counter>::default(), Family::<Code, Counter>::default());
-        registry.register("dns_requests", "Queries, by who answers them", queries.clone());
+        registry.register("dns_requests", "Queries, by source of the answer", queries.clone());
         registry.register("dns_responses", "Answers, by their code", answers.clone());
         Self { registry, queries, answers }
     }
