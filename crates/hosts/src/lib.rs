@@ -197,7 +197,7 @@ impl Hosts {
     /// Fails without root, util-linux or iproute2.
     pub fn new(count: u8, foreign_mounts: &Path) -> io::Result<Self> {
         let foreign_mounts =
-            foreign_mounts.to_str().ok_or_else(|| io::Error::other("a path that is no text"))?;
+            foreign_mounts.to_str().ok_or_else(|| io::Error::other("the path is not UTF-8"))?;
         let switch = Arc::new(Namespaces::new(&["--net"], BRIDGE_SETUP, &[])?);
         let host = |number: u8| {
             let identity = HostIdentity::new(number);
@@ -222,7 +222,10 @@ impl Hosts {
     ///
     /// Fails without `/dev/net/tun`.
     pub fn add_vm_port(&self) -> io::Result<VmPort> {
-        let last = self.hosts.last().ok_or_else(|| io::Error::other("a machine that nobody reaches"))?;
+        let last = self
+            .hosts
+            .last()
+            .ok_or_else(|| io::Error::other("a virtual machine needs at least one other host"))?;
         let number = last.number + 1 + self.vm_ports.fetch_add(1, Ordering::Relaxed);
         let (identity, switch) = (HostIdentity::new(number), Arc::clone(&last.switch));
         switch.run(TAP, &[identity.name()])?;
