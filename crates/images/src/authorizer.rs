@@ -76,7 +76,7 @@ impl Authorizer {
                 let schemes: Vec<&str> = challenges.iter().map(|c| c.scheme.as_str()).collect();
                 let schemes = schemes.join(" or ");
                 return Err(Fault::Refused(format!(
-                    "it wants to authenticate by {schemes}, and stead knows basic and bearer"
+                    "it requires authentication by {schemes}, but stead supports only basic and bearer"
                 )));
             }
             _ => None,

@@ -90,7 +90,7 @@ impl<'a> Download<'a> {
         {
             return Err(fault);
         }
-        tracing::debug!(digest = self.blob.digest.as_str(), arrived = self.received, %fault, "cut off, going on");
+        tracing::debug!(digest = self.blob.digest.as_str(), arrived = self.received, %fault, "download interrupted, resuming");
         if self.attempts_without_progress > 1 {
             tokio::time::sleep(INITIAL_BACKOFF * (1 << (self.attempts_without_progress - 2))).await;
         }

@@ -37,7 +37,7 @@ pub enum ImportError {
         cause: io::Error,
     },
     /// The temporary, decompressed copy cannot be written.
-    #[error("cannot store what {path} holds while it is read: {cause}")]
+    #[error("cannot write a temporary copy of {path}: {cause}")]
     Keep {
         /// The archive.
         path: String,
@@ -45,13 +45,13 @@ pub enum ImportError {
         cause: io::Error,
     },
     /// The archive is empty.
-    #[error("{path} is empty: see what the command said that should have written it")]
+    #[error("{path} is empty: check the output of the command that wrote it")]
     Empty {
         /// The archive.
         path: String,
     },
     /// The archive is truncated.
-    #[error("{path} is cut short: it ends in the middle; write or copy it again")]
+    #[error("{path} is truncated: write or copy it again")]
     CutShort {
         /// The archive.
         path: String,
@@ -71,13 +71,13 @@ pub enum ImportError {
         path: String,
     },
     /// The image has no name, and none was given.
-    #[error("{path} does not say what its image is called: name it with --name")]
+    #[error("{path} has no image name: name it with --name")]
     NoName {
         /// The archive.
         path: String,
     },
     /// Names were given for an archive with several images.
-    #[error("{path} holds {count} images: --name is for one alone")]
+    #[error("{path} holds {count} images: --name requires exactly one")]
     ManyImages {
         /// The archive.
         path: String,

@@ -194,7 +194,7 @@ impl Layers {
                 return Ok(Scratch { path, _lock: lock });
             }
         }
-        Err(io::Error::other(format!("somebody keeps removing what is in {}", self.tmp.display())))
+        Err(io::Error::other(format!("another process keeps removing files in {}", self.tmp.display())))
     }
 
     /// Removes what a crash has left in `tmp/`. Directories that another process works on are locked, and left

@@ -48,7 +48,7 @@ pub(crate) async fn send(
         if tries >= MAX_TRIES || delay > left {
             return Err(busy(response, requested, server).await);
         }
-        tracing::debug!(status = response.status().as_u16(), ?delay, "the server asks for a pause");
+        tracing::debug!(status = response.status().as_u16(), ?delay, "the server is busy; retrying");
         left -= delay;
         tokio::time::sleep(delay).await;
     }

@@ -29,7 +29,7 @@ pub enum StoreError {
     #[error("there is no image {0:?}")]
     NotFound(String),
     /// Another process pruned a layer after it was unpacked but before the image was committed.
-    #[error("layer {0} was removed meanwhile; try again")]
+    #[error("layer {0} was removed by another process; try again")]
     LayerRemoved(String),
     /// A manifest or config in the store is corrupt.
     #[error("{path}: {cause}")]
@@ -343,7 +343,7 @@ impl ImageStore {
                     images.extend(names.into_iter().map(|name| (name, Arc::clone(&image))));
                 }
                 // Treat the image as missing: it can be pulled or imported again.
-                Err(error) => tracing::warn!(%error, names = names.join(", "), "image left out"),
+                Err(error) => tracing::warn!(%error, names = names.join(", "), "skipping unreadable image"),
             }
         }
         Ok(images)

@@ -47,10 +47,7 @@ pub(crate) async fn fetch(
 ) -> Result<Tokens, Fault> {
     let realm = challenge.parameter("realm").unwrap_or_default();
     let realm: Url = realm.parse().map_err(|error| {
-        Fault::Refused(format!(
-            "it sends for a token to {:?}, which is no address: {error}",
-            single_line(realm)
-        ))
+        Fault::Refused(format!("its token realm {:?} is not a valid URL: {error}", single_line(realm)))
     })?;
     let server = format!("its token server {}", realm.authority());
     let query = query(challenge, scope);
@@ -120,10 +117,10 @@ async fn parse_response(response: Response, auth: &Auth, server: &str) -> Result
     if !status.is_success() {
         let detail = single_line(&message(response).await);
         return Err(Fault::Refused(
-            format!("{server} answers HTTP status {status} {detail}").trim_end().to_owned(),
+            format!("{server} returned HTTP status {status} {detail}").trim_end().to_owned(),
         ));
     }
-    let no_token = || Fault::Refused(format!("{server} gives no token"));
+    let no_token = || Fault::Refused(format!("{server} returned no token"));
     let body: TokenResponse =
         serde_json::from_slice(&read_body(response, "token").await?).map_err(|_| no_token())?;
     let access = [body.access_token, body.token].into_iter().flatten().find(|token| !token.is_empty());

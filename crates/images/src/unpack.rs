@@ -46,7 +46,7 @@ pub enum UnpackError {
     #[error("cannot read the layer: {0}")]
     Read(io::Error),
     /// A path escapes the image root.
-    #[error("the layer's entry {path:?} leads out of the image")]
+    #[error("the layer's entry {path:?} escapes the image root")]
     Escape {
         /// The path as written in the archive.
         path: String,
@@ -226,7 +226,7 @@ impl Unpacker<'_> {
             b".wh..opq" => set_opaque(&resolved.directory()),
             // Other `.wh..wh.` entries are aufs metadata.
             hidden if hidden.starts_with(b".wh.") => Ok(()),
-            b"" | b"." | b".." => Err(io::Error::other("not the name of anything")),
+            b"" | b"." | b".." => Err(io::Error::other("invalid whiteout name")),
             hidden => {
                 let resolved = resolved.sibling(OsStr::from_bytes(hidden));
                 match resolved.stat()? {
@@ -280,11 +280,11 @@ impl Unpacker<'_> {
                 self.write_file(entry, resolved)?
             }
             EntryType::Symlink => {
-                let target = entry.link_name_bytes().ok_or_else(|| io::Error::other("a link to nothing"))?;
+                let target = entry.link_name_bytes().ok_or_else(|| io::Error::other("link has no target"))?;
                 resolved.create_symlink(&target)?;
             }
             EntryType::Link => {
-                let target = entry.link_name_bytes().ok_or_else(|| io::Error::other("a link to nothing"))?;
+                let target = entry.link_name_bytes().ok_or_else(|| io::Error::other("link has no target"))?;
                 let target = clean(&target).ok_or(EntryError::Escape)?;
                 // A hard link shares the attributes of its target.
                 return Ok(resolved.create_hard_link(&self.tree.resolve_entry(&target, false)?)?);

@@ -38,7 +38,7 @@ pub enum UserError {
         file: &'static str,
     },
     /// The ID is out of range.
-    #[error("{0} is not a user's or group's number: they go up to {MAX_ID}")]
+    #[error("{0} is not a valid user or group ID: the maximum is {MAX_ID}")]
     Range(String),
     /// The file is unreadable, too large or not a regular file.
     #[error("cannot read {file} of the image: {cause}")]
