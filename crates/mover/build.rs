@@ -23,7 +23,8 @@ fn main() -> io::Result<()> {
         let stderr = String::from_utf8_lossy(&output.stderr);
         let reason = stderr.lines().find(|line| line.contains("error")).unwrap_or("the compiler failed");
         println!(
-            "cargo::warning=`stead move` will not work: no static program can be built ({reason}); install libc.a"
+            "cargo::warning=`stead move` will not work: cannot build a static binary ({reason}); install \
+             libc.a"
         );
         fs::write(binary, [])?;
     }

@@ -74,7 +74,7 @@ pub fn claims(set: &Value, replicas: i64, all: &[Value]) -> Result<Vec<Claim>, S
     }
     match claims.iter().find(|claim| claim.object["spec"]["volumeMode"] == "Block") {
         Some(block) => {
-            Err(format!("PVC {} is a block device, and only volumes with files can be moved", block.name))
+            Err(format!("PVC {} is a block device, and only filesystem volumes can be moved", block.name))
         }
         None => Ok(claims),
     }
@@ -112,16 +112,21 @@ pub fn select_storage_class(
     if let Some(requested) = requested {
         return match known(&requested) {
             true => Ok(requested.to_owned()),
-            false => {
-                Err(format!("there is no StorageClass {requested} there; {}", describe_classes(available)))
-            }
+            false => Err(format!(
+                "the destination has no StorageClass {requested}; {}",
+                describe_classes(available)
+            )),
         };
     }
     let default = available.iter().find(|class| class.annotation(DEFAULT_CLASS_ANNOTATION) == Some("true"));
     source_class.filter(known).or(default.map(ObjectExt::name)).map(str::to_owned).ok_or_else(|| {
-        let source_class = source_class.unwrap_or("its name");
-        format!("PVC {} has the class {source_class}, which is not there, and no class is the default one: choose one with \
-                 --storage-class; {}", claim.name, describe_classes(available))
+        let source_class = source_class.unwrap_or("<none>");
+        format!(
+            "PVC {} has the class {source_class}, but the destination has neither that class nor a default: \
+             choose one with --storage-class; {}",
+            claim.name,
+            describe_classes(available)
+        )
     })
 }
 

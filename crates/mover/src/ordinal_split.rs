@@ -81,7 +81,8 @@ pub fn rolling_move_blocker(total: i64, has_shared_claim: bool, objects: &[&Valu
     }
     let role = objects.iter().find(|object| object["kind"] == "Role" && allows_leader_election(object))?;
     Some(format!(
-        "its pods keep what they agree on in the API (role/{} lets them), of which each place has its own",
+        "its pods can elect a leader through the API (role/{} allows it), so source and destination would \
+         each elect one",
         role.name()
     ))
 }

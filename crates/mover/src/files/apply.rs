@@ -50,7 +50,7 @@ pub(crate) fn apply(
                 input.read_exact(&mut digest)?;
                 break digest;
             }
-            _ => return Err(corrupt_stream("a change is unknown")),
+            _ => return Err(corrupt_stream("unknown change type")),
         }
     };
     while let Some(dir) = open_dirs.pop() {
@@ -160,7 +160,7 @@ fn write_blocks(
                 continue;
             }
             mark::DATA | mark::COMPRESSED | mark::ZEROS | mark::HOLE => {}
-            _ => return Err(corrupt_stream("a change of a file is unknown")),
+            _ => return Err(corrupt_stream("unknown file change type")),
         }
         let offset = read_varint(input)?;
         if matches!(kind, mark::ZEROS | mark::HOLE) {

@@ -171,7 +171,7 @@ impl Entry {
             2 => EntryKind::Symlink(read_bytes(input, MAX_FIELD_LEN)?),
             3 => EntryKind::HardLink(self::path(read_bytes(input, MAX_FIELD_LEN)?)?),
             4 => EntryKind::Special(to_u32(read_varint(input)?)?, read_varint(input)?),
-            _ => return Err(corrupt_stream("a kind of file is unknown")),
+            _ => return Err(corrupt_stream("unknown file type")),
         };
         Ok(Self { path, meta, kind: entry_kind })
     }

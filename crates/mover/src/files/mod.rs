@@ -70,7 +70,7 @@ pub fn execute_job(job: &str, root: &Path, input: impl Read, output: impl Write)
         "meet" | "reach" => {
             connectivity::check_reachable(&root.to_string_lossy(), job == "meet").map(|()| Outcome::default())
         }
-        _ => Err(io::Error::other(format!("there is no job {job}"))),
+        _ => Err(io::Error::other(format!("unknown job {job}"))),
     };
     match result {
         Ok(outcome) => out.end(END, &outcome.to_bytes()),
@@ -87,7 +87,7 @@ pub fn execute_job(job: &str, root: &Path, input: impl Read, output: impl Write)
 pub fn main() -> io::Result<()> {
     let args: Vec<String> = std::env::args().collect();
     let [program, job, root] = args.as_slice() else {
-        return Err(io::Error::other("usage: copier index|diff|apply FOLDER, or listen|meet|reach ADDRESS"));
+        return Err(io::Error::other("usage: copier index|diff|apply DIR, or listen|meet|reach ADDRESS"));
     };
     let lock = Path::new(program).with_file_name(format!("{}.lock", root.replace('/', "-")));
     let lock = OpenOptions::new().create(true).append(true).open(lock)?;

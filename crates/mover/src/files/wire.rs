@@ -45,7 +45,7 @@ pub(crate) fn read_varint(input: &mut impl Read) -> io::Result<u64> {
             return Ok(number);
         }
     }
-    Err(corrupt_stream("a number has no end"))
+    Err(corrupt_stream("unterminated varint"))
 }
 
 /// Writes a length-prefixed byte string.
@@ -58,7 +58,7 @@ pub(crate) fn write_bytes(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> 
 pub(crate) fn read_bytes(input: &mut impl Read, max_len: usize) -> io::Result<Vec<u8>> {
     let length = usize::try_from(read_varint(input)?).unwrap_or(usize::MAX);
     if length > max_len {
-        return Err(corrupt_stream("a text is too long"));
+        return Err(corrupt_stream("a string is too long"));
     }
     let mut bytes = vec![0; length];
     input.read_exact(&mut bytes)?;
@@ -67,7 +67,7 @@ pub(crate) fn read_bytes(input: &mut impl Read, max_len: usize) -> io::Result<Ve
 
 /// Returns the error for a malformed stream.
 pub(crate) fn corrupt_stream(reason: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("the stream of files is broken: {reason}"))
+    io::Error::new(io::ErrorKind::InvalidData, format!("the file stream is corrupt: {reason}"))
 }
 
 /// Writes frames, buffering data until a frame is full.
@@ -191,7 +191,7 @@ impl FrameDecoder {
         while let Some((header, rest)) = self.buffer[offset..].split_first_chunk::<HEADER_LEN>() {
             let length = u32::from_be_bytes([header[1], header[2], header[3], header[4]]) as usize;
             if length > MAX_FRAME_LEN || !(DATA..=END).contains(&header[0]) {
-                return Err(corrupt_stream("this is no frame").into());
+                return Err(corrupt_stream("invalid frame header").into());
             }
             let Some(contents) = rest.get(..length) else { break };
             on_frame(header[0], contents)?;
