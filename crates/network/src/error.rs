@@ -28,18 +28,17 @@ impl Obstacle {
                 [zone, port].into_iter().flatten().map(|rule| format!("firewall-cmd --permanent {rule}"));
             rules.chain(["firewall-cmd --reload".to_owned()]).collect::<Vec<_>>().join(" && ")
         } else {
-            let interface = bridge.map(|bridge| format!("what comes from interface {bridge}"));
-            let port = overlay_port.map(|port| format!("what is sent to UDP port {port}"));
+            let interface = bridge.map(|bridge| format!("traffic from interface {bridge}"));
+            let port = overlay_port.map(|port| format!("traffic to UDP port {port}"));
             let what = [interface, port].into_iter().flatten().collect::<Vec<_>>().join(" and ");
-            format!("let {what} through in that table: nft list table {table}")
+            format!("allow {what} in that table: nft list table {table}")
         };
-        let unreachable = if bridge.is_some() {
-            "names, from the API and from each other"
-        } else {
-            "those of other machines"
-        };
+        let unreachable =
+            if bridge.is_some() { "DNS, the API and each other" } else { "pods on other nodes" };
         Obstacle {
-            cause: format!("the firewall (nf_tables table {table}) keeps pods from {unreachable}"),
+            cause: format!(
+                "the firewall (nf_tables table {table}) prevents pods from reaching {unreachable}"
+            ),
             fix,
         }
     }
@@ -60,7 +59,7 @@ pub enum NetworkError {
     },
     /// Another instance uses the Service CIDR.
     #[error(
-        "service range {cidr} is also that of another stead ({bridge}): choose another one with --service-cidr"
+        "service range {cidr} is in use by another stead ({bridge}): choose another one with --service-cidr"
     )]
     ServiceCidrInUse {
         /// The requested CIDR.
@@ -89,7 +88,7 @@ pub enum NetworkError {
         error: io::Error,
     },
     /// The process has no network namespace of its own.
-    #[error("process {pid} is in the host's network namespace and gets no link of its own")]
+    #[error("cannot attach process {pid}: it is in the host's network namespace")]
     HostNamespace {
         /// The process ID.
         pid: u32,
@@ -117,19 +116,19 @@ pub enum NetworkError {
     NoBridgeNetfilter,
     /// The kernel lacks WireGuard, so traffic between nodes cannot be encrypted.
     #[error(
-        "the kernel has no WireGuard, which encrypts what pods of several machines send each other: install its module \
-         (Linux 5.6 or newer has it; for slim kernels it is in a package like linux-modules-extra), or start stead with \
-         --links vxlan if the network between the machines is trusted"
+        "the kernel has no WireGuard, which encrypts pod traffic between nodes: install the module \
+         (included since Linux 5.6; minimal kernels ship it in a package like linux-modules-extra), or \
+         start stead with --links vxlan if the network between the nodes is trusted"
     )]
     NoWireguard,
     /// The kernel lacks VXLAN, so pod traffic cannot be tunneled.
     #[error(
-        "the kernel has no VXLAN: install its module (in a package like linux-modules-extra), or start stead with --links \
-         routes if all machines are in one network"
+        "the kernel has no VXLAN: install the module (in a package like linux-modules-extra), or start \
+         stead with --links routes if all nodes are on the same subnet"
     )]
     NoVxlan,
     /// The node's WireGuard key cannot be read or written.
-    #[error("cannot use the machine's key {}: {error}", path.display())]
+    #[error("cannot use the node's WireGuard key {}: {error}", path.display())]
     Key {
         /// The key file.
         path: PathBuf,

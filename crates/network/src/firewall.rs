@@ -173,7 +173,7 @@ impl Firewall {
             messages.push(self.drop_external_connections());
         }
         commit(socket, messages).map_err(|errno| {
-            NetlinkError::new(format!("cannot make the nf_tables table {}", self.table.name), errno)
+            NetlinkError::new(format!("cannot create the nf_tables table {}", self.table.name), errno)
         })?;
         self.host_firewall.allow_pod_traffic(socket, &blocking_chains, remote_nodes.port)
     }
@@ -204,7 +204,7 @@ impl Firewall {
         messages.extend(unused.iter().map(|name| self.table.delete_set(name)));
         messages.extend(unknown.iter().map(|name| self.table.delete_chain(name)));
         commit(socket, messages).map_err(|errno| {
-            NetlinkError::new(format!("cannot tidy up the table {}", self.table.name), errno)
+            NetlinkError::new(format!("cannot clean up the nf_tables table {}", self.table.name), errno)
         })
     }
 

@@ -70,7 +70,7 @@ pub(crate) fn ensure_bridge(
 }
 
 fn create_bridge(socket: &mut Socket, name: &str, cidr: Ipv4Cidr, mtu: u32) -> Result<Link, NetworkError> {
-    let context = format!("cannot make bridge {name}");
+    let context = format!("cannot create bridge {name}");
     socket.request(&context, vec![route::add_bridge(name, gateway_mac(cidr), mtu)])?;
     route::link_by_name(socket, name)?.ok_or_else(|| NetworkError::NotABridge { name: name.to_owned() })
 }

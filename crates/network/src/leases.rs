@@ -111,7 +111,7 @@ impl Leases {
     pub(crate) fn open(path: &Path, cidr: Ipv4Cidr) -> Result<Leases, LeaseError> {
         let io_error =
             |operation| move |error| LeaseError::Io { doing: operation, path: path.to_owned(), error };
-        std::fs::create_dir_all(path).map_err(io_error("make a folder for"))?;
+        std::fs::create_dir_all(path).map_err(io_error("create a directory for"))?;
         let dir = File::open(path).map_err(io_error("open"))?;
         match flock(&dir, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
@@ -149,7 +149,7 @@ impl Leases {
             match serde_json::from_str(line) {
                 Ok(record) => self.apply(record),
                 Err(error) => {
-                    tracing::warn!(line, %error, "an address lease is unreadable and is left out");
+                    tracing::warn!(line, %error, "skipping an unreadable address lease");
                 }
             }
         }
@@ -225,7 +225,7 @@ impl Leases {
         }
         let record = Record::Release { uid: uid.to_owned() };
         if let Err(error) = self.append(&record) {
-            tracing::warn!(%uid, "cannot write down that an address is free: {error}");
+            tracing::warn!(%uid, "cannot record the release of an address: {error}");
         }
         self.apply_and_compact(record);
     }

@@ -134,8 +134,8 @@ impl Network {
                 return Err(NetworkError::ServiceCidrInUse { cidr, bridge });
             }
             tracing::warn!(
-                "{bridge}, another stead's, has the service range {cidr}, too: this machine, not its pods, may reach that \
-                 one's services in the place of these"
+                "another stead ({bridge}) also uses the service range {cidr}: connections from this host \
+                 may reach that instance's Services instead; pods are not affected"
             );
         }
         let bridge = host::ensure_bridge(&mut route, &instance, config.pod_cidr, config.mtu)?;
@@ -467,7 +467,7 @@ impl Network {
         let mut pod_socket = Socket::route_in(netns.as_fd())?;
         let Some(link) = route::link_by_name(&mut pod_socket, POD_INTERFACE)? else { return Ok(()) };
         let route = route::add_default_route(self.cidr.gateway(), link.index, self.state().mtu);
-        Ok(pod_socket.request("cannot tell a pod how large packets may be", vec![route])?)
+        Ok(pod_socket.request("cannot set the MTU of a pod's default route", vec![route])?)
     }
 
     fn attach_blocking(&self, pod: &PodRef, pid: u32) -> Result<PodNetwork, NetworkError> {
@@ -520,7 +520,7 @@ impl Network {
                 route::set_hairpin(&host_name),
                 route::set_alias(&host_name, &label),
             ];
-            let context = || format!("cannot make a link for pod {label}");
+            let context = || format!("cannot create a link for pod {label}");
             let results =
                 state.route.request_each(messages).map_err(|errno| NetlinkError::new(context(), errno))?;
             match results.first() {
@@ -559,7 +559,7 @@ impl Network {
             route::add_address(address, self.cidr.broadcast()),
             route::add_default_route(self.cidr.gateway(), link.index, mtu),
         ];
-        Ok(pod_socket.request(&format!("cannot give a pod the address {ip}"), messages)?)
+        Ok(pod_socket.request(&format!("cannot assign the address {ip} to a pod"), messages)?)
     }
 }
 

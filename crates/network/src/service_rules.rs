@@ -116,11 +116,11 @@ impl ServiceRules {
             counts.change(&removed, &added, pod_cidr);
         }
         if let Err(error) = clear_stale_affinity(&mut self.socket, &firewall.table, &difference) {
-            tracing::warn!("clients stay with endpoints that are gone: {error}");
+            tracing::warn!("cannot clear session affinity for removed endpoints: {error}");
         }
         self.shared.extend(difference.shared.into_keys());
         if let Err(error) = clear_stale_udp_conntrack(&mut self.socket, &added) {
-            tracing::warn!("connections to endpoints that are gone stay: {error}");
+            tracing::warn!("cannot clear conntrack entries for removed endpoints: {error}");
         }
         for (frontend, rule) in changes {
             match rule {

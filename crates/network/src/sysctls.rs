@@ -55,7 +55,7 @@ pub(crate) fn restore_recorded(state_file: &Path, links: &[Link]) -> Result<(), 
     let Ok(recorded) = fs::read_to_string(state_file) else { return Ok(()) };
     for name in recorded.lines().filter(|name| !name.is_empty()) {
         match with_sysctl(name, |path| fs::write(path, "0")) {
-            Ok(()) => tracing::info!("set {name}=0, as it was"),
+            Ok(()) => tracing::info!("restored {name}=0"),
             // An unknown sysctl cannot be disabled, and must not block teardown.
             Err(error) if is_missing(&error) => tracing::warn!(%error, "{} is damaged", state_file.display()),
             Err(error) => return Err(error),

@@ -37,7 +37,7 @@ impl RuleWatch {
                 // The lost notifications may have been relevant.
                 Err(Errno::NOBUFS) => changed = true,
                 Err(Errno::AGAIN) => return Ok(changed),
-                Err(errno) => return Err(NetlinkError::new("cannot read news of nf_tables", errno)),
+                Err(errno) => return Err(NetlinkError::new("cannot read nf_tables notifications", errno)),
             }
         }
     }

@@ -49,7 +49,7 @@ pub(crate) fn delete_entries(socket: &mut Socket, connections: &[Connection]) ->
 }
 
 fn delete_chunk(socket: &mut Socket, connections: &[Connection]) -> Result<(), NetlinkError> {
-    let context = "cannot forget connections";
+    let context = "cannot delete conntrack entries";
     let deletions = connections.iter().map(|connection| {
         message(IPCTNL_MSG_CT_DELETE)
             .attr(CTA_TUPLE_ORIG | NLA_F_NESTED, &connection.original)

@@ -134,7 +134,7 @@ impl Socket {
                 .and_then(|()| Ok(local_address()?.pid())),
             port => Ok(port),
         });
-        port.map_err(|errno| NetlinkError::new("cannot ask for a socket's name", errno))
+        port.map_err(|errno| NetlinkError::new("cannot get the address of a netlink socket", errno))
     }
 
     /// Calls `on_message` for the notifications in one datagram. Fails with `Errno::AGAIN` if none is queued, and with

@@ -75,6 +75,6 @@ fn numbers(numbers: &[u32]) -> Vec<u8> {
 
 /// Encodes a type-length-value field.
 fn field(kind: u8, value: &[u8]) -> Vec<u8> {
-    let len = u8::try_from(value.len()).expect("a few expressions, or a comment");
+    let len = u8::try_from(value.len()).expect("user data fields are shorter than 256 bytes");
     [&[kind, len], value].concat()
 }

@@ -82,7 +82,7 @@ pub(crate) struct Wireguard {
 impl Wireguard {
     /// Resolves the netlink family. Create a device first, or the module may not be loaded.
     pub(crate) fn open() -> Result<Wireguard, NetlinkError> {
-        let to_error = |errno| NetlinkError::new("cannot talk to the kernel's WireGuard", errno);
+        let to_error = |errno| NetlinkError::new("cannot resolve the WireGuard netlink family", errno);
         let mut socket = Socket::generic()?;
         let request = message(GENL_ID_CTRL, CTRL_CMD_GETFAMILY).string(CTRL_ATTR_FAMILY_NAME, "wireguard");
         let response = socket.get(request).map_err(to_error)?;

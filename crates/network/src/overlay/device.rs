@@ -90,15 +90,15 @@ impl Overlay {
             Some(link) => link.index,
             None => {
                 self.remove_device(socket)?;
-                let created = socket.request(&format!("cannot make link {}", self.device), vec![message]);
+                let created = socket.request(&format!("cannot create link {}", self.device), vec![message]);
                 created.map_err(|error| match (error.errno, transport) {
                     (Errno::OPNOTSUPP, Transport::Wireguard) => NetworkError::NoWireguard,
                     (Errno::OPNOTSUPP, _) => NetworkError::NoVxlan,
                     _ => error.into(),
                 })?;
                 // Disabling IPv6 fails harmlessly on a kernel without IPv6.
-                let created =
-                    find(socket)?.ok_or_else(|| NetlinkError::new("a new link is gone", Errno::NODEV))?;
+                let created = find(socket)?
+                    .ok_or_else(|| NetlinkError::new("cannot find the newly created link", Errno::NODEV))?;
                 let _ = socket.request_each(vec![route::disable_ipv6_autoconf(created.index)]);
                 created.index
             }
@@ -118,7 +118,7 @@ impl Overlay {
     }
 
     fn bring_up(&self, socket: &mut Socket, device: u32) -> Result<(), NetlinkError> {
-        socket.request(&format!("cannot turn on link {}", self.device), vec![route::set_up(device)])
+        socket.request(&format!("cannot bring up link {}", self.device), vec![route::set_up(device)])
     }
 
     /// Configures the device's key, port and peers, and brings it up.

@@ -74,7 +74,7 @@ impl FromStr for Transport {
 
     fn from_str(text: &str) -> Result<Transport, &'static str> {
         let entry = TRANSPORTS.iter().find(|(_, name)| *name == text);
-        entry.map(|(transport, _)| *transport).ok_or("write wireguard, vxlan or routes")
+        entry.map(|(transport, _)| *transport).ok_or("must be wireguard, vxlan or routes")
     }
 }
 
@@ -93,7 +93,7 @@ impl FromStr for PublicKey {
 
     fn from_str(text: &str) -> Result<PublicKey, &'static str> {
         let key = BASE64_STANDARD.decode(text).ok().and_then(|key| key.try_into().ok());
-        key.map(PublicKey).ok_or("a key of WireGuard is 32 bytes in base64")
+        key.map(PublicKey).ok_or("a WireGuard key must be 32 bytes in base64")
     }
 }
 

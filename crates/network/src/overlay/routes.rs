@@ -39,11 +39,11 @@ impl Overlay {
             own_routes.iter().filter(|route| !is_desired(route)).flat_map(delete_route_messages).collect();
         let results = socket
             .request_each(deletions)
-            .map_err(|errno| NetlinkError::new("cannot remove routes to other machines", errno))?;
+            .map_err(|errno| NetlinkError::new("cannot remove routes to other nodes", errno))?;
         for errno in results.into_iter().filter_map(Result::err) {
             // The route has already been removed.
             if ![Errno::SRCH, Errno::NOENT, Errno::NODEV].contains(&errno) {
-                return Err(NetlinkError::new("cannot remove a route to another machine", errno).into());
+                return Err(NetlinkError::new("cannot remove a route to another node", errno).into());
             }
         }
         let mut problems = Vec::new();
@@ -59,23 +59,23 @@ impl Overlay {
             });
             if let Some(Route { destination, prefix_len, .. }) = conflict.filter(|_| !is_routed) {
                 problems.push(format!(
-                    "{name} has pods with addresses ({pod_cidr}) that lead elsewhere from here \
+                    "{name} has a pod range ({pod_cidr}) that overlaps a route on this node \
                      ({destination}/{prefix_len}): start stead there with another --pod-cidr"
                 ));
                 continue;
             }
             let results = socket
                 .request_each(self.add_route_messages(mode, node, &own_routes))
-                .map_err(|errno| NetlinkError::new("cannot make routes to other machines", errno))?;
+                .map_err(|errno| NetlinkError::new("cannot create routes to other nodes", errno))?;
             match (results.into_iter().find_map(Result::err), mode) {
                 (None, _) => {}
                 (Some(_), RouteMode::Direct) => problems.push(format!(
-                    "{name} ({address}) is not in the same network as this machine, and plain routes lead to \
-                     neighbours only: choose --links wireguard or vxlan"
+                    "{name} ({address}) is not in the same network as this node, which plain routes \
+                     require: choose --links wireguard or vxlan"
                 )),
                 (Some(errno), _) => {
                     problems.push(format!(
-                        "{name} ({address}) cannot be led to ({errno}): see what `ip route get {address}` says"
+                        "{name} ({address}) is not routable ({errno}): check `ip route get {address}`"
                     ));
                 }
             }

@@ -106,7 +106,7 @@ impl Policies {
     pub(crate) fn detach(&mut self, uid: &str) {
         let Some(pod) = self.pods.get(uid).cloned() else { return };
         if let Err(error) = self.apply(vec![(uid.to_owned(), Some(Pod { ip: None, ..pod }))]) {
-            tracing::warn!("rules of a former pod stay for now: {error}");
+            tracing::warn!("cannot remove the policy rules of a terminated pod yet: {error}");
         }
     }
 
