@@ -46,8 +46,10 @@ pub(crate) async fn users(runtime: &dyn Runtime, namespace: &str, claim: &str) -
 /// a Deployment's pods have unique names, and two servers on one directory corrupt its data.
 pub(crate) async fn check_not_in_use(host: &Host, pod: &Pod) -> Result<(), VolumeNotReady> {
     let Some((volume, _)) = claimed_volumes(pod).next() else { return Ok(()) };
-    let to_missing =
-        |error: Error| VolumeNotReady { volume: volume.name.clone(), reason: format!("its users: {error}") };
+    let to_missing = |error: Error| VolumeNotReady {
+        volume: volume.name.clone(),
+        reason: format!("cannot list the pods that use it: {error}"),
+    };
     let running = running_sandboxes(&*host.runtime).await.map_err(to_missing)?;
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let world = host.informers.world();

@@ -40,7 +40,7 @@ pub(crate) enum EnvError {
         key: String,
     },
     /// A fieldRef or resourceFieldRef with an unsupported path.
-    #[error("env {variable}: {path} is not a field that a container can be told")]
+    #[error("env {variable}: {path} is not a supported downward API field")]
     UnknownField {
         /// The variable.
         variable: String,

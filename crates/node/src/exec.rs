@@ -232,7 +232,7 @@ fn resizer(terminal: OwnedFd) -> mpsc::Sender<(u16, u16)> {
         while let Some((columns, rows)) = sizes.recv().await {
             let size = Winsize { ws_col: columns, ws_row: rows, ws_xpixel: 0, ws_ypixel: 0 };
             if let Err(error) = tcsetwinsize(&terminal, size) {
-                tracing::debug!("terminal size: {error}");
+                tracing::debug!("cannot resize the terminal: {error}");
             }
         }
     });
@@ -259,7 +259,7 @@ async fn open_terminal(runtime: &dyn Runtime, sandbox: &str, container: &str) ->
         unlockpt(&master)?;
         Ok(master)
     };
-    open().map_err(|source| Error::Io { doing: "making a terminal in the container", source })
+    open().map_err(|source| Error::Io { doing: "cannot allocate a terminal in the container", source })
 }
 
 /// Connects the command to the terminal's slave side and the client to its master side.

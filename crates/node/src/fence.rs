@@ -79,7 +79,7 @@ impl Fence {
 
 /// Returns the eviction reason for the pods of a fenced node.
 pub(crate) fn eviction(host: &Host) -> Eviction {
-    let message = format!("Node {} had cut itself off, and its pods were given up.", host.config.name);
+    let message = format!("Node {} fenced itself, and its pods were evicted.", host.config.name);
     Eviction { message, is_disruption: true }
 }
 
@@ -96,7 +96,10 @@ pub(crate) async fn on_lease_renewed(host: &Host, sent: Duration, lease: &Value)
     }
     let Some(timeout) = fence.timeout else { return disarm(host).await };
     if let Err(error) = fence::write(&fence.file, sent + timeout) {
-        return tracing::error!("{} cannot be written, and pods will end: {error}", fence.file.display());
+        return tracing::error!(
+            "cannot write {}, so pods will be stopped at the fence deadline: {error}",
+            fence.file.display()
+        );
     }
     if fence.is_armed.load(Ordering::Acquire) {
         return;
@@ -108,10 +111,11 @@ pub(crate) async fn on_lease_renewed(host: &Host, sent: Duration, lease: &Value)
             host.status_changed.notify_one();
         }
         Ok(unfenced_pods) => tracing::warn!(
-            "--fence-after does not hold yet: an older stead started {}; delete them, so that they are made anew",
+            "--fence-after is not in effect yet: an older stead started {}; delete these pods so that they \
+             are recreated",
             unfenced_pods.join(", ")
         ),
-        Err(error) => tracing::warn!("--fence-after does not hold yet: {error}"),
+        Err(error) => tracing::warn!("--fence-after is not in effect yet: {error}"),
     }
 }
 
@@ -122,7 +126,7 @@ async fn disarm(host: &Host) {
     }
     let _ = std::fs::remove_file(&host.fence.file);
     if let Err(error) = host.runtime.enforce_fence_deadline().await {
-        tracing::warn!("shims have not heard that their pods may run on: {error}");
+        tracing::warn!("cannot notify the shims that fencing is disabled: {error}");
     }
 }
 
@@ -140,11 +144,13 @@ pub(crate) async fn rejoin(host: &Host, manager: Option<&Manager>) {
     if !host.fence.is_fenced() {
         return;
     }
-    tracing::warn!("this node was not heard for too long, and its pods were given up: it begins anew");
+    tracing::warn!(
+        "this node was out of contact for too long and its pods were evicted; rejoining the cluster"
+    );
     let all_pods = || manager.map(Manager::all).unwrap_or_default();
     evict_and_wait(host, all_pods()).await;
     while let Err(error) = clear_fenced_mark(host).await {
-        tracing::warn!("this node cannot begin anew yet: {error}");
+        tracing::warn!("this node cannot rejoin the cluster yet: {error}");
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
     // Also evict fenced pods that were observed in the meantime. Later ones are checked on arrival.

@@ -88,7 +88,7 @@ async fn serve(listener: TcpListener, statuses: watch::Receiver<HealthStatus>) {
                 drop(connections.spawn(timeout(REQUEST_TIMEOUT, handle_connection(stream, statuses.clone()))))
             }
             Err(error) => {
-                tracing::warn!("a health check: {error}");
+                tracing::warn!("cannot accept a health check connection: {error}");
                 sleep(ACCEPT_BACKOFF).await;
             }
         }

@@ -44,11 +44,12 @@ pub(crate) struct RuntimeExec {
 impl ExecInContainer for RuntimeExec {
     async fn exec(&self, argv: Vec<String>) -> Result<Output, String> {
         let (reader, writer) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)
-            .map_err(|e| format!("pipe for a command's output: {e}"))?;
-        let stderr: OwnedFd = writer.try_clone().map_err(|e| format!("pipe for a command's output: {e}"))?;
+            .map_err(|e| format!("cannot create a pipe for the command's output: {e}"))?;
+        let stderr: OwnedFd =
+            writer.try_clone().map_err(|e| format!("cannot create a pipe for the command's output: {e}"))?;
         let config = ExecConfig { argv, stdin: None, stdout: Some(writer), stderr: Some(stderr), tty: false };
-        let mut output =
-            OutputCapture::from_pipe(reader).map_err(|e| format!("pipe for a command's output: {e}"))?;
+        let mut output = OutputCapture::from_pipe(reader)
+            .map_err(|e| format!("cannot create a pipe for the command's output: {e}"))?;
         let running = self.runtime.exec(&self.sandbox, &self.container, config);
         tokio::pin!(running);
         let result = loop {
@@ -130,7 +131,7 @@ pub(crate) async fn run_hook(
                     "a hook exited with {code}: {}",
                     output.text.trim()
                 );
-                Err(format!("command exited with {code} (stead's log has what it said)"))
+                Err(format!("command exited with {code} (its output is in stead's log)"))
             }
         };
     }

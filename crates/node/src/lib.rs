@@ -100,15 +100,13 @@ pub enum Error {
         source: kube::Error,
     },
     /// The server did not assign a pod CIDR to the node.
-    #[error(
-        "the server gives the pods of node {name} no range of addresses: name a free one with --pod-cidr"
-    )]
+    #[error("the server assigned no pod CIDR to node {name}: specify a free one with --pod-cidr")]
     NoPodCidr {
         /// The node's name.
         name: String,
     },
     /// The pods from before the restart cannot be listed.
-    #[error("pods that ran before cannot be found: {0}")]
+    #[error("cannot recover existing pods: {0}")]
     Recover(#[source] runtime::Error),
     /// The pod is not on this node.
     #[error("pod {namespace}/{name} is not on this node")]

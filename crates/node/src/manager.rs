@@ -80,7 +80,7 @@ impl Manager {
             handle.synced().await;
         }));
         if tokio::time::timeout(INITIAL_SYNC_TIMEOUT, first_syncs).await.is_err() {
-            tracing::warn!("some pods could not be looked at yet");
+            tracing::warn!("the first sync of some pods has not finished yet");
         }
         Ok(())
     }
@@ -97,7 +97,7 @@ impl Manager {
         known.extend(self.assigned_pods().iter().map(|pod| uid_of(pod).to_owned()));
         let released = self.host.network.retain(known.clone()).await;
         for lease in released {
-            tracing::info!(pod = %lease.pod.name, ip = %lease.ip, "address of a former pod given back");
+            tracing::info!(pod = %lease.pod.name, ip = %lease.ip, "released the address of an orphaned pod");
         }
         pod_volumes::remove_orphaned_dirs(&self.host, &known).await;
         Ok(())
@@ -108,7 +108,7 @@ impl Manager {
         let stale: Vec<SandboxStatus> =
             lock(&self.recovered).values().filter(|sandbox| is_orphan(&sandbox.config.id)).cloned().collect();
         for sandbox in stale {
-            tracing::info!(pod = %sandbox.config.name, "its pod is gone from the API: it is ended");
+            tracing::info!(pod = %sandbox.config.name, "terminating a sandbox whose pod was deleted");
             let pod = pod_from_sandbox(&self.host, &sandbox);
             self.ensure_worker(Arc::new(pod)).remove();
         }

@@ -198,7 +198,7 @@ pub(crate) async fn encode_text(host: &Arc<Host>, manager: &Manager) -> String {
     let gauge = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     registry.register_with_unit(
         "node_cpu_usage",
-        "Processor time that the machine's processes have used",
+        "Cumulative CPU time consumed by the node",
         Unit::Seconds,
         ConstCounter::new(seconds(sample.node.cpu_nanoseconds)),
     );
@@ -206,7 +206,7 @@ pub(crate) async fn encode_text(host: &Arc<Host>, manager: &Manager) -> String {
     node_memory.set(gauge(sample.node.memory_working_set));
     registry.register_with_unit(
         "node_memory_working_set",
-        "Memory of the machine that could not be taken back at once",
+        "Current working set of the node",
         Unit::Bytes,
         node_memory,
     );
@@ -214,10 +214,10 @@ pub(crate) async fn encode_text(host: &Arc<Host>, manager: &Manager) -> String {
     let pod_memory = Family::<PodLabels, Gauge>::default();
     let cpu = Family::<ContainerLabels, Counter<f64, std::sync::atomic::AtomicU64>>::default();
     let memory = Family::<ContainerLabels, Gauge>::default();
-    let help = "Processor time that its processes have used";
+    let help = "Cumulative CPU time consumed";
     registry.register_with_unit("pod_cpu_usage", help, Unit::Seconds, pod_cpu.clone());
     registry.register_with_unit("container_cpu_usage", help, Unit::Seconds, cpu.clone());
-    let help = "Memory of its processes that could not be taken back at once";
+    let help = "Current memory working set";
     registry.register_with_unit("pod_memory_working_set", help, Unit::Bytes, pod_memory.clone());
     registry.register_with_unit("container_memory_working_set", help, Unit::Bytes, memory.clone());
     for (key, usage) in sample.pods.into_values() {

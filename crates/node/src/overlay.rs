@@ -69,7 +69,7 @@ pub(crate) async fn run(host: Arc<Host>) {
                 reconciler.wait_for_change().await;
             }
             Err(error) => {
-                tracing::warn!("pods of other machines: {error}");
+                tracing::warn!("cannot configure the overlay to other nodes: {error}");
                 reconciler.report_problems(vec![error]);
                 tokio::select! {
                     () = reconciler.wait_for_change() => {}
@@ -130,8 +130,8 @@ impl Reconciler {
                 if now.saturating_sub(since) > HANDSHAKE_TIMEOUT {
                     let since = Timestamp::from_second(since.cast_signed()).unwrap_or_default();
                     problems.push(format!(
-                        "node {} has not answered by WireGuard since {}: see whether it runs, and let UDP port {port} \
-                         through to one of the two machines",
+                        "node {} has not completed a WireGuard handshake since {}: check that it is \
+                         running, and allow UDP port {port} on at least one of the two nodes",
                         node.name,
                         format_seconds(since)
                     ));

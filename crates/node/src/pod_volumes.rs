@@ -236,7 +236,7 @@ fn check_host_path(volume: &str, path: &Path, kind: &str) -> Result<(), SetUpErr
         path: path.to_owned(),
         why: reason,
     };
-    let create_error = |error: std::io::Error| path_error(format!("cannot be made: {error}"));
+    let create_error = |error: std::io::Error| path_error(format!("cannot be created: {error}"));
     let is_missing = std::fs::metadata(path).is_err();
     match kind {
         "" | "DirectoryOrCreate" if is_missing => std::fs::create_dir_all(path).map_err(create_error)?,
@@ -326,7 +326,7 @@ pub(crate) async fn remove_orphaned_dirs(host: &Arc<Host>, known: &HashSet<Strin
     let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
     for uid in names.filter(|uid| !known.contains(uid)) {
         match remove_pod_dir(host, &uid).await {
-            Ok(()) => tracing::info!(%uid, "removed what a former pod left"),
+            Ok(()) => tracing::info!(%uid, "removed an orphaned pod directory"),
             Err(error) => tracing::warn!(%uid, "{error}"),
         }
     }
@@ -431,7 +431,7 @@ pub(crate) fn container_mounts(
     let requested = container.volume_mounts.iter().flatten().enumerate();
     let mounts = requested.map(|(index, mount)| {
         let volume = volumes.get(&mount.name).ok_or_else(|| {
-            format!("container {} mounts {:?}, which is no volume", container.name, mount.name)
+            format!("container {} mounts {:?}, which is not a volume of the pod", container.name, mount.name)
         })?;
         if volume.is_device {
             return Err(format!(
@@ -476,7 +476,10 @@ pub(crate) fn container_mounts(
 }
 
 fn image_layers(host: &Host, image: &str) -> Result<Vec<PathBuf>, String> {
-    let resolved = host.images.resolve(image).ok_or_else(|| format!("image {image} is no longer here"))?;
+    let resolved = host
+        .images
+        .resolve(image)
+        .ok_or_else(|| format!("image {image} is no longer present on the node"))?;
     if resolved.layers.is_empty() {
         return Err(format!("image {image} has no files"));
     }
@@ -519,7 +522,10 @@ pub(crate) fn container_devices(container: &Container, volumes: &PodMounts) -> R
     let requested = container.volume_devices.iter().flatten();
     let devices = requested.map(|device| {
         let volume = volumes.get(&device.name).ok_or_else(|| {
-            format!("container {} uses device {:?}, which is no volume", container.name, device.name)
+            format!(
+                "container {} uses device {:?}, which is not a volume of the pod",
+                container.name, device.name
+            )
         })?;
         if !volume.is_device {
             return Err(format!(

@@ -121,7 +121,7 @@ impl EvictionManager {
         let cleanup =
             futures::future::join_all(evicted.iter().map(|handle| handle.wait_for_cleanup(Footprint::Files)));
         if timeout(POD_CLEANUP_TIMEOUT, cleanup).await.is_err() {
-            tracing::warn!("evicted pods are not gone after {} s", POD_CLEANUP_TIMEOUT.as_secs());
+            tracing::warn!("evicted pods have not terminated after {} s", POD_CLEANUP_TIMEOUT.as_secs());
         }
         !evicted.is_empty()
     }

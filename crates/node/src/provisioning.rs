@@ -58,7 +58,7 @@ pub(crate) async fn run(host: Arc<Host>) {
     });
     let volumes = Arc::clone(&host.volumes);
     if let Err(error) = blocking(move || volumes.remove_unfinished_copies()).await {
-        tracing::warn!("copies that were cut short: {error}");
+        tracing::warn!("cannot remove unfinished volume copies: {error}");
     }
     tokio::join!(provision(&host, &changed), empty_trash(&host));
 }
@@ -233,7 +233,7 @@ async fn expand(host: &Arc<Host>, expansion: ExpansionStep) -> Result<(), Failur
         ResizeOperation::Volume { bytes } => volumes.grow(&name, bytes),
         ResizeOperation::FileSystem => volumes.grow_file_system(&name),
     });
-    expanded.await.map_err(|e| failed(format!("failed to grow volume {}: {e}", expansion.volume)))?;
+    expanded.await.map_err(|e| failed(format!("failed to expand volume {}: {e}", expansion.volume)))?;
     if let ResizeOperation::Volume { bytes } = work {
         warn_if_larger_than_disk(host, &expansion.claim, bytes);
     }
@@ -254,8 +254,8 @@ fn warn_if_larger_than_disk(host: &Host, claim: &ObjectRef, bytes: u64) {
     let Some(space) = host.volumes.space().ok().filter(|space| bytes > space.total) else { return };
     let [requested, total, available] = [bytes, space.total, space.available].map(volumes::format_gib);
     let message = format!(
-        "the claim asks for {requested}, and the disk has {total}, of which {available} are free for all volumes: it cannot hold \
-         more"
+        "the PVC requests {requested}, but the disk has only {total}, of which {available} is free and \
+         shared by all volumes"
     );
     host.provisioner.recorder.record(claim, EventType::Warning, "VolumeLargerThanDisk", &message);
 }
@@ -404,7 +404,7 @@ async fn empty_trash(host: &Arc<Host>) {
         match blocking(move || volumes.empty_trash(SystemTime::now(), TRASH_TTL)).await {
             Ok(removed) if removed.is_empty() => {}
             Ok(removed) => tracing::info!("emptied from the trash: {}", removed.join(", ")),
-            Err(error) => tracing::warn!("trash: {error}"),
+            Err(error) => tracing::warn!("cannot empty the volume trash: {error}"),
         }
         tokio::time::sleep(TRASH_CHECK_INTERVAL).await;
     }

@@ -82,8 +82,11 @@ fn labels(name: &str) -> Value {
 
 /// Returns the node's images, largest first.
 fn images(host: &Host) -> Vec<Value> {
-    let mut images =
-        host.images.list().inspect_err(|error| tracing::warn!("images: {error}")).unwrap_or_default();
+    let mut images = host
+        .images
+        .list()
+        .inspect_err(|error| tracing::warn!("cannot list images: {error}"))
+        .unwrap_or_default();
     images.sort_by(|a, b| b.size.cmp(&a.size).then_with(|| a.names.cmp(&b.names)));
     let reported = images.iter().take(MAX_IMAGES);
     reported.map(|image| json!({"names": image_names(image), "sizeBytes": image.size})).collect()
@@ -146,7 +149,7 @@ fn status(host: &Host, current: Option<&Value>) -> Value {
         pressure(Condition::MemoryPressure),
         pressure(Condition::DiskPressure),
         condition("PIDPressure", "False", "KubeletHasSufficientPID", "stead has sufficient PIDs"),
-        condition("Ready", "True", "KubeletReady", "stead runs pods"),
+        condition("Ready", "True", "KubeletReady", "stead is posting ready status"),
     ];
     conditions.extend(network_conditions(host, current, condition));
     let os = read("/etc/os-release");
@@ -180,7 +183,7 @@ fn network_conditions(
     condition: impl Fn(&str, &str, &str, &str) -> Value,
 ) -> Vec<Value> {
     let policies = failures::message(&host.network.policy_errors().borrow());
-    let healthy_message = "no firewall keeps pods from what they need";
+    let healthy_message = "no firewall blocks pod traffic";
     let all = [
         (FIREWALL_CONDITION, firewall_message(host), ["FirewallRejects", "FirewallAccepts"], healthy_message),
         (
@@ -199,7 +202,7 @@ fn network_conditions(
             OVERLAY_CONDITION,
             host.overlay.problems(),
             ["NoWay", "AllReached"],
-            "pods of all machines are reached",
+            "pods on all nodes are reachable",
         ),
     ];
     let reported =
@@ -372,7 +375,7 @@ pub(crate) async fn heartbeat(host: Arc<Host>) {
             renewed
         } else {
             // A broken connection can hang for minutes after the network has recovered.
-            tracing::warn!("node {}: the API does not answer", host.config.name);
+            tracing::warn!("node {}: the lease renewal timed out", host.config.name);
             continue;
         };
         match outcome {

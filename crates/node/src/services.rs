@@ -70,7 +70,7 @@ impl ProxySyncState {
         let mut synced = self.synced_generation.subscribe();
         self.wake.notify_one();
         if timeout(ENDPOINT_REMOVAL_TIMEOUT, synced.wait_for(|synced| *synced >= generation)).await.is_err() {
-            tracing::warn!("the kernel's services are behind");
+            tracing::warn!("timed out waiting for the Service rules to be programmed");
         }
     }
 }
@@ -161,7 +161,7 @@ impl ProxyLoop {
                 retries.then_some(PORT_RETRY_INTERVAL)
             }
             Err(error) => {
-                tracing::warn!("service addresses: {error}");
+                tracing::warn!("cannot sync Service rules: {error}");
                 let backoff = self.backoff;
                 self.backoff = (backoff * 2).min(MAX_BACKOFF);
                 Some(backoff)
@@ -247,14 +247,14 @@ impl ProxyLoop {
 
     /// Restores all rules after an external firewall change.
     async fn restore(&mut self) {
-        tracing::info!("others changed the firewall: putting the network's rules back");
+        tracing::info!("the firewall was changed externally; restoring the pod network's rules");
         let obstacles = self.host.network.obstacles();
         match self.host.network.restore_rules().await {
             // Blocking firewalls are reported in the node status.
             Ok(()) if self.host.network.obstacles() != obstacles => self.host.status_changed.notify_one(),
             Ok(()) => {}
             Err(error) => {
-                tracing::warn!("rules of the network: {error}");
+                tracing::warn!("cannot restore the pod network's rules: {error}");
                 // The next sync recreates anything missing and reprograms all rules.
                 self.is_synced = false;
             }
@@ -278,7 +278,7 @@ impl FirewallChanges {
             let fd = watch.as_fd().try_clone_to_owned().and_then(async_fd::watch);
             Ok::<_, String>((watch, fd.map_err(|error| error.to_string())?))
         };
-        let watch = open().inspect_err(|error| tracing::warn!("changes of the firewall go unseen: {error}"));
+        let watch = open().inspect_err(|error| tracing::warn!("cannot watch for firewall changes: {error}"));
         Self { watch: watch.ok(), due: None, last: None, backoff: Duration::ZERO }
     }
 
@@ -313,7 +313,7 @@ impl FirewallChanges {
                 Ok(true) => return,
                 Ok(false) => {}
                 Err(error) => {
-                    tracing::warn!("changes of the firewall go unseen: {error}");
+                    tracing::warn!("cannot watch for firewall changes: {error}");
                     self.watch = None;
                 }
             }

@@ -146,8 +146,8 @@ pub(crate) fn source(
         return Ok(Source::EmptyDir { memory: false, size_limit: None });
     }
     Err(not_ready(
-        "stead serves persistentVolumeClaim, ephemeral, emptyDir, configMap, secret, downwardAPI, projected, image and \
-         hostPath volumes; use one of these"
+        "stead supports persistentVolumeClaim, ephemeral, emptyDir, configMap, secret, downwardAPI, \
+         projected, image and hostPath volumes; use one of these"
             .to_owned(),
     ))
 }
@@ -341,7 +341,7 @@ fn downward_files(
     for item in items.unwrap_or_default() {
         let value = match (&item.field_ref, &item.resource_field_ref) {
             (Some(field), _) => downward::field(pod, &field.field_path, context)
-                .ok_or_else(|| format!("{} is not a field that a pod can be told", field.field_path))?,
+                .ok_or_else(|| format!("{} is not a supported downward API field", field.field_path))?,
             (None, Some(resource)) => {
                 let first = pod.spec.as_ref().and_then(|s| s.containers.first());
                 first
@@ -369,7 +369,7 @@ fn token_file(
     mode: i32,
 ) -> Result<Vec<ProjectedFile>, String> {
     let token_key = tokens::token_spec(projection.audience.as_deref(), projection.expiration_seconds);
-    let token = tokens.get(&token_key).ok_or("the token was not asked for yet")?;
+    let token = tokens.get(&token_key).ok_or("the token has not been requested yet")?;
     let (path, bytes, user) = (projection.path.clone(), token.clone().into_bytes(), common_user(pod));
     let context = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
     let is_private = user.is_some() || context.is_some_and(|context| context.fs_group.is_some());

@@ -45,7 +45,7 @@ impl PodTasks {
         self.stop.cancel();
         self.tasks.close();
         if tokio::time::timeout(SHUTDOWN_TIMEOUT, self.tasks.wait()).await.is_err() {
-            tracing::warn!("{} tasks of pods are cut off", self.tasks.len());
+            tracing::warn!("{} pod tasks did not finish before the shutdown timeout", self.tasks.len());
         }
     }
 }

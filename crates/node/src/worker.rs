@@ -348,7 +348,7 @@ impl Worker {
         if self.sandbox_exists().await? {
             // An earlier cleanup failed and left an untracked sandbox. Remove it first.
             lock(&self.state).sandbox = SandboxPhase::Dead;
-            return Err("its sandbox is still there".to_owned());
+            return Err("the pod's sandbox still exists".to_owned());
         }
         pod_volumes::remove_pod_dir(&self.host, &self.handle.uid).await.map_err(|e| e.to_string())?;
         // Release the resources before the API shows them as free.

@@ -78,7 +78,7 @@ impl ImageCollector {
             let (images, name) = (Arc::clone(&self.host.images), id.clone());
             let removed = tokio::task::spawn_blocking(move || images.remove_pulled(&name, &in_use)).await;
             match removed {
-                Ok(Ok(names)) => tracing::info!(%id, "removed image {}, which nobody uses", names.join(", ")),
+                Ok(Ok(names)) => tracing::info!(%id, "removed unused image {}", names.join(", ")),
                 Ok(Err(error)) => tracing::warn!(%id, "cannot remove an image: {error}"),
                 Err(error) => tracing::warn!(%id, "cannot remove an image: {error}"),
             }
@@ -92,10 +92,18 @@ impl ImageCollector {
     /// Returns the layers in use and the time of the observation. Returns `None` on failure, in which case no image is
     /// safe to delete.
     async fn detect_images(&mut self) -> Option<(HashSet<PathBuf>, Timestamp)> {
-        let layers =
-            self.layers_in_use().await.inspect_err(|error| tracing::warn!("images in use: {error}")).ok()?;
+        let layers = self
+            .layers_in_use()
+            .await
+            .inspect_err(|error| tracing::warn!("cannot determine the images in use: {error}"))
+            .ok()?;
         let referenced = self.referenced_images();
-        let images = self.host.images.list().inspect_err(|error| tracing::warn!("images: {error}")).ok()?;
+        let images = self
+            .host
+            .images
+            .list()
+            .inspect_err(|error| tracing::warn!("cannot list images: {error}"))
+            .ok()?;
         let observed_at = now();
         let observed = images.into_iter().filter(|image| !image.imported).map(|image| {
             let is_used =

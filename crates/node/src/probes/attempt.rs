@@ -19,7 +19,7 @@ pub(super) async fn attempt(
     target: &Target,
     timeout: Duration,
 ) -> Result<Option<String>, String> {
-    let timeout_message = || format!("no answer within {} s", timeout.as_secs());
+    let timeout_message = || format!("timed out after {} s", timeout.as_secs());
     let result = tokio::time::timeout(timeout, try_once(probe, ports, target)).await;
     result.unwrap_or_else(|_| Err(timeout_message()))
 }
@@ -53,12 +53,14 @@ async fn try_once(
     if let Some(grpc) = &probe.grpc {
         return super::grpc::check(grpc, target).await.map(|()| None);
     }
-    Err("the probe names no exec, httpGet, tcpSocket or grpc".to_owned())
+    Err("the probe specifies no exec, httpGet, tcpSocket or grpc".to_owned())
 }
 
 pub(super) fn port(port: &IntOrString, ports: &HashMap<String, u16>) -> Result<u16, String> {
     match port {
-        IntOrString::Int(number) => u16::try_from(*number).map_err(|_| format!("port {number} is no port")),
+        IntOrString::Int(number) => {
+            u16::try_from(*number).map_err(|_| format!("invalid port number: {number}"))
+        }
         IntOrString::String(name) => {
             let named = ports.get(name).copied().or_else(|| name.parse().ok());
             named.ok_or_else(|| format!("the container has no port named {name:?}"))
@@ -162,7 +164,7 @@ pub(super) mod tests {
             assert_eq!(get(server(204, tls).await, scheme).await, Ok(None), "{scheme}");
             let port = server(302, tls).await;
             let warning =
-                format!("Probe terminated redirects: GET /healthz on port {port} is sent elsewhere (302)");
+                format!("Probe terminated redirects: GET /healthz on port {port} was redirected (302)");
             assert_eq!(get(port, scheme).await, Ok(Some(warning)), "{scheme}");
             let port = server(503, tls).await;
             let expected = format!("HTTP probe failed with statuscode: 503 (GET /healthz on port {port})");

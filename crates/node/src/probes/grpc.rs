@@ -22,7 +22,7 @@ const UNIMPLEMENTED: &str = "12";
 
 /// Performs one health check.
 pub(super) async fn check(action: &GRPCAction, target: &Target) -> Result<(), String> {
-    let port = u16::try_from(action.port).map_err(|_| format!("port {} is no port", action.port))?;
+    let port = u16::try_from(action.port).map_err(|_| format!("invalid port number: {}", action.port))?;
     let stream = connect(None, port, target).await?;
     let probe_error = |error: &dyn std::fmt::Display| format!("error: health rpc probe failed: {error}");
     let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
@@ -36,7 +36,7 @@ pub(super) async fn check(action: &GRPCAction, target: &Target) -> Result<(), St
         .map_err(|e| probe_error(&e))?;
     let (head, body) = sender.send_request(request).await.map_err(|e| probe_error(&e))?.into_parts();
     if !head.status.is_success() {
-        return Err(probe_error(&format!("the server answered {}", head.status.as_u16())));
+        return Err(probe_error(&format!("the server responded with HTTP status {}", head.status.as_u16())));
     }
     let collected = Limited::new(body, MAX_RESPONSE_SIZE).collect().await.map_err(|e| probe_error(&e))?;
     // A response without a message carries its trailers in the headers.
@@ -48,7 +48,7 @@ pub(super) async fn check(action: &GRPCAction, target: &Target) -> Result<(), St
             let name = STATUSES.get(usize::from(other)).copied().unwrap_or("UNKNOWN");
             Err(format!("service unhealthy (responded with {name:?})"))
         }
-        None => Err(probe_error(&"the answer is no HealthCheckResponse")),
+        None => Err(probe_error(&"the response is not a HealthCheckResponse")),
     }
 }
 

@@ -28,7 +28,7 @@ pub(super) async fn check(
     if status.is_success() {
         Ok(None)
     } else if status.is_redirection() {
-        let detail = format!("GET {path} on port {port} is sent elsewhere ({code})");
+        let detail = format!("GET {path} on port {port} was redirected ({code})");
         Ok(Some(format!("Probe terminated redirects: {detail}")))
     } else {
         Err(format!("HTTP probe failed with statuscode: {code} (GET {path} on port {port})"))

@@ -113,7 +113,7 @@ impl PodWriters {
                 return Ok(());
             }
         }
-        Err("pods that mount the volume come faster than they can be held still".to_owned())
+        Err("pods that mount the volume are starting faster than they can be frozen".to_owned())
     }
 
     /// Returns whether all pods stayed frozen and no other pod started.
@@ -147,7 +147,7 @@ impl Writers for PodWriters {
     fn freeze(&self) -> Result<(), String> {
         self.handle.block_on(async {
             let result = self.cancellation.run_until_cancelled(self.run_before_hooks()).await;
-            result.unwrap_or_else(|| Err("the copy is not wanted any more".to_owned()))?;
+            result.unwrap_or_else(|| Err("the copy was cancelled".to_owned()))?;
             self.freeze_all().await
         })
     }
@@ -163,7 +163,7 @@ impl Writers for PodWriters {
             }
         });
         drop(guard);
-        let reason = || "a pod that mounts the volume has begun or ended while it was copied".to_owned();
+        let reason = || "a pod that mounts the volume started or stopped during the copy".to_owned();
         stayed_frozen.then_some(()).ok_or_else(reason)
     }
 
@@ -188,7 +188,7 @@ async fn run_after_hook(host: &Host, pod: &Pod, event_target: &ObjectRef) {
     }
     match std::fs::remove_file(marker_path(host, pod)) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            tracing::warn!("after a snapshot: {error}");
+            tracing::warn!("cannot remove the snapshot marker file: {error}");
         }
         _ => {}
     }
@@ -222,13 +222,11 @@ async fn run_hook(host: &Host, pod: &Pod, select: fn(SnapshotHooks) -> Vec<Strin
     let runtime = Arc::clone(&host.runtime);
     let exec = RuntimeExec { runtime, sandbox, container: running.config.id };
     match tokio::time::timeout(timeout, exec.exec(argv)).await {
-        Err(_) => Err(format!("{description} has not ended within {} s", timeout.as_secs())),
+        Err(_) => Err(format!("{description} timed out after {} s", timeout.as_secs())),
         Ok(Err(error)) => Err(format!("{description}: {error}")),
-        Ok(Ok(output)) if output.exit_code != 0 => Err(format!(
-            "{description} has ended with exit code {}: {}",
-            output.exit_code,
-            output.text.trim()
-        )),
+        Ok(Ok(output)) if output.exit_code != 0 => {
+            Err(format!("{description} failed with exit code {}: {}", output.exit_code, output.text.trim()))
+        }
         Ok(Ok(_)) => Ok(()),
     }
 }

@@ -162,7 +162,7 @@ impl Worker {
             .into(),
         };
         let status = self.host.runtime.run_pod_sandbox(config).await.map_err(|e| e.to_string())?;
-        let pid = status.pid.ok_or("the process that holds it ended at once")?;
+        let pid = status.pid.ok_or("the sandbox process exited immediately")?;
         self.complete_sandbox(pid).await
     }
 
@@ -171,7 +171,7 @@ impl Worker {
         let ip = self.attach(pid).await?;
         let pod = self.handle.pod();
         let written = pod_volumes::write_etc_files(&self.host, &pod, &ip.to_string()).await;
-        written.map_err(|e| format!("files under /etc: {e}"))?;
+        written.map_err(|e| format!("cannot write the pod's /etc files: {e}"))?;
         Ok(ip)
     }
 
@@ -212,7 +212,7 @@ impl Worker {
     async fn discard_sandbox(&self) -> Result<(), String> {
         // The /etc files contain an address that the pod no longer has.
         let removed = pod_volumes::remove_etc_files(&self.host, &self.handle.uid).await;
-        removed.map_err(|e| format!("files under /etc: {e}"))?;
+        removed.map_err(|e| format!("cannot remove the pod's /etc files: {e}"))?;
         ignore_missing(self.host.runtime.remove_pod_sandbox(&self.handle.uid).await)
     }
 

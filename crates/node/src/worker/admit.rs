@@ -30,8 +30,7 @@ impl Worker {
             Verdict::AwaitingTermination(rejection)
                 if !std::mem::replace(&mut lock(&self.state).reported_waiting, true) =>
             {
-                let message =
-                    format!("{}; it waits for pods that are gone and have not ended yet", rejection.message);
+                let message = format!("{}; waiting for removed pods to terminate", rejection.message);
                 self.host.event(pod, EventType::Warning, &rejection.reason, &message);
             }
             _ => {}

@@ -165,7 +165,7 @@ impl Worker {
         match sent {
             // The container has already exited, and its exit event is pending.
             Ok(()) | Err(runtime::Error::NotFound { .. } | runtime::Error::WrongState { .. }) => {}
-            Err(error) => tracing::warn!(container = %id.name, "signal {signal}: {error}"),
+            Err(error) => tracing::warn!(container = %id.name, "cannot send signal {signal}: {error}"),
         }
         self.handle.runtime_changed();
     }
@@ -221,11 +221,12 @@ fn describe_stuck_process(pid: u32) -> String {
     match (field("Name:"), field("State:")) {
         (Some(name), Some(state)) if state.starts_with('D') => {
             format!(
-                "process {pid} ({name}) waits for storage that does not answer (state D); see to its disk or server"
+                "process {pid} ({name}) is blocked on unresponsive storage (state D); check its disk or \
+                 storage server"
             )
         }
-        (Some(name), Some(state)) => format!("process {pid} ({name}) is still there, in state {state}"),
-        _ => "a process that it has started is still there".to_owned(),
+        (Some(name), Some(state)) => format!("process {pid} ({name}) still exists, in state {state}"),
+        _ => "one of its child processes still exists".to_owned(),
     }
 }
 

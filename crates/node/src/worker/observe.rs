@@ -59,7 +59,7 @@ impl Worker {
         let statuses = match self.host.runtime.containers(&self.handle.uid).await {
             Ok(statuses) => statuses,
             Err(runtime::Error::NotFound { .. }) => Vec::new(),
-            Err(error) => return Err(format!("containers: {error}")),
+            Err(error) => return Err(format!("cannot list containers: {error}")),
         };
         statuses.iter().for_each(|status| self.report_full_volumes(&pod, status));
         let mut latest: Vec<Record> =
@@ -92,7 +92,7 @@ impl Worker {
 
     async fn sandbox(&self) -> Result<Option<SandboxStatus>, String> {
         let status = self.host.runtime.pod_sandbox_status(&self.handle.uid).await;
-        status.map_err(|e| format!("the sandbox: {e}"))
+        status.map_err(|e| format!("cannot get the sandbox status: {e}"))
     }
 
     pub(super) fn snapshot<'a>(&'a self, pod: &'a Pod) -> Snapshot<'a> {

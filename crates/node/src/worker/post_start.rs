@@ -33,7 +33,7 @@ impl Worker {
         if self.has_post_start_marker(id)
             && let Err(error) = std::fs::remove_file(self.post_start_marker(&id.name))
         {
-            tracing::warn!("after a hook: {error}");
+            tracing::warn!("cannot remove the postStart marker file: {error}");
         }
     }
 
@@ -51,7 +51,7 @@ impl Worker {
     /// Reruns hooks that a stead restart interrupted.
     pub(super) async fn resume_post_start(self: &Arc<Self>) {
         if let Err(error) = self.refresh_records().await {
-            tracing::warn!(pod = %self.handle.key.name, "hooks that were cut off stay so: {error}");
+            tracing::warn!(pod = %self.handle.key.name, "cannot rerun interrupted postStart hooks: {error}");
         }
         let (pod, records) = (self.handle.pod(), self.handle.records.borrow().clone());
         if self.is_terminating(&pod) {

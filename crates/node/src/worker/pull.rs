@@ -267,7 +267,7 @@ impl Worker {
         for required in required_images::for_container(pod, container) {
             if self.accessible_image(pod, &required.image).is_none() {
                 lock(&self.state).images.remove(&required.consumer);
-                outcome = Err(format!("image {} is no longer here", required.image));
+                outcome = Err(format!("image {} is no longer present on the node", required.image));
             }
         }
         outcome

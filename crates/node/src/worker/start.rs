@@ -137,8 +137,11 @@ impl Worker {
         backoff_step: u32,
     ) -> Result<ContainerConfig, String> {
         let name = container.image.as_deref().unwrap_or_default();
-        let image =
-            self.host.images.resolve(name).ok_or_else(|| format!("image {name} is no longer here"))?;
+        let image = self
+            .host
+            .images
+            .resolve(name)
+            .ok_or_else(|| format!("image {name} is no longer present on the node"))?;
         let user = security::user_to_resolve(pod, container, &image.config.user);
         let ids = images::resolve_user(&image, &user)
             .map_err(|e| format!("user {user:?} of container {}: {e}", container.name))?;
@@ -155,7 +158,7 @@ impl Worker {
         let env = environment(pod, container, &self.host.informers.world(), &files, context);
         let env = env.map_err(|e| e.to_string())?;
         let message_file = pod_volumes::termination_message(&self.host, &self.handle.uid, id)
-            .map_err(|e| format!("termination message: {e}"))?;
+            .map_err(|e| format!("cannot create the termination message file: {e}"))?;
         let mut all_mounts =
             pod_volumes::container_mounts(&self.host, &self.handle.uid, container, &mounts, &env)?;
         let devices = pod_volumes::container_devices(container, &mounts)?;
