@@ -42,8 +42,8 @@ pub fn check_runtime_class(world: &World, pod: &Pod) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "RuntimeClass {class_name} asks for the handler {handler}, and this node has only {RUNTIME_HANDLER}: leave \
-         spec.runtimeClassName out, or name a RuntimeClass with that handler"
+        "RuntimeClass {class_name} requires the handler {handler}, but this node supports only \
+         {RUNTIME_HANDLER}: remove spec.runtimeClassName, or use a RuntimeClass with the supported handler"
     ))
 }
 

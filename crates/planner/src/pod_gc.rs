@@ -86,8 +86,8 @@ impl Planner for PodGarbageCollector {
         let waiter = object_ref(&**pod);
         let blocker = node.map_or_else(|| unregistered_node_ref(bound_node), |node| object_ref(&**node));
         let message = format!(
-            "{} goes once node {bound_node} says that its processes are gone, or somebody that its machine is off \
-             ({OUT_OF_SERVICE})",
+            "{} will be removed once node {bound_node} confirms that its processes have stopped, or the \
+             node is marked as shut down ({OUT_OF_SERVICE})",
             display_name(&waiter)
         );
         let since = deletion_requested_at(&pod.metadata);

@@ -75,7 +75,7 @@ impl Servers {
             _ => "more than one can be lost",
         };
         let lagging = self.lagging.iter().map(|name| format!("; the etcd of {name} is behind"));
-        format!("{healthy} of {total} are well, and {tolerance}{}", lagging.collect::<String>())
+        format!("{healthy} of {total} are healthy, and {tolerance}{}", lagging.collect::<String>())
     }
 }
 
@@ -122,28 +122,31 @@ mod tests {
     fn voters_determine_failure_tolerance_with_managed_etcd() {
         let summary = |servers| summary_of(WITH_SERVERS, servers);
         assert_eq!(summary(""), "");
-        assert_eq!(summary("A* b"), "2 of 2 are well, and none can be lost");
-        let copying = "3 of 3 are well, and none can be lost until the new ones have copied the state";
+        assert_eq!(summary("A* b"), "2 of 2 are healthy, and none can be lost");
+        let copying = "3 of 3 are healthy, and none can be lost until the new ones have copied the state";
         assert_eq!([summary("A* b c"), summary("A* B c")], [copying, copying]);
-        assert_eq!(summary("A* B C"), "3 of 3 are well, and one can be lost");
-        assert_eq!(summary("A* B! C"), "2 of 3 are well, and none can be lost");
-        assert_eq!(summary("A* B C d"), "4 of 4 are well, and one can be lost");
-        assert_eq!(summary("A* B C D E"), "5 of 5 are well, and more than one can be lost");
+        assert_eq!(summary("A* B C"), "3 of 3 are healthy, and one can be lost");
+        assert_eq!(summary("A* B! C"), "2 of 3 are healthy, and none can be lost");
+        assert_eq!(summary("A* B C d"), "4 of 4 are healthy, and one can be lost");
+        assert_eq!(summary("A* B C D E"), "5 of 5 are healthy, and more than one can be lost");
         // The leader runs an older release.
-        assert_eq!(summary("a* b c"), "3 of 3 are well, and one can be lost");
+        assert_eq!(summary("a* b c"), "3 of 3 are healthy, and one can be lost");
     }
 
     #[test]
     fn lagging_etcd_member_counts_as_failed() {
         let summary = |servers| summary_of(WITH_SERVERS, servers);
-        assert_eq!(summary("A* B< C"), "2 of 3 are well, and none can be lost; the etcd of B is behind");
-        assert_eq!(summary("A* B< C D E"), "4 of 5 are well, and one can be lost; the etcd of B is behind");
-        assert_eq!(summary("A* B<! C"), "2 of 3 are well, and none can be lost");
+        assert_eq!(summary("A* B< C"), "2 of 3 are healthy, and none can be lost; the etcd of B is behind");
+        assert_eq!(
+            summary("A* B< C D E"),
+            "4 of 5 are healthy, and one can be lost; the etcd of B is behind"
+        );
+        assert_eq!(summary("A* B<! C"), "2 of 3 are healthy, and none can be lost");
     }
 
     #[test]
     fn one_server_suffices_with_external_store() {
-        assert_eq!(summary_of("elsewhere", "a* b"), "2 of 2 are well, and one can be lost");
-        assert_eq!(summary_of("elsewhere", "a* b!"), "1 of 2 are well, and none can be lost");
+        assert_eq!(summary_of("elsewhere", "a* b"), "2 of 2 are healthy, and one can be lost");
+        assert_eq!(summary_of("elsewhere", "a* b!"), "1 of 2 are healthy, and none can be lost");
     }
 }

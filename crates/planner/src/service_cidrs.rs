@@ -93,11 +93,11 @@ impl Planner for ServiceCidrs {
         match object {
             Object::ServiceCIDR(range) => {
                 let ranges: Vec<String> = ranges(range).iter().map(Ipv4Cidr::to_string).collect();
-                Some(format!("is ready: services can have addresses of {}", ranges.join(", ")))
+                Some(format!("is ready: Services can use addresses in {}", ranges.join(", ")))
             }
             Object::IPAddress(address) => {
                 let (ns, name) = service_of(address)?;
-                Some(format!("stands for the address of service/{name} in namespace {ns}"))
+                Some(format!("is the address of service/{name} in namespace {ns}"))
             }
             _ => None,
         }
@@ -134,7 +134,7 @@ fn sync_service_cidr(world: &World, range: &ServiceCIDR, now: Timestamp, plan: &
         let message = "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new \
                      ServiceCIDR";
         set_ready_condition(range, ("False", "Terminating", message), now, plan);
-        let detail = format!("a service has its address {}", name(&address.metadata));
+        let detail = format!("a Service still uses its address {}", name(&address.metadata));
         plan.wait(range, address, reasons::ADDRESSES_IN_USE, detail);
     }
 }
@@ -306,7 +306,7 @@ mod tests {
         assert!(planned(&world, "", "more").is_empty());
         let object = world.find("ServiceCIDR", "", "more").expect("a range");
         let summary = ServiceCidrs.status_summary(&world, &object, Timestamp::UNIX_EPOCH);
-        assert_eq!(summary.as_deref(), Some("is ready: services can have addresses of 10.50.0.0/16"));
+        assert_eq!(summary.as_deref(), Some("is ready: Services can use addresses in 10.50.0.0/16"));
 
         let web = service("web", "10.50.0.9");
         world.apply(("v1", "Service"), web.clone()).expect("a service");

@@ -63,7 +63,7 @@ impl Planner for TaintEviction {
             let (node_name, remaining_text) =
                 (name(&node.metadata), apimachinery::time::human_age(now, deadline));
             let message = format!(
-                "it is evicted in {remaining_text} unless node {node_name} loses the taint {}",
+                "it will be evicted in {remaining_text} unless node {node_name} loses the taint {}",
                 taint.key
             );
             plan.wait_since(None, &**pod, node, reasons::TEMPORARILY_TOLERATED, message);

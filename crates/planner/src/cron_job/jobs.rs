@@ -69,7 +69,8 @@ pub(super) fn create(view: &CronJobView<'_>, schedule: &Schedule, due: &Schedule
     );
     if due.missed > 0 {
         let message = format!(
-            "Missed {} before {}: nobody made jobs then, and {job_name} is the only one that is made up for",
+            "Missed {} before {}: no jobs were created then, and only the most recent, {job_name}, is \
+             started",
             format_missed(due.missed),
             schedule.format_local(due.at)
         );

@@ -82,8 +82,8 @@ impl Planner for CronJobPlanner {
         let spec = &cron.spec;
         let schedule = due::schedule(spec).ok()?;
         Some(match schedule.next(now) {
-            Some(next) => format!("makes its next job at {}", schedule.format_local(next)),
-            None => format!("never makes a job: no day is one that {:?} speaks of", spec.schedule),
+            Some(next) => format!("creates its next job at {}", schedule.format_local(next)),
+            None => format!("never creates a job: no date matches {:?}", spec.schedule),
         })
     }
 }
@@ -111,7 +111,7 @@ impl CronJobView<'_> {
                 (name(&cron.metadata), crate::explain::namespace_flag(namespace(&cron.metadata)));
             plan.suggest_fix(Fix::run(
                 Remedy::Unsuspend,
-                "let it go on",
+                "resume it",
                 format!(r#"stead patch cronjob {cron_name}{flag} -p '{{"spec":{{"suspend":false}}}}'"#),
             ));
             return None;
@@ -119,12 +119,7 @@ impl CronJobView<'_> {
         let schedule = match due::schedule(&self.spec) {
             Ok(schedule) => schedule,
             Err(error) => {
-                plan.wait(
-                    cron,
-                    cron,
-                    reasons::INVALID_SCHEDULE,
-                    format!("its schedule cannot be read: {error}"),
-                );
+                plan.wait(cron, cron, reasons::INVALID_SCHEDULE, format!("its schedule is invalid: {error}"));
                 return None;
             }
         };
@@ -139,8 +134,10 @@ impl CronJobView<'_> {
             && let Some(first) = running.first()
         {
             let (due, job) = (schedule.format_local(due.at), display_name(&object_ref(&***first)));
-            let message =
-                format!("the job of {due} waits for {job} to end, as spec.concurrencyPolicy is Forbid");
+            let message = format!(
+                "the job scheduled for {due} is waiting for {job} to finish because \
+                     spec.concurrencyPolicy is Forbid"
+            );
             plan.wait(cron, &***first, reasons::JOB_ALREADY_ACTIVE, message);
             return None;
         }

@@ -126,9 +126,12 @@ fn do_plan_cleanup(world: &World, definition: &CustomResourceDefinition, plan: &
     };
     let (crd_name, instance_name) = (display_name(&object_ref(definition)), display_name(&first.reference()));
     let message = match objects.len() {
-        1 => format!("{crd_name} goes once {instance_name}, which is of its kind, is gone"),
+        1 => {
+            format!("deletion of {crd_name} is blocked until its custom resource {instance_name} is deleted")
+        }
         count => format!(
-            "{crd_name} goes once the {count} objects of its kind are gone, {instance_name} among them"
+            "deletion of {crd_name} is blocked until its {count} custom resources are deleted, including \
+             {instance_name}"
         ),
     };
     plan.waiting_on.push(Waiting {
@@ -172,8 +175,6 @@ fn do_plan_names(world: &World, definition: &CustomResourceDefinition, plan: &mu
         reason: reasons::NAMES_TAKEN,
         message: format!("its kind is not served: {conflict} by {}", name(&other.metadata)),
         since: None,
-        fix: Some(
-            "give it other names, or delete the other definition (this deletes all its objects)".into(),
-        ),
+        fix: Some("use different names, or delete the other CRD (this deletes all its objects)".into()),
     });
 }

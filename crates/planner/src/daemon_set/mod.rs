@@ -111,9 +111,9 @@ impl Planner for DaemonSetPlanner {
         let view = DaemonSetView::new(world, set, set.spec.as_ref()?, Vec::new(), now);
         Some(match view.desired_nodes().count() {
             0 => format!("runs on no node: {}", node_state::explain_no_eligible_node(&view)),
-            1 => "waits for nothing: its pod is available on the one node that it is for".to_owned(),
+            1 => "is healthy: its pod is available on the only eligible node".to_owned(),
             count => {
-                format!("waits for nothing: a pod is available on each of the {count} nodes that it is for")
+                format!("is healthy: a pod is available on each of the {count} eligible nodes")
             }
         })
     }
@@ -218,7 +218,7 @@ fn plan_set(world: &World, key: &Key, rejection: Option<&RejectedWrite>, now: Ti
     let Some(spec) = set.spec.as_ref() else { return plan };
     if is_self_or_namespace_terminating(world, &set.metadata) {
         // The revisions may already be deleted, so the status cannot be computed. Upstream skips it too.
-        let message = "it is being deleted, and its pods go with it".to_owned();
+        let message = "it is being deleted along with its pods".to_owned();
         plan.wait(&**set, &**set, reasons::BEING_DELETED, message);
         return plan;
     }

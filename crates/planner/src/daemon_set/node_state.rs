@@ -86,7 +86,7 @@ fn eligibility(sample_pod: &Pod, node: &Node) -> Eligibility {
 pub(super) fn explain_no_eligible_node(view: &DaemonSetView<'_>) -> String {
     let sample_pod = super::pods::template_pod(view.set, view.spec);
     let mut nodes = view.nodes.values().filter_map(|state| state.node);
-    let Some(node) = nodes.next() else { return "there is none".to_owned() };
+    let Some(node) = nodes.next() else { return "the cluster has no nodes".to_owned() };
     let selector = spec(&sample_pod).and_then(|spec| spec.node_selector.as_ref());
     let missing = selector.into_iter().flatten();
     let missing = missing.filter(|(key, value)| label(&node.metadata, key) != Some(value.as_str()));
@@ -98,11 +98,11 @@ pub(super) fn explain_no_eligible_node(view: &DaemonSetView<'_>) -> String {
     {
         format!("has the taint {}, which its pods do not tolerate", taint.key)
     } else {
-        "is not one that its nodeAffinity or nodeName means".to_owned()
+        "does not match its nodeAffinity or nodeName".to_owned()
     };
     let others = match nodes.count() {
         0 => String::new(),
-        count => format!(", and {count} more will not do either"),
+        count => format!(", and {count} more are also ineligible"),
     };
     format!("{} {reason}{others}", name(&node.metadata))
 }

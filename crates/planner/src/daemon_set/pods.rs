@@ -153,7 +153,7 @@ mod tests {
         assert_eq!(keys, expected);
         assert!(tolerations.iter().all(|existing| existing.toleration_seconds.is_none()));
         let again = spec(serde_json::to_value(&tolerations).expect("JSON"));
-        assert_eq!(again.tolerations, Some(tolerations), "each stands there once");
+        assert_eq!(again.tolerations, Some(tolerations), "no toleration is duplicated");
     }
 
     #[test]

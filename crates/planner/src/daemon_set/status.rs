@@ -66,15 +66,14 @@ pub(super) fn report_waits(view: &DaemonSetView<'_>, revision: &Revision<'_>, pl
     if let Some(first) = waiting.first() {
         let message = match waiting.len() {
             1 => format!("{} is not available yet", name(&first.metadata)),
-            count => format!("{count} pods are not available yet, {} among them", name(&first.metadata)),
+            count => format!("{count} pods are not available yet, including {}", name(&first.metadata)),
         };
         plan.wait_since(unready_since(first), view.set, *first, reasons::POD_NOT_AVAILABLE, message);
     }
     for (node, state) in view.desired_nodes().filter(|_| view.max_surge(1) == 0) {
         if let Some(pod) = state.terminating().filter(|_| state.live().next().is_none()) {
             let pod_name = name(&pod.metadata);
-            let message =
-                format!("node {node} gets its next pod once {pod_name} is gone, which is terminating");
+            let message = format!("the next pod on node {node} is waiting for {pod_name} to terminate");
             plan.wait(view.set, pod, reasons::POD_TERMINATING, message);
         }
     }

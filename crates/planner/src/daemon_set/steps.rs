@@ -114,9 +114,8 @@ fn do_plan_node<'w>(
         };
         plan.requeue(remaining);
         let seconds = remaining.as_secs().max(1);
-        let message = format!(
-            "node {node} gets its next pod in {seconds} s, since {failures} in a row have failed there"
-        );
+        let message =
+            format!("node {node} gets its next pod in {seconds} s, after {failures} consecutive failures");
         plan.wait_since(None, view.set, last, reasons::BACKING_OFF, message);
         return;
     }

@@ -117,7 +117,7 @@ fn plan_deployment(world: &World, deployment: &Deployment, now: Timestamp) -> Pl
     }
     let mut rollout = Rollout::new(world, deployment, owned.owned, now);
     if is_deleting {
-        let message = "it is being deleted, and its pods go with it".to_owned();
+        let message = "it is being deleted along with its pods".to_owned();
         plan.wait(deployment, deployment, waits::BEING_DELETED, message);
         status::do_plan_status(&rollout, &mut plan);
         return plan;

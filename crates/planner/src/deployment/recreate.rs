@@ -28,7 +28,7 @@ fn old_pods_running(rollout: &Rollout<'_>, plan: &mut Plan) -> bool {
         !is_terminal(pod) && controller_of(&pod.metadata).is_some_and(|owner| is_old(&owner.uid))
     });
     if let Some(pod) = running {
-        let message = format!("new pods are made once {} is gone", name(&pod.metadata));
+        let message = format!("new pods are created once {} has terminated", name(&pod.metadata));
         plan.wait(rollout.deployment, &**pod, waits::OLD_PODS_RUNNING, message);
     }
     running.is_some() || rollout.old.iter().any(|set| set.status_count(|status| Some(status.replicas)) > 0)

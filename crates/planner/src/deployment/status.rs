@@ -54,7 +54,7 @@ pub(super) fn report_waits(rollout: &Rollout<'_>, plan: &mut Plan) {
     let has_old = rollout.old.iter().any(|set| set.replicas() > 0);
     if rollout.is_paused() {
         if has_old || rollout.new.is_none() {
-            let message = "it is paused; to go on, set spec.paused to false (stead rollout resume)";
+            let message = "it is paused; to resume, set spec.paused to false (stead rollout resume)";
             plan.wait(deployment, deployment, waits::PAUSED, message.to_owned());
         }
         return;

@@ -39,10 +39,10 @@ impl Explainer<'_> {
         };
         if let Some(error) = sync_error(budget) {
             return Cause::new(format!(
-                "{display_name} lets no pod be evicted: the expected number of pods is unknown"
+                "{display_name} allows no evictions: the expected number of pods is unknown"
             ))
             .output(&error)
-            .fix("give spec.minAvailable as a number, which needs no controller to be known");
+            .fix("set spec.minAvailable to an integer, which does not depend on the pods' controller");
         }
         let Counts { healthy, needed, expected, allowed } = Counts::from_budget(budget);
         let pods: Vec<&Arc<Pod>> =
@@ -56,9 +56,9 @@ impl Explainer<'_> {
         let counts = format!("{healthy} of {expected} are healthy, and {needed} must be");
         if allowed > 0 {
             let pods = if allowed == 1 { "one pod".to_owned() } else { format!("{allowed} pods") };
-            return Cause::healthy(format!("{display_name} lets {pods} be evicted now: {counts}"));
+            return Cause::healthy(format!("{display_name} allows {pods} to be evicted now: {counts}"));
         }
-        let text = format!("{display_name} lets no pod be evicted: {counts}");
+        let text = format!("{display_name} allows no evictions: {counts}");
         let cause = if unready.is_empty() { Cause::healthy(text) } else { Cause::new(text) };
         let cause = cause.because(unready.iter().map(|pod| self.explain_object("Pod", ns, pod)));
         if needed < expected || !unready.is_empty() {
@@ -90,7 +90,7 @@ impl Explainer<'_> {
                     "pod/{pod_name} cannot be evicted: more than one budget covers it: {}",
                     names()
                 ))
-                .fix("change their spec.selector so that one is left"),
+                .fix("change their spec.selector so that only one matches"),
             ],
         }
     }

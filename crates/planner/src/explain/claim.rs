@@ -61,14 +61,18 @@ impl Explainer<'_> {
             // Statically provisioned volumes need no StorageClass object.
             reasons::STORAGE_CLASS_MISSING if self.volumes_of_class(class).next().is_some() => {
                 let text = format!("pvc/{claim_name} has no volume: none of class \"{class}\" fits");
-                Cause::new(text).because(self.volume_mismatches(claim, None)).fix(self.provide_volume_advice())
+                Cause::new(text)
+                    .because(self.volume_mismatches(claim, None))
+                    .fix(self.provide_volume_advice())
             }
             reasons::STORAGE_CLASS_MISSING => {
                 let missing = json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass",
                     "metadata": {"name": class}, "provisioner": PROVISIONER});
                 cause.fix(create_fix(Remedy::CreateStorageClass, &missing, "").then(self.other_classes()))
             }
-            reasons::NO_MATCHING_VOLUME => cause.because(self.volume_mismatches(claim, None)).fix(self.provide_volume_advice()),
+            reasons::NO_MATCHING_VOLUME => {
+                cause.because(self.volume_mismatches(claim, None)).fix(self.provide_volume_advice())
+            }
             reasons::WAIT_FOR_FIRST_CONSUMER => {
                 let text = format!(
                     "pvc/{claim_name} has no volume yet: class {class} creates one when a pod that mounts it has a \
@@ -79,28 +83,27 @@ impl Explainer<'_> {
             }
             reasons::PROVISIONING => self.provisioning(claim, class),
             reasons::SOURCE_NOT_READY => self.unpopulated_claim(claim, claim_name, message),
-            reasons::PROVISIONING_FAILED => {
-                cause.fix("neither the spec of a PVC nor the parameters of a class can be changed: delete the wrong one and create it anew")
-            }
+            reasons::PROVISIONING_FAILED => cause.fix(
+                "the PVC spec and StorageClass parameters are immutable: delete and recreate the \
+                     incorrect one",
+            ),
             reasons::CLAIM_IN_USE => self.claim_in_use(claim, waiting),
             reasons::EXPANDING => {
                 let failed = ["VolumeResizeFailed", "FileSystemResizeFailed"];
                 let failed = self.latest_event("PersistentVolumeClaim", ns, claim_name, &failed);
                 let failed = failed.map(|event| {
                     let detail = event.message.as_deref().unwrap_or_default();
-                    Cause::new("it has failed so far").output(detail)
+                    Cause::new("the last attempt failed").output(detail)
                 });
                 Cause::new(message).because(failed)
             }
             reasons::CLAIM_LOST if owner.is_none() => {
                 Cause::new(format!("pvc/{claim_name} is Lost: {}", waiting.message))
-                    .fix("bring the PersistentVolume back, or delete the PVC to begin anew without the data")
+                    .fix("restore the PersistentVolume, or delete the PVC to start over without the data")
             }
-            reasons::VOLUME_MISSING | reasons::VOLUME_TAKEN | reasons::CLAIM_LOST => {
-                cause
-                    .because(owner)
-                    .fix("delete the PVC and create it with another spec.volumeName, or without one")
-            }
+            reasons::VOLUME_MISSING | reasons::VOLUME_TAKEN | reasons::CLAIM_LOST => cause
+                .because(owner)
+                .fix("delete the PVC and create it with another spec.volumeName, or without one"),
             _ => cause,
         }
     }
@@ -192,7 +195,8 @@ impl Explainer<'_> {
     /// Explains a terminating PVC that is still being cloned.
     fn clone_source(&mut self, claim: &PersistentVolumeClaim) -> Cause {
         let (world, pvc_name) = (self.world, name(&claim.metadata));
-        let text = format!("pvc/{pvc_name} is being deleted: it goes once the PVCs that copy it are filled");
+        let text =
+            format!("pvc/{pvc_name} is being deleted: deletion is blocked until its clones are populated");
         let clones = source::pending_clones(world, claim).map(|copy| name(&copy.metadata));
         let causes =
             clones.map(|copy| self.explain_object("PersistentVolumeClaim", namespace(&claim.metadata), copy));
@@ -205,7 +209,8 @@ impl Explainer<'_> {
         let names: Vec<&str> = classes.map(|class| name(&class.metadata)).collect();
         let class_list = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
         format!(
-            "create a PersistentVolume that fits, or name a storageClassName that makes volumes{class_list}"
+            "create a matching PersistentVolume, or use a storageClassName that provisions \
+             volumes{class_list}"
         )
     }
 
@@ -232,7 +237,7 @@ impl Explainer<'_> {
 
     /// Explains a PVC that is waiting for its data source.
     fn unpopulated_claim(&mut self, claim: &PersistentVolumeClaim, claim_name: &str, message: &str) -> Cause {
-        let cause = Cause::new(format!("pvc/{claim_name} is not filled yet: {message}"));
+        let cause = Cause::new(format!("pvc/{claim_name} is not populated yet: {message}"));
         let ns = namespace(&claim.metadata);
         let (kind, source) = match source::data_source(claim) {
             Some(Source::Snapshot(name)) => ("VolumeSnapshot", name),
@@ -240,7 +245,7 @@ impl Explainer<'_> {
             _ => return cause,
         };
         if self.world.find(kind, ns, source).is_none() {
-            return cause.fix("create it, or delete the PVC and create it anew with another spec.dataSource");
+            return cause.fix("create it, or recreate the PVC with another spec.dataSource");
         }
         let underlying = self.explain_object(kind, ns, source);
         cause.because([underlying])
@@ -253,17 +258,18 @@ impl Explainer<'_> {
             Some(node) => format!(" on node {node}"),
             None => String::new(),
         };
-        let text = format!("pvc/{claim_name} waits until {provisioner} has made its volume{node_suffix}");
+        let text =
+            format!("pvc/{claim_name} is waiting for {provisioner} to provision its volume{node_suffix}");
         let failed = self.latest_event("PersistentVolumeClaim", ns, claim_name, &["ProvisioningFailed"]);
         if let Some(event) = failed {
             let detail = event.message.as_deref().unwrap_or_default();
-            return Cause::new(text).because([Cause::new("it has failed so far").output(detail)]);
+            return Cause::new(text).because([Cause::new("the last attempt failed").output(detail)]);
         }
         if provisioner == PROVISIONER {
             return Cause::new(text);
         }
         Cause::new(text)
-            .fix(format!("install {provisioner} if it is not there, or use a class of {PROVISIONER}"))
+            .fix(format!("install {provisioner} if it is missing, or use a StorageClass of {PROVISIONER}"))
     }
 
     /// Returns the names of the pod and ephemeral volume that need a PVC with this name.
@@ -284,9 +290,9 @@ impl Explainer<'_> {
             );
             let rejection = self.latest_event("Pod", ns, &pod, &[ephemeral_volume::FAILED_BINDING]);
             return Cause::new(text).because(rejection.map(|event| {
-                Cause::new("the API has refused it so far")
+                Cause::new("the API server rejected the last attempt")
                     .output(event.message.as_deref().unwrap_or_default())
-                    .fix("correct the volumeClaimTemplate of the pod's volume, or what the API names")
+                    .fix("correct the volumeClaimTemplate of the pod's volume, or resolve the error above")
             }));
         }
         let pod = self.world.stateful_sets.in_namespace(ns).find_map(|set| {

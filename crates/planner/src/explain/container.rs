@@ -44,7 +44,7 @@ pub(super) fn problem(explainer: &Explainer<'_>, pod: &Pod, status: &ContainerSt
     if is_init(pod, &status.name) && !is_sidecar(pod, &status.name) {
         let since = running.started_at.as_ref();
         let since = since.map_or(String::new(), |at| format!("; it has run for {}", explainer.age(at.0)));
-        let fix = logs_fix("see what it does", pod, &status.name, "");
+        let fix = logs_fix("read its log", pod, &status.name, "");
         let text = format!("init container {} has not finished yet{since}", status.name);
         return Some(Cause::new(text).fix(fix));
     }
@@ -85,9 +85,9 @@ fn waiting_problem(
         "CreateContainerConfigError" | "CreateContainerError" | "RunContainerError" => {
             let cause = node_error(format!("container {container} cannot be created ({reason})"), detail);
             if detail.contains("runAsNonRoot") {
-                return Some(cause.fix(
-                    "name a user that is not root (securityContext.runAsUser), or take runAsNonRoot off",
-                ));
+                return Some(
+                    cause.fix("set securityContext.runAsUser to a non-root user, or remove runAsNonRoot"),
+                );
             }
             cause
         }
@@ -100,7 +100,7 @@ fn waiting_problem(
             let pull =
                 event(&["Pulling", "Pulled"]).filter(|event| event.reason.as_deref() == Some("Pulling"));
             if let Some(pull) = pull {
-                let text = format!("container {container} is being created; its node fetches an image");
+                let text = format!("container {container} is being created; its node is pulling an image");
                 return Some(Cause::new(text).output(pull.message.as_deref().unwrap_or_default()));
             }
             let event = event(&[])?;
@@ -110,7 +110,7 @@ fn waiting_problem(
                 super::message(event),
             )
         }
-        other => Cause::new(format!("container {container} waits ({other})")).output(detail),
+        other => Cause::new(format!("container {container} is waiting ({other})")).output(detail),
     };
     Some(cause)
 }
@@ -240,10 +240,11 @@ fn exit_fix(pod: &Pod, status: &ContainerStatus, termination: &ContainerStateTer
         _ if is_start_error(termination) => start_fix(detail).map(str::to_owned),
         // Shells use these exit codes, and usually print the failing command.
         (_, 126 | 127) if detail.is_empty() => Some(
-            "a command was not found, or may not be run: correct the container's command or args".to_owned(),
+            "a command was not found or is not executable: correct the container's command or args"
+                .to_owned(),
         ),
         (_, 0) if !is_init(pod, &status.name) && should_restart(pod, &status.name, 0) => {
-            Some("it has not failed, but come to its end: give it a command that goes on running".to_owned())
+            Some("it exited successfully: give it a command that keeps running".to_owned())
         }
         _ => None,
     }
@@ -258,11 +259,11 @@ fn is_start_error(termination: &ContainerStateTerminated) -> bool {
 fn start_fix(detail: &str) -> Option<&'static str> {
     let contains = |needle: &str| detail.contains(needle);
     if contains("executable file not found") || contains(": stat /") {
-        Some("name a program that the image has, in the container's command, or use another image")
+        Some("set the container's command to an executable in the image, or use another image")
     } else if detail.starts_with("exec: ") && detail.ends_with(": permission denied") {
         Some(
-            "make the file executable (of a ConfigMap or Secret: defaultMode: 0755 of its volume), or run it by its \
-             interpreter: command: [sh, FILE]",
+            "make the file executable (for a ConfigMap or Secret, set defaultMode: 0755 on its volume), or \
+             run it with its interpreter: command: [sh, FILE]",
         )
     } else {
         None

@@ -12,7 +12,7 @@ impl Explainer<'_> {
     /// Explains a custom resource from its status.
     pub(super) fn custom_resource(&self, display_name: &str, namespace: &str, name: &str) -> Cause {
         if self.requested_object["metadata"]["name"] != name {
-            return Cause::healthy(format!("{display_name} is there"));
+            return Cause::healthy(format!("{display_name} exists"));
         }
         let conditions = self.requested_object["status"]["conditions"].as_array();
         let text = |condition: &Value, field: &str| condition[field].as_str().unwrap_or_default().to_owned();
@@ -34,19 +34,24 @@ impl Explainer<'_> {
         let (kind, _) = display_name.split_once('/').unwrap_or_default();
         let command = format!("stead get {kind} {name}{} -o yaml", namespace_flag(namespace));
         if !problems.is_empty() {
-            return Cause::new(format!("{display_name} waits, as its controller says")).because(problems);
+            return Cause::new(format!("{display_name} is not ready, according to its controller"))
+                .because(problems);
         }
         if self.requested_object["status"].as_object().is_none_or(serde_json::Map::is_empty) {
             return Cause::new(format!(
-                "{display_name} is kept, and no controller has written a status: stead itself does nothing about it"
+                "{display_name} is stored, but no controller has written its status: stead itself does not \
+                 act on it"
             ))
             .fix(Fix::run(
                 Remedy::Inspect,
-                "see whether the controller of this kind runs",
+                "check that the controller for this kind is running",
                 "stead get pods -A",
             ));
         }
-        Cause::healthy(format!("{display_name} waits for nothing that its controller tells of"))
-            .fix(Fix::run(Remedy::Inspect, "see its status", command))
+        Cause::healthy(format!("{display_name} has no problems reported by its controller")).fix(Fix::run(
+            Remedy::Inspect,
+            "see its status",
+            command,
+        ))
     }
 }

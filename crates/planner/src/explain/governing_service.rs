@@ -33,9 +33,10 @@ impl Explainer<'_> {
             )));
         };
         if is_external(service) {
-            let reason = format!("service/{service_name} is of type ExternalName: it leads elsewhere");
+            let reason = format!("service/{service_name} is of type ExternalName and has no endpoints");
             return Some(unresolvable(reason).fix(
-                "name a headless Service that selects the set's pods in spec.serviceName of a new set",
+                "recreate the StatefulSet with spec.serviceName set to a headless Service that selects its \
+                 pods",
             ));
         }
         let selector = service.spec.as_ref().filter(|spec| spec.cluster_ip.as_deref() == Some("None"));
@@ -47,8 +48,9 @@ impl Explainer<'_> {
             .flatten()
             .find(|(key, value)| labels.and_then(|labels| labels.get(*key)) != Some(*value));
         if let Some((key, value)) = mismatch {
-            let reason =
-                format!("service/{service_name} selects {key}={value}, which the set's pods do not have");
+            let reason = format!(
+                "service/{service_name} selects {key}={value}, which the StatefulSet's pods do not have"
+            );
             let text = "put the template's labels into its spec.selector";
             return Some(unresolvable(reason).fix(edit_fix(text, &format!("svc {service_name}"), ns)));
         }

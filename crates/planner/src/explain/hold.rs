@@ -16,11 +16,11 @@ pub(super) fn take_resume_fix(world: &World, waiting: &mut Waiting) -> Option<Fi
     let (separator, fix) = match (kind, waiting.reason) {
         ("StatefulSet", stateful_set::reasons::PAUSED) => (
             "; ",
-            Fix::run(Remedy::ResumeRollout, "to go on", format!("stead rollout resume sts/{name}{flag}")),
+            Fix::run(Remedy::ResumeRollout, "to resume", format!("stead rollout resume sts/{name}{flag}")),
         ),
         ("Deployment", deployment::waits::PAUSED) => (
             "; ",
-            Fix::run(Remedy::ResumeRollout, "to go on", format!("stead rollout resume deploy/{name}{flag}")),
+            Fix::run(Remedy::ResumeRollout, "to resume", format!("stead rollout resume deploy/{name}{flag}")),
         ),
         ("StatefulSet", stateful_set::reasons::PARTITION_HOLDS) => {
             let patch = r#"{"spec":{"updateStrategy":{"rollingUpdate":{"partition":0}}}}"#;

@@ -70,7 +70,7 @@ pub(super) fn problem(
     let (summary, change_image, policy) = match volume {
         Some((volume, _)) => (
             format!("volume {volume}, which container {container} mounts, has no image ({reason})"),
-            Fix::from("name another as the volume's image.reference"),
+            Fix::from("set the volume's image.reference to another image"),
             "the volume's pullPolicy",
         ),
         None => (
@@ -102,7 +102,7 @@ pub(super) fn problem(
         ),
         PullFailure::Unreachable => cause.fix(
             Fix::from(
-                "see whether this machine reaches the registry, or start stead with a mirror of it \
+                "check that this host can reach the registry, or start stead with a mirror of it \
                  (--registry-mirror HOST=URL)",
             )
             .then(or_import),
@@ -153,7 +153,11 @@ fn without_preamble<'s>(error: &'s str, image: &str) -> &'s str {
 /// Advises changing the container's image, in the workload's template if the pod has one.
 fn set_image(explainer: &Explainer<'_>, pod: &Pod, container: &str) -> Fix {
     let (target, flag) = (workload(explainer, pod), namespace_flag(namespace(&pod.metadata)));
-    Fix::run(Remedy::SetImage, "name another", format!("stead set image {target}{flag} {container}=IMAGE"))
+    Fix::run(
+        Remedy::SetImage,
+        "use another image",
+        format!("stead set image {target}{flag} {container}=IMAGE"),
+    )
 }
 
 /// Returns the object, such as `sts/db`, whose images must change for the pod to get new ones.
@@ -198,7 +202,7 @@ fn missing_secrets(explainer: &Explainer<'_>, pod: &Pod) -> Vec<Cause> {
                 namespace_flag(ns)
             );
             Cause::new(format!("secret/{secret}, which spec.imagePullSecrets names, does not exist")).fix(
-                Fix::run(Remedy::CreatePullSecret, "create it from what docker login has stored", command),
+                Fix::run(Remedy::CreatePullSecret, "create it from the credentials of docker login", command),
             )
         })
         .collect()

@@ -29,18 +29,20 @@ impl Explainer<'_> {
                 let terms = terms.iter().map(|term| format!("{} ({})", term.selector(), term.topology_key));
                 let terms = terms.collect::<Vec<_>>().join(" and ");
                 Cause::new(format!(
-                    "node/{node_name} is not near the pods that spec.affinity.podAffinity requires: {terms}"
+                    "node/{node_name} shares no topology domain with the pods that \
+                     spec.affinity.podAffinity requires: {terms}"
                 ))
-                .fix("start such a pod first, or make it a wish: preferredDuringSchedulingIgnoredDuringExecution")
+                .fix("start a matching pod first, or make the rule optional: \
+                     preferredDuringSchedulingIgnoredDuringExecution")
             }
             FilterFailure::MissingTopologyLabel(label) => {
                 Cause::new(format!("node/{node_name} lacks the label {label}, by which {constraints} spread pods"))
-                    .fix(Fix::run(Remedy::LabelNode, "say where the node is", format!("stead label node {node_name} {label}=here")))
+                    .fix(Fix::run(Remedy::LabelNode, "label the node", format!("stead label node {node_name} {label}=here")))
             }
             FilterFailure::MaxSkewExceeded(label) => Cause::new(format!(
                 "with this pod on node/{node_name}, pods would be spread more unevenly by {label} than {constraints} allow"
             ))
-            .fix("set its whenUnsatisfiable to ScheduleAnyway, or add nodes elsewhere"),
+            .fix("set its whenUnsatisfiable to ScheduleAnyway, or add nodes in other topology domains"),
             _ => return None,
         })
     }
@@ -49,7 +51,9 @@ impl Explainer<'_> {
     fn anti_affinity_conflict(&self, pod: &Pod, node: &Node, is_own_rule: bool) -> Cause {
         let node_name = name(&node.metadata);
         let Some((other, label)) = conflicting_pod(self.world, node, pod, is_own_rule) else {
-            return Cause::new(format!("pods near node/{node_name} and this one are to be kept apart"));
+            return Cause::new(format!(
+                "pod anti-affinity with pods in the topology domain of node/{node_name} excludes this pod"
+            ));
         };
         let topology = match label.as_str() {
             "kubernetes.io/hostname" => "on one node".to_owned(),
@@ -89,8 +93,9 @@ impl Explainer<'_> {
         let is_patchable = |kind: &str| matches!(kind, "StatefulSet" | "Deployment" | "DaemonSet");
         let Some((kind, ns, name)) = self.top_level_owner(pod).filter(|(kind, ..)| is_patchable(kind)) else {
             return format!(
-                "create the pod anew without spec.affinity.podAntiAffinity.{REQUIRED}, or delete the other one"
-            ).into();
+                "recreate the pod without spec.affinity.podAntiAffinity.{REQUIRED}, or delete the other pod"
+            )
+            .into();
         };
         let patch = json!({"spec": {"template": {"spec":
             {"affinity": {"podAntiAffinity": {REQUIRED: Value::Null}}}}}});

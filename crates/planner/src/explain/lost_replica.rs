@@ -34,9 +34,10 @@ impl Explainer<'_> {
             let (volume_name, flag) = (name(&volume.metadata), super::namespace_flag(ns));
             let node = node_of_volume(volume).unwrap_or_default();
             let summary =
-                format!("volume {volume_name} on node {node} keeps what {claim} had when that machine was lost");
+                format!("volume {volume_name} on node {node} has the data of {claim} from when that node was \
+                     lost");
             if !self.world.nodes.get("", node).is_some_and(|node| is_ready(node)) {
-                let text = "if the machine never comes back, forget the volume";
+                let text = "if the node is permanently lost, delete the PersistentVolume";
                 let command = format!("stead delete pv {volume_name}");
                 return Cause::healthy(summary).fix(Fix::run(Remedy::ForgetVolume, text, command));
             }
@@ -47,7 +48,7 @@ impl Explainer<'_> {
             ))
             .fix(Fix::run(
                 Remedy::RevertToVolume,
-                "to go on with the old data, adopt it there, and then replace the current PVC",
+                "to continue with the old data, adopt it there, and then replace the current PVC",
                 format!("stead delete pvc {claim}{flag} --wait=false && stead delete pod {pod}{flag}"),
             ))
         });

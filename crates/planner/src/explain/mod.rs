@@ -97,9 +97,9 @@ pub fn explain(
             chain
         }
         None => Chain {
-            causes: vec![Cause::new(format!("nothing is known about the kind {kind}")).fix(Fix::run(
+            causes: vec![Cause::new(format!("unknown kind {kind}")).fix(Fix::run(
                 Remedy::Inspect,
-                "see which kinds there are",
+                "list the available kinds",
                 "stead api-resources",
             ))],
         },
@@ -302,11 +302,11 @@ impl<'w> Explainer<'w> {
             0 => self.describe_policy(kind, &display_name).unwrap_or_else(|| {
                 let summary =
                     planners().find_map(|planner| planner.status_summary(self.world, &object, self.now));
-                let summary = summary.unwrap_or_else(|| "exists and waits for nothing".to_owned());
+                let summary = summary.unwrap_or_else(|| "exists and is not waiting for anything".to_owned());
                 Cause::healthy(format!("{display_name} {summary}"))
             }),
             1 => causes.remove(0),
-            _ => Cause::new(format!("{display_name} waits")).because(causes),
+            _ => Cause::new(format!("{display_name} is waiting")).because(causes),
         }
     }
 
@@ -407,7 +407,7 @@ fn external_finalizers(kind: &str, meta: &ObjectMeta) -> Option<Cause> {
         let object = format!("{} {}", kind.to_lowercase(), fix::shell_quote(name(meta)));
         let text = "their controllers must remove them; if those no longer exist, edit metadata.finalizers \
                     (this deletes the object and any data that goes with it)";
-        Cause::new(format!("finalizers hold it: {}", others.join(", "))).fix(edit_fix(
+        Cause::new(format!("deletion is blocked by finalizers: {}", others.join(", "))).fix(edit_fix(
             text,
             &object,
             namespace(meta),

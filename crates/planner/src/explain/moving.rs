@@ -10,8 +10,8 @@ use crate::objects::{annotation, name};
 pub const MOVE_ANNOTATION: &str = "stead.dev/move";
 
 /// The advice for an interrupted move.
-const RESUME_ADVICE: &str = "if the command that moves it has ended, run it again: it goes on where it was; with --undo the set \
-                     starts again at its old place";
+const RESUME_ADVICE: &str = "if the move command has exited, run it again to resume; with --undo, the StatefulSet restarts at the \
+     source";
 
 /// Returns the progress of the StatefulSet's move, if any.
 pub(super) fn move_progress(set: &StatefulSet) -> Option<Cause> {
@@ -22,23 +22,22 @@ pub(super) fn move_progress(set: &StatefulSet) -> Option<Cause> {
             Cause::healthy(format!("{set} is being moved to {peer}: it runs while its data is copied"))
         }
         "Stopped" => {
-            Cause::new(format!("{set} is stopped until what changed last has been copied to {peer}"))
+            Cause::new(format!("{set} is stopped until its final changes have been copied to {peer}"))
                 .fix(RESUME_ADVICE)
         }
-        "Receiving" => {
-            Cause::new(format!("{set} has no pods until its data has come from {peer}")).fix(RESUME_ADVICE)
-        }
+        "Receiving" => Cause::new(format!("{set} has no pods until its data has been copied from {peer}"))
+            .fix(RESUME_ADVICE),
         "Leaving" => {
             let activity = state["doing"].as_str().unwrap_or_default();
-            Cause::new(format!("{set} moves to {peer}, one replica after the other: {activity}"))
+            Cause::new(format!("{set} is being moved to {peer}, one replica at a time: {activity}"))
                 .fix(RESUME_ADVICE)
         }
         "Joining" => {
-            Cause::new(format!("{set} comes from {peer}, one replica after the other")).fix(RESUME_ADVICE)
+            Cause::new(format!("{set} is being moved from {peer}, one replica at a time")).fix(RESUME_ADVICE)
         }
         "Moved" => Cause::healthy(format!(
-            "{set} has been moved to {peer}; here it is kept without pods until `stead move` ends that with --done, \
-             or with --undo"
+            "{set} has been moved to {peer}; it stays here without pods until you run `stead move` with \
+             --done or --undo"
         )),
         _ => return None,
     })
@@ -60,12 +59,13 @@ mod tests {
         let stopped = cause_for("Stopped").expect("it waits");
         assert_eq!(
             stopped.text,
-            "statefulset/db is stopped until what changed last has been copied to namespace shop at https://there"
+            "statefulset/db is stopped until its final changes have been copied to namespace shop at \
+             https://there"
         );
         assert!(stopped.fix.is_some() && !stopped.is_healthy());
         assert!(cause_for("Copying").is_some_and(|cause| cause.is_healthy()));
         assert!(cause_for("Receiving").is_some_and(|cause| !cause.is_healthy()));
-        assert!(cause_for("Leaving").is_some_and(|cause| cause.text.contains("one replica after the other")));
+        assert!(cause_for("Leaving").is_some_and(|cause| cause.text.contains("one replica at a time")));
         assert_eq!(cause_for("Arrived"), None);
     }
 }

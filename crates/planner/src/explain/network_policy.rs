@@ -40,12 +40,12 @@ impl Explainer<'_> {
         let selector = policy.selector();
         if pods.is_empty() {
             let text = if selector.is_everything() {
-                format!("{display_name} is for all pods of namespace {ns}, and there is none")
+                format!("{display_name} applies to all pods in namespace {ns}, but there are none")
             } else {
-                format!("{display_name} is for pods with {selector}, and there is none")
+                format!("{display_name} applies to pods with {selector}, but there are none")
             };
             return Cause::new(text)
-                .fix(show_pod_labels("if there should be, compare spec.podSelector with the labels", ns));
+                .fix(show_pod_labels("if that is unexpected, compare spec.podSelector with the labels", ns));
         }
         let named = if pods.len() > MAX_POD_NAMES {
             format!("{} and {} more", pods[..MAX_POD_NAMES].join(", "), pods.len() - MAX_POD_NAMES)
@@ -61,11 +61,11 @@ impl Explainer<'_> {
             let description = describe_allowed(&rules, direction, MAX_POLICY_RULES, note);
             Some(Cause::healthy(match description {
                 Some(description) => format!("they {description}, unless another policy allows more"),
-                None if direction == Direction::Ingress => "anybody may connect to them".to_owned(),
-                None => "they may connect to anybody".to_owned(),
+                None if direction == Direction::Ingress => "all ingress traffic is allowed".to_owned(),
+                None => "all egress traffic is allowed".to_owned(),
             }))
         });
-        Cause::healthy(format!("{display_name} is for {subject} of namespace {ns}: {named}"))
+        Cause::healthy(format!("{display_name} applies to {subject} in namespace {ns}: {named}"))
             .because(directions)
     }
 

@@ -27,11 +27,13 @@ impl Explainer<'_> {
     pub(super) fn node(&self, name: &str) -> Cause {
         let Some(node) = self.world.nodes.get("", name) else {
             if self.world.is_hidden("Node") {
-                return Cause::new(format!("how node/{name} is, only those can say who may read nodes"));
+                return Cause::new(format!(
+                    "the state of node/{name} is unknown: you do not have permission to read nodes"
+                ));
             }
             return Cause::new(format!("node/{name} is not registered")).fix(Fix::run(
                 Remedy::StartNode,
-                "if that is this machine, give it its name back",
+                "if that is this host, restore its node name",
                 format!("{RESTART_COMMAND} --node-name {name}"),
             ));
         };
@@ -46,11 +48,11 @@ impl Explainer<'_> {
                 let cause = Cause::new(format!("it has not been Ready{since} ({reason})"))
                     .output(ready.message.as_deref().unwrap_or_default());
                 causes.push(cause.fix(if has_joined(node) {
-                    Fix::from("start stead again on that machine").then(self.remove_node_fix(node))
+                    Fix::from("restart stead on that node").then(self.remove_node_fix(node))
                 } else if is_stead(node) {
-                    Fix::run(Remedy::StartNode, "start its stead again, with a node", RESTART_COMMAND)
+                    Fix::run(Remedy::StartNode, "restart stead with its node enabled", RESTART_COMMAND)
                 } else {
-                    "see whether its kubelet runs".into()
+                    "check that its kubelet is running".into()
                 }));
                 causes.extend(self.fencing_status(name, ready));
             }
@@ -93,7 +95,7 @@ impl Explainer<'_> {
         let name = objects::name(&node.metadata);
         if pods_on(self.world, name).next().is_none() {
             let command = format!("stead node remove {name} --leave-volumes");
-            return Fix::run(Remedy::RemoveNode, "or remove it for good", command);
+            return Fix::run(Remedy::RemoveNode, "or remove it permanently", command);
         }
         // The explanation of a terminating pod has the same advice.
         let is_advised = pods_on(self.world, name).any(|pod| is_terminating(&pod.metadata));
@@ -107,9 +109,11 @@ impl Explainer<'_> {
     /// Explains a server that appears healthy only because other etcd members serve its requests.
     fn lagging_server(&self, name: &str) -> Option<Cause> {
         let servers = self.servers().filter(|servers| servers.lagging.contains(name))?;
-        let cause = Cause::new(format!("as a server it does not count now ({})", servers.summary()));
+        let cause =
+            Cause::new(format!("this server does not count toward the quorum now ({})", servers.summary()));
         Some(cause.fix(
-            "wait before you stop another server; if it lasts, stead's log on that machine has etcd's words",
+            "wait before you stop another server; if this persists, check stead's log on that node for etcd \
+             errors",
         ))
     }
 
@@ -119,8 +123,8 @@ impl Explainer<'_> {
         let name = objects::name(&node.metadata);
         servers.ready.get(name)?;
         let role = match &servers.leader {
-            Some(leader) if leader == name => "it leads the servers".to_owned(),
-            Some(leader) => format!("as a server it stands by for {leader}"),
+            Some(leader) if leader == name => "it is the leader".to_owned(),
+            Some(leader) => format!("it is a standby server for {leader}"),
             None => "it is a server".to_owned(),
         };
         Some(format!("{role} ({})", servers.summary()))
@@ -130,12 +134,12 @@ impl Explainer<'_> {
     fn fencing_status(&self, name: &str, ready: &NodeCondition) -> Option<Cause> {
         let lease = self.world.leases.get(LEASE_NAMESPACE, name)?;
         let fence_after = fencing::fence_timeout(lease)?;
-        let explanation = format!(
-            "it ends them itself when it is not heard for {} s (--fence-after)",
-            fence_after.as_secs()
-        );
+        let explanation =
+            format!("it stops them itself after {} s out of contact (--fence-after)", fence_after.as_secs());
         if fencing::is_fenced(lease) {
-            return Some(Cause::new(format!("its pods are given up, and may run elsewhere: {explanation}")));
+            return Some(Cause::new(format!(
+                "its pods are considered stopped and may run elsewhere: {explanation}"
+            )));
         }
         // The node had already been out of contact for `fence_after` when it became NotReady.
         let silent_for =
@@ -143,7 +147,9 @@ impl Explainer<'_> {
         let remaining = silent_for.map_or(0, |silent_for| {
             (fencing::failover_timeout(fence_after) - silent_for).as_secs().max(0) + 1
         });
-        Some(Cause::new(format!("its pods are given up in {remaining} s, unless it is heard: {explanation}")))
+        Some(Cause::new(format!(
+            "its pods are considered stopped in {remaining} s unless it reconnects: {explanation}"
+        )))
     }
 
     /// Returns the problems that other nodes report in reaching this node's pods.
@@ -156,7 +162,8 @@ impl Explainer<'_> {
             let lines =
                 condition.and_then(|condition| condition.message.as_deref()).unwrap_or_default().lines();
             let lines = lines.filter(|line| line.starts_with(&prefix)).map(connectivity_cause);
-            let summary = format!("pods of node/{} do not reach those here", objects::name(&other.metadata));
+            let summary =
+                format!("pods on node/{} cannot reach pods on this node", objects::name(&other.metadata));
             causes.extend(lines.map(|line| Cause::new(&*summary).because(vec![line])));
         }
         causes
@@ -171,7 +178,7 @@ impl Explainer<'_> {
         let stranded = pods_on(self.world, name).filter(|pod| is_terminating(&pod.metadata)).count();
         (stranded > 0).then(|| {
             let text = format!(
-                "node/{name} does not say whether processes are gone: {} to go",
+                "node/{name} cannot confirm that its containers have stopped: {} stuck terminating",
                 format_pod_count(stranded)
             );
             Cause::new(text).fix(out_of_service(name))
@@ -232,15 +239,15 @@ fn eviction_taints(node: &Node, name: &str) -> impl Iterator<Item = Cause> {
             let command = format!("stead patch node {name} --type=json -p '{patch}'");
             if key == OUT_OF_SERVICE {
                 let text = if nodes::is_ready(node) {
-                    format!("its machine was declared off ({key}), but it reports that it runs")
+                    format!("it was declared powered off ({key}), but it reports that it is running")
                 } else {
-                    format!("its machine was declared off ({key}): its pods are given up")
+                    format!("it was declared powered off ({key}): its pods are considered stopped")
                 };
                 let fix = match nodes::is_declared_off(taint) {
-                    true => "start the machine and its stead: the node then takes pods again".into(),
+                    true => "power on the node and start stead: it then accepts pods again".into(),
                     false => Fix::run(
                         Remedy::RemoveTaint,
-                        "remove the taint before the machine runs pods again",
+                        "remove the taint before the node runs pods again",
                         command,
                     ),
                 };
@@ -254,7 +261,7 @@ fn eviction_taints(node: &Node, name: &str) -> impl Iterator<Item = Cause> {
 
 /// Advises declaring the node powered off so that its pods can fail over.
 pub(super) fn out_of_service(name: &str) -> Fix {
-    let text = format!("if you are sure that the machine of node {name} is off, give up all its pods");
+    let text = format!("if you are sure that node {name} is powered off, force-delete all its pods");
     Fix::run(Remedy::NodeOff, text, format!("stead node off {name}"))
 }
 

@@ -22,8 +22,8 @@ impl Explainer<'_> {
             |text: &str| Fix::run(Remedy::DeleteForeignPod, text, format!("stead delete pod {name}{flag}"));
         if annotation(&pod.metadata, MIRROR_ANNOTATION).is_some() {
             let node = node_name(pod).unwrap_or_default();
-            return Cause::new(format!("pod/{name} is a static pod: node {node} makes it from a file"))
-                .fix("take its manifest away there, or give it another name");
+            return Cause::new(format!("pod/{name} is a static pod: node {node} creates it from a file"))
+                .fix("remove its manifest on that node, or rename it");
         }
         if let Some(owner) = controller_of(&pod.metadata) {
             let kind = owner.kind.to_lowercase();
@@ -32,12 +32,12 @@ impl Explainer<'_> {
                 && owner.name == crate::objects::name(&set.metadata)
             {
                 return Cause::new(format!(
-                    "pod/{name} belongs to an earlier {kind}/{} and goes with it",
+                    "pod/{name} belongs to an earlier {kind}/{} and is deleted with it",
                     owner.name
                 ));
             }
             return Cause::new(format!("pod/{name} belongs to {kind}/{}", owner.name))
-                .fix(delete("delete that, or the pod"));
+                .fix(delete("delete its owner, or the pod"));
         }
         let selector_labels =
             set.spec.as_ref().and_then(|spec| spec.selector.match_labels.clone()).unwrap_or_default();
@@ -52,6 +52,10 @@ impl Explainer<'_> {
             return cause.fix(delete("delete it"));
         }
         let label = format!("stead label pod {name}{flag} --overwrite {}", missing.join(" "));
-        cause.fix(delete("delete it").then(Fix::run(Remedy::AdoptPod, "or let the set take it over", label)))
+        cause.fix(delete("delete it").then(Fix::run(
+            Remedy::AdoptPod,
+            "or let the StatefulSet adopt it",
+            label,
+        )))
     }
 }

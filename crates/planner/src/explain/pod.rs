@@ -71,7 +71,7 @@ impl Explainer<'_> {
             container_statuses(pod).filter(|c| container::has_run(c)).collect();
         let has_started = started.iter().any(|status| !container::is_init(pod, &status.name));
         let state = if has_started { "is not Ready" } else { "cannot start" };
-        let text = format!("pod/{name} {state}: what it refers to is missing");
+        let text = format!("pod/{name} {state}: a Secret or ConfigMap it needs is missing or incomplete");
         let problems = started.into_iter().filter_map(|status| container::problem(self, pod, status));
         Cause::new(text).because(missing).because(blocker).because(problems)
     }
@@ -84,11 +84,14 @@ impl Explainer<'_> {
         if !is_terminal(pod)
             && let Some(underlying) = self.unreachable_node(pod)
         {
-            let cause = Cause::new(format!("pod/{name} is on node {node}, which does not report on it"));
+            let cause =
+                Cause::new(format!("pod/{name} is on node {node}, which is not reporting its status"));
             return Some(cause.because([underlying]).because(self.eviction(pod)));
         }
         if let Some(eviction) = self.eviction(pod) {
-            return Some(Cause::new(format!("pod/{name} may not stay on node {node}")).because([eviction]));
+            return Some(
+                Cause::new(format!("pod/{name} will be evicted from node {node}")).because([eviction]),
+            );
         }
         if is_terminal(pod) || is_running_and_ready(pod) {
             return None;
@@ -103,7 +106,7 @@ impl Explainer<'_> {
         }
         let terminating = self.terminating_claims(pod);
         if !terminating.is_empty() {
-            let text = format!("pod/{name} is Running and Ready, and loses a volume when it ends");
+            let text = format!("pod/{name} is Running and Ready, but will lose a volume when it terminates");
             return Cause::new(text).because(terminating);
         }
         let since = ready_since(pod).map_or(String::new(), |since| format!(" for {}", self.age(since)));
@@ -144,7 +147,7 @@ impl Explainer<'_> {
             // The timestamp is when the grace period ends.
             Some(end) if end > self.now => {
                 let remaining = end.duration_since(self.now).as_secs() + 1;
-                format!("pod/{name} is terminating; it has {remaining} of {grace} s left to stop by itself")
+                format!("pod/{name} is terminating; {remaining} s of its {grace} s grace period remain")
             }
             Some(end) if grace > 0 => {
                 format!(
@@ -152,7 +155,10 @@ impl Explainer<'_> {
                     self.age(end)
                 )
             }
-            Some(end) => format!("pod/{name} is terminating and was to stop at once, {} ago", self.age(end)),
+            Some(end) => format!(
+                "pod/{name} is terminating; it was deleted without a grace period {} ago",
+                self.age(end)
+            ),
             None => format!("pod/{name} is terminating"),
         };
         let failed =
@@ -163,7 +169,7 @@ impl Explainer<'_> {
                 .output(event.message.as_deref().unwrap_or_default())
         });
         let unreachable = self.unreachable_node(pod).map(|underlying| {
-            Cause::new("only its node can say that its processes are gone")
+            Cause::new("only its node can confirm that its containers have stopped")
                 .because([underlying])
                 .fix(self.force_delete_fix(pod, name))
         });
@@ -179,7 +185,7 @@ impl Explainer<'_> {
         if self.world.nodes.get("", node).is_none() {
             return Fix::run(
                 Remedy::ForceDeletePod,
-                format!("if you are sure that node {node} is off for good"),
+                format!("if you are sure that node {node} is permanently off"),
                 format!("stead delete pod {name}{flag} --force --grace-period=0"),
             );
         }
@@ -243,7 +249,7 @@ impl Explainer<'_> {
             spec(pod).and_then(|spec| spec.scheduler_name.as_deref()).unwrap_or(SCHEDULER_NAME);
         if scheduler_name != SCHEDULER_NAME {
             return Cause::new(format!(
-                "pod/{name} waits for the scheduler {scheduler_name}, which is not this one"
+                "pod/{name} is waiting for the scheduler {scheduler_name}, which is not the built-in one"
             ))
             .fix(format!("remove spec.schedulerName, or run {scheduler_name}"));
         }
@@ -274,7 +280,9 @@ impl Explainer<'_> {
                 let summary = waiting.message.split(": ").next().unwrap_or_default();
                 Cause::new(format!("pod/{name} has no node: {summary}")).because(underlying)
             }
-            reasons::SCHEDULING_GATED => cause.fix("whoever set the gates must remove them"),
+            reasons::SCHEDULING_GATED => {
+                cause.fix("the controller or user that set the gates must remove them")
+            }
             _ => match waiting.fix {
                 Some(fix) => cause.fix(fix),
                 None => {
@@ -309,7 +317,7 @@ impl Explainer<'_> {
     /// Advises allowing the pod's unsafe sysctls. The flag replaces its previous value, so the command lists the
     /// sysctls of all pods.
     fn allow_sysctls(&self, pod: &Pod) -> Fix {
-        let remove_advice = "take it out of spec.securityContext.sysctls";
+        let remove_advice = "remove it from spec.securityContext.sysctls";
         if allowable_sysctls(pod).next().is_none() {
             return remove_advice.into();
         }
@@ -327,7 +335,7 @@ impl Explainer<'_> {
         if unbound.is_empty() {
             return None;
         }
-        let cause = Cause::new(format!("pod/{name} waits for its volumes"));
+        let cause = Cause::new(format!("pod/{name} is waiting for its volumes"));
         Some(cause.because(
             unbound.iter().map(|claim| self.explain_object("PersistentVolumeClaim", namespace, claim)),
         ))
@@ -351,7 +359,7 @@ impl Explainer<'_> {
         });
         problems.extend(unmet.map(|gate| {
             Cause::new(format!("its readiness gate {} is not True", gate.condition_type))
-                .fix("whoever looks after that condition must set it")
+                .fix("the controller responsible for that condition must set it")
         }));
         if problems.is_empty() {
             return Cause::new(format!("pod/{name} is being started by node {node}"));
@@ -365,7 +373,7 @@ fn eviction_advice(pod: &Pod) -> &'static str {
     if condition(pod, DISRUPTION_TARGET).is_some() {
         "request as much as it needs (resources.requests): pods within their requests are evicted last"
     } else {
-        "let it write less outside its PVCs, or raise the limit that it names"
+        "write less data outside its PVCs, or raise the limit in the message"
     }
 }
 
@@ -374,15 +382,16 @@ fn pending_resize(pod: &Pod, name: &str) -> Option<Cause> {
     let true_condition = |kind| condition(pod, kind).filter(|c| c.status == "True");
     let pending = true_condition(RESIZE_PENDING).or_else(|| true_condition(RESIZE_IN_PROGRESS))?;
     let fix = match pending.reason.as_deref()? {
-        resizing::INFEASIBLE => "lower the containers' resources.requests; the node has no more than that",
+        resizing::INFEASIBLE => "lower the containers' resources.requests, which exceed the node's capacity",
         resizing::DEFERRED => {
-            "it gets them when others release them: lower resources.requests of this pod or of others, or remove \
-             pods that are not needed"
+            "the resize is waiting for free capacity: lower resources.requests of this pod or of others, or \
+             remove pods that are not needed"
         }
-        resizing::ERROR => "raise the limit, or let the program use less; it is tried again all the time",
+        resizing::ERROR => {
+            "raise the limit, or reduce the container's usage; the resize is retried continuously"
+        }
         _ => return None,
     };
-    let text =
-        format!("pod/{name} is Running and Ready, with the resources that it had before it was resized");
+    let text = format!("pod/{name} is Running and Ready, but its resize has not been applied");
     Some(Cause::new(text).output(pending.message.as_deref().unwrap_or_default()).fix(fix))
 }

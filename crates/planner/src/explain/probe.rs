@@ -43,7 +43,7 @@ pub(super) fn problem(explainer: &Explainer<'_>, pod: &Pod, status: &ContainerSt
                         format!("its {probe_type} probe ({}) has not succeeded yet", describe_probe(probe))
                     }
                 };
-                Cause::new(format!("container {} runs; {text}", status.name))
+                Cause::new(format!("container {} is running; {text}", status.name))
             }
             (None, None) => without_probe(explainer, status, container_spec),
         };
@@ -115,7 +115,7 @@ fn describe_probe(probe: &Probe) -> String {
         let service = grpc.service.as_deref().filter(|service| !service.is_empty());
         format!("grpc {}{}", grpc.port, service.map_or(String::new(), |service| format!(" {service}")))
     } else {
-        "of no kind".to_owned()
+        "no handler".to_owned()
     }
 }
 
@@ -165,9 +165,9 @@ fn without_probe(
     let hook =
         container_spec.and_then(|container_spec| container_spec.lifecycle.as_ref()?.post_start.as_ref());
     match run_time(explainer, status).filter(|time| time.as_secs() > 0) {
-        _ if hook.is_some() => {
-            Cause::new(format!("container {container} runs; it is ready once its postStart hook has ended"))
-        }
+        _ if hook.is_some() => Cause::new(format!(
+            "container {container} is running; it becomes ready when its postStart hook finishes"
+        )),
         Some(time) => Cause::new(format!(
             "container {container} has run for {} s, but its node has not reported it ready yet",
             time.as_secs()

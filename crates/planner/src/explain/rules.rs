@@ -23,8 +23,8 @@ fn limit_range(display_name: &str, range: &Value) -> Cause {
     let parts = [
         ("min", "must request at least", ""),
         ("max", "may have at most", ""),
-        ("defaultRequest", "requests", " where it says nothing"),
-        ("default", "is limited to", " where it says nothing"),
+        ("defaultRequest", "requests", " by default"),
+        ("default", "is limited to", " by default"),
     ];
     let mut rules = Vec::new();
     for limits in range["spec"]["limits"].as_array().into_iter().flatten() {
@@ -46,7 +46,7 @@ fn limit_range(display_name: &str, range: &Value) -> Cause {
     }
     match rules.is_empty() {
         true => Cause::healthy(format!("{display_name} limits nothing")),
-        false => Cause::healthy(format!("{display_name} applies to what is created in its namespace"))
+        false => Cause::healthy(format!("{display_name} applies to objects created in its namespace"))
             .because(rules),
     }
 }
@@ -55,8 +55,8 @@ fn priority_class(display_name: &str, class: &Value) -> Cause {
     let pods =
         if class["globalDefault"] == true { "its pods, and those that name no class," } else { "its pods" };
     let preemption = match class["preemptionPolicy"].as_str() {
-        Some("Never") => "they are scheduled before pods of a lower one, and preempt none",
-        _ => "where there is no room, they preempt pods of a lower one",
+        Some("Never") => "they are scheduled before lower-priority pods but never preempt them",
+        _ => "they preempt lower-priority pods if no node has capacity",
     };
     Cause::healthy(format!(
         "{display_name} gives {pods} the priority {}: {preemption}",
@@ -68,16 +68,16 @@ fn runtime_class(display_name: &str, class: &Value) -> Cause {
     let handler = class["handler"].as_str().unwrap_or_default();
     if handler != RUNTIME_HANDLER {
         return Cause::new(format!(
-            "{display_name} asks for the handler {handler}, which stead lacks: its pods do not start"
+            "{display_name} uses the handler {handler}, which stead does not support: its pods do not start"
         ))
         .fix(format!(
-            "leave out spec.runtimeClassName, or name a RuntimeClass with the handler {RUNTIME_HANDLER}"
+            "remove spec.runtimeClassName, or use a RuntimeClass with the handler {RUNTIME_HANDLER}"
         ));
     }
     let overhead = format_resources(&class["overhead"]["podFixed"]);
-    let overhead =
-        overhead.map_or(String::new(), |quantities| format!(", and adds {quantities} to what each requests"));
-    Cause::healthy(format!("{display_name} runs its pods as all others are run{overhead}"))
+    let overhead = overhead
+        .map_or(String::new(), |quantities| format!(", and adds {quantities} to each pod's requests"));
+    Cause::healthy(format!("{display_name} runs its pods with the default runtime{overhead}"))
 }
 
 /// Formats a resource list, such as `cpu 1 and memory 1Gi`. Returns `None` if it is empty.

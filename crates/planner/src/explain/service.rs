@@ -31,7 +31,7 @@ impl Explainer<'_> {
         let selector = service.spec.as_ref().and_then(|spec| spec.selector.clone()).unwrap_or_default();
         if selector.is_empty() {
             return Cause::healthy(format!(
-                "service/{service_name} has no selector: its endpoints are made by hand"
+                "service/{service_name} has no selector: its endpoints are managed manually"
             ));
         }
         let pods: Vec<&Pod> = self
@@ -104,7 +104,7 @@ fn proxy_problem(service: &Service) -> Option<Cause> {
     let spec = service.spec.as_ref();
     let symptom = match spec.and_then(|spec| spec.type_.as_deref()) {
         Some("LoadBalancer") => "has no load balancer address",
-        _ => "cannot be reached at all of its node ports",
+        _ => "is unreachable on some of its node ports",
     };
     let field = match spec.and_then(|spec| spec.type_.as_deref()) {
         Some("LoadBalancer") => "port",
@@ -113,7 +113,7 @@ fn proxy_problem(service: &Service) -> Option<Cause> {
     let fix = match problem.reason.as_str() {
         reasons::ADDRESS_NOT_HERE => Fix::run(
             Remedy::Inspect,
-            "leave spec.loadBalancerIP out, or name one of the host's addresses",
+            "remove spec.loadBalancerIP, or set it to one of the host's addresses",
             "ip -4 addr",
         ),
         _ => port_conflict_fix(

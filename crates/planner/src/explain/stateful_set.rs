@@ -118,7 +118,7 @@ impl Explainer<'_> {
             stuck_reason(pod, self.now)
                 .filter(|_| current != update && !self.revision_has_failing_image(pod, current))?;
             let command = format!("stead rollout undo sts/{}{flag}", name(&set.metadata));
-            return Some(Fix::run(Remedy::UndoRollout, "or go back", command));
+            return Some(Fix::run(Remedy::UndoRollout, "or roll back", command));
         }
         // The pod has an abandoned revision, but other replicas still wait for it because they may need it.
         let is_replaced = pod_revision(pod) != revision_label(current) && !is_terminating(&pod.metadata);
@@ -131,7 +131,7 @@ fn healthy_summary(set: &StatefulSet) -> Cause {
     let available = set.status.as_ref().and_then(|status| status.available_replicas).unwrap_or(0);
     let desired = replicas(set);
     let pods = availability_summary(desired, available.into());
-    Cause::healthy(format!("statefulset/{} waits for nothing: {pods}", name(&set.metadata)))
+    Cause::healthy(format!("statefulset/{} is healthy: {pods}", name(&set.metadata)))
 }
 
 /// Advises taking one ordinal out of the reservation. The replica count grows with it: otherwise the set would delete

@@ -36,7 +36,7 @@ impl Explainer<'_> {
                     .unwrap_or(cause),
             );
         };
-        let rejection = Cause::new("the API refused the last attempt").output(message);
+        let rejection = Cause::new("the API server rejected the last attempt").output(message);
         Some(cause.because([match self.webhook_fix(message).or_else(|| rejection_fix(message, namespace)) {
             Some(fix) => rejection.fix(fix),
             None => rejection,
@@ -56,7 +56,8 @@ impl Explainer<'_> {
         let pod_name = pod.metadata.name.map_or_else(|| "a pod".to_owned(), |name| format!("pod/{name}"));
         (!missing.is_empty()).then(|| {
             let text = format!(
-                "{owner} is about to create {pod_name}, which cannot start: what it refers to is missing"
+                "{owner} is about to create {pod_name}, which cannot start: a Secret or ConfigMap it \
+                     needs is missing or incomplete"
             );
             Cause::new(text).because(missing)
         })
@@ -80,8 +81,7 @@ fn rejection_fix(message: &str, namespace: &str) -> Option<Fix> {
     }
     let is_too_long =
         message.contains("must be no more than 63") || message.contains("may not be more than 63");
-    is_too_long
-        .then(|| "its pods' names are too long for labels: make the set anew, with a shorter name".into())
+    is_too_long.then(|| "its pods' names are too long for labels: recreate it with a shorter name".into())
 }
 
 /// Returns advice for rejections by a ResourceQuota, a LimitRange or Pod Security admission.
@@ -90,7 +90,7 @@ fn namespace_policy_fix(message: &str, namespace: &str) -> Option<Fix> {
         |marker: &str| Some(message.split_once(marker)?.1.split([',', ':']).next().unwrap_or_default());
     if let Some(quota) = quota("exceeded quota: ") {
         return Some(edit_fix(
-            "delete what is not needed, or allow more",
+            "delete unused objects, or raise the quota",
             &format!("quota {quota}"),
             namespace,
         ));
@@ -111,7 +111,7 @@ fn namespace_policy_fix(message: &str, namespace: &str) -> Option<Fix> {
             || message.contains(&format!(" ratio per {kind} is "))
     });
     violates_limit_range
-        .then(|| edit_fix("change the template's resources, or what is allowed", "limits", namespace))
+        .then(|| edit_fix("change the template's resources, or the LimitRange", "limits", namespace))
 }
 
 /// Returns an action's description, the object's name and the event reasons for its outcome.

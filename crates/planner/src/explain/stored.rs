@@ -20,14 +20,10 @@ impl Explainer<'_> {
         if is_populated(&self.requested_object["status"]) {
             let command =
                 format!("stead get {} {name}{} -o yaml", kind.to_lowercase(), namespace_flag(namespace));
-            return Cause::healthy(format!(
-                "{display_name} is looked after by a controller that is not stead's"
-            ))
-            .fix(Fix::run(Remedy::Inspect, "see its status", command));
+            return Cause::healthy(format!("{display_name} is managed by an external controller"))
+                .fix(Fix::run(Remedy::Inspect, "see its status", command));
         }
-        Cause::new(format!(
-            "{display_name} is there, and stead does nothing about it: it acts on no objects of this kind"
-        ))
+        Cause::new(format!("{display_name} exists, but stead does not act on objects of this kind"))
     }
 
     /// Explains an Ingress, which the controller of its IngressClass serves.
@@ -52,22 +48,27 @@ impl Explainer<'_> {
         let classes: Vec<String> = self.world.objects().iter().filter_map(ingress_class_name).collect();
         match class {
             Some(class) if classes.iter().any(|known| known == class) => Cause::healthy(format!(
-                "{display_name} is left to the controller of IngressClass {class}, which has not written down an address: \
-                 whoever reaches that controller reaches it"
+                "{display_name} is handled by the controller of IngressClass {class}, which has not \
+                 published an address: connect through that controller"
             ))
             .fix(Fix::run(
                 Remedy::Inspect,
-                "if nobody answers there, see whether the controller runs",
+                "if it does not respond, check that the controller is running",
                 "stead get pods,svc -A",
             )),
-            _ if classes.is_empty() => {
-                Cause::new(format!("{display_name} is served by nobody: there is no IngressClass, and stead serves none itself"))
-                    .fix("install an ingress controller, as on any cluster, or make the service behind it one of type LoadBalancer")
+            _ if classes.is_empty() => Cause::new(format!(
+                "{display_name} is not served: there is no IngressClass, and stead has no built-in \
+                     ingress controller"
+            ))
+            .fix("install an ingress controller, or change the backend Service to type LoadBalancer"),
+            Some(class) => {
+                Cause::new(format!("{display_name} is not served: there is no IngressClass {class}"))
+                    .fix(format!("set spec.ingressClassName to an existing class: {}", classes.join(", ")))
             }
-            Some(class) => Cause::new(format!("{display_name} is served by nobody: there is no IngressClass {class}"))
-                .fix(format!("name one that exists in spec.ingressClassName: {}", classes.join(", "))),
-            None => Cause::new(format!("{display_name} names no class: only a controller that takes all of them serves it"))
-                .fix(format!("name one in spec.ingressClassName: {}", classes.join(", "))),
+            None => Cause::new(format!(
+                "{display_name} has no class: only a controller that watches all Ingresses serves it"
+            ))
+            .fix(format!("set spec.ingressClassName to one of: {}", classes.join(", "))),
         }
     }
 }

@@ -69,7 +69,7 @@ impl<'w> Explainer<'w> {
         let Shortage { resource, requested, used, capacity } = shortage;
         let node = name(&node.metadata);
         if resource == "pods" {
-            return Cause::new(format!("node/{node} has no room for another pod: it takes {capacity}"))
+            return Cause::new(format!("node/{node} has reached its pod limit of {capacity}"))
                 .fix("delete pods that are not needed, or add a node");
         }
         let [request, allocated, allocatable] =
@@ -88,7 +88,8 @@ impl<'w> Explainer<'w> {
         }
         let consumers = self.top_consumers(node, resource);
         Cause::new(format!(
-            "it requests {resource} {request}; of the {allocatable} of node/{node} other pods have requested {allocated}: {consumers}"
+            "it requests {resource} {request}; node/{node} has {allocatable}, of which other pods have \
+             requested {allocated}: {consumers}"
         ))
         .fix("lower resources.requests of this pod or of others, or remove pods that are not needed")
     }
@@ -135,7 +136,7 @@ impl<'w> Explainer<'w> {
                     "node/{node_name} has the taint {taint_text}, which the pod does not tolerate"
                 ))
                 .fix(edit_fix(
-                    "give the pod a toleration of it (spec.tolerations), or take it off",
+                    "add a toleration to the pod (spec.tolerations), or remove the taint",
                     &format!("node {node_name}"),
                     "",
                 ))
@@ -147,9 +148,10 @@ impl<'w> Explainer<'w> {
                     owner.is_some() && owner == controller_of(&other_pod.metadata).map(|owner| &owner.uid)
                 };
                 let fix = if holder.is_some_and(has_same_owner) {
-                    "a node has each port once: leave containers[].ports[].hostPort out, or have no more replicas than nodes"
+                    "only one pod per node can use a host port: remove containers[].ports[].hostPort, or \
+                     run no more replicas than nodes"
                 } else {
-                    "change containers[].ports[].hostPort, or leave it out"
+                    "change or remove containers[].ports[].hostPort"
                 };
                 let holder = match holder {
                     Some(other_pod) => {
@@ -170,11 +172,10 @@ impl<'w> Explainer<'w> {
                 name(&claim.metadata),
                 name(&holder.metadata)
             ))
-            .fix(
-                "wait until that pod is gone, or let several pods use the volume: access mode ReadWriteOnce",
-            ),
+            .fix("wait for that pod to terminate, or use access mode ReadWriteOnce to share the volume"),
             FilterFailure::NoVolume(claim) => {
-                let text = format!("pvc/{} finds no volume on node/{node_name}", name(&claim.metadata));
+                let text =
+                    format!("pvc/{} has no matching volume on node/{node_name}", name(&claim.metadata));
                 Cause::new(text)
                     .because(self.volume_mismatches(claim, Some(node)))
                     .fix(self.provide_volume_advice())
@@ -202,8 +203,9 @@ impl<'w> Explainer<'w> {
         let cause = Cause::new(text);
         if self.world.nodes.get("", &volume_node).is_some() {
             // A sibling cause explains why that node rejects the pod.
-            return cause
-                .fix(format!("the pod can only run where its data is: let node {volume_node} take it"));
+            return cause.fix(format!(
+                "the pod can only run where its data is: make it schedulable on node {volume_node}"
+            ));
         }
         let underlying = self.explain_object("Node", "", &volume_node);
         cause.because([underlying])

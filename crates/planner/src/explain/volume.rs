@@ -62,9 +62,9 @@ fn explain_mismatch(
         if phase != Some("Released") {
             return Some(Cause::new(format!("volume {volume_name} belongs to {claimant}")));
         }
-        let text = format!("volume {volume_name} keeps the data of {claimant}, which is gone");
+        let text = format!("volume {volume_name} retains the data of {claimant}, which was deleted");
         let command = format!(r#"stead patch pv {volume_name} -p '{{"spec":{{"claimRef":null}}}}'"#);
-        let fix = Fix::run(Remedy::ReuseVolume, "to give it away with that data", command);
+        let fix = Fix::run(Remedy::ReuseVolume, "to make it available with that data", command);
         return Some(Cause::new(text).fix(fix));
     }
     let spec = volume.spec.clone().unwrap_or_default();
@@ -74,9 +74,9 @@ fn explain_mismatch(
     let reason = match mismatch(volume, claim, node)? {
         Mismatch::TooSmall => {
             let (size, request) = (capacity(volume), requested_storage(claim));
-            let text = format!("volume {volume_name} holds {size}, and the PVC wants {request}");
+            let text = format!("volume {volume_name} has {size}, but the PVC requests {request}");
             let fix = edit_fix(
-                "if it has that much room, raise its spec.capacity.storage",
+                "if it has that much space, raise its spec.capacity.storage",
                 &format!("pv {volume_name}"),
                 "",
             );
@@ -85,14 +85,18 @@ fn explain_mismatch(
             );
         }
         Mismatch::AccessModes => {
-            format!("offers {}, and the PVC wants {}", modes(spec.access_modes), modes(request.access_modes))
+            format!(
+                "offers {}, but the PVC requests {}",
+                modes(spec.access_modes),
+                modes(request.access_modes)
+            )
         }
         Mismatch::VolumeMode => format!(
-            "has volumeMode {}, and the PVC wants {}",
+            "has volumeMode {}, but the PVC requests {}",
             mode(spec.volume_mode),
             mode(request.volume_mode)
         ),
-        Mismatch::Selector => "lacks the labels that the PVC's spec.selector wants".to_owned(),
+        Mismatch::Selector => "does not match the PVC's spec.selector".to_owned(),
         Mismatch::Node => {
             let node = node.map_or("", |node| name(&node.metadata));
             format!("cannot be reached from node {node}")

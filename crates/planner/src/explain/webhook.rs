@@ -72,14 +72,14 @@ impl Explainer<'_> {
         let Some((kind, configuration, index)) = self.world.webhooks.get(name) else {
             return Some(Fix::run(
                 Remedy::Inspect,
-                format!("see why its server does not answer; {name} stands in one of these"),
+                format!("check why its server does not respond; {name} is configured in one of these"),
                 "stead get validatingwebhookconfigurations,mutatingwebhookconfigurations",
             ));
         };
         let patch =
             format!(r#"[{{"op":"replace","path":"/webhooks/{index}/failurePolicy","value":"Ignore"}}]"#);
         let command = format!("stead patch {} {configuration} --type=json -p '{patch}'", kind.to_lowercase());
-        let text = "see why its server does not answer; to go on without it until then";
+        let text = "check why its server does not respond; to bypass it until then";
         Some(Fix::run(Remedy::IgnoreWebhook, text, command))
     }
 

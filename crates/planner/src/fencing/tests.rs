@@ -173,7 +173,7 @@ fn node_is_marked_fenced_only_after_pods_stop_despite_delays_and_loss() {
             "seed {seed}: pods ran until {until}, and were given up at {fenced_at}"
         );
     }
-    assert!(fenced_runs > 100, "only {fenced_runs} runs say anything");
+    assert!(fenced_runs > 100, "only {fenced_runs} runs fenced the node");
 }
 
 #[test]

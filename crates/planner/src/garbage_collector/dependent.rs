@@ -134,7 +134,7 @@ fn invalid_namespace_events(world: &World, object: &Object, dangling: &[ObjectRe
 fn unresolvable(object: &Object, owner: &OwnerReference) -> Waiting {
     let (waiter, blocker) = (object.reference(), reference(owner, ""));
     let message = format!(
-        "{} has no namespace and cannot be owned by {}, which lives in one: it will never be collected",
+        "{} is cluster-scoped and cannot be owned by the namespaced {}: it will never be collected",
         display_name(&waiter),
         display_name(&blocker)
     );

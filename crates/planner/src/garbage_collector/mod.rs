@@ -123,9 +123,12 @@ fn do_plan_foreground(world: &World, object: &Object, plan: &mut Plan) {
     };
     let (owner, dependent) = (display_name(&object.reference()), display_name(&first.reference()));
     let message = match blocking.len() {
-        1 => format!("{owner} goes once {dependent}, which it owns, is gone"),
+        1 => format!("deletion of {owner} is blocked until its dependent {dependent} is deleted"),
         count => {
-            format!("{owner} goes once the {count} objects that it owns are gone, {dependent} among them")
+            format!(
+                "deletion of {owner} is blocked until its {count} dependents are deleted, including \
+                 {dependent}"
+            )
         }
     };
     let reason = reasons::DEPENDENT_REMAINS;

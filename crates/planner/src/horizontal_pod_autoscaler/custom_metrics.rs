@@ -18,7 +18,7 @@ use super::state::PodUsage;
 pub(super) type MetricResponse<'a> = Result<&'a Vec<PodUsage>, &'a str>;
 
 /// The error for a metric that has not been requested yet.
-pub(super) const NOT_FETCHED: &str = "it was not looked at yet";
+pub(super) const NOT_FETCHED: &str = "it has not been fetched yet";
 
 /// Computes the replica count for a `Pods` metric.
 pub(super) fn pods(

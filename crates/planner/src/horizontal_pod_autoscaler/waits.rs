@@ -49,11 +49,11 @@ pub(super) fn explain(world: &World, hpa: &HorizontalPodAutoscaler, plan: &mut P
             REDUNDANT_PREFIXES.iter().find_map(|prefix| detail.strip_prefix(prefix)).unwrap_or(detail);
         let target_name = display_name(&target);
         let message = match *reason {
-            reasons::SCALING_DISABLED => format!("it leaves {target_name} alone, which has 0 replicas"),
+            reasons::SCALING_DISABLED => format!("it does not scale {target_name}, which has 0 replicas"),
             reasons::FAILED_GET_SCALE | reasons::FAILED_UPDATE_SCALE => {
                 format!("it cannot scale {target_name}: {detail}")
             }
-            _ => format!("it cannot tell how many pods {target_name} needs: {detail}"),
+            _ => format!("it cannot compute the replica count of {target_name}: {detail}"),
         };
         let since = condition.last_transition_time.as_ref().map(|time| time.0);
         plan.wait_since(since, hpa, hpa, reason, message);
@@ -80,7 +80,7 @@ fn suggest_fix(hpa: &HorizontalPodAutoscaler, target: &ObjectRef, reason: &str, 
             let (kind, name) = (target.kind.to_lowercase(), &target.name);
             Fix::run(
                 Remedy::Scale,
-                "to have it scaled again, start it",
+                "to resume autoscaling, scale it up",
                 format!("stead scale {kind}/{name}{flag} --replicas=1"),
             )
         }
@@ -109,7 +109,7 @@ fn suggest_fix(hpa: &HorizontalPodAutoscaler, target: &ObjectRef, reason: &str, 
 /// Returns the summary of a working HPA.
 pub(super) fn status_summary(hpa: &HorizontalPodAutoscaler) -> String {
     let target = display_name(&target(hpa));
-    let Some(status) = &hpa.status else { return format!("is about to look at {target}") };
+    let Some(status) = &hpa.status else { return format!("is about to evaluate {target}") };
     let metrics = hpa.spec.metrics.iter().flatten();
     let current = status.current_metrics.iter().flatten();
     let summaries = metrics.zip(current).filter_map(|(desired, current)| {

@@ -105,7 +105,7 @@ impl Planner for JobPlanner {
         let Some(job) = world.jobs.get(&key.namespace, &key.name) else { return plan };
         let Some(spec) = job.spec.clone() else { return plan };
         if let Some(manager) = external_manager(&spec) {
-            plan.wait(&**job, &**job, reasons::MANAGED_BY_OTHERS, format!("it is left to {manager}"));
+            plan.wait(&**job, &**job, reasons::MANAGED_BY_OTHERS, format!("it is managed by {manager}"));
             return plan;
         }
         if finished(job).is_some() {

@@ -82,7 +82,8 @@ pub(super) fn do_plan_pods(view: &JobView<'_>, counts: &PodCounts, plan: &mut Pl
     create_pods(view, &indexes, plan);
     if delay.is_positive() {
         plan.requeue(delay);
-        let message = format!("it makes the next pod in {} s, since one has failed", delay.as_secs().max(1));
+        let message =
+            format!("it creates the next pod in {} s, backing off after a failure", delay.as_secs().max(1));
         plan.wait_since(None, view.job, view.job, reasons::BACKING_OFF, message);
     }
 }

@@ -231,7 +231,7 @@ pub(super) fn report_waits(view: &JobView<'_>, plan: &mut Plan) {
             (crate::explain::namespace_flag(crate::objects::namespace(&job.metadata)), name(&job.metadata));
         plan.suggest_fix(Fix::run(
             Remedy::Unsuspend,
-            "let it run",
+            "resume it",
             format!(r#"stead patch job {name}{flag} -p '{{"spec":{{"suspend":false}}}}'"#),
         ));
     }
@@ -239,12 +239,12 @@ pub(super) fn report_waits(view: &JobView<'_>, plan: &mut Plan) {
     if let Some(first) = active.first() {
         let pod = name(&first.metadata);
         let message = match active.len() {
-            1 => format!("{pod} has not ended yet"),
-            count => format!("{count} pods have not ended yet, {pod} among them"),
+            1 => format!("{pod} has not finished yet"),
+            count => format!("{count} pods have not finished yet, including {pod}"),
         };
         plan.wait_since(None, job, *first, reasons::PODS_RUNNING, message);
     } else if let Some(first) = view.terminating().next() {
-        let message = format!("{} is being deleted and has not ended yet", name(&first.metadata));
+        let message = format!("{} is still terminating", name(&first.metadata));
         plan.wait(job, first, reasons::PODS_TERMINATING, message);
     }
 }
@@ -253,7 +253,7 @@ pub(super) fn report_waits(view: &JobView<'_>, plan: &mut Plan) {
 pub(super) fn explain_failure(world: &World, job: &Job, plan: &mut Plan) {
     let Some(failed) = super::condition(job, "Failed") else { return };
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
-    let message = format!("it has failed for good: {} ({})", text(&failed.message), text(&failed.reason));
+    let message = format!("it has failed permanently: {} ({})", text(&failed.message), text(&failed.reason));
     let owned = world.pods.controlled_by(&job.metadata).map(|(pod, _)| pod);
     let failed_pods = owned.filter(|pod| phase(pod) == "Failed");
     match failed_pods.max_by_key(|pod| backoff::finished_at(pod)) {
@@ -261,6 +261,6 @@ pub(super) fn explain_failure(world: &World, job: &Job, plan: &mut Plan) {
         None => plan.wait_since(None, job, job, reasons::FAILED, message),
     }
     plan.suggest_fix(
-        "mend the cause, delete the job and make it anew: a job that has ended runs no more".to_owned(),
+        "fix the cause, then delete and recreate the job: a finished job does not run again".to_owned(),
     );
 }

@@ -94,7 +94,7 @@ impl Planner for NamespacePlanner {
             (level != "privileged")
                 .then(|| format!("; it {verb} pods that violate the Pod Security Standard {level}"))
         });
-        Some(format!("is {phase} and waits for nothing{}", standards.collect::<String>()))
+        Some(format!("is {phase}{}", standards.collect::<String>()))
     }
 
     fn plan_after_rejection(
@@ -188,7 +188,7 @@ fn do_plan_deletion(world: &World, ns: &Namespace, now: Timestamp, plan: &mut Pl
             blocker: first.reference(),
             reason: reasons::CONTENT_HAS_GRACE,
             message: format!(
-                "namespace/{} has just been deleted: what is in it, {} for one, is deleted in {} s",
+                "namespace/{} has just been deleted: its content, including {}, is deleted in {} s",
                 name(&ns.metadata),
                 display_name(&first.reference()),
                 remaining.as_secs().max(1)
@@ -210,9 +210,10 @@ fn do_plan_deletion(world: &World, ns: &Namespace, now: Timestamp, plan: &mut Pl
     if let Some(first) = content.first() {
         let (ns_name, object_name) = (name(&ns.metadata), display_name(&first.reference()));
         let message = match content.len() {
-            1 => format!("namespace/{ns_name} goes once {object_name} in it is gone"),
+            1 => format!("deletion of namespace/{ns_name} is blocked until {object_name} is deleted"),
             count => format!(
-                "namespace/{ns_name} goes once the {count} objects in it are gone, {object_name} among them"
+                "deletion of namespace/{ns_name} is blocked until its {count} objects are deleted, \
+                 including {object_name}"
             ),
         };
         plan.waiting_on.push(Waiting {
@@ -233,12 +234,12 @@ fn do_plan_deletion(world: &World, ns: &Namespace, now: Timestamp, plan: &mut Pl
     let finalizers = finalized.spec.get_or_insert_default().finalizers.get_or_insert_default();
     if let Some(index) = finalizers.iter().position(|finalizer| finalizer == FINALIZER) {
         finalizers.remove(index);
-        let advice = "see why it does not answer, or delete its APIService";
+        let advice = "check why it does not respond, or delete its APIService";
         plan.waiting_on.extend(conditions::aggregated_server_failure(ns).map(|detail| Waiting {
             waiter: object_ref(ns),
             blocker: object_ref(ns),
             reason: reasons::OTHER_SERVERS,
-            message: format!("namespace/{} waits for another API server: {detail}", name(&ns.metadata)),
+            message: format!("namespace/{} is waiting for another API server: {detail}", name(&ns.metadata)),
             since: deleted,
             fix: Some(Fix::run(Remedy::Inspect, advice, "stead get apiservices")),
         }));

@@ -58,8 +58,7 @@ pub(crate) fn describe_rule(
     let peers = abridged(rule.peers.iter().map(peer));
     let mut ports = abridged(rule.ports.iter().map(port));
     ports.retain(|port| !port.is_empty());
-    let peers =
-        if peers.is_empty() { "nobody who has an IPv4 address".to_owned() } else { join_list(&peers, "or") };
+    let peers = if peers.is_empty() { "no IPv4 peers".to_owned() } else { join_list(&peers, "or") };
     let port_clause =
         if ports.is_empty() { String::new() } else { format!(" on {}", join_list(&ports, "or")) };
     format!("{preposition} {peers}{port_clause}")

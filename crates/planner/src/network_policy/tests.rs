@@ -33,7 +33,7 @@ impl FakeKernel {
             match rules {
                 Some(rules) => {
                     let before = self.0.get(&uid).cloned().unwrap_or_default();
-                    assert_ne!(rules, before, "only what changed is told");
+                    assert_ne!(rules, before, "only changed rules are returned");
                     self.0.insert(uid, rules)
                 }
                 None => self.0.remove(&uid),
@@ -307,7 +307,7 @@ fn remote_pod_ip_is_tracked_until_pod_finishes() {
     };
     world.apply(POD, pod(None, "Pending")).unwrap();
     let mut enforcer = Enforcer::for_node("a");
-    assert_eq!(enforcer.update(&world, PendingChanges::all()), BTreeMap::new(), "nobody there yet");
+    assert_eq!(enforcer.update(&world, PendingChanges::all()), BTreeMap::new(), "the pod has no IP yet");
     let mut update = |ip, phase| {
         let mut changed = PendingChanges::default();
         let is_relevant = changed.record(&world.apply(POD, pod(ip, phase)).unwrap().unwrap(), "a");
@@ -315,7 +315,7 @@ fn remote_pod_ip_is_tracked_until_pod_finishes() {
     };
     let (is_relevant, rules) = update(Some("10.44.0.2"), "Running");
     let rules = rules.unwrap();
-    assert!(is_relevant && rules.ingress.is_none(), "its own node keeps others away from it");
+    assert!(is_relevant && rules.ingress.is_none(), "its own node enforces its ingress rules");
     assert_eq!((rules.groups.len(), rules.remote_ip), (1, Some(Ipv4Addr::new(10, 44, 0, 2))));
     assert!(!update(Some("10.44.0.2"), "Running").0);
     assert_eq!(update(Some("10.44.0.2"), "Succeeded"), (true, Some(PodRules::default())), "it has ended");

@@ -172,13 +172,18 @@ pub enum ThresholdError {
 impl fmt::Display for ThresholdError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Syntax(part) => write!(f, "{part:?} is not like memory.available<100Mi"),
+            Self::Syntax(part) => {
+                write!(f, "invalid threshold {part:?}: expected a value such as memory.available<100Mi")
+            }
             Self::Signal(signal) => {
                 let known: Vec<&str> = SIGNALS.iter().map(|(name, _)| *name).collect();
-                write!(f, "there is no signal {signal:?}: use one of {}", known.join(", "))
+                write!(f, "unknown signal {signal:?}: use one of {}", known.join(", "))
             }
             Self::Amount { signal, amount } => {
-                write!(f, "{signal}<{amount}: write an amount above 0 (100Mi), or a share up to 100% (10%)")
+                write!(
+                    f,
+                    "{signal}<{amount}: use a quantity above 0 (100Mi) or a percentage up to 100% (10%)"
+                )
             }
         }
     }

@@ -85,19 +85,22 @@ fn thresholds_use_kubelet_syntax() {
     let unlimited = Observations { inodes: stats(0, 0), ..half_free };
     assert_eq!(starved_resources("nodefs.inodesFree<5", &unlimited), [""; 0]);
     for (text, error) in [
-        ("memory.available", "\"memory.available\" is not like memory.available<100Mi"),
+        (
+            "memory.available",
+            "invalid threshold \"memory.available\": expected a value such as memory.available<100Mi",
+        ),
         (
             "pid.available<5%",
-            "there is no signal \"pid.available\": use one of memory.available, nodefs.available, nodefs.inodesFree, \
-             imagefs.available, imagefs.inodesFree",
+            "unknown signal \"pid.available\": use one of memory.available, nodefs.available, \
+             nodefs.inodesFree, imagefs.available, imagefs.inodesFree",
         ),
         (
             "memory.available<-1Mi",
-            "memory.available<-1Mi: write an amount above 0 (100Mi), or a share up to 100% (10%)",
+            "memory.available<-1Mi: use a quantity above 0 (100Mi) or a percentage up to 100% (10%)",
         ),
         (
             "nodefs.available<101%",
-            "nodefs.available<101%: write an amount above 0 (100Mi), or a share up to 100% (10%)",
+            "nodefs.available<101%: use a quantity above 0 (100Mi) or a percentage up to 100% (10%)",
         ),
     ] {
         assert_eq!(text.parse::<Thresholds>().unwrap_err().to_string(), error);

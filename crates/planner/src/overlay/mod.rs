@@ -85,8 +85,8 @@ pub fn overlay_config(world: &World, local_node: &str) -> OverlayConfig {
         let conflict = nodes[..index].iter().find(|(_, older)| older.overlaps(cidr));
         if let Some((older, range)) = conflict {
             config.problems.push(format!(
-                "node {node_name} has addresses for its pods ({cidr}) that are those of node {} ({range}), so that other \
-                 machines do not find them: start stead there with another --pod-cidr",
+                "node {node_name} has a pod CIDR ({cidr}) that overlaps that of node {} ({range}), so other \
+                 nodes cannot reach its pods: start stead there with another --pod-cidr",
                 name(&older.metadata)
             ));
             if node_name == local_node {

@@ -101,9 +101,7 @@ fn older_node_wins_overlapping_cidr() {
     assert_eq!(config_a.problems, config_b.problems);
     assert_eq!(
         config_a.problems,
-        [
-            "node b has addresses for its pods (10.42.7.0/24) that are those of node a (10.42.0.0/16), so that other machines \
-          do not find them: start stead there with another --pod-cidr"
-        ]
+        ["node b has a pod CIDR (10.42.7.0/24) that overlaps that of node a (10.42.0.0/16), so other \
+             nodes cannot reach its pods: start stead there with another --pod-cidr"]
     );
 }

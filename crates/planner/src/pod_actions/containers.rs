@@ -253,7 +253,7 @@ fn plan_restart(
         plan.wait(
             snapshot,
             "CrashLoopBackOff",
-            format!("container {} ended and is started again after a pause of {seconds} s", container.name),
+            format!("container {} exited and will restart after a backoff of {seconds} s", container.name),
         );
         return;
     }
@@ -278,7 +278,7 @@ fn plan_start(
         }
         missing => {
             let image = missing.map_or(container.image.as_deref().unwrap_or_default(), |(image, _)| image);
-            let message = format!("image {image} is not here yet");
+            let message = format!("image {image} has not been pulled yet");
             return plan.wait(snapshot, "ImageNotPresent", message);
         }
     }

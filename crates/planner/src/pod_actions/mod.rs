@@ -150,7 +150,7 @@ fn plan_pod(snapshot: &Snapshot<'_>, now: Timestamp) -> PodPlan {
         plan.wait(
             snapshot,
             "PredecessorRunning",
-            format!("processes of the former pod {name} still run here"),
+            format!("processes of the previous pod {name} are still running on this node"),
         );
     } else {
         plan_running(snapshot, now, &mut plan);
@@ -187,7 +187,7 @@ fn plan_running(snapshot: &Snapshot<'_>, now: Timestamp, plan: &mut PodPlan) {
         // over.
         Sandbox::Dead => plan.actions.extend([PodAction::StopSandbox, PodAction::RemoveSandbox]),
         Sandbox::Starting { error } => {
-            let message = error.clone().unwrap_or_else(|| "the sandbox is being made".to_owned());
+            let message = error.clone().unwrap_or_else(|| "the sandbox is being created".to_owned());
             plan.wait(snapshot, "SandboxNotReady", message);
         }
         Sandbox::Alive { .. } if snapshot.volumes == Volumes::Ready => {

@@ -199,7 +199,7 @@ fn a_successor_does_nothing_while_its_predecessor_has_processes() {
     pod.sandbox = Sandbox::Absent;
     pod.predecessor = true;
     insta::assert_snapshot!(pod.summary(), @r"
-    wait PredecessorRunning: processes of the former pod db-0 still run here
+    wait PredecessorRunning: processes of the previous pod db-0 are still running on this node
     Pending ready=false
     db: waiting ContainerCreating ready=false restarts=0
     ");
@@ -282,7 +282,7 @@ fn first_restart_is_immediate_and_later_ones_back_off() {
     "#);
     let mut pod = Pod::single_container().with_exited("db", 0, 1).with_exited("db", 1, 1);
     insta::assert_snapshot!(pod.summary(), @r"
-    wait CrashLoopBackOff: container db ended and is started again after a pause of 10 s
+    wait CrashLoopBackOff: container db exited and will restart after a backoff of 10 s
     Running ready=false
     db: waiting CrashLoopBackOff ready=false restarts=1
     ");

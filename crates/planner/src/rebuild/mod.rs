@@ -241,7 +241,7 @@ fn do_plan_rebuild(
         let Some(StrandedClaim { node, .. }) = affected.first() else { continue };
         let volumes: Vec<&str> = affected.iter().map(|affected| name(&affected.volume.metadata)).collect();
         let message = format!(
-            "{} begins anew on another machine: node {} is lost, and keeps the old data in {}",
+            "{} is being rebuilt on another node: node {} is lost, and the old data is retained in {}",
             pod_name(set, *ordinal),
             name(&node.metadata),
             volumes.join(" and ")
@@ -270,8 +270,8 @@ fn wait_for_quorum(
     let Some(StrandedClaim { node, .. }) = affected.first() else { return };
     let (pod, node_name) = (pod_name(set, ordinal), name(&node.metadata));
     let message = format!(
-        "{pod}, whose data is on the lost node {node_name}, begins anew on another machine once {} of {} replicas are \
-         available to copy from; {} now",
+        "{pod}, whose data is on the lost node {node_name}, will be rebuilt on another node once {} of {} \
+         replicas are available to copy from; {} now",
         availability.quorum(),
         availability.desired,
         if availability.available == 1 {
@@ -289,6 +289,6 @@ fn wait_for_quorum(
     let claims: Vec<&str> = affected.iter().map(|affected| name(&affected.claim.metadata)).collect();
     let delete = format!("stead delete pvc {}{flag}", claims.join(" "));
     let commands: Vec<String> = retain.chain([delete]).collect();
-    let text = format!("start that machine again; or let {pod} begin without data, and keep the old");
+    let text = format!("restart that node, or start {pod} with empty volumes and retain the old data");
     plan.suggest_fix(Fix::run(Remedy::StartEmpty, text, commands.join(" && ")));
 }

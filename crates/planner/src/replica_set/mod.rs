@@ -117,7 +117,7 @@ pub(crate) fn plan<K: Replicated>(world: &World, key: &Key, now: Timestamp) -> P
     // Write the status first, so that it is updated even if pod creation fails.
     status::do_plan_status(&view, &mut plan);
     if is_deleting {
-        let message = "it is being deleted, and its pods go with it".to_owned();
+        let message = "it is being deleted along with its pods".to_owned();
         plan.wait(&**set, &**set, reasons::BEING_DELETED, message);
     } else {
         scale::do_plan_replicas(&view, &mut plan);
@@ -145,7 +145,7 @@ pub(crate) fn plan_after<K: Replicated>(
 /// Implements [`Planner::status_summary`] for either kind.
 pub(crate) fn status_summary(set: &impl Replicated) -> String {
     let available = set.status().and_then(|status| status.available_replicas).unwrap_or(0);
-    format!("waits for nothing: {}", availability_summary(replicas(set).into(), available.into()))
+    format!("is healthy: {}", availability_summary(replicas(set).into(), available.into()))
 }
 
 /// A ReplicaSet or ReplicationController and its pods.
@@ -177,7 +177,7 @@ impl<'w, K: Replicated> ReplicaSetView<'w, K> {
         let Some(first) = unavailable.first() else { return };
         let message = match unavailable.len() {
             1 => format!("{} is not available yet", name(&first.metadata)),
-            count => format!("{count} pods are not available yet, {} among them", name(&first.metadata)),
+            count => format!("{count} pods are not available yet, including {}", name(&first.metadata)),
         };
         plan.wait_since(unready_since(first), &**self.set, *first, reasons::POD_NOT_AVAILABLE, message);
     }

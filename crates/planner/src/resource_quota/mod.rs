@@ -75,9 +75,9 @@ impl Planner for ResourceQuotaPlanner {
         });
         let parts: Vec<String> = parts.collect();
         Some(if parts.is_empty() {
-            "bounds nothing that is counted".to_owned()
+            "limits no tracked resources".to_owned()
         } else {
-            format!("has in use: {}", parts.join(", "))
+            format!("is using {}", parts.join(", "))
         })
     }
 }

@@ -139,7 +139,7 @@ fn stuck_terminating_pod_releases_quota() {
     };
     let first = plan(NOW);
     assert_eq!(used(&first), r#"{"count/pods":"1","pods":"1"}"#);
-    let after = first.requeue_after.expect("to look again");
+    let after = first.requeue_after.expect("a requeue");
     assert_eq!(after, SignedDuration::from_secs(60));
     let later = plan(NOW + after);
     assert_eq!(used(&later), r#"{"count/pods":"1","pods":"0"}"#);

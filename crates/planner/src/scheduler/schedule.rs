@@ -36,7 +36,7 @@ pub(super) fn schedule<'w>(cluster: &mut Cluster<'w>, pod: &'w Pod, now: Timesta
     };
     match cluster.select_node(pod, &claims) {
         Ok(_) if volumes::is_already_assigned(&claims, &mut cluster.assigned_claims) => {
-            let message = "another pod gets its ReadWriteOncePod volume at this moment".to_owned();
+            let message = "its ReadWriteOncePod volume is being assigned to another pod".to_owned();
             plan.wait(pod, pod, reasons::UNSCHEDULABLE, message);
         }
         Ok(index) => {
@@ -87,8 +87,8 @@ fn try_preemption<'w>(
 
 fn preemption_message(pods: usize, node: &str) -> String {
     match pods {
-        1 => format!("a pod of lower priority has to end first on node {node}"),
-        pods => format!("{pods} pods of lower priority have to end first on node {node}"),
+        1 => format!("a lower-priority pod must terminate first on node {node}"),
+        pods => format!("{pods} lower-priority pods must terminate first on node {node}"),
     }
 }
 
@@ -102,8 +102,10 @@ fn bind(pod: &Pod, node: &Node, claims: &PodClaims<'_>, plan: &mut Plan) {
     if let Some(claim) = claims.pending_claim() {
         let claim_name = name(&claim.metadata);
         let message = match volume_name(claim) {
-            Some(volume) => format!("PVC {claim_name} has volume {volume}, and is not said to be Bound yet"),
-            None => format!("PVC {claim_name} gets its volume on node {node_name} before the pod goes there"),
+            Some(volume) => format!("PVC {claim_name} has volume {volume}, but is not Bound yet"),
+            None => {
+                format!("PVC {claim_name} must get its volume on node {node_name} before the pod is bound")
+            }
         };
         plan.wait(pod, claim, reasons::VOLUME_BINDING, message);
         return;
@@ -161,7 +163,7 @@ fn report_claim_problem(
     );
     let detail = match problem {
         ClaimProblem::Unbound(claim) => format!("PVC {claim} has no volume yet"),
-        ClaimProblem::NotCreated(claim) => format!("PVC {claim} is to be created for it"),
+        ClaimProblem::NotCreated(claim) => format!("PVC {claim} has not been created yet"),
         ClaimProblem::NotOwned(claim, detail) => {
             let command = format!("stead delete pvc {claim}{}", namespace_flag(namespace(&pod.metadata)));
             let text = "rename the pod or its volume, or delete that PVC";

@@ -41,7 +41,9 @@ impl FromStr for SysctlPattern {
             if prefix == pattern { prefix } else { prefix.strip_suffix(['.', '-', '_']).unwrap_or(prefix) };
         sysctl::validate_name(stem).map_err(|error| format!("{text:?} {error}, and may end with *"))?;
         if sysctl::namespace(prefix).is_none() {
-            return Err(format!("{text:?} is not known to be namespaced: a pod would change the machine"));
+            return Err(format!(
+                "{text:?} is not known to be namespaced: a pod would change it for the whole host"
+            ));
         }
         Ok(Self(pattern))
     }

@@ -197,8 +197,8 @@ impl ServiceView<'_> {
                     kind: FrontendKind::Balancer,
                     owner: object_ref(self.service),
                     reason: reasons::ADDRESS_NOT_HERE,
-                    message: format!("spec.loadBalancerIP {requested_ip} is no address of this host"),
-                    fix: "leave spec.loadBalancerIP out, or name one of the host's addresses (ip -4 addr)",
+                    message: format!("spec.loadBalancerIP {requested_ip} is not an address of this host"),
+                    fix: "remove spec.loadBalancerIP, or set it to one of the host's addresses (ip -4 addr)",
                 }),
             }
             for (address, number, purpose) in frontends {

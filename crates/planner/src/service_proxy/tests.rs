@@ -217,7 +217,7 @@ fn health_check_counts_local_ready_endpoints() {
     objects.push(service("web", spec));
     assert_eq!(health_checks(objects.clone()), [(30081, 1)]);
     objects[4]["endpoints"][1]["nodeName"] = "node-b".into();
-    assert_eq!(health_checks(objects), [(30081, 0)], "one that is going does not count");
+    assert_eq!(health_checks(objects), [(30081, 0)], "a terminating endpoint does not count");
     assert_eq!(health_checks(web(&[("p1", READY)])), []);
 }
 

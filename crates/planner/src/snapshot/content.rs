@@ -24,7 +24,7 @@ pub(super) fn do_plan_content(world: &World, content: &VolumeSnapshotContent, pl
     }
     if let Some(snapshot) = live_snapshot(world, content) {
         let message = format!(
-            "it is being deleted and goes once volumesnapshot {}/{} is deleted",
+            "it will be deleted once volumesnapshot {}/{} is deleted",
             namespace(&snapshot.metadata),
             name(&snapshot.metadata)
         );

@@ -70,7 +70,7 @@ fn start_snapshot(world: &World, snapshot: &VolumeSnapshot) -> Result<Vec<Action
     let class = snapshot_class(world, snapshot)?;
     if !provisioner::is_provisioned_by_stead(volume) || class.driver != PROVISIONER {
         let message = format!(
-            "volume {} and class {}, which is of {}, must both be of {PROVISIONER}",
+            "volume {} and VolumeSnapshotClass {} (driver {}) must both use {PROVISIONER}",
             name(&volume.metadata),
             name(&class.metadata),
             class.driver
@@ -147,7 +147,7 @@ fn claim_and_volume<'w>(
     let claim = world.claims.get(namespace(&snapshot.metadata), claim_name);
     let claim = claim.ok_or_else(|| blocker("does not exist"))?;
     if is_terminating(&claim.metadata) {
-        return Err(blocker("is being deleted: no snapshot is taken of it any more"));
+        return Err(blocker("is being deleted and cannot be snapshotted"));
     }
     if crate::claim_phase(claim) == Some("Lost") {
         return Err(blocker("is Lost: its volume is missing or belongs to another PVC"));
@@ -235,7 +235,7 @@ fn sync_from_content(snapshot: &VolumeSnapshot, content: &VolumeSnapshotContent,
     if after.ready_to_use != Some(true) {
         match after.error.and_then(|error| error.message) {
             Some(failure) => {
-                let message = format!("it has failed so far, and is tried again: {failure}");
+                let message = format!("it failed on the last attempt and will be retried: {failure}");
                 plan.wait(snapshot, snapshot, reasons::FAILED, message);
             }
             None => {

@@ -25,14 +25,14 @@ pub(super) fn do_plan_deletion(world: &World, snapshot: &VolumeSnapshot, plan: &
             && matches!(source::data_source(claim), Some(Source::Snapshot(name)) if name == snapshot_name)
     });
     if let Some(claim) = restoring_claim.filter(|_| content.is_some()) {
-        let message = format!("it is being deleted and goes once pvc/{} is filled", name(&claim.metadata));
+        let message = format!("it will be deleted once pvc/{} is populated", name(&claim.metadata));
         return plan.wait(snapshot, &**claim, reasons::IN_USE, message);
     }
     if let Some(content) = content.filter(|content| content.spec.deletion_policy == "Delete") {
         if !is_terminating(&content.metadata) {
             plan.actions.push(delete(content));
         }
-        let message = "it is being deleted and goes once its data is gone".to_owned();
+        let message = "it is waiting for its data to be deleted".to_owned();
         return plan.wait(snapshot, content, reasons::DELETING, message);
     }
     let existing = snapshot.metadata.finalizers.iter().flatten();

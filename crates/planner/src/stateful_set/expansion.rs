@@ -54,22 +54,24 @@ pub(super) fn do_plan_expansion(view: &SetView<'_, '_>, world: &World, plan: &mu
     match (in_progress, next) {
         (None, None) => {}
         (Some(claim), _) => {
-            let message = format!("{} is growing; {summary}", name(&claim.metadata));
+            let message = format!("{} is expanding; {summary}", name(&claim.metadata));
             plan.wait(set, claim, reasons::CLAIM_EXPANDING, message);
         }
         (None, Some((claim, desired_size))) => match expansion_blocker(world, claim) {
             None => {
-                let message = format!("{} is growing to {desired_size}; {summary}", name(&claim.metadata));
+                let message = format!("{} is expanding to {desired_size}; {summary}", name(&claim.metadata));
                 plan.wait(set, claim, reasons::CLAIM_EXPANDING, message);
                 let patch =
                     json!({"spec": {"resources": {"requests": {"storage": desired_size.to_string()}}}});
                 plan.actions.push(guarded_patch(claim, patch));
-                let event_message = format!("grow Claim {} to {desired_size}", name(&claim.metadata));
+                let event_message = format!("expand PVC {} to {desired_size}", name(&claim.metadata));
                 plan.record(&object_ref(set), EventType::Normal, "GrowingClaim", event_message);
             }
             Some(cause) => {
-                let message =
-                    format!("{} cannot grow to {desired_size}: {cause}; {summary}", name(&claim.metadata));
+                let message = format!(
+                    "{} cannot be expanded to {desired_size}: {cause}; {summary}",
+                    name(&claim.metadata)
+                );
                 plan.wait(set, set, reasons::CLAIM_CANNOT_EXPAND, message);
             }
         },
@@ -82,9 +84,10 @@ fn expansion_blocker(world: &World, claim: &PersistentVolumeClaim) -> Option<Str
     let class = class_name(claim).unwrap_or_default();
     let storage_class = world.storage_classes.get("", class);
     if storage_class.is_none_or(|class| class.allow_volume_expansion != Some(true)) {
-        return Some(format!("its class {class:?} has no allowVolumeExpansion: true"));
+        return Some(format!("its StorageClass {class:?} does not set allowVolumeExpansion: true"));
     }
     let volume = volume_of(world, claim).filter(|volume| !provisioner::is_provisioned_by_stead(volume))?;
     let is_path = volume.spec.as_ref().is_some_and(|spec| spec.local.is_some() || spec.host_path.is_some());
-    is_path.then(|| format!("volume {} is a path that somebody made by hand", name(&volume.metadata)))
+    is_path
+        .then(|| format!("volume {} is a manually created local or hostPath volume", name(&volume.metadata)))
 }

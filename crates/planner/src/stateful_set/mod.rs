@@ -195,8 +195,9 @@ fn plan_set(
     let view = SetView::new(snapshot, &revisions, now);
     if snapshot.is_terminating {
         let message =
-            "it is being deleted: its pods go with it, and its PVCs only where the retention policy says so"
-                .to_owned();
+            "it is being deleted with its pods; its PVCs are deleted only if the retention policy requires \
+             it"
+            .to_owned();
         plan.wait(snapshot.set, snapshot.set, reasons::BEING_DELETED, message);
     } else {
         scale::do_plan_retention(&view, &mut plan);
@@ -322,8 +323,11 @@ impl<'s, 'w> SetView<'s, 'w> {
         let Some(condemned) = self.condemned.first() else { return };
         let unhealthy = self.replicas.iter().find_map(|r| r.pod.filter(|pod| !pod.is_available()));
         if let Some(pod) = unhealthy {
-            let message =
-                format!("{} goes once {}, which stays, is available", condemned.name(), name(&pod.metadata));
+            let message = format!(
+                "{} will be deleted once the remaining pod {} is available",
+                condemned.name(),
+                name(&pod.metadata)
+            );
             wait_for_pod(self.snapshot.set, &pod, reasons::SURVIVOR_UNHEALTHY, message, plan);
         }
     }

@@ -79,7 +79,7 @@ fn wait_for_unavailable_pod(view: &SetView<'_, '_>, blocked: &Replica<'_>, plan:
     if let Some(pod) = blocker {
         let name = crate::objects::name(&pod.metadata);
         let blocker_name = if pod.ordinal == blocked.ordinal { "it" } else { name };
-        let message = format!("{} is updated once {blocker_name} is available", blocked.name());
+        let message = format!("{} will be updated once {blocker_name} is available", blocked.name());
         wait_for_pod(set, &pod, reasons::UPDATE_WAITS_FOR_READY, message, plan);
     }
 }
@@ -94,7 +94,7 @@ fn wait_for_user_action(view: &SetView<'_, '_>, plan: &mut Plan) {
     let count = view.ordinals.count();
     if view.is_paused() {
         let message = format!(
-            "it is paused: {} of {count} pods are of another revision; to go on, remove the annotation {PAUSED}",
+            "it is paused: {} of {count} pods are outdated; to resume, remove the annotation {PAUSED}",
             outdated.count()
         );
         plan.wait(set, set, reasons::PAUSED, message);
@@ -102,7 +102,7 @@ fn wait_for_user_action(view: &SetView<'_, '_>, plan: &mut Plan) {
     }
     if !view.is_rolling_update() {
         let message = format!(
-            "{} of {count} pods are of an older revision and are replaced when you delete them (OnDelete), for \
+            "{} of {count} pods are outdated and are replaced when you delete them (OnDelete), for \
              instance: delete pod {}",
             outdated.count(),
             first.name()

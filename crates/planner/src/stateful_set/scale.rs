@@ -35,9 +35,12 @@ fn do_plan_creation(view: &SetView<'_, '_>, replica: &Replica<'_>, plan: &mut Pl
     let pod_name = replica.name();
     if let Some(conflicting_pod) = view.snapshot.conflicting_pod(&pod_name) {
         let message = if is_terminating(&conflicting_pod.metadata) {
-            format!("{pod_name} is made once the pod of that name is gone, which is terminating")
+            format!("{pod_name} will be created once the existing pod with that name has terminated")
         } else {
-            format!("{pod_name} cannot be made: a pod of that name exists and is not the set's; delete it")
+            format!(
+                "{pod_name} cannot be created: a pod with that name exists and does not belong to the \
+                 StatefulSet; delete it"
+            )
         };
         plan.wait(set, conflicting_pod, reasons::NAME_HELD_BY_FOREIGN_POD, message);
         return false;
@@ -45,10 +48,12 @@ fn do_plan_creation(view: &SetView<'_, '_>, replica: &Replica<'_>, plan: &mut Pl
     if let Some(blocked) = storage::blocking_claim(set, replica.ordinal, view.snapshot.claims) {
         let (claim, cause) = match blocked {
             BlockingClaim::Terminating(claim) => (claim, "is being deleted"),
-            BlockingClaim::Stale(claim) => (claim, "goes with its last pod"),
+            BlockingClaim::Stale(claim) => (claim, "is owned by the previous pod"),
         };
-        let message =
-            format!("{pod_name} is made once its old PVC {} is gone, which {cause}", name(&claim.metadata));
+        let message = format!(
+            "{pod_name} is waiting for the removal of its old PVC {}, which {cause}",
+            name(&claim.metadata)
+        );
         plan.wait(set, claim, reasons::CLAIM_TERMINATING, message);
         return false;
     }
@@ -104,7 +109,7 @@ fn do_plan_pod(
     let set = view.snapshot.set;
     if pod.is_terminating {
         let waiter = view.waiter_name(index);
-        let message = format!("{waiter} waits until {} is gone, which is terminating", replica.name());
+        let message = format!("{waiter} is waiting for {} to terminate", replica.name());
         plan.wait(set, pod.pod, reasons::PREDECESSOR_TERMINATING, message);
         return false;
     }
@@ -125,14 +130,15 @@ fn do_plan_pod(
     }
     match pod.available_in {
         None => {
-            let message = format!("{} waits until {} is Ready", view.waiter_name(index), replica.name());
+            let message =
+                format!("{} is waiting for {} to be Ready", view.waiter_name(index), replica.name());
             wait_for_pod(set, pod, reasons::PREDECESSOR_NOT_READY, message, plan);
             false
         }
         Some(remaining) if !remaining.is_zero() => {
             plan.requeue(remaining);
             let message = format!(
-                "{} waits until {} has been Ready for {} s (minReadySeconds)",
+                "{} is waiting for {} to be Ready for {} s (minReadySeconds)",
                 view.waiter_name(index),
                 replica.name(),
                 view.min_ready_seconds
@@ -179,11 +185,12 @@ pub(super) fn do_plan_condemned(view: &SetView<'_, '_>, plan: &mut Plan) {
         if pod.is_terminating {
             let next = view.condemned.get(index + 1).filter(|_| view.is_ordered());
             let waiter = next.map_or_else(|| format!("statefulset/{}", name(&set.metadata)), Replica::name);
-            let message = format!("{waiter} waits until {} is gone, which is terminating", replica.name());
+            let message = format!("{waiter} is waiting for {} to terminate", replica.name());
             plan.wait(set, pod.pod, reasons::CONDEMNED_TERMINATING, message);
         } else if view.is_ordered() && !view.can_delete_condemned(pod) {
             let message = format!(
-                "{} is not Ready, and not the only one: it goes once it is Ready, or when you delete it",
+                "{} is one of several pods that are not Ready: scale-down continues once it is Ready or you \
+                 delete it",
                 replica.name()
             );
             wait_for_pod(set, pod, reasons::CONDEMNED_UNHEALTHY, message, plan);

@@ -124,7 +124,8 @@ fn unbound_reason(world: &World, claim: &PersistentVolumeClaim, delayed: bool) -
             None => unprovisioned_reason(world, claim),
         },
         "kubernetes.io/no-provisioner" => {
-            let message = format!("no volume of class \"{class}\" fits, and the class makes none");
+            let message =
+                format!("no PV of StorageClass \"{class}\" matches, and the class has no provisioner");
             BindFailure::normal(reasons::NO_MATCHING_VOLUME, "FailedBinding", message)
         }
         other => {

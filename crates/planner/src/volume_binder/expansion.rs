@@ -105,13 +105,13 @@ pub(super) fn do_plan_wait(world: &World, claim: &PersistentVolumeClaim, plan: &
     let is_local = volume_of(world, claim).is_some_and(provisioner::is_provisioned_by_stead);
     let class = class_name(claim).unwrap_or_default();
     let detail = if !is_local {
-        format!(": nothing here grows volumes of class {class:?}")
+        format!(": no built-in resizer supports StorageClass {class:?}")
     } else if has_condition(status, FILE_SYSTEM_PENDING) {
-        ": its volume is larger, and the file system in it is being grown".to_owned()
+        ": the volume has been expanded, and its file system is being resized".to_owned()
     } else {
         String::new()
     };
-    let message = format!("pvc/{} grows from {from} to {to}{detail}", name(&claim.metadata));
+    let message = format!("pvc/{} is expanding from {from} to {to}{detail}", name(&claim.metadata));
     plan.wait(claim, claim, reasons::EXPANDING, message);
 }
 

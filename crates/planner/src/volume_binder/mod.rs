@@ -122,9 +122,9 @@ impl Planner for VolumeBinder {
         Some(match (phase, describe_claim_ref(volume)) {
             ("Bound", Some(claim)) => format!("is bound to {claim}"),
             ("Released", Some(claim)) => {
-                format!("is Released: {claim} is gone, and the volume keeps its data until you delete it")
+                format!("is Released: {claim} was deleted, and the volume keeps its data until you delete it")
             }
-            (phase, _) => format!("is {phase} and waits for nothing"),
+            (phase, _) => format!("is {phase} and is not waiting for anything"),
         })
     }
 

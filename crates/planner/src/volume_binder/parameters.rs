@@ -76,7 +76,7 @@ impl Parameters {
                 }
                 (unknown, _) => {
                     return Err(format!(
-                        "{}: {PROVISIONER} knows the parameters \"{BACKING}\" and \"{FS_TYPE}\" only",
+                        "{}: {PROVISIONER} supports only the parameters \"{BACKING}\" and \"{FS_TYPE}\"",
                         field_path(unknown)
                     ));
                 }
@@ -85,8 +85,8 @@ impl Parameters {
         let options = class.mount_options.iter().flatten().flat_map(|options| options.split(','));
         if options.map(str::trim).any(|option| option == "discard") {
             return Err(format!(
-                "mountOptions of StorageClass {class_name}: \"discard\" gives room back that a volume was promised: \
-                 remove it"
+                "mountOptions of StorageClass {class_name}: \"discard\" releases space that is reserved for \
+                 the volume: remove it"
             ));
         }
         if parameters.backing == Backing::Directory {
@@ -98,8 +98,8 @@ impl Parameters {
             }
             if class.mount_options.iter().flatten().next().is_some() {
                 return Err(format!(
-                    "mountOptions of StorageClass {class_name}: a directory is not mounted by itself: set \
-                     parameters.{BACKING}: image, or remove them"
+                    "mountOptions of StorageClass {class_name}: directory volumes do not support mount \
+                     options: set parameters.{BACKING}: image, or remove them"
                 ));
             }
         }
@@ -116,8 +116,8 @@ pub(super) fn unsupported_reason(claim: &PersistentVolumeClaim, class: &StorageC
     let spec = claim.spec.as_ref()?;
     if spec.volume_mode.as_deref() == Some("Block") && parameters.backing == Backing::Directory {
         return Some(format!(
-            "spec.volumeMode: \"Block\": class {} makes directories: name one with parameters.{BACKING}: image, or set \
-             Filesystem",
+            "spec.volumeMode: \"Block\": StorageClass {} provisions directories: use one with \
+             parameters.{BACKING}: image, or set Filesystem",
             name(&class.metadata)
         ));
     }
@@ -158,17 +158,18 @@ mod tests {
             ),
             (
                 json!({"parameters": {"iops": "3000"}}),
-                "parameters.iops of StorageClass fast: stead.dev/local knows the parameters \"backing\" and \
-                 \"fsType\" only",
+                "parameters.iops of StorageClass fast: stead.dev/local supports only the parameters \
+                 \"backing\" and \"fsType\"",
             ),
             (
                 json!({"mountOptions": ["noatime,discard"], "parameters": {"backing": "image"}}),
-                "mountOptions of StorageClass fast: \"discard\" gives room back that a volume was promised: remove it",
+                "mountOptions of StorageClass fast: \"discard\" releases space that is reserved for the \
+                 volume: remove it",
             ),
             (
                 json!({"mountOptions": ["noatime"]}),
-                "mountOptions of StorageClass fast: a directory is not mounted by itself: set parameters.backing: \
-                 image, or remove them",
+                "mountOptions of StorageClass fast: directory volumes do not support mount options: set \
+                 parameters.backing: image, or remove them",
             ),
         ];
         for (fields, expected) in cases {

@@ -25,7 +25,7 @@ pub(super) fn do_plan_claim(world: &World, claim: &PersistentVolumeClaim, plan: 
         None => plan.actions.push(remove_finalizer(claim, CLAIM_FINALIZER)),
         Some(pod) => {
             let message = format!(
-                "pvc/{} is being deleted and goes once pod/{} no longer uses it",
+                "pvc/{} will be deleted once pod/{} no longer uses it",
                 name(&claim.metadata),
                 name(&pod.metadata)
             );
@@ -76,7 +76,7 @@ pub(super) fn do_plan_volume(world: &World, volume: &PersistentVolume, plan: &mu
     match bound {
         Some(claim) => {
             let message = format!(
-                "persistentvolume/{} is being deleted and goes once PVC {}/{} is gone",
+                "persistentvolume/{} will be deleted once PVC {}/{} is deleted",
                 name(&volume.metadata),
                 namespace(&claim.metadata),
                 name(&claim.metadata)

@@ -85,8 +85,8 @@ pub(super) fn resolve<'w>(
         Some(Source::Claim(name)) => resolve_claim(world, claim, name)?,
         Some(Source::Other(kind)) => {
             let message = format!(
-                "spec.dataSourceRef.kind: {kind:?}: {PROVISIONER} fills volumes from a VolumeSnapshot or a \
-                 PersistentVolumeClaim"
+                "spec.dataSourceRef.kind: {kind:?}: {PROVISIONER} populates volumes only from a \
+                 VolumeSnapshot or a PersistentVolumeClaim"
             );
             return Err(SourceError::Invalid(message));
         }
@@ -94,7 +94,7 @@ pub(super) fn resolve<'w>(
     match (resolved.node, annotation(&claim.metadata, SELECTED_NODE)) {
         (Some(source_node), Some(selected_node)) if source_node != selected_node => {
             Err(SourceError::Invalid(format!(
-                "what the PVC is to be filled with is on node {source_node}, and its pod is to run on {selected_node}"
+                "the PVC's data source is on node {source_node}, but its pod is scheduled to {selected_node}"
             )))
         }
         _ => Ok(Some(resolved)),
@@ -118,7 +118,7 @@ fn resolve_snapshot<'w>(
     };
     if content.spec.driver != PROVISIONER {
         return Err(SourceError::Invalid(format!(
-            "volumesnapshot/{source_name} is of {}, and the PVC's class is of {PROVISIONER}",
+            "volumesnapshot/{source_name} uses driver {}, but the PVC's StorageClass uses {PROVISIONER}",
             content.spec.driver
         )));
     }
@@ -145,12 +145,14 @@ fn resolve_claim<'w>(
     // A terminating PVC is retained until the clones that were requested earlier are populated.
     let is_retained = !is_terminating(&source.metadata) || has_finalizer(&source.metadata, CLAIM_CLONED);
     let Some(volume) = volume_of(world, source).filter(|_| is_retained) else {
-        let message = format!("pvc/{source_name} has no volume that could be copied");
+        let message = format!("pvc/{source_name} has no volume to clone");
         return Err(SourceError::NotReady(message));
     };
     if !provisioner::is_provisioned_by_stead(volume) {
-        let message =
-            format!("the volume of pvc/{source_name} is not of {PROVISIONER}, as the PVC's class is");
+        let message = format!(
+            "the volume of pvc/{source_name} was not provisioned by {PROVISIONER}, which the PVC's \
+             StorageClass uses"
+        );
         return Err(SourceError::Invalid(message));
     }
     let mode = volume.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref());
@@ -168,14 +170,15 @@ fn check_compatible(
     let requested_size = requested_storage(claim);
     if requested_size < size {
         return Err(SourceError::Invalid(format!(
-            "spec.resources.requests.storage: {requested_size} is less than the {size} of {source}: ask for {size} or more"
+            "spec.resources.requests.storage: {requested_size} is less than the {size} of {source}: request \
+             {size} or more"
         )));
     }
     let claim_mode = claim.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref()).unwrap_or("Filesystem");
     let source_mode = mode.unwrap_or("Filesystem");
     if claim_mode != source_mode {
         return Err(SourceError::Invalid(format!(
-            "spec.volumeMode: {claim_mode:?}: {source} is of {source_mode:?}"
+            "spec.volumeMode: {claim_mode:?}: {source} has volume mode {source_mode:?}"
         )));
     }
     Ok(())

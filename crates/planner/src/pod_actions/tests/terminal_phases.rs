@@ -28,7 +28,7 @@ fn a_job_that_lost_its_sandbox_runs_only_what_has_not_succeeded() {
     pod.images = ImageState::Needed;
     insta::assert_snapshot!(pod.summary(), @r#"
     do PullImage { container: "going" }
-    wait ImageNotPresent: image  is not here yet
+    wait ImageNotPresent: image  has not been pulled yet
     Running ready=false
     done: terminated Completed ready=false restarts=0
     going: waiting ContainerCreating ready=false restarts=0

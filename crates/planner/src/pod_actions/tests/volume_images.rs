@@ -16,7 +16,7 @@ fn a_container_waits_for_the_image_that_it_mounts_and_the_others_do_not() {
     insta::assert_snapshot!(pod.summary(), @r#"
     do PullVolumeImage { volume: "model" }
     do StartContainer { id: ContainerId { name: "db", attempt: 0 }, backoff_step: 0 }
-    wait ImageNotPresent: image models/small:1 is not here yet
+    wait ImageNotPresent: image models/small:1 has not been pulled yet
     Pending ready=false
     db: waiting ContainerCreating ready=false restarts=0
     serve: waiting ContainerCreating ready=false restarts=0

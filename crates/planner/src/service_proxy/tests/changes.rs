@@ -164,7 +164,7 @@ impl FakeNode {
         for (frontend, rule) in changes {
             match rule {
                 Some(rule) => drop(self.kernel.insert(frontend, rule)),
-                None => assert!(self.kernel.remove(&frontend).is_some(), "{frontend} led nowhere before"),
+                None => assert!(self.kernel.remove(&frontend).is_some(), "{frontend} had no rule"),
             }
         }
         count
