@@ -53,7 +53,7 @@ impl AggregatedServer {
             group_priority: number(&spec["groupPriorityMinimum"]),
             version_priority: number(&spec["versionPriority"]),
             unavailable_reason: (condition["status"] != "True").then(|| match text(&condition["message"]) {
-                "" => "it was not looked at yet".to_owned(),
+                "" => "availability has not been checked yet".to_owned(),
                 message => message.to_owned(),
             }),
         })
@@ -149,7 +149,7 @@ mod tests {
         assert_eq!(versions, ["v2beta1", "v1"]);
         let server = servers.serving("b.example.com", "v1").expect("a server");
         assert_eq!(server.client.url(), "https://s.n.svc:443/");
-        assert_eq!(server.unavailable_reason.as_deref(), Some("it was not looked at yet"));
+        assert_eq!(server.unavailable_reason.as_deref(), Some("availability has not been checked yet"));
         servers.apply("v1.b.example.com", None);
         assert!(servers.serving("b.example.com", "v1").is_none());
     }

@@ -30,7 +30,8 @@ impl Strategy for Rules {
 
     fn validate(&self, object: &Value) -> Vec<FieldError> {
         let Some(version) = self.current() else {
-            let detail = "the definition of this kind is gone, or has just changed its names";
+            let detail =
+                "the CustomResourceDefinition for this kind was deleted or its names have just changed";
             return vec![FieldError::forbidden(&Path::new("kind"), detail)];
         };
         // The schema is checked by `validate_create` and `validate_update`: errors returned here are forgiven whenever

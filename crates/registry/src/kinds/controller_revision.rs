@@ -30,8 +30,8 @@ pub(crate) static KIND: Kind = Kind {
 
 const COLUMNS: &[Column] = &[
     NAME,
-    column("Controller", "string", "The object whose history this is."),
-    column("Revision", "string", "The place in the history."),
+    column("Controller", "string", "The controller that owns this revision."),
+    column("Revision", "string", "The revision number."),
     AGE,
 ];
 

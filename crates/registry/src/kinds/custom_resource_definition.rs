@@ -51,7 +51,7 @@ const COLUMNS: &[Column] = &[
     NAME,
     column("Scope", "string", "Cluster/Namespaced"),
     column("Versions", "string", "Served versions"),
-    column("Created At", "date", "When the definition was made."),
+    column("Created At", "date", "The creation time of the CRD."),
     wide("Group", "string", "API group"),
     wide("Kind", "string", "CustomResource kind"),
     wide("ShortNames", "string", "Short names"),
@@ -150,7 +150,7 @@ impl Strategy for Rules {
         let mut warnings = Vec::new();
         if crate::custom::is_built_in(text(&spec["group"]), text(&spec["names"]["plural"])) {
             let kind = text(&spec["names"]["kind"]);
-            warnings.push(format!("stead has {kind} itself: this definition changes nothing"));
+            warnings.push(format!("{kind} is built into stead: this CustomResourceDefinition has no effect"));
         }
         warnings
     }

@@ -53,7 +53,7 @@ const COLUMNS: &[Column] = &[
     column("Ready", "integer", "How many nodes have a pod that is Ready."),
     column("Up-to-date", "integer", "How many nodes run a pod of the present template."),
     column("Available", "integer", "How many nodes have a pod that has been ready for long enough."),
-    column("Node Selector", "string", "What labels the nodes have."),
+    column("Node Selector", "string", "The labels that eligible nodes must have."),
     AGE,
     CONTAINERS,
     IMAGES,

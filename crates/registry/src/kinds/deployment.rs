@@ -42,8 +42,8 @@ const COUNTS: [&str; 4] = ["replicas", "updatedReplicas", "readyReplicas", "avai
 
 const COLUMNS: &[Column] = &[
     NAME,
-    column("Ready", "string", "Number of the pod with ready state, of those wanted."),
-    column("Up-to-date", "string", "How many pods are of the present template."),
+    column("Ready", "string", "The number of ready pods out of the desired replicas."),
+    column("Up-to-date", "string", "The number of pods that use the current template."),
     column("Available", "string", "How many pods have been ready for long enough."),
     AGE,
     CONTAINERS,

@@ -39,7 +39,7 @@ const MAX_PORTS: usize = 20_000;
 
 const COLUMNS: &[Column] = &[
     NAME,
-    column("AddressType", "string", "What the addresses are."),
+    column("AddressType", "string", "The address type."),
     column("Ports", "string", "The ports of every endpoint."),
     column("Endpoints", "string", "The addresses behind the service."),
     AGE,

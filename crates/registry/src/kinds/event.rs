@@ -43,7 +43,7 @@ const COLUMNS: &[Column] = &[
     column("Reason", "string", "What happened, in one word."),
     column("Object", "string", "What the event is about."),
     wide("Subobject", "string", "The part of the object that the event is about."),
-    wide("Source", "string", "Who told of the event."),
+    wide("Source", "string", "The component that reported the event."),
     column("Message", "string", "What happened, in a sentence."),
     wide("First Seen", "string", "Time since the event happened first."),
     wide("Count", "string", "How often the event happened."),

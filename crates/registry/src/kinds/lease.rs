@@ -33,7 +33,7 @@ pub(crate) static KIND: Kind = Kind {
     strategy: &Rules,
 };
 
-const COLUMNS: &[Column] = &[NAME, column("Holder", "string", "Who holds the lease."), AGE];
+const COLUMNS: &[Column] = &[NAME, column("Holder", "string", "The identity of the lease holder."), AGE];
 
 /// Upstream: `pkg/apis/coordination/validation`.
 struct Rules;

@@ -55,9 +55,9 @@ struct Components;
 
 const COLUMNS: &[Column] = &[
     print::NAME,
-    print::column("Status", "string", "Whether it is well."),
-    print::column("Message", "string", "What it says."),
-    print::column("Error", "string", "What it lacks."),
+    print::column("Status", "string", "Whether the component is healthy."),
+    print::column("Message", "string", "The health check's message."),
+    print::column("Error", "string", "The health check's error."),
 ];
 
 impl Strategy for Components {

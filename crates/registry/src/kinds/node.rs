@@ -40,15 +40,15 @@ const ROLE_LABEL: &str = "kubernetes.io/role";
 
 const COLUMNS: &[Column] = &[
     NAME,
-    column("Status", "string", "Whether the node is ready, and takes pods."),
+    column("Status", "string", "Whether the node is ready and schedulable."),
     column("Roles", "string", "The roles of the node."),
     AGE,
     column("Version", "string", "The version of the node's agent."),
     wide("Internal-IP", "string", "The node's address inside the cluster."),
     wide("External-IP", "string", "The node's address outside the cluster."),
-    wide("OS-Image", "string", "The operating system, as it calls itself."),
+    wide("OS-Image", "string", "The OS image reported by the node."),
     wide("Kernel-Version", "string", "The kernel's version."),
-    wide("Container-Runtime", "string", "What runs the containers, and its version."),
+    wide("Container-Runtime", "string", "The container runtime and its version."),
 ];
 
 /// Upstream: `pkg/registry/core/node`, `ValidateNode`.

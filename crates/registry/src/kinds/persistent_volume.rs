@@ -60,9 +60,9 @@ const NON_SOURCE_FIELDS: &[&str] = &[
 
 const COLUMNS: &[Column] = &[
     NAME,
-    column("Capacity", "string", "How much the volume holds."),
+    column("Capacity", "string", "The capacity of the volume."),
     column("Access Modes", "string", "How the volume may be mounted."),
-    column("Reclaim Policy", "string", "What becomes of the volume when its claim is gone."),
+    column("Reclaim Policy", "string", "The action taken on the volume when its PVC is deleted."),
     column("Status", "string", "Pending, Available, Bound, Released or Failed; Terminating once deleted."),
     column("Claim", "string", "The claim that the volume is bound to."),
     column("StorageClass", "string", "The class of storage that the volume belongs to."),

@@ -51,10 +51,10 @@ const SYSTEM_CLASSES: [(&str, i64, &str); 2] = [
 
 const COLUMNS: &[Column] = &[
     NAME,
-    column("Value", "integer", "How important the pods are."),
-    column("Global-Default", "boolean", "Whether pods that name no class are of this one."),
+    column("Value", "integer", "The priority value."),
+    column("Global-Default", "boolean", "Whether this is the default for pods without a PriorityClass."),
     AGE,
-    column("PreemptionPolicy", "string", "Whether pods make others go for their room."),
+    column("PreemptionPolicy", "string", "Whether pods may preempt lower-priority pods."),
 ];
 
 /// Returns the system PriorityClasses created at first start.

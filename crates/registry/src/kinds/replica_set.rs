@@ -36,7 +36,7 @@ pub(super) const COUNTS: [&str; 4] =
 
 const COLUMNS: &[Column] = &[
     NAME,
-    column("Desired", "integer", "How many pods are wanted."),
+    column("Desired", "integer", "The desired number of pods."),
     column("Current", "integer", "How many pods there are."),
     column("Ready", "integer", "How many pods are Ready."),
     AGE,
@@ -52,7 +52,7 @@ pub(super) const CONTAINERS: Column =
 pub(super) const IMAGES: Column =
     wide("Images", "string", "Images referenced by each container in the template.");
 /// The pod selector column.
-pub(super) const SELECTOR: Column = wide("Selector", "string", "What labels the pods have.");
+pub(super) const SELECTOR: Column = wide("Selector", "string", "The label selector for the pods.");
 
 /// Upstream: `pkg/registry/apps/replicaset/strategy.go`, `pkg/apis/apps/v1/defaults.go`,
 /// `pkg/apis/apps/validation/validation.go`.

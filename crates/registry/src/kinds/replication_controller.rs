@@ -37,7 +37,7 @@ pub(crate) static KIND: Kind = Kind {
 
 const COLUMNS: &[Column] = &[
     NAME,
-    column("Desired", "integer", "How many pods are wanted."),
+    column("Desired", "integer", "The desired number of pods."),
     column("Current", "integer", "How many pods there are."),
     column("Ready", "integer", "How many pods are Ready."),
     AGE,

@@ -34,9 +34,9 @@ const COLUMNS: &[Column] = &[
     NAME,
     column("Role", "string", "The role that is bound."),
     AGE,
-    wide("Users", "string", "The users that get it."),
-    wide("Groups", "string", "The groups that get it."),
-    wide("ServiceAccounts", "string", "The service accounts that get it."),
+    wide("Users", "string", "The users in the binding."),
+    wide("Groups", "string", "The groups in the binding."),
+    wide("ServiceAccounts", "string", "The ServiceAccounts in the binding."),
 ];
 
 /// Upstream: `pkg/apis/rbac/validation`, `ValidateRoleBinding` and `ValidateClusterRoleBinding`.

@@ -13,8 +13,8 @@ pub static SCALE: Kind = kind("autoscaling", "v1", ["Scale", "scales", "scale"],
 const COLUMNS: &[Column] = &[
     // Upstream gives this name no format.
     column(NAME.name, NAME.column_type, NAME.description),
-    column("Desired", "integer", "How many are wanted."),
-    column("Available", "integer", "How many there are."),
+    column("Desired", "integer", "The desired number of replicas."),
+    column("Available", "integer", "The observed number of replicas."),
     AGE,
 ];
 

@@ -39,7 +39,7 @@ pub static KIND: Kind = Kind {
 
 const COLUMNS: &[Column] = &[
     NAME,
-    column("Type", "string", "What the secret is for."),
+    column("Type", "string", "The type of the Secret."),
     column("Data", "string", "How many keys there are."),
     AGE,
 ];

@@ -53,7 +53,7 @@ const COLUMNS: &[Column] = &[
     NAME,
     column("Type", "string", "How the service can be reached."),
     column("Cluster-IP", "string", "The service's address in the cluster; None when it has none."),
-    column("External-IP", "string", "Addresses outside the cluster that lead to the service."),
+    column("External-IP", "string", "The external addresses of the service."),
     column("Port(s)", "string", "The service's ports, with the node's port where there is one."),
     AGE,
     wide("Selector", "string", "The labels of the pods behind the service."),

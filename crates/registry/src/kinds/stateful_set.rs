@@ -53,7 +53,7 @@ const COUNTS: [&str; 5] =
 
 const COLUMNS: &[Column] = &[
     NAME,
-    column("Ready", "string", "Number of the pod with ready state, of those wanted."),
+    column("Ready", "string", "The number of ready pods out of the desired replicas."),
     AGE,
     wide("Containers", "string", "Names of each container in the template."),
     wide("Images", "string", "Images referenced by each container in the template."),
@@ -190,7 +190,7 @@ impl Strategy for Rules {
             .filter(|key| key.starts_with(annotations::PREFIX) && !STATEFUL_SET_ANNOTATIONS.contains(key));
         warnings.extend(unknown.map(|key| {
             format!(
-                "{}: stead reads only {} of a set",
+                "{}: unknown annotation; StatefulSets support only {}",
                 annotations.key(key),
                 STATEFUL_SET_ANNOTATIONS.join(", ")
             )
@@ -289,13 +289,13 @@ fn validate_stead_annotations(errors: &mut Errors, set: &Value) {
     if let Some(paused) = annotations[PAUSED].as_str()
         && !matches!(paused, "true" | "false")
     {
-        let detail = "write \"true\" to hold the rollout, or \"false\" to let it go on";
+        let detail = "must be \"true\" to pause the rollout or \"false\" to resume it";
         errors.add(FieldError::invalid(&path.key(PAUSED), paused, detail));
     }
     if let Some(when_lost) = annotations[WHEN_NODE_LOST].as_str()
         && when_lost != REBUILD
     {
-        let detail = "write \"rebuild\", or leave it out to let replicas wait for their machine";
+        let detail = "must be \"rebuild\"; omit it to let replicas wait for their node";
         errors.add(FieldError::invalid(&path.key(WHEN_NODE_LOST), when_lost, detail));
     }
 }
@@ -310,8 +310,8 @@ fn long_name_warning(set: &Value) -> Option<String> {
     let pod = format!("{}-{last}", set.name());
     (pod.len() > names::DNS1123_LABEL_MAX_LENGTH).then(|| {
         format!(
-            "metadata.name: pod {pod} cannot be made: its name has {} characters, and may have {}; give the set a \
-             shorter one",
+            "metadata.name: pod {pod} cannot be created: its name has {} characters and the limit is {}; \
+             use a shorter StatefulSet name",
             pod.len(),
             names::DNS1123_LABEL_MAX_LENGTH
         )

@@ -39,10 +39,10 @@ const MAX_PARAMETERS_SIZE: usize = 256 << 10;
 
 const COLUMNS: &[Column] = &[
     NAME,
-    column("Provisioner", "string", "Who makes the volumes of this class."),
-    column("ReclaimPolicy", "string", "What becomes of a volume when its claim is gone."),
-    column("VolumeBindingMode", "string", "When a claim gets its volume."),
-    column("AllowVolumeExpansion", "string", "Whether volumes can grow."),
+    column("Provisioner", "string", "The provisioner that creates volumes of this class."),
+    column("ReclaimPolicy", "string", "The action taken on a volume when its PVC is deleted."),
+    column("VolumeBindingMode", "string", "When PVCs are provisioned and bound."),
+    column("AllowVolumeExpansion", "string", "Whether volumes can be expanded."),
     AGE,
 ];
 
@@ -93,8 +93,8 @@ impl Strategy for Rules {
         match text(&class["provisioner"]) {
             PROVISIONER | NO_PROVISIONER => Vec::new(),
             other => vec![format!(
-                "provisioner: stead itself makes volumes for {PROVISIONER:?} only; claims of this class stay \
-                 Pending unless something else answers for {other:?}"
+                "provisioner: stead only provisions volumes for {PROVISIONER:?}; PVCs of this class stay \
+                 Pending unless an external provisioner handles {other:?}"
             )],
         }
     }

@@ -33,13 +33,13 @@ const SOURCES: [&str; 2] = ["persistentVolumeClaimName", "volumeSnapshotContentN
 
 const COLUMNS: &[Column] = &[
     NAME,
-    column("ReadyToUse", "boolean", "Whether a volume can be made from it."),
-    column("SourcePVC", "string", "The claim that it is a snapshot of."),
-    column("SourceSnapshotContent", "string", "The content that it was made for, when there was one before."),
-    column("RestoreSize", "string", "What a volume that is made from it must hold at least."),
-    column("SnapshotClass", "string", "The class that says what becomes of its data."),
-    column("SnapshotContent", "string", "The object of its data."),
-    column("CreationTime", "date", "Of which moment it is."),
+    column("ReadyToUse", "boolean", "Whether the snapshot is ready to be restored to a volume."),
+    column("SourcePVC", "string", "The name of the source PVC."),
+    column("SourceSnapshotContent", "string", "The name of the pre-existing VolumeSnapshotContent, if any."),
+    column("RestoreSize", "string", "The minimum size of a volume restored from this snapshot."),
+    column("SnapshotClass", "string", "The name of the VolumeSnapshotClass."),
+    column("SnapshotContent", "string", "The name of the bound VolumeSnapshotContent."),
+    column("CreationTime", "date", "The time at which the snapshot was taken."),
     AGE,
 ];
 

@@ -34,8 +34,12 @@ pub(super) const DELETION_POLICIES: &[&str] = &["Delete", "Retain"];
 
 const COLUMNS: &[Column] = &[
     NAME,
-    column("Driver", "string", "Who makes the snapshots of this class."),
-    column("DeletionPolicy", "string", "What becomes of a snapshot's data when its object is deleted."),
+    column("Driver", "string", "The driver that creates snapshots of this class."),
+    column(
+        "DeletionPolicy",
+        "string",
+        "Whether the snapshot data is deleted or retained when the VolumeSnapshot is deleted.",
+    ),
     AGE,
 ];
 
@@ -53,8 +57,8 @@ impl Strategy for Rules {
         match text(&class["driver"]) {
             PROVISIONER => Vec::new(),
             other => vec![format!(
-                "driver: stead itself makes snapshots for {PROVISIONER:?} only; those of this class wait until something \
-                 else answers for {other:?}"
+                "driver: stead creates snapshots for {PROVISIONER:?} only; snapshots of this class stay \
+                 pending until an external controller handles {other:?}"
             )],
         }
     }

@@ -34,13 +34,17 @@ const SOURCES: [&str; 2] = ["volumeHandle", "snapshotHandle"];
 
 const COLUMNS: &[Column] = &[
     NAME,
-    column("ReadyToUse", "boolean", "Whether a volume can be made from it."),
-    column("RestoreSize", "integer", "What a volume that is made from it must hold at least, in bytes."),
-    column("DeletionPolicy", "string", "What becomes of the data when the snapshot's object is deleted."),
-    column("Driver", "string", "Who has the data."),
-    column("VolumeSnapshotClass", "string", "The class that it was made by."),
-    column("VolumeSnapshot", "string", "The snapshot that it is the data of."),
-    column("VolumeSnapshotNamespace", "string", "Where that is."),
+    column("ReadyToUse", "boolean", "Whether the snapshot is ready to be restored to a volume."),
+    column("RestoreSize", "integer", "The minimum size of a volume restored from this snapshot, in bytes."),
+    column(
+        "DeletionPolicy",
+        "string",
+        "Whether the snapshot data is deleted or retained when the VolumeSnapshot is deleted.",
+    ),
+    column("Driver", "string", "The driver that stores the snapshot."),
+    column("VolumeSnapshotClass", "string", "The name of the VolumeSnapshotClass."),
+    column("VolumeSnapshot", "string", "The name of the bound VolumeSnapshot."),
+    column("VolumeSnapshotNamespace", "string", "The namespace of the bound VolumeSnapshot."),
     AGE,
 ];
 

@@ -189,7 +189,7 @@ pub fn apply_patch(webhook: &Webhook, object: &Value, patch: &[u8]) -> Result<Va
     }
     json::apply(object, &patch).map_err(|error| {
         Status::internal(format!(
-            "admission webhook {:?} sent a patch that does not fit: {error}",
+            "admission webhook {:?} returned a patch that cannot be applied: {error}",
             webhook.name
         ))
     })

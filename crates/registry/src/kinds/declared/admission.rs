@@ -70,8 +70,8 @@ pub(crate) static VALIDATING_ADMISSION_POLICY: Kind = kind(
         required: &["spec.matchConstraints"],
         columns: &[
             NAME,
-            column("Validations", "integer", "How many expressions must hold."),
-            column("ParamKind", "string", "Of which kind the parameters are."),
+            column("Validations", "integer", "The number of validation expressions."),
+            column("ParamKind", "string", "The kind of the policy's parameters."),
             AGE,
         ],
         row: |policy, now| policy_row(policy, "validations", now),
@@ -102,8 +102,8 @@ pub(crate) static MUTATING_ADMISSION_POLICY: Kind = kind(
         required: &["spec.matchConstraints", "spec.mutations", "spec.reinvocationPolicy"],
         columns: &[
             NAME,
-            column("Mutations", "integer", "How many changes are made."),
-            column("ParamKind", "string", "Of which kind the parameters are."),
+            column("Mutations", "integer", "The number of mutations."),
+            column("ParamKind", "string", "The kind of the policy's parameters."),
             AGE,
         ],
         row: |policy, now| policy_row(policy, "mutations", now),
@@ -156,8 +156,8 @@ const BINDINGS: DeclarativeStrategy = DeclarativeStrategy {
     checks: policies::check_binding,
     columns: &[
         NAME,
-        column("PolicyName", "string", "Which policy is put to use."),
-        column("ParamRef", "string", "With which parameters."),
+        column("PolicyName", "string", "The name of the bound policy."),
+        column("ParamRef", "string", "The reference to the policy's parameters."),
         AGE,
     ],
     row: |binding, now| {
@@ -192,9 +192,9 @@ pub(crate) static FLOW_SCHEMA: Kind = kind(
         required: &["spec.priorityLevelConfiguration.name"],
         columns: &[
             NAME,
-            column("PriorityLevel", "string", "Which level the requests are of."),
-            column("MatchingPrecedence", "integer", "Of several that match, the lowest counts."),
-            column("DistinguisherMethod", "string", "How flows are told apart."),
+            column("PriorityLevel", "string", "The priority level of matching requests."),
+            column("MatchingPrecedence", "integer", "The matching order; the lowest value wins."),
+            column("DistinguisherMethod", "string", "The method used to distinguish flows."),
             AGE,
             column("MissingPL", "string", "Whether that level is missing."),
         ],
@@ -215,9 +215,9 @@ pub(crate) static PRIORITY_LEVEL_CONFIGURATION: Kind = kind(
         columns: &[
             NAME,
             column("Type", "string", "Whether the level has a limit."),
-            column("NominalConcurrencyShares", "integer", "Its share of the requests at a time."),
+            column("NominalConcurrencyShares", "integer", "The level's share of concurrent requests."),
             column("Queues", "integer", "How many queues there are."),
-            column("HandSize", "integer", "Among how many queues a flow chooses."),
+            column("HandSize", "integer", "The number of queues that a flow can choose from."),
             column("QueueLengthLimit", "integer", "How long a queue may be."),
             AGE,
         ],

@@ -47,12 +47,8 @@ pub(crate) static RESOURCE_QUOTA: Kind = kind(
     &DeclarativeStrategy {
         columns: &[
             NAME,
-            column(
-                "Request",
-                "string",
-                "What is used and what may be used of requests and of numbers of objects.",
-            ),
-            column("Limit", "string", "What is used and what may be used of limits."),
+            column("Request", "string", "Usage and hard limits for requests and object counts."),
+            column("Limit", "string", "Usage and hard limits for resource limits."),
             AGE,
         ],
         row: quota_row,

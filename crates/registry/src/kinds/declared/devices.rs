@@ -80,8 +80,8 @@ pub(crate) static RESOURCE_SLICE: Kind = kind(
         columns: &[
             NAME,
             column("Node", "string", "Which node has the devices."),
-            column("Driver", "string", "Who manages the devices."),
-            column("Pool", "string", "What pool the devices are of."),
+            column("Driver", "string", "The driver that manages the devices."),
+            column("Pool", "string", "The pool that the devices belong to."),
             AGE,
         ],
         row: |slice, now| {

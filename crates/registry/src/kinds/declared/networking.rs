@@ -68,9 +68,9 @@ pub(crate) static INGRESS: Kind = kind(
         checks: check_ingress,
         columns: &[
             NAME,
-            column("Class", "string", "Whose ingress it is."),
-            column("Hosts", "string", "What hosts are asked for."),
-            column("Address", "string", "Where the load balancer is."),
+            column("Class", "string", "The name of the IngressClass."),
+            column("Hosts", "string", "The hosts that the rules match."),
+            column("Address", "string", "The address of the load balancer."),
             column("Ports", "string", "What ports are open."),
             AGE,
         ],
@@ -97,8 +97,8 @@ pub(crate) static INGRESS_CLASS: Kind = kind(
         immutable: &["spec.controller"],
         columns: &[
             NAME,
-            column("Controller", "string", "Who serves ingresses of this class."),
-            column("Parameters", "string", "What the controller reads besides."),
+            column("Controller", "string", "The controller that implements this class."),
+            column("Parameters", "string", "The reference to the controller's parameters."),
             AGE,
         ],
         row: |class, now| {
@@ -133,7 +133,7 @@ pub(crate) static IP_ADDRESS: Kind = kind(
         name: ip_name,
         required: &["spec.parentRef", "spec.parentRef.resource", "spec.parentRef.name"],
         immutable: &["spec.parentRef"],
-        columns: &[NAME, column("ParentRef", "string", "Whose address it is.")],
+        columns: &[NAME, column("ParentRef", "string", "The object that owns the address.")],
         row: |address, _| {
             let parent = &address["spec"]["parentRef"];
             let words = ["group", "resource", "namespace", "name"].map(|segment| text(&parent[segment]));

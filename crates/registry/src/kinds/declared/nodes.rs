@@ -28,7 +28,7 @@ pub(crate) static RUNTIME_CLASS: Kind = kind(
         required: &["handler"],
         immutable: &["handler"],
         checks: check_runtime_class,
-        columns: &[NAME, column("Handler", "string", "What the runtime calls it."), AGE],
+        columns: &[NAME, column("Handler", "string", "The name of the runtime handler."), AGE],
         row: |class, now| vec![print::name(class), text(&class["handler"]).into(), print::age(class, now)],
         ..DeclarativeStrategy::DEFAULT
     },
@@ -77,10 +77,10 @@ pub(crate) static CERTIFICATE_SIGNING_REQUEST: Kind = kind(
         columns: &[
             NAME,
             AGE,
-            column("SignerName", "string", "Who is asked to sign."),
-            column("Requestor", "string", "Who asks."),
+            column("SignerName", "string", "The requested signer."),
+            column("Requestor", "string", "The user who created the request."),
             column("RequestedDuration", "string", "How long the certificate should be good for."),
-            column("Condition", "string", "What became of it."),
+            column("Condition", "string", "The state of the request."),
         ],
         row: certificate_row,
         ..DeclarativeStrategy::DEFAULT

@@ -21,11 +21,19 @@ pub(crate) static CSI_DRIVER: Kind = kind(
         columns: &[
             NAME,
             column("AttachRequired", "boolean", "Whether volumes are attached to nodes first."),
-            column("PodInfoOnMount", "boolean", "Whether the driver is told of the pod."),
-            column("StorageCapacity", "boolean", "Whether the scheduler looks at what room there is."),
-            column("TokenRequests", "string", "For whom the driver gets tokens of the pod's account."),
-            column("RequiresRepublish", "boolean", "Whether the driver is called again and again."),
-            column("Modes", "string", "Which volumes the driver makes."),
+            column("PodInfoOnMount", "boolean", "Whether pod information is passed to the driver."),
+            column("StorageCapacity", "boolean", "Whether the scheduler considers storage capacity."),
+            column(
+                "TokenRequests",
+                "string",
+                "The audiences of the ServiceAccount tokens passed to the driver.",
+            ),
+            column(
+                "RequiresRepublish",
+                "boolean",
+                "Whether the driver is called periodically to republish volumes.",
+            ),
+            column("Modes", "string", "The volume lifecycle modes that the driver supports."),
             AGE,
         ],
         row: |driver, now| {
@@ -77,8 +85,8 @@ pub(crate) static CSI_STORAGE_CAPACITY: Kind = kind(
         immutable: &["nodeTopology", "storageClassName"],
         columns: &[
             NAME,
-            column("StorageClassName", "string", "Of which class the room is."),
-            column("Capacity", "string", "How much room there is."),
+            column("StorageClassName", "string", "The StorageClass that the capacity applies to."),
+            column("Capacity", "string", "The available capacity."),
         ],
         row: |capacity, _| {
             vec![print::name(capacity), capacity["storageClassName"].clone(), or_unset(&capacity["capacity"])]
@@ -129,7 +137,7 @@ pub(crate) static VOLUME_ATTRIBUTES_CLASS: Kind = kind(
     &DeclarativeStrategy {
         required: &["driverName"],
         immutable: &["driverName", "parameters"],
-        columns: &[NAME, column("DriverName", "string", "Which driver knows the parameters."), AGE],
+        columns: &[NAME, column("DriverName", "string", "The driver that the parameters apply to."), AGE],
         row: |class, now| vec![print::name(class), class["driverName"].clone(), print::age(class, now)],
         ..DeclarativeStrategy::DEFAULT
     },

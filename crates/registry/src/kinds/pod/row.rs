@@ -17,8 +17,8 @@ pub(super) const COLUMNS: &[Column] = &[
     AGE,
     wide("IP", "string", "The pod's address."),
     wide("Node", "string", "The node that the pod is bound to."),
-    wide("Nominated Node", "string", "The node where room is being made for the pod."),
-    wide("Readiness Gates", "string", "How many of the pod's readiness gates are open."),
+    wide("Nominated Node", "string", "The node on which pods are being preempted for this pod."),
+    wide("Readiness Gates", "string", "The number of readiness gates that are satisfied."),
 ];
 
 pub(super) fn row(pod: &Value, now: Timestamp) -> Vec<Value> {

@@ -36,7 +36,7 @@ pub(super) fn populate(secret: &mut Value, referenced: &dyn ClusterView) -> Resu
     let name = secret.annotation(ACCOUNT_NAME_ANNOTATION).unwrap_or_default();
     let Some(account) = referenced.list(SERVICE_ACCOUNTS).first().copied() else {
         let message = format!(
-            "it is to hold a token of serviceaccount {name:?}, which does not exist: create that first"
+            "cannot issue a token for serviceaccount {name:?}, which does not exist: create that first"
         );
         return Err(Status::forbidden("secrets", secret.name(), &message));
     };

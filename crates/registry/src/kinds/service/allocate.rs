@@ -189,7 +189,7 @@ fn allocate_cluster_ip(
         return Some(FieldError::invalid(
             &path,
             requested,
-            format!("the service range {cidr:?} is no IPv4 range"),
+            format!("the service range {cidr:?} is not a valid IPv4 CIDR"),
         ));
     };
     // Additional ServiceCIDRs are used for explicit requests and when the primary range is full.

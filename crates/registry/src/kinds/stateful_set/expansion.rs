@@ -20,9 +20,13 @@ pub(super) fn warnings(new: &Value, old: &Value) -> Vec<String> {
     });
     shrinks
         .map(|(i, (after, before))| {
-            let field_path = path.index(i).child("spec").child("resources").child("requests").child("storage");
+            let field_path =
+                path.index(i).child("spec").child("resources").child("requests").child("storage");
             let (before, after) = (text(storage_request(before)), text(storage_request(after)));
-            format!("{field_path}: volumes do not shrink: claims of {before} stay, and only new ones ask for {after}")
+            format!(
+                "{field_path}: volumes do not shrink: existing PVCs keep {before}, and only new PVCs \
+                 request {after}"
+            )
         })
         .collect()
 }
@@ -75,10 +79,8 @@ mod tests {
         }
         assert_eq!(
             Rules.update_warnings(&reduced, &before),
-            [
-                "spec.volumeClaimTemplates[1].spec.resources.requests.storage: volumes do not shrink: claims of 1Gi stay, \
-              and only new ones ask for 512Mi"
-            ]
+            ["spec.volumeClaimTemplates[1].spec.resources.requests.storage: volumes do not shrink: \
+                 existing PVCs keep 1Gi, and only new PVCs request 512Mi"]
         );
         for other in [set(&["2Gi"]), set(&["1Gi", "1Gi", "1Gi"])] {
             assert!(

@@ -22,8 +22,8 @@ const FORBIDDEN_UPDATE_MESSAGE: &str = "updates to statefulset spec for fields o
                      'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and \
                      'minReadySeconds' are forbidden";
 
-const RECREATE_HINT: &str = ": to have it so, delete the set with --cascade=orphan, which leaves its pods and volumes as they \
-                       are, and apply it again";
+const RECREATE_HINT: &str = ": to make this change, delete the StatefulSet with --cascade=orphan, which keeps its pods and volumes, \
+     and apply it again";
 
 /// Rejects changes to immutable fields. A recreated StatefulSet adopts the old pods, unless its selector no longer
 /// matches them.

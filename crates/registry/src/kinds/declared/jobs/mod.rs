@@ -48,7 +48,7 @@ pub(crate) static JOB: Kind = kind(
         columns: &[
             NAME,
             column("Status", "string", "Whether the job runs, is complete, has failed or is suspended."),
-            column("Completions", "string", "How many pods have succeeded, of those wanted."),
+            column("Completions", "string", "The number of succeeded pods out of the desired completions."),
             column("Duration", "string", "How long the job took, or has run so far."),
             AGE,
             CONTAINERS,
@@ -87,11 +87,11 @@ pub(crate) static CRON_JOB: Kind = kind(
         },
         columns: &[
             NAME,
-            column("Schedule", "string", "When jobs are made, as cron writes it."),
+            column("Schedule", "string", "The schedule in cron format."),
             column("Timezone", "string", "The time zone of the schedule."),
-            column("Suspend", "boolean", "Whether no jobs are made."),
+            column("Suspend", "boolean", "Whether the creation of jobs is suspended."),
             column("Active", "integer", "How many jobs run."),
-            column("Last Schedule", "string", "Time since a job was made last."),
+            column("Last Schedule", "string", "The time since a job was last scheduled."),
             AGE,
             CONTAINERS,
             IMAGES,
