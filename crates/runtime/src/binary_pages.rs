@@ -21,7 +21,7 @@ pub fn release_binary_pages() {
     // the data segment. Dropping these pages only slows down the next access.
     let dropped = unsafe { madvise(start.cast_mut().cast(), length, Advice::LinuxDontNeed) };
     if let Err(error) = dropped {
-        tracing::debug!("the program's own pages stay: {error}");
+        tracing::debug!("cannot release the binary's pages: {error}");
     }
 }
 

@@ -219,8 +219,8 @@ impl Runtime for Fake {
             inner.sandboxes.entry(id.clone()).or_insert_with(create).status.clone()
         };
         if status.pid.is_none() {
-            let cause = "one that has ended is to be removed first".to_owned();
-            return Err(Error::System { operation: format!("making sandbox {id}"), cause });
+            let cause = "the stopped sandbox must be removed first".to_owned();
+            return Err(Error::System { operation: format!("creating sandbox {id}"), cause });
         }
         self.notify(&id);
         Ok(status)
@@ -247,7 +247,7 @@ impl Runtime for Fake {
             let entry = inner.sandbox(sandbox)?;
             if entry.status.pid.is_none() {
                 let operation = format!("using the sandbox of pod {sandbox}");
-                return Err(Error::System { operation, cause: "it has ended".to_owned() });
+                return Err(Error::System { operation, cause: "the sandbox has stopped".to_owned() });
             }
             let id = config.id.clone();
             let create =

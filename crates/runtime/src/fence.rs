@@ -21,7 +21,7 @@ pub const FILE: &str = "fence";
 pub fn uptime() -> io::Result<Duration> {
     let text = std::fs::read_to_string("/proc/uptime")?;
     seconds(text.split_whitespace().next().unwrap_or_default())
-        .ok_or_else(|| io::Error::other(format!("/proc/uptime says {text:?}")))
+        .ok_or_else(|| io::Error::other(format!("cannot parse /proc/uptime: {text:?}")))
 }
 
 /// Returns the deadline, or `None` if fencing is disabled. An unreadable deadline counts as expired.

@@ -457,7 +457,7 @@ pub trait Runtime: Send + Sync + 'static {
     ) -> Result<AttachSession, Error> {
         let _ = (sandbox, config);
         let operation = format!("attaching to container {container}");
-        Err(Error::System { operation, cause: "this backend runs nothing".to_owned() })
+        Err(Error::System { operation, cause: "this backend does not support attach".to_owned() })
     }
 
     /// Connects to a port on the sandbox's own loopback (CRI's `PortForward`).

@@ -198,11 +198,11 @@ impl Inner {
         let _guard = self.lock(&config.id).await;
         if let Ok(existing) = self.sandbox(&config.id).await {
             let status = existing.status();
-            let reject = |cause| Err(system_error(format!("making sandbox {}", config.id), cause));
+            let reject = |cause| Err(system_error(format!("creating sandbox {}", config.id), cause));
             return match status.pid {
                 Some(_) if status.config == config => Ok(status),
-                Some(_) => reject("another one with this id is there"),
-                None => reject("one that has ended is to be removed first"),
+                Some(_) => reject("a different sandbox with this ID already exists"),
+                None => reject("the stopped sandbox must be removed first"),
             };
         }
         let hierarchies = self.ensure_loaded().await?.clone();
@@ -235,7 +235,7 @@ impl Inner {
     /// never runs twice.
     fn create_sandbox(&self, sandbox: &Sandbox) -> Result<(), Error> {
         let Sandbox { dir, record, hierarchies, .. } = sandbox;
-        let operation = || format!("making the sandbox of pod {}", sandbox.pod());
+        let operation = || format!("creating the sandbox of pod {}", sandbox.pod());
         if [record.shim_cgroup(), record.pod_cgroup()]
             .iter()
             .any(|cgroup| hierarchies.may_have_processes(cgroup))
@@ -310,23 +310,26 @@ impl Inner {
     }
 
     fn record(&self, config: SandboxConfig) -> Result<SandboxRecord, Error> {
-        let operation = || format!("making the sandbox of pod {}/{}", config.namespace, config.name);
+        let operation = || format!("creating the sandbox of pod {}/{}", config.namespace, config.name);
         let is_safe_relative = |path: &str| {
             !path.is_empty()
                 && Path::new(path).components().all(|c| matches!(c, std::path::Component::Normal(_)))
         };
         if !is_safe_id(&config.id) {
-            return Err(system_error(operation(), format!("{:?} cannot be an id", config.id)));
+            return Err(system_error(operation(), format!("{:?} is not a valid ID", config.id)));
         }
         if !is_safe_relative(&config.cgroup_parent) {
-            return Err(system_error(operation(), format!("{:?} cannot be a cgroup", config.cgroup_parent)));
+            return Err(system_error(
+                operation(),
+                format!("{:?} is not a valid cgroup path", config.cgroup_parent),
+            ));
         }
         let socket = self.config.run_dir.join(format!("{}.sock", config.id));
         if socket.as_os_str().len() > SOCKET_PATH_LIMIT {
             let cause = format!("the path of its socket is too long: {}", socket.display());
             return Err(system_error(operation(), cause));
         }
-        let boot_id = cleanup::boot_id().map_err(|e| system_error("reading the boot's id", e))?;
+        let boot_id = cleanup::boot_id().map_err(|e| system_error("reading the boot ID", e))?;
         let (created_at, cgroup_root) = (Timestamp::now(), self.config.cgroup_root.clone());
         let (protocol, hierarchies) = (PROTOCOL, None);
         let fence = Some(self.config.run_dir.join(fence::FILE));
@@ -345,7 +348,7 @@ fn find_sandboxes(root: &Path) -> io::Result<Vec<(PathBuf, SandboxRecord)>> {
             Ok(Some(record)) => sandboxes.push((dir, record)),
             Ok(None) => {}
             Err(e) if matches!(e.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) => {
-                tracing::warn!("passing over a sandbox: {e}");
+                tracing::warn!("skipping a sandbox with a corrupt record: {e}");
             }
             Err(e) => return Err(e),
         }
@@ -434,7 +437,7 @@ impl Runtime for NativeRuntime {
 
     async fn create_container(&self, sandbox: &str, config: ContainerConfig) -> Result<(), Error> {
         if !is_safe_id(&config.id) {
-            return Err(system_error("making a container", format!("{:?} cannot be an id", config.id)));
+            return Err(system_error("creating a container", format!("{:?} is not a valid ID", config.id)));
         }
         let id = sandbox.to_owned();
         self.run_to_completion(|inner| async move { inner.connected(&id).await?.create(config).await }).await
@@ -501,7 +504,7 @@ impl Runtime for NativeRuntime {
         inner.shares.set(groups);
         blocking(move || {
             let applied = inner.shares.apply(&hierarchies, &inner.config.cgroup_root);
-            applied.map_err(|e| system_error("sharing out the processors", e))
+            applied.map_err(|e| system_error("setting CPU shares", e))
         })
         .await
     }

@@ -31,7 +31,7 @@ impl Hierarchies {
         let mut backoff = Duration::from_micros(100);
         while !self.is_frozen(path)? {
             if Instant::now() >= deadline {
-                let message = format!("its processes do not stand still within {} s", timeout.as_secs());
+                let message = format!("its processes did not freeze within {} s", timeout.as_secs());
                 return Err(io::Error::new(io::ErrorKind::TimedOut, message));
             }
             // Poll, because only v2 has a notification.
@@ -52,7 +52,7 @@ impl Hierarchies {
 }
 
 fn no_freezer() -> io::Error {
-    io::Error::new(io::ErrorKind::NotFound, "the machine has no freezer for processes (cgroup)")
+    io::Error::new(io::ErrorKind::NotFound, "the host has no cgroup freezer")
 }
 
 #[cfg(test)]

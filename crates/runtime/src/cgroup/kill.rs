@@ -73,7 +73,7 @@ impl Hierarchies {
                 let pids = self.processes(path)?;
                 return Err(io::Error::new(
                     io::ErrorKind::TimedOut,
-                    format!("processes {pids:?} of cgroup {path} do not die"),
+                    format!("processes {pids:?} of cgroup {path} did not exit after SIGKILL"),
                 ));
             }
         }

@@ -40,7 +40,7 @@ pub(super) fn clean_up_dead_sandbox(
         let container_dir = record::container_dir(dir, &id);
         let recorded = record_killed(&container_dir, cause);
         recorded.map_err(|e| Error::System {
-            operation: format!("recording the end of container {id}"),
+            operation: format!("recording the exit of container {id}"),
             cause: e.to_string(),
         })?;
     }
@@ -55,7 +55,7 @@ pub(super) fn kill_processes(hierarchies: &Hierarchies, record: &SandboxRecord) 
     for cgroup in [record.shim_cgroup(), record.pod_cgroup()] {
         hierarchies.kill_and_wait(&cgroup, KILL_TIMEOUT).map_err(|e| Error::System {
             operation: format!(
-                "killing what is left of pod {}/{}",
+                "killing the remaining processes of pod {}/{}",
                 record.config.namespace, record.config.name
             ),
             cause: e.to_string(),

@@ -38,8 +38,8 @@ pub(super) enum RequestError {
 impl std::fmt::Display for RequestError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::NoListener => f.write_str("its shim does not listen"),
-            Self::Closed => f.write_str("its shim has closed the connection without an answer"),
+            Self::NoListener => f.write_str("its shim is not listening"),
+            Self::Closed => f.write_str("its shim closed the connection without responding"),
             Self::Other(e) => e.fmt(f),
         }
     }
@@ -119,7 +119,7 @@ impl Client {
 
     /// Returns the peer process. Its PID cannot be reused while the connection is open.
     pub(super) fn process(&self) -> io::Result<Process> {
-        let unknown = || io::Error::other("the shim's process cannot be known from here");
+        let unknown = || io::Error::other("cannot determine the shim's PID");
         let pid = self.stream.peer_cred()?.pid().and_then(Pid::from_raw).ok_or_else(unknown)?;
         Process::open(pid)
     }
@@ -187,7 +187,7 @@ pub(super) async fn call(socket: &Path, request: &Request) -> Result<Reply, Requ
         Ok(response) => response,
         Err(_) => Err(RequestError::Other(io::Error::new(
             io::ErrorKind::TimedOut,
-            format!("the shim has not answered for {} s", REQUEST_TIMEOUT.as_secs()),
+            format!("the shim did not respond within {} s", REQUEST_TIMEOUT.as_secs()),
         ))),
     }
 }

@@ -52,7 +52,7 @@ impl ForkServer {
         match serde_json::from_slice(&response.map_err(system)?) {
             Ok(None) => Ok(()),
             Ok(Some(fault)) => Err(ShimError::into(fault)),
-            Err(_) => Err(system(io::Error::other("it ended before it was ready"))),
+            Err(_) => Err(system(io::Error::other("the shim exited before it was ready"))),
         }
     }
 

@@ -249,12 +249,12 @@ impl Sandbox {
                 self.clean_up().await?;
                 Ok(None)
             }
-            Err(e) => Err(system_error(format!("asking the shim of pod {}", self.pod()), e)),
+            Err(e) => Err(system_error(format!("sending a request to the shim of pod {}", self.pod()), e)),
         }
     }
 
     fn stopped_error(&self) -> Error {
-        system_error(format!("using the sandbox of pod {}", self.pod()), "it has ended")
+        system_error(format!("using the sandbox of pod {}", self.pod()), "the sandbox has stopped")
     }
 
     /// Stops the sandbox and waits for all its processes to exit.
@@ -294,8 +294,8 @@ impl Sandbox {
             Some(true) if self.states().await?.contains_key(&id) => return Ok(()),
             Some(false) => {
                 return Err(system_error(
-                    format!("making container {id}"),
-                    "another one with this id is there",
+                    format!("creating container {id}"),
+                    "a different container with this ID already exists",
                 ));
             }
             _ => {}
@@ -393,7 +393,7 @@ impl Sandbox {
         let running = states.into_iter().filter(|(_, s)| matches!(s, ContainerState::Running { .. }));
         let cgroups: Vec<_> = running.map(|(id, _)| (self.record.container_cgroup(&id), id)).collect();
         let (hierarchies, pod_cgroup) = (self.hierarchies.clone(), self.record.pod_cgroup());
-        let operation = format!("counting what pod {} uses", self.pod());
+        let operation = format!("reading the resource usage of pod {}", self.pod());
         blocking(move || {
             let pod = hierarchies.usage(&pod_cgroup).map_err(|e| system_error(operation, e))?;
             // Skip containers that have exited in the meantime.
@@ -446,7 +446,8 @@ impl Sandbox {
         let mut states = BTreeMap::new();
         for id in ids {
             let exit = cleanup::exit_record(&self.dir, &id);
-            let exit = exit.map_err(|e| system_error(format!("reading how container {id} ended"), e))?;
+            let exit =
+                exit.map_err(|e| system_error(format!("reading the exit record of container {id}"), e))?;
             states.extend(exit.map(|state| (id, state)));
         }
         Ok(states)

@@ -86,7 +86,9 @@ enum Operator {
 pub(crate) fn profile(text: &str) -> Result<Vec<BpfProgram>, String> {
     let profile: Profile =
         serde_json::from_str(text).map_err(|e| format!("the seccomp profile is not in OCI's format: {e}"))?;
-    let arch = std::env::consts::ARCH.try_into().map_err(|e| format!("no seccomp filter here: {e}"))?;
+    let arch = std::env::consts::ARCH
+        .try_into()
+        .map_err(|e| format!("seccomp is not supported on this architecture: {e}"))?;
     let default_action = action(profile.default_action, profile.default_errno_ret)?;
     let mut known = KnownSyscalls { arch, names: BTreeMap::new() };
     let mut all_rules = Rules::default();
@@ -168,8 +170,10 @@ fn compile(
 ) -> Result<BpfProgram, String> {
     let filter = json!({"one": {"mismatch_action": default_action, "match_action": matched, "filter": rules.to_json()}});
     let compiled = compile_from_json(filter.to_string().as_bytes(), arch);
-    let mut compiled = compiled.map_err(|e| format!("making the seccomp filter: {e}"))?;
-    compiled.remove("one").ok_or_else(|| "making the seccomp filter: none came out".to_owned())
+    let mut compiled = compiled.map_err(|e| format!("compiling the seccomp filter: {e}"))?;
+    compiled
+        .remove("one")
+        .ok_or_else(|| "compiling the seccomp filter: the compiler returned no filter".to_owned())
 }
 
 fn condition(Condition { index, value, value_two, op }: &Condition) -> Value {
@@ -196,7 +200,7 @@ fn action(action: Action, errno: Option<u32>) -> Result<Value, String> {
         Action::Trap => json!("trap"),
         Action::Trace => json!({"trace": errno.unwrap_or(0)}),
         Action::Notify => {
-            return Err("the seccomp profile asks for SCMP_ACT_NOTIFY: nobody listens here".to_owned());
+            return Err("the seccomp profile uses SCMP_ACT_NOTIFY, which is not supported".to_owned());
         }
     })
 }

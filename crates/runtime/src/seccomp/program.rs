@@ -150,7 +150,7 @@ fn check(argument: u32, condition: &Argument) -> Vec<sock_filter> {
 }
 
 fn length(code: &[sock_filter]) -> u8 {
-    u8::try_from(code.len()).expect("it is within the reach of a jump")
+    u8::try_from(code.len()).expect("the target is within jump range")
 }
 
 fn statement(code: u32, k: u32) -> sock_filter {

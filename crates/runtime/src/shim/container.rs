@@ -174,7 +174,7 @@ impl Container {
     /// Returns the state's name for error messages.
     pub(super) fn state_name(&self) -> &'static str {
         match self.phase {
-            Phase::Creating(..) => "being made",
+            Phase::Creating(..) => "being created",
             Phase::Created(..) | Phase::Starting(..) => "created",
             Phase::Running(..) => "running",
             Phase::StartFailed(..) | Phase::Exiting(..) | Phase::Exited(_) => "exited",

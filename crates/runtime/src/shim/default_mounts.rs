@@ -270,7 +270,7 @@ impl RootfsBuilder<'_> {
         }
         let null = match self.open_no_symlinks("/dev/null")? {
             Some(null) if is_null(&null)? => open_tree(&null, "", clone)?,
-            _ => host_null.ok_or_else(|| io::Error::other("/dev/null is not the device of that name"))?,
+            _ => host_null.ok_or_else(|| io::Error::other("/dev/null is not the null device"))?,
         };
         let (mut null, mut empty) = (MaskMount::New(null), MaskMount::None);
         let per_cpu = self.thermal_throttle_paths()?;
@@ -365,7 +365,7 @@ pub(super) fn reopen_null() -> io::Result<()> {
     let flags = OFlags::RDWR | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     let Ok(null) = rustix::fs::open("/dev/null", flags, Mode::empty()) else { return Ok(()) };
     if !is_null(&null)? {
-        return Err(io::Error::other("/dev/null is not the device of that name"));
+        return Err(io::Error::other("/dev/null is not the null device"));
     }
     let null_streams =
         [is_null(rustix::stdio::stdin()), is_null(rustix::stdio::stdout()), is_null(rustix::stdio::stderr())];

@@ -94,7 +94,7 @@ impl DeviceNode {
     pub(super) fn create(&self, root: &OwnedFd) -> io::Result<()> {
         let create = || -> io::Result<()> {
             let (Some(dir), Some(name)) = (self.path.parent(), self.path.file_name()) else {
-                return Err(io::Error::other("is not the name of a device"));
+                return Err(io::Error::other("is not a valid device path"));
             };
             let dir = safe_path::ensure_dir(root, dir)?;
             mknodat(&dir, name, self.kind, self.mode, self.device)?;

@@ -43,7 +43,7 @@ pub(super) fn reason(file: &Path, error: &io::Error) -> Option<String> {
         }
         libc::ENOEXEC if head.is_empty() => Some("the file is empty".to_owned()),
         libc::ENOEXEC if head.starts_with(b"\xef\xbb\xbf#!") => {
-            Some("a byte-order mark stands before its #!: save the script as UTF-8 without one".to_owned())
+            Some("the script has a byte-order mark before #!: save it as UTF-8 without one".to_owned())
         }
         libc::ENOEXEC if !head.starts_with(b"#!") && !head.contains(&0) => Some(
             "it is a script that names no interpreter: begin it with #!/bin/sh, or run it as `sh SCRIPT`"
@@ -60,8 +60,8 @@ fn diagnose_interpreter(head: &[u8]) -> Option<String> {
     let path = shebang.trim_start_matches([' ', '\t']).split([' ', '\t']).next()?;
     match path.strip_suffix('\r') {
         Some(intended) => Some(format!(
-            "its first line names the interpreter {intended:?} and ends as on Windows (CR LF), which becomes part of the \
-             name: save the script with line ends of Unix (LF)"
+            "its first line names the interpreter {intended:?} but ends with CRLF, which becomes part of \
+             the name: save the script with Unix line endings (LF)"
         )),
         None if Path::new(path).exists() => None,
         None => Some(format!("its first line names the interpreter {path}, which the image does not have")),
@@ -100,8 +100,8 @@ mod tests {
     fn diagnoses_script_interpreter_and_line_endings() {
         assert_eq!(
             diagnose(b"#! /bin/sh\r\necho\r\n", libc::ENOENT).unwrap(),
-            "its first line names the interpreter \"/bin/sh\" and ends as on Windows (CR LF), which becomes part of the \
-             name: save the script with line ends of Unix (LF)"
+            "its first line names the interpreter \"/bin/sh\" but ends with CRLF, which becomes part of the \
+             name: save the script with Unix line endings (LF)"
         );
         assert_eq!(
             diagnose(b"#!/opt/ruby -w\n", libc::ENOENT).unwrap(),

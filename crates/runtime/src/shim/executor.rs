@@ -51,7 +51,7 @@ impl Launcher {
         if self.controlling_terminal
             && let Err(e) = rustix::process::ioctl_tiocsctty(rustix::stdio::stdin())
         {
-            return ShimError::system("making the terminal the controlling one", e);
+            return ShimError::system("setting the controlling terminal", e);
         }
         let strings =
             |list: &[String]| list.iter().map(|s| CString::new(s.as_bytes())).collect::<Result<Vec<_>, _>>();
@@ -64,7 +64,7 @@ impl Launcher {
         // on kernels without THP.
         let _ = disable_transparent_huge_pages(false);
         if let Err(e) = self.confine() {
-            return ShimError::system("giving up privileges", e);
+            return ShimError::system("dropping privileges", e);
         }
         let error = sys::exec(&file, &args, &env);
         let reason = exec_diagnosis::reason(Path::new(&program), &error)

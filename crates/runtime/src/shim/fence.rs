@@ -20,7 +20,8 @@ impl Shim {
         let timer: Option<OwnedFd> = remaining.and_then(|remaining| sys::timer(remaining).ok());
         if timer.is_none() {
             log_line(
-                "this machine has not been heard for too long: the pod is ended here, so that it can run elsewhere",
+                "this node has been out of contact for too long: killing the pod so that it can run \
+                 elsewhere",
             );
             self.containers.values().for_each(|container| self.kill(container));
             self.thaw_all();

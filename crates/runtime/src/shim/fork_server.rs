@@ -47,7 +47,7 @@ pub(super) fn serve(title: &ProcessTitle) -> io::Result<Option<ForkedShim>> {
         // Report the error to the first request and exit; the next pod starts a new server.
         Err(e) => {
             let (_, mut fds) = receive(rustix::stdio::stdin(), &mut buffer)?;
-            let error = ShimError::system("making a mount namespace", e);
+            let error = ShimError::system("creating a mount namespace", e);
             return fds
                 .pop()
                 .map_or(Ok(()), |ready_pipe| setup::report(ready_pipe, Err(&error)))

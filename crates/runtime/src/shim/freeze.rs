@@ -7,13 +7,13 @@ impl Shim {
     /// Starts freezing the containers. They stay frozen until the connection closes.
     pub(super) fn freeze(&mut self, connection_id: u64) -> Result<(), ShimError> {
         if self.stopping.is_some() {
-            return Err(ShimError::system("holding the pod still", "it is being stopped"));
+            return Err(ShimError::system("freezing the pod", "it is being stopped"));
         }
         self.frozen_by.push(connection_id);
         let frozen = self.hierarchies.freeze(&self.record.pod_cgroup(), true);
         if let Err(error) = frozen {
             self.thaw(connection_id);
-            return Err(ShimError::system("holding the pod still", error));
+            return Err(ShimError::system("freezing the pod", error));
         }
         if !self.connections.get_mut(&connection_id).is_some_and(|c| c.send(&Reply::Frozen)) {
             self.connections.remove(&connection_id);

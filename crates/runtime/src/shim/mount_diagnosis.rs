@@ -36,14 +36,12 @@ fn diagnose_mount(root: &Path, mounts: &[Mount], mount: &Mount) -> Option<String
     match open_in_root(base, relative) {
         Ok(existing) => match (FileType::from_raw_mode(fstat(existing).ok()?.st_mode), source_is_dir) {
             (FileType::Directory, false) => {
-                Some("that is a folder, and the volume has a file to put there (see subPath)".to_owned())
+                Some("cannot mount a file onto a directory (see subPath)".to_owned())
             }
             (FileType::Directory, true) | (_, false) => None,
-            (_, true) => {
-                Some("that is a file, and the volume has a folder to put there (see subPath)".to_owned())
-            }
+            (_, true) => Some("cannot mount a directory onto a file (see subPath)".to_owned()),
         },
-        Err(Errno::NOTDIR) => Some("a file is in the way".to_owned()),
+        Err(Errno::NOTDIR) => Some("a parent of the mountPath is a file".to_owned()),
         Err(Errno::NOENT) => {
             let parent = parent.filter(|parent| parent.read_only)?;
             let (parent_path, missing) = (parent.destination.display(), relative.display());
@@ -100,15 +98,15 @@ mod tests {
         );
         assert_eq!(
             diagnose(&[("config/app.conf", "/etc/app", true)]).unwrap(),
-            "mounting a volume on /etc/app: that is a folder, and the volume has a file to put there (see subPath)"
+            "mounting a volume on /etc/app: cannot mount a file onto a directory (see subPath)"
         );
         assert_eq!(
             diagnose(&[("secret", "/etc/hosts", true)]).unwrap(),
-            "mounting a volume on /etc/hosts: that is a file, and the volume has a folder to put there (see subPath)"
+            "mounting a volume on /etc/hosts: cannot mount a directory onto a file (see subPath)"
         );
         assert_eq!(
             diagnose(&[("secret", "/etc/hosts/secret", true)]).unwrap(),
-            "mounting a volume on /etc/hosts/secret: a file is in the way"
+            "mounting a volume on /etc/hosts/secret: a parent of the mountPath is a file"
         );
     }
 }

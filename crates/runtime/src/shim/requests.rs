@@ -81,7 +81,7 @@ impl Shim {
         options: &CreateOptions,
     ) -> Result<Option<Reply>, ShimError> {
         if self.stopping.is_some() {
-            return Err(ShimError::system("making the container", "the sandbox is being stopped"));
+            return Err(ShimError::system("creating the container", "the sandbox is being stopped"));
         }
         if let Some(container) = self.containers.get_mut(&id) {
             if let Phase::Creating(..) = container.phase {
@@ -95,8 +95,8 @@ impl Shim {
         let cgroup = self.record.container_cgroup(&id);
         let mut log = Log::open(log_path)
             .map_err(|e| ShimError::system(format!("opening the log {}", log_path.display()), e))?;
-        let (gate, child_fds, mut input) =
-            pipes(options.tty, options.stdin, &mut log).map_err(|e| ShimError::system("making pipes", e))?;
+        let (gate, child_fds, mut input) = pipes(options.tty, options.stdin, &mut log)
+            .map_err(|e| ShimError::system("creating pipes", e))?;
         input.once = options.stdin_once;
         let context = WorkerContext {
             hierarchies: &self.hierarchies,
@@ -134,7 +134,7 @@ impl Shim {
             return Ok(pid);
         }
         let pid = pause::start(&self.empty_mounts)
-            .map_err(|e| ShimError::system("making the process that the containers share", e))?;
+            .map_err(|e| ShimError::system("starting the pause process", e))?;
         self.pause = Some(pid);
         Ok(pid)
     }

@@ -73,10 +73,7 @@ pub(super) fn mount_point(root: &OwnedFd, tree: &OwnedFd, path: &Path) -> io::Re
     let opened = if is_dir { ensure_dir(root, path) } else { ensure_file(root, path) };
     let target = opened.map_err(|e| path_error(path, &e))?;
     if is_same_file(&target, root)? {
-        return Err(path_error(
-            path,
-            &io::Error::other("nothing can take the place of the container's root"),
-        ));
+        return Err(path_error(path, &io::Error::other("cannot mount over the container's root")));
     }
     Ok(target)
 }

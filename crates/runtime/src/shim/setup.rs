@@ -52,7 +52,7 @@ pub(super) fn set_up(
         Err(error) if [libc::ENOSYS, libc::EPERM].contains(&error.raw_os_error().unwrap_or(0)) => {}
         result => result.map_err(context("leaving the keyring"))?,
     }
-    detach(&hierarchies, &record.shim_cgroup()).map_err(context("leaving the daemon"))?;
+    detach(&hierarchies, &record.shim_cgroup()).map_err(context("detaching from the daemon"))?;
     let log = OpenOptions::new().append(true).create(true).open(dir.join("shim.log"));
     log.and_then(|log| sys::redirect(&log.into(), 2)).map_err(context("opening the shim's log"))?;
     let mut mask = SigSet::empty();
@@ -61,10 +61,10 @@ pub(super) fn set_up(
     let signals = mask
         .thread_block()
         .and_then(|()| SignalFd::with_flags(&mask, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK))
-        .map_err(|e| ShimError::system("taking signals", e))?;
+        .map_err(|e| ShimError::system("setting up signal handling", e))?;
     enter_namespaces(&record)?;
     let shared_memory = SharedMemory::new(&empty_mounts, record.config.host_ipc)
-        .map_err(context("making the pod's shared memory"))?;
+        .map_err(context("creating the pod's shared memory"))?;
     // Remove a stale socket; the daemon has verified that its shim is dead.
     let _ = fs::remove_file(&record.socket);
     let listener = UnixListener::bind(&record.socket)
@@ -107,7 +107,7 @@ fn enter_namespaces(record: &SandboxRecord) -> Result<(), ShimError> {
     if !config.host_network {
         flags |= CloneFlags::CLONE_NEWNET;
     }
-    nix::sched::unshare(flags).map_err(|e| ShimError::system("making the pod's namespaces", e))?;
+    nix::sched::unshare(flags).map_err(|e| ShimError::system("creating the pod's namespaces", e))?;
     unistd::sethostname(&config.hostname)
         .map_err(|e| ShimError::system(format!("setting the host name {:?}", config.hostname), e))?;
     if !config.host_network {
@@ -127,8 +127,9 @@ fn set_sysctls(sysctls: &BTreeMap<String, String>, config: &SandboxConfig) -> Re
     // The pod's sysctls come last, to override the defaults.
     for (name, value) in defaults.chain(sysctls.iter().map(|(name, value)| (&**name, &**value))) {
         let operation = || format!("setting the sysctl {name}");
-        let file = namespaced_sysctl_path(name, config.host_network, config.host_ipc)
-            .ok_or_else(|| ShimError::system(operation(), "it belongs to the machine and not to the pod"))?;
+        let file = namespaced_sysctl_path(name, config.host_network, config.host_ipc).ok_or_else(|| {
+            ShimError::system(operation(), "it is not namespaced and would affect the host")
+        })?;
         fs::write(file, value).map_err(|e| ShimError::system(operation(), e))?;
     }
     Ok(())
@@ -168,7 +169,7 @@ fn bring_loopback_up() -> io::Result<()> {
     match response[..len].get(16..20).and_then(|b| b.try_into().ok()).map(i32::from_ne_bytes) {
         Some(0) => Ok(()),
         Some(error) => Err(io::Error::from_raw_os_error(-error)),
-        None => Err(io::Error::other("the kernel's answer is too short")),
+        None => Err(io::Error::other("the netlink response is too short")),
     }
 }
 

@@ -28,7 +28,7 @@ impl Terminal {
             safe_path::open_in_root(root, Path::new("/dev/pts/ptmx"), OFlags::RDWR | OFlags::NOCTTY)?;
         if fstatfs(&master)?.f_type != DEVPTS {
             // CVE-2025-52565.
-            return Err(io::Error::other("/dev/pts/ptmx of the container makes no terminals"));
+            return Err(io::Error::other("the container's /dev/pts/ptmx is not on a devpts file system"));
         }
         unlockpt(&master)?;
         let slave =

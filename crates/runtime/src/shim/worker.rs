@@ -113,7 +113,7 @@ impl Worker {
     /// Reads the setup result once it is available. On success, the process is ready to start or already running;
     /// returns its pty master, if any.
     pub(super) fn outcome(&self) -> Result<Option<OwnedFd>, ShimError> {
-        let operation = "making the process";
+        let operation = "creating the process";
         let mut buffer = vec![0; MAX_ERROR_BYTES];
         let (len, mut fds) =
             receive(&self.outcome, &mut buffer).map_err(|e| ShimError::system(operation, e))?;
@@ -125,7 +125,7 @@ impl Worker {
             }
             // A successful exec closed the socket.
             ([], Some(_)) => Ok(None),
-            ([], None) => Err(ShimError::system(operation, "what was to make it was killed")),
+            ([], None) => Err(ShimError::system(operation, "the setup process was killed")),
             (bytes, _) => {
                 Err(serde_json::from_slice(bytes).unwrap_or_else(|e| ShimError::system(operation, e)))
             }
@@ -236,9 +236,9 @@ fn set_up_container(
     let error_context = |operation: &'static str| move |e: io::Error| ShimError::system(operation, e);
     let launcher = launcher(&config, false)?;
     let root = mount(context, &config, join)?;
-    rustix::process::setsid().map_err(|e| ShimError::system("leading a session", e))?;
+    rustix::process::setsid().map_err(|e| ShimError::system("creating a session", e))?;
     let terminal = config.tty.then(|| Terminal::open(&root)).transpose();
-    let terminal = terminal.map_err(error_context("making a terminal"))?;
+    let terminal = terminal.map_err(error_context("creating a terminal"))?;
     let home = rootfs::home_dir(&root, config.security.uid);
     let builder = RootfsBuilder { root: &root, config: &config };
     builder.enter().map_err(error_context("entering the container's root file system"))?;
@@ -347,7 +347,7 @@ fn become_user(config: &ContainerConfig) -> Result<(), ShimError> {
         }
         sys::close_on_exec()
     };
-    change().map_err(|e| ShimError::system("becoming the container's user", e))?;
+    change().map_err(|e| ShimError::system("switching to the container's user", e))?;
     match entered {
         // Retry as the user: some file systems allow access only to a directory's owner.
         Err(e) if e.kind() == io::ErrorKind::PermissionDenied => default_mounts::enter_dir(&config.cwd),
@@ -360,7 +360,7 @@ fn load(dir: &Path) -> Result<ContainerConfig, ShimError> {
     let loaded: io::Result<Option<ContainerRecord>> = record::read(&dir.join("container.json"));
     match loaded {
         Ok(Some(record)) => Ok(record.config),
-        Ok(None) => Err(ShimError::system("reading the container's record", "there is none")),
+        Ok(None) => Err(ShimError::system("reading the container's record", "the file does not exist")),
         Err(e) => Err(ShimError::system("reading the container's record", e)),
     }
 }

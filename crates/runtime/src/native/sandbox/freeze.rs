@@ -14,7 +14,7 @@ impl Sandbox {
     /// Freezes all processes. The shim thaws them when the connection closes, including when the daemon exits.
     pub(in crate::native) async fn freeze(&self) -> Result<FreezeGuard, Error> {
         self.check_supported(&Request::Freeze)?;
-        let operation = || format!("holding pod {} still", self.pod());
+        let operation = || format!("freezing pod {}", self.pod());
         let response = async {
             let mut client = Client::connect(&self.record.socket).await?;
             client.send(&Request::Freeze, &[]).await?;
@@ -22,11 +22,13 @@ impl Sandbox {
             Ok::<_, RequestError>((client, reply))
         };
         let response = tokio::time::timeout(FREEZE_TIMEOUT, response).await;
-        let response = response.map_err(|_| system_error(operation(), "its shim does not answer"))?;
+        let response = response.map_err(|_| system_error(operation(), "its shim did not respond"))?;
         let mut client = match response.map_err(|e| system_error(operation(), e))? {
             (client, Reply::Frozen) => client,
             (_, Reply::Failed(fault)) => return Err(fault.into()),
-            (_, reply) => return Err(system_error(operation(), format!("the shim has said {reply:?}"))),
+            (_, reply) => {
+                return Err(system_error(operation(), format!("unexpected reply from the shim: {reply:?}")));
+            }
         };
         let (hierarchies, cgroup, context) =
             (self.hierarchies.clone(), self.record.pod_cgroup(), operation());

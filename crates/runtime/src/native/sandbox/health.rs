@@ -17,7 +17,8 @@ impl Sandbox {
             return Ok(());
         }
         let cause = format!(
-            "a newer stead has started it (its protocol is {version}, ours {PROTOCOL}): it runs on; start that stead again"
+            "a newer stead started this pod (shim protocol {version}, supported {PROTOCOL}): the pod keeps \
+             running; run the newer stead to manage it"
         );
         Err(system_error(format!("connecting to pod {}", self.pod()), cause))
     }
@@ -27,9 +28,9 @@ impl Sandbox {
         if request.min_protocol() <= self.record.protocol {
             return Ok(());
         }
-        let cause =
-            "an older stead has started it, and it cannot do that: delete the pod, and it is made anew";
-        Err(system_error(format!("asking the shim of pod {}", self.pod()), cause))
+        let cause = "an older stead started this pod, and its shim does not support the request: delete the pod to \
+             recreate it";
+        Err(system_error(format!("sending a request to the shim of pod {}", self.pod()), cause))
     }
 
     /// Resumes a shim stopped by SIGSTOP or a debugger, which would neither report exits nor read container output. If
@@ -39,7 +40,7 @@ impl Sandbox {
         if !shim.is_stopped() {
             return;
         }
-        tracing::warn!(pod = self.pod(), "its shim was stopped, and is told to go on");
+        tracing::warn!(pod = self.pod(), "the pod's shim was stopped; sending SIGCONT");
         let response = async {
             shim.resume()?;
             call(&self.record.socket, &Request::State).await
@@ -49,7 +50,7 @@ impl Sandbox {
             _ => {
                 tracing::error!(
                     pod = self.pod(),
-                    "its shim does not go on: it is killed, and its containers with it"
+                    "the pod's shim did not resume; killing it and its containers"
                 );
                 if let Err(error) = self.clean_up().await {
                     tracing::error!(pod = self.pod(), "{error}");

@@ -32,7 +32,9 @@ impl Sandbox {
         match response.await {
             Ok(Reply::Exited(code)) => Ok(code),
             Ok(Reply::Failed(fault)) => Err(fault.into()),
-            Ok(reply) => Err(system_error("running a command", format!("the shim has said {reply:?}"))),
+            Ok(reply) => {
+                Err(system_error("running a command", format!("unexpected reply from the shim: {reply:?}")))
+            }
             Err(RequestError::NoListener | RequestError::Closed) if self.is_dead().await => {
                 self.clean_up().await?;
                 Err(not_running())
@@ -68,7 +70,9 @@ impl Sandbox {
                 Ok(AttachSession { input, exited })
             }
             (_, Reply::Failed(fault), _) => Err(fault.into()),
-            (_, reply, _) => Err(system_error(operation(), format!("the shim has said {reply:?}"))),
+            (_, reply, _) => {
+                Err(system_error(operation(), format!("unexpected reply from the shim: {reply:?}")))
+            }
         }
     }
 
