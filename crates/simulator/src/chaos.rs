@@ -20,17 +20,17 @@ pub(crate) async fn run(sim: Arc<Sim>) {
     loop {
         sleep(sim.rng.millis(100, 30_000)).await;
         if sim.should_inject(Fault::ApiRestarted) {
-            sim.trace("the API ends");
+            sim.trace("the API server stops");
             sim.stop_api();
             sleep(sim.rng.millis(10, MAX_OUTAGE_MS)).await;
-            sim.trace("the API is there again");
+            sim.trace("the API server restarts");
             sim.start_api();
         }
         if sim.should_inject(Fault::LeaderUnaware) {
-            sim.trace("another server leads");
+            sim.trace("another server becomes leader");
             sim.take_over();
             sleep(sim.rng.millis(10, MAX_STALE_LEADER_MS)).await;
-            sim.trace("the former leader finds out");
+            sim.trace("the former leader steps down");
             sim.step_down_former();
         }
         let now = sim.now();
@@ -46,7 +46,7 @@ pub(crate) async fn run(sim: Arc<Sim>) {
             sim.hosts().lose_readiness(uid, container, now + duration);
         }
         if sim.should_inject(Fault::PodFailed) {
-            sim.trace(&format!("pod {uid} is thrown out"));
+            sim.trace(&format!("pod {uid} is evicted"));
             sim.hosts().evicted.insert(uid.clone());
         }
         sim.host_changed.notify_waiters();

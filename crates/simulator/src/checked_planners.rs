@@ -62,7 +62,7 @@ impl Planner for CheckedPlanner {
         if let Some(process) = sim.controllers() {
             let exists = |object_key: &_, uid: &_| sim.checker().exists(object_key, uid);
             for violation in process.stale_reads(world, exists) {
-                sim.fail(format!("the {name} has forgotten: {violation}"));
+                sim.fail(format!("the {name} used a stale cache: {violation}"));
             }
         }
         let is_stateful_set = name == "statefulset-controller";
@@ -76,7 +76,7 @@ impl Planner for CheckedPlanner {
                 None => self.0.plan(world, key, now),
             }));
         let plan = planned.unwrap_or_else(|panic| {
-            sim.fail(format!("the {name} panicked over {}: {}", key.name, panic_message(&*panic)));
+            sim.fail(format!("the {name} panicked on {}: {}", key.name, panic_message(&*panic)));
             Plan::default()
         });
         if !sim.options.unchecked {

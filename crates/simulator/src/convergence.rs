@@ -51,7 +51,7 @@ fn current_state_mismatch(set: &Value, pods: &[Value], claims: &[Value]) -> Resu
         }
         let revision = &pod["metadata"]["labels"]["controller-revision-hash"];
         if rolling && index >= partition && *revision != status["updateRevision"] {
-            return Err(format!("pod {pod_name} is at revision {revision} still"));
+            return Err(format!("pod {pod_name} is still at revision {revision}"));
         }
         for template in spec["volumeClaimTemplates"].as_array().into_iter().flatten() {
             let claim_name = format!("{}-{pod_name}", template.name());
@@ -64,20 +64,23 @@ fn current_state_mismatch(set: &Value, pods: &[Value], claims: &[Value]) -> Resu
     for count in ["replicas", "readyReplicas", "availableReplicas"] {
         let reported = status[count].as_u64().unwrap_or(0);
         if reported != desired.len() as u64 {
-            return Err(format!("set {set_name} says {count}: {reported}, and has {}", desired.len()));
+            return Err(format!(
+                "StatefulSet {set_name} reports {count}: {reported}, but has {}",
+                desired.len()
+            ));
         }
     }
     if status["observedGeneration"] != set["metadata"]["generation"] {
-        return Err(format!("set {set_name} has not been looked at"));
+        return Err(format!("StatefulSet {set_name} has a stale observedGeneration"));
     }
     Ok(())
 }
 
 /// All objects of a kind.
 async fn list_all(sim: &Sim, api_version: &str, kind: &str) -> Vec<Value> {
-    let kind = registry::by_gvk(api_version, kind).expect("a kind that there is");
+    let kind = registry::by_gvk(api_version, kind).expect("the kind is registered");
     let page = sim.store.list(&registry::storage_prefix(kind), None, 0, None).await;
-    let items = page.expect("the store answers").items;
+    let items = page.expect("the store is readable").items;
     items.iter().map(|item| serde_json::from_slice(&item.value).expect("the store holds JSON")).collect()
 }
 

@@ -166,7 +166,7 @@ impl Hosts {
         };
         let result = if let Some((other, existing)) = self.sandboxes.iter().find(is_duplicate) {
             Err(format!(
-                "two pods {} live at once: {other} on {} and {uid} on {}",
+                "two instances of pod {} are running: {other} on {} and {uid} on {}",
                 key.name, existing.node, sandbox.node
             ))
         } else if let Some(lost) = mounted.iter().find(|volume| !self.directories.contains(*volume)) {

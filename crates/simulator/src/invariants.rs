@@ -59,7 +59,7 @@ pub(crate) fn check_write(sim: &Sim, event: &Event) {
     sim.log().writes += 1;
     let key_suffix = |kind: &&'static Kind| event.key().strip_prefix(&storage_prefix(kind));
     let Some((kind, rest)) = KINDS.iter().find_map(|kind| Some((kind, key_suffix(kind)?))) else {
-        return sim.fail(format!("{} is written, and there is no such kind", event.key()));
+        return sim.fail(format!("write to {}, which belongs to no kind", event.key()));
     };
     if kind.kind == "Lease" {
         return;
@@ -120,7 +120,7 @@ impl InvariantChecker {
             return if deleted {
                 Ok(())
             } else {
-                Err(format!("set {name} went without having been deleted"))
+                Err(format!("StatefulSet {name} disappeared without being deleted"))
             };
         };
         if new.is_terminating() {
@@ -195,7 +195,7 @@ impl InvariantChecker {
             let ordered = version.spec["podManagementPolicy"] != "Parallel";
             let was_ready = |before: &&i64| self.were_ready.contains(&format!("{set}-{before}"));
             let Some(index) = desired.iter().position(|desired| *desired == ordinal) else {
-                message = format!("pod {name} was made, and nobody wants it");
+                message = format!("pod {name} was created outside the desired ordinals");
                 continue;
             };
             let partition =
@@ -204,7 +204,7 @@ impl InvariantChecker {
             if ordered && !desired[..index].iter().all(|before| was_ready(&before)) {
                 message = format!("pod {name} was made before those in front of it were ever Ready");
             } else if is_below_partition && !version.current.is_empty() && *revision != version.current {
-                message = format!("pod {name}, which the partition keeps, was made at revision {revision}");
+                message = format!("pod {name} is below the partition but was created at revision {revision}");
             } else {
                 return Ok(());
             }
@@ -245,7 +245,10 @@ impl InvariantChecker {
         let ref_field = |field: &str| claim[field].as_str().unwrap_or_default().to_owned();
         let key = ("PersistentVolumeClaim".to_owned(), ref_field("namespace"), ref_field("name"));
         if self.exists(&key, &ref_field("uid")) {
-            return Err(format!("volume {name} is gone while its claim {} is there", ref_field("name")));
+            return Err(format!(
+                "volume {name} was deleted while its PVC {} still exists",
+                ref_field("name")
+            ));
         }
         Ok(())
     }

@@ -69,7 +69,7 @@ pub(crate) async fn run(sim: Arc<Sim>, node: String) {
             () = run_once(Arc::clone(&sim), &process, &node) => {}
         }
         if sim.should_inject(Fault::NodeCrashed) {
-            sim.trace(&format!("the machine of {node} loses its power"));
+            sim.trace(&format!("{node} loses power"));
             let now = sim.now();
             sim.hosts().power_off(&node, now);
         }

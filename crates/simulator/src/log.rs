@@ -45,14 +45,14 @@ pub struct Outcome {
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(failure) = &self.failure else {
-            return write!(f, "seed {}: all as it should be", self.seed);
+            return write!(f, "seed {}: passed", self.seed);
         };
         for line in &failure.lines {
             writeln!(f, "{line}")?;
         }
         writeln!(f, "seed {}: {}", self.seed, failure.message)?;
         let brief = if self.extent == RunLength::Brief { " --brief" } else { "" };
-        write!(f, "once more: cargo xtask simulate --seed {}{brief}", self.seed)
+        write!(f, "to reproduce: cargo xtask simulate --seed {}{brief}", self.seed)
     }
 }
 

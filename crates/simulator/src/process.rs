@@ -104,7 +104,8 @@ impl Process {
             if version < write.revision && exists(key, &write.uid) {
                 let revision = write.revision;
                 violations.push(format!(
-                    "it was answered with {kind} {namespace}/{name} of revision {revision}, and plans on {version}"
+                    "a write returned {kind} {namespace}/{name} at revision {revision}, but the plan uses \
+                     {version}"
                 ));
             }
             false

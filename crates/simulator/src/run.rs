@@ -99,7 +99,7 @@ async fn run(seed: u64, extent: RunLength, options: Options) -> Outcome {
     if let Some(Err(status)) =
         OptionFuture::from(sim.api().map(|api| async move { api.bootstrap().await })).await
     {
-        sim.fail(format!("the first objects: {}", status.message));
+        sim.fail(format!("bootstrap failed: {}", status.message));
     }
     let nodes = if sim.rng.with_probability(300) { 2 } else { 1 };
     for number in 1..=nodes {
@@ -109,19 +109,19 @@ async fn run(seed: u64, extent: RunLength, options: Options) -> Outcome {
     tasks.spawn(chaos::run(Arc::clone(&sim)));
     let mut user = User::new(&sim, extent, nodes);
     user.run().await;
-    sim.trace("from here on nothing goes wrong any more");
+    sim.trace("fault injection stops");
     sim.stop_faults();
     user.repair().await;
     wait_for_convergence(&sim).await;
     if let Some(revision) = sim.checker().first_non_user_spec_change() {
-        sim.fail(format!("somebody other than the user changed a set's spec at revision {revision}"));
+        sim.fail(format!("a client other than the user changed a StatefulSet's spec at revision {revision}"));
     }
     if !sim.has_failed() {
         check_quiescence(&sim, extent.quiet_period()).await;
     }
     // Background tasks must never finish.
     if let Some(ended) = tasks.try_join_next() {
-        sim.fail(format!("a part of the run is over before the run: {ended:?}"));
+        sim.fail(format!("a background task ended early: {ended:?}"));
     }
     sim.log().outcome(seed, extent, sim.elapsed())
 }
@@ -133,7 +133,7 @@ async fn watch_all(sim: Arc<Sim>) {
             invariants::check_write(&sim, &event);
         }
     }
-    sim.fail("the judge has lost the store's history");
+    sim.fail("the invariant checker's store watch ended");
 }
 
 /// Runs the controllers indefinitely, restarting them after crashes. After a leader change, the former leader's
@@ -203,7 +203,7 @@ async fn wait_for_convergence(sim: &Sim) {
             return;
         }
     }
-    sim.fail(format!("the goal is not reached: {}", mismatch.unwrap_or_default()));
+    sim.fail(format!("the cluster did not converge: {}", mismatch.unwrap_or_default()));
 }
 
 /// Checks that a converged cluster performs no writes and stays converged.
@@ -217,10 +217,8 @@ async fn check_quiescence(sim: &Sim, quiet: Duration) {
     };
     if after != before {
         let (writes, minutes) = (after - before, quiet.as_secs() / 60);
-        sim.fail(format!(
-            "{writes} writes in {minutes} minutes in which nothing happened, the last one to {last}"
-        ));
+        sim.fail(format!("{writes} writes in {minutes} idle minutes, the last one to {last}"));
     } else if let Some(mismatch) = convergence::first_mismatch(sim).await {
-        sim.fail(format!("the goal was left again: {mismatch}"));
+        sim.fail(format!("the cluster diverged after converging: {mismatch}"));
     }
 }

@@ -221,7 +221,7 @@ impl Sim {
     /// Records an invariant violation.
     pub(crate) fn fail(&self, message: impl Into<String>) {
         let message = message.into();
-        self.trace(&format!("WRONG: {message}"));
+        self.trace(&format!("VIOLATION: {message}"));
         self.log().fail(message);
     }
 

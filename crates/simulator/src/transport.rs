@@ -118,7 +118,7 @@ impl FaultyTransport {
         }
         let request = Request::from_parts(parts, Full::new(bytes.clone()));
         let Some(api) = self.reach_api().await else {
-            self.sim.trace(&format!("{label}: there is no API"));
+            self.sim.trace(&format!("{label}: the API server is down"));
             return Err(connection_reset());
         };
         let mut service = api.service(self.user.clone());
@@ -134,7 +134,7 @@ impl FaultyTransport {
         }
         sleep(self.delay()).await;
         if delivery == Delivery::ResponseLost {
-            self.sim.trace(&format!("{label}: its answer is lost"));
+            self.sim.trace(&format!("{label}: response lost"));
             return if self.sim.rng.with_probability(500) {
                 Err(connection_reset())
             } else {
@@ -181,7 +181,7 @@ impl Service<Request<kube::client::Body>> for FaultyTransport {
             // Spawn a task, so that the request arrives even if the client crashes.
             let result = tokio::spawn(this.round_trip(request)).await;
             if let Err(panic) = &result {
-                sim.fail(format!("the API panicked over a request of {}: {panic}", process.name));
+                sim.fail(format!("the API server panicked on a request from {}: {panic}", process.name));
             }
             if process.is_dead() {
                 return pending().await;
@@ -198,7 +198,7 @@ async fn collect_body(response: ApiResponse) -> Response<Bytes> {
 }
 
 fn connection_reset() -> io::Error {
-    io::Error::new(io::ErrorKind::ConnectionReset, "the wire broke")
+    io::Error::new(io::ErrorKind::ConnectionReset, "simulated connection reset")
 }
 
 fn error_response(code: u16) -> ApiResponse {
@@ -208,7 +208,7 @@ fn error_response(code: u16) -> ApiResponse {
         503 => "ServiceUnavailable",
         _ => "InternalError",
     };
-    let status = Status::new(code, reason, "a fault of the simulated wire");
+    let status = Status::new(code, reason, "simulated network fault");
     let mut response = Response::new(Body::full(status.to_json().to_string()));
     *response.status_mut() = StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     response.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/json"));

@@ -182,7 +182,7 @@ impl User {
                 }
             }
             Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409 | 429) => {}
-            Err(error) => self.sim.fail(format!("the user asks {path} and is told: {error}")),
+            Err(error) => self.sim.fail(format!("the user's request to {path} failed: {error}")),
         }
     }
 }

@@ -89,7 +89,7 @@ impl FaultyWatch {
         if self.sim.should_inject(Fault::WatchDelayed) {
             let lag = self.sim.rng.millis(10, MAX_LAG_MS);
             self.sim.trace(&format!(
-                "{} hears of {} {} ms late",
+                "{}: the watch of {} is delayed by {} ms",
                 self.process.name,
                 self.resource,
                 lag.as_millis()
@@ -118,7 +118,7 @@ impl FaultyWatch {
         self.sim.trace(&format!("{}: the watch of {} is cut", self.process.name, self.resource));
         match self.sim.rng.between(0, 2) {
             0 => None,
-            1 => Some(Err(io::Error::new(io::ErrorKind::ConnectionReset, "the wire broke"))),
+            1 => Some(Err(io::Error::new(io::ErrorKind::ConnectionReset, "simulated connection reset"))),
             _ => chunk.map(|chunk| Ok(chunk.slice(..chunk.len() / 2))),
         }
     }
@@ -137,8 +137,9 @@ impl FaultyWatch {
             };
             if is_older {
                 let (resource, last_revision) = (&self.resource, self.last_revision);
-                self.sim
-                    .fail(format!("a watch of {resource} told revision {revision} after {last_revision}"));
+                self.sim.fail(format!(
+                    "a watch of {resource} delivered revision {revision} after {last_revision}"
+                ));
             }
             self.last_revision = revision;
         }

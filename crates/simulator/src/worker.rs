@@ -294,9 +294,10 @@ impl Worker {
                 kubelet.sim.hosts().mount(&self.uid, volumes);
                 Volumes::Ready
             }
-            None => {
-                Volumes::Waiting { reason: "FailedMount".to_owned(), message: "a claim waits".to_owned() }
-            }
+            None => Volumes::Waiting {
+                reason: "FailedMount".to_owned(),
+                message: "a PVC is not bound".to_owned(),
+            },
         });
     }
 }
