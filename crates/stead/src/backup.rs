@@ -117,7 +117,7 @@ impl RepositoryArgs {
         let location = RepositoryLocation::parse(&self.repository, runtime.handle())?;
         let password = Password::find(self.password_file.as_deref(), data_dir)?;
         let password = password
-            .with_context(|| format!("{} has a password: {}", self.repository, password::USAGE_HINT))?;
+            .with_context(|| format!("{} requires a password: {}", self.repository, password::USAGE_HINT))?;
         Ok(Repository::open(&location, password.text())?.own_only(OBJECTS_PATH))
     }
 }
@@ -184,7 +184,7 @@ fn open_or_create(
 /// Prints progress if stderr is a terminal, since large volumes are slow.
 fn print_progress(action: &str, volume: &VolumeSpec) {
     if std::io::stderr().is_terminal() {
-        eprintln!("{action} {} of claim {}/{}", volume.name, volume.namespace, volume.claim);
+        eprintln!("{action} {} of PVC {}/{}", volume.name, volume.namespace, volume.claim);
     }
 }
 

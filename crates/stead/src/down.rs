@@ -42,7 +42,8 @@ pub(crate) fn run(down: &Down, data_dir: &Path) -> Result<()> {
     if down.purge && other_servers_reachable(&instance)? {
         let name = instance.node_name()?.unwrap_or_default();
         bail!(
-            "this machine is one of several servers, and has a part of their state: remove it first, with `{} {name}`",
+            "this node is one of several servers and holds part of the cluster state: remove it first, with \
+             `{} {name}`",
             instance.command("node remove")
         );
     }
@@ -61,7 +62,7 @@ pub(crate) fn run(down: &Down, data_dir: &Path) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(stop_pods(&instance, if is_graceful { Order::Graceful } else { Order::Concurrent }))?;
     if is_member && let Err(error) = runtime.block_on(notify_server(&instance, down.purge)) {
-        eprintln!("stead: {error:#}: run `stead node remove` there, if this machine is not to come back");
+        eprintln!("stead: {error:#}: if this node will not return, run `stead node remove` on the server");
     }
     let dir = instance.dir.display();
     if !down.purge {
@@ -69,7 +70,7 @@ pub(crate) fn run(down: &Down, data_dir: &Path) -> Result<()> {
         return Ok(());
     }
     if let Err(error) = runtime.block_on(state::remove_external(&instance)) {
-        eprintln!("stead: the state in etcd stays there: {error:#}");
+        eprintln!("stead: cannot delete the state in etcd: {error:#}");
     }
     let others = instance.purge()?;
     if others.is_empty() {
@@ -116,9 +117,14 @@ fn describe_leftovers(dir: &Path, others: &[OsString]) -> String {
     match (has_password, unrelated.join(", ")) {
         (true, unrelated) if unrelated.is_empty() => format!("Everything was removed except {password_note}"),
         (true, unrelated) => {
-            format!("Everything was removed except {password_note}, and what is not stead's: {unrelated}")
+            format!(
+                "Everything was removed except {password_note}, and files that stead did not create: \
+                 {unrelated}"
+            )
         }
-        (false, unrelated) => format!("Everything was removed except what is not stead's: {unrelated}"),
+        (false, unrelated) => {
+            format!("Everything was removed except files that stead did not create: {unrelated}")
+        }
     }
 }
 
@@ -143,14 +149,14 @@ async fn stop_pods(instance: &Instance, order: Order) -> Result<()> {
     let report = |pod: &str, stopped: Result<(), runtime::Error>| match stopped {
         Ok(()) => say!("stopped pod {pod}"),
         Err(error) => {
-            eprintln!("stead: cannot end pod {pod}: {:#}", anyhow::Error::from(error));
+            eprintln!("stead: cannot stop pod {pod}: {:#}", anyhow::Error::from(error));
             failures.fetch_add(1, Ordering::Relaxed);
         }
     };
     node::shutdown::stop_pods(&container_runtime, order, &report).await?;
     let failures = failures.into_inner();
     if failures > 0 {
-        bail!("{failures} pods could not be ended: see above, and try again");
+        bail!("{failures} pods could not be stopped: see above, and try again");
     }
     // Without a pod CIDR the instance never ran a node, and the user may lack permission to change the network.
     if instance.pod_cidr()?.is_some() {
@@ -181,7 +187,7 @@ mod tests {
         );
         assert_eq!(
             describe(&["lost+found"]),
-            "Everything was removed except what is not stead's: /d/lost+found"
+            "Everything was removed except files that stead did not create: /d/lost+found"
         );
     }
 }

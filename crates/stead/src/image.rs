@@ -105,7 +105,8 @@ pub(crate) fn run(image: Image, data_dir: &Path) -> Result<()> {
 
 /// Returns the layers that containers use. These are kept regardless of image name.
 fn used_layers(instance: &Instance) -> Result<HashSet<PathBuf>> {
-    runtime::native::layers_in_use(&instance.runtime().root).context("cannot tell which images are in use")
+    runtime::native::layers_in_use(&instance.runtime().root)
+        .context("cannot determine which images are in use")
 }
 
 fn import(store: &ImageStore, file: Option<&Path>, names: &[String]) -> Result<()> {
@@ -125,13 +126,16 @@ fn import(store: &ImageStore, file: Option<&Path>, names: &[String]) -> Result<(
 fn standard_input() -> Result<File> {
     let input = std::io::stdin();
     if input.is_terminal() {
-        bail!("no archive given: name a file, or send one, like: docker save app | stead image import -");
+        bail!(
+            "no archive given: specify a file or pipe one in, for example: docker save app | stead image \
+             import -"
+        );
     }
     Ok(input.as_fd().try_clone_to_owned().context("cannot read standard input")?.into())
 }
 
 fn parse_credentials(text: &str) -> Result<Auth, &'static str> {
-    let (username, password) = text.split_once(':').ok_or("write USER:PASSWORD")?;
+    let (username, password) = text.split_once(':').ok_or("expected USER:PASSWORD")?;
     Ok(Auth::Basic { username: username.to_owned(), password: password.to_owned() })
 }
 

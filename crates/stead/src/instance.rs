@@ -96,7 +96,7 @@ impl Instance {
             let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
             created.with_context(|| {
                 format!(
-                    "cannot make the data directory {}: choose another one with --data-dir",
+                    "cannot create the data directory {}: choose another one with --data-dir",
                     path.display()
                 )
             })
@@ -116,16 +116,19 @@ impl Instance {
         let display_path = dir.display();
         let dir = dir.canonicalize().map_err(|error| match error.kind() {
             ErrorKind::NotFound => {
-                anyhow!("there is no data directory {display_path}: name the right one with --data-dir, or make it with stead up")
+                anyhow!(
+                    "there is no data directory {display_path}: specify the right one with --data-dir, or \
+                     create it with stead up"
+                )
             }
             _ => anyhow!("cannot use the data directory {display_path}: {error}"),
         })?;
         let images = std::fs::metadata(dir.join("images"));
         if images.as_ref().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
-            bail!("{display_path} is for its owner alone: become that user (try sudo)");
+            bail!("{display_path} is accessible only to its owner: run as that user (try sudo)");
         }
         if !images.is_ok_and(|images| images.is_dir()) {
-            bail!("{display_path} is not a data directory of stead: name the right one with --data-dir");
+            bail!("{display_path} is not a data directory of stead: specify the right one with --data-dir");
         }
         Ok(Self { id: instance_id(&dir), dir })
     }
@@ -174,7 +177,11 @@ impl Instance {
         if !self.dir.join(RESTORE_MARKER).exists() {
             return Ok(());
         }
-        bail!("a restore into {} was cut short: run it again, or {}", self.dir.display(), self.purge_advice())
+        bail!(
+            "a restore into {} was interrupted: run it again, or {}",
+            self.dir.display(),
+            self.purge_advice()
+        )
     }
 
     /// Marks the directory as being restored, and locks it. The directory must be empty, apart from the remains of an
@@ -194,8 +201,9 @@ impl Instance {
         let existing = existing.with_context(|| format!("cannot read {}", dir.display()))?;
         if let Some(other) = existing.iter().find(|name| *name != BACKUP_PASSWORD && *name != "lost+found") {
             bail!(
-                "{} is not empty (it has {other:?}), and a restore replaces nothing: name another directory with \
-                 --data-dir, or move this one away once stead and its pods are stopped",
+                "{} is not empty (it contains {other:?}), and a restore never overwrites data: specify \
+                 another directory with --data-dir, or move this one away once stead and its pods are \
+                 stopped",
                 dir.display()
             );
         }
@@ -534,7 +542,7 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         std::fs::write(home.path().join("thesis"), "four years").unwrap();
         let error = Instance::find(home.path()).err().unwrap().to_string();
-        assert!(error.ends_with("name the right one with --data-dir"), "{error}");
+        assert!(error.ends_with("specify the right one with --data-dir"), "{error}");
         let error = Instance::find(&home.path().join("missing")).err().unwrap().to_string();
         assert!(error.starts_with("there is no data directory"), "{error}");
     }
@@ -544,7 +552,7 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let instance = Instance::open(home.path()).unwrap();
         let mut guard = Some(instance.lock().unwrap());
-        let message = instance.lock_when_free(|| panic!("it lives")).unwrap_err().to_string();
+        let message = instance.lock_when_free(|| panic!("the lock holder is alive")).unwrap_err().to_string();
         assert!(message.contains(&format!("another stead (process {})", std::process::id())), "{message}");
         let mut exited = std::process::Command::new("true").spawn().unwrap();
         exited.wait().unwrap();
@@ -580,7 +588,7 @@ mod tests {
         std::fs::write(Instance::backup_password(&dir), "swordfish").unwrap();
         drop(lock);
         let message = instance.reject_incomplete_restore().unwrap_err().to_string();
-        assert!(message.contains("was cut short: run it again"), "{message}");
+        assert!(message.contains("was interrupted: run it again"), "{message}");
         assert!(
             message.contains("--purge --data-dir ") && message.contains("permanently deletes"),
             "{message}"
@@ -591,7 +599,7 @@ mod tests {
         instance.end_restore().unwrap();
         instance.reject_incomplete_restore().unwrap();
         let message = Instance::begin_restore(&dir).err().unwrap().to_string();
-        assert!(message.contains("is not empty") && message.contains("replaces nothing"), "{message}");
+        assert!(message.contains("is not empty") && message.contains("never overwrites data"), "{message}");
         assert!(!message.contains("--purge"), "{message}");
         instance.purge().unwrap();
         assert_eq!(std::fs::read_to_string(Instance::backup_password(&dir)).unwrap(), "swordfish");

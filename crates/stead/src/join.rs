@@ -55,14 +55,15 @@ pub(crate) fn run(join: &Join, data_dir: &Path) -> Result<()> {
     let is_server = instance.as_ref().is_ok_and(|instance| instance.is_ha_server());
     if invitation.is_none() && !is_server && !instance.is_ok_and(|instance| instance.has_joined()) {
         bail!(
-            "this machine has not joined yet: run the line here that `stead node token` prints where the server is"
+            "this machine has not joined yet: run `stead node token` on the server, then run the printed \
+             command here"
         );
     }
     let mut up = join.up.clone();
     match (&invitation, up.server_only_flag()) {
         (Some(invitation), None) if join.control_plane => up.listen_towards(invitation.host())?,
         (_, Some("listen")) if join.control_plane || is_server => {}
-        (_, Some(flag)) => bail!("--{flag} is for the machine with the API: leave it out here"),
+        (_, Some(flag)) => bail!("--{flag} applies only to the server: omit it here"),
         _ => {}
     }
     up::run(&up, invitation.as_ref(), data_dir)

@@ -47,7 +47,10 @@ impl NodeLink {
 
     fn node(&self, container: &ContainerRef) -> Result<Node, Status> {
         self.get().ok_or_else(|| {
-            let message = format!("node {} is not run by this stead: ask it itself", container.node);
+            let message = format!(
+                "node {} is not run by this stead instance: contact the node directly",
+                container.node
+            );
             Status::new(503, "ServiceUnavailable", message)
         })
     }

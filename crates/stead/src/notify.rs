@@ -26,7 +26,7 @@ fn notify(state: &str) {
     let Some(socket) = std::env::var_os(SOCKET_ENV).filter(|socket| !socket.is_empty()) else { return };
     // Not fatal: the service manager reports a missing notification, and pods do not depend on it.
     if let Err(error) = send(&socket, state) {
-        tracing::warn!("cannot tell the service manager at {}: {error}", socket.display());
+        tracing::warn!("cannot notify the service manager at {}: {error}", socket.display());
     }
 }
 

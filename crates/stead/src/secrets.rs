@@ -53,7 +53,8 @@ pub(crate) fn run(secrets: &Secrets, data_dir: &Path) -> Result<()> {
 fn rotate_standalone(instance: &Instance, runtime: &tokio::runtime::Runtime) -> Result<usize> {
     if let Some(pid) = instance.lock_holder() {
         bail!(
-            "stead (process {pid}) uses {}: stop it with `{}` (its pods run on), rotate, and start it again",
+            "stead (process {pid}) uses {}: stop it with `{}` (its pods keep running), rotate, and start it \
+             again",
             instance.dir.display(),
             instance.command("stop")
         );
@@ -90,11 +91,11 @@ async fn rotate_on_all(instance: &Instance) -> Result<()> {
                 key = Some(progress.key);
             }
             Err(kube::Error::Api(status)) if status.code == 404 => {
-                bail!("the server that leads is an older stead, which cannot do that yet: upgrade it first")
+                bail!("the leader runs an older stead that does not support this operation: upgrade it first")
             }
             Err(kube::Error::Api(status)) if status.code < 500 => return Err(anyhow!("{}", status.message)),
             Err(error) if started.elapsed() > LEADER_TIMEOUT => {
-                return Err(error).context("no server answers: start one");
+                return Err(error).context("no server responds: start one");
             }
             // A new leader is taking over and will continue the rotation.
             Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
@@ -105,8 +106,8 @@ async fn rotate_on_all(instance: &Instance) -> Result<()> {
 fn pending_servers_error(instance: &Instance, names: &[String]) -> anyhow::Error {
     let (first, all) = (&names[0], names.join(" and "));
     anyhow!(
-        "the new key is used as soon as {all} has it, too: start stead there, and the rest is done without you; if that \
-         machine is lost for good, remove it with `{}`",
+        "key rotation is waiting for {all} to receive the new key: start stead there, and the rotation \
+         completes automatically; if the node is permanently lost, remove it with `{}`",
         instance.command(&format!("node remove {first}"))
     )
 }

@@ -122,7 +122,7 @@ impl State {
                 match record::remove_remnants(instance).await {
                     Ok(()) => return,
                     Err(error) => {
-                        tracing::warn!("what is left of a former place of the state stays: {error:#}");
+                        tracing::warn!("cannot clean up the previous store: {error:#}");
                     }
                 }
             }
@@ -134,7 +134,7 @@ impl State {
     pub(crate) async fn lost(&self) -> anyhow::Error {
         self.lost.notified().await;
         match self.shared {
-            Some(_) => anyhow::anyhow!("another server leads now"),
+            Some(_) => anyhow::anyhow!("another server is now the leader"),
             None => {
                 anyhow::anyhow!(
                     "another stead has taken over the state in etcd: only one at a time can use it"
@@ -250,7 +250,7 @@ impl OpenStore {
 /// Returns the connection options for the state's etcd, starting the managed etcd if needed.
 fn prepare_etcd(instance: &Instance, config: &StoreConfig) -> Result<(Option<ManagedEtcd>, EtcdOptions)> {
     let (managed, endpoints) = match &config.location.backend {
-        Backend::Embedded => bail!("a file is no etcd"),
+        Backend::Embedded => bail!("the embedded store does not use etcd"),
         Backend::Managed => {
             (Some(ManagedEtcd::start(instance, None)?), vec![managed_etcd::endpoint(instance)])
         }
@@ -260,7 +260,7 @@ fn prepare_etcd(instance: &Instance, config: &StoreConfig) -> Result<(Option<Man
 }
 
 fn options(instance: &Instance, config: &StoreConfig, endpoints: Vec<Endpoint>) -> Result<EtcdOptions> {
-    let host = nix::unistd::gethostname().context("this machine has no name")?;
+    let host = nix::unistd::gethostname().context("cannot read the hostname")?;
     Ok(EtcdOptions {
         endpoints: endpoints.into(),
         tls: config.location.tls.clone(),

@@ -18,17 +18,17 @@ pub(crate) fn run(data_dir: &Path) -> Result<()> {
     // If stead was never started on this host, there is nothing to stop. An explicit directory must exist, or a typo
     // would leave the intended instance running.
     if data_dir == Path::new(cli::DEFAULT_DATA_DIR) && !data_dir.exists() {
-        say!("stead does not run: there is no {} yet", data_dir.display());
+        say!("stead is not running: there is no {} yet", data_dir.display());
         return Ok(());
     }
     let instance = Instance::find(data_dir)?;
     let start = instance.command("up");
     match terminate(&instance)? {
         Some(_) if instance.has_sandboxes() => {
-            say!("stead has stopped, and its pods run on; `{start}` starts it again");
+            say!("stead has stopped, and its pods keep running; `{start}` starts it again");
         }
         Some(_) => say!("stead has stopped; `{start}` starts it again"),
-        None => say!("stead does not run in {}", instance.dir.display()),
+        None => say!("stead is not running in {}", instance.dir.display()),
     }
     Ok(())
 }
@@ -39,7 +39,9 @@ pub(crate) fn terminate(instance: &Instance) -> Result<Option<i32>> {
     let process = match pidfd_open(Pid::from_raw(pid).context("no such process")?, PidfdFlags::empty()) {
         Ok(process) => process,
         Err(Errno::SRCH) => return Ok(None),
-        Err(error) => return Err(error).with_context(|| format!("cannot watch stead (process {pid}) end")),
+        Err(error) => {
+            return Err(error).with_context(|| format!("cannot wait for stead (process {pid}) to exit"));
+        }
     };
     // The process may have exited in the meantime, and its PID been reused.
     if instance.lock_holder() != Some(pid) {
@@ -54,7 +56,7 @@ pub(crate) fn terminate(instance: &Instance) -> Result<Option<i32>> {
     // A pidfd becomes readable when the process has ended.
     if poll(&mut [PollFd::new(&process, PollFlags::IN)], Some(&timeout))? == 0 {
         bail!(
-            "stead (process {pid}) did not stop within {} s: end it, and try again",
+            "stead (process {pid}) did not stop within {} s: kill it, and try again",
             STOP_TIMEOUT.as_secs()
         );
     }

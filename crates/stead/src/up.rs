@@ -76,7 +76,7 @@ impl Up {
     /// Sets the listen address to the local address that routes to `server`, with the default port.
     pub(crate) fn listen_towards(&mut self, server: (&str, u16)) -> Result<()> {
         let address = network::address_towards(server).context(
-            "this machine has no address that the server reaches: name it with --listen ADDR:PORT",
+            "this host has no address that the server can reach: specify one with --listen ADDR:PORT",
         )?;
         self.settings.said.set("listen", Some(format!("{address}:{API_PORT}")));
         Ok(())
@@ -114,7 +114,7 @@ pub(crate) fn run(up: &Up, join_config: Option<&JoinConfig>, data_dir: &Path) ->
     let is_member = join_config.is_some() || instance.has_joined() || instance.is_ha_server();
     if is_member && instance.has_state() && !instance.is_ha_server() {
         bail!(
-            "{} has a stead of its own: join with another --data-dir, or {}",
+            "{} already contains a cluster: join with another --data-dir, or {}",
             instance.dir.display(),
             instance.purge_advice()
         );
@@ -196,7 +196,7 @@ fn check_cidrs(settings: &Settings, instance: &Instance) -> Result<()> {
         && instance.has_sandboxes()
     {
         bail!(
-            "pods run that know services by addresses of {previous}: start with --service-cidr {previous}, or end them \
+            "running pods use Service IPs in {previous}: start with --service-cidr {previous}, or stop them \
              first with `{}`",
             instance.command("down")
         );
@@ -259,12 +259,12 @@ async fn serve(
             () = components.pods_stopped.cancelled() => Ok(ExitAction::Exit),
         };
         if matches!(outcome, Ok(ExitAction::Exit)) {
-            tracing::info!("stopping{}", if instance.has_sandboxes() { "; pods run on" } else { "" });
+            tracing::info!("stopping{}", if instance.has_sandboxes() { "; pods keep running" } else { "" });
             notify::stopping();
         }
         let closed = tokio::select! {
             closed = components.shutdown() => closed,
-            () = signals.recv() => Err(anyhow!("told to end twice: what was under way was cut off")),
+            () = signals.recv() => Err(anyhow!("received a second signal: graceful shutdown was aborted")),
         };
         // After a failed start, tear down the network unless pods use it.
         if let (Err(_), false, Some(network)) = (&outcome, instance.has_sandboxes(), components.network.get())
@@ -282,7 +282,7 @@ async fn serve(
                 state::remove_local(instance)?;
                 instance.remove_membership()?;
                 let removed = format!(
-                    "the others have removed this server: join again with a new token, or {}",
+                    "this server was removed from the cluster: join again with a new token, or {}",
                     instance.purge_advice()
                 );
                 match join_config {
@@ -405,7 +405,7 @@ async fn apply_files(files: &[PathBuf], kubeconfig: &Path) -> Result<()> {
     applied.map_err(|error| {
         let reason = format!("{error:#}");
         let reason = reason.strip_prefix("error: ").unwrap_or(&reason);
-        anyhow!("not all manifests given with -f are applied: {reason}; stead runs on")
+        anyhow!("not all manifests given with -f are applied: {reason}; stead keeps running")
     })
 }
 

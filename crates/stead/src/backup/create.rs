@@ -48,7 +48,7 @@ pub(super) fn run(
     runtime: &Runtime,
 ) -> Result<(Backup, Vec<Gap>)> {
     let volumes = Volumes::open(&instance.dir.join("volumes"))?;
-    let cluster = runtime.block_on(ClusterView::load(instance))?.context("stead has ended")?;
+    let cluster = runtime.block_on(ClusterView::load(instance))?.context("stead has stopped")?;
     let (client, cleanup_tasks) = (cluster.client, TaskTracker::new());
     let snapshotter = Snapshotter {
         client: client.clone(),
@@ -63,7 +63,7 @@ pub(super) fn run(
     let (objects, revision) = runtime.block_on(objects::list_all(&client))?;
     // List the volumes before the PVCs, so that a volume created in between does not appear unbound.
     let local_volumes = volumes.list()?;
-    let cluster = runtime.block_on(ClusterView::load(instance))?.context("stead has ended")?;
+    let cluster = runtime.block_on(ClusterView::load(instance))?.context("stead has stopped")?;
     let sources: Vec<SourceVolume> = local_volumes
         .into_iter()
         .map(|volume| SourceVolume { claim: inventory::bound_claim(&cluster.world, &volume.name), volume })
@@ -118,14 +118,15 @@ pub(super) fn acquire_lock(instance: &Instance) -> Result<Flock<File>> {
     }
     if instance.lock_holder().is_none() {
         bail!(
-            "stead does not run, and pods may write all the same: start it with `{}` first",
+            "stead is not running, but pods may still be writing: start it with `{}` first",
             instance.command("up")
         );
     }
     let path = instance.run_dir().join("backup");
     let file = File::create(&path).with_context(|| format!("cannot write {}", path.display()))?;
-    Flock::lock(file, FlockArg::LockExclusiveNonblock)
-        .map_err(|_| anyhow!("another backup of {} is being made: wait for its end", instance.dir.display()))
+    Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|_| {
+        anyhow!("another backup of {} is in progress: wait for it to finish", instance.dir.display())
+    })
 }
 
 fn bytes_part(path: &str, bytes: Vec<u8>) -> Part {
@@ -171,7 +172,7 @@ fn volume_parts(snapshotter: &Snapshotter, source: &SourceVolume) -> Result<Vec<
             let snapshot = match result {
                 Ok(snapshot) => snapshot,
                 Err(_) if !snapshotter.runtime.block_on(snapshotter.has_claim(namespace, claim))? => {
-                    eprintln!("stead: claim {namespace}/{claim} was deleted meanwhile: it is left out");
+                    eprintln!("stead: skipping PVC {namespace}/{claim}: it was deleted during the backup");
                     return Ok(Vec::new());
                 }
                 Err(error) => return Err(error),

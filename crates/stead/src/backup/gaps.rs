@@ -108,7 +108,7 @@ fn volume_gap(volume: &Value, claim: Option<&Value>, local_node: &str) -> Option
     } else if claim.is_some_and(is_terminating) {
         (Kind::Missing, "it is being deleted, so no snapshot can be taken".to_owned())
     } else {
-        (Kind::Missing, format!("the folder of volume {name} was not found"))
+        (Kind::Missing, format!("the directory of volume {name} was not found"))
     };
     Some(Gap { kind, name: label, volume: name.to_owned(), node: node.to_owned(), reason })
 }

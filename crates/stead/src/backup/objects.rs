@@ -20,7 +20,7 @@ pub(super) async fn list_all(client: &Client) -> Result<(Vec<Value>, u64)> {
             outcome => return outcome.context("cannot list the objects"),
         }
     }
-    bail!("objects change faster than they can be listed: try again when less is going on")
+    bail!("objects change faster than they can be listed: try again when the cluster is less busy")
 }
 
 async fn list_at_one_revision(client: &Client) -> kube::Result<(Vec<Value>, u64)> {

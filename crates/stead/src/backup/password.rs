@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use crate::instance::Instance;
 
 /// A hint on how to provide the password.
-pub(super) const USAGE_HINT: &str = "give it with --password-file FILE, or in STEAD_BACKUP_PASSWORD";
+pub(super) const USAGE_HINT: &str = "use --password-file FILE or set STEAD_BACKUP_PASSWORD";
 const ENV_VAR: &str = "STEAD_BACKUP_PASSWORD";
 /// Letters and digits that are unambiguous when copied from paper.
 const ALPHABET: &[u8] = b"abcdefghjkmnpqrstuvwxyz23456789";
@@ -67,11 +67,14 @@ impl Password {
 
     /// Returns the notice to print when a repository is created. Each line ends with a newline.
     pub(super) fn notice(&self, repository: &str) -> String {
-        let warning = "without it nobody can read them";
+        let warning = "the backups cannot be read without it";
         match &self.saved_path {
             Some(path) => format!(
-                "backups in {repository} are encrypted with this password:\n\n    {}\n\nWrite it down, away from this \
-                 machine: {warning}.\nHere it is kept in {}.\n\n",
+                "backups in {repository} are encrypted with this password:\n\
+                 \n    {}\n\
+                 \nWrite it down, away from this machine: {warning}.\n\
+                 A local copy is stored in {}.\n\
+                 \n",
                 self.text,
                 path.display()
             ),

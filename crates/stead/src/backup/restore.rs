@@ -41,7 +41,8 @@ pub(super) fn run(
         .with_context(|| format!("backup {} was not made by stead", backup.id))?;
     if metadata.format != FORMAT_VERSION {
         bail!(
-            "backup {} has format {}, and this stead knows format {FORMAT_VERSION}: restore it with stead {}",
+            "backup {} has format {}, but this version supports format {FORMAT_VERSION}: restore it with \
+             stead {}",
             backup.id,
             metadata.format,
             metadata.version
@@ -53,7 +54,7 @@ pub(super) fn run(
     let (volumes, objects, gaps) = match restored {
         Ok(counts) => counts,
         Err(error) => {
-            instance.purge().context("what was restored is worth nothing, and cannot be removed")?;
+            instance.purge().context("cannot remove the incomplete restore")?;
             return Err(error.context("nothing was restored"));
         }
     };
@@ -160,9 +161,9 @@ async fn populate_store(instance: &Instance, objects: &[Value], revision: u64) -
         // A custom resource may be stored in a version that is not served any more.
         let group = version.split('/').next();
         let custom = || kinds.custom().find(|known| known.kind == kind && Some(known.group) == group);
-        let kind = registry::by_gvk(version, kind)
-            .or_else(custom)
-            .ok_or_else(|| anyhow!("this stead knows no {kind} of {version}: use a newer one"))?;
+        let kind = registry::by_gvk(version, kind).or_else(custom).ok_or_else(|| {
+            anyhow!("this version of stead does not support {kind} in {version}: use a newer one")
+        })?;
         Ok(Write {
             key: registry::key(kind, object.namespace(), object.name()).into(),
             value: Some(apiserver::encode_for_storage(kind, object)),

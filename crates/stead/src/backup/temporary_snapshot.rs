@@ -55,7 +55,7 @@ pub(super) async fn class(client: &kube::Client) -> Result<String> {
         deletion_policy: "Delete".to_owned(),
     };
     let created = api.create(&PostParams::default(), &new).await;
-    Ok(created.context("cannot make a class for snapshots")?.name_any())
+    Ok(created.context("cannot create a VolumeSnapshotClass")?.name_any())
 }
 
 impl Snapshotter {
@@ -85,10 +85,11 @@ impl Snapshotter {
                 // Otherwise the snapshot would be retried forever, running the pod's snapshot hooks each time.
                 if let Err(cleanup_error) = self.remove_leftovers().await {
                     eprintln!(
-                        "stead: a VolumeSnapshot of claim {namespace}/{claim} stays until the next backup: {cleanup_error:#}"
+                        "stead: a VolumeSnapshot of PVC {namespace}/{claim} remains until the next backup: \
+                         {cleanup_error:#}"
                     );
                 }
-                return Err(error.context(format!("cannot take a snapshot of claim {namespace}/{claim}")));
+                return Err(error.context(format!("cannot take a snapshot of PVC {namespace}/{claim}")));
             }
         };
         let handle = self.handle(&snapshot).await?;

@@ -26,7 +26,7 @@ pub(super) fn credentials(image: &str) -> Result<Auth> {
         Err(error) => return Err(error).with_context(|| format!("cannot read {}", file.display())),
     };
     let config: Value = serde_json::from_slice(&text)
-        .with_context(|| format!("{} is not docker's configuration", file.display()))?;
+        .with_context(|| format!("{} is not a valid Docker configuration", file.display()))?;
     if let Some(auth) = images::credentials(config["auths"].as_object().cloned(), &image).into_iter().next() {
         return Ok(auth);
     }
@@ -34,7 +34,9 @@ pub(super) fn credentials(image: &str) -> Result<Auth> {
         None => Ok(Auth::Anonymous),
         Some(helper) => {
             let result = run_helper(helper, image.registry());
-            result.with_context(|| format!("{} names {helper} for {}", file.display(), image.registry()))
+            result.with_context(|| {
+                format!("{} configures credential helper {helper} for {}", file.display(), image.registry())
+            })
         }
     }
 }
@@ -64,7 +66,7 @@ fn run_helper(helper: &str, registry: &str) -> Result<Auth> {
         // A helper that exits without reading its input reports the error itself.
         let _ = input.write_all(server(registry).as_bytes());
     }
-    let output = child.wait_with_output().with_context(|| format!("{program} does not answer"))?;
+    let output = child.wait_with_output().with_context(|| format!("cannot read the output of {program}"))?;
     let stdout = String::from_utf8_lossy(&output.stdout);
     if !output.status.success() {
         if stdout.contains("credentials not found") {
@@ -73,7 +75,7 @@ fn run_helper(helper: &str, registry: &str) -> Result<Auth> {
         bail!("{program} failed: {}", stdout.trim());
     }
     let response: Value =
-        serde_json::from_str(&stdout).with_context(|| format!("{program} gives no credentials"))?;
+        serde_json::from_str(&stdout).with_context(|| format!("{program} returned no credentials"))?;
     let text = |field: &str| response[field].as_str().unwrap_or_default().to_owned();
     let (username, password) = (text("Username"), text("Secret"));
     Ok(if username == TOKEN_USERNAME {

@@ -58,7 +58,8 @@ fn explain_unauthorized(error: anyhow::Error, invitation: &JoinConfig) -> anyhow
 
 fn token_expired_error(invitation: &JoinConfig) -> anyhow::Error {
     anyhow!(
-        "{} does not take this token any more: tokens end after an hour; run `stead node token` there for a new one",
+        "{} no longer accepts this token: tokens expire after an hour; run `stead node token` there for a \
+         new one",
         invitation.server
     )
 }
@@ -70,7 +71,7 @@ async fn check_server(client: &Client, invitation: &JoinConfig) -> Result<()> {
         match client.send(Request::get("/version").body(Body::empty())?).await {
             // The handshake succeeded a moment ago, so a failover is in progress.
             Err(_) if started.elapsed() < FAILOVER_TIMEOUT => sleep(RETRY_INTERVAL).await,
-            response => break response.with_context(|| format!("{} does not answer", invitation.server))?,
+            response => break response.with_context(|| format!("{} does not respond", invitation.server))?,
         }
     };
     if response.status() == 401 {
@@ -87,7 +88,7 @@ async fn check_server(client: &Client, invitation: &JoinConfig) -> Result<()> {
 /// Checks that the node runs the server's release or the previous one. As upstream, servers are upgraded first.
 fn check_version(ours: &str, server: &str) -> Result<()> {
     let Some((_, theirs)) = server.split_once("+stead") else {
-        bail!("the server is no stead ({server}): its nodes join in another way");
+        bail!("the server does not run stead ({server}): use its own procedure to join nodes");
     };
     let release = |version: &str| {
         let mut numbers = version.split(['.', '-']).map(|part| part.parse::<u32>().unwrap_or_default());
@@ -124,7 +125,7 @@ mod tests {
         let message = check("0.3.0", "v1.36.0+stead0.2.0").unwrap_err();
         assert!(message.contains("install stead 0.2.0 here"), "{message}");
         assert!(check("0.1.0", "v1.36.0+stead0.3.0").is_err());
-        assert!(check("0.1.0", "v1.36.0").unwrap_err().contains("no stead"));
+        assert!(check("0.1.0", "v1.36.0").unwrap_err().contains("does not run stead"));
     }
 
     #[test]

@@ -27,8 +27,8 @@ pub(super) async fn fetch_ca(invitation: &JoinConfig) -> Result<CertificateDer<'
     let server = &invitation.server;
     let connect_error = |cause: &dyn std::fmt::Display| {
         anyhow!(
-            "nobody answers at {server} ({cause}): is that the server's address, does stead run there with --listen {}, and \
-             may this machine connect to that port?",
+            "cannot connect to {server} ({cause}): check the address, that stead runs there with --listen \
+             {}, and that no firewall blocks the port",
             server.0.authority().map_or("ADDR:PORT", |authority| authority.as_str())
         )
     };
@@ -36,7 +36,7 @@ pub(super) async fn fetch_ca(invitation: &JoinConfig) -> Result<CertificateDer<'
     let address = format!("{}:{}", server.0.host().unwrap_or_default(), server.host().1);
     let connecting = tokio::time::timeout(CONNECT_TIMEOUT, route.connect(&address, |_| Ok(()))).await;
     let stream =
-        connecting.map_err(|_| connect_error(&"no answer"))?.map_err(|error| connect_error(&error))?;
+        connecting.map_err(|_| connect_error(&"timed out"))?.map_err(|error| connect_error(&error))?;
     let provider = Arc::new(ring::default_provider());
     let pinned = Arc::new(PinnedCaVerifier {
         hash: invitation.ca_hash.clone(),
@@ -50,10 +50,10 @@ pub(super) async fn fetch_ca(invitation: &JoinConfig) -> Result<CertificateDer<'
         .with_custom_certificate_verifier(Arc::clone(&pinned) as _)
         .with_no_client_auth();
     let name = ServerName::try_from(server.host().0.to_owned())
-        .with_context(|| format!("{server} is no address of a server"))?;
+        .with_context(|| format!("{server} is not a valid server address"))?;
     let handshake = TlsConnector::from(Arc::new(config)).connect(name, stream);
     let result =
-        tokio::time::timeout(CONNECT_TIMEOUT, handshake).await.map_err(|_| connect_error(&"no answer"))?;
+        tokio::time::timeout(CONNECT_TIMEOUT, handshake).await.map_err(|_| connect_error(&"timed out"))?;
     result.map_err(|error| {
         let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
         cause
@@ -61,7 +61,7 @@ pub(super) async fn fetch_ca(invitation: &JoinConfig) -> Result<CertificateDer<'
             .map_or_else(|| connect_error(&error), |cause| anyhow!(cause))
     })?;
     let ca = pinned.verified_ca.lock().unwrap_or_else(PoisonError::into_inner).take();
-    ca.context("the server has shown no certificate")
+    ca.context("the server presented no certificate")
 }
 
 /// Explains why the server's certificate was rejected.
@@ -69,17 +69,18 @@ fn describe_tls_error(server: &Address, error: &Error) -> Option<String> {
     let Error::InvalidCertificate(cause) = error else { return None };
     Some(match cause {
         CertificateError::UnknownIssuer => format!(
-            "{server} is not the server that the token is from: copy the whole line again that `stead node token` prints \
-             there"
+            "{server} is not the server that the token is from: copy the whole line printed by `stead node \
+             token` again"
         ),
         CertificateError::Expired
         | CertificateError::ExpiredContext { .. }
         | CertificateError::NotValidYet
         | CertificateError::NotValidYetContext { .. } => format!(
-            "the certificate of {server} is not good at what the clock of this machine says: set the clock, and join again"
+            "the certificate of {server} is expired or not yet valid by this host's clock: set the clock, \
+             and join again"
         ),
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => format!(
-            "the server does not go by the name {}: use the address that `stead node token` prints",
+            "the server's certificate is not valid for {}: use the address that `stead node token` prints",
             server.host().0
         ),
         other => format!("{server} has a certificate that cannot be used: {other:?}"),

@@ -29,7 +29,7 @@ pub(super) struct Certificate {
 ///
 /// Fails with the API server's message if the CSR is rejected, or on timeout.
 pub(super) async fn obtain(client: &Client, node: &str) -> Result<Certificate> {
-    let key = KeyPair::generate().context("cannot make a key")?;
+    let key = KeyPair::generate().context("cannot generate a key")?;
     let mut params = CertificateParams::new(Vec::new())?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, "system:nodes");
@@ -66,10 +66,16 @@ async fn wait_for_certificate(
         if let Some(rejection) =
             status.conditions.iter().flatten().find(|condition| is_rejected(&condition.type_))
         {
-            bail!("{}", rejection.message.clone().unwrap_or_else(|| "a person has denied it".to_owned()));
+            bail!(
+                "{}",
+                rejection
+                    .message
+                    .clone()
+                    .unwrap_or_else(|| "the certificate signing request was denied".to_owned())
+            );
         }
     }
-    bail!("the server ended while it was to sign a certificate: try again")
+    bail!("the server closed the connection before signing the certificate: try again")
 }
 
 /// Returns a certificate's expiry time, or the minimum timestamp if it cannot be parsed.

@@ -53,7 +53,10 @@ impl JoinConfig {
     pub(crate) fn parse(server: &str, token: &str) -> Result<Self> {
         let address = if server.contains("://") { server.to_owned() } else { format!("https://{server}") };
         let uri: Uri = address.parse().ok().filter(|uri: &Uri| uri.host().is_some()).with_context(|| {
-            format!("{server:?} is no address of a server: write it as `stead node token` prints it, like https://10.0.0.1:6443")
+            format!(
+                "{server:?} is not a valid server address: use the one that `stead node token` prints, like \
+                 https://10.0.0.1:6443"
+            )
         })?;
         if uri.scheme_str() != Some("https") || uri.port().is_none() {
             bail!(
@@ -97,6 +100,6 @@ mod tests {
         assert!(parse_error("https://10.0.0.1", &token).contains("write https://10.0.0.1:6443"));
         assert!(parse_error("http://10.0.0.1:6443", &token).contains("needs https"));
         assert!(parse_error("https://10.0.0.1:6443", &token[..60]).contains("copy the whole line"));
-        assert!(parse_error("a b", &token).contains("no address of a server"));
+        assert!(parse_error("a b", &token).contains("not a valid server address"));
     }
 }

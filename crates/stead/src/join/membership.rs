@@ -95,7 +95,7 @@ impl Membership {
         let user = config.auth_infos.first().map(|named| named.name.clone()).unwrap_or_default();
         let node = user
             .strip_prefix("system:node:")
-            .with_context(|| format!("{} is not a node's", path.display()))?;
+            .with_context(|| format!("{} is not a node kubeconfig", path.display()))?;
         let (node, config) = (node.to_owned(), client_config(config).await?);
         let server = Address(config.cluster_url.clone());
         let removed = CancellationToken::new();
@@ -119,7 +119,7 @@ impl Membership {
             Err(error @ kube::Error::Api(_)) => Err(error.into()),
             Err(error) => {
                 tracing::warn!(
-                    "{} does not answer; pods run on, and it is asked again ({error})",
+                    "{} does not respond; retrying while pods keep running ({error})",
                     self.server
                 );
                 Ok(())
@@ -136,7 +136,7 @@ impl Membership {
     pub(crate) async fn service_cidr(&self) -> Result<Ipv4Cidr> {
         let range = self.get("/apis/networking.k8s.io/v1/servicecidrs/kubernetes").await?;
         let range = range["spec"]["cidrs"][0].as_str().unwrap_or_default().to_owned();
-        range.parse().map_err(|error| anyhow!("the server's range of services is {range:?}: {error}"))
+        range.parse().map_err(|error| anyhow!("the server's service CIDR {range:?} is invalid: {error}"))
     }
 
     /// Returns the names and pod CIDRs of the other nodes.
@@ -166,7 +166,7 @@ impl Membership {
         let path = format!("/api/v1/nodes/{}", self.node);
         let now = apimachinery::time::format_seconds(Timestamp::now());
         let unready = json!([{"type": "Ready", "status": "False", "reason": "SteadIsDown",
-            "message": "stead was ended with `stead down`", "lastHeartbeatTime": now, "lastTransitionTime": now}]);
+            "message": "stead was stopped with `stead down`", "lastHeartbeatTime": now, "lastTransitionTime": now}]);
         let patch = json!({"status": {"conditions": unready}});
         self.send(Method::PATCH, &format!("{path}/status"), &patch).await?;
         let pods = self.get(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{}", self.node)).await?;
@@ -205,7 +205,7 @@ impl Membership {
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
             sent => sent
                 .map(drop)
-                .with_context(|| format!("{} cannot be told that node {} is down", self.server, self.node)),
+                .with_context(|| format!("cannot notify {} that node {} is down", self.server, self.node)),
         }
     }
 

@@ -100,14 +100,19 @@ pub(crate) async fn become_server(
         };
         match &failure {
             kube::Error::Api(status) if status.code == 403 => bail!(
-                "this token is for machines that only run pods: run `stead node token` on a server for another one"
+                "this token is only for worker nodes: run `stead node token` on a server for another one"
             ),
             kube::Error::Api(status) if status.code == 404 => {
-                bail!("{} is an older stead, which stays alone: upgrade it first", invitation.server)
+                bail!(
+                    "{} runs an older stead that does not support multiple servers: upgrade it first",
+                    invitation.server
+                )
             }
             kube::Error::Api(status) if status.code != 503 => return Err(anyhow!("{}", status.message)),
             _ if started.elapsed() > JOIN_TIMEOUT => {
-                return Err(failure).with_context(|| format!("{} lets no server in", invitation.server));
+                return Err(failure).with_context(|| {
+                    format!("timed out joining the control plane at {}", invitation.server)
+                });
             }
             // The server is restarting, or the leader is changing.
             _ => tokio::time::sleep(RETRY_INTERVAL).await,

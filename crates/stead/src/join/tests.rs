@@ -100,14 +100,14 @@ async fn join_failures_have_specific_messages() {
     let server = Server::start().await;
     let config = server.create_token("abcdef", 60).await;
     let expired = server.create_token("ghijkl", -1).await;
-    assert!(join_error(&expired, "b").await.contains("does not take this token any more"));
+    assert!(join_error(&expired, "b").await.contains("no longer accepts this token"));
     let unknown = server.join_config("mnopqr", &server.ca_hash);
-    assert!(join_error(&unknown, "b").await.contains("does not take this token any more"));
+    assert!(join_error(&unknown, "b").await.contains("no longer accepts this token"));
     let wrong_ca = server.join_config("abcdef", &"ab".repeat(32));
     assert!(join_error(&wrong_ca, "b").await.contains("is not the server that the token is from"));
     let mut unreachable = config;
     let free =
         std::net::TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a free port");
     unreachable.server = join_config::Address(format!("https://{free}").parse().expect("an address"));
-    assert!(join_error(&unreachable, "b").await.contains("nobody answers at"));
+    assert!(join_error(&unreachable, "b").await.contains("cannot connect to"));
 }

@@ -147,8 +147,8 @@ fn settings_file(
     let raw = file::read(path, &file_setting_names(), UnknownSettings::Reject)?;
     if raw.is_none() && explicit.is_some() {
         bail!(
-            "there is no settings file {}: name the right one with --config FILE, or do without it with \
-             --forget config",
+            "there is no settings file {}: specify one with --config FILE, or stop using it with --forget \
+             config",
             path.display()
         );
     }

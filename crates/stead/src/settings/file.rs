@@ -49,7 +49,7 @@ fn parse(text: &str, names: &[String], unknown: UnknownSettings) -> Result<RawSe
     let fields = match (documents.next(), documents.next()) {
         (None, _) => Map::new(),
         (Some(Value::Object(fields)), None) => fields,
-        _ => bail!("write one setting a line, like `listen: 127.0.0.1:6443`"),
+        _ => bail!("expected one setting per line, like `listen: 127.0.0.1:6443`"),
     };
     let mut raw = RawSettings::default();
     for (name, value) in &fields {
@@ -61,7 +61,7 @@ fn parse(text: &str, names: &[String], unknown: UnknownSettings) -> Result<RawSe
             let names = names.iter().map(String::as_str);
             let hint = match spelling::nearest(name, names.clone()) {
                 Some(suggestion) => format!("did you mean {suggestion:?}?"),
-                None => format!("there are {}", names.collect::<Vec<_>>().join(", ")),
+                None => format!("valid settings are {}", names.collect::<Vec<_>>().join(", ")),
             };
             return Err(anyhow!("unknown setting {name:?}: {hint}").context(location.describe()));
         }
@@ -127,7 +127,7 @@ fn scalar_text(name: &str, value: &Value, location: &SourceLocation<'_>) -> Resu
     match value {
         Value::String(text) => Ok(text.clone()),
         Value::Null => bail!("{name} has no value: write one, or put a # before the line"),
-        Value::Array(_) | Value::Object(_) => bail!("{name} takes a word, and not a map or a list of lists"),
+        Value::Array(_) | Value::Object(_) => bail!("{name} takes a scalar, not a map or a nested list"),
         other => {
             let text = other.to_string();
             // YAML parses `yes` as a boolean and 010 as 8. Accept the result only if it cannot differ from what the

@@ -131,7 +131,8 @@ fn flag_overrides_file_and_file_overrides_saved_flags() {
     assert_eq!(
         message,
         format!(
-            "there is no settings file {config}: name the right one with --config FILE, or do without it with --forget config"
+            "there is no settings file {config}: specify one with --config FILE, or stop using it with \
+             --forget config"
         )
     );
 }
@@ -164,14 +165,14 @@ fn file_errors_include_line_number() {
         ("node-name: 007\n", "line 1: node-name reads as 7: put quotes around the value"),
         ("image-gc-high-threshold: 101\n", "line 1: image-gc-high-threshold: 101 is not in 0..=100"),
         ("listen: 127.0.0.1:1\nlisten: 127.0.0.1:2\n", "line 2: key \"listen\" stands twice in this map"),
-        ("listen 127.0.0.1:1\n", "write one setting a line, like `listen: 127.0.0.1:6443`"),
+        ("listen 127.0.0.1:1\n", "expected one setting per line, like `listen: 127.0.0.1:6443`"),
     ];
     for (text, expect) in cases {
         assert_eq!(fixture.file_error(text), expect, "{text:?}");
     }
     let message = fixture.file_error("data-dir: /elsewhere\n");
     assert!(
-        message.starts_with("line 1: unknown setting \"data-dir\": there are listen, node-name, "),
+        message.starts_with("line 1: unknown setting \"data-dir\": valid settings are listen, node-name, "),
         "{message}"
     );
     assert!(!message.contains("config"), "{message}");

@@ -80,7 +80,7 @@ impl EtcdCa {
     pub(super) fn save(&self, instance: &Instance) -> Result<()> {
         let dir = pki_dir(instance);
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&dir);
-        created.with_context(|| format!("cannot make {}", dir.display()))?;
+        created.with_context(|| format!("cannot create {}", dir.display()))?;
         write(&dir.join("ca.key"), &self.key)?;
         write(&dir.join("ca.crt"), &self.certificate)
     }
@@ -89,7 +89,7 @@ impl EtcdCa {
     /// a connection's source address against it.
     pub(super) fn issue(&self, instance: &Instance, address: IpAddr) -> Result<MemberTlsFiles> {
         let issuer = Issuer::from_ca_cert_pem(&self.certificate, KeyPair::from_pem(&self.key)?)
-            .with_context(|| format!("what is in {} is no authority", pki_dir(instance).display()))?;
+            .with_context(|| format!("{} does not contain a valid CA", pki_dir(instance).display()))?;
         let addresses = network::own_addresses().context("cannot list the machine's addresses")?;
         let mut params = params("member")?;
         params.subject_alt_names = addresses.into_iter().chain([address]).map(SanType::IpAddress).collect();

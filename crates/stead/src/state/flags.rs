@@ -42,7 +42,10 @@ impl FromStr for Backend {
             urls if urls.contains("://") => {
                 urls.split(',').map(str::parse).collect::<Result<_, _>>().map(Self::Etcd)
             }
-            _ => Err("write embedded, etcd, or the addresses of yours, like https://HOST:2379".to_owned()),
+            _ => {
+                Err("expected embedded, etcd, or the URLs of an external etcd, like https://HOST:2379"
+                    .to_owned())
+            }
         }
     }
 }
@@ -142,8 +145,8 @@ mod tests {
             assert_eq!(text.parse::<Backend>().unwrap().to_string(), text);
         }
         for (text, expected_error) in [
-            ("consul", "write embedded, etcd, or the addresses of yours, like https://HOST:2379"),
-            ("https://a:1,b:2", "\"b:2\" is no address of etcd: write https://HOST:2379"),
+            ("consul", "expected embedded, etcd, or the URLs of an external etcd, like https://HOST:2379"),
+            ("https://a:1,b:2", "\"b:2\" is not a valid etcd endpoint: write https://HOST:2379"),
         ] {
             assert_eq!(text.parse::<Backend>().unwrap_err(), expected_error);
         }

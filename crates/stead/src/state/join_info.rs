@@ -50,7 +50,7 @@ struct ManagedEtcdInfo {
 impl State {
     /// Admits another server to the shared state and returns its store configuration.
     pub(crate) async fn admit(&self, server: &Candidate) -> Result<StoreJoinInfo> {
-        let Some(shared_state) = &self.shared else { bail!("this server uses the state alone") };
+        let Some(shared_state) = &self.shared else { bail!("this server does not share its state") };
         let connection = shared_state.active();
         check_reachable(&connection.config.location.backend, &connection.instance)?;
         let mut others = connection.election.admitted().await?;
@@ -67,7 +67,7 @@ pub(super) fn check_reachable(backend: &Backend, instance: &Instance) -> Result<
         && let Some(local) = endpoints.iter().find(|endpoint| is_local(endpoint))
     {
         bail!(
-            "other servers cannot reach etcd at {local}: name it as they see it, with `{}`",
+            "other servers cannot reach etcd at {local}: set an address that they can reach, with `{}`",
             instance.command("store move https://HOST:2379")
         );
     }
@@ -115,7 +115,7 @@ impl StoreJoinInfo {
         let Self { mut state, files, etcd, .. } = self.clone();
         let mut shared = EtcdMembership::default();
         if state.location.backend == Backend::Managed {
-            let etcd = etcd.context("the invitation does not say where etcd is")?;
+            let etcd = etcd.context("the join response does not include the etcd endpoints")?;
             managed_etcd::check_installed()?;
             etcd.ca.save(instance)?;
             shared.other_endpoints = etcd.members;
@@ -128,7 +128,7 @@ impl StoreJoinInfo {
     /// Returns advice for the operator who adds this server.
     pub(crate) fn advice(&self) -> Option<&'static str> {
         let is_pair = self.etcd.is_some() && self.servers == 2;
-        is_pair.then_some("a third server makes the state survive the loss of one")
+        is_pair.then_some("add a third server to tolerate the loss of one")
     }
 }
 
@@ -154,7 +154,7 @@ impl TlsContents {
         let save = |name: &str, text: &Option<String>| -> Result<_> {
             let Some(text) = text else { return Ok(None) };
             let created = DirBuilder::new().recursive(true).mode(0o700).create(&dir);
-            created.with_context(|| format!("cannot make {}", dir.display()))?;
+            created.with_context(|| format!("cannot create {}", dir.display()))?;
             let path = dir.join(name);
             files::replace(&path, text, 0o600)?;
             Ok(Some(path))

@@ -79,7 +79,7 @@ impl ManagedEtcd {
         let (data, run) = (instance.etcd_data(), instance.run_dir().join("etcd"));
         for dir in [&data, &run] {
             let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
-            created.with_context(|| format!("cannot make {}", dir.display()))?;
+            created.with_context(|| format!("cannot create {}", dir.display()))?;
         }
         let name = peers.map_or_else(|| socket_name(STANDALONE_SOCKET), |peers| peers.socket.clone());
         let process = Arc::new(Mutex::new(Process::default()));
@@ -89,7 +89,7 @@ impl ManagedEtcd {
             supervise(&shared, &dir, &args, |start_result| drop(started.send(start_result)), crate::up::warn)
         };
         let supervisor = std::thread::Builder::new().name("etcd-keeper".into()).spawn(task)?;
-        first_start.recv().context("nobody starts etcd")?.context("cannot start etcd")?;
+        first_start.recv().context("the etcd supervisor thread exited")?.context("cannot start etcd")?;
         Ok(Self { process, supervisor: Some(supervisor) })
     }
 }
@@ -210,12 +210,12 @@ fn supervise(
             if lock(process).is_stopping {
                 return;
             }
-            tracing::error!("etcd has ended ({exit_status}): starting it again");
+            tracing::error!("etcd exited ({exit_status}): restarting it");
             crashes = if start.elapsed() < RESTART_DELAY { crashes + 1 } else { 0 };
             if crashes == CRASH_LOOP_THRESHOLD {
                 warn(&format!(
-                    "the etcd that stead looks after ends as soon as it starts ({exit_status}), and stead waits for it: its \
-                     own words are in stead's log"
+                    "the managed etcd exits as soon as it starts ({exit_status}), and stead is waiting for \
+                     it: see its output in stead's log"
                 ));
             }
         }
@@ -317,11 +317,11 @@ fn etcd_args(data: &Path, name: &str, peers: Option<&ClusterConfig>) -> Vec<OsSt
 /// Runs the internal command `stead etcd PARENT FLAGS…`: execs etcd so that it exits with its parent.
 pub(crate) fn exec_etcd(args: &[OsString]) -> ExitCode {
     let exec = || -> Result<Infallible> {
-        let (parent, flags) = args.split_first().context("whose child is it?")?;
+        let (parent, flags) = args.split_first().context("the parent PID is missing")?;
         set_parent_process_death_signal(Some(Signal::TERM))?;
         let parent = parent.to_str().and_then(|pid| pid.parse().ok()).and_then(Pid::from_raw);
         if getppid() != parent {
-            bail!("stead has ended already");
+            bail!("stead has already exited");
         }
         Err(Command::new("etcd").args(flags).exec())?
     };
@@ -369,7 +369,7 @@ mod tests {
         supervise(&process, dir.path(), &args, |start_result| start_result.unwrap(), warn);
         let warnings = warnings.into_inner().unwrap();
         assert!(
-            warnings.len() == 1 && warnings[0].contains("ends as soon as it starts (exit status: "),
+            warnings.len() == 1 && warnings[0].contains("exits as soon as it starts (exit status: "),
             "{warnings:?}"
         );
     }

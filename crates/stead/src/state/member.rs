@@ -194,7 +194,7 @@ impl MemberState {
             changes.mark_unchanged();
             let outcome = self.reconcile(election, members).await;
             if let Err(error) = &outcome {
-                tracing::debug!("this server's etcd has to wait: {error:#}");
+                tracing::debug!("cannot reconcile this server's etcd member yet: {error:#}");
             }
             // Wait for a membership change.
             if outcome.is_ok_and(|is_settled| is_settled) {

@@ -86,15 +86,15 @@ fn socket(instance: &Instance) -> PathBuf {
 
 /// Requests a migration from the running instance and waits for it to finish.
 fn request_move(instance: &Instance, location: &StoreLocation) -> Result<String> {
-    let mut stream = UnixStream::connect(socket(instance))
-        .context("the stead that runs does not listen for this: it is starting, or an older one")?;
+    let mut stream = UnixStream::connect(socket(instance)).context(
+        "the running stead does not accept store requests: it is still starting, or is an older version",
+    )?;
     stream.write_all(&serde_json::to_vec(location)?)?;
     stream.shutdown(Shutdown::Write)?;
     let mut response = Vec::new();
     stream.read_to_end(&mut response)?;
-    let response: Result<String, String> = serde_json::from_slice(&response).context(
-        "stead has ended meanwhile: the next start goes on with the state where it was or where it is to be",
-    )?;
+    let response: Result<String, String> = serde_json::from_slice(&response)
+        .context("stead exited during the move: the next start will use either the old or the new store")?;
     response.map_err(|reason| anyhow!(reason))
 }
 
@@ -107,12 +107,12 @@ fn request_move_from_leader(instance: &Instance, location: StoreLocation) -> Res
         match client::send_json(&client, Method::POST, &format!("/servers/{MOVE}"), &request).await {
             Ok(message) => Ok(message.as_str().unwrap_or_default().to_owned()),
             Err(kube::Error::Api(status)) if status.code == 404 => {
-                bail!("the server that leads is an older stead, which cannot do that yet: upgrade it first")
+                bail!("the leader runs an older stead that does not support this operation: upgrade it first")
             }
             Err(kube::Error::Api(status)) => Err(anyhow!(status.message)),
             Err(error) => Err(error).with_context(|| {
                 format!(
-                    "no server has answered: see where the state is with `{}`",
+                    "no server responded: check where the state is with `{}`",
                     instance.command("store show")
                 )
             }),
@@ -134,7 +134,7 @@ impl State {
         while let Ok((mut stream, _)) = listener.accept().await {
             let mut request = Vec::new();
             if let Err(error) = (&mut stream).take(MAX_REQUEST_BYTES).read_to_end(&mut request).await {
-                tracing::warn!("somebody asked half a question: {error}");
+                tracing::warn!("cannot read a store request: {error}");
                 continue;
             }
             let message = match serde_json::from_slice(&request) {
@@ -155,7 +155,7 @@ impl State {
         }
         let mut opened = self.opened.lock().await;
         if let Err(error) = record::remove_remnants(instance).await {
-            tracing::warn!("what is left of a former place of the state stays: {error:#}");
+            tracing::warn!("cannot clean up the previous store: {error:#}");
         }
         let mut record = StoreRecord::read(instance)?.unwrap_or_default();
         if record.state.location == location {
@@ -188,7 +188,7 @@ impl State {
             opened
                 .close()
                 .await
-                .unwrap_or_else(|error| tracing::warn!("the old place of the state: {error:#}"));
+                .unwrap_or_else(|error| tracing::warn!("cannot close the previous store: {error:#}"));
             let store = new_store.store();
             next = Some(new_store);
             Ok::<_, anyhow::Error>(store)
@@ -205,7 +205,7 @@ impl State {
         let message = description.replacen("is in", "is now in", 1);
         match record::remove_remnants(instance).await {
             Ok(()) => Ok(message),
-            Err(error) => Ok(format!("{message}; what it left behind could not be removed yet: {error:#}")),
+            Err(error) => Ok(format!("{message}; the previous store could not be removed yet: {error:#}")),
         }
     }
 }
@@ -223,7 +223,7 @@ async fn is_same_state(instance: &Instance, record: &StoreRecord, location: &Sto
         }
     };
     if existing_path.exists() {
-        bail!("{} is in the way, and is not the state: move it elsewhere", existing_path.display());
+        bail!("{} already exists and is not the current state: move it elsewhere", existing_path.display());
     }
     Ok(false)
 }

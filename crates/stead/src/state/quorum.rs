@@ -151,7 +151,7 @@ impl State {
                 Err(error) => {
                     // The change may have been applied despite the error.
                     has_announced = shared.local_member.is_none();
-                    tracing::debug!("etcd's members stay as they are for now: {error:#}");
+                    tracing::debug!("cannot update etcd's members yet: {error:#}");
                     RETRY_INTERVAL
                 }
             };
@@ -183,7 +183,7 @@ impl StoreConnection {
             return Ok(ReconcileOutcome::Wait);
         }
         if let Some(removed) = admitted.iter().find(|server| !is_expected(&server.name)) {
-            tracing::info!("{} is no server any more", removed.name);
+            tracing::info!("{} is no longer a server", removed.name);
             self.election.remove_candidate(&removed.name).await?;
             return Ok(ReconcileOutcome::Changed);
         }

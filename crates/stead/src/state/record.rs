@@ -101,7 +101,7 @@ impl StoreRecord {
             Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
         };
         let record = serde_json::from_slice(&text).map_err(|error| {
-            anyhow!("{} does not say where the state is ({error}): put it back from a backup", path.display())
+            anyhow!("{} is not a valid store record ({error}): restore it from a backup", path.display())
         });
         record.map(Some)
     }
@@ -178,6 +178,6 @@ mod tests {
         assert_eq!(StoreRecord::read(&instance).unwrap(), Some(record));
         std::fs::write(instance.store_record(), "{").unwrap();
         let message = StoreRecord::read(&instance).unwrap_err().to_string();
-        assert!(message.contains("store.json does not say where the state is"), "{message}");
+        assert!(message.contains("store.json is not a valid store record"), "{message}");
     }
 }

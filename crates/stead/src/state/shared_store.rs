@@ -48,12 +48,12 @@ impl StoreConnection {
         mode: StartMode,
     ) -> Result<Self> {
         let (options, local_member) = match &config.location.backend {
-            Backend::Embedded => anyhow::bail!("the state is in a file of this machine"),
+            Backend::Embedded => anyhow::bail!("the state is in a local file"),
             Backend::Managed => {
                 let address: SocketAddr = candidate
                     .address
                     .parse()
-                    .with_context(|| format!("{} is no address", candidate.address))?;
+                    .with_context(|| format!("{} is not a valid address", candidate.address))?;
                 let identity = (&*candidate.name, address.ip());
                 let (options, local_member) = LocalMember::start(instance, identity, &config, mode).await?;
                 (options, Some(local_member))
@@ -182,7 +182,9 @@ impl SharedStore {
                     term.resign().await;
                     match error {
                         OpenEtcdError::Unreachable { .. } | OpenEtcdError::NotLeading => {
-                            tracing::warn!("this server was to lead, and cannot yet: {error}");
+                            tracing::warn!(
+                                "this server was elected leader but cannot open the state yet: {error}"
+                            );
                             continue;
                         }
                         error => return Err(error.into()),

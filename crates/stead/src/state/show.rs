@@ -19,7 +19,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Prints the location of the state and, with several servers, the leader.
 pub(super) fn show(instance: &Instance) -> Result<()> {
     if instance.has_joined() {
-        say!("the state is with the servers: this machine only runs pods");
+        say!("the state is stored on the servers: this is a worker node");
     } else {
         let record = StoreRecord::read(instance)?.unwrap_or_default();
         say!("{}", describe_backend(&record.state.location.backend, instance));
@@ -30,13 +30,13 @@ pub(super) fn show(instance: &Instance) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(async {
         let result = tokio::time::timeout(REQUEST_TIMEOUT, servers(instance)).await;
-        result.unwrap_or_else(|_| bail!("no server answers"))
+        result.unwrap_or_else(|_| bail!("no server responds"))
     });
     match result {
         Ok(Some(servers)) => say!("{}", describe_servers(&servers)),
         // The cluster had only one server at the time of the query.
         Ok(None) => {}
-        Err(error) => say!("which server leads is not known: {error:#}"),
+        Err(error) => say!("cannot determine the leader: {error:#}"),
     }
     Ok(())
 }
@@ -46,7 +46,7 @@ pub(super) fn describe_backend(backend: &Backend, instance: &Instance) -> String
     match backend {
         Backend::Embedded => format!("the state is in {}", instance.state().display()),
         Backend::Managed => {
-            format!("the state is in an etcd that stead looks after, in {}", instance.etcd_data().display())
+            format!("the state is in an etcd managed by stead, in {}", instance.etcd_data().display())
         }
         Backend::Etcd(_) => format!("the state is in etcd at {backend}"),
     }
@@ -55,8 +55,10 @@ pub(super) fn describe_backend(backend: &Backend, instance: &Instance) -> String
 /// Lists the servers through any reachable one.
 async fn servers(instance: &Instance) -> Result<Option<Servers>> {
     let client = join::local_first_client(instance).await?;
-    let nodes: List<Node> =
-        client.request(Request::get("/api/v1/nodes").body(Vec::new())?).await.context("no server answers")?;
+    let nodes: List<Node> = client
+        .request(Request::get("/api/v1/nodes").body(Vec::new())?)
+        .await
+        .context("no server responds")?;
     Ok(Servers::from_nodes(&nodes.items))
 }
 

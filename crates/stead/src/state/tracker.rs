@@ -173,7 +173,10 @@ impl StoreTracker {
         let keys = Keys::load(&instance.encryption_keys())?;
         let decrypted = keys.and_then(|keys| keys.decrypt_wrapped(REDIRECT_KEY, redirect));
         let decrypted = decrypted.with_context(|| {
-            format!("{} does not open what the leader has left", instance.encryption_keys().display())
+            format!(
+                "the keys in {} cannot decrypt the leader's redirect",
+                instance.encryption_keys().display()
+            )
         })?;
         self.adopt(&serde_json::from_slice(&decrypted)?).await
     }
@@ -188,7 +191,7 @@ impl StoreTracker {
                 record::remove_remnants(&self.active().instance).await
             };
             let Err(error) = removed else { return };
-            tracing::warn!("what is left of a former place of the state stays: {error:#}");
+            tracing::warn!("cannot clean up the previous store: {error:#}");
             sleep(super::CLEANUP_RETRY_INTERVAL).await;
         }
     }
@@ -293,7 +296,7 @@ async fn retire_previous(previous: PreviousStore, connection: Arc<StoreConnectio
     }
     drop(old);
     if let Err(error) = record::remove_remnants(&connection.instance).await {
-        tracing::warn!("what is left of the former place of the state stays: {error:#}");
+        tracing::warn!("cannot clean up the previous store: {error:#}");
     }
     join_info::remove_stale(&connection.instance, &connection.config.name);
     drop(guard);
@@ -302,7 +305,7 @@ async fn retire_previous(previous: PreviousStore, connection: Arc<StoreConnectio
 impl State {
     /// Returns the store configuration for a server that was down during a migration.
     pub(crate) async fn current_location(&self) -> Result<StoreJoinInfo> {
-        let tracker = self.shared.as_ref().context("this server uses the state alone")?;
+        let tracker = self.shared.as_ref().context("this server does not share its state")?;
         let connection = tracker.active();
         StoreJoinInfo::build(&connection, &connection.election.admitted().await?)
     }
@@ -313,7 +316,7 @@ impl State {
     ///
     /// The state has not moved unless the error states otherwise.
     pub(crate) async fn relocate_all(self: &Arc<Self>, target: MigrationTarget) -> Result<String> {
-        let tracker = self.shared.as_ref().context("this server uses the state alone")?;
+        let tracker = self.shared.as_ref().context("this server does not share its state")?;
         let guard = Arc::clone(&tracker.migration_lock).lock_owned().await;
         let mut opened = self.opened.lock().await;
         let old = tracker.active();
@@ -327,7 +330,7 @@ impl State {
         let (mut next, mut is_committed, mut servers) = (None, false, 0);
         let moved = self.store.relocate(async |from: Arc<dyn Store>| {
             let OpenStore::Etcd { store: previous, term: Some(term), .. } = &*opened else {
-                bail!("this server does not lead");
+                bail!("this server is not the leader");
             };
             let connection =
                 StoreConnection::connect(instance, &old.candidate, config, StartMode::First).await?;
@@ -339,7 +342,7 @@ impl State {
             let all = old.election.admitted().await?;
             servers = all.len();
             let info = StoreJoinInfo::build(&connection, &all)?;
-            let keys = Keys::load(&instance.encryption_keys())?.context("there are no keys")?;
+            let keys = Keys::load(&instance.encryption_keys())?.context("the encryption keys are missing")?;
             let redirect = keys.wrap(REDIRECT_KEY, &serde_json::to_vec(&info)?)?;
             old.election.redirect(term, &redirect).await?;
             // This is the commit point of the migration.
@@ -354,10 +357,12 @@ impl State {
         });
         let moved = moved.await;
         let Some((connection, new_store)) = next else {
-            let error = moved.err().unwrap_or_else(|| anyhow!("nothing has come of it"));
+            let error = moved.err().unwrap_or_else(|| anyhow!("the migration did not complete"));
             if is_committed {
                 self.lost.notify_one();
-                return Err(error.context(format!("{description}, and another server is to lead there")));
+                return Err(
+                    error.context(format!("{description}, and another server must take over as leader"))
+                );
             }
             let _ = record::remove_remnants(instance).await;
             return Err(error.context("the state stays where it is"));
@@ -386,14 +391,18 @@ async fn validate_target(old: &StoreConnection, target: &MigrationTarget) -> Res
     let instance = &old.instance;
     match &target.location.backend {
         Backend::Embedded => bail!(
-            "several servers share the state, and a file is for one machine: remove the others first, with `{}` for each",
+            "several servers share the state, and the embedded store supports only one: remove the others \
+             first, with `{}` for each",
             instance.command("node remove")
         ),
         backend if *backend == old.config.location.backend => {
             bail!("{} already", describe_backend(backend, instance))
         }
         Backend::Managed if instance.etcd_data().exists() => {
-            bail!("{} is in the way, and is not the state: move it elsewhere", instance.etcd_data().display())
+            bail!(
+                "{} already exists and is not the current state: move it elsewhere",
+                instance.etcd_data().display()
+            )
         }
         Backend::Managed => {}
         backend @ Backend::Etcd(_) => {
@@ -404,8 +413,8 @@ async fn validate_target(old: &StoreConnection, target: &MigrationTarget) -> Res
                 super::prepare_etcd(instance, &StoreConfig { location, ..old.config.clone() })?;
             if Etcd::exists(&options).await? {
                 bail!(
-                    "the state is in that etcd already, which the servers reach at {}: for other addresses move it away \
-                     first, with `{}`",
+                    "the state is in that etcd already, which the servers reach at {}: to change the \
+                     addresses, move it away first, with `{}`",
                     old.config.location.backend,
                     instance.command("store move etcd")
                 );

@@ -64,12 +64,14 @@ impl StandaloneAdmission {
     fn local_server(&self) -> Result<Server, String> {
         if !state::is_shared(&self.instance).map_err(|error| format!("{error:#}"))? {
             return Err(format!(
-                "the state is in a file of the server, which others cannot use: move it first, there, with `{} etcd`",
+                "the server's state is in a file, which other servers cannot use: first run `{} etcd` on \
+                 that server",
                 self.instance.command("store move")
             ));
         }
         let name = self.node.clone().ok_or(
-            "the server runs without a node (--no-node), and servers know each other by their nodes: start it with one",
+            "the server runs without a node (--no-node), but servers are identified by their nodes: start \
+             it with one",
         )?;
         let address = advertise::advertise_address(self.listen).map_err(|error| error.to_string())?;
         Ok(Server { name, address, is_ready: true })
@@ -82,9 +84,9 @@ impl Admission for StandaloneAdmission {
             let local = self.local_server().map_err(Status::bad_request)?;
             let enrolled = join::enrol(api, &local, &self.instance).await;
             enrolled.map_err(|error| Status::internal(format!("{error:#}")))?;
-            tracing::info!("another server is to come in: starting again as one of several");
+            tracing::info!("another server is joining: restarting in multi-server mode");
             self.restart_requested.notify_one();
-            let message = "the server gets ready for others: ask again";
+            let message = "the server is restarting in multi-server mode: try again";
             let mut status = Status::new(503, "ServiceUnavailable", message);
             status.details = serde_json::json!({"retryAfterSeconds": RETRY_AFTER_SECONDS});
             Err(status)
@@ -132,7 +134,7 @@ pub(super) struct Leader {
 impl Leader {
     fn state(&self) -> Result<Arc<State>, Status> {
         let not_leader =
-            || Status::new(503, "ServiceUnavailable", "this server does not lead any more: ask again");
+            || Status::new(503, "ServiceUnavailable", "this server is no longer the leader: try again");
         self.state.upgrade().ok_or_else(not_leader)
     }
 }
@@ -167,7 +169,7 @@ impl Admission for Leader {
                 STORE_LOCATION => {
                     let name = request["name"].as_str().unwrap_or_default();
                     if !self.peers.names().borrow().iter().any(|known| known == name) {
-                        return Err(Status::bad_request(format!("{name} is no server any more")));
+                        return Err(Status::bad_request(format!("{name} is no longer a server")));
                     }
                     let location = self.state()?.current_location().await;
                     location

@@ -22,8 +22,8 @@ pub(super) fn advertise_ip(address: SocketAddr) -> Option<Ipv4Addr> {
 pub(super) fn advertise_address(address: SocketAddr) -> Result<SocketAddr> {
     let ip = advertise_ip(address).with_context(|| {
         format!(
-            "no other machine reaches a server at {address}: start it with --listen ADDR:{}, where ADDR is an address of \
-             its machine that the others reach",
+            "other nodes cannot reach a server at {address}: start it with --listen ADDR:{}, where ADDR is \
+             an address of its host that they can reach",
             address.port()
         )
     })?;

@@ -42,7 +42,7 @@ pub(super) async fn open(
     });
     let _ = components.api.set((api.clone(), Arc::clone(state)));
     components.server.spawn_until_stop(state.maintain(instance.clone()));
-    api.bootstrap().await.map_err(|status| anyhow!("cannot make the first objects: {status}"))?;
+    api.bootstrap().await.map_err(|status| anyhow!("cannot create the bootstrap objects: {status}"))?;
     instance.save_service_cidr(services)?;
     let expirer = api.clone();
     components.server.spawn_until_stop(async move { expirer.expire().await });
@@ -56,7 +56,7 @@ pub(super) fn start_aggregator_and_signer(api: &ApiServer, pki: &Arc<Pki>, compo
     components.server.spawn_until_stop(async move {
         // Runs in the background, so that clusters without aggregated APIs do not wait for it.
         if let Err(status) = aggregator.publish_front_proxy(&certificates).await {
-            tracing::warn!("other API servers will not know who asks them: {status}");
+            tracing::warn!("aggregated API servers will be unable to authenticate requests: {status}");
         }
         tokio::join!(aggregator.watch_servers(), aggregator.renew_credentials(&certificates));
     });

@@ -69,7 +69,7 @@ async fn monitor<F: Future<Output = Result<bool>>>(
         let is_behind = match check().await {
             Ok(is_behind) => is_behind,
             Err(error) => {
-                tracing::debug!("nobody says whether this server's etcd keeps up: {error:#}");
+                tracing::debug!("cannot check whether this server's etcd is behind: {error:#}");
                 sleep(RETRY_INTERVAL).await;
                 continue;
             }
@@ -79,7 +79,7 @@ async fn monitor<F: Future<Output = Result<bool>>>(
             let sent =
                 client::send_json(client, Method::PATCH, &format!("/api/v1/nodes/{node}"), &patch).await;
             // Startup must not depend on the patch, which a webhook may reject.
-            let sent = sent.inspect_err(|error| tracing::debug!("node {node} is not annotated: {error}"));
+            let sent = sent.inspect_err(|error| tracing::debug!("cannot annotate node {node}: {error}"));
             annotated = sent.is_ok().then_some(is_behind);
         }
         match (status_tx.send_replace(Some(is_behind)), is_behind) {

@@ -199,8 +199,8 @@ fn open_network(
         && instance.has_sandboxes()
     {
         bail!(
-            "pods run with addresses of {previous}: start with --pod-cidr {previous}, or end them first with \
-             `{}`",
+            "running pods have addresses in {previous}: start with --pod-cidr {previous}, or stop them \
+             first with `{}`",
             instance.command("down")
         );
     }
@@ -284,8 +284,8 @@ async fn bind_dns(listen: Vec<SocketAddr>, gateway: Option<SocketAddr>) -> Resul
     };
     let bound = Dns::bind(config).await.map_err(|error| match error {
         dns::Error::Listen { address, reason } if Some(address) == gateway => anyhow!(
-            "pods are to ask for names at {address}, where stead cannot listen ({reason}): stop the DNS \
-             server that has port {DNS_PORT} of all addresses, or make it listen on single ones"
+            "cannot serve cluster DNS at {address} ({reason}): stop the DNS server that listens on port \
+             {DNS_PORT} of all addresses, or bind it to specific ones"
         ),
         other => other.into(),
     });
@@ -296,7 +296,7 @@ fn start_dns(dns: Dns, client: Client, group: &TaskGroup) {
     let stop = group.stop.clone();
     group.spawn(async move {
         if let Err(error) = dns.run(client, stop.cancelled()).await {
-            tracing::error!("DNS ended: {error}");
+            tracing::error!("the DNS server stopped: {error}");
         }
     });
 }

@@ -31,7 +31,7 @@ pub(super) fn run(up: &Up, effective: &EffectiveSettings, instance: &Instance) -
     let start = log.metadata().map_or(0, |meta| meta.len());
     let args = std::env::args_os().skip(1);
     let args = args.map(|arg| if arg == "--detach" { IN_BACKGROUND.into() } else { arg });
-    let mut child = Command::new(std::env::current_exe().context("where is this program?")?)
+    let mut child = Command::new(std::env::current_exe().context("cannot find the stead binary")?)
         .args(args)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -66,13 +66,13 @@ pub(super) fn run(up: &Up, effective: &EffectiveSettings, instance: &Instance) -
             }
             bail!("{message}")
         }
-        None => bail!("stead ended before it was ready ({status}): see {}", log_path.display()),
+        None => bail!("stead exited before it was ready ({status}): see {}", log_path.display()),
     }
 }
 
 /// Starts a new session, so that the terminal's interrupts and hangup do not reach the background process.
 pub(super) fn detach_terminal() -> Result<()> {
-    nix::unistd::setsid().context("cannot leave the terminal")?;
+    nix::unistd::setsid().context("cannot detach from the terminal")?;
     Ok(())
 }
 

@@ -135,7 +135,7 @@ impl KeyCoordinator {
                 }
             };
             if let Err(error) = done {
-                tracing::warn!("the key of Secrets is not changed yet: {error}");
+                tracing::warn!("cannot complete the key rotation yet: {error}");
                 sleep(RETRY_INTERVAL).await;
             }
         }
@@ -185,7 +185,7 @@ impl KeyCoordinator {
 pub(super) async fn follow(instance: Instance, name: String, client: Client) {
     loop {
         if let Err(error) = follow_once(&instance, &name, &client).await {
-            tracing::debug!("the leader does not say which keys there are: {error:#}");
+            tracing::debug!("cannot fetch the encryption keys from the leader: {error:#}");
             sleep(RETRY_INTERVAL).await;
         }
     }

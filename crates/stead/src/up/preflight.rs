@@ -16,7 +16,7 @@ const BRIDGE_NETFILTER: &str = "/proc/sys/net/bridge";
 /// Checks that this process may run containers on this kernel.
 pub(super) fn check() -> Result<()> {
     if !nix::unistd::geteuid().is_root() {
-        bail!("stead up must be run as root: it makes namespaces, mounts and cgroups (try sudo)");
+        bail!("stead up must be run as root: it creates namespaces, mounts and cgroups (try sudo)");
     }
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     check_kernel(release.trim())?;

@@ -76,7 +76,7 @@ pub(super) async fn run(
         Server { name: name.clone(), address: advertise::advertise_address(address)?, is_ready: true };
     let candidate = Candidate { name: name.clone(), address: server.address.to_string() };
     let shared_store = SharedStore::connect(instance, candidate.clone()).await?;
-    let shared_store = Arc::new(shared_store.context("the state is in a file of this machine")?);
+    let shared_store = Arc::new(shared_store.context("the state is in a local file")?);
     let _ = components.shared_store.set(Arc::clone(&shared_store));
     let router = ConnectionRouter::new(
         &name,
@@ -134,8 +134,7 @@ pub(super) async fn run(
     };
     if let ExitAction::Removed { .. } = next {
         let released = tokio::time::timeout(RELEASE_TIMEOUT, shared_store.wait_until_released()).await;
-        released
-            .context("the others have removed this server, and still need its etcd: start it again")??;
+        released.context("this server was removed, but the others still need its etcd: start it again")??;
     }
     Ok(next)
 }
@@ -247,7 +246,7 @@ impl Candidacy {
                     continue;
                 }
             };
-            tracing::info!("this server leads");
+            tracing::info!("this server is now the leader");
             let components = Components::default();
             let outcome = tokio::select! {
                 biased;
@@ -257,7 +256,7 @@ impl Candidacy {
             };
             self.router.stop_serving();
             if let TermEnd::Lost(cause) = outcome {
-                tracing::warn!("this server leads no longer: {cause:#}");
+                tracing::warn!("this server is no longer the leader: {cause:#}");
                 // Another leader may already be writing, so stop serving stale data.
                 if let Some((api, _)) = components.api.get() {
                     api.abort_connections();
@@ -337,7 +336,7 @@ impl Candidacy {
             api.publish_leader(&self.server.name, state_location, known).await.map_err(status_error)?;
             let servers = peers.refresh(api).await.map_err(status_error)?;
             if let Err(error) = self.publish(api, &servers).await {
-                tracing::warn!("cannot publish where the servers are: {error:#}");
+                tracing::warn!("cannot publish the server addresses: {error:#}");
             }
             let changed = async {
                 tokio::select! {
@@ -391,7 +390,7 @@ impl Candidacy {
 /// Stops the leader's components and ends its term.
 async fn end_term(components: &Components, state: &State) {
     let outcome = components.shutdown().await.and(state.close().await);
-    outcome.unwrap_or_else(|error| tracing::warn!("the end of this server's term: {error:#}"));
+    outcome.unwrap_or_else(|error| tracing::warn!("cannot end the leadership term cleanly: {error:#}"));
 }
 
 fn status_error(status: Status) -> anyhow::Error {

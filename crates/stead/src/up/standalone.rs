@@ -62,7 +62,7 @@ async fn start(
     let dns = components.network.get().map(|network| network.gateway());
     let endpoints = ClusterEndpoints { api: api_ip.into_iter().collect(), port: address.port(), dns };
     let published = api::publish(&api, &pki, &endpoints).await;
-    published.map_err(|status| anyhow!("cannot publish where the API is: {status}"))?;
+    published.map_err(|status| anyhow!("cannot publish the API endpoints: {status}"))?;
     let url = format!("https://{}", api::local_address(address));
     let kubeconfig = instance.kubeconfig();
     let (publisher, certificates) = (api.clone(), Arc::clone(&pki));
@@ -142,7 +142,7 @@ async fn republish_loop(
             Err(error) => tracing::warn!("cannot renew the certificates: {error:#}"),
         }
         if let Err(status) = api::publish(api, pki, endpoints).await {
-            tracing::warn!("cannot publish where the API is: {status}");
+            tracing::warn!("cannot publish the API endpoints: {status}");
         }
     }
 }

@@ -54,7 +54,7 @@ impl StoreDiscovery {
             for peer in peers.into_iter().filter(|peer| *peer != self.candidate.address) {
                 match self.query_peer(&peer).await {
                     Ok(()) => break,
-                    Err(error) => tracing::debug!("{peer} does not say where the state is: {error:#}"),
+                    Err(error) => tracing::debug!("cannot get the state's location from {peer}: {error:#}"),
                 }
             }
             self.tracker.set_queried_peers(true);

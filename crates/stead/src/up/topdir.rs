@@ -21,7 +21,9 @@ pub(super) fn mark_top_dirs(dir: &Path) -> std::io::Result<()> {
         let handle = File::open(&path)?;
         let marked =
             ioctl_getflags(&handle).and_then(|flags| ioctl_setflags(&handle, flags | IFlags::TOPDIR));
-        marked.unwrap_or_else(|error| tracing::debug!("no mark on {}: {error}", path.display()));
+        marked.unwrap_or_else(|error| {
+            tracing::debug!("cannot set the top directory flag on {}: {error}", path.display())
+        });
     }
     Ok(())
 }

@@ -107,7 +107,7 @@ pub(super) async fn start(
         None => network::address_towards(membership.server.host()),
     };
     let host_ip = settings.node_ip.or_else(detect_ip);
-    let host_ip = host_ip.context("this machine has no address of its own: name it with --node-ip")?;
+    let host_ip = host_ip.context("cannot detect this node's address: specify it with --node-ip")?;
     let api_port = local_api.as_ref().map(|local_api| local_api.address.port());
     // A server always connects to its own API, so its client needs no updates.
     let servers = local_api.is_none().then(|| membership.servers.clone());
@@ -147,7 +147,7 @@ async fn track_servers(informers: Arc<Informers>, instance: Instance, servers: O
                 servers.update(&current);
             }
             if let Err(error) = instance.save_servers(&current) {
-                tracing::warn!("cannot keep where the servers are: {error:#}");
+                tracing::warn!("cannot save the server addresses: {error:#}");
             }
             known = current;
         }
@@ -159,11 +159,11 @@ async fn track_servers(informers: Arc<Informers>, instance: Instance, servers: O
 fn check_pod_cidr(pods: Ipv4Cidr, services: Ipv4Cidr, others: &[(String, Ipv4Cidr)]) -> Result<()> {
     let hint = "choose another one with --pod-cidr";
     if pods.overlaps(services.network(), services.prefix_len()) {
-        bail!("this machine's range of pods {pods} overlaps the range of services {services}: {hint}");
+        bail!("this node's pod CIDR {pods} overlaps the service CIDR {services}: {hint}");
     }
     let other = others.iter().find(|(_, range)| pods.overlaps(range.network(), range.prefix_len()));
     if let Some((name, range)) = other {
-        bail!("this machine's range of pods {pods} overlaps {range}, which node {name} has: {hint}");
+        bail!("this node's pod CIDR {pods} overlaps {range}, which node {name} has: {hint}");
     }
     Ok(())
 }
@@ -180,6 +180,6 @@ mod tests {
             |pods| check_pod_cidr(range(pods), range("10.43.0.0/16"), &others).map_err(|e| e.to_string());
         assert_eq!(check("10.42.1.0/24"), Ok(()));
         assert!(check("10.42.0.0/16").unwrap_err().contains("overlaps 10.42.0.0/24, which node a has"));
-        assert!(check("10.43.1.0/24").unwrap_err().contains("the range of services 10.43.0.0/16"));
+        assert!(check("10.43.1.0/24").unwrap_err().contains("the service CIDR 10.43.0.0/16"));
     }
 }

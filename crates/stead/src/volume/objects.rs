@@ -49,7 +49,7 @@ impl ClusterView {
         let client = cli::client(&instance.kubeconfig()).await?;
         let mut world = World::default();
         for kind in World::KINDS.iter().filter(|(_, kind)| KINDS.contains(kind)) {
-            let registered = registry::by_gvk(kind.0, kind.1).context("a kind that there is")?;
+            let registered = registry::by_gvk(kind.0, kind.1).context("unknown kind")?;
             let resource = ApiResource::from_gvk_with_plural(
                 &GroupVersionKind::gvk(registered.group, registered.version, registered.kind),
                 registered.plural,
@@ -125,7 +125,10 @@ impl ClusterView {
             }
         }
         let finalizers = terminating.metadata.finalizers.unwrap_or_default().join(", ");
-        bail!("persistentvolume/{name} is not gone yet, and its data is kept: it waits for {finalizers}");
+        bail!(
+            "persistentvolume/{name} is not deleted yet, and its data is kept: it is waiting for \
+             {finalizers}"
+        );
     }
 
     /// Raises the PVC's storage request.

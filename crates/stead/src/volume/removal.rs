@@ -181,7 +181,8 @@ fn prompt(targets: &[UnusedVolume], now: bool) -> String {
         let _ = writeln!(text, "{name}{claim}: {}", format_bytes(*bytes));
     }
     let subject = if targets.len() == 1 { "this volume" } else { "these volumes" };
-    let mode = if now { "for good, with all data" } else { "with all data (the trash keeps it for a day)" };
+    let mode =
+        if now { "permanently, with all data" } else { "with all data (the trash keeps it for a day)" };
     text + &format!("delete {subject} {mode}")
 }
 
@@ -269,7 +270,7 @@ mod tests {
         );
         assert_eq!(
             prompt(&[unused("pvc-1", None), unused("pvc-2", None)], true),
-            "pvc-1: 17Mi\npvc-2: 17Mi\ndelete these volumes for good, with all data"
+            "pvc-1: 17Mi\npvc-2: 17Mi\ndelete these volumes permanently, with all data"
         );
     }
 }
