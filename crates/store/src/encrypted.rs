@@ -132,7 +132,7 @@ impl Encryptor {
         let Some(rest) = value.value.strip_prefix(MAGIC) else { return Ok(value) };
         let plaintext = self.decrypt_bytes(&value.key, rest).ok_or_else(|| {
             Error::Backend(format!(
-                "{} does not open with the keys in {}",
+                "{} cannot be decrypted with the keys in {}",
                 value.key,
                 self.ring().keys.path().display()
             ))

@@ -62,10 +62,10 @@ pub struct EtcdOptions {
 #[derive(Debug, thiserror::Error)]
 pub enum OpenEtcdError {
     /// A TLS file is unusable.
-    #[error("cannot speak TLS with etcd: {0}")]
+    #[error("cannot set up TLS for etcd: {0}")]
     Tls(String),
     /// No member responds.
-    #[error("etcd at {endpoints} does not answer: {reason}")]
+    #[error("etcd at {endpoints} does not respond: {reason}")]
     Unreachable {
         /// The members' endpoints.
         endpoints: String,
@@ -73,7 +73,7 @@ pub enum OpenEtcdError {
         reason: String,
     },
     /// The state belongs to another instance.
-    #[error("what is below {prefix} in etcd is the state of the stead in {location}: choose another prefix")]
+    #[error("prefix {prefix} in etcd holds the state of the stead in {location}: choose another prefix")]
     InUse {
         /// The location of that instance.
         location: String,
@@ -81,7 +81,7 @@ pub enum OpenEtcdError {
         prefix: String,
     },
     /// A migration to this etcd was interrupted.
-    #[error("the state in etcd is not whole: moving it there was cut short, and has to be done again")]
+    #[error("the state in etcd is incomplete: its migration was interrupted and must be repeated")]
     Unfinished,
     /// The state was written by a newer version.
     #[error(
@@ -94,7 +94,7 @@ pub enum OpenEtcdError {
         known: u64,
     },
     /// Several servers share the state, and another one is the leader.
-    #[error("several servers share the state in etcd, and this one does not lead now")]
+    #[error("several servers share the state in etcd, and this one is not the leader")]
     NotLeading,
     /// This server is not, or no longer, one of those that share the state.
     #[error("{name} is not, or not any more, one of the servers that share the state in etcd")]
@@ -104,7 +104,7 @@ pub enum OpenEtcdError {
     },
     /// The ownership key is invalid.
     #[error(
-        "what lies in etcd is no state of stead, or is damaged: choose another prefix, or restore a snapshot"
+        "the data in etcd is damaged or is not stead's state: choose another prefix, or restore a snapshot"
     )]
     Damaged,
 }
@@ -386,15 +386,15 @@ impl Etcd {
         let endpoints = self.client.describe_endpoints();
         if is_full(failure) {
             return Error::Backend(format!(
-                "etcd at {endpoints} is full, also without its history: delete what is not needed, or start it with a \
-                 larger --quota-backend-bytes"
+                "etcd at {endpoints} is full, even after compaction: delete unneeded objects, or start it \
+                 with a larger --quota-backend-bytes"
             ));
         }
         let is_too_large =
             failure.message.contains("too large") || failure.message.contains("larger than max");
         match &write.value {
             Some(value) if is_too_large => Error::TooLarge { key: write.key.clone(), bytes: value.len() },
-            _ => Error::Backend(format!("etcd at {endpoints} did not take it: {failure}")),
+            _ => Error::Backend(format!("cannot write to etcd at {endpoints}: {failure}")),
         }
     }
 }

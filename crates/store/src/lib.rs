@@ -163,7 +163,7 @@ pub enum Error {
         newest: Revision,
     },
     /// The value exceeds the store's size limit.
-    #[error("{key} has {bytes} bytes, which is more than the store takes")]
+    #[error("{key} has {bytes} bytes, which exceeds the store's limit")]
     TooLarge {
         /// The key.
         key: Arc<str>,
@@ -171,7 +171,7 @@ pub enum Error {
         bytes: usize,
     },
     /// Another server has become the leader. Nothing was written.
-    #[error("another server leads now")]
+    #[error("another server is now the leader")]
     NotLeading,
     /// The disk or the connection failed; nothing was acknowledged.
     #[error("storage failed: {0}")]

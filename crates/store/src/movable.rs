@@ -69,7 +69,7 @@ pub async fn copy(from: &dyn Store, to: &dyn Store) -> Result<usize, Error> {
     if items.len() == copied.len() && items.iter().zip(&copied).all(same) {
         return Ok(items.len());
     }
-    Err(Error::Backend("what was copied is not what arrived".to_owned()))
+    Err(Error::Backend("the copied data does not match the source".to_owned()))
 }
 
 impl Store for Movable {

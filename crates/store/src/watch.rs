@@ -140,7 +140,7 @@ impl WatchCache {
 }
 
 /// The watches that have something new to read.
-#[must_use = "they sleep until they are woken"]
+#[must_use = "the watches must be woken"]
 pub(crate) struct AffectedWatchers(Vec<Arc<Slot>>);
 
 impl AffectedWatchers {

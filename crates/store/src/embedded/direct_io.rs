@@ -25,7 +25,7 @@ impl DirectIoFile {
     pub(super) fn new(file: File, path: &Path) -> io::Result<Self> {
         let locked = file.try_clone()?;
         // The journal needs its own lock: after a failure, the database is briefly closed and unlocked.
-        locked.try_lock().map_err(|_| io::Error::other("another process has its journal"))?;
+        locked.try_lock().map_err(|_| io::Error::other("another process has locked its journal"))?;
         let direct = OpenOptions::new().write(true).custom_flags(libc::O_DIRECT).open(path).ok();
         Ok(Self { cached: FileBackend::new(file).map_err(io::Error::other)?, direct, locked })
     }

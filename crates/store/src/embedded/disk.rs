@@ -72,8 +72,8 @@ pub enum OpenError {
     },
     /// The file is corrupt or is not a store.
     #[error(
-        "{} is damaged or not a state file of stead ({reason}): put a backup in its place; to start empty, which ends \
-         all pods and loses all objects, move it away, and its journal with it",
+        "{} is damaged or not a state file of stead ({reason}): restore it from a backup; to start empty, \
+         which stops all pods and loses all objects, move it and its journal away",
         path.display()
     )]
     Damaged {
@@ -84,8 +84,8 @@ pub enum OpenError {
     },
     /// The database is missing, but its journal exists.
     #[error(
-        "{} is missing, and {} is there: put it back, or a backup in its place; to start empty, which ends all pods \
-         and loses all objects, move the journal away, too",
+        "{} is missing, but {} exists: restore it, from a backup if necessary; to start empty, which stops \
+         all pods and loses all objects, move the journal away, too",
         path.display(),
         journal.display()
     )]
@@ -201,7 +201,7 @@ fn is_full(error: &redb::Error) -> bool {
 /// Describes an error for the operator.
 fn reason(error: &redb::Error) -> String {
     if is_full(error) {
-        return "there is no space left on its disk: make room there".to_owned();
+        return "there is no space left on its disk: free some space".to_owned();
     }
     error.to_string()
 }
@@ -210,7 +210,7 @@ fn reason(error: &redb::Error) -> String {
 pub(super) fn initialize(opener: &Opener, newest: Revision) -> Result<(), OpenError> {
     let database = opener.database(&builder())?;
     if read_meta(opener, &database)?.is_some() {
-        return Err(opener.damaged(&"it is to be new, and is in use already"));
+        return Err(opener.damaged(&"expected a new file, but it already contains data"));
     }
     let meta = Meta { format: FORMAT, reserved: newest, closed: Some(newest), journal: None };
     write(&database, &Changes::new(), &meta).map_err(|error| opener.io(error))
@@ -256,7 +256,9 @@ impl Disk {
             .and_then(|stored_meta| stored_meta.journal.as_ref());
         if replay.is_some_and(|journal_meta| file.len().is_ok_and(|length| length < journal_meta.bytes)) {
             let journal = format!("{}{JOURNAL_SUFFIX}", opener.path.display());
-            return Err(opener.damaged(&format!("it was not closed, and {journal} is missing or cut off")));
+            return Err(
+                opener.damaged(&format!("it was not closed cleanly, and {journal} is missing or truncated"))
+            );
         }
         let secret = new_secret().map_err(|error| opener.io(error))?;
         let mut journal =
@@ -282,7 +284,8 @@ impl Disk {
         if let Some(newest) = values.iter().map(|value| value.revision).max()
             && newest > revision
         {
-            return Err(opener.damaged(&format!("it holds revision {newest}, and ends at {revision}")));
+            return Err(opener
+                .damaged(&format!("it contains revision {newest}, but its last revision is {revision}")));
         }
         let reserved = revision + REVISION_BATCH;
         let mut disk =
@@ -419,7 +422,9 @@ fn builder() -> Builder {
 /// Returns a cryptographically random number.
 fn new_secret() -> io::Result<u64> {
     let mut bytes = [0; 8];
-    SystemRandom::new().fill(&mut bytes).map_err(|_| io::Error::other("the system has no random numbers"))?;
+    SystemRandom::new()
+        .fill(&mut bytes)
+        .map_err(|_| io::Error::other("the system's random number generator failed"))?;
     Ok(u64::from_le_bytes(bytes))
 }
 
@@ -444,7 +449,7 @@ fn read_meta(opener: &Opener, database: &Database) -> Result<Option<Meta>, OpenE
         }
         (_, Some(meta)) => Ok(Some(meta)),
         (None, None) if names.is_empty() => Ok(None),
-        _ => Err(opener.damaged(&"its tables are another program's")),
+        _ => Err(opener.damaged(&"its tables belong to another program")),
     }
 }
 

@@ -65,7 +65,7 @@ async fn successor_store_does_not_reuse_revisions() {
     store.close().await.unwrap();
     drop(store);
     let message = Embedded::create_after(&path, 1).unwrap_err().to_string();
-    assert!(message.contains("is in use already"), "{message}");
+    assert!(message.contains("already contains data"), "{message}");
 }
 
 #[tokio::test]
@@ -384,7 +384,7 @@ fn locked_journal_is_rejected() {
     let other = std::fs::File::open(dir.path().join("state.redb-journal")).unwrap();
     other.lock().unwrap();
     let error = Embedded::open(&path).err().unwrap().to_string();
-    assert!(error.contains("another process has its journal"), "{error}");
+    assert!(error.contains("another process has locked its journal"), "{error}");
 }
 
 #[test]

@@ -47,7 +47,7 @@ impl SharedWriter {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Writer>> {
-        self.0.lock().expect("a writer that panicked writes no more")
+        self.0.lock().expect("the store's writer panicked")
     }
 
     /// Performs a write inline if it needs no disk access and the writer is idle, which saves a round trip to the
@@ -272,14 +272,14 @@ impl Writer {
                 self.dirty.clear();
                 self.flush_at = None;
                 if std::mem::take(&mut self.failing) {
-                    tracing::info!("the disk takes writes again");
+                    tracing::info!("the disk accepts writes again");
                 }
                 Ok(())
             }
             Err(reason) => {
                 self.flush_at = Some(Instant::now() + DEFERRED_SYNC_DELAY);
                 if !std::mem::replace(&mut self.failing, true) {
-                    tracing::error!(%reason, "the disk refused a commit; trying again");
+                    tracing::error!(%reason, "cannot commit to disk; retrying");
                 }
                 Err(reason)
             }

@@ -24,8 +24,8 @@ pub(super) const NAME_LEN: usize = 4;
 pub enum KeyError {
     /// The key file does not exist.
     #[error(
-        "{} is missing, and values in the database are sealed with the key in it: put the file back from a backup \
-         (nothing was changed)",
+        "{} is missing, and values in the database are encrypted with the key in it: restore the file from \
+         a backup (nothing was changed)",
         path.display()
     )]
     Missing {
@@ -33,7 +33,7 @@ pub enum KeyError {
         path: PathBuf,
     },
     /// The key file is corrupt.
-    #[error("{}, line {line}: no key: put the file back from a backup (nothing was changed)", path.display())]
+    #[error("{}, line {line}: invalid key: restore the file from a backup (nothing was changed)", path.display())]
     Malformed {
         /// The file.
         path: PathBuf,
@@ -42,8 +42,8 @@ pub enum KeyError {
     },
     /// The keys cannot decrypt the stored data.
     #[error(
-        "{} does not hold the key that {key} is sealed with: put the right file back from a backup (nothing was \
-         changed)",
+        "{} does not hold the key that {key} is encrypted with: restore the right file from a backup \
+         (nothing was changed)",
         path.display()
     )]
     WrongKey {
@@ -61,7 +61,7 @@ pub enum KeyError {
         reason: String,
     },
     /// The system's random number generator failed.
-    #[error("the system gives no random bytes for a new key")]
+    #[error("cannot generate random bytes for a new key")]
     NoRandomness,
 }
 

@@ -125,7 +125,7 @@ async fn moved_or_modified_ciphertext_is_rejected() {
         .expect("written");
     for key in ["/core/secrets/default/b", "/core/secrets/default/c"] {
         let error = store.get(key).await.expect_err("sealed for another key, or changed").to_string();
-        assert!(error.contains(&format!("{key} does not open with the keys in ")), "{error}");
+        assert!(error.contains(&format!("{key} cannot be decrypted with the keys in ")), "{error}");
     }
 }
 
@@ -139,17 +139,18 @@ async fn missing_or_wrong_key_is_reported_without_data_loss() {
     Keys::create(&other).expect("another key");
     std::fs::rename(fixture.keys(), &backup).expect("moved");
     let message = fixture.open(&inner).await.err().expect("no key").to_string();
-    assert!(message.ends_with("encryption-keys is missing, and values in the database are sealed with the key in it: put the file back from a backup (nothing was changed)"), "{message}");
+    assert!(message.ends_with("encryption-keys is missing, and values in the database are encrypted with the key in it: restore \
+         the file from a backup (nothing was changed)"), "{message}");
     assert!(!fixture.keys().exists());
     std::fs::copy(&other, fixture.keys()).expect("copied");
     let message = fixture.open(&inner).await.err().expect("a wrong key").to_string();
     assert!(
-        message.contains("does not hold the key that /core/secrets/default/db is sealed with"),
+        message.contains("does not hold the key that /core/secrets/default/db is encrypted with"),
         "{message}"
     );
     std::fs::write(fixture.keys(), "00 11\n").expect("written");
     let message = fixture.open(&inner).await.err().expect("no key").to_string();
-    assert!(message.contains("line 1: no key"), "{message}");
+    assert!(message.contains("line 1: invalid key"), "{message}");
     std::fs::rename(&backup, fixture.keys()).expect("moved back");
     let store = fixture.open(&inner).await.expect("opened");
     assert_eq!(value_of(&store, "/core/secrets/default/db").await, Some(VALUE.into()));

@@ -168,5 +168,5 @@ async fn with_timeout<T>(
     limit: Duration,
     response: impl Future<Output = Result<T, RpcError>>,
 ) -> Result<T, RpcError> {
-    timeout(limit, response).await.unwrap_or_else(|_| Err(RpcError::unavailable("it does not answer")))
+    timeout(limit, response).await.unwrap_or_else(|_| Err(RpcError::unavailable("timed out")))
 }

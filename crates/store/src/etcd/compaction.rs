@@ -52,7 +52,7 @@ impl Compactor {
             if let Err(failure) = self.client.call(COMPACT, &messages::compact(old)).await
                 && !is_compacted(&failure)
             {
-                tracing::warn!("etcd does not forget old revisions, and will run full: {failure}");
+                tracing::warn!("cannot compact etcd, so it will eventually fill up: {failure}");
             }
             old = current;
         }
@@ -70,7 +70,7 @@ impl Compactor {
         }
         tracing::warn!("etcd is full: compacting and defragmenting it");
         if let Err(failure) = self.compact_and_defragment(newest).await {
-            tracing::error!("etcd is full, and does not let stead make room: {failure}");
+            tracing::error!("etcd is full, and reclaiming space failed: {failure}");
             last.failed_at = Some(Instant::now());
             return false;
         }

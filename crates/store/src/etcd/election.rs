@@ -124,7 +124,7 @@ impl Election {
                     Ok(Some(term)) => return Ok(term),
                     Ok(None) => {}
                     Err(failure) => {
-                        tracing::debug!("cannot lead yet: {failure}");
+                        tracing::debug!("cannot acquire leadership yet: {failure}");
                         sleep(RETRY_DELAY).await;
                         continue;
                     }
@@ -277,7 +277,7 @@ impl Elector {
             return response;
         }
         self.client.fail_over().await;
-        Err(RpcError::unavailable("it does not answer"))
+        Err(RpcError::unavailable("timed out"))
     }
 
     /// Reads all election keys and updates the observed state.
@@ -299,7 +299,7 @@ impl Elector {
     async fn watch_loop(&self) {
         loop {
             if let Err(failure) = self.watch_once().await {
-                tracing::debug!("cannot see who leads: {failure}");
+                tracing::debug!("cannot watch the leader election: {failure}");
             }
             sleep(RETRY_DELAY).await;
         }
@@ -348,7 +348,7 @@ impl Elector {
                 response = responses.next() => response?,
                 () = self.is_behind.notified() => {
                     self.client.fail_over().await;
-                    return Err(RpcError::unavailable("it is behind the others"));
+                    return Err(RpcError::unavailable("the member lags behind the others"));
                 }
             };
             let (batch, observed_at) = (WatchResponse::read(response), Instant::now());

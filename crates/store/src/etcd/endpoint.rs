@@ -78,7 +78,7 @@ impl FromStr for Endpoint {
         if let Some(path) = text.strip_prefix("unix://").filter(|path| !path.is_empty()) {
             return Ok(Self::Unix(path.into()));
         }
-        let invalid = || format!("{text:?} is no address of etcd: write https://HOST:{DEFAULT_PORT}");
+        let invalid = || format!("{text:?} is not a valid etcd endpoint: write https://HOST:{DEFAULT_PORT}");
         let uri: http::Uri = text.parse().map_err(|_| invalid())?;
         let is_secure = match uri.scheme_str() {
             Some("https") => true,
@@ -134,7 +134,7 @@ impl TlsFiles {
     /// Fails with the path of a missing or invalid file.
     pub(super) fn load(&self) -> Result<Arc<ClientConfig>, String> {
         let Some(ca) = &self.ca else {
-            return Err("name the file with the certificate of etcd's authority".to_owned());
+            return Err("specify the file with etcd's CA certificate".to_owned());
         };
         let mut roots = RootCertStore::empty();
         for certificate in certificates(ca)? {
@@ -154,7 +154,7 @@ impl TlsFiles {
                     format!("{} and {} do not belong together: {error}", certificate.display(), key.display())
                 })?
             }
-            _ => return Err("a client's certificate and its key go together: name both files".to_owned()),
+            _ => return Err("a client certificate requires its key: specify both files".to_owned()),
         };
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Arc::new(config))
@@ -255,6 +255,6 @@ mod tests {
         assert!(load(None).starts_with(&format!("{} holds no certificate: ", file.display())));
         std::fs::write(&file, "nothing\n").unwrap();
         assert_eq!(load(None), format!("{} holds no certificate", file.display()));
-        assert!(TlsFiles::default().load().unwrap_err().contains("etcd's authority"));
+        assert!(TlsFiles::default().load().unwrap_err().contains("etcd's CA certificate"));
     }
 }

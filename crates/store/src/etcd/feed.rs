@@ -204,7 +204,7 @@ impl Reflector {
                 response = responses.next() => response,
                 () = self.is_behind.notified() => {
                     client.fail_over().await;
-                    Err(RpcError::unavailable("it is behind the others"))
+                    Err(RpcError::unavailable("the member lags behind the others"))
                 }
             };
             let batch = match response {
@@ -276,7 +276,7 @@ impl Reflector {
                 let _ = done.send(());
             }
         } else if revision > self.shared.revision() {
-            tracing::warn!("etcd has forgotten what happened while it was out of reach: clients list again");
+            tracing::warn!("etcd compacted its history while it was unreachable: clients must relist");
             self.shared.replace(Core::new(values, revision));
         }
         self.apply_pending(&mut pending);

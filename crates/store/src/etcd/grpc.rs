@@ -94,7 +94,7 @@ impl Connection {
         // A response without a message carries its trailers in the headers.
         RpcError::check_trailers(collected.trailers().unwrap_or(&head.headers))?;
         let mut buffer = BytesMut::from(collected.to_bytes());
-        take_message(&mut buffer).ok_or_else(|| RpcError::unavailable("the answer is cut off"))
+        take_message(&mut buffer).ok_or_else(|| RpcError::unavailable("the response is truncated"))
     }
 
     /// Opens a streaming call.
@@ -122,7 +122,10 @@ impl Connection {
         if response.status().is_success() {
             return Ok(response);
         }
-        Err(RpcError::unavailable(format!("it answered {}, as no etcd does", response.status())))
+        Err(RpcError::unavailable(format!(
+            "unexpected HTTP status {}: the server is not etcd",
+            response.status()
+        )))
     }
 }
 

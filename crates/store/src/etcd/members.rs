@@ -47,7 +47,7 @@ impl Member {
 
 /// The error of a membership request.
 #[derive(Debug, thiserror::Error)]
-#[error("etcd at {endpoints} does not change its members: {reason}")]
+#[error("membership request to etcd at {endpoints} failed: {reason}")]
 pub struct MembersError {
     endpoints: String,
     reason: String,

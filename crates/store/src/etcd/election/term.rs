@@ -130,7 +130,9 @@ async fn send_heartbeats(server: Arc<Elector>, lease: LeaderLease) {
             }
             Ok(false) => break,
             Err(failure) if last.elapsed() > RENEW_TIMEOUT => {
-                tracing::warn!("this server leads no more, since it does not reach etcd: {failure}");
+                tracing::warn!(
+                    "this server is giving up leadership, because it cannot reach etcd: {failure}"
+                );
                 break;
             }
             Err(_) => sleep(RETRY_DELAY).await,
