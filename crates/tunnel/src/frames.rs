@@ -81,7 +81,7 @@ pub(crate) fn body() -> (Writer, Body) {
 impl Writer {
     /// Sends a frame, waiting while the queue is full. Fails if the reader is gone.
     pub(crate) async fn send(&self, kind: Kind, bytes: &[u8]) -> io::Result<()> {
-        debug_assert!(bytes.len() <= MAX_FRAME, "who sends more cuts it");
+        debug_assert!(bytes.len() <= MAX_FRAME, "callers split larger payloads");
         let mut frame = BytesMut::with_capacity(HEADER_LEN + bytes.len());
         frame.put_u8(kind as u8);
         frame.put_u32(u32::try_from(bytes.len()).unwrap_or(u32::MAX));

@@ -73,7 +73,7 @@ fn request(body: Body) -> Request<Body> {
 
 /// Returns the error for sessions whose connection to the node was lost.
 pub(crate) fn connection_lost(node: &str) -> Status {
-    let message = format!("the connection to node {node} was cut; try again when the node is back");
+    let message = format!("the connection to node {node} was lost; try again when the node is back");
     Status::new(503, "ServiceUnavailable", message)
 }
 

@@ -150,7 +150,7 @@ pub trait NodeStreams: Send + Sync + 'static {
         options: StreamOptions,
     ) -> BoxFuture<'a, Result<ExecSession, Status>> {
         let _ = options;
-        let message = format!("node {} has nothing to attach to", container.node);
+        let message = format!("node {} does not support attach", container.node);
         Box::pin(err(Status::new(501, "NotImplemented", message)))
     }
 
@@ -167,7 +167,7 @@ pub trait NodeStreams: Send + Sync + 'static {
     /// Connects to an address in the pod network, optionally with TLS. The certificate is not verified.
     fn dial(&self, address: SocketAddr, with_tls: bool) -> BoxFuture<'_, io::Result<PodConnection>> {
         let _ = with_tls;
-        Box::pin(err(io::Error::other(format!("{address} is not in reach from here"))))
+        Box::pin(err(io::Error::other(format!("{address} is not reachable from here"))))
     }
 }
 

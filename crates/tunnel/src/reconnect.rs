@@ -39,7 +39,7 @@ where
         let started = Instant::now();
         let outcome = match connect(&mut send).await {
             Ok(connection) => {
-                tracing::info!("connected: the server can ask for logs and commands");
+                tracing::info!("tunnel connected: logs and exec are available through the server");
                 last_error.clear();
                 serve(connection, node.clone()).await.map_err(|error| error.to_string())
             }
@@ -49,7 +49,7 @@ where
         if let Err(reason) = outcome
             && reason != last_error
         {
-            tracing::warn!("the server cannot ask for logs and commands until the next call: {reason}");
+            tracing::warn!("logs and exec are unavailable until the tunnel reconnects: {reason}");
             last_error = reason;
         }
         if started.elapsed() >= BACKOFF_RESET_PERIOD {
@@ -80,7 +80,7 @@ where
         hyper::upgrade::on(response).await.map_err(|error| error.to_string())
     };
     let result = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
-    result.unwrap_or_else(|_| Err(format!("no answer within {} seconds", CONNECT_TIMEOUT.as_secs())))
+    result.unwrap_or_else(|_| Err(format!("no response within {} seconds", CONNECT_TIMEOUT.as_secs())))
 }
 
 /// Returns the message of the server's error response.

@@ -122,7 +122,7 @@ async fn handle_request(
         Ok(request) if frame.kind == Kind::Request => request,
         _ => {
             let message =
-                "the node's stead is older than this server and does not know how to do that: upgrade it";
+                "the node's stead is older than this server and does not support this request: upgrade it";
             return send_error(writer, &RemoteError::from(&Status::new(501, "NotImplemented", message)))
                 .await;
         }

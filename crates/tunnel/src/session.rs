@@ -126,7 +126,7 @@ pub(crate) fn command(session: Session) -> ExecSession {
     });
     let exit = async move {
         let _alive = alive;
-        exit.await.unwrap_or_else(|_| Err(Status::internal("nobody knows how the command ended")))
+        exit.await.unwrap_or_else(|_| Err(Status::internal("the command's exit status is unknown")))
     };
     ExecSession {
         stdin,

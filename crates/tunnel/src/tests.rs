@@ -372,7 +372,7 @@ async fn new_connection_replaces_previous_one() {
     let log = server.link().logs(&container("db"), following).await.expect("a log");
     let mut pod = server.link().port_forward(&container("db"), 7).await.expect("a connection");
     server.connect().await;
-    let message = "the connection to node b was cut; try again when the node is back";
+    let message = "the connection to node b was lost; try again when the node is back";
     let exit = timeout(TIMEOUT, session.exit).await.expect("an end");
     assert_eq!(exit.expect_err("no exit code").message, message);
     let mut errors = log.filter_map(async |chunk| chunk.err()).boxed();
