@@ -40,11 +40,11 @@ pub fn set_up_empty_dir(path: &Path, volume: &EmptyDir) -> Result<(), VolumeErro
     match volume.medium {
         Medium::Disk => Ok(()),
         Medium::HugePages(page_size) => {
-            let canonical = path.canonicalize().map_err(VolumeError::io("look at", path))?;
+            let canonical = path.canonicalize().map_err(VolumeError::io("resolve", path))?;
             mounts::mount_hugetlbfs(&canonical, page_size, volume.size_limit)
         }
         Medium::Memory => {
-            let canonical = path.canonicalize().map_err(VolumeError::io("look at", path))?;
+            let canonical = path.canonicalize().map_err(VolumeError::io("resolve", path))?;
             mounts::mount_tmpfs(&canonical, volume.size_limit)
         }
     }

@@ -31,8 +31,8 @@ pub enum VolumeError {
         path: PathBuf,
     },
     /// There is too little free space for an image, which is allocated in full.
-    #[error("volume {name} needs {needed} bytes more, and {available} are left for volumes on the file system of \
-             {} ({headroom} stay free for the machine): free space, or request less", path.display())]
+    #[error("volume {name} needs {needed} more bytes, but only {available} are available on the file system of \
+         {} ({headroom} are reserved for the host): free space, or request less", path.display())]
     NoSpace {
         /// The volume.
         name: String,
@@ -46,8 +46,8 @@ pub enum VolumeError {
         path: PathBuf,
     },
     /// The host file system cannot preallocate, so an image could run out of space.
-    #[error("the file system of {} cannot allocate files ahead, which volumes with backing image need: move \
-             --data-dir to ext4, XFS or btrfs, or use backing directory", path.display())]
+    #[error("the file system of {} cannot preallocate files, which volumes with backing image need: move \
+         --data-dir to ext4, XFS or btrfs, or use backing directory", path.display())]
     PreallocationUnsupported {
         /// The volumes directory.
         path: PathBuf,
@@ -86,7 +86,7 @@ pub enum VolumeError {
         error: io::Error,
     },
     /// The mounted volume is still in use.
-    #[error("volume {name} is in use: a process has files of it open")]
+    #[error("volume {name} is in use: a process has open files on it")]
     InUse {
         /// The volume.
         name: String,
@@ -102,7 +102,7 @@ pub enum VolumeError {
         claim: String,
     },
     /// The volume's directory does not exist.
-    #[error("volume {name} has no folder {}: it was never provisioned here, or was removed by hand",
+    #[error("volume {name} has no directory {}: it was never provisioned here, or was removed by hand",
             path.display())]
     Missing {
         /// The volume.
@@ -111,7 +111,7 @@ pub enum VolumeError {
         path: PathBuf,
     },
     /// A snapshot operation was applied to a volume.
-    #[error("volume {name} is no snapshot: `stead volume rm` deletes it with its data")]
+    #[error("volume {name} is not a snapshot: `stead volume rm` deletes it with its data")]
     NotSnapshot {
         /// The volume.
         name: String,
@@ -131,7 +131,7 @@ pub enum VolumeError {
         name: String,
     },
     /// The copy is a file system and the original a block device, or the other way round.
-    #[error("{from} cannot fill {name}: one has a file system and the other is a block device")]
+    #[error("cannot copy {from} to {name}: one has a file system and the other is a block device")]
     VolumeModeMismatch {
         /// The copy.
         name: String,
@@ -153,8 +153,8 @@ pub enum VolumeError {
         from: String,
     },
     /// The disk is too full for a copy.
-    #[error("there is no room for a copy of {from} on the file system of {} ({headroom} bytes stay free for the \
-             machine): free space", path.display())]
+    #[error("there is not enough space for a copy of {from} on the file system of {} ({headroom} bytes are \
+         reserved for the host): free space", path.display())]
     NoSpaceForCopy {
         /// The original.
         from: String,
@@ -164,10 +164,10 @@ pub enum VolumeError {
         path: PathBuf,
     },
     /// The copy ran out of space. Converted to [`VolumeError::DoesNotFit`] or [`VolumeError::NoSpaceForCopy`].
-    #[error("there is no room for the copy")]
+    #[error("there is not enough space for the copy")]
     CopyFull,
     /// The copy is no longer needed.
-    #[error("the copy was given up")]
+    #[error("the copy was cancelled")]
     Cancelled,
     /// There is an unexpected mount among the pod's files. It was left untouched.
     #[error("{} is a mount, which is not removed: unmount it", path.display())]

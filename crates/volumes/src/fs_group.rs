@@ -43,7 +43,7 @@ pub fn apply_fs_group(
 ) -> Result<(), VolumeError> {
     let group = Group { gid, read_only };
     let root = std::fs::File::open(path).map_err(VolumeError::io("open", path))?;
-    let root_stat = fstat(&root).map_err(VolumeError::io("look at", path))?;
+    let root_stat = fstat(&root).map_err(VolumeError::io("stat", path))?;
     if policy == FsGroupChangePolicy::OnRootMismatch && group.owns(&root_stat) {
         return Ok(());
     }
@@ -62,7 +62,7 @@ pub fn apply_fs_group(
 }
 
 fn warn_skipped(path: &Path, errno: Errno) {
-    tracing::warn!(path = %path.display(), error = %errno, "cannot give a file to the pod's fsGroup");
+    tracing::warn!(path = %path.display(), error = %errno, "cannot apply the pod's fsGroup to a file");
 }
 
 struct Group {

@@ -34,7 +34,7 @@ pub(crate) fn run(
         return Ok(());
     }
     let stderr = String::from_utf8_lossy(&output.stderr);
-    let last_line = stderr.lines().map(str::trim).rfind(|line| !line.is_empty()).unwrap_or("it said nothing");
+    let last_line = stderr.lines().map(str::trim).rfind(|line| !line.is_empty()).unwrap_or("no error output");
     let last_line = last_line.chars().take(MAX_ERROR_CHARS).collect();
     Err(VolumeError::ToolFailed { program, path: target.to_owned(), output: last_line })
 }

@@ -60,7 +60,7 @@ impl Volumes {
             None => {}
         }
         file.sync_all().map_err(io("sync"))?;
-        fs::rename(&temporary, &image).map_err(io("put in its place"))?;
+        fs::rename(&temporary, &image).map_err(io("rename"))?;
         sync(dir)
     }
 
@@ -72,7 +72,7 @@ impl Volumes {
         if !mounts::is_mounted(&mount)? {
             let image = dir.join(IMAGE);
             let device = LoopDevice::attach(&image, true)
-                .map_err(VolumeError::io("make a block device of", &image))?;
+                .map_err(VolumeError::io("attach a loop device to", &image))?;
             let fs_type = spec.fs_type.unwrap_or_default();
             let options = MountOptions::parse(&spec.mount_options);
             mounts::mount_device(&device.path, &mount, fs_type.name(), &options).map_err(|errno| {
@@ -105,7 +105,7 @@ impl Volumes {
         }
         let _guard = self.attach_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let device = LoopDevice::attach(&image, false);
-        Ok(device.map_err(VolumeError::io("make a block device of", &image))?.path)
+        Ok(device.map_err(VolumeError::io("attach a loop device to", &image))?.path)
     }
 
     /// Syncs the file system in an image. Unmounting also syncs it, but does not report write errors.
@@ -174,7 +174,7 @@ impl Volumes {
     fn grow_image(&self, name: &str, image: &Path, bytes: u64) -> Result<(), VolumeError> {
         let file = OpenOptions::new().read(true).write(true).open(image);
         let file = file.map_err(VolumeError::io("open", image))?;
-        let old_size = file.metadata().map_err(VolumeError::io("look at", image))?.len();
+        let old_size = file.metadata().map_err(VolumeError::io("stat", image))?.len();
         if old_size < bytes {
             self.check_space(name, bytes - old_size)?;
             self.allocate(name, &file, image, old_size, bytes - old_size)?;
@@ -285,13 +285,13 @@ fn whole_pages(bytes: u64) -> u64 {
 /// it deletes the image regardless of its contents.
 pub(crate) fn remove_unfinished(dir: &Path) {
     if let Err(error) = mounts::unmount_idle(&dir.join(MOUNT)) {
-        tracing::warn!(%error, "{}, of a volume that was not made, stays mounted", dir.display());
+        tracing::warn!(%error, "cannot unmount {} after provisioning failed", dir.display());
         return;
     }
     for name in [IMAGE, "image.new", "volume.json", "volume.json.new"] {
         match fs::remove_file(dir.join(name)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(%error, "{} of a volume that was not made stays", dir.join(name).display());
+                tracing::warn!(%error, "cannot remove {} after provisioning failed", dir.join(name).display());
             }
             _ => {}
         }

@@ -83,7 +83,7 @@ pub(crate) fn unmount_idle(path: &Path) -> Result<(), Errno> {
 }
 
 fn is_tmpfs_mount(path: &Path) -> Result<bool, VolumeError> {
-    let stats = statfs(path).map_err(VolumeError::io("look at", path))?;
+    let stats = statfs(path).map_err(VolumeError::io("stat", path))?;
     let is_tmpfs = u64::try_from(stats.f_type) == Ok(TMPFS_MAGIC);
     Ok(is_tmpfs && mount_points(path)?.iter().any(|mount| mount == path))
 }

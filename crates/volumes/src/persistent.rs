@@ -63,12 +63,12 @@ impl Volumes {
     pub fn open(dir: &Path) -> Result<Volumes, VolumeError> {
         DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(VolumeError::io("make", dir))?;
         set_mode(dir, 0o700)?;
-        let dir = dir.canonicalize().map_err(VolumeError::io("look at", dir))?;
+        let dir = dir.canonicalize().map_err(VolumeError::io("resolve", dir))?;
         let volumes = Volumes { dir, attach_lock: Arc::default() };
         // Create the trash now, so that deletion still works on a full disk. A failure is harmless, because each
         // deletion tries again.
         if let Err(error) = volumes.ensure_trash() {
-            tracing::warn!(%error, "there is no trash yet");
+            tracing::warn!(%error, "cannot create the trash directory yet");
         }
         Ok(volumes)
     }
@@ -162,7 +162,7 @@ impl Volumes {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 Err(VolumeError::Missing { name: name.to_owned(), path })
             }
-            Err(error) => Err(VolumeError::io("look at", &path)(error)),
+            Err(error) => Err(VolumeError::io("stat", &path)(error)),
         }
     }
 
@@ -255,7 +255,7 @@ impl Volumes {
     ///
     /// Fails if statvfs fails.
     pub fn space(&self) -> Result<Space, VolumeError> {
-        let stat = rustix::fs::statvfs(&self.dir).map_err(VolumeError::io("look at", &self.dir))?;
+        let stat = rustix::fs::statvfs(&self.dir).map_err(VolumeError::io("stat", &self.dir))?;
         Ok(Space { total: stat.f_blocks * stat.f_frsize, available: stat.f_bavail * stat.f_frsize })
     }
 
@@ -396,7 +396,7 @@ pub(crate) mod tests {
     fn lookup_does_not_create_missing_volume() {
         let (_dir, volumes) = open();
         let missing = volumes.path("pvc-9").unwrap_err().to_string();
-        assert!(missing.starts_with("volume pvc-9 has no folder "), "{missing}");
+        assert!(missing.starts_with("volume pvc-9 has no directory "), "{missing}");
         assert_eq!(volumes.list().unwrap(), []);
     }
 

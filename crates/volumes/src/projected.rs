@@ -41,7 +41,7 @@ pub struct ProjectedFile {
 pub fn set_up_projected(path: &Path, medium: Medium) -> Result<(), VolumeError> {
     create_world_writable_dir(path)?;
     if medium == Medium::Memory {
-        let canonical = path.canonicalize().map_err(VolumeError::io("look at", path))?;
+        let canonical = path.canonicalize().map_err(VolumeError::io("resolve", path))?;
         mounts::mount_tmpfs(&canonical, None)?;
     }
     Ok(())
@@ -92,7 +92,7 @@ fn validated(files: &[ProjectedFile]) -> Result<Files<'_>, VolumeError> {
             return Err(invalid(reason));
         }
         if by_path.insert(&file.path, file).is_some() {
-            return Err(invalid("is there twice"));
+            return Err(invalid("is specified twice"));
         }
     }
     for path in by_path.keys() {
@@ -100,7 +100,7 @@ fn validated(files: &[ProjectedFile]) -> Result<Files<'_>, VolumeError> {
         if let Some(dir) = parents.find(|dir| by_path.contains_key(dir)) {
             return Err(VolumeError::ProjectedPath {
                 path: dir.to_owned(),
-                reason: "is a file and also a folder of another file",
+                reason: "is both a file and a parent directory of another file",
             });
         }
     }
@@ -195,7 +195,7 @@ fn write_payload(
         fs::write(&path, &file.bytes).map_err(VolumeError::io("write", &path))?;
         set_mode(&path, file.mode & 0o777)?;
         if file.owner != 0 {
-            chown(&path, Some(file.owner), None).map_err(VolumeError::io("give away", &path))?;
+            chown(&path, Some(file.owner), None).map_err(VolumeError::io("set the owner of", &path))?;
         }
     }
     if let Some(gid) = fs_group {

@@ -37,6 +37,6 @@ pub fn unmount_below(path: &Path) -> Result<(), VolumeError> {
     match path.canonicalize() {
         Ok(path) => mounts::unmount_all(&path),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(VolumeError::io("look at", path)(error)),
+        Err(error) => Err(VolumeError::io("resolve", path)(error)),
     }
 }

@@ -126,7 +126,7 @@ impl Volumes {
             if now.duration_since(deleted_at).is_ok_and(|age| age >= retention) {
                 match tree::reclaim(directory.as_fd(), name.as_ref(), &trash.join(&name)) {
                     Ok(()) => removed.push(name),
-                    Err(error) => tracing::warn!(%error, "a deleted volume stays in the trash"),
+                    Err(error) => tracing::warn!(%error, "cannot remove a deleted volume from the trash"),
                 }
             }
         }
@@ -223,7 +223,7 @@ mod tests {
         volumes.provision(&spec("pvc-1")).unwrap();
         let snapshot = Some(crate::SnapshotSource { volume: "pvc-1".into(), taken_at: 0 });
         volumes.copy(&VolumeSpec { snapshot, ..spec("snapshot-1") }, "pvc-1", &crate::NoWriters).unwrap();
-        assert!(volumes.discard_snapshot("pvc-1").unwrap_err().to_string().contains("is no snapshot"));
+        assert!(volumes.discard_snapshot("pvc-1").unwrap_err().to_string().contains("is not a snapshot"));
         volumes.discard_snapshot("snapshot-1").unwrap();
         assert_eq!(volumes.list().unwrap().len(), 1);
         assert_eq!(volumes.trash().unwrap(), []);

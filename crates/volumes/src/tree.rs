@@ -134,7 +134,7 @@ impl Removal<'_> {
         match unmount(fd_path.join(OsStr::from_bytes(name.to_bytes())), flags) {
             Ok(()) => Ok(true),
             Err(Errno::INVAL) => Ok(false),
-            Err(errno) => Err(VolumeError::io("unmount what is in", self.path)(errno)),
+            Err(errno) => Err(VolumeError::io("unmount a file system under", self.path)(errno)),
         }
     }
 

@@ -165,7 +165,7 @@ impl Volumes {
         let result = copy.run().and_then(|()| self.finish(&copy.final_spec(), &staging, &staging_fd, &dir));
         if let Err(error) = result {
             if let Err(error) = self.remove_copy(&spec.name) {
-                tracing::warn!(%error, "what was copied for {} stays for now", spec.name);
+                tracing::warn!(%error, "cannot remove the partial copy for {} yet", spec.name);
             }
             return Err(copy.explain_error(error));
         }
@@ -200,7 +200,7 @@ impl Volumes {
         record::write(staging, spec)?;
         syncfs(staging_fd).map_err(VolumeError::io("sync", staging))?;
         renameat_with(CWD, staging, CWD, dir, RenameFlags::NOREPLACE)
-            .map_err(VolumeError::io("put in its place", staging))?;
+            .map_err(VolumeError::io("rename", staging))?;
         sync(&self.dir)
     }
 
@@ -352,7 +352,7 @@ impl CopyJob<'_> {
         let flags = if fs_type == FsType::Xfs { "ro,nouuid" } else { "ro" };
         let _guard = self.volumes.attach_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let device =
-            LoopDevice::attach(image, true).map_err(VolumeError::io("make a block device of", image))?;
+            LoopDevice::attach(image, true).map_err(VolumeError::io("attach a loop device to", image))?;
         let options = MountOptions::parse(&[flags.to_owned()]);
         mounts::mount_device(&device.path, &mount, fs_type.name(), &options).map_err(|errno| {
             VolumeError::Mount {
@@ -402,7 +402,7 @@ impl CopyJob<'_> {
         let source = File::open(from).map_err(VolumeError::io("open", from))?;
         let target = OpenOptions::new().read(true).write(true).open(&to);
         let target = target.map_err(VolumeError::io("open", &to))?;
-        let length = source.metadata().map_err(VolumeError::io("look at", from))?.len();
+        let length = source.metadata().map_err(VolumeError::io("stat", from))?.len();
         let headroom = if is_snapshot { self.volumes.headroom()? } else { 0 };
         let is_wanted = || self.writers.is_copy_wanted();
         let mut contents = FileCopier::new(false, headroom, &is_wanted);
