@@ -26,7 +26,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     shipped::build(|build| runner.run(build))?;
     let mut bench = bench_command(&runner)?;
     images::ensure(&["busybox:latest"], &root().join("target/images"))?;
-    let etcd = ("etcd", "etcd-server", "the state is measured in it, too");
+    let etcd = ("etcd", "etcd-server", "the etcd backend is benchmarked, too");
     bench.env("PATH", setup::path_with(&[etcd], &root().join("target/tools"))?);
     runner.run(bench.args(&args.flags))
 }

@@ -45,13 +45,13 @@ pub(crate) fn ensure(tools: &Path) -> Result<PathBuf> {
     setup::ensure(&[PYTHON, NODE, NPM])?;
     let clients = tools.join("clients");
     let bin = clients.join("bin");
-    fs::create_dir_all(&bin).with_context(|| format!("cannot make {}", bin.display()))?;
+    fs::create_dir_all(&bin).with_context(|| format!("cannot create {}", bin.display()))?;
     install_once(&clients.join("python"), PYTHON_PACKAGES, install_python)?;
     install_once(&clients.join("node"), NODE_CLIENT, install_node)?;
     // Ubuntu has no such package.
     match setup::unpack("kubernetes-client", "tests drive stead with Debian's kubectl", tools) {
         Ok(debian) => link(&debian.join("usr/bin/kubectl"), &bin.join("kubectl-debian"))?,
-        Err(error) => println!("without the kubectl of the distribution: {error:#}"),
+        Err(error) => println!("skipping the distribution's kubectl: {error:#}"),
     }
     if cfg!(not(target_arch = "x86_64")) {
         println!(
@@ -88,7 +88,7 @@ fn install_once(dir: &Path, package: &str, install: impl FnOnce(&Path) -> Result
     if dir.exists() {
         fs::remove_dir_all(dir).with_context(|| format!("cannot clear {}", dir.display()))?;
     }
-    fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     install(dir).with_context(|| format!("cannot get {package}"))?;
     fs::write(&stamp, package).with_context(|| format!("cannot write {}", stamp.display()))
 }
@@ -152,5 +152,5 @@ pub(crate) fn link(target: &Path, link_path: &Path) -> Result<()> {
         return Ok(());
     }
     let _ = fs::remove_file(link_path);
-    symlink(target, link_path).with_context(|| format!("cannot make the link {}", link_path.display()))
+    symlink(target, link_path).with_context(|| format!("cannot create the link {}", link_path.display()))
 }

@@ -69,7 +69,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
 /// Returns the commands that start and stop the demo for `cargo xtask test`, with the binary `program` and the data
 /// directory `data`.
 pub(crate) fn test_commands(program: &Path, data: &Path) -> Result<[Command; 2]> {
-    let xtask = std::env::current_exe().context("where is this program?")?;
+    let xtask = std::env::current_exe().context("cannot find the xtask binary")?;
     Ok(["--local-images", "--down"].map(|last| {
         let mut command = Command::new(&xtask);
         command.args(["demo", "--program"]).arg(program).arg("--data-dir").arg(data).arg(last);
@@ -93,7 +93,7 @@ impl Stead {
 
     fn up(&self) -> Result<()> {
         if self.data.exists() && Instance::at(&self.data)?.is_up() {
-            println!("stead runs already");
+            println!("stead is already running");
             return Ok(());
         }
         let flags = addresses::flags(&self.data)?;
@@ -146,7 +146,8 @@ impl Stead {
         for ordinal in 0..REPLICAS {
             let pod = format!("postgres-{ordinal}");
             let with_timeout = ["exec", &pod, "--", "timeout", "120", "bash", "-c", wait_script];
-            shell::run(&mut self.command(&with_timeout)).with_context(|| format!("{pod} does not answer"))?;
+            shell::run(&mut self.command(&with_timeout))
+                .with_context(|| format!("{pod} does not respond"))?;
         }
         let write = r#"PGPASSWORD=$POSTGRES_PASSWORD psql --quiet -h postgres-0.database -U postgres \
     -c "create table if not exists visits (visitor inet default inet_client_addr(), at timestamptz default now())" \
@@ -180,7 +181,7 @@ Try next (with kubectl in place of stead, if you have it):
 
     fn down(&self) -> Result<()> {
         if !self.data.exists() {
-            println!("nothing is there: {} does not exist", self.data.display());
+            println!("nothing to remove: {} does not exist", self.data.display());
             return Ok(());
         }
         if !self.program.exists() {
@@ -191,7 +192,7 @@ Try next (with kubectl in place of stead, if you have it):
         sweep::purge(&self.program, &self.data)?;
         let leftovers = instance.leftovers()?;
         if self.data.exists() || !leftovers.is_empty() {
-            bail!("this is left of the demo in {}:\n  {}", self.data.display(), leftovers.join("\n  "));
+            bail!("the demo in {} left these behind:\n  {}", self.data.display(), leftovers.join("\n  "));
         }
         println!("no trace of the demo is left; built images stay in target/images");
         Ok(())
@@ -224,8 +225,8 @@ impl Watch {
     }
 
     fn stop(&mut self) -> Result<()> {
-        self.child.kill().context("cannot end the watch")?;
-        self.child.wait().map(drop).context("cannot end the watch")
+        self.child.kill().context("cannot stop the watch")?;
+        self.child.wait().map(drop).context("cannot stop the watch")
     }
 }
 

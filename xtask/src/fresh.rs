@@ -62,7 +62,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         println!("# {}", command.join(" "));
         let (elapsed, cpu_time) = machine.run(&command)?;
         println!(
-            "-- {}: {:.0} s, {:.0} s of processor time",
+            "-- {}: {:.0} s, {:.0} s of CPU time",
             command.join(" "),
             elapsed.as_secs_f64(),
             cpu_time.as_secs_f64()
@@ -81,14 +81,14 @@ impl CleanSystem {
         if dir.exists() {
             fs::remove_dir_all(dir).with_context(|| format!("cannot clear {}", dir.display()))?;
         }
-        fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
+        fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let machine = dir.join("root");
-        println!("making a machine with {PACKAGES} in {}", machine.display());
+        println!("creating a system with {PACKAGES} in {}", machine.display());
         images::bootstrap_system(PACKAGES, &machine)?;
         for path in NETWORK_CONFIG.iter().filter(|path| Path::new(path).exists()) {
             let target = machine.join(path.trim_start_matches('/'));
-            let parent = target.parent().context("none of them is the root")?;
-            fs::create_dir_all(parent).with_context(|| format!("cannot make {}", parent.display()))?;
+            let parent = target.parent().context("the path has no parent")?;
+            fs::create_dir_all(parent).with_context(|| format!("cannot create {}", parent.display()))?;
             // Dereference links, whose targets may be anywhere on the host.
             shell::run(Command::new("cp").args(["-rLT", "--remove-destination", path]).arg(&target))?;
         }
@@ -111,7 +111,7 @@ impl CleanSystem {
 
 /// Returns the CPU time of all waited-for descendants of this process (proc_pid_stat(5)).
 fn children_cpu_time() -> Result<Duration> {
-    let stat = fs::read_to_string("/proc/self/stat").context("cannot read the processor time")?;
+    let stat = fs::read_to_string("/proc/self/stat").context("cannot read the CPU time")?;
     // The name may have spaces, and ends with a bracket; `cutime` and `cstime` are the 14th and 15th after it.
     let (_, fields) = stat.rsplit_once(')').context("/proc/self/stat has no name")?;
     let ticks =

@@ -63,7 +63,7 @@ pub(crate) fn ensure(names: &[&str], out: &Path) -> Result<Vec<PathBuf>> {
             bail!("there is no recipe for image {name:?}; there are {}", known.join(", "));
         }
     }
-    fs::create_dir_all(out).with_context(|| format!("cannot make {}", out.display()))?;
+    fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
     let wanted = |recipe: &&Recipe| names.is_empty() || names.iter().any(|name| recipe.provides(name));
     let wanted = buildable(recipes.iter().filter(wanted), conda::unavailable().as_deref(), out)?;
     let essentials = Essentials::in_dir(out)?;
@@ -108,11 +108,11 @@ fn ensure_roots(wanted: &[&Recipe], all: &[Recipe], essentials: &Essentials, out
     }
     ensure_tools(&bases)?;
     let bases = Mutex::new(bases.into_iter());
-    let next = || bases.lock().expect("no lane panics").next();
+    let next = || bases.lock().expect("no worker panics").next();
     let worker = || -> Result<()> {
         while let Some(base) = next() {
             root::ensure(base, essentials, out)
-                .with_context(|| format!("cannot make the layer of {}", base.name))?;
+                .with_context(|| format!("cannot build the layer of {}", base.name))?;
         }
         Ok(())
     };

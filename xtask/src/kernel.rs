@@ -18,7 +18,7 @@ const PACKAGE: &str = "linux-image-cloud-amd64";
 const QEMU: Requirement = Requirement {
     program: "qemu-system-x86_64",
     packages: &["qemu-system-x86"],
-    purpose: "tests start machines of their own in it",
+    purpose: "tests run virtual machines in it",
 };
 
 /// The initrd's init script, which switches to `/sbin/init` on the first virtio disk. Without modules the kernel
@@ -62,15 +62,15 @@ pub(crate) fn ensure(tools: &Path) -> Result<()> {
     let Some(package) = depends.lines().find_map(|line| line.trim().strip_prefix("Depends: ")) else {
         if emulator().is_some() {
             bail!(
-                "apt-cache does not know {PACKAGE}, which tests start machines of their own with, and Debian has it: \
-                 run `apt-get update`, and look for the component main in apt's sources"
+                "apt-cache cannot find {PACKAGE}, which tests need for virtual machines: run `apt-get \
+                 update`, and check that apt's sources include the component main"
             );
         }
-        println!("there is no package {PACKAGE}: tests start no machines of their own");
+        println!("there is no package {PACKAGE}: tests that need a virtual machine are skipped");
         return Ok(());
     };
     setup::ensure(&[QEMU, BUSYBOX])?;
-    let kernel = setup::unpack(package, "tests start it on machines of their own", tools)?;
+    let kernel = setup::unpack(package, "tests boot it in virtual machines", tools)?;
     let kernel = kernel.canonicalize().with_context(|| format!("cannot look at {}", kernel.display()))?;
     if !["vmlinuz", "initrd"].iter().all(|name| kernel.join(name).exists()) {
         let files = tempfile::tempdir_in(tools).context("cannot make a folder")?;

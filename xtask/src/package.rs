@@ -60,7 +60,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     let program = match &args.program {
         Some(program) => program.clone(),
         None => {
-            println!("building stead as it ships (about 20 minutes on two processors, the first time)");
+            println!("building the release binary (about 20 minutes on two cores, the first time)");
             shipped::build(shell::run)?;
             shipped::program()
         }

@@ -17,7 +17,7 @@ use crate::{root, shell};
 pub(crate) const CHROMIUM: Requirement = Requirement {
     program: "chromium",
     packages: &["chromium", "fonts-liberation"],
-    purpose: "tests look at the page with a real browser",
+    purpose: "tests run the web UI in a real browser",
 };
 /// A copy of the lock file from which `node_modules` was installed.
 const INSTALLED: &str = "node_modules/.installed-lock.json";
@@ -67,7 +67,7 @@ fn install(ui: &Path) -> Result<()> {
     if fs::read(ui.join(INSTALLED)).is_ok_and(|installed| installed == lock) {
         return Ok(());
     }
-    println!("npm ci, in ui/ (what the page is built and checked with)");
+    println!("npm ci, in ui/ (the UI's build and test tools)");
     // No module needs to run anything to be installed.
     shell::run(npm(ui).args(["ci", "--ignore-scripts", "--no-fund", "--no-audit"]))?;
     fs::write(ui.join(INSTALLED), lock).context("cannot write into ui/node_modules")

@@ -52,7 +52,7 @@ pub(crate) fn build(line: &StatusLine) -> Result<()> {
     let mut stderr = child.stderr.take().context("cargo has no standard error")?;
     let (mut progress, mut output, mut bytes) = (Progress::start(), CargoOutput::default(), [0; 4096]);
     loop {
-        let length = stderr.read(&mut bytes).context("cannot read what cargo says")?;
+        let length = stderr.read(&mut bytes).context("cannot read cargo's output")?;
         if length == 0 {
             break;
         }
@@ -65,6 +65,9 @@ pub(crate) fn build(line: &StatusLine) -> Result<()> {
     if !status.success() {
         bail!("stead was not built: cargo failed ({status})\n{}", output.diagnostics());
     }
-    line.print(&format!("built stead for a first look in {}", progress::format_duration(progress.elapsed())));
+    line.print(&format!(
+        "built stead (evaluation build) in {}",
+        progress::format_duration(progress.elapsed())
+    ));
     Ok(())
 }

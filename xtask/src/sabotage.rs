@@ -94,7 +94,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         .filter(|(_, caught)| !caught.by_any())
         .map(|(breakage, _)| breakage.description)
         .collect();
-    ensure!(missed.is_empty(), "nobody notices: {}", missed.join("; "));
+    ensure!(missed.is_empty(), "undetected breakages: {}", missed.join("; "));
     Ok(())
 }
 
@@ -143,7 +143,7 @@ impl Tree {
         let occurrences = text.matches(edit.find).count();
         ensure!(
             occurrences == 1,
-            "{} has {occurrences} places with {:?}, not one: mend the breakage",
+            "{} has {occurrences} occurrences of {:?} instead of one: update the breakage",
             edit.file,
             edit.find
         );
@@ -209,7 +209,7 @@ impl Tree {
         let program = |suite: &&Suite| {
             let mut built = messages.iter().filter(|message| message["target"]["name"] == suite.test);
             let program = built.find_map(|message| message["executable"].as_str()).map(PathBuf::from);
-            program.with_context(|| format!("cargo does not tell where the program of {} is", suite.name))
+            program.with_context(|| format!("cargo did not report the test binary of {}", suite.name))
         };
         suites.iter().map(program).collect()
     }

@@ -32,7 +32,7 @@ const HEADER: &str = "\
 
 /// Regenerates the table and compares it with the committed one.
 pub(crate) fn run() -> anyhow::Result<()> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("xtask stands in the workspace")?;
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("xtask is inside the workspace")?;
     let scratch = tempfile::tempdir()?;
     let sources = packages::fetch(scratch.path(), RELEASE)?;
     let facts = Facts::read(&root.join(FACTS))?;
@@ -44,7 +44,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
 
     let checked_in = std::fs::read_to_string(root.join(TABLE)).context(TABLE)?;
     if generated == checked_in {
-        println!("{TABLE} is what the packages say about Kubernetes {RELEASE}");
+        println!("{TABLE} matches the packages for Kubernetes {RELEASE}");
         return Ok(());
     }
     let (gone, new) = (in_first_only(&checked_in, &generated), in_first_only(&generated, &checked_in));
@@ -52,7 +52,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
     new.iter().for_each(|line| println!("+ {line}"));
     let target = root.join("target/fields.txt");
     std::fs::write(&target, generated)?;
-    bail!("{TABLE} is not what the packages say; if they are right, replace it with {}", target.display());
+    bail!("{TABLE} differs from the packages; if they are right, replace it with {}", target.display());
 }
 
 /// The lines that only the first table has, each with the type that it is about.

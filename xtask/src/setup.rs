@@ -39,7 +39,7 @@ pub(crate) const BUSYBOX: Requirement = Requirement {
 pub(crate) const IPROUTE2: Requirement = Requirement {
     program: "ip",
     packages: &["iproute2"],
-    purpose: "tests of the network look at it with ip",
+    purpose: "network tests inspect interfaces with ip",
 };
 
 /// For tests of hosts with a legacy firewall.
@@ -65,10 +65,10 @@ pub(crate) const NFTABLES: Requirement = Requirement {
 
 /// For tests of volumes with a file system of their own.
 pub(crate) const MKFS_EXT4: Requirement =
-    Requirement { program: "mkfs.ext4", packages: &["e2fsprogs"], purpose: "tests make volumes with ext4" };
+    Requirement { program: "mkfs.ext4", packages: &["e2fsprogs"], purpose: "tests create volumes with ext4" };
 /// For tests of XFS volumes.
 pub(crate) const MKFS_XFS: Requirement =
-    Requirement { program: "mkfs.xfs", packages: &["xfsprogs"], purpose: "tests make volumes with XFS" };
+    Requirement { program: "mkfs.xfs", packages: &["xfsprogs"], purpose: "tests create volumes with XFS" };
 
 /// For the page, and the JavaScript client.
 pub(crate) const NODE: Requirement = Requirement {
@@ -96,7 +96,7 @@ pub(crate) fn require_root(command: &str) -> Result<()> {
     if nix::unistd::geteuid().is_root() {
         return Ok(());
     }
-    bail!("{command} runs real containers and installs packages, which is root's to do: run it as root");
+    bail!("{command} runs real containers and installs packages: run it as root");
 }
 
 /// Updates the package lists and installs missing requirements.
@@ -118,7 +118,7 @@ pub(crate) fn ensure(needs: &[Requirement]) -> Result<()> {
             programs.join(", ")
         );
     }
-    eprintln!("apt-get update, to know today's packages");
+    eprintln!("apt-get update");
     apt_get(&["update", "-qq"], Path::new("/"))?;
     install(&missing)
 }

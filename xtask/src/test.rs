@@ -61,7 +61,7 @@ pub(crate) fn run() -> Result<()> {
             // The receiver is gone after an interrupt.
             let _ = to.send(program);
         });
-        for step in background_task.join().expect("what is done beside does not panic") {
+        for step in background_task.join().expect("the background steps do not panic") {
             step.report_to(&mut report);
         }
         scope.spawn(move || {
@@ -71,7 +71,7 @@ pub(crate) fn run() -> Result<()> {
         });
         let mut results = Results::default();
         report.step(runner, "tests", || match environment.wait() {
-            Ok(_) if !is_built => bail!("not all were built"),
+            Ok(_) if !is_built => bail!("not all tests were built"),
             Ok(environment) => {
                 let doctests = suites::run_doctests(runner, environment);
                 suites::print_results(ended.into_iter().chain([doctests]), &mut results)
@@ -88,7 +88,7 @@ pub(crate) fn run() -> Result<()> {
         commands.iter_mut().try_for_each(|command| runner.run(command.env(TEST_ROOT, &paths.run)))
     });
     // Clean up even after an interrupt.
-    report.begin("what tests left");
+    report.begin("leftovers");
     report.end(sweep::sweep(&paths.run, &paths.stead));
     report.print()
 }
@@ -162,7 +162,7 @@ impl RunPaths {
         let run = runs.join(format!("run-{}", std::process::id()));
         std::fs::create_dir_all(&run).with_context(|| format!("cannot make {}", run.display()))?;
         let run = run.canonicalize().with_context(|| format!("cannot look at {}", run.display()))?;
-        let xtask = std::env::current_exe().context("where is this program?")?;
+        let xtask = std::env::current_exe().context("cannot find the xtask binary")?;
         Ok(Self { images: target.join("images"), run, stead, tools: target.join("tools"), xtask })
     }
 }

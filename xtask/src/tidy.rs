@@ -80,7 +80,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
     if findings.is_empty() {
         return Ok(());
     }
-    bail!("{} places break a rule of the house", findings.len())
+    bail!("{} violations", findings.len())
 }
 
 #[cfg(test)]

@@ -54,7 +54,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
 fn build(runner: &Runner, commit: &str, target: &Path) -> Result<PathBuf> {
     let commit = format!("{commit}^{{commit}}");
     let found = shell::output(git().args(["rev-parse", "--verify", "--quiet", &commit]));
-    let found = found.with_context(|| format!("{commit} is no commit that this clone has"))?;
+    let found = found.with_context(|| format!("{commit} is not a commit in this clone"))?;
     let dir = target.join("upgrade").join(found.trim());
     let program = dir.join("stead");
     if program.exists() {
@@ -72,7 +72,7 @@ fn build(runner: &Runner, commit: &str, target: &Path) -> Result<PathBuf> {
     build.args(["build", "--locked", "-p", "stead"]).current_dir(&source).env("CARGO_TARGET_DIR", target);
     runner.run(&mut build)?;
     let unfinished = dir.join("stead.new");
-    fs::copy(target.join("debug/stead"), &unfinished).context("cargo has left no program")?;
+    fs::copy(target.join("debug/stead"), &unfinished).context("cargo did not produce a binary")?;
     fs::rename(&unfinished, &program).with_context(|| format!("cannot make {}", program.display()))?;
     shell::run(git().args(["worktree", "remove", "--force"]).arg(&source))?;
     Ok(program)

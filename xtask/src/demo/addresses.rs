@@ -15,7 +15,7 @@ const SECOND_OCTETS: std::ops::Range<u8> = 42..250;
 pub(crate) fn flags(data: &Path) -> Result<Vec<String>> {
     let mut flags = Vec::new();
     if TcpListener::bind((Ipv4Addr::LOCALHOST, PORT)).is_err() {
-        println!("port {PORT} is taken: another one");
+        println!("port {PORT} is in use: choosing another one");
         let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("no port is free")?;
         flags.push(format!("--listen={}", free.local_addr()?));
     }

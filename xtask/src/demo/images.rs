@@ -47,7 +47,7 @@ impl ImageBuild {
 
     /// Pulls or imports all images into stead, and reports their source.
     pub(super) fn load_into(self, stead: &Stead) -> Result<()> {
-        let built = self.0.join().map_err(|_| anyhow!("making images panicked"))??;
+        let built = self.0.join().map_err(|_| anyhow!("the image build panicked"))??;
         // On the first run the data directory does not exist yet.
         let listing = match stead.data.exists() {
             true => shell::output(&mut stead.command(&["image", "ls"]))?,
@@ -55,7 +55,7 @@ impl ImageBuild {
         };
         let is_present = |image: &&str| listing.lines().any(|line| is_named(line, image));
         if PUBLIC_IMAGES.iter().chain([&APP_IMAGE]).all(is_present) {
-            println!("images: all there");
+            println!("images: all present");
             return Ok(());
         }
         if built == BuildScope::All || !can_pull(stead, PUBLIC_IMAGES[0])? {
@@ -90,14 +90,14 @@ fn accepts_connections(address: (&str, u16)) -> bool {
 
 /// Runs `cargo xtask images` and forwards its output line by line.
 fn build(scope: BuildScope, line: &StatusLine) -> Result<()> {
-    let mut command = Command::new(std::env::current_exe().context("where is this program?")?);
+    let mut command = Command::new(std::env::current_exe().context("cannot find the xtask binary")?);
     command.arg("images").args(scope.names()).current_dir(root());
     let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
-    let stderr = child.stderr.take().context("the images' maker has no standard error")?;
+    let stderr = child.stderr.take().context("the image builder has no standard error")?;
     BufReader::new(stderr).lines().map_while(Result::ok).for_each(|text| line.print(&text));
     match child.wait()? {
         status if status.success() => Ok(()),
-        status => bail!("the images were not made ({status}): see above"),
+        status => bail!("the image build failed ({status}): see above"),
     }
 }
 
@@ -108,7 +108,7 @@ fn is_named(line: &str, image: &str) -> bool {
 }
 
 fn can_pull(stead: &Stead, image: &str) -> Result<bool> {
-    println!("images: is a registry in reach?");
+    println!("images: checking whether a registry is reachable");
     let mut command = stead.command(&["image", "pull", image]);
     let mut child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().context("cannot pull")?;
     let pid = Pid::from_raw(child.id().cast_signed());

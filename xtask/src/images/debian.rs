@@ -133,7 +133,8 @@ fn bootstrap(mut command: Command, hooks: &[(&str, &str)], target: &Path) -> Res
         command.arg(format!("--{hook}-hook={}", script(scratch.path(), text)?.display()));
     }
     command.arg(&suite).arg(target).args(write_sources(&suite, scratch.path())?);
-    run(&mut command).context("packages were not installed: is a mirror of Debian in reach (apt-get update)?")
+    run(&mut command)
+        .context("cannot install the packages: check that a Debian mirror is reachable (apt-get update)")
 }
 
 /// Writes a hook script for mmdebstrap, which passes the root as its only argument.

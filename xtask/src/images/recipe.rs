@@ -138,7 +138,7 @@ fn read(dir: PathBuf) -> Result<Recipe> {
     let path = dir.join("recipe.yaml");
     let text = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
     let file: File =
-        serde_yaml_ng::from_str(&text).with_context(|| format!("cannot understand {}", path.display()))?;
+        serde_yaml_ng::from_str(&text).with_context(|| format!("cannot parse {}", path.display()))?;
     file.validate().with_context(|| format!("{} is invalid", path.display()))?;
     let mut hash = Sha256::new();
     hash_dir(&dir, &mut hash).with_context(|| format!("cannot read {}", dir.display()))?;

@@ -9,7 +9,7 @@ use super::recipe::sorted;
 
 /// Returns the codename of the host's release, such as `bookworm`.
 pub(crate) fn suite() -> Result<String> {
-    let release = fs::read_to_string("/etc/os-release").context("cannot tell which Debian this is")?;
+    let release = fs::read_to_string("/etc/os-release").context("cannot determine the Debian release")?;
     let suite = release.lines().find_map(|line| line.strip_prefix("VERSION_CODENAME="));
     suite
         .map(|suite| suite.trim_matches('"').to_owned())

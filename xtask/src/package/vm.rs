@@ -39,7 +39,7 @@ pub(super) fn start_twice(files: &Path, scratch: &Path) -> Result<()> {
     shell::run(Command::new("mkfs.ext4").args(["-q", "-d"]).arg(files).arg(&disk))?;
     for done in SUCCESS_MARKERS {
         if !start(&package, &disk)?.iter().any(|line| line == done) {
-            bail!("the machine did not come to {done:?}");
+            bail!("the VM did not print {done:?}");
         }
     }
     Ok(())

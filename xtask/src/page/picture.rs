@@ -44,7 +44,7 @@ pub(super) fn generate(program: Option<&Path>) -> Result<()> {
     taken?;
     let size = fs::metadata(root().join(PICTURE))?.len();
     if size > MAX_BYTES {
-        bail!("{PICTURE} has {size} bytes, and {MAX_BYTES} are the most: show less");
+        bail!("{PICTURE} has {size} bytes, more than the limit of {MAX_BYTES}: show less");
     }
     println!("{PICTURE}: {} kB", size / 1000);
     Ok(())
@@ -73,9 +73,9 @@ impl Stead {
         let output = child.stdout.take().context("stead ui has no output")?;
         let page = Page(child);
         let mut line = String::new();
-        BufReader::new(output).read_line(&mut line).context("stead ui says nothing")?;
+        BufReader::new(output).read_line(&mut line).context("stead ui printed nothing")?;
         let address = line.split_whitespace().find(|word| word.starts_with("http://"));
-        Ok((page, address.with_context(|| format!("no address in what stead ui says: {line}"))?.to_owned()))
+        Ok((page, address.with_context(|| format!("no URL in the output of stead ui: {line}"))?.to_owned()))
     }
 }
 

@@ -109,9 +109,9 @@ fn describe(Count { done, total }: Count, elapsed: Duration) -> String {
         true => {
             format!("about {} left", format_duration(elapsed.mul_f64((100.0 - percent) / percent)))
         }
-        false => "a few minutes on two processors".to_owned(),
+        false => "a few minutes on two CPUs".to_owned(),
     };
-    format!("building stead: {done} of {total} parts, {remaining}")
+    format!("building stead: {done} of {total} crates, {remaining}")
 }
 
 /// Returns the percentage of time elapsed, interpolated linearly from [`TIME_CURVE`].
@@ -143,7 +143,7 @@ impl StatusLine {
 
     /// Replaces the status text.
     pub(super) fn show(&self, text: &str) {
-        let mut last = self.last.lock().expect("nobody panics while writing");
+        let mut last = self.last.lock().expect("the lock is not poisoned");
         if self.is_terminal {
             print!("\r{text}\u{1b}[K");
         } else if last.is_none_or(|last| last.elapsed() >= PRINT_INTERVAL) {
@@ -164,7 +164,7 @@ impl StatusLine {
 
     /// Prints a permanent line.
     pub(crate) fn print(&self, text: &str) {
-        let _guard = self.last.lock().expect("nobody panics while writing");
+        let _guard = self.last.lock().expect("the lock is not poisoned");
         self.clear();
         println!("{text}");
     }
@@ -187,11 +187,11 @@ mod tests {
     #[test]
     fn remaining_time_is_estimated_from_elapsed_time() {
         let at = |done, seconds| describe(Count { done, total: 100 }, Duration::from_secs(seconds));
-        assert_eq!(at(2, 1), "building stead: 2 of 100 parts, a few minutes on two processors");
-        assert_eq!(at(80, 110), "building stead: 80 of 100 parts, about 1 min 30 s left");
-        assert_eq!(at(98, 165), "building stead: 98 of 100 parts, about 52 s left");
+        assert_eq!(at(2, 1), "building stead: 2 of 100 crates, a few minutes on two CPUs");
+        assert_eq!(at(80, 110), "building stead: 80 of 100 crates, about 1 min 30 s left");
+        assert_eq!(at(98, 165), "building stead: 98 of 100 crates, about 52 s left");
         let last = describe(Count { done: 348, total: 349 }, Duration::from_secs(170));
-        assert_eq!(last, "building stead: 348 of 349 parts, about 33 s left");
-        assert_eq!(at(100, 200), "building stead: 100 of 100 parts, about 1 s left");
+        assert_eq!(last, "building stead: 348 of 349 crates, about 33 s left");
+        assert_eq!(at(100, 200), "building stead: 100 of 100 crates, about 1 s left");
     }
 }

@@ -78,7 +78,7 @@ pub(super) const BREAKAGES: &[Breakage] = &[
         )],
     },
     Breakage {
-        description: "a missing pod below the partition is made of the new revision",
+        description: "a missing pod below the partition is created from the new revision",
         edits: &[edit(
             "stateful_set/scale.rs",
             "Some(partition) => self.rank(ordinal) < partition,",
@@ -94,7 +94,7 @@ pub(super) const BREAKAGES: &[Breakage] = &[
         )],
     },
     Breakage {
-        description: "a pod is made on the claim that goes with its last one",
+        description: "a pod reuses a PVC that is owned by its deleted predecessor",
         edits: &[edit(
             "stateful_set/storage.rs",
             "stale.then_some(Blocked::Stale(claim))",
@@ -102,11 +102,11 @@ pub(super) const BREAKAGES: &[Breakage] = &[
         )],
     },
     Breakage {
-        description: "claims of pods that are wanted again still go with them",
+        description: "PVCs keep their pod owner after a scale-up",
         edits: &[edit("stateful_set/storage.rs", "None => owners.len() == held.len(),", "None => true,")],
     },
     Breakage {
-        description: "a scale-down does not wait for those who stay",
+        description: "a scale-down does not wait for the remaining replicas",
         edits: &[edit(
             "stateful_set/mod.rs",
             "        if complete {\n            scale::do_plan_condemned",
@@ -122,7 +122,7 @@ pub(super) const BREAKAGES: &[Breakage] = &[
         )],
     },
     Breakage {
-        description: "nobody looks again when minReadySeconds are over",
+        description: "no requeue when minReadySeconds elapse",
         edits: &[
             edit(
                 "stateful_set/scale.rs",
@@ -137,7 +137,7 @@ pub(super) const BREAKAGES: &[Breakage] = &[
         ],
     },
     Breakage {
-        description: "a job makes a pod in place of one that has succeeded and is not counted yet",
+        description: "a Job replaces a pod that has succeeded but is not counted yet",
         edits: &[edit(
             "job/counts.rs",
             "new.iter().filter(has_succeeded).count())",
@@ -145,7 +145,7 @@ pub(super) const BREAKAGES: &[Breakage] = &[
         )],
     },
     Breakage {
-        description: "a suspended job goes on",
+        description: "a suspended Job keeps running",
         edits: &[edit(
             "job/pods.rs",
             "if view.is_suspended() {",

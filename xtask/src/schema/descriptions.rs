@@ -24,14 +24,14 @@ pub(super) fn compare(root: &Path, definitions: &Definitions, table: &str) -> an
         packed.read_to_string(&mut unpacked).context(PACKED)?;
     }
     if generated == unpacked {
-        println!("{PACKED} is what the packages say");
+        println!("{PACKED} matches the packages");
         return Ok(());
     }
     let target = root.join("target/descriptions.txt.gz");
     let mut packed = GzEncoder::new(Vec::new(), Compression::best());
     packed.write_all(generated.as_bytes())?;
     std::fs::write(&target, packed.finish()?)?;
-    bail!("{PACKED} is not what the packages say; if they are right, replace it with {}", target.display());
+    bail!("{PACKED} differs from the packages; if they are right, replace it with {}", target.display());
 }
 
 /// Returns the descriptions of the table's stable types. Alpha and beta APIs are not served.

@@ -105,7 +105,7 @@ fn shape(property: &Value) -> anyhow::Result<String> {
         ("integer", "int64") => "i".to_owned(),
         ("boolean", _) => "b".to_owned(),
         ("number", _) => "d".to_owned(),
-        other => bail!("a type that the table has no word for: {other:?}"),
+        other => bail!("unsupported type: {other:?}"),
     })
 }
 

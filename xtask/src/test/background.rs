@@ -42,8 +42,7 @@ impl BackgroundStep {
             let silent =
                 fs::metadata(&log).and_then(|log| log.modified()).ok().and_then(|at| at.elapsed().ok());
             let remaining = idle_timeout.checked_sub(silent.unwrap_or_default());
-            remaining
-                .with_context(|| format!("it said nothing for {} s, and was ended", idle_timeout.as_secs()))
+            remaining.with_context(|| format!("killed after {} s without output", idle_timeout.as_secs()))
         };
         let result = into(&log, command).and_then(|()| runner.run_watched(command, remaining));
         Self { name, log, output: None, elapsed: start.elapsed(), result, retry: None }

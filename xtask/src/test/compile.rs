@@ -108,7 +108,7 @@ struct Profile {
 ///
 /// Fails on a compile error.
 pub(super) fn build(runner: &Runner, on_ready: impl FnMut(TestBinary) + Send) -> Result<BuildSummary> {
-    let (output, writer) = io::pipe().context("cannot make a pipe for what cargo says")?;
+    let (output, writer) = io::pipe().context("cannot create a pipe for cargo's output")?;
     let mut command = cargo_with_clippy();
     command.args(["test", "--workspace", "--locked", "--no-run", "--message-format=json"]);
     let (outcome, parsed) = thread::scope(|scope| {
@@ -116,11 +116,11 @@ pub(super) fn build(runner: &Runner, on_ready: impl FnMut(TestBinary) + Send) ->
         let outcome = runner.run(command.stdout(writer));
         // The command holds the pipe's write end open.
         drop(command);
-        (outcome, parsed.join().expect("understanding does not panic"))
+        (outcome, parsed.join().expect("the parser does not panic"))
     });
     let (built, diagnostics) = parsed?;
     print!("{diagnostics}");
-    println!("{} programs with tests", built.programs);
+    println!("{} test binaries", built.programs);
     outcome.map(|()| built)
 }
 
@@ -167,8 +167,8 @@ fn parse_messages(
     // Test binaries that wait for their package's binary, and the packages whose binary is built.
     let (mut waiting, mut complete) = (Vec::<TestBinary>::new(), HashSet::new());
     for line in messages.lines() {
-        let line = line.context("cannot read what cargo says")?;
-        let message: Message = serde_json::from_str(&line).context("cargo's words are not understood")?;
+        let line = line.context("cannot read cargo's output")?;
+        let message: Message = serde_json::from_str(&line).context("cannot parse cargo's output")?;
         if let Some(output) = message.message {
             diagnostics.push_str(&output.rendered.unwrap_or_default());
             warnings += usize::from(output.level == "warning" && !output.spans.is_empty());

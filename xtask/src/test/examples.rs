@@ -82,7 +82,7 @@ fn run_each(runner: &Runner, paths: &RunPaths, tests: &TestBinary, args: &Args) 
             failed.push(name.as_str());
         }
     }
-    if failed.is_empty() { Ok(()) } else { bail!("not as they should be: {}", failed.join(", ")) }
+    if failed.is_empty() { Ok(()) } else { bail!("failed: {}", failed.join(", ")) }
 }
 
 /// Derives example names from the output of `--list`: the module `postgres_replicated` tests `postgres-replicated`.

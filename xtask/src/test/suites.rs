@@ -112,7 +112,7 @@ pub(super) fn run_doctests(runner: &Runner, environment: &TestEnv) -> FinishedSu
     let (mut command, start) = (cargo_with_clippy(), Instant::now());
     command.args(["test", "--workspace", "--locked", "--no-fail-fast", "--doc"]);
     let step = environment.run(runner, "documentation", &mut command).with_failure_summary(failure_summary);
-    FinishedSuite { name: "what documentation shows".to_owned(), elapsed: start.elapsed(), step }
+    FinishedSuite { name: "doctests".to_owned(), elapsed: start.elapsed(), step }
 }
 
 /// Prints each binary's output as it finishes, and adds its outcomes to `results`.

@@ -26,7 +26,7 @@ pub(crate) fn check(repository: &Repository) -> Vec<Finding> {
             };
             if is_violation {
                 let message = match dependency.is_workspace_member() {
-                    true => format!("depends on {}, which is not on a lower floor", dependency.name),
+                    true => format!("depends on {}, which is not in a lower layer", dependency.name),
                     false => format!("is pure and does not depend on {}", dependency.name),
                 };
                 findings.push(Finding::new(&member.name, 0, message));

@@ -51,7 +51,8 @@ pub(crate) fn check(source: &Source) -> Vec<Finding> {
             path.strip_prefix(**forbidden).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
         });
         if let Some(hit) = hit {
-            let what = format!("{hit} in a pure crate: files, sockets, clocks and chance come as arguments");
+            let what =
+                format!("{hit} in a pure crate: pass files, sockets, clocks and randomness as arguments");
             findings.push(Finding::new(&source.path, line, what));
         }
     }

@@ -111,7 +111,7 @@ impl Repository {
 fn files(root: &Path) -> Result<Vec<File>> {
     let mut git = Command::new("git");
     git.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]).current_dir(root);
-    let list = shell::output(&mut git).context("tidy asks git for the project's files")?;
+    let list = shell::output(&mut git).context("cannot list the project's files with git")?;
     let mut files = Vec::new();
     for path in list.split_terminator('\0') {
         // Not UTF-8, or removed and not yet committed.
@@ -133,7 +133,8 @@ fn crates() -> Result<Vec<Crate>> {
         of: Crate,
     }
     let text = shell::output(cargo().args(["metadata", "--format-version", "1", "--no-deps"]))?;
-    let metadata: Metadata = serde_json::from_str(&text).context("cannot read what cargo metadata says")?;
+    let metadata: Metadata =
+        serde_json::from_str(&text).context("cannot parse the output of cargo metadata")?;
     // What stands in for others' crates is theirs to use, and on no floor.
     let patches = root().join("patches");
     let ours = metadata.packages.into_iter().filter(|member| !member.manifest_path.starts_with(&patches));
@@ -157,7 +158,8 @@ fn packages() -> Result<Vec<Package>> {
     let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     let args = ["metadata", "--format-version", "1", "--locked", "--filter-platform", &target];
     let text = shell::output(cargo().args(args))?;
-    let metadata: Metadata = serde_json::from_str(&text).context("cannot read what cargo metadata says")?;
+    let metadata: Metadata =
+        serde_json::from_str(&text).context("cannot parse the output of cargo metadata")?;
     let used: BTreeSet<String> = metadata.resolve.nodes.into_iter().map(|node| node.id).collect();
     let is_external = |package: &Package| package.source.is_some() && used.contains(&package.id);
     Ok(metadata.packages.into_iter().filter(is_external).collect())
