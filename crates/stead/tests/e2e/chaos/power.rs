@@ -24,6 +24,18 @@ fn wait_until_all_healthy(server: &Stead) {
     });
 }
 
+/// Repeats a command until it succeeds, and returns its output. While the quorum depends on the emulated server, a slow
+/// commit can cause a leader election at any time, which fails the requests in flight.
+fn run_with_retries(server: &Stead, args: &str) -> String {
+    let mut stdout = Vec::new();
+    until(args, || {
+        let output = server.try_run(args);
+        stdout = output.stdout;
+        output.status.success()
+    });
+    String::from_utf8_lossy(&stdout).into_owned()
+}
+
 /// A server loses power during writes. The others continue, and it rejoins automatically with its data, so that losing
 /// another node afterwards loses no acknowledged write.
 #[test]
@@ -69,10 +81,15 @@ fn server_rejoins_after_a_power_cut_without_losing_writes() {
     // Without the first node, the quorum depends on the recovered one.
     hosts[0].set_link_up(false);
     write(&b, &mut written);
-    let last = writer.wait_for_ack_after(acknowledged + 10);
-    writer.finish();
-    let listed = b.run(&format!("get {} -o name", written.join(" ")));
-    assert_eq!(listed.lines().collect::<Vec<_>>(), written);
+    let mut last = 0;
+    until("ten more rows are acknowledged", || {
+        let log = run_with_retries(&b, "logs writer");
+        last = log.lines().filter_map(|line| line.parse().ok()).max().unwrap_or(0);
+        last > acknowledged + 10
+    });
+    run_with_retries(&b, "delete pod writer --grace-period=0 --force --ignore-not-found");
+    let found = run_with_retries(&b, &format!("get {} -o name --ignore-not-found", written.join(" ")));
+    assert_eq!(found.lines().collect::<Vec<_>>(), written);
     // A serializable read uses only this member's own data.
     until("the member has every write", || {
         // The node needs a moment to connect to the new leader.
