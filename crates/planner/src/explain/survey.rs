@@ -75,14 +75,14 @@ pub fn survey(
         None => [&namespaced_kinds(world), CLUSTER_SCOPED_KINDS].concat(),
     };
     let mut explainer = Explainer::new(world, events, now);
-    let mut survey = Survey::default();
-    survey.crashes = explainer.recent_crashes(|pod| {
+    let crashes = explainer.recent_crashes(|pod| {
         namespace.is_none_or(|namespace| pod.metadata.namespace.as_deref() == Some(namespace))
             && (kinds.contains(&"Pod")
                 || explainer
                     .top_level_owner(pod)
                     .is_some_and(|(owner, ..)| kinds.iter().any(|kind| *kind == owner)))
     });
+    let mut survey = Survey { crashes, ..Survey::default() };
     for kind in kinds {
         let scope = namespace.filter(|_| !world.is_cluster_scoped(kind));
         let mut objects = scope.map_or_else(|| world.objects(), |namespace| world.objects_in(namespace));
