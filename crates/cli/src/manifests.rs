@@ -295,7 +295,7 @@ mod tests {
         check("just words", "x.yaml is not a Kubernetes object: \"just words\"");
         check("metadata: {name: a}", "x.yaml: kind is not set on object \"a\": add it");
         check("kind: Pod", "x.yaml: apiVersion is not set on object \"\": add it");
-        check("a: 1\na: 2", "error parsing x.yaml: line 2: key \"a\" stands twice in this map");
+        check("a: 1\na: 2", "error parsing x.yaml: line 2: duplicate key \"a\" in this map");
         let error_text = |text: &str| split(text, "x.yaml").expect_err("refused").to_string();
         let copied = error_text("a: 1\nb:\u{a0}2");
         assert!(copied.ends_with("; line 2 has a no-break space: type a plain one instead"), "{copied}");

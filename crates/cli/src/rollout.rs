@@ -381,11 +381,11 @@ mod tests {
         set["metadata"]["namespace"] = "shop".into();
         assert_eq!(cause("StatefulSet", &set), None);
         let condition = |kind: &str, status: &str, message: &str| json!({"type": kind, "status": status, "message": message});
-        let progress = condition("Progressing", "True", "web-1 waits until web-0 is Ready");
+        let progress = condition("Progressing", "True", "web-1 is waiting for web-0 to be Ready");
         set["status"]["conditions"] = json!([progress, condition("Stalled", "False", "")]);
         assert!(!is_stalled(&set));
         insta::assert_snapshot!(cause("StatefulSet", &set).expect("a cause"), @r#"
-        web-1 waits until web-0 is Ready; see: stead why sts/web -n shop
+        web-1 is waiting for web-0 to be Ready; see: stead why sts/web -n shop
         "#);
         set["status"]["conditions"] = json!([condition(
             "Progressing",

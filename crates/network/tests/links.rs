@@ -364,8 +364,7 @@ fn unroutable_nodes_are_reported() {
     assert_eq!(
         other_subnet.problems,
         [
-            "host2 (192.168.2.2) is not in the same network as this machine, and plain routes lead to neighbours only: \
-          choose --links wireguard or vxlan"
+            "host2 (192.168.2.2) is not in the same network as this node, which plain routes require: choose --links wireguard or vxlan"
         ]
     );
     let overlapping = RemoteNode { pod_cidr: "192.168.1.0/24".parse().unwrap(), ..two.remote_node() };
@@ -373,8 +372,7 @@ fn unroutable_nodes_are_reported() {
     assert_eq!(
         conflict.problems,
         [
-            "host2 has pods with addresses (192.168.1.0/24) that lead elsewhere from here (192.168.1.0/24): start stead there \
-          with another --pod-cidr"
+            "host2 has a pod range (192.168.1.0/24) that overlaps a route on this node (192.168.1.0/24): start stead there with another --pod-cidr"
         ]
     );
     match one.sync_overlay(Transport::Wireguard, &[two.remote_node()]) {

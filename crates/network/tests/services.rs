@@ -132,8 +132,7 @@ fn service_cidr_of_another_instance_is_rejected_unless_shared() {
         open("10.42.0.0/24", "10.43.0.0/24", "0123456789ab", false).expect("its own");
         assert_eq!(
             open("10.52.0.0/24", "10.43.0.0/16", "fedcba", false).err().unwrap().to_string(),
-            "service range 10.43.0.0/16 is also that of another stead (stead-012345): choose another one with \
-             --service-cidr"
+            "service range 10.43.0.0/16 is in use by another stead (stead-012345): choose another one with --service-cidr"
         );
         assert!(!ip("link show").contains("stead-fedcba"), "nothing stays of it");
         open("10.52.0.0/24", "10.43.0.0/16", "fedcba", true).expect("as a copy of the other may");

@@ -139,7 +139,10 @@ async fn sysctl_path_traversal_is_rejected() {
         let mut sandbox = host.sandbox("a");
         sandbox.sysctls.insert(name.to_owned(), before.trim().to_owned());
         let error = runtime.run_pod_sandbox(sandbox).await.unwrap_err().to_string();
-        assert_eq!(error, format!("setting the sysctl {name}: it belongs to the machine and not to the pod"));
+        assert_eq!(
+            error,
+            format!("setting the sysctl {name}: it is not namespaced and would affect the host")
+        );
     }
     assert_eq!(fs::read_to_string(CORE_PATTERN).unwrap(), before);
 }

@@ -66,7 +66,7 @@ async fn mount_error_names_path_and_cause() {
         ),
         (
             vec![mount(&host, "file", "/etc", true)],
-            "mounting a volume on /etc: that is a folder, and the volume has a file to put there (see subPath)",
+            "mounting a volume on /etc: cannot mount a file onto a directory (see subPath)",
         ),
     ];
     for (index, (mounts, expected)) in cases.into_iter().enumerate() {

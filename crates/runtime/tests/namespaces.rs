@@ -158,5 +158,5 @@ async fn mount_namespace_failure_is_reported() {
     let runtime =
         host.daemon_with(&["/usr/bin/setpriv", without[0], without[1], env!("CARGO_BIN_EXE_stead-shim")]);
     let error = runtime.run_pod_sandbox(host.sandbox("a")).await.unwrap_err().to_string();
-    assert!(error.starts_with("making a mount namespace: Operation not permitted"), "{error}");
+    assert!(error.starts_with("creating a mount namespace: Operation not permitted"), "{error}");
 }

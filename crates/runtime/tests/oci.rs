@@ -307,7 +307,7 @@ async fn the_pod_has_its_own_network_host_name_and_sysctls() {
     let error = runtime.run_pod_sandbox(sandbox).await.unwrap_err();
     assert_eq!(
         error.to_string(),
-        "setting the sysctl vm.swappiness: it belongs to the machine and not to the pod"
+        "setting the sysctl vm.swappiness: it is not namespaced and would affect the host"
     );
     assert!(runtime.list_pod_sandboxes().await.unwrap().is_empty());
 

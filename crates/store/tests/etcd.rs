@@ -267,7 +267,7 @@ async fn mutual_tls_authenticates_both_sides() {
         let error = Etcd::open(&EtcdOptions { tls, ..options.clone() }).await.err().expect("refused");
         let message = error.to_string();
         assert!(
-            message.starts_with(&format!("etcd at {url} does not answer: ")) && message.contains(expected),
+            message.starts_with(&format!("etcd at {url} does not respond: ")) && message.contains(expected),
             "{message}"
         );
     }

@@ -298,7 +298,7 @@ async fn node_errors_are_passed_through() {
         link.exec(&container("db"), ExecOptions::default()).await.err(),
         bad_request("exec: no such file")
     );
-    let error = link.port_forward(&container("db"), 8).await.err().expect("nobody listens there");
+    let error = link.port_forward(&container("db"), 8).await.err().expect("the listener did not start");
     assert_eq!(
         (error.kind(), error.to_string()),
         (io::ErrorKind::ConnectionRefused, "connection refused".into())

@@ -115,7 +115,7 @@ fn escaping_paths_are_rejected_without_changes() {
         assert!(matches!(result, Err(VolumeError::ProjectedPath { .. })), "{path:?}");
     }
     let clash = write_projected(&volume, &[file("a", "2"), file("a/b", "2")], None).unwrap_err();
-    assert_eq!(clash.to_string(), "path \"a\" is a file and also a folder of another file");
+    assert_eq!(clash.to_string(), "path \"a\" is both a file and a parent directory of another file");
     assert_eq!(top_level_links(&volume), ["..data -> ..<time>", "a -> ..data/a"]);
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
 }

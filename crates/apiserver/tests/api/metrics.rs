@@ -74,7 +74,7 @@ async fn component_statuses_report_health() {
     let without_controllers = cells(api.get_as(collection_path, TABLE).await.expect(200));
     assert_eq!(
         without_controllers[0],
-        json!(["controller-manager", "Unhealthy", "", "it does not run here"])
+        json!(["controller-manager", "Unhealthy", "", "not running on this server"])
     );
     assert_eq!(without_controllers[1], json!(["etcd-0", "Healthy", "ok", ""]));
     api.api.set_metrics_source(Arc::new(LOCAL_SOURCE));
@@ -119,7 +119,7 @@ async fn metrics_kinds_are_in_discovery_but_not_openapi() {
         json!([resource("nodes", "NodeMetrics", false), resource("pods", "PodMetrics", true)])
     );
     let error = api.get(&format!("{METRICS}/nodes")).await.expect_error(503);
-    assert_eq!(error, "nothing is measured here: this stead runs no node, and none is connected");
+    assert_eq!(error, "metrics are unavailable: this server runs no node, and no node is connected");
     let index = api.get("/openapi/v3").await.expect(200);
     let url = index["paths"]["apis/metrics.k8s.io/v1beta1"]["serverRelativeURL"].as_str().unwrap();
     assert_eq!(api.get(url).await.expect(200)["paths"], json!({}));

@@ -49,8 +49,7 @@ async fn connect(server: &Server) -> JoinHandle<()> {
 async fn logs_and_exec_go_through_tunnel() {
     let server = with_remote_pod().await;
     let log = format!("{PODS}/p/log");
-    let error_message = "node far is not connected to this server: see that its machine is on and that stead runs there \
-                   (`stead why node/far`)";
+    let error_message = "node far is not connected to this server: check that its host is up and running stead (`stead why node/far`)";
     assert_eq!(server.harness.get(&log).await.expect_error(503), error_message);
     let tunnel_task = connect(&server).await;
     let pods: Api<Pod> = Api::default_namespaced(server.client(|_| {}).await);

@@ -248,7 +248,7 @@ fn open_requires_valid_location_and_password() {
     assert!(missing.starts_with("there are no backups in "), "{missing}");
     Repository::create(&world.location(), "secret").unwrap();
     let wrong = Repository::open(&world.location(), "guess").unwrap_err().to_string();
-    assert!(wrong.starts_with("the password is not that of the backups in "), "{wrong}");
+    assert!(wrong.starts_with("wrong password for the backups in "), "{wrong}");
     Repository::open(&world.location(), "secret").unwrap();
     let duplicate = Repository::create(&world.location(), "secret").unwrap_err().to_string();
     assert!(duplicate.contains("already exists"), "{duplicate}");

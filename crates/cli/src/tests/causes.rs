@@ -52,7 +52,7 @@ async fn crash(stead: &Stead) {
 async fn why_reports_missing_secret() {
     let stead = with_pod().await;
     insta::assert_snapshot!(stead.ok_normalized("why pod/db-0").await, @r#"
-    pod/db-0 cannot start: what it refers to is missing
+    pod/db-0 cannot start: a Secret or ConfigMap it needs is missing or incomplete
     └ secret/db does not exist
       → create it: stead --data-dir DIR create secret generic db --from-literal=password=VALUE
     "#);
@@ -65,7 +65,7 @@ async fn why_reports_missing_secret() {
           remedy: CreateReference
           text: create it
         text: secret/db does not exist
-      text: 'pod/db-0 cannot start: what it refers to is missing'
+      text: 'pod/db-0 cannot start: a Secret or ConfigMap it needs is missing or incomplete'
     kind: Pod
     name: db-0
     namespace: default
@@ -104,8 +104,8 @@ async fn why_reports_not_found() {
 async fn why_handles_kind_without_controller() {
     let stead = with_pod().await;
     stead.ok("create secret generic db --from-literal=password=x").await;
-    assert_eq!(stead.ok("why secret/db").await, "secret/db exists and waits for nothing\n");
-    assert_eq!(stead.ok("why ns/default").await, "namespace/default is Active and waits for nothing\n");
+    assert_eq!(stead.ok("why secret/db").await, "secret/db exists and is not waiting for anything\n");
+    assert_eq!(stead.ok("why ns/default").await, "namespace/default is Active\n");
     let output = stead.fails("why event/x").await;
     assert!(
         output.starts_with("error: nothing waits in objects of kind Event: ask about sts, deploy, rs, "),
@@ -138,17 +138,17 @@ async fn why_describes_effect_of_policies() {
         output += &stead.ok(&format!("why {what}")).await;
     }
     insta::assert_snapshot!(output, @r#"
-    limitrange/small applies to what is created in its namespace
+    limitrange/small applies to objects created in its namespace
     └ a container may have at most cpu 1 and memory 1Gi
-    └ a container requests cpu 100m and memory 1Gi where it says nothing
-    └ a container is limited to cpu 1 and memory 1Gi where it says nothing
+    └ a container requests cpu 100m and memory 1Gi by default
+    └ a container is limited to cpu 1 and memory 1Gi by default
     └ a container's limit of cpu may be at most 10 times its request
     └ a PVC must request at least storage 1Gi
-    priorityclass/high gives its pods the priority 1000: where there is no room, they preempt pods of a lower one
-    runtimeclass/dear runs its pods as all others are run, and adds cpu 100m to what each requests
-    runtimeclass/boxed asks for the handler runsc, which stead lacks: its pods do not start
-    → leave out spec.runtimeClassName, or name a RuntimeClass with the handler runc
-    namespace/shop is Active and waits for nothing; it refuses pods that violate the Pod Security Standard baseline
+    priorityclass/high gives its pods the priority 1000: they preempt lower-priority pods if no node has capacity
+    runtimeclass/dear runs its pods with the default runtime, and adds cpu 100m to each pod's requests
+    runtimeclass/boxed uses the handler runsc, which stead does not support: its pods do not start
+    → remove spec.runtimeClassName, or use a RuntimeClass with the handler runc
+    namespace/shop is Active; it refuses pods that violate the Pod Security Standard baseline
     "#);
 }
 
@@ -197,17 +197,17 @@ async fn why_without_name_lists_waiting_objects() {
     let file = stead.manifest("pod.yaml", &POD.replace("db-0", "till-0"));
     stead.ok(&format!("create -n shop -f {}", file.display())).await;
     insta::assert_snapshot!(stead.ok_normalized("why").await, @r#"
-    pod/db-0 cannot start: what it refers to is missing
+    pod/db-0 cannot start: a Secret or ConfigMap it needs is missing or incomplete
     └ secret/db does not exist
       → create it: stead --data-dir DIR create secret generic db --from-literal=password=VALUE
     "#);
     insta::assert_snapshot!(stead.ok_normalized("why pods -A").await, @r#"
     namespace default:
-    pod/db-0 cannot start: what it refers to is missing
+    pod/db-0 cannot start: a Secret or ConfigMap it needs is missing or incomplete
     └ secret/db does not exist
       → create it: stead --data-dir DIR create secret generic db --from-literal=password=VALUE
     namespace shop:
-    pod/till-0 cannot start: what it refers to is missing
+    pod/till-0 cannot start: a Secret or ConfigMap it needs is missing or incomplete
     └ secret/db does not exist
       → create it: stead --data-dir DIR create secret generic db -n shop --from-literal=password=VALUE
     "#);
@@ -216,7 +216,7 @@ async fn why_without_name_lists_waiting_objects() {
     there are no statefulsets in namespace default
     "#);
     insta::assert_snapshot!(stead.ok("why nodes").await, @r#"
-    no nodes wait: the only one is as it should be
+    no nodes wait: the only one is healthy
     "#);
     stead.ok("create secret generic db --from-literal=password=x").await;
     stead.ok("create secret generic db --from-literal=password=x -n shop").await;
@@ -224,10 +224,10 @@ async fn why_without_name_lists_waiting_objects() {
         .ok("patch pod db-0 --subresource status --type merge -p {\"status\":{\"phase\":\"Succeeded\"}}")
         .await;
     insta::assert_snapshot!(stead.ok("why pod").await, @r#"
-    no pods wait in namespace default: the only one is as it should be
+    no pods wait in namespace default: the only one is healthy
     "#);
     insta::assert_snapshot!(stead.ok("why").await, @r#"
-    no objects wait in namespace default: all 2 are as they should be
+    no objects wait in namespace default: all 2 are healthy
     "#);
 }
 
@@ -301,7 +301,7 @@ async fn why_works_for_namespace_user() {
     ");
     insta::assert_snapshot!(
         output.err,
-        @"Note: you may not list configmaps, nodes, persistentvolumes, secrets, storageclasses: why something waits may lie there"
+        @"Note: you may not list configmaps, nodes, persistentvolumes, secrets, storageclasses, so the explanation may be incomplete"
     );
     let data = stead.run(&["why", "-o", "jsonpath={.hidden}", "--as=eve"]).await;
     insta::assert_snapshot!(data.out, @r#"["configmaps","nodes","persistentvolumes","secrets","storageclasses"]"#);

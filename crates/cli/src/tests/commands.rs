@@ -228,7 +228,7 @@ statefulset.apps/web   0/3
     );
     assert_eq!(
         stead.fails("get nothings").await,
-        "error: the server doesn't have a resource type \"nothings\"; api-resources lists those it has\n"
+        "error: the server doesn't have a resource type \"nothings\"; run api-resources to list the supported types\n"
     );
     assert_eq!(stead.ok("get --raw /readyz").await, "ok");
 }

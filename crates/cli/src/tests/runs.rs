@@ -157,6 +157,6 @@ async fn a_job_is_made_from_flags_or_from_a_cron_job() {
     assert_eq!(stead.ok(owner).await, "CronJob/nightly");
     assert_eq!(
         stead.fails("create job now --from=nightly").await,
-        "error: \"nightly\" is no CronJob: write --from=cronjob/NAME\n"
+        "error: \"nightly\" is not a CronJob: use --from=cronjob/NAME\n"
     );
 }

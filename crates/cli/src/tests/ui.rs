@@ -322,7 +322,7 @@ async fn why_stream_follows_changes() {
         let file = stead.manifest("server.yaml", server);
         stead.ok(&format!("create -f {}", file.display())).await;
         let servers = json!({"leader": "a", "ready": {"a": true}, "spare": 0, "isCopying": false,
-            "message": "1 of 1 are well, and none can be lost"});
+            "message": "1 of 1 are healthy, and none can be lost"});
         assert_eq!(next().await, json!({"items": [], "servers": servers}));
     })
     .await;

@@ -220,7 +220,7 @@ fn restarts_and_termination_have_second_precision() {
     +3 min 21 s         1 s  pod/db-0  Warning BackOff: Back-off restarting failed container db
     +3 min 29 s         7 s  pod/db-0  Warning BackOff: Back-off restarting failed container db (4 times by now)
     +3 min 30 s         1 s  pod/db-0  container db started
-    +2 h 12 min   2 h 9 min  pod/db-0  told to stop within 30 s
+    +2 h 12 min   2 h 9 min  pod/db-0  terminating with a grace period of 30 s
     "#);
 }
 
@@ -329,7 +329,7 @@ fn conditions_report_availability_and_stalls() {
     let mut set = set();
     set["status"]["conditions"] = json!([
         set_condition("Available", "False", 0, "0 of 2 replicas are available"),
-        set_condition("Progressing", "True", 0, "db-1 waits until db-0 is Ready"),
+        set_condition("Progressing", "True", 0, "db-1 is waiting for db-0 to be Ready"),
         set_condition("Stalled", "False", 0, ""),
     ]);
     insta::assert_snapshot!(render("StatefulSet/db", &[("StatefulSet", set.clone())], vec![]), @r#"

@@ -90,7 +90,7 @@ fn a_name_can_be_given_where_the_archive_has_none() {
     layout.write_dir(&dir);
     let shown = dir.display();
     let error = store.store.import(&dir, &[]).unwrap_err().to_string();
-    assert_eq!(error, format!("{shown} does not say what its image is called: name it with --name"));
+    assert_eq!(error, format!("{shown} has no image name: name it with --name"));
     let imported = store.store.import(&dir, &["a:1".into(), "b:2".into()]).unwrap();
     assert_eq!(imported[0].names, ["docker.io/library/a:1", "docker.io/library/b:2"]);
 }
@@ -113,7 +113,7 @@ fn non_image_input_is_rejected() {
     let two = [&TestImage::small("a", "a"), &TestImage::small("b", "b")];
     fs::write(&path, Layout::from_images(&two).tar()).unwrap();
     let error = store.store.import(&path, &["c".into()]).unwrap_err().to_string();
-    assert_eq!(error, format!("{shown} holds 2 images: --name is for one alone"));
+    assert_eq!(error, format!("{shown} holds 2 images: --name requires exactly one"));
 }
 
 #[test]

@@ -95,7 +95,7 @@ async fn supported_challenge_is_chosen() {
         MockRegistry::with_image(&image(), |request| require_auth(request, BASIC, "Negotiate")).await;
     assert_eq!(
         pull_error(&registry, valid_auth()).await,
-        "HOST refused: it wants to authenticate by negotiate, and stead knows basic and bearer"
+        "HOST refused: it requires authentication by negotiate, but stead supports only basic and bearer"
     );
 }
 
@@ -159,13 +159,16 @@ async fn busy_token_server_is_retried_with_bounded_delay() {
     .await;
     assert_eq!(
         pull_error(&registry, Auth::Anonymous).await,
-        "HOST is busy: its token server HOST answers HTTP status 429 Too Many Requests (Too many of you), and asks for \
+        "HOST is busy: its token server HOST returned HTTP status 429 Too Many Requests (Too many of you), and asks for \
          a pause of 3600 s; check back later, or give credentials: many registries allow more pulls with them"
     );
     assert_eq!(registry.requests("GET /token").len(), 1, "nobody waits that long");
     let registry = MockRegistry::start(|_| MockResponse::new(503, "").with_header("retry-after", "0")).await;
     let message = pull_error(&registry, valid_auth()).await;
-    assert!(message.starts_with("HOST is busy: it answers HTTP status 503 Service Unavailable"), "{message}");
+    assert!(
+        message.starts_with("HOST is busy: it returned HTTP status 503 Service Unavailable"),
+        "{message}"
+    );
 }
 
 #[tokio::test]
@@ -217,7 +220,7 @@ async fn redirect_targets_get_no_credentials() {
     assert_eq!(
         pull_error(&registry, valid_auth()).await,
         format!(
-            "HOST refused: {}, where it sends for the data, answers HTTP status 401 Unauthorized",
+            "HOST refused: {}, where it sends for the data, returned HTTP status 401 Unauthorized",
             challenger.host
         )
     );

@@ -169,21 +169,21 @@ fn paths_cannot_escape_the_image() {
 
     assert_eq!(
         unpack_error(Tar::new().file("a/../../b", "")),
-        "the layer's entry \"a/../../b\" leads out of the image"
+        "the layer's entry \"a/../../b\" escapes the image root"
     );
     assert_eq!(
         unpack_error(Tar::new().file("a", "").link(EntryType::Link, "b", "../../../etc/passwd")),
-        "the layer's entry \"b\" leads out of the image"
+        "the layer's entry \"b\" escapes the image root"
     );
     assert_eq!(
         unpack_error(Tar::new().link(EntryType::Link, "b", "/etc/passwd")),
         "cannot unpack \"b\": No such file or directory (os error 2)"
     );
     // A file that would replace the root directory.
-    assert_eq!(unpack_error(Tar::new().file(".", "x")), "the layer's entry \".\" leads out of the image");
+    assert_eq!(unpack_error(Tar::new().file(".", "x")), "the layer's entry \".\" escapes the image root");
     assert_eq!(
         unpack_error(Tar::new().file("x/.wh...", "")),
-        "cannot unpack \"x/.wh...\": not the name of anything"
+        "cannot unpack \"x/.wh...\": invalid whiteout name"
     );
 }
 

@@ -35,7 +35,7 @@ fn users_are_found_by_name_and_number() {
         (":adm", ids(0, 4, &[])),
         ("nobody", Err("the image has no user \"nobody\" in /etc/passwd".into())),
         ("root:wheel", Err("the image has no group \"wheel\" in /etc/group".into())),
-        ("4294967295", Err("4294967295 is not a user's or group's number: they go up to 2147483647".into())),
+        ("4294967295", Err("4294967295 is not a valid user or group ID: the maximum is 2147483647".into())),
     ] {
         assert_eq!(resolve([base()], spec), expected, "{spec:?}");
     }

@@ -48,11 +48,7 @@ fn pod_waits_for_resources_of_force_deleted_pod() {
     fixture.wait_ready("former");
     fixture.delete("former", 0);
     fixture.create("next", &all_cpus_spec);
-    assert!(
-        fixture
-            .event("next", "OutOfcpu")
-            .ends_with("; it waits for pods that are gone and have not ended yet")
-    );
+    assert!(fixture.event("next", "OutOfcpu").ends_with("; waiting for removed pods to terminate"));
     assert!(!has_failed(&fixture.pod("next")));
     fixture.runtime.fake.exit(&previous, "main.0", 0).unwrap();
     fixture.wait_ready("next");

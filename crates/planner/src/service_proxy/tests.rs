@@ -344,8 +344,8 @@ fn load_balancer_ip_must_be_host_address() {
     "#);
     web["spec"]["loadBalancerIP"] = "203.0.113.7".into();
     insta::assert_snapshot!(status_writes(vec![web], &[]), @r#"
-    web-1: {"conditions":[{"lastTransitionTime":"1970-01-01T00:00:00Z","message":"spec.loadBalancerIP 203.0.113.7 is no address of this host: leave spec.loadBalancerIP out, or name one of the host's addresses (ip -4 addr)","reason":"AddressNotHere","status":"True","type":"LoadBalancerPortsError"}],"loadBalancer":{"ingress":null}}
-    web-1 AddressNotHere: spec.loadBalancerIP 203.0.113.7 is no address of this host: leave spec.loadBalancerIP out, or name one of the host's addresses (ip -4 addr)
+    web-1: {"conditions":[{"lastTransitionTime":"1970-01-01T00:00:00Z","message":"spec.loadBalancerIP 203.0.113.7 is not an address of this host: remove spec.loadBalancerIP, or set it to one of the host's addresses (ip -4 addr)","reason":"AddressNotHere","status":"True","type":"LoadBalancerPortsError"}],"loadBalancer":{"ingress":null}}
+    web-1 AddressNotHere: spec.loadBalancerIP 203.0.113.7 is not an address of this host: remove spec.loadBalancerIP, or set it to one of the host's addresses (ip -4 addr)
     "#);
 }
 

@@ -53,13 +53,13 @@ fn a_set_that_comes_up_is_progressing_until_it_is_available() {
     let mut sim = sim_after("set replicas=2");
     insta::assert_snapshot!(conditions(&sim), @r#"
     Available=False ReplicasUnavailable 0 of 2 replicas are available
-    Progressing=True ScalingUp web-1 waits until web-0 is Ready
+    Progressing=True ScalingUp web-1 is waiting for web-0 to be Ready
     Stalled=False NotStalled
     "#);
     run_steps(&mut sim, "ready web-0");
     insta::assert_snapshot!(conditions(&sim), @r#"
     Available=False ReplicasUnavailable 1 of 2 replicas are available
-    Progressing=True WaitingForPods statefulset/web waits until web-1 is Ready
+    Progressing=True WaitingForPods statefulset/web is waiting for web-1 to be Ready
     Stalled=False NotStalled
     "#);
     run_steps(&mut sim, "ready web-1");
@@ -71,13 +71,13 @@ fn a_set_that_comes_up_is_progressing_until_it_is_available() {
     run_steps(&mut sim, "replicas 1");
     insta::assert_snapshot!(conditions(&sim), @r#"
     Available=True AllReplicasAvailable 1 of 1 replicas are available
-    Progressing=True ScalingDown statefulset/web waits until web-1 is gone, which is terminating
+    Progressing=True ScalingDown statefulset/web is waiting for web-1 to terminate
     Stalled=False NotStalled
     "#);
     run_steps(&mut sim, "finish web-1\n image web:2");
     insta::assert_snapshot!(conditions(&sim), @r#"
     Available=False ReplicasUnavailable 0 of 1 replicas are available
-    Progressing=True RollingOut statefulset/web waits until web-0 is gone, which is terminating
+    Progressing=True RollingOut statefulset/web is waiting for web-0 to terminate
     Stalled=False NotStalled
     "#);
 }
@@ -110,7 +110,7 @@ fn bad_rollout_is_reported_and_next_rollout_recovers() {
     assert_eq!(sim.log, ["create revision r3", "delete pod/web-1"], "web-0, which is of use, stays");
     insta::assert_snapshot!(conditions(&sim), @r#"
     Available=False ReplicasUnavailable 1 of 2 replicas are available
-    Progressing=True RollingOut statefulset/web waits until web-1 is gone, which is terminating
+    Progressing=True RollingOut statefulset/web is waiting for web-1 to terminate
     Stalled=False NotStalled
     "#);
     run_steps(&mut sim, "finish web-1\n ready web-1\n finish web-0\n ready web-0");
@@ -145,14 +145,14 @@ fn any_wait_stalls_after_ten_minutes() {
     run_steps(&mut sim, "tick 1");
     insta::assert_snapshot!(conditions(&sim), @r#"
     Available=False ReplicasUnavailable 1 of 2 replicas are available
-    Progressing=False Stalled statefulset/web waits until web-1 is Ready (for more than 10 minutes)
-    Stalled=True ProgressDeadlineExceeded statefulset/web waits until web-1 is Ready (for more than 10 minutes)
+    Progressing=False Stalled statefulset/web is waiting for web-1 to be Ready (for more than 10 minutes)
+    Stalled=True ProgressDeadlineExceeded statefulset/web is waiting for web-1 to be Ready (for more than 10 minutes)
     "#);
     let mut sim = sim_after("set replicas=1\n ready web-0\n delete web-0\n tick 600");
     insta::assert_snapshot!(conditions(&sim), @r#"
     Available=False ReplicasUnavailable 0 of 1 replicas are available
-    Progressing=False Stalled statefulset/web waits until web-0 is gone, which is terminating (for more than 10 minutes)
-    Stalled=True ProgressDeadlineExceeded statefulset/web waits until web-0 is gone, which is terminating (for more than 10 minutes)
+    Progressing=False Stalled statefulset/web is waiting for web-0 to terminate (for more than 10 minutes)
+    Stalled=True ProgressDeadlineExceeded statefulset/web is waiting for web-0 to terminate (for more than 10 minutes)
     "#);
     run_steps(&mut sim, "finish web-0\n ready web-0");
     assert!(conditions(&sim).contains("Stalled=False"));
@@ -180,8 +180,8 @@ fn a_name_that_a_foreign_pod_holds_stalls_the_set() {
     let sim = sim_after("foreign web-0\n set replicas=1");
     insta::assert_snapshot!(conditions(&sim), @r#"
     Available=False ReplicasUnavailable 0 of 1 replicas are available
-    Progressing=False Stalled web-0 cannot be made: a pod of that name exists and is not the set's; delete it
-    Stalled=True NameHeldByForeignPod web-0 cannot be made: a pod of that name exists and is not the set's; delete it
+    Progressing=False Stalled web-0 cannot be created: a pod with that name exists and does not belong to the StatefulSet; delete it
+    Stalled=True NameHeldByForeignPod web-0 cannot be created: a pod with that name exists and does not belong to the StatefulSet; delete it
     "#);
 }
 
@@ -244,7 +244,7 @@ fn rejected_pod_is_reported_until_create_succeeds() {
     sim.settle();
     insta::assert_snapshot!(conditions(&sim), @r#"
     Available=False ReplicasUnavailable 0 of 2 replicas are available
-    Progressing=True ScalingUp web-1 waits until web-0 is Ready
+    Progressing=True ScalingUp web-1 is waiting for web-0 to be Ready
     Stalled=False NotStalled
     "#);
 }

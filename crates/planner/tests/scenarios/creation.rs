@@ -15,17 +15,17 @@ fn pods_come_up_in_order_each_after_its_predecessor_is_ready() {
     create revision r1
     create claim/data-web-0
     create pod/web-0 of r1
-      PredecessorNotReady: web-1 waits until web-0 is Ready
+      PredecessorNotReady: web-1 is waiting for web-0 to be Ready
       = 1 pods, 0 ready, 1 of r1
     > ready web-0
     create claim/data-web-1
     create pod/web-1 of r1
-      PredecessorNotReady: web-2 waits until web-1 is Ready
+      PredecessorNotReady: web-2 is waiting for web-1 to be Ready
       = 2 pods, 1 ready, 2 of r1
     > ready web-1
     create claim/data-web-2
     create pod/web-2 of r1
-      PredecessorNotReady: statefulset/web waits until web-2 is Ready
+      PredecessorNotReady: statefulset/web is waiting for web-2 to be Ready
       = 3 pods, 2 ready, 3 of r1
     > ready web-2
       = 3 pods, 3 ready, 3 of r1
@@ -43,12 +43,12 @@ fn deleted_pod_is_recreated_with_its_pvc_after_termination() {
     insta::assert_snapshot!(run_script(script), @r#"
     > delete web-1
     delete pod/web-1
-      PredecessorTerminating: statefulset/web waits until web-1 is gone, which is terminating
+      PredecessorTerminating: statefulset/web is waiting for web-1 to terminate
       = 3 pods, 3 ready, 2 of r1
     > finish web-1
     gone pod/web-1
     create pod/web-1 of r1
-      PredecessorNotReady: statefulset/web waits until web-1 is Ready
+      PredecessorNotReady: statefulset/web is waiting for web-1 to be Ready
       = 3 pods, 2 ready, 3 of r1
     > ready web-1
       = 3 pods, 3 ready, 3 of r1
@@ -68,11 +68,11 @@ fn failed_pod_is_recreated_and_ordered_startup_resumes() {
     delete pod/web-0
     gone pod/web-0
     create pod/web-0 of r1
-      PredecessorNotReady: web-1 waits until web-0 is Ready
+      PredecessorNotReady: web-1 is waiting for web-0 to be Ready
       = 1 pods, 0 ready, 1 of r1
     > ready web-0
     create pod/web-1 of r1
-      PredecessorNotReady: statefulset/web waits until web-1 is Ready
+      PredecessorNotReady: statefulset/web is waiting for web-1 to be Ready
       = 2 pods, 1 ready, 2 of r1
     > ready web-1
       = 2 pods, 2 ready, 2 of r1
@@ -93,19 +93,19 @@ fn pod_name_conflict_is_reported() {
     > set replicas=2
     create revision r1
     create pod/web-0 of r1
-      PredecessorNotReady: web-1 waits until web-0 is Ready
+      PredecessorNotReady: web-1 is waiting for web-0 to be Ready
       = 1 pods, 0 ready, 1 of r1
     > ready web-0
-      NameHeldByForeignPod: web-1 cannot be made: a pod of that name exists and is not the set's; delete it
+      NameHeldByForeignPod: web-1 cannot be created: a pod with that name exists and does not belong to the StatefulSet; delete it
       = 1 pods, 1 ready, 1 of r1
     > delete web-1
     delete pod/web-1
-      NameHeldByForeignPod: web-1 is made once the pod of that name is gone, which is terminating
+      NameHeldByForeignPod: web-1 will be created once the existing pod with that name has terminated
       = 1 pods, 1 ready, 1 of r1
     > finish web-1
     gone pod/web-1
     create pod/web-1 of r1
-      PredecessorNotReady: statefulset/web waits until web-1 is Ready
+      PredecessorNotReady: statefulset/web is waiting for web-1 to be Ready
       = 2 pods, 1 ready, 2 of r1
     > ready web-1
       = 2 pods, 2 ready, 2 of r1
@@ -126,12 +126,12 @@ fn an_orphan_that_fits_is_adopted_and_replaced_like_any_outdated_pod() {
     set owners of pod/web-0
     create revision r1
     delete pod/web-0
-      PredecessorTerminating: statefulset/web waits until web-0 is gone, which is terminating
+      PredecessorTerminating: statefulset/web is waiting for web-0 to terminate
       = 1 pods, 1 ready, 0 of r1
     > finish web-0
     gone pod/web-0
     create pod/web-0 of r1
-      PredecessorNotReady: statefulset/web waits until web-0 is Ready
+      PredecessorNotReady: statefulset/web is waiting for web-0 to be Ready
       = 1 pods, 0 ready, 1 of r1
     > ready web-0
       = 1 pods, 1 ready, 1 of r1
@@ -149,16 +149,16 @@ fn a_pod_whose_labels_no_longer_match_is_released_and_blocks_its_name() {
     insta::assert_snapshot!(run_script(script), @r#"
     > label web-0 other
     set owners of pod/web-0
-      NameHeldByForeignPod: web-0 cannot be made: a pod of that name exists and is not the set's; delete it
+      NameHeldByForeignPod: web-0 cannot be created: a pod with that name exists and does not belong to the StatefulSet; delete it
       = 0 pods, 0 ready, 0 of r1
     > delete web-0
     delete pod/web-0
-      NameHeldByForeignPod: web-0 is made once the pod of that name is gone, which is terminating
+      NameHeldByForeignPod: web-0 will be created once the existing pod with that name has terminated
       = 0 pods, 0 ready, 0 of r1
     > finish web-0
     gone pod/web-0
     create pod/web-0 of r1
-      PredecessorNotReady: statefulset/web waits until web-0 is Ready
+      PredecessorNotReady: statefulset/web is waiting for web-0 to be Ready
       = 1 pods, 0 ready, 1 of r1
     "#);
 }
@@ -179,18 +179,18 @@ fn a_claim_that_is_being_deleted_blocks_its_pod_until_it_is_gone() {
       = 1 pods, 1 ready, 1 of r1
     > delete web-0
     delete pod/web-0
-      PredecessorTerminating: statefulset/web waits until web-0 is gone, which is terminating
+      PredecessorTerminating: statefulset/web is waiting for web-0 to terminate
       = 1 pods, 1 ready, 0 of r1
     > finish web-0
     gone pod/web-0
-      ClaimTerminating: web-0 is made once its old PVC data-web-0 is gone, which is being deleted
+      ClaimTerminating: web-0 is waiting for the removal of its old PVC data-web-0, which is being deleted
       = 0 pods, 0 ready, 0 of r1
     > release-claim data-web-0
     gone claim/data-web-0
     create claim/data-web-0
     create pod/web-0 of r1
     delete the data of data-web-0
-      PredecessorNotReady: statefulset/web waits until web-0 is Ready
+      PredecessorNotReady: statefulset/web is waiting for web-0 to be Ready
       = 1 pods, 0 ready, 1 of r1
     > ready web-0
       = 1 pods, 1 ready, 1 of r1
@@ -211,20 +211,20 @@ fn min_ready_seconds_hold_the_next_pod_back() {
     > set replicas=2 min-ready=10
     create revision r1
     create pod/web-0 of r1
-      PredecessorNotReady: web-1 waits until web-0 is Ready
+      PredecessorNotReady: web-1 is waiting for web-0 to be Ready
       = 1 pods, 0 ready, 1 of r1
     > ready web-0
-      MinReadySeconds: web-1 waits until web-0 has been Ready for 10 s (minReadySeconds)
+      MinReadySeconds: web-1 is waiting for web-0 to be Ready for 10 s (minReadySeconds)
       = 1 pods, 1 ready, 0 available, 1 of r1
     > tick 4
-      MinReadySeconds: web-1 waits until web-0 has been Ready for 10 s (minReadySeconds)
+      MinReadySeconds: web-1 is waiting for web-0 to be Ready for 10 s (minReadySeconds)
       = 1 pods, 1 ready, 0 available, 1 of r1
     > tick 6
     create pod/web-1 of r1
-      PredecessorNotReady: statefulset/web waits until web-1 is Ready
+      PredecessorNotReady: statefulset/web is waiting for web-1 to be Ready
       = 2 pods, 1 ready, 2 of r1
     > ready web-1
-      MinReadySeconds: statefulset/web waits until web-1 has been Ready for 10 s (minReadySeconds)
+      MinReadySeconds: statefulset/web is waiting for web-1 to be Ready for 10 s (minReadySeconds)
       = 2 pods, 2 ready, 1 available, 2 of r1
     > tick 10
       = 2 pods, 2 ready, 2 of r1

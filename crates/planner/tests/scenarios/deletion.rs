@@ -45,7 +45,7 @@ fn deleting_a_set_leaves_its_claims_and_the_next_set_finds_them() {
     > set replicas=1 claims
     create revision r1
     create pod/web-0 of r1
-      PredecessorNotReady: statefulset/web waits until web-0 is Ready
+      PredecessorNotReady: statefulset/web is waiting for web-0 to be Ready
       = 1 pods, 0 ready, 1 of r1
     > ready web-0
       = 1 pods, 1 ready, 1 of r1
@@ -66,11 +66,11 @@ fn foreground_deletion_waits_for_pods() {
     delete pod/web-1
     delete revision r1
     gone revision r1
-      BeingDeleted: it is being deleted: its pods go with it, and its PVCs only where the retention policy says so
+      BeingDeleted: it is being deleted with its pods; its PVCs are deleted only if the retention policy requires it
       = 2 pods, 2 ready, 0 of r1
     > finish web-0
     gone pod/web-0
-      BeingDeleted: it is being deleted: its pods go with it, and its PVCs only where the retention policy says so
+      BeingDeleted: it is being deleted with its pods; its PVCs are deleted only if the retention policy requires it
       = 1 pods, 1 ready, 0 of r1
     > finish web-1
     gone pod/web-1

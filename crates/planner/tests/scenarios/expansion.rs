@@ -151,7 +151,7 @@ fn request_can_be_reduced_before_expansion() {
     sim.settle();
     request_storage(&mut sim, "data", "500Gi");
     assert!(sim.provision(), "it is announced");
-    insta::assert_snapshot!(why(&sim, "pvc/data"), @"pvc/data grows from 1Gi to 500Gi");
+    insta::assert_snapshot!(why(&sim, "pvc/data"), @"pvc/data is expanding from 1Gi to 500Gi");
     request_storage(&mut sim, "data", "2Gi");
     sim.settle();
     assert_eq!(disk_operations(&sim), ["Volume { bytes: 2147483648 } of data", "FileSystem of data"]);
@@ -204,7 +204,7 @@ fn stateful_set_reports_expansion_progress() {
     );
     insta::assert_snapshot!(why(&sim, "sts/web"), @"
     statefulset/web: data-web-1 is growing; 0 of 2 PVCs are as large as their template
-    └ pvc/data-web-1 grows from 1Gi to 2Gi
+    └ pvc/data-web-1 is expanding from 1Gi to 2Gi
     ");
     assert_eq!(
         stored_claim(&sim, "data-web-0")["spec"]["resources"]["requests"]["storage"],
@@ -223,7 +223,7 @@ fn reports_class_that_forbids_expansion() {
     set_template_storage(&mut sim, "2Gi");
     sim.settle();
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
-    statefulset/web: data-web-0 cannot grow to 2Gi: its class "local" has no allowVolumeExpansion: true; 0 of 1 PVCs are as large as their template
+    statefulset/web: data-web-0 cannot grow to 2Gi: its StorageClass "local" does not set allowVolumeExpansion: true; 0 of 1 PVCs are as large as their template
     "#);
     let message = progressing(&sim);
     assert!(message.starts_with("Stalled data-web-0 cannot grow to 2Gi"), "{message}");
@@ -245,7 +245,7 @@ fn static_volume_is_not_reported_as_expanding() {
     sim.settle();
     let message = progressing(&sim);
     let expected = format!(
-        "Stalled data-web-0 cannot grow to 2Gi: volume {volume} is a path that somebody made by hand"
+        "Stalled data-web-0 cannot grow to 2Gi: volume {volume} is a manually created local or hostPath volume"
     );
     assert!(message.starts_with(&expected), "{message}");
 }
@@ -283,7 +283,7 @@ fn read_write_once_pod_allows_one_pod() {
     insta::assert_snapshot!(why(&sim, "pod/second"), @"
     pod/second has no node: 0/1 nodes are available
     └ pvc/alone is ReadWriteOncePod, and pod/first uses it
-      → wait until that pod is gone, or let several pods use the volume: access mode ReadWriteOnce
+      → wait for that pod to terminate, or use access mode ReadWriteOnce to share the volume
     ");
     sim.remove("Pod", "first", &[]);
     sim.finish("first");

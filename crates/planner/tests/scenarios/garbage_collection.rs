@@ -136,7 +136,7 @@ fn kinds_that_no_planner_acts_on_own_others_and_are_owned() {
     podtemplate/a goes once configmap/of-a, which it owns, is gone
     └ configmap/of-a goes once podtemplate/of-of-a, which it owns, is gone
       └ podtemplate/of-of-a is being deleted
-        └ finalizers hold it: example.com/slow
+        └ deletion is blocked by finalizers: example.com/slow
           → their controllers must remove them; if those no longer exist, edit metadata.finalizers (this deletes the object and any data that goes with it): stead edit podtemplate of-of-a
     ");
     sim.log.clear();
@@ -221,8 +221,7 @@ fn cluster_scoped_object_with_namespaced_owner_is_not_collected() {
     let plan = GarbageCollector.plan(&sim.world, &Key::new("", "StorageClass owned"), sim.now);
     assert_eq!(
         plan.waiting_on[0].message,
-        "storageclass/owned has no namespace and cannot be owned by configmap/gone, which lives in one: it will never \
-         be collected"
+        "storageclass/owned is cluster-scoped and cannot be owned by the namespaced configmap/gone: it will never be collected"
     );
 }
 

@@ -79,7 +79,7 @@ fn existing_pod_anti_affinity_blocks_new_pods() {
     assert_eq!(schedule_pods(&mut sim, &[app_pod("more", "web", json!({}))]), [expect]);
     sim.remove("Pod", "alone", &[]);
     sim.settle();
-    assert_eq!(scheduling_result(&sim, "more"), expect, "it has not ended yet");
+    assert_eq!(scheduling_result(&sim, "more"), expect, "it has not finished yet");
     sim.finish("alone");
     sim.settle();
     assert_ne!(scheduling_result(&sim, "more"), expect);
@@ -313,8 +313,8 @@ fn why_explains_affinity_and_spread_failures() {
         "side",
         affinity(term("main", HOST)),
         "pod/side has no node: 0/1 nodes are available
-└ node/a is not near the pods that spec.affinity.podAffinity requires: app=main (kubernetes.io/hostname)
-  → start such a pod first, or make it a wish: preferredDuringSchedulingIgnoredDuringExecution
+└ node/a shares no topology domain with the pods that spec.affinity.podAffinity requires: app=main (kubernetes.io/hostname)
+  → start a matching pod first, or make the rule optional: preferredDuringSchedulingIgnoredDuringExecution
 ",
     );
     check(
@@ -322,14 +322,14 @@ fn why_explains_affinity_and_spread_failures() {
         spread(json!({"topologyKey": "topology.kubernetes.io/zone"})),
         "pod/web has no node: 0/1 nodes are available
 └ node/a lacks the label topology.kubernetes.io/zone, by which spec.topologySpreadConstraints spread pods
-  → say where the node is: stead label node a topology.kubernetes.io/zone=here
+  → label the node: stead label node a topology.kubernetes.io/zone=here
 ",
     );
     let mut sim = cluster(&[("a", "east")]);
     zones(&mut sim, json!({"minDomains": 2}));
     let expect = "pod/w-1 has no node: 0/1 nodes are available
 └ with this pod on node/a, pods would be spread more unevenly by zone than spec.topologySpreadConstraints allow
-  → set its whenUnsatisfiable to ScheduleAnyway, or add nodes elsewhere
+  → set its whenUnsatisfiable to ScheduleAnyway, or add nodes in other topology domains
 ";
     assert_eq!(why(&sim, "pod/w-1"), expect);
 }

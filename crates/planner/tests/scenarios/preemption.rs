@@ -63,8 +63,8 @@ fn preempts_lowest_priority_and_reserves_freed_capacity() {
     create_pods(&mut sim, &[priority_pod("late", 2, "1")]);
     assert_eq!(scheduling_result(&sim, "late"), "0/1 nodes are available: 1 Insufficient cpu.");
     assert_eq!(terminating_pods(&sim), ["low"]);
-    let expect = "pod/high has no node: a pod of lower priority has to end first on node node-a
-└ pod/low is terminating and was to stop at once, less than a second ago
+    let expect = "pod/high has no node: a lower-priority pod must terminate first on node node-a
+└ pod/low is terminating; it was deleted without a grace period less than a second ago
 ";
     assert_eq!(why(&sim, "pod/high"), expect);
     sim.finish("low");

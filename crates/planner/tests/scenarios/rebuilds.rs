@@ -77,9 +77,9 @@ fn replica_of_lost_node_is_rebuilt_and_old_volume_is_retained() {
     sim.ready("web-1");
     sim.settle();
     insta::assert_snapshot!(why(&sim, "statefulset/web"), @r"
-    statefulset/web waits for nothing: 3 of 3 pods are available
-    volume pvc-uid-14 on node node-b keeps what data-web-1 had when that machine was lost
-    → if the machine never comes back, forget the volume (the cluster loses access to its data): stead delete pv pvc-uid-14
+    statefulset/web is healthy: 3 of 3 pods are available
+    volume pvc-uid-14 on node node-b has the data of data-web-1 from when that node was lost
+    → if the node is permanently lost, delete the PersistentVolume (the cluster loses access to its data): stead delete pv pvc-uid-14
     ");
 
     // When the node returns, the old volume blocks nothing and is not deleted.
@@ -91,8 +91,8 @@ fn replica_of_lost_node_is_rebuilt_and_old_volume_is_retained() {
     assert_eq!(storage_log(&sim), "");
     insta::assert_snapshot!(why(&sim, "pod/web-1"), @r"
     pod/web-1 is Running and Ready for 16m
-    volume pvc-uid-14 on node node-b keeps what data-web-1 had when that machine was lost; there, `stead volume rm pvc-uid-14` deletes it, and `stead volume adopt pvc-uid-14` reserves it for data-web-1
-    → to go on with the old data, adopt it there, and then replace the current PVC (this deletes the data written since the rebuild): stead delete pvc data-web-1 --wait=false && stead delete pod web-1
+    volume pvc-uid-14 on node node-b has the data of data-web-1 from when that node was lost; there, `stead volume rm pvc-uid-14` deletes it, and `stead volume adopt pvc-uid-14` reserves it for data-web-1
+    → to continue with the old data, adopt it there, and then replace the current PVC (this deletes the data written since the rebuild): stead delete pvc data-web-1 --wait=false && stead delete pod web-1
     ");
 
     // Rebinding the old PV to the PVC restores the old data.
@@ -123,15 +123,14 @@ fn rebuild_without_quorum_needs_user_action() {
     assert_eq!(storage_log(&sim), "");
     assert_eq!(
         format_waits(&sim, "lost-replica-controller"),
-        "  TooFewCopies: web-2, whose data is on the lost node node-c, begins anew \
-         on another machine once 2 of 3 replicas are available to copy from; 1 is now\n"
+        "  TooFewCopies: web-2, whose data is on the lost node node-c, will be rebuilt on another node once 2 of 3 replicas are available to copy from; 1 is now\n"
     );
     let output = why(&sim, "pod/web-2");
     let output: Vec<&str> = output.lines().skip_while(|line| !line.starts_with("statefulset/")).collect();
     insta::assert_snapshot!(output.join("\n"), @r#"
-    statefulset/web: web-2, whose data is on the lost node node-c, begins anew on another machine once 2 of 3 replicas are available to copy from; 1 is now
+    statefulset/web: web-2, whose data is on the lost node node-c, will be rebuilt on another node once 2 of 3 replicas are available to copy from; 1 is now
     └ node/node-c: see above
-    → start that machine again; or let web-2 begin without data, and keep the old: stead patch pv pvc-uid-16 -p '{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}' && stead delete pvc data-web-2
+    → restart that node, or start web-2 with empty volumes and retain the old data: stead patch pv pvc-uid-16 -p '{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}' && stead delete pvc data-web-2
     "#);
 
     // The suggested fix works.

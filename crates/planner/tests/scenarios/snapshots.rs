@@ -108,14 +108,14 @@ fn a_claim_waits_for_its_snapshot_and_takes_no_empty_volume_instead() {
     sim.settle();
     assert_eq!(stored(&sim, "PersistentVolumeClaim", "restored")["status"]["phase"], "Pending");
     insta::assert_snapshot!(why(&sim, "pvc/restored"), @"
-    pvc/restored is not filled yet: volumesnapshot/later does not exist
-    → create it, or delete the PVC and create it anew with another spec.dataSource
+    pvc/restored is not populated yet: volumesnapshot/later does not exist
+    → create it, or recreate the PVC with another spec.dataSource
     ");
     sim.full_disk = true;
     sim.create_object(snapshot("later", pvc_source("data")));
     sim.settle();
     insta::assert_snapshot!(why(&sim, "pvc/restored"), @"
-    pvc/restored is not filled yet: volumesnapshot/later is not ready to use
+    pvc/restored is not populated yet: volumesnapshot/later is not ready to use
     └ volumesnapshot/later has failed so far, and is tried again: the disk is full
     ");
     assert_eq!(stored(&sim, "VolumeSnapshot", "later")["status"]["error"]["message"], "the disk is full");
@@ -149,7 +149,7 @@ fn source_pvc_deletion_waits_for_clone() {
     sim.remove("PersistentVolumeClaim", "data", &[]);
     sim.settle();
     insta::assert_snapshot!(why(&sim, "pvc/data"), @r#"
-    pvc/data is being deleted: it goes once the PVCs that copy it are filled
+    pvc/data is being deleted: deletion is blocked until its clones are populated
     └ pvc/copy has no volume: storageclass.storage.k8s.io "later" not found
       → create it: echo '{"apiVersion":"storage.k8s.io/v1","kind":"StorageClass","metadata":{"name":"later"},"provisioner":"stead.dev/local"}' | stead apply -f -
       → or recreate the PVC with an existing StorageClass: local

@@ -18,34 +18,34 @@ fn an_update_rolls_from_the_last_to_the_first_each_waiting_for_the_one_before() 
     > image web:2
     create revision r2
     delete pod/web-2
-      PredecessorTerminating: statefulset/web waits until web-2 is gone, which is terminating
-      UpdateWaitsForReady: web-1 is updated once web-2 is available
+      PredecessorTerminating: statefulset/web is waiting for web-2 to terminate
+      UpdateWaitsForReady: web-1 will be updated once web-2 is available
       = 3 pods, 3 ready, 2 of r1, 0 of r2
     > finish web-2
     gone pod/web-2
     create pod/web-2 of r2
-      PredecessorNotReady: statefulset/web waits until web-2 is Ready
-      UpdateWaitsForReady: web-1 is updated once web-2 is available
+      PredecessorNotReady: statefulset/web is waiting for web-2 to be Ready
+      UpdateWaitsForReady: web-1 will be updated once web-2 is available
       = 3 pods, 2 ready, 2 of r1, 1 of r2
     > ready web-2
     delete pod/web-1
-      PredecessorTerminating: statefulset/web waits until web-1 is gone, which is terminating
-      UpdateWaitsForReady: web-0 is updated once web-1 is available
+      PredecessorTerminating: statefulset/web is waiting for web-1 to terminate
+      UpdateWaitsForReady: web-0 will be updated once web-1 is available
       = 3 pods, 3 ready, 1 of r1, 1 of r2
     > finish web-1
     gone pod/web-1
     create pod/web-1 of r2
-      PredecessorNotReady: statefulset/web waits until web-1 is Ready
-      UpdateWaitsForReady: web-0 is updated once web-1 is available
+      PredecessorNotReady: statefulset/web is waiting for web-1 to be Ready
+      UpdateWaitsForReady: web-0 will be updated once web-1 is available
       = 3 pods, 2 ready, 1 of r1, 2 of r2
     > ready web-1
     delete pod/web-0
-      PredecessorTerminating: statefulset/web waits until web-0 is gone, which is terminating
+      PredecessorTerminating: statefulset/web is waiting for web-0 to terminate
       = 3 pods, 3 ready, 0 of r1, 2 of r2
     > finish web-0
     gone pod/web-0
     create pod/web-0 of r2
-      PredecessorNotReady: statefulset/web waits until web-0 is Ready
+      PredecessorNotReady: statefulset/web is waiting for web-0 to be Ready
       = 3 pods, 2 ready, 0 of r1, 3 of r2
     > ready web-0
       = 3 pods, 3 ready, 3 of r2
@@ -73,13 +73,13 @@ fn a_partition_holds_the_lower_ordinals_back_even_when_they_are_deleted() {
     > image web:2
     create revision r2
     delete pod/web-2
-      PredecessorTerminating: statefulset/web waits until web-2 is gone, which is terminating
+      PredecessorTerminating: statefulset/web is waiting for web-2 to terminate
       PartitionHolds: the partition (2) keeps 2 of 3 pods at their revision; lower spec.updateStrategy.rollingUpdate.partition to update them
       = 3 pods, 3 ready, 2 of r1, 0 of r2
     > finish web-2
     gone pod/web-2
     create pod/web-2 of r2
-      PredecessorNotReady: statefulset/web waits until web-2 is Ready
+      PredecessorNotReady: statefulset/web is waiting for web-2 to be Ready
       PartitionHolds: the partition (2) keeps 2 of 3 pods at their revision; lower spec.updateStrategy.rollingUpdate.partition to update them
       = 3 pods, 2 ready, 2 of r1, 1 of r2
     > ready web-2
@@ -87,13 +87,13 @@ fn a_partition_holds_the_lower_ordinals_back_even_when_they_are_deleted() {
       = 3 pods, 3 ready, 2 of r1, 1 of r2
     > delete web-0
     delete pod/web-0
-      PredecessorTerminating: statefulset/web waits until web-0 is gone, which is terminating
+      PredecessorTerminating: statefulset/web is waiting for web-0 to terminate
       PartitionHolds: the partition (2) keeps 1 of 3 pods at their revision; lower spec.updateStrategy.rollingUpdate.partition to update them
       = 3 pods, 3 ready, 1 of r1, 1 of r2
     > finish web-0
     gone pod/web-0
     create pod/web-0 of r1
-      PredecessorNotReady: statefulset/web waits until web-0 is Ready
+      PredecessorNotReady: statefulset/web is waiting for web-0 to be Ready
       PartitionHolds: the partition (2) keeps 2 of 3 pods at their revision; lower spec.updateStrategy.rollingUpdate.partition to update them
       = 3 pods, 2 ready, 2 of r1, 1 of r2
     > ready web-0
@@ -101,13 +101,13 @@ fn a_partition_holds_the_lower_ordinals_back_even_when_they_are_deleted() {
       = 3 pods, 3 ready, 2 of r1, 1 of r2
     > partition 1
     delete pod/web-1
-      PredecessorTerminating: statefulset/web waits until web-1 is gone, which is terminating
+      PredecessorTerminating: statefulset/web is waiting for web-1 to terminate
       PartitionHolds: the partition (1) keeps 1 of 3 pods at their revision; lower spec.updateStrategy.rollingUpdate.partition to update them
       = 3 pods, 3 ready, 1 of r1, 1 of r2
     > finish web-1
     gone pod/web-1
     create pod/web-1 of r2
-      PredecessorNotReady: statefulset/web waits until web-1 is Ready
+      PredecessorNotReady: statefulset/web is waiting for web-1 to be Ready
       PartitionHolds: the partition (1) keeps 1 of 3 pods at their revision; lower spec.updateStrategy.rollingUpdate.partition to update them
       = 3 pods, 2 ready, 1 of r1, 2 of r2
     > ready web-1
@@ -115,12 +115,12 @@ fn a_partition_holds_the_lower_ordinals_back_even_when_they_are_deleted() {
       = 3 pods, 3 ready, 1 of r1, 2 of r2
     > partition 0
     delete pod/web-0
-      PredecessorTerminating: statefulset/web waits until web-0 is gone, which is terminating
+      PredecessorTerminating: statefulset/web is waiting for web-0 to terminate
       = 3 pods, 3 ready, 0 of r1, 2 of r2
     > finish web-0
     gone pod/web-0
     create pod/web-0 of r2
-      PredecessorNotReady: statefulset/web waits until web-0 is Ready
+      PredecessorNotReady: statefulset/web is waiting for web-0 to be Ready
       = 3 pods, 2 ready, 0 of r1, 3 of r2
     > ready web-0
       = 3 pods, 3 ready, 3 of r2
@@ -142,30 +142,30 @@ fn on_delete_updates_only_deleted_pods() {
     insta::assert_snapshot!(run_script(script), @r"
     > image web:2
     create revision r2
-      OnDelete: 2 of 2 pods are of an older revision and are replaced when you delete them (OnDelete), for instance: delete pod web-1
+      OnDelete: 2 of 2 pods are outdated and are replaced when you delete them (OnDelete), for instance: delete pod web-1
       = 2 pods, 2 ready, 2 of r1, 0 of r2
     > delete web-1
     delete pod/web-1
-      PredecessorTerminating: statefulset/web waits until web-1 is gone, which is terminating
-      OnDelete: 1 of 2 pods are of an older revision and are replaced when you delete them (OnDelete), for instance: delete pod web-0
+      PredecessorTerminating: statefulset/web is waiting for web-1 to terminate
+      OnDelete: 1 of 2 pods are outdated and are replaced when you delete them (OnDelete), for instance: delete pod web-0
       = 2 pods, 2 ready, 1 of r1, 0 of r2
     > finish web-1
     gone pod/web-1
     create pod/web-1 of r2
-      PredecessorNotReady: statefulset/web waits until web-1 is Ready
-      OnDelete: 1 of 2 pods are of an older revision and are replaced when you delete them (OnDelete), for instance: delete pod web-0
+      PredecessorNotReady: statefulset/web is waiting for web-1 to be Ready
+      OnDelete: 1 of 2 pods are outdated and are replaced when you delete them (OnDelete), for instance: delete pod web-0
       = 2 pods, 1 ready, 1 of r1, 1 of r2
     > ready web-1
-      OnDelete: 1 of 2 pods are of an older revision and are replaced when you delete them (OnDelete), for instance: delete pod web-0
+      OnDelete: 1 of 2 pods are outdated and are replaced when you delete them (OnDelete), for instance: delete pod web-0
       = 2 pods, 2 ready, 1 of r1, 1 of r2
     > delete web-0
     delete pod/web-0
-      PredecessorTerminating: statefulset/web waits until web-0 is gone, which is terminating
+      PredecessorTerminating: statefulset/web is waiting for web-0 to terminate
       = 2 pods, 2 ready, 0 of r1, 1 of r2
     > finish web-0
     gone pod/web-0
     create pod/web-0 of r2
-      PredecessorNotReady: statefulset/web waits until web-0 is Ready
+      PredecessorNotReady: statefulset/web is waiting for web-0 to be Ready
       = 2 pods, 1 ready, 0 of r1, 2 of r2
     > ready web-0
       = 2 pods, 2 ready, 2 of r2
@@ -187,26 +187,26 @@ fn going_back_to_the_old_template_reuses_its_revision() {
     > image web:2
     create revision r2
     delete pod/web-1
-      PredecessorTerminating: statefulset/web waits until web-1 is gone, which is terminating
-      UpdateWaitsForReady: web-0 is updated once web-1 is available
+      PredecessorTerminating: statefulset/web is waiting for web-1 to terminate
+      UpdateWaitsForReady: web-0 will be updated once web-1 is available
       = 2 pods, 2 ready, 1 of r1, 0 of r2
     > finish web-1
     gone pod/web-1
     create pod/web-1 of r2
-      PredecessorNotReady: statefulset/web waits until web-1 is Ready
-      UpdateWaitsForReady: web-0 is updated once web-1 is available
+      PredecessorNotReady: statefulset/web is waiting for web-1 to be Ready
+      UpdateWaitsForReady: web-0 will be updated once web-1 is available
       = 2 pods, 1 ready, 1 of r1, 1 of r2
     > image web:1
-      PredecessorNotReady: statefulset/web waits until web-1 is Ready
+      PredecessorNotReady: statefulset/web is waiting for web-1 to be Ready
       = 2 pods, 1 ready, 1 of r1
     > ready web-1
     delete pod/web-1
-      PredecessorTerminating: statefulset/web waits until web-1 is gone, which is terminating
+      PredecessorTerminating: statefulset/web is waiting for web-1 to terminate
       = 2 pods, 2 ready, 1 of r1
     > finish web-1
     gone pod/web-1
     create pod/web-1 of r1
-      PredecessorNotReady: statefulset/web waits until web-1 is Ready
+      PredecessorNotReady: statefulset/web is waiting for web-1 to be Ready
       = 2 pods, 1 ready, 2 of r1
     > ready web-1
       = 2 pods, 2 ready, 2 of r1
@@ -226,14 +226,14 @@ fn newly_ready_pods_are_not_all_replaced_at_once() {
     insta::assert_snapshot!(run_script(script), @r#"
     > image web:2
     create revision r2
-      MinReadySeconds: statefulset/web waits until web-0 has been Ready for 10 s (minReadySeconds)
-      MinReadySeconds: statefulset/web waits until web-1 has been Ready for 10 s (minReadySeconds)
-      UpdateWaitsForReady: web-1 is updated once it is available
+      MinReadySeconds: statefulset/web is waiting for web-0 to be Ready for 10 s (minReadySeconds)
+      MinReadySeconds: statefulset/web is waiting for web-1 to be Ready for 10 s (minReadySeconds)
+      UpdateWaitsForReady: web-1 will be updated once it is available
       = 2 pods, 2 ready, 0 available, 2 of r1, 0 of r2
     > tick 10
     delete pod/web-1
-      PredecessorTerminating: statefulset/web waits until web-1 is gone, which is terminating
-      UpdateWaitsForReady: web-0 is updated once web-1 is available
+      PredecessorTerminating: statefulset/web is waiting for web-1 to terminate
+      UpdateWaitsForReady: web-0 will be updated once web-1 is available
       = 2 pods, 2 ready, 1 of r1, 0 of r2
     "#);
 }
@@ -250,19 +250,19 @@ fn parallel_sets_still_update_one_at_a_time() {
     > image web:2
     create revision r2
     delete pod/web-2
-      PredecessorTerminating: statefulset/web waits until web-2 is gone, which is terminating
-      UpdateWaitsForReady: web-1 is updated once web-2 is available
+      PredecessorTerminating: statefulset/web is waiting for web-2 to terminate
+      UpdateWaitsForReady: web-1 will be updated once web-2 is available
       = 3 pods, 3 ready, 2 of r1, 0 of r2
     > finish web-2
     gone pod/web-2
     create pod/web-2 of r2
-      PredecessorNotReady: statefulset/web waits until web-2 is Ready
-      UpdateWaitsForReady: web-1 is updated once web-2 is available
+      PredecessorNotReady: statefulset/web is waiting for web-2 to be Ready
+      UpdateWaitsForReady: web-1 will be updated once web-2 is available
       = 3 pods, 2 ready, 2 of r1, 1 of r2
     > ready web-2
     delete pod/web-1
-      PredecessorTerminating: statefulset/web waits until web-1 is gone, which is terminating
-      UpdateWaitsForReady: web-0 is updated once web-1 is available
+      PredecessorTerminating: statefulset/web is waiting for web-1 to terminate
+      UpdateWaitsForReady: web-0 will be updated once web-1 is available
       = 3 pods, 3 ready, 1 of r1, 1 of r2
     "#);
 }
@@ -286,43 +286,43 @@ fn max_unavailable_limits_concurrent_replacements() {
     create revision r2
     delete pod/web-3
     delete pod/web-2
-      PredecessorTerminating: statefulset/web waits until web-2 is gone, which is terminating
-      UpdateWaitsForReady: web-1 is updated once web-3 is available
+      PredecessorTerminating: statefulset/web is waiting for web-2 to terminate
+      UpdateWaitsForReady: web-1 will be updated once web-3 is available
       = 4 pods, 4 ready, 2 of r1, 0 of r2
     > finish web-3
     gone pod/web-3
-      PredecessorTerminating: web-3 waits until web-2 is gone, which is terminating
-      UpdateWaitsForReady: web-1 is updated once web-2 is available
+      PredecessorTerminating: web-3 is waiting for web-2 to terminate
+      UpdateWaitsForReady: web-1 will be updated once web-2 is available
       = 3 pods, 3 ready, 2 of r1, 0 of r2
     > finish web-2
     gone pod/web-2
     create pod/web-2 of r2
-      PredecessorNotReady: web-3 waits until web-2 is Ready
-      UpdateWaitsForReady: web-1 is updated once web-2 is available
+      PredecessorNotReady: web-3 is waiting for web-2 to be Ready
+      UpdateWaitsForReady: web-1 will be updated once web-2 is available
       = 3 pods, 2 ready, 2 of r1, 1 of r2
     > ready web-2
     create pod/web-3 of r2
     delete pod/web-1
-      PredecessorTerminating: statefulset/web waits until web-1 is gone, which is terminating
-      UpdateWaitsForReady: web-0 is updated once web-3 is available
+      PredecessorTerminating: statefulset/web is waiting for web-1 to terminate
+      UpdateWaitsForReady: web-0 will be updated once web-3 is available
       = 4 pods, 3 ready, 1 of r1, 2 of r2
     > finish web-1
     gone pod/web-1
     create pod/web-1 of r2
-      PredecessorNotReady: statefulset/web waits until web-1 is Ready
-      UpdateWaitsForReady: web-0 is updated once web-3 is available
+      PredecessorNotReady: statefulset/web is waiting for web-1 to be Ready
+      UpdateWaitsForReady: web-0 will be updated once web-3 is available
       = 4 pods, 2 ready, 1 of r1, 3 of r2
     > ready web-3
     delete pod/web-0
-      PredecessorTerminating: statefulset/web waits until web-0 is gone, which is terminating
+      PredecessorTerminating: statefulset/web is waiting for web-0 to terminate
       = 4 pods, 3 ready, 0 of r1, 3 of r2
     > ready web-1
-      PredecessorTerminating: statefulset/web waits until web-0 is gone, which is terminating
+      PredecessorTerminating: statefulset/web is waiting for web-0 to terminate
       = 4 pods, 4 ready, 0 of r1, 3 of r2
     > finish web-0
     gone pod/web-0
     create pod/web-0 of r2
-      PredecessorNotReady: statefulset/web waits until web-0 is Ready
+      PredecessorNotReady: statefulset/web is waiting for web-0 to be Ready
       = 4 pods, 3 ready, 0 of r1, 4 of r2
     > ready web-0
       = 4 pods, 4 ready, 4 of r2
@@ -343,25 +343,25 @@ fn parallel_set_replaces_unavailable_pods_without_budget() {
     > image web:2
     create revision r2
     delete pod/web-1
-      PredecessorTerminating: statefulset/web waits until web-1 is gone, which is terminating
-      UpdateWaitsForReady: web-2 is updated once web-1 is available
+      PredecessorTerminating: statefulset/web is waiting for web-1 to terminate
+      UpdateWaitsForReady: web-2 will be updated once web-1 is available
       = 3 pods, 2 ready, 2 of r1, 0 of r2
     > finish web-1
     gone pod/web-1
     create pod/web-1 of r2
-      PredecessorNotReady: statefulset/web waits until web-1 is Ready
-      UpdateWaitsForReady: web-2 is updated once web-1 is available
+      PredecessorNotReady: statefulset/web is waiting for web-1 to be Ready
+      UpdateWaitsForReady: web-2 will be updated once web-1 is available
       = 3 pods, 2 ready, 2 of r1, 1 of r2
     > ready web-1
     delete pod/web-2
-      PredecessorTerminating: statefulset/web waits until web-2 is gone, which is terminating
-      UpdateWaitsForReady: web-0 is updated once web-2 is available
+      PredecessorTerminating: statefulset/web is waiting for web-2 to terminate
+      UpdateWaitsForReady: web-0 will be updated once web-2 is available
       = 3 pods, 3 ready, 1 of r1, 1 of r2
     > finish web-2
     gone pod/web-2
     create pod/web-2 of r2
-      PredecessorNotReady: statefulset/web waits until web-2 is Ready
-      UpdateWaitsForReady: web-0 is updated once web-2 is available
+      PredecessorNotReady: statefulset/web is waiting for web-2 to be Ready
+      UpdateWaitsForReady: web-0 will be updated once web-2 is available
       = 3 pods, 2 ready, 1 of r1, 2 of r2
     "#);
 }
@@ -383,39 +383,39 @@ fn stuck_pod_is_replaced_when_template_is_fixed() {
     > image web:bad
     create revision r2
     delete pod/web-1
-      PredecessorTerminating: statefulset/web waits until web-1 is gone, which is terminating
-      UpdateWaitsForReady: web-0 is updated once web-1 is available
+      PredecessorTerminating: statefulset/web is waiting for web-1 to terminate
+      UpdateWaitsForReady: web-0 will be updated once web-1 is available
       = 2 pods, 2 ready, 1 of r1, 0 of r2
     > finish web-1
     gone pod/web-1
     create pod/web-1 of r2
-      PredecessorNotReady: statefulset/web waits until web-1 is Ready
-      UpdateWaitsForReady: web-0 is updated once web-1 is available
+      PredecessorNotReady: statefulset/web is waiting for web-1 to be Ready
+      UpdateWaitsForReady: web-0 will be updated once web-1 is available
       = 2 pods, 1 ready, 1 of r1, 1 of r2
     > crash web-1
-      PredecessorNotReady: statefulset/web waits until web-1 is Ready
-      UpdateWaitsForReady: web-0 is updated once web-1 is available
+      PredecessorNotReady: statefulset/web is waiting for web-1 to be Ready
+      UpdateWaitsForReady: web-0 will be updated once web-1 is available
       = 2 pods, 1 ready, 1 of r1, 1 of r2
     > image web:3
     create revision r3
     delete pod/web-1
-      PredecessorTerminating: statefulset/web waits until web-1 is gone, which is terminating
-      UpdateWaitsForReady: web-0 is updated once web-1 is available
+      PredecessorTerminating: statefulset/web is waiting for web-1 to terminate
+      UpdateWaitsForReady: web-0 will be updated once web-1 is available
       = 2 pods, 1 ready, 1 of r1, 0 of r3
     > finish web-1
     gone pod/web-1
     create pod/web-1 of r3
-      PredecessorNotReady: statefulset/web waits until web-1 is Ready
-      UpdateWaitsForReady: web-0 is updated once web-1 is available
+      PredecessorNotReady: statefulset/web is waiting for web-1 to be Ready
+      UpdateWaitsForReady: web-0 will be updated once web-1 is available
       = 2 pods, 1 ready, 1 of r1, 1 of r3
     > ready web-1
     delete pod/web-0
-      PredecessorTerminating: statefulset/web waits until web-0 is gone, which is terminating
+      PredecessorTerminating: statefulset/web is waiting for web-0 to terminate
       = 2 pods, 2 ready, 0 of r1, 1 of r3
     > finish web-0
     gone pod/web-0
     create pod/web-0 of r3
-      PredecessorNotReady: statefulset/web waits until web-0 is Ready
+      PredecessorNotReady: statefulset/web is waiting for web-0 to be Ready
       = 2 pods, 1 ready, 0 of r1, 2 of r3
     > ready web-0
       = 2 pods, 2 ready, 2 of r3
@@ -434,19 +434,19 @@ fn starting_pod_is_not_replaced_until_ready() {
     insta::assert_snapshot!(run_script(script), @r#"
     > image web:2
     create revision r2
-      PredecessorNotReady: statefulset/web waits until web-1 is Ready
-      UpdateWaitsForReady: web-0 is updated once web-1 is available
+      PredecessorNotReady: statefulset/web is waiting for web-1 to be Ready
+      UpdateWaitsForReady: web-0 will be updated once web-1 is available
       = 2 pods, 1 ready, 2 of r1, 0 of r2
     > ready web-1
     delete pod/web-1
-      PredecessorTerminating: statefulset/web waits until web-1 is gone, which is terminating
-      UpdateWaitsForReady: web-0 is updated once web-1 is available
+      PredecessorTerminating: statefulset/web is waiting for web-1 to terminate
+      UpdateWaitsForReady: web-0 will be updated once web-1 is available
       = 2 pods, 2 ready, 1 of r1, 0 of r2
     > finish web-1
     gone pod/web-1
     create pod/web-1 of r2
-      PredecessorNotReady: statefulset/web waits until web-1 is Ready
-      UpdateWaitsForReady: web-0 is updated once web-1 is available
+      PredecessorNotReady: statefulset/web is waiting for web-1 to be Ready
+      UpdateWaitsForReady: web-0 will be updated once web-1 is available
       = 2 pods, 1 ready, 1 of r1, 1 of r2
     "#);
 }
@@ -469,24 +469,24 @@ fn history_is_cut_to_its_limit() {
     > image web:2
     create revision r2
     delete pod/web-0
-      PredecessorTerminating: statefulset/web waits until web-0 is gone, which is terminating
+      PredecessorTerminating: statefulset/web is waiting for web-0 to terminate
       = 1 pods, 1 ready, 0 of r1, 0 of r2
     > finish web-0
     gone pod/web-0
     create pod/web-0 of r2
-      PredecessorNotReady: statefulset/web waits until web-0 is Ready
+      PredecessorNotReady: statefulset/web is waiting for web-0 to be Ready
       = 1 pods, 0 ready, 0 of r1, 1 of r2
     > ready web-0
       = 1 pods, 1 ready, 1 of r2
     > image web:3
     create revision r3
     delete pod/web-0
-      PredecessorTerminating: statefulset/web waits until web-0 is gone, which is terminating
+      PredecessorTerminating: statefulset/web is waiting for web-0 to terminate
       = 1 pods, 1 ready, 0 of r2, 0 of r3
     > finish web-0
     gone pod/web-0
     create pod/web-0 of r3
-      PredecessorNotReady: statefulset/web waits until web-0 is Ready
+      PredecessorNotReady: statefulset/web is waiting for web-0 to be Ready
       = 1 pods, 0 ready, 0 of r2, 1 of r3
     > ready web-0
     delete revision r1
@@ -495,12 +495,12 @@ fn history_is_cut_to_its_limit() {
     > image web:4
     create revision r4
     delete pod/web-0
-      PredecessorTerminating: statefulset/web waits until web-0 is gone, which is terminating
+      PredecessorTerminating: statefulset/web is waiting for web-0 to terminate
       = 1 pods, 1 ready, 0 of r3, 0 of r4
     > finish web-0
     gone pod/web-0
     create pod/web-0 of r4
-      PredecessorNotReady: statefulset/web waits until web-0 is Ready
+      PredecessorNotReady: statefulset/web is waiting for web-0 to be Ready
       = 1 pods, 0 ready, 0 of r3, 1 of r4
     > ready web-0
     delete revision r2
@@ -524,23 +524,23 @@ fn parallel_set_creates_missing_pod_at_update_revision() {
     > finish web-0
     gone pod/web-0
     create pod/web-0 of r2
-      PredecessorNotReady: statefulset/web waits until web-0 is Ready
-      PredecessorTerminating: statefulset/web waits until web-2 is gone, which is terminating
-      UpdateWaitsForReady: web-1 is updated once web-2 is available
+      PredecessorNotReady: statefulset/web is waiting for web-0 to be Ready
+      PredecessorTerminating: statefulset/web is waiting for web-2 to terminate
+      UpdateWaitsForReady: web-1 will be updated once web-2 is available
       = 3 pods, 2 ready, 1 of r1, 1 of r2
     > ready web-0
-      PredecessorTerminating: statefulset/web waits until web-2 is gone, which is terminating
-      UpdateWaitsForReady: web-1 is updated once web-2 is available
+      PredecessorTerminating: statefulset/web is waiting for web-2 to terminate
+      UpdateWaitsForReady: web-1 will be updated once web-2 is available
       = 3 pods, 3 ready, 1 of r1, 1 of r2
     > finish web-2
     gone pod/web-2
     create pod/web-2 of r2
-      PredecessorNotReady: statefulset/web waits until web-2 is Ready
-      UpdateWaitsForReady: web-1 is updated once web-2 is available
+      PredecessorNotReady: statefulset/web is waiting for web-2 to be Ready
+      UpdateWaitsForReady: web-1 will be updated once web-2 is available
       = 3 pods, 2 ready, 1 of r1, 2 of r2
     > ready web-2
     delete pod/web-1
-      PredecessorTerminating: statefulset/web waits until web-1 is gone, which is terminating
+      PredecessorTerminating: statefulset/web is waiting for web-1 to terminate
       = 3 pods, 3 ready, 0 of r1, 2 of r2
     "#);
 }

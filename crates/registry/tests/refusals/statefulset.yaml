@@ -59,7 +59,7 @@ made:
 - when: {metadata: {annotations: {stead.dev/reserve-ordinals: "6-4"}}}
   then: ["metadata.annotations[stead.dev/reserve-ordinals]: Invalid value: \"6-4\": the range 6-4 ends before it begins; write 4-6"]
 - when: {metadata: {annotations: {stead.dev/paused: "yes"}}}
-  then: ["metadata.annotations[stead.dev/paused]: Invalid value: \"yes\": write \"true\" to hold the rollout, or \"false\" to let it go on"]
+  then: ["metadata.annotations[stead.dev/paused]: Invalid value: \"yes\": must be "true" to pause the rollout or "false" to resume it"]
 - when: {spec: {updateStrategy: {type: OnDelete, rollingUpdate: null}, podManagementPolicy: Parallel}}
   then: []
 - when: {metadata: {name: a-name-of-more-than-fifty-two-characters-as-upstream-breaks-on}}
@@ -72,23 +72,23 @@ changed:
 - when: {metadata: {annotations: {stead.dev/when-node-lost: rebuild}}}
   then: []
 - when: {metadata: {annotations: {stead.dev/when-node-lost: Rebuild}}}
-  then: ["metadata.annotations[stead.dev/when-node-lost]: Invalid value: \"Rebuild\": write \"rebuild\", or leave it out to let replicas wait for their machine"]
+  then: ["metadata.annotations[stead.dev/when-node-lost]: Invalid value: \"Rebuild\": must be "rebuild"; omit it to let replicas wait for their node"]
 - when: {metadata: {annotations: {stead.dev/paused: "1"}}}
-  then: ["metadata.annotations[stead.dev/paused]: Invalid value: \"1\": write \"true\" to hold the rollout, or \"false\" to let it go on"]
+  then: ["metadata.annotations[stead.dev/paused]: Invalid value: \"1\": must be "true" to pause the rollout or "false" to resume it"]
 - when: {spec: {selector: {matchLabels: {tier: db}}, template: {metadata: {labels: {tier: db}}}}}
   then: ["spec: Forbidden: updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', 'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden; this one changes spec.selector"]
 - when: {spec: {serviceName: other}}
-  then: ["spec: Forbidden: updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', 'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden; this one changes spec.serviceName: to have it so, delete the set with --cascade=orphan, which leaves its pods and volumes as they are, and apply it again"]
+  then: ["spec: Forbidden: updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', 'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden; this one changes spec.serviceName: to make this change, delete the StatefulSet with --cascade=orphan, which keeps its pods and volumes, and apply it again"]
 - when: {spec: {podManagementPolicy: Parallel}}
-  then: ["spec: Forbidden: updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', 'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden; this one changes spec.podManagementPolicy: to have it so, delete the set with --cascade=orphan, which leaves its pods and volumes as they are, and apply it again"]
+  then: ["spec: Forbidden: updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', 'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden; this one changes spec.podManagementPolicy: to make this change, delete the StatefulSet with --cascade=orphan, which keeps its pods and volumes, and apply it again"]
 - when: [{op: replace, path: /spec/volumeClaimTemplates/0/spec/resources/requests/storage, value: 20Gi}]
   then: []
 - when: [{op: replace, path: /spec/volumeClaimTemplates/0/spec/resources/requests/storage, value: 5Gi}]
   then: []
 - when: [{op: replace, path: /spec/volumeClaimTemplates/0/spec/accessModes, value: [ReadWriteMany]}]
-  then: ["spec: Forbidden: updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', 'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden; this one changes spec.volumeClaimTemplates[0].spec.accessModes: to have it so, delete the set with --cascade=orphan, which leaves its pods and volumes as they are, and apply it again"]
+  then: ["spec: Forbidden: updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', 'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden; this one changes spec.volumeClaimTemplates[0].spec.accessModes: to make this change, delete the StatefulSet with --cascade=orphan, which keeps its pods and volumes, and apply it again"]
 - when: [{op: add, path: /spec/volumeClaimTemplates/0/metadata/labels, value: {chart: db-2}}, {op: add, path: /spec/volumeClaimTemplates/0/spec/dataSource, value: {kind: PersistentVolumeClaim, name: old}}]
-  then: ["spec: Forbidden: updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', 'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden; this one changes spec.volumeClaimTemplates[0].metadata.labels, spec.volumeClaimTemplates[0].spec.dataSource: to have it so, delete the set with --cascade=orphan, which leaves its pods and volumes as they are, and apply it again"]
+  then: ["spec: Forbidden: updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', 'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden; this one changes spec.volumeClaimTemplates[0].metadata.labels, spec.volumeClaimTemplates[0].spec.dataSource: to make this change, delete the StatefulSet with --cascade=orphan, which keeps its pods and volumes, and apply it again"]
 - when: [{op: replace, path: /spec/volumeClaimTemplates/0/spec/resources/requests/storage, value: 10240Mi}]
   then: []
 - when:
@@ -129,7 +129,7 @@ reported:
   then: ["status.collisionCount: Invalid value: 1: cannot be decremented"]
 warned:
 - when: {metadata: {annotations: {stead.dev/pause: "true", stead.dev/paused: "true", example.com/paused: "true"}}}
-  then: ["metadata.annotations[stead.dev/pause]: stead reads only stead.dev/reserve-ordinals, stead.dev/paused, stead.dev/when-node-lost of a set"]
+  then: ["metadata.annotations[stead.dev/pause]: unknown annotation; StatefulSets support only stead.dev/reserve-ordinals, stead.dev/paused, stead.dev/when-node-lost"]
 - when: {spec: {revisionHistoryLimit: -1}}
   then: ["spec.revisionHistoryLimit: a negative value retains all historical revisions; a value >= 0 is recommended"]
 - when: {spec: {template: {spec: {terminationGracePeriodSeconds: -1}}}}
@@ -139,6 +139,6 @@ warned:
 - when: {metadata: {name: abcdefghijklmnopqrstuvwxyzabcdefghijklmnopqrstuvwxyzabcdefghi}, spec: {replicas: 10}}
   then: []
 - when: {metadata: {name: abcdefghijklmnopqrstuvwxyzabcdefghijklmnopqrstuvwxyzabcdefghi}, spec: {replicas: 11}}
-  then: ["metadata.name: pod abcdefghijklmnopqrstuvwxyzabcdefghijklmnopqrstuvwxyzabcdefghi-10 cannot be made: its name has 64 characters, and may have 63; give the set a shorter one"]
+  then: ["metadata.name: pod abcdefghijklmnopqrstuvwxyzabcdefghijklmnopqrstuvwxyzabcdefghi-10 cannot be created: its name has 64 characters and the limit is 63; use a shorter StatefulSet name"]
 - when: {}
   then: []

@@ -91,7 +91,7 @@ changed:
   then: []
 warned:
 - when: {provisioner: ebs.csi.aws.com}
-  then: ["provisioner: stead itself makes volumes for \"stead.dev/local\" only; claims of this class stay Pending unless something else answers for \"ebs.csi.aws.com\""]
+  then: ["provisioner: stead only provisions volumes for \"stead.dev/local\"; PVCs of this class stay Pending unless an external provisioner handles \"ebs.csi.aws.com\""]
 - when: {provisioner: kubernetes.io/no-provisioner}
   then: []
 ---
@@ -113,7 +113,7 @@ made:
   - "deletionPolicy: Unsupported value: \"Recycle\": supported values: \"Delete\", \"Retain\""
 warned:
 - when: {driver: ebs.csi.aws.com}
-  then: ["driver: stead itself makes snapshots for \"stead.dev/local\" only; those of this class wait until something else answers for \"ebs.csi.aws.com\""]
+  then: ["driver: stead creates snapshots for \"stead.dev/local\" only; snapshots of this class stay pending until an external controller handles \"ebs.csi.aws.com\""]
 ---
 plural: volumesnapshotcontents
 made:

@@ -164,7 +164,7 @@ fn file_errors_include_line_number() {
         ("no-node: maybe\n", "line 1: no-node: write true or false"),
         ("node-name: 007\n", "line 1: node-name reads as 7: put quotes around the value"),
         ("image-gc-high-threshold: 101\n", "line 1: image-gc-high-threshold: 101 is not in 0..=100"),
-        ("listen: 127.0.0.1:1\nlisten: 127.0.0.1:2\n", "line 2: key \"listen\" stands twice in this map"),
+        ("listen: 127.0.0.1:1\nlisten: 127.0.0.1:2\n", "line 2: duplicate key \"listen\" in this map"),
         ("listen 127.0.0.1:1\n", "expected one setting per line, like `listen: 127.0.0.1:6443`"),
     ];
     for (text, expect) in cases {

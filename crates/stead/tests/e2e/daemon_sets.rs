@@ -72,10 +72,7 @@ fn a_daemon_set_comes_up_is_updated_and_rolled_back_and_stays_on_a_cordoned_node
     let (fourth, _) = agent(&stead);
     assert_ne!(fourth, third, "and is replaced there");
     let cause = stead.run("why ds/agent");
-    assert_eq!(
-        cause,
-        "daemonset/agent waits for nothing: its pod is available on the one node that it is for\n"
-    );
+    assert_eq!(cause, "daemonset/agent is healthy: its pod is available on the only eligible node\n");
     let text = stead.run("describe ds agent");
     assert!(text.contains("Number of Nodes Scheduled with Available Pods: 1\n"), "{text}");
     assert!(text.contains("1 Running / 0 Waiting / 0 Succeeded / 0 Failed"), "{text}");

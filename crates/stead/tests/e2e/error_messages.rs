@@ -119,7 +119,7 @@ fn up_requires_root() {
     std::fs::set_permissions(dir.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
     assert_eq!(
         expect_failure(Command::new(binary).arg("up").uid(65534).gid(65534)),
-        "stead: stead up must be run as root: it makes namespaces, mounts and cgroups (try sudo)\n"
+        "stead: stead up must be run as root: it creates namespaces, mounts and cgroups (try sudo)\n"
     );
 }
 

@@ -102,11 +102,11 @@ fn partitioned_node_kills_its_pods_before_replacements_start() {
     hosts[1].set_link_up(false);
     server.wait("condition=Ready=Unknown", "node/b");
     let cause = server.run(&format!("why pod/{fenced_pod}"));
-    assert!(cause.contains("its pods are given up in ") && cause.contains("(--fence-after)"), "{cause}");
+    assert!(cause.contains("its pods are force-deleted in ") && cause.contains("(--fence-after)"), "{cause}");
     wait_until_moved_off_b(&pods, &fenced_pod);
     server.wait("condition=Ready", &format!("pod/{fenced_pod}"));
     let cause = server.run("why node/b");
-    assert!(cause.contains("its pods are given up, and may run elsewhere"), "{cause}");
+    assert!(cause.contains("its pods are force-deleted, and may run elsewhere"), "{cause}");
     assert_replica_rebuilt(&server, &lost_member, &old_volume);
 
     // The node reconnects and accepts new pods, but does not resume its old one.
@@ -130,7 +130,7 @@ fn assert_replica_rebuilt(server: &Stead, lost_member: &str, old_volume: &str) {
     assert_eq!(
         event,
         format!(
-            "{lost_member} begins anew on another machine: node b is lost, and keeps the old data in {old_volume}"
+            "{lost_member} is being rebuilt on another node: node b is lost, and the old data is retained in {old_volume}"
         )
     );
     server.run(&format!("rollout status sts/etcd --timeout={TIMEOUT_SECS}s"));

@@ -294,7 +294,7 @@ fn importing_image_starts_waiting_pods() {
     };
     assert_eq!(
         import(Stdio::null()),
-        ["", "stead: standard input is empty: see what the command said that should have written it\n"]
+        ["", "stead: standard input is empty: check the output of the command that wrote it\n"]
     );
     let mut cat =
         Command::new("cat").arg(archive("busybox")).stdout(Stdio::piped()).spawn().expect("cat runs");

@@ -145,7 +145,7 @@ fn interrupted_move_can_be_resumed_and_undone() {
     assert!(error.contains("PVC data-db-0 exists") && error.contains("delete it first"), "{error}");
     target.run("delete pvc data-db-0");
     let error = source.expect_failure(&move_command("db", "--to", &target, "--storage-class gp3"));
-    assert!(error.contains("there is no StorageClass gp3 there; it has standard"), "{error}");
+    assert!(error.contains("the destination has no StorageClass gp3; it has standard"), "{error}");
 
     for phase in ["Copying", "Stopped", "Moved"] {
         let phases = source.follow(r#"get sts db -w -o jsonpath='{.metadata.annotations}{"\n"}'"#);

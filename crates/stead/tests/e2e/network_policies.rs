@@ -109,7 +109,10 @@ fn default_deny_admits_one_client_and_holds_while_stead_is_down() {
                 networkpolicy/deny";
     assert!(cause.contains(line), "{cause}");
     let cause = stead.run("why netpol/db -n shop");
-    assert!(cause.contains("networkpolicy/db is for pods with app=db of namespace shop: db\n"), "{cause}");
+    assert!(
+        cause.contains("networkpolicy/db applies to pods with app=db in namespace shop: db\n"),
+        "{cause}"
+    );
     let descriptions = Client::all().into_iter().map(|client| {
         let output = stead.try_run_as(client, "describe netpol -n shop");
         String::from_utf8_lossy(&output.stdout).into_owned()

@@ -82,7 +82,10 @@ fn pods_on_outbound_only_node_are_reachable_through_server() {
     hosts[1].set_link_up(false);
     let stderr = exec_session.wait_with_output().expect("an end").stderr;
     let stderr = String::from_utf8_lossy(&stderr);
-    assert!(stderr.contains("the connection to node b was cut; try again when the node is back"), "{stderr}");
+    assert!(
+        stderr.contains("the connection to node b was lost; try again when the node is back"),
+        "{stderr}"
+    );
     let error = server.expect_failure("logs far");
     assert!(error.contains("node b is not connected to this server"), "{error}");
     hosts[1].set_link_up(true);

@@ -48,7 +48,7 @@ fn pod_on_lost_node_is_replaced_once_node_is_declared_off() {
     // Now the node is both not ready and declared off.
     let pods = stead.follow("get pods --watch -o wide");
     let output = stead.run("node off fake-a");
-    assert!(output.starts_with("node/fake-a is off: 1 pod is given up"), "{output}");
+    assert!(output.starts_with("node/fake-a is off: 1 pod is force-deleted"), "{output}");
     while !pods.line().contains("fake-b") {}
     assert_ne!(stead.field("pod/web-0", ".metadata.uid"), first);
 }

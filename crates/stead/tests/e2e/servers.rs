@@ -43,7 +43,7 @@ fn write(server: &Stead, name: &str) -> Duration {
 
 /// Waits until the cluster tolerates the loss of one server: the new members have caught up and are voters.
 fn wait_until_fault_tolerant(server: &Stead) {
-    let healthy_message = "as a server it stands by for a (3 of 3 are well, and one can be lost)";
+    let healthy_message = "it is a standby server for a (3 of 3 are healthy, and one can be lost)";
     let stdout = poll_for(FAILOVER_TIMEOUT * 4, || {
         let stdout = server.run("why node/b");
         if stdout.contains(healthy_message) { Ok(()) } else { Err(stdout) }
@@ -62,7 +62,7 @@ fn hang_etcd(hosts: &Hosts, b: &Stead, c: &Stead) {
     }
     let etcd = StoppedProcess(etcd_of(&b.dir().join("etcd")));
     kill(etcd.0, Signal::SIGSTOP).expect("a signal");
-    let behind = ": 2 of 3 are well, and none can be lost; the etcd of b is behind\n";
+    let behind = ": 2 of 3 are healthy, and none can be lost; the etcd of b is behind\n";
     let reports_lag = || c.try_run("store show").stdout.ends_with(behind.as_bytes());
     within(FAILOVER_TIMEOUT * 4, "the others tell of its etcd", reports_lag);
     write(b, "hung");
@@ -185,7 +185,7 @@ fn any_of_three_servers_can_be_lost() {
     wait_until_fault_tolerant(&b);
     let stdout = c.run("store show");
     assert!(
-        stdout.ends_with("\na leads the servers a, b, c: 3 of 3 are well, and one can be lost\n"),
+        stdout.ends_with("\na leads the servers a, b, c: 3 of 3 are healthy, and one can be lost\n"),
         "{stdout}"
     );
     let nodes = c.run("get nodes");

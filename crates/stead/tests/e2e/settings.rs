@@ -46,7 +46,7 @@ fn stead_keeps_running_when_startup_manifests_are_rejected() {
     assert_eq!(
         last,
         Some(
-            "stead: not all manifests given with -f are applied: an object was refused: see above; stead runs on"
+            "stead: not all manifests given with -f are applied: an object was refused: see above; stead keeps running"
         )
     );
     assert_eq!(stead.field("configmap right", ".data.a"), "b");

@@ -23,9 +23,9 @@ fn stop_leaves_pods_running_and_down_stops_them() {
     let up = cli::command_line("up", dir.as_ref());
     assert_eq!(
         stead.stop_with("stop"),
-        format!("stead has stopped, and its pods run on; `{up}` starts it again\n")
+        format!("stead has stopped, and its pods keep running; `{up}` starts it again\n")
     );
-    assert_eq!(stead.run("stop"), format!("stead does not run in {dir}\n"));
+    assert_eq!(stead.run("stop"), format!("stead is not running in {dir}\n"));
     let error = stead.expect_failure("volume snapshot data");
     assert_eq!(error, format!("stead: stead is not running: start it with `{up}` first\n"));
     stead.up();

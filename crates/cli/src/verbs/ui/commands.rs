@@ -200,8 +200,7 @@ mod tests {
 
     #[test]
     fn local_files_and_other_servers_are_rejected() {
-        let no_files =
-            "error: the page reads no files of this machine: send the manifest as stdin, with -f -";
+        let no_files = "error: the UI reads no files of this machine: send the manifest as stdin, with -f -";
         for line in [
             "apply -f /etc/passwd",
             "apply -f - -f/etc/passwd",
@@ -218,7 +217,7 @@ mod tests {
             assert!(message.contains(expect), "{line}: {message}");
         };
         check("get pods --kubeconfig=/etc/passwd", "unexpected argument '--kubeconfig'");
-        check("exec db-0 -- sh", "the page does not run \"exec\": run it in a terminal");
+        check("exec db-0 -- sh", "the UI does not run \"exec\": run it in a terminal");
         check("ui", "the page does not run \"ui\"");
         check("", "unrecognized subcommand");
     }

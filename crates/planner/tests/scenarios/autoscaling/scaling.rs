@@ -177,15 +177,15 @@ fn highest_recommendation_of_all_metrics_wins() {
     > change pods=hits windows=0,0
     ! FailedGetPodsMetric unable to get metric hits: unable to fetch metrics from custom metrics API: no custom metrics API (custom.metrics.k8s.io) registered
     ! FailedComputeMetricsReplicas invalid metrics (1 invalid out of 1), first error is: failed to get pods metric value: unable to get metric hits: unable to fetch metrics from custom metrics API: no custom metrics API (custom.metrics.k8s.io) registered
-      FailedGetPodsMetric: it cannot tell how many pods statefulset/web needs: unable to get metric hits: unable to fetch metrics from custom metrics API: no custom metrics API (custom.metrics.k8s.io) registered
+      FailedGetPodsMetric: it cannot compute the replica count of statefulset/web: unable to get metric hits: unable to fetch metrics from custom metrics API: no custom metrics API (custom.metrics.k8s.io) registered
       = 4 to be 4: AbleToScale (SucceededGetScale), not ScalingActive (FailedGetPodsMetric), not ScalingLimited (DesiredWithinRange)
     > use web-0=1 web-1=1
-      FailedGetPodsMetric: it cannot tell how many pods statefulset/web needs: unable to get metric hits: unable to fetch metrics from custom metrics API: no custom metrics API (custom.metrics.k8s.io) registered
+      FailedGetPodsMetric: it cannot compute the replica count of statefulset/web: unable to get metric hits: unable to fetch metrics from custom metrics API: no custom metrics API (custom.metrics.k8s.io) registered
       = 4 to be 4: AbleToScale (SucceededGetScale), not ScalingActive (FailedGetPodsMetric), not ScalingLimited (DesiredWithinRange)
     > change cpu=50 pods=hits windows=0,0
     ! FailedGetPodsMetric unable to get metric hits: unable to fetch metrics from custom metrics API: no custom metrics API (custom.metrics.k8s.io) registered
     ! FailedComputeMetricsReplicas invalid metrics (1 invalid out of 2), first error is: failed to get pods metric value: unable to get metric hits: unable to fetch metrics from custom metrics API: no custom metrics API (custom.metrics.k8s.io) registered
-      FailedGetPodsMetric: it cannot tell how many pods statefulset/web needs: unable to get metric hits: unable to fetch metrics from custom metrics API: no custom metrics API (custom.metrics.k8s.io) registered
+      FailedGetPodsMetric: it cannot compute the replica count of statefulset/web: unable to get metric hits: unable to fetch metrics from custom metrics API: no custom metrics API (custom.metrics.k8s.io) registered
       = 4 to be 4: AbleToScale (SucceededGetScale), not ScalingActive (FailedGetPodsMetric), not ScalingLimited (DesiredWithinRange); cpu 1% 1m
     ");
 }
@@ -231,7 +231,7 @@ fn scales_on_custom_and_external_metrics() {
     > tick 15
     ! FailedGetExternalMetric failed to get jobs external metric: unable to get external metric default/jobs/nil: no metrics returned from external metrics API
     ! FailedComputeMetricsReplicas invalid metrics (1 invalid out of 1), first error is: failed to get jobs external metric value: failed to get jobs external metric: unable to get external metric default/jobs/nil: no metrics returned from external metrics API
-      FailedGetExternalMetric: it cannot tell how many pods statefulset/web needs: failed to get jobs external metric: unable to get external metric default/jobs/nil: no metrics returned from external metrics API
+      FailedGetExternalMetric: it cannot compute the replica count of statefulset/web: failed to get jobs external metric: unable to get external metric default/jobs/nil: no metrics returned from external metrics API
       = 3 to be 3: AbleToScale (SucceededGetScale), not ScalingActive (FailedGetExternalMetric), not ScalingLimited (DesiredWithinRange)
     ");
 }
@@ -260,7 +260,7 @@ fn replicas_stay_between_min_and_max() {
     > replicas 0
       = 3 to be 1: AbleToScale (SucceededRescale)
     > tick 15
-      ScalingDisabled: it leaves statefulset/web alone, which has 0 replicas
+      ScalingDisabled: it does not scale statefulset/web, which has 0 replicas
       = 0 to be 0: AbleToScale (SucceededGetScale), not ScalingActive (ScalingDisabled)
     ");
 }
@@ -282,15 +282,15 @@ fn reports_missing_target_and_metrics() {
     > tick 5
     ! FailedGetResourceMetric failed to get cpu utilization: unable to get metrics for resource cpu: no metrics returned from resource metrics API
     ! FailedComputeMetricsReplicas invalid metrics (1 invalid out of 1), first error is: failed to get cpu resource metric value: failed to get cpu utilization: unable to get metrics for resource cpu: no metrics returned from resource metrics API
-      FailedGetResourceMetric: it cannot tell how many pods statefulset/web needs: failed to get cpu utilization: unable to get metrics for resource cpu: no metrics returned from resource metrics API
+      FailedGetResourceMetric: it cannot compute the replica count of statefulset/web: failed to get cpu utilization: unable to get metrics for resource cpu: no metrics returned from resource metrics API
       = 1 to be 0: AbleToScale (SucceededGetScale), not ScalingActive (FailedGetResourceMetric)
     > use web-0=50
-      FailedGetResourceMetric: it cannot tell how many pods statefulset/web needs: failed to get cpu utilization: unable to get metrics for resource cpu: no metrics returned from resource metrics API
+      FailedGetResourceMetric: it cannot compute the replica count of statefulset/web: failed to get cpu utilization: unable to get metrics for resource cpu: no metrics returned from resource metrics API
       = 1 to be 0: AbleToScale (SucceededGetScale), not ScalingActive (FailedGetResourceMetric)
     > tick 15
     ! FailedGetResourceMetric failed to get cpu utilization: missing request for cpu in container web of Pod web-0
     ! FailedComputeMetricsReplicas invalid metrics (1 invalid out of 1), first error is: failed to get cpu resource metric value: failed to get cpu utilization: missing request for cpu in container web of Pod web-0
-      FailedGetResourceMetric: it cannot tell how many pods statefulset/web needs: failed to get cpu utilization: missing request for cpu in container web of Pod web-0
+      FailedGetResourceMetric: it cannot compute the replica count of statefulset/web: failed to get cpu utilization: missing request for cpu in container web of Pod web-0
       = 1 to be 0: AbleToScale (SucceededGetScale), not ScalingActive (FailedGetResourceMetric)
     > delete-hpa
       no autoscaler

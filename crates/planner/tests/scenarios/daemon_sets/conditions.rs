@@ -46,7 +46,7 @@ fn available_when_every_node_has_available_pod() {
     let mut sim = two_nodes(&[]);
     insta::assert_snapshot!(conditions(&sim), @r#"
     Available=False ReplicasUnavailable 0 of 2 nodes have an available pod
-    Progressing=True WaitingForPods 2 pods are not available yet, p1 among them
+    Progressing=True WaitingForPods 2 pods are not available yet, including p1
     Stalled=False NotStalled
     "#);
     run_all(&mut sim);
@@ -58,7 +58,7 @@ fn available_when_every_node_has_available_pod() {
     image(&mut sim, "agent:2");
     insta::assert_snapshot!(conditions(&sim), @r#"
     Available=True AllReplicasAvailable 2 of 2 nodes have an available pod
-    Progressing=True RollingOut node node-a gets its next pod once p1 is gone, which is terminating
+    Progressing=True RollingOut the next pod on node node-a is waiting for p1 to terminate
     Stalled=False NotStalled
     "#);
 }

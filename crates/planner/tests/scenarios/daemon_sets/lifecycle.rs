@@ -53,7 +53,7 @@ fn a_cordoned_node_keeps_its_pod_and_gets_the_next_one() {
     = 1 of 1 nodes, 1 updated, 1 ready, 1 available
     > delete 1
     delete pod/p1
-      PodTerminating: node node-a gets its next pod once p1 is gone, which is terminating
+      PodTerminating: the next pod on node node-a is waiting for p1 to terminate
     = 1 of 1 nodes, 1 updated, 1 ready, 1 available
     > finish 1
     gone pod/p1
@@ -97,7 +97,7 @@ fn update_respects_max_unavailable() {
     > image agent:2
     create revision r2 of r2
     delete pod/p1
-      PodTerminating: node node-a gets its next pod once p1 is gone, which is terminating
+      PodTerminating: the next pod on node node-a is waiting for p1 to terminate
     = 3 of 3 nodes, 0 updated, 3 ready, 3 available
     > finish 1
     gone pod/p1
@@ -106,7 +106,7 @@ fn update_respects_max_unavailable() {
     = 3 of 3 nodes, 1 updated, 2 ready, 2 available
     > ready 4
     delete pod/p2
-      PodTerminating: node node-b gets its next pod once p2 is gone, which is terminating
+      PodTerminating: the next pod on node node-b is waiting for p2 to terminate
     = 3 of 3 nodes, 1 updated, 3 ready, 3 available
     > finish 2
     gone pod/p2
@@ -115,7 +115,7 @@ fn update_respects_max_unavailable() {
     = 3 of 3 nodes, 2 updated, 2 ready, 2 available
     > ready 5
     delete pod/p3
-      PodTerminating: node node-c gets its next pod once p3 is gone, which is terminating
+      PodTerminating: the next pod on node node-c is waiting for p3 to terminate
     = 3 of 3 nodes, 2 updated, 3 ready, 3 available
     > finish 3
     gone pod/p3
@@ -165,7 +165,7 @@ fn a_rollback_restarts_only_what_was_updated() {
     > image broken:1
     create revision r2 of r2
     delete pod/p1
-      PodTerminating: node node-a gets its next pod once p1 is gone, which is terminating
+      PodTerminating: the next pod on node node-a is waiting for p1 to terminate
     = 2 of 2 nodes, 0 updated, 2 ready, 2 available
     > finish 1
     gone pod/p1
@@ -174,7 +174,7 @@ fn a_rollback_restarts_only_what_was_updated() {
     = 2 of 2 nodes, 1 updated, 1 ready, 1 available
     > image agent:1
     delete pod/p3
-      PodTerminating: node node-a gets its next pod once p3 is gone, which is terminating
+      PodTerminating: the next pod on node node-a is waiting for p3 to terminate
     = 2 of 2 nodes, 1 updated, 1 ready, 1 available
     > finish 3
     gone pod/p3
@@ -195,7 +195,7 @@ fn on_delete_waits_for_manual_deletion() {
     = 1 of 1 nodes, 0 updated, 1 ready, 1 available
     > delete 1
     delete pod/p1
-      PodTerminating: node node-a gets its next pod once p1 is gone, which is terminating
+      PodTerminating: the next pod on node node-a is waiting for p1 to terminate
     = 1 of 1 nodes, 0 updated, 1 ready, 1 available
     > finish 1
     gone pod/p1
@@ -218,7 +218,7 @@ fn failed_pod_is_replaced_with_backoff() {
       PodNotAvailable: p2 is not available yet
     = 1 of 1 nodes, 1 updated, 0 ready, 0 available
     > fail 2
-      BackingOff: node node-a gets its next pod in 1 s, since 2 in a row have failed there
+      BackingOff: node node-a gets its next pod in 1 s, after 2 consecutive failures
     = 1 of 1 nodes, 1 updated, 0 ready, 0 available
     > tick 1
     create pod/p1 of r1 on node-a
@@ -228,7 +228,7 @@ fn failed_pod_is_replaced_with_backoff() {
       PodNotAvailable: p1 is not available yet
     = 1 of 1 nodes, 1 updated, 0 ready, 0 available
     > fail 3
-      BackingOff: node node-a gets its next pod in 2 s, since 3 in a row have failed there
+      BackingOff: node node-a gets its next pod in 2 s, after 3 consecutive failures
     = 1 of 1 nodes, 1 updated, 0 ready, 0 available
     > tick 2
     create pod/p2 of r1 on node-a
@@ -240,7 +240,7 @@ fn failed_pod_is_replaced_with_backoff() {
     > image agent:2
     create revision r2 of r2
     delete pod/p2
-      PodTerminating: node node-a gets its next pod once p2 is gone, which is terminating
+      PodTerminating: the next pod on node node-a is waiting for p2 to terminate
     = 1 of 1 nodes, 0 updated, 0 ready, 0 available
     "#);
 }

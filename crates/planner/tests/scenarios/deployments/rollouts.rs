@@ -217,11 +217,11 @@ fn recreating_waits_until_the_last_old_pod_is_really_gone() {
     delete pod/web-r1-1
     delete pod/web-r1-2
     ! Scaled down replica set web-r1 from 2 to 0
-      OldPodsRunning: new pods are made once web-r1-1 is gone
+      OldPodsRunning: new pods are created once web-r1-1 has terminated
     = 0 pods, 0 updated, 0 available, not enough; Progressing True NewReplicaSetAvailable
     > finish 1
     gone pod/web-r1-1
-      OldPodsRunning: new pods are made once web-r1-2 is gone
+      OldPodsRunning: new pods are created once web-r1-2 has terminated
     = 0 pods, 0 updated, 0 available, not enough; Progressing True NewReplicaSetAvailable
     > finish 2
     gone pod/web-r1-2
@@ -251,10 +251,10 @@ fn paused_rollout_only_scales_proportionally() {
     ";
     insta::assert_snapshot!(run_script(script), @r"
     > pause
-      Paused: it is paused; to go on, set spec.paused to false (stead rollout resume)
+      Paused: it is paused; to resume, set spec.paused to false (stead rollout resume)
     = 6 pods, 4 updated, 4 available; Progressing Unknown DeploymentPaused
     > image web:3
-      Paused: it is paused; to go on, set spec.paused to false (stead rollout resume)
+      Paused: it is paused; to resume, set spec.paused to false (stead rollout resume)
     = 6 pods, 0 updated, 4 available; Progressing Unknown DeploymentPaused
     > replicas 8
     create pod/web-r1-9
@@ -263,7 +263,7 @@ fn paused_rollout_only_scales_proportionally() {
     create pod/web-r2-12
     ! Scaled up replica set web-r1 from 2 to 3
     ! Scaled up replica set web-r2 from 4 to 7
-      Paused: it is paused; to go on, set spec.paused to false (stead rollout resume)
+      Paused: it is paused; to resume, set spec.paused to false (stead rollout resume)
     = 10 pods, 0 updated, 4 available, not enough; Progressing Unknown DeploymentPaused
     > resume
     create replicaset/web-r3

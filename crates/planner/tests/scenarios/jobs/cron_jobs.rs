@@ -120,8 +120,8 @@ fn concurrency_policy_allows_forbids_or_replaces() {
     let mut sim = run("Forbid");
     assert_eq!(times(&sim), [5]);
     insta::assert_snapshot!(explain_cron_job(&sim), @r"
-    cronjob/backup: the job of 2026-01-01T00:10:00Z waits for job/backup-29453765 to end, as spec.concurrencyPolicy is Forbid
-    └ job/backup-29453765: POD has not ended yet
+    cronjob/backup: the job scheduled for 2026-01-01T00:10:00Z is waiting for job/backup-29453765 to finish because spec.concurrencyPolicy is Forbid
+    └ job/backup-29453765: POD has not finished yet
       └ pod/POD is being started by node node-a
     ");
     exit_all_pods(&mut sim, 0);
@@ -144,7 +144,7 @@ fn why_explains_failed_job_of_cron_job() {
     let mut sim = Sim::new();
     sim.create_object(cron("@hourly", json!({})));
     sim.settle();
-    insta::assert_snapshot!(why(&sim, "CronJob/backup"), @"cronjob/backup makes its next job at 2026-01-01T01:00:00Z");
+    insta::assert_snapshot!(why(&sim, "CronJob/backup"), @"cronjob/backup creates its next job at 2026-01-01T01:00:00Z");
     wait(&mut sim, 3600);
     for _ in 0..7 {
         exit_all_pods(&mut sim, 3);
@@ -155,7 +155,7 @@ fn why_explains_failed_job_of_cron_job() {
     └ job/backup-29453820 has failed for good: Job has reached the specified backoff limit (BackoffLimitExceeded)
       └ pod/POD has failed
         └ container main ended with exit code 3 5m30s ago
-      → mend the cause, delete the job and make it anew: a job that has ended runs no more
+      → fix the cause, then delete and recreate the job: a finished job does not run again
     ");
 }
 

@@ -10,14 +10,14 @@ fn a_job_runs_until_enough_pods_have_succeeded() {
     create job/import
     create pod/p1
     create pod/p2
-      PodsRunning: 2 pods have not ended yet, p2 among them
+      PodsRunning: 2 pods have not finished yet, including p2
     = 2 active, 0 succeeded, 0 failed
     > run 1 2
-      PodsRunning: 2 pods have not ended yet, p2 among them
+      PodsRunning: 2 pods have not finished yet, including p2
     = 2 active, 0 succeeded, 0 failed
     > succeed 1
     create pod/p3
-      PodsRunning: 2 pods have not ended yet, p3 among them
+      PodsRunning: 2 pods have not finished yet, including p3
     = 2 active, 1 succeeded, 0 failed
     > succeed 2 3
     ! Completed Job completed
@@ -31,21 +31,21 @@ fn failed_pod_is_replaced_with_backoff_until_limit() {
     > job backoffLimit=1
     create job/import
     create pod/p1
-      PodsRunning: p1 has not ended yet
+      PodsRunning: p1 has not finished yet
     = 1 active, 0 succeeded, 0 failed
     > fail 1
-      BackingOff: it makes the next pod in 10 s, since one has failed
+      BackingOff: it creates the next pod in 10 s, backing off after a failure
     = 0 active, 0 succeeded, 1 failed
     > tick 9
-      BackingOff: it makes the next pod in 1 s, since one has failed
+      BackingOff: it creates the next pod in 1 s, backing off after a failure
     = 0 active, 0 succeeded, 1 failed
     > tick 1
     create pod/p2
-      PodsRunning: p2 has not ended yet
+      PodsRunning: p2 has not finished yet
     = 1 active, 0 succeeded, 1 failed
     > fail 2
     ! BackoffLimitExceeded Job has reached the specified backoff limit
-      JobFailed: it has failed for good: Job has reached the specified backoff limit (BackoffLimitExceeded)
+      JobFailed: it has failed permanently: Job has reached the specified backoff limit (BackoffLimitExceeded)
     = 0 active, 0 succeeded, 2 failed; FailureTarget, Failed
     ");
 }
@@ -56,19 +56,19 @@ fn deleted_pod_is_replaced_without_backoff() {
     > job
     create job/import
     create pod/p1
-      PodsRunning: p1 has not ended yet
+      PodsRunning: p1 has not finished yet
     = 1 active, 0 succeeded, 0 failed
     > run 1
-      PodsRunning: p1 has not ended yet
+      PodsRunning: p1 has not finished yet
     = 1 active, 0 succeeded, 0 failed
     > delete 1
     delete pod/p1
     create pod/p2
-      PodsRunning: p2 has not ended yet
+      PodsRunning: p2 has not finished yet
     = 1 active, 0 succeeded, 1 failed, 1 terminating
     > fail 1
     gone pod/p1
-      PodsRunning: p2 has not ended yet
+      PodsRunning: p2 has not finished yet
     = 1 active, 0 succeeded, 1 failed
     > succeed 2
     ! Completed Job completed
@@ -78,19 +78,19 @@ fn deleted_pod_is_replaced_without_backoff() {
     > job podReplacementPolicy=Failed
     create job/import
     create pod/p1
-      PodsRunning: p1 has not ended yet
+      PodsRunning: p1 has not finished yet
     = 1 active, 0 succeeded, 0 failed
     > run 1
-      PodsRunning: p1 has not ended yet
+      PodsRunning: p1 has not finished yet
     = 1 active, 0 succeeded, 0 failed
     > delete 1
     delete pod/p1
-      PodsTerminating: p1 is being deleted and has not ended yet
+      PodsTerminating: p1 is still terminating
     = 0 active, 0 succeeded, 0 failed, 1 terminating
     > fail 1
     gone pod/p1
     create pod/p2
-      PodsRunning: p2 has not ended yet
+      PodsRunning: p2 has not finished yet
     = 1 active, 0 succeeded, 1 failed
     > succeed 2
     ! Completed Job completed
@@ -105,18 +105,18 @@ fn each_index_has_a_pod_of_its_own() {
     create job/import
     create pod/p1
     create pod/p2
-      PodsRunning: 2 pods have not ended yet, p1 among them
+      PodsRunning: 2 pods have not finished yet, including p1
     = 2 active, 0 succeeded, 0 failed
     > succeed 2
     create pod/p3
-      PodsRunning: 2 pods have not ended yet, p1 among them
+      PodsRunning: 2 pods have not finished yet, including p1
     = 2 active, 1 succeeded (done: 1), 0 failed
     > fail 1
     create pod/p4
-      PodsRunning: 2 pods have not ended yet, p4 among them
+      PodsRunning: 2 pods have not finished yet, including p4
     = 2 active, 1 succeeded (done: 1), 1 failed
     > tick 10
-      PodsRunning: 2 pods have not ended yet, p4 among them
+      PodsRunning: 2 pods have not finished yet, including p4
     = 2 active, 1 succeeded (done: 1), 1 failed
     > succeed 3 4
     ! Completed Job completed
@@ -132,22 +132,22 @@ fn an_index_that_fails_too_often_does_not_end_the_others() {
     create job/import
     create pod/p1
     create pod/p2
-      PodsRunning: 2 pods have not ended yet, p1 among them
+      PodsRunning: 2 pods have not finished yet, including p1
     = 2 active, 0 succeeded, 0 failed
     > fail 1
-      BackingOff: it makes the next pod in 10 s, since one has failed
-      PodsRunning: p2 has not ended yet
+      BackingOff: it creates the next pod in 10 s, backing off after a failure
+      PodsRunning: p2 has not finished yet
     = 1 active, 0 succeeded, 0 failed
     > succeed 2
-      BackingOff: it makes the next pod in 10 s, since one has failed
+      BackingOff: it creates the next pod in 10 s, backing off after a failure
     = 0 active, 1 succeeded (done: 1), 0 failed
     > tick 10
     create pod/p3
-      PodsRunning: p3 has not ended yet
+      PodsRunning: p3 has not finished yet
     = 1 active, 1 succeeded (done: 1), 1 failed
     > fail 3
     ! FailedIndexes Job has failed indexes
-      JobFailed: it has failed for good: Job has failed indexes (FailedIndexes)
+      JobFailed: it has failed permanently: Job has failed indexes (FailedIndexes)
     = 0 active, 1 succeeded (done: 1) (lost: 0), 2 failed; FailureTarget, Failed
     ");
     let script = "job indexed completions=3 parallelism=3 backoffLimitPerIndex=0 maxFailedIndexes=0 backoffLimit=99\n run 2\n fail 1\n fail 2 3";
@@ -157,21 +157,21 @@ fn an_index_that_fails_too_often_does_not_end_the_others() {
     create pod/p1
     create pod/p2
     create pod/p3
-      PodsRunning: 3 pods have not ended yet, p1 among them
+      PodsRunning: 3 pods have not finished yet, including p1
     = 3 active, 0 succeeded, 0 failed
     > run 2
-      PodsRunning: 3 pods have not ended yet, p1 among them
+      PodsRunning: 3 pods have not finished yet, including p1
     = 3 active, 0 succeeded, 0 failed
     > fail 1
     delete pod/p2
     delete pod/p3
-      PodsTerminating: p2 is being deleted and has not ended yet
+      PodsTerminating: p2 is still terminating
     = 0 active, 0 succeeded (lost: 0), 2 failed, 2 terminating; FailureTarget
     > fail 2 3
     gone pod/p3
     gone pod/p2
     ! MaxFailedIndexesExceeded Job has exceeded the specified maximal number of failed indexes
-      JobFailed: it has failed for good: Job has exceeded the specified maximal number of failed indexes (MaxFailedIndexesExceeded)
+      JobFailed: it has failed permanently: Job has exceeded the specified maximal number of failed indexes (MaxFailedIndexesExceeded)
     = 0 active, 0 succeeded (lost: 0), 3 failed; FailureTarget, Failed
     ");
 }
@@ -184,18 +184,18 @@ fn pod_failure_policy_matches_exit_codes() {
     > job backoffLimit=0 podFailurePolicy={"rules":[{"action":"FailJob","onExitCodes":{"operator":"In","values":[42]}},{"action":"Ignore","onExitCodes":{"operator":"In","values":[7]}}]}
     create job/import
     create pod/p1
-      PodsRunning: p1 has not ended yet
+      PodsRunning: p1 has not finished yet
     = 1 active, 0 succeeded, 0 failed
     > exit 1 7
-      BackingOff: it makes the next pod in 10 s, since one has failed
+      BackingOff: it creates the next pod in 10 s, backing off after a failure
     = 0 active, 0 succeeded, 0 failed
     > tick 10
     create pod/p2
-      PodsRunning: p2 has not ended yet
+      PodsRunning: p2 has not finished yet
     = 1 active, 0 succeeded, 0 failed
     > exit 2 42
     ! PodFailurePolicy Container main for pod default/p2 failed with exit code 42 matching FailJob rule at index 0
-      JobFailed: it has failed for good: Container main for pod default/p2 failed with exit code 42 matching FailJob rule at index 0 (PodFailurePolicy)
+      JobFailed: it has failed permanently: Container main for pod default/p2 failed with exit code 42 matching FailJob rule at index 0 (PodFailurePolicy)
     = 0 active, 0 succeeded, 1 failed; FailureTarget, Failed
     "#);
 }
@@ -212,15 +212,15 @@ fn success_policy_terminates_remaining_pods() {
     create pod/p1
     create pod/p2
     create pod/p3
-      PodsRunning: 3 pods have not ended yet, p1 among them
+      PodsRunning: 3 pods have not finished yet, including p1
     = 3 active, 0 succeeded, 0 failed
     > run 2 3
-      PodsRunning: 3 pods have not ended yet, p1 among them
+      PodsRunning: 3 pods have not finished yet, including p1
     = 3 active, 0 succeeded, 0 failed
     > succeed 1
     delete pod/p2
     delete pod/p3
-      PodsTerminating: p2 is being deleted and has not ended yet
+      PodsTerminating: p2 is still terminating
     = 0 active, 1 succeeded (done: 0), 0 failed, 2 terminating; SuccessCriteriaMet
     > fail 2 3
     gone pod/p2
@@ -244,16 +244,16 @@ fn suspended_job_has_no_pods_and_no_deadline() {
     > resume
     create pod/p1
     ! Resumed Job resumed
-      PodsRunning: p1 has not ended yet
+      PodsRunning: p1 has not finished yet
     = 1 active, 0 succeeded, 0 failed
     > run 1
-      PodsRunning: p1 has not ended yet
+      PodsRunning: p1 has not finished yet
     = 1 active, 0 succeeded, 0 failed
     > suspend
     delete pod/p1
     ! Suspended Job suspended
       JobSuspended: it is suspended (spec.suspend) and runs no pods
-      PodsTerminating: p1 is being deleted and has not ended yet
+      PodsTerminating: p1 is still terminating
     = 0 active, 0 succeeded, 0 failed, 1 terminating; Suspended
     > fail 1
     gone pod/p1
@@ -262,16 +262,16 @@ fn suspended_job_has_no_pods_and_no_deadline() {
     > resume
     create pod/p1
     ! Resumed Job resumed
-      PodsRunning: p1 has not ended yet
+      PodsRunning: p1 has not finished yet
     = 1 active, 0 succeeded, 0 failed
     > tick 31
     delete pod/p1
-      PodsTerminating: p1 is being deleted and has not ended yet
+      PodsTerminating: p1 is still terminating
     = 0 active, 0 succeeded, 0 failed, 1 terminating; FailureTarget
     > fail 2
     gone pod/p1
     ! DeadlineExceeded Job was active longer than specified deadline
-      JobFailed: it has failed for good: Job was active longer than specified deadline (DeadlineExceeded)
+      JobFailed: it has failed permanently: Job was active longer than specified deadline (DeadlineExceeded)
     = 0 active, 0 succeeded, 1 failed; FailureTarget, Failed
     ");
 }
@@ -284,24 +284,24 @@ fn lower_parallelism_deletes_pods_without_counting_failures() {
     create pod/p1
     create pod/p2
     create pod/p3
-      PodsRunning: 3 pods have not ended yet, p3 among them
+      PodsRunning: 3 pods have not finished yet, including p3
     = 3 active, 0 succeeded, 0 failed
     > run 1
-      PodsRunning: 3 pods have not ended yet, p3 among them
+      PodsRunning: 3 pods have not finished yet, including p3
     = 3 active, 0 succeeded, 0 failed
     > parallelism 1
     delete pod/p3
     delete pod/p2
-      PodsRunning: p1 has not ended yet
+      PodsRunning: p1 has not finished yet
     = 1 active, 0 succeeded, 0 failed, 2 terminating
     > fail 2 3
     gone pod/p2
     gone pod/p3
-      PodsRunning: p1 has not ended yet
+      PodsRunning: p1 has not finished yet
     = 1 active, 0 succeeded, 0 failed
     > succeed 1
     create pod/p2
-      PodsRunning: p2 has not ended yet
+      PodsRunning: p2 has not finished yet
     = 1 active, 1 succeeded, 0 failed
     ");
 }
@@ -313,10 +313,10 @@ fn a_job_without_a_number_of_completions_is_a_queue_of_work() {
     create job/import
     create pod/p1
     create pod/p2
-      PodsRunning: 2 pods have not ended yet, p2 among them
+      PodsRunning: 2 pods have not finished yet, including p2
     = 2 active, 0 succeeded, 0 failed
     > succeed 1
-      PodsRunning: p2 has not ended yet
+      PodsRunning: p2 has not finished yet
     = 1 active, 1 succeeded, 0 failed
     > fail 2
     ! Completed Job completed
@@ -330,7 +330,7 @@ fn finished_job_is_deleted_after_ttl() {
     > job ttlSecondsAfterFinished=60
     create job/import
     create pod/p1
-      PodsRunning: p1 has not ended yet
+      PodsRunning: p1 has not finished yet
     = 1 active, 0 succeeded, 0 failed
     > succeed 1
     ! Completed Job completed
@@ -352,10 +352,10 @@ fn deleted_job_releases_its_pods() {
     > job
     create job/import
     create pod/p1
-      PodsRunning: p1 has not ended yet
+      PodsRunning: p1 has not finished yet
     = 1 active, 0 succeeded, 0 failed
     > run 1
-      PodsRunning: p1 has not ended yet
+      PodsRunning: p1 has not finished yet
     = 1 active, 0 succeeded, 0 failed
     > delete-job
     delete job/import

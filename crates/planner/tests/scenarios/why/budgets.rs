@@ -27,14 +27,14 @@ fn add_budget(sim: &mut Sim, name: &str, spec: Value) {
 fn an_eviction_is_refused_while_too_few_pods_are_healthy() {
     let mut sim = with_budget(json!({"minAvailable": 2}));
     insta::assert_snapshot!(why(&sim, "pdb/web"), @r#"
-    poddisruptionbudget/web lets one pod be evicted now: 3 of 3 are healthy, and 2 must be
+    poddisruptionbudget/web allows one pod to be evicted now: 3 of 3 are healthy, and 2 must be
     "#);
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 is Running and Ready for less than a second
     "#);
     run_steps(&mut sim, "crash web-1");
     insta::assert_snapshot!(why(&sim, "pdb/web"), @r#"
-    poddisruptionbudget/web lets no pod be evicted: 2 of 3 are healthy, and 2 must be
+    poddisruptionbudget/web allows no evictions: 2 of 3 are healthy, and 2 must be
     └ pod/web-1 is not Ready
       └ container web is in CrashLoopBackOff (3 restarts)
         → read its log: stead logs web-1 -c web --previous
@@ -42,7 +42,7 @@ fn an_eviction_is_refused_while_too_few_pods_are_healthy() {
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 is Running and Ready for less than a second
     pod/web-0 cannot be evicted now
-    └ poddisruptionbudget/web lets no pod be evicted: 2 of 3 are healthy, and 2 must be
+    └ poddisruptionbudget/web allows no evictions: 2 of 3 are healthy, and 2 must be
       └ pod/web-1 is not Ready
         └ container web is in CrashLoopBackOff (3 restarts)
           → read its log: stead logs web-1 -c web --previous
@@ -60,7 +60,7 @@ fn zero_max_unavailable_blocks_all_evictions() {
     insta::assert_snapshot!(why(&sim, "pod/web-2"), @r"
     pod/web-2 is Running and Ready for less than a second
     pod/web-2 cannot be evicted now
-    └ poddisruptionbudget/web lets no pod be evicted: 3 of 3 are healthy, and 3 must be
+    └ poddisruptionbudget/web allows no evictions: 3 of 3 are healthy, and 3 must be
       → it requires all existing pods: add replicas, lower spec.minAvailable or raise spec.maxUnavailable: stead edit pdb web
     ");
     let result = survey(&sim.world, &[], Some("pdb"), Some("default"), sim.now).expect("a kind");
@@ -74,7 +74,7 @@ fn reports_overlapping_pdbs() {
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 is Running and Ready for less than a second
     pod/web-0 cannot be evicted: more than one budget covers it: web and web-too
-    → change their spec.selector so that one is left
+    → change their spec.selector so that only one matches
     "#);
 }
 
@@ -96,8 +96,8 @@ fn reports_pdb_without_pods_or_expected_count() {
     });
     add_budget(&mut sim, "web", json!({"maxUnavailable": 1}));
     insta::assert_snapshot!(why(&sim, "pdb/web"), @r#"
-    poddisruptionbudget/web lets no pod be evicted: the expected number of pods is unknown
+    poddisruptionbudget/web allows no evictions: the expected number of pods is unknown
       found no controllers for pod "lone-x"
-    → give spec.minAvailable as a number, which needs no controller to be known
+    → set spec.minAvailable to an integer, which does not depend on the pods' controller
     "#);
 }

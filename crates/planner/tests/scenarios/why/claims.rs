@@ -46,7 +46,7 @@ fn reports_missing_storage_class() {
     sim.remove("StorageClass", "local", &[]);
     run_steps(&mut sim, "set replicas=2 claims");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
-    statefulset/web: web-1 waits until web-0 is Ready
+    statefulset/web: web-1 is waiting for web-0 to be Ready
     └ pod/web-0 has no node: PVC data-web-0 has no volume yet
       └ pvc/data-web-0 has no volume: storageclass.storage.k8s.io "local" not found
         → create it: echo '{"apiVersion":"storage.k8s.io/v1","kind":"StorageClass","metadata":{"name":"local"},"provisioner":"stead.dev/local"}' | stead apply -f -
@@ -69,7 +69,7 @@ fn reports_missing_default_storage_class() {
     insta::assert_snapshot!(why(&sim, "pvc/data"), @r#"
     pvc/data has no volume: no persistent volumes available for this claim and no storage class is set
     └ there is no volume without a class
-    → create a PersistentVolume that fits, or name a storageClassName that makes volumes (local)
+    → create a matching PersistentVolume, or use a storageClassName that provisions volumes (local)
     "#);
 }
 
@@ -79,10 +79,10 @@ fn reports_absent_external_provisioner() {
     sim.edit("StorageClass", "local", |class| class["provisioner"] = "ebs.csi.aws.com".into());
     run_steps(&mut sim, "set replicas=1 claims");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
-    statefulset/web waits until web-0 is Ready
-    └ pod/web-0 has no node: PVC data-web-0 gets its volume on node node-a before the pod goes there
-      └ pvc/data-web-0 waits until ebs.csi.aws.com has made its volume on node node-a
-        → install ebs.csi.aws.com if it is not there, or use a class of stead.dev/local
+    statefulset/web is waiting for web-0 to be Ready
+    └ pod/web-0 has no node: PVC data-web-0 must get its volume on node node-a before the pod is bound
+      └ pvc/data-web-0 is waiting for ebs.csi.aws.com to provision its volume on node node-a
+        → install ebs.csi.aws.com if it is missing, or use a StorageClass of stead.dev/local
     "#);
 }
 
@@ -96,16 +96,16 @@ fn lists_mismatch_of_each_pv() {
         volume("taken", |pv| pv["spec"]["claimRef"] = json!({"namespace": "shop", "name": "data"})),
     ]);
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
-    statefulset/web waits until web-0 is Ready
+    statefulset/web is waiting for web-0 to be Ready
     └ pod/web-0 has no node: PVC data-web-0 has no volume yet
-      └ pvc/data-web-0 has no volume: no volume of class "shared" fits, and the class makes none
-        └ volume raw has volumeMode Block, and the PVC wants Filesystem
-        └ volume single offers ReadWriteOnce, and the PVC wants ReadWriteMany
-        └ volume small holds 1Gi, and the PVC wants 5Gi
-          → if it has that much room, raise its spec.capacity.storage: stead edit pv small
+      └ pvc/data-web-0 has no volume: no PV of StorageClass "shared" matches, and the class has no provisioner
+        └ volume raw has volumeMode Block, but the PVC requests Filesystem
+        └ volume single offers ReadWriteOnce, but the PVC requests ReadWriteMany
+        └ volume small has 1Gi, but the PVC requests 5Gi
+          → if it has that much space, raise its spec.capacity.storage: stead edit pv small
           → if not, recreate the PVC with at most 1Gi
         └ volume taken belongs to PVC shop/data
-        → create a PersistentVolume that fits, or name a storageClassName that makes volumes (local)
+        → create a matching PersistentVolume, or use a storageClassName that provisions volumes (local)
     "#);
 }
 
@@ -113,11 +113,11 @@ fn lists_mismatch_of_each_pv() {
 fn a_claim_that_is_too_large_for_all_volumes() {
     let sim = with_static_volumes(&[volume("pv-1", |pv| pv["spec"]["capacity"]["storage"] = "4Gi".into())]);
     insta::assert_snapshot!(why(&sim, "pvc/data-web-0"), @r#"
-    pvc/data-web-0 has no volume: no volume of class "shared" fits, and the class makes none
-    └ volume pv-1 holds 4Gi, and the PVC wants 5Gi
-      → if it has that much room, raise its spec.capacity.storage: stead edit pv pv-1
+    pvc/data-web-0 has no volume: no PV of StorageClass "shared" matches, and the class has no provisioner
+    └ volume pv-1 has 4Gi, but the PVC requests 5Gi
+      → if it has that much space, raise its spec.capacity.storage: stead edit pv pv-1
       → if not, recreate the PVC with at most 4Gi
-    → create a PersistentVolume that fits, or name a storageClassName that makes volumes (local)
+    → create a matching PersistentVolume, or use a storageClassName that provisions volumes (local)
     "#);
 }
 
@@ -129,10 +129,10 @@ fn reports_undersized_static_pv_without_storage_class() {
     sim.settle();
     insta::assert_snapshot!(why(&sim, "pvc/data-web-0"), @r#"
     pvc/data-web-0 has no volume: none of class "shared" fits
-    └ volume disk holds 4Gi, and the PVC wants 5Gi
-      → if it has that much room, raise its spec.capacity.storage: stead edit pv disk
+    └ volume disk has 4Gi, but the PVC requests 5Gi
+      → if it has that much space, raise its spec.capacity.storage: stead edit pv disk
       → if not, recreate the PVC with at most 4Gi
-    → create a PersistentVolume that fits, or name a storageClassName that makes volumes (local)
+    → create a matching PersistentVolume, or use a storageClassName that provisions volumes (local)
     "#);
     sim.edit("PersistentVolume", "disk", |pv| pv["spec"]["capacity"]["storage"] = "5Gi".into());
     sim.settle();
@@ -143,9 +143,9 @@ fn reports_undersized_static_pv_without_storage_class() {
 fn suggests_rebinding_released_pv() {
     let mut sim = with_static_volumes(&[]);
     insta::assert_snapshot!(why(&sim, "pvc/data-web-0"), @r#"
-    pvc/data-web-0 has no volume: no volume of class "shared" fits, and the class makes none
+    pvc/data-web-0 has no volume: no PV of StorageClass "shared" matches, and the class has no provisioner
     └ there is no volume of class shared
-    → create a PersistentVolume that fits, or name a storageClassName that makes volumes (local)
+    → create a matching PersistentVolume, or use a storageClassName that provisions volumes (local)
     "#);
     sim.create_object(volume("old", |pv| {
         pv["spec"]["claimRef"] =
@@ -153,13 +153,13 @@ fn suggests_rebinding_released_pv() {
     }));
     sim.settle();
     insta::assert_snapshot!(why(&sim, "pvc/data-web-0"), @r#"
-    pvc/data-web-0 has no volume: no volume of class "shared" fits, and the class makes none
-    └ volume old keeps the data of PVC default/data-web-9, which is gone
-      → to give it away with that data: stead patch pv old -p '{"spec":{"claimRef":null}}'
-    → create a PersistentVolume that fits, or name a storageClassName that makes volumes (local)
+    pvc/data-web-0 has no volume: no PV of StorageClass "shared" matches, and the class has no provisioner
+    └ volume old retains the data of PVC default/data-web-9, which was deleted
+      → to make it available with that data: stead patch pv old -p '{"spec":{"claimRef":null}}'
+    → create a matching PersistentVolume, or use a storageClassName that provisions volumes (local)
     "#);
     insta::assert_snapshot!(why(&sim, "pv/old"), @r#"
-    persistentvolume/old is Released: PVC default/data-web-9 is gone, and the volume keeps its data until you delete it
+    persistentvolume/old is Released: PVC default/data-web-9 was deleted, and the volume keeps its data until you delete it
     "#);
 }
 
@@ -176,10 +176,10 @@ fn reports_selector_that_matches_no_pv() {
     sim.create_object(pvc);
     sim.settle();
     insta::assert_snapshot!(why(&sim, "pvc/picky"), @r#"
-    pvc/picky has no volume: no volume of class "shared" fits, and the class makes none
+    pvc/picky has no volume: no PV of StorageClass "shared" matches, and the class has no provisioner
     └ volume pv-1 belongs to PVC default/data-web-0
-    └ volume pv-2 lacks the labels that the PVC's spec.selector wants
-    → create a PersistentVolume that fits, or name a storageClassName that makes volumes (local)
+    └ volume pv-2 does not match the PVC's spec.selector
+    → create a matching PersistentVolume, or use a storageClassName that provisions volumes (local)
     "#);
 }
 
@@ -242,8 +242,8 @@ fn reports_unsupported_volume_mode() {
     ));
     sim.settle();
     insta::assert_snapshot!(why(&sim, "pvc/raw"), @r#"
-    pvc/raw has no volume: spec.volumeMode: "Block": class local makes directories: name one with parameters.backing: image, or set Filesystem
-    → neither the spec of a PVC nor the parameters of a class can be changed: delete the wrong one and create it anew
+    pvc/raw has no volume: spec.volumeMode: "Block": StorageClass local provisions directories: use one with parameters.backing: image, or set Filesystem
+    → the PVC spec and StorageClass parameters are immutable: delete and recreate the incorrect one
     "#);
 }
 
@@ -253,14 +253,14 @@ fn pvc_deletion_waits_for_pod() {
     sim.remove("PersistentVolumeClaim", "data-web-0", &[]);
     sim.settle();
     insta::assert_snapshot!(why(&sim, "pvc/data-web-0"), @r"
-    pvc/data-web-0 is being deleted and goes once pod/web-0 no longer uses it
+    pvc/data-web-0 will be deleted once pod/web-0 no longer uses it
     └ pod/web-0 is Running and Ready for less than a second
     → to release it and give the next pod an empty volume (this deletes the PVC's data, unless its reclaim policy is Retain): stead delete pod web-0
     → for a day after that, the data can be restored on its node: stead volume undelete pvc-uid-10
     ");
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r"
-    pod/web-0 is Running and Ready, and loses a volume when it ends
-    └ pvc/data-web-0 is being deleted and goes once pod/web-0 no longer uses it
+    pod/web-0 is Running and Ready, but will lose a volume when it terminates
+    └ pvc/data-web-0 will be deleted once pod/web-0 no longer uses it
       → to release it and give the next pod an empty volume (this deletes the PVC's data, unless its reclaim policy is Retain): stead delete pod web-0
       → for a day after that, the data can be restored on its node: stead volume undelete pvc-uid-10
     ");
@@ -275,7 +275,7 @@ fn explains_lost_pvc() {
     sim.settle();
     insta::assert_snapshot!(why(&sim, "pvc/data-web-0"), @r#"
     pvc/data-web-0 is Lost: Bound claim has lost its PersistentVolume. Data on the volume is lost!
-    → bring the PersistentVolume back, or delete the PVC to begin anew without the data
+    → restore the PersistentVolume, or delete the PVC to start over without the data
     "#);
 }
 
@@ -302,7 +302,7 @@ fn pv_deletion_waits_for_pvc() {
     sim.settle();
     let output = why(&sim, &format!("pv/{volume}")).replace(&volume, "VOLUME");
     insta::assert_snapshot!(output, @r#"
-    persistentvolume/VOLUME is being deleted and goes once PVC default/data-web-0 is gone
+    persistentvolume/VOLUME will be deleted once PVC default/data-web-0 is deleted
     └ pvc/data-web-0 is bound to volume VOLUME
     "#);
 }

@@ -19,7 +19,7 @@ fn a_set_waits_for_a_pod_in_a_crash_loop() {
     );
     sim.tick(12);
     insta::assert_snapshot!(why(&sim, "statefulset/web"), @r#"
-    statefulset/web: web-2 waits until web-1 is Ready (waiting for 12s)
+    statefulset/web: web-2 is waiting for web-1 to be Ready (waiting for 12s)
     └ pod/web-1 is not Ready
       └ container web is in CrashLoopBackOff (3 restarts, next in 68 s)
         └ container web ended with exit code 1 (Error) 12s ago
@@ -58,7 +58,7 @@ fn missing_executable_is_distinguished_from_crash() {
     pod/web-0 is not Ready
     └ container web ended with exit code 128 (StartError)
         exec: "psotgres": executable file not found in $PATH
-      → name a program that the image has, in the container's command, or use another image
+      → set the container's command to an executable in the image, or use another image
     "#);
 }
 
@@ -73,20 +73,16 @@ fn suggested_fix_depends_on_exit_cause() {
     };
     assert_eq!(
         advice("StartError", 128, "exec: \"/run.sh\": permission denied"),
-        "make the file executable (of a ConfigMap or Secret: defaultMode: 0755 of its volume), or run it by its \
-         interpreter: command: [sh, FILE]"
+        "make the file executable (for a ConfigMap or Secret, set defaultMode: 0755 on its volume), or run it with its interpreter: command: [sh, FILE]"
     );
     assert_eq!(
         advice("Error", 1, "could not write: No space left on device"),
         "check the usage of the container's volumes, of /dev/shm and of the node's disk"
     );
-    assert_eq!(
-        advice("Completed", 0, ""),
-        "it has not failed, but come to its end: give it a command that goes on running"
-    );
+    assert_eq!(advice("Completed", 0, ""), "it exited successfully: give it a command that keeps running");
     assert_eq!(
         advice("Error", 127, ""),
-        "a command was not found, or may not be run: correct the container's command or args"
+        "a command was not found or is not executable: correct the container's command or args"
     );
     assert_eq!(advice("Error", 1, "no idea"), "");
 }
@@ -118,7 +114,7 @@ fn run_as_non_root_error_suggests_a_fix() {
     pod/web-0 is not Ready
     └ container web cannot be created (CreateContainerConfigError)
         container has runAsNonRoot and image will run as root (pod: "web-0_default(1)", container: web)
-      → name a user that is not root (securityContext.runAsUser), or take runAsNonRoot off
+      → set securityContext.runAsUser to a non-root user, or remove runAsNonRoot
     "#);
 }
 
@@ -231,7 +227,7 @@ fn stuck_rollout_suggests_undo() {
         image \"web:2\": cannot pull docker.io/library/web:2: docker.io has no such image; check the name and the tag"});
     set_container_status(&mut sim, "web-1", &json!({"image": "web:2", "state": {"waiting": waiting}}));
     insta::assert_snapshot!(why(&sim, "sts/web"), @r"
-    statefulset/web waits until web-1 is Ready
+    statefulset/web is waiting for web-1 to be Ready
     └ pod/web-1 is not Ready
       └ container web has no image (ImagePullBackOff)
           cannot pull docker.io/library/web:2: docker.io has no such image
@@ -239,7 +235,7 @@ fn stuck_rollout_suggests_undo() {
         → name another: stead set image sts/web web=IMAGE
         → or import it on the node: stead image import FILE
     → or go back: stead rollout undo sts/web
-    statefulset/web: web-0 is updated once web-1 is available
+    statefulset/web: web-0 will be updated once web-1 is available
     ");
     // A rollback does not help if the previous template uses the same image.
     let set = sim.get("StatefulSet", "default", "web").expect("the set");
@@ -252,8 +248,8 @@ fn stuck_rollout_suggests_undo() {
     }
     run_steps(&mut sim, "image web:1");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
-    statefulset/web waits until web-1 is gone, which is terminating
-    └ pod/web-1 is terminating and was to stop at once, less than a second ago
+    statefulset/web is waiting for web-1 to terminate
+    └ pod/web-1 is terminating; it was deleted without a grace period less than a second ago
     "#);
 }
 
@@ -262,10 +258,10 @@ fn suggests_recreating_pod_of_superseded_revision() {
     let sim =
         sim_after("set replicas=2\n ready web-0\n ready web-1\n image web:2\n finish web-1\n image web:3");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r"
-    statefulset/web waits until web-1 is Ready
+    statefulset/web is waiting for web-1 to be Ready
     └ pod/web-1 is being started by node node-a
     → or recreate it from the newest template: stead delete pod web-1
-    statefulset/web: web-0 is updated once web-1 is available
+    statefulset/web: web-0 will be updated once web-1 is available
     ");
 }
 

@@ -34,7 +34,7 @@ fn daemon_set_reports_unready_pod() {
     ");
     sim.ready(&pod);
     sim.settle();
-    insta::assert_snapshot!(why(&sim, "daemonset/agent"), @"daemonset/agent waits for nothing: its pod is available on the one node that it is for");
+    insta::assert_snapshot!(why(&sim, "daemonset/agent"), @"daemonset/agent is healthy: its pod is available on the only eligible node");
 }
 
 #[test]
@@ -64,10 +64,10 @@ fn reports_backoff_after_failed_pods() {
     }
     let pod = sim.names("Pod")[0].clone();
     insta::assert_snapshot!(why(&sim, "daemonset/agent").replace(&pod, "POD"), @r#"
-    daemonset/agent: node node-a gets its next pod in 1 s, since 2 in a row have failed there
+    daemonset/agent: node node-a gets its next pod in 1 s, after 2 consecutive failures
     └ pod/POD has failed (Evicted)
         The node was low on resource: memory.
-      → let it write less outside its PVCs, or raise the limit that it names
+      → write less data outside its PVCs, or raise the limit in the message
     "#);
 }
 
@@ -107,5 +107,5 @@ fn replication_controller_reports_unready_pod() {
     "#);
     sim.ready(&pod);
     sim.settle();
-    insta::assert_snapshot!(why(&sim, "replicationcontroller/shop"), @"replicationcontroller/shop waits for nothing: its pod is available");
+    insta::assert_snapshot!(why(&sim, "replicationcontroller/shop"), @"replicationcontroller/shop is healthy: its pod is available");
 }

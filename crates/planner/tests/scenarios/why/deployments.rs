@@ -75,7 +75,7 @@ fn reports_rejected_pod_creation() {
     insta::assert_snapshot!(why_with(&sim, "deploy/shop", events.clone()).replace(&set, "SET"), @r#"
     deployment/shop: 0 of 2 pods of replicaset/SET are available
     └ replicaset/SET is about to create a pod
-      └ the API refused the last attempt
+      └ the API server rejected the last attempt
           Error creating: pods "shop-" is forbidden: serviceaccount "nope" not found
         → create it: stead create serviceaccount nope
         → or name another in the template's spec.serviceAccountName

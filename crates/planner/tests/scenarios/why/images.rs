@@ -71,7 +71,7 @@ fn reports_missing_registry_credentials() {
     └ container web has no image (ImagePullBackOff)
         cannot pull docker.io/library/web:1: docker.io asks for credentials, or has no such image
       └ secret/registry, which spec.imagePullSecrets names, does not exist
-        → create it from what docker login has stored: stead create secret generic registry --type=kubernetes.io/dockerconfigjson --from-file=.dockerconfigjson="$HOME/.docker/config.json"
+        → create it from the credentials of docker login: stead create secret generic registry --type=kubernetes.io/dockerconfigjson --from-file=.dockerconfigjson="$HOME/.docker/config.json"
     "#);
     sim.create_object(json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "registry", "namespace": "default"}}));
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
@@ -86,13 +86,13 @@ fn reports_missing_registry_credentials() {
 fn reports_registry_rate_limit() {
     let mut sim = sim_after("set replicas=1");
     let error = pull_backoff_message(
-        "is busy: its token server auth.docker.io answers HTTP status 429 Too Many Requests, and asks for a pause of \
+        "is busy: its token server auth.docker.io returned HTTP status 429 Too Many Requests, and asks for a pause of \
          3600 s; check back later, or give credentials: many registries allow more pulls with them",
     );
     insta::assert_snapshot!(explain_waiting(&mut sim, "ImagePullBackOff", &error), @r#"
     pod/web-0 is not Ready
     └ container web has no image (ImagePullBackOff)
-        cannot pull docker.io/library/web:1: docker.io is busy: its token server auth.docker.io answers HTTP status 429 Too Many Requests, and asks for a pause of 3600 s
+        cannot pull docker.io/library/web:1: docker.io is busy: its token server auth.docker.io returned HTTP status 429 Too Many Requests, and asks for a pause of 3600 s
       → wait: the pull is retried; if this happens often, give credentials (spec.imagePullSecrets), with which many registries allow more pulls, or start stead with a mirror (--registry-mirror HOST=URL)
     "#);
 }
@@ -108,7 +108,7 @@ fn a_registry_that_cannot_be_reached() {
     pod/web-0 is not Ready
     └ container web has no image (ErrImagePull)
         cannot pull docker.io/library/web:1: docker.io cannot be reached: dns error
-      → see whether this machine reaches the registry, or start stead with a mirror of it (--registry-mirror HOST=URL)
+      → check that this host can reach the registry, or start stead with a mirror of it (--registry-mirror HOST=URL)
       → or import it on the node: stead image import FILE
     ");
 }

@@ -40,7 +40,7 @@ fn reports_memory_and_cpu_quantities() {
     let sim = with_pod(sim, requesting(json!({"cpu": "2"})));
     insta::assert_snapshot!(why(&sim, "pod/big"), @r#"
     pod/big has no node: 0/1 nodes are available
-    └ it requests cpu 2; of the 4 of node/node-a other pods have requested 2500m: pod/other 2500m
+    └ it requests cpu 2; node/node-a has 4, of which other pods have requested 2500m: pod/other 2500m
       → lower resources.requests of this pod or of others, or remove pods that are not needed
     "#);
 }
@@ -58,7 +58,7 @@ fn memory_consumers_include_pods_about_to_be_bound() {
     let output = why(&sim, "pod/second");
     insta::assert_snapshot!(output, @r#"
     pod/second has no node: 0/1 nodes are available
-    └ it requests memory 5Gi; of the 8Gi of node/node-a other pods have requested 5Gi: pod/first 5Gi
+    └ it requests memory 5Gi; node/node-a has 8Gi, of which other pods have requested 5Gi: pod/first 5Gi
       → lower resources.requests of this pod or of others, or remove pods that are not needed
     "#);
     sim.settle();
@@ -72,7 +72,7 @@ fn a_node_that_is_full_of_pods() {
     let sim = with_pod(sim, json!({}));
     insta::assert_snapshot!(why(&sim, "pod/big"), @r#"
     pod/big has no node: 0/1 nodes are available
-    └ node/node-a has no room for another pod: it takes 1
+    └ node/node-a has reached its pod limit of 1
       → delete pods that are not needed, or add a node
     "#);
 }
@@ -120,7 +120,7 @@ fn suggests_uncordon_and_taint_removal() {
     └ node/node-a lacks the label kubernetes.io/hostname=node-b, which spec.nodeSelector requires
       → change spec.nodeSelector, or use a node that matches it
     └ node/node-b has the taint dedicated=db:NoSchedule, which the pod does not tolerate
-      → give the pod a toleration of it (spec.tolerations), or take it off: stead edit node node-b
+      → add a toleration to the pod (spec.tolerations), or remove the taint: stead edit node node-b
     ");
 }
 
@@ -135,7 +135,7 @@ fn host_port_conflict_names_other_pod() {
     insta::assert_snapshot!(output, @r#"
     pod/big has no node: 0/1 nodes are available
     └ host port 8080 of node/node-a is taken by pod/first
-      → change containers[].ports[].hostPort, or leave it out
+      → change or remove containers[].ports[].hostPort
     "#);
     sim.remove("Pod", "big", &[]);
     let ports = json!([{"containerPort": 81, "hostPort": 8081}, {"containerPort": 80, "hostPort": 8080}]);
@@ -161,7 +161,7 @@ fn reports_host_port_conflict_between_replicas() {
     insta::assert_snapshot!(why(&sim, "pod/web-1"), @r#"
     pod/web-1 has no node: 0/1 nodes are available
     └ host port 8080 of node/node-a is taken by pod/web-0
-      → a node has each port once: leave containers[].ports[].hostPort out, or have no more replicas than nodes
+      → only one pod per node can use a host port: remove containers[].ports[].hostPort, or run no more replicas than nodes
     "#);
 }
 
@@ -191,7 +191,7 @@ fn a_volume_keeps_its_pod_on_its_node() {
     └ node/node-a is cordoned: it takes no new pods (spec.unschedulable)
       → uncordon it: stead patch node node-a -p '{"spec":{"unschedulable":false}}'
     └ pvc/data-web-0 has its volume VOLUME on node node-a, and not on node-b
-      → the pod can only run where its data is: let node node-a take it
+      → the pod can only run where its data is: make it schedulable on node node-a
     "#);
 }
 
@@ -205,11 +205,11 @@ fn reports_static_pv_without_matching_node() {
             "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [node]}]}}}}));
     super::run_steps(&mut sim, "set replicas=1 claims");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
-    statefulset/web waits until web-0 is Ready
+    statefulset/web is waiting for web-0 to be Ready
     └ pod/web-0 has no node: 0/1 nodes are available
-      └ pvc/data-web-0 finds no volume on node/node-a
+      └ pvc/data-web-0 has no matching volume on node/node-a
         └ volume disk-b cannot be reached from node node-a
-        → create a PersistentVolume that fits, or name a storageClassName that makes volumes
+        → create a matching PersistentVolume, or use a storageClassName that provisions volumes
     "#);
 }
 
@@ -217,13 +217,13 @@ fn reports_static_pv_without_matching_node() {
 fn reports_external_scheduler_and_scheduling_gates() {
     let sim = pod_with(json!({"schedulerName": "volcano"}));
     insta::assert_snapshot!(why(&sim, "pod/big"), @r#"
-    pod/big waits for the scheduler volcano, which is not this one
+    pod/big is waiting for the scheduler volcano, which is not the built-in one
     → remove spec.schedulerName, or run volcano
     "#);
     let sim = pod_with(json!({"schedulingGates": [{"name": "example.com/quota"}]}));
     insta::assert_snapshot!(why(&sim, "pod/big"), @r#"
     pod/big has no node: scheduling gates must be removed first: example.com/quota
-    → whoever set the gates must remove them
+    → the controller or user that set the gates must remove them
     "#);
 }
 
@@ -241,13 +241,13 @@ fn reports_node_readiness() {
     node/node-a has 1 pod and needs attention
     └ it has not been Ready for 90s (NodeStatusUnknown)
         Kubelet stopped posting node status.
-      → start its stead again, with a node: stead stop && stead up --detach --no-node=false
+      → restart stead with its node enabled: stead stop && stead up --detach --no-node=false
     └ it is cordoned: it takes no new pods (spec.unschedulable)
       → uncordon it: stead patch node node-a -p '{"spec":{"unschedulable":false}}'
     "#);
     insta::assert_snapshot!(why(&sim, "node/node-z"), @r#"
     node/node-z is not registered
-    → if that is this machine, give it its name back: stead stop && stead up --detach --no-node=false --node-name node-z
+    → if that is this host, restore its node name: stead stop && stead up --detach --no-node=false --node-name node-z
     "#);
 }
 
@@ -275,32 +275,32 @@ fn lost_node_reports_eviction_and_failover_steps() {
     sim.tick(60);
     sim.settle();
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
-    pod/web-0 is on node node-a, which does not report on it
+    pod/web-0 is on node node-a, which is not reporting its status
     └ node/node-a has 1 pod and needs attention
       └ it has not been Ready for 60s (NodeStatusUnknown)
           Kubelet stopped posting node status.
-        → start its stead again, with a node: stead stop && stead up --detach --no-node=false
-    └ it is evicted in 4m unless node node-a loses the taint node.kubernetes.io/unreachable
+        → restart stead with its node enabled: stead stop && stead up --detach --no-node=false
+    └ it will be evicted in 4m unless node node-a loses the taint node.kubernetes.io/unreachable
       → to let it stay longer, add a toleration to its template (spec.tolerations)
     "#);
     sim.tick(300);
     sim.settle();
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
-    pod/web-0 is terminating and was to stop at once, less than a second ago
-    └ only its node can say that its processes are gone
+    pod/web-0 is terminating; it was deleted without a grace period less than a second ago
+    └ only its node can confirm that its containers have stopped
       └ node/node-a has 1 pod and needs attention
         └ it has not been Ready for 6m (NodeStatusUnknown)
             Kubelet stopped posting node status.
-          → start its stead again, with a node: stead stop && stead up --detach --no-node=false
-      → if you are sure that the machine of node node-a is off, give up all its pods: stead node off node-a
+          → restart stead with its node enabled: stead stop && stead up --detach --no-node=false
+      → if you are sure that node node-a is powered off, force-delete all its pods: stead node off node-a
     "#);
     insta::assert_snapshot!(why(&sim, "node/node-a"), @r#"
     node/node-a has 1 pod and needs attention
     └ it has not been Ready for 6m (NodeStatusUnknown)
         Kubelet stopped posting node status.
-      → start its stead again, with a node: stead stop && stead up --detach --no-node=false
-    node/node-a does not say whether processes are gone: 1 pod to go
-    → if you are sure that the machine of node node-a is off, give up all its pods: stead node off node-a
+      → restart stead with its node enabled: stead stop && stead up --detach --no-node=false
+    node/node-a cannot confirm that its containers have stopped: 1 pod stuck terminating
+    → if you are sure that node node-a is powered off, force-delete all its pods: stead node off node-a
     "#);
     sim.edit("Node", "node-a", |node| {
         let taint = json!({"key": "node.kubernetes.io/out-of-service", "effect": "NoExecute"});
@@ -311,20 +311,20 @@ fn lost_node_reports_eviction_and_failover_steps() {
     node/node-a has 0 pods and needs attention
     └ it has not been Ready for 6m (NodeStatusUnknown)
         Kubelet stopped posting node status.
-      → start its stead again, with a node: stead stop && stead up --detach --no-node=false
-    └ its machine was declared off (node.kubernetes.io/out-of-service): its pods are given up
-      → remove the taint before the machine runs pods again: stead patch node node-a --type=json -p '[{"op":"test","path":"/spec/taints/2/key","value":"node.kubernetes.io/out-of-service"},{"op":"remove","path":"/spec/taints/2"}]'
+      → restart stead with its node enabled: stead stop && stead up --detach --no-node=false
+    └ it was declared powered off (node.kubernetes.io/out-of-service): its pods are considered stopped
+      → remove the taint before the node runs pods again: stead patch node node-a --type=json -p '[{"op":"test","path":"/spec/taints/2/key","value":"node.kubernetes.io/out-of-service"},{"op":"remove","path":"/spec/taints/2"}]'
     "#);
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 has no node: 0/2 nodes are available
     └ node/node-a has 0 pods and needs attention
       └ it has not been Ready for 6m (NodeStatusUnknown)
           Kubelet stopped posting node status.
-        → start its stead again, with a node: stead stop && stead up --detach --no-node=false
-      └ its machine was declared off (node.kubernetes.io/out-of-service): its pods are given up
-        → remove the taint before the machine runs pods again: stead patch node node-a --type=json -p '[{"op":"test","path":"/spec/taints/2/key","value":"node.kubernetes.io/out-of-service"},{"op":"remove","path":"/spec/taints/2"}]'
+        → restart stead with its node enabled: stead stop && stead up --detach --no-node=false
+      └ it was declared powered off (node.kubernetes.io/out-of-service): its pods are considered stopped
+        → remove the taint before the node runs pods again: stead patch node node-a --type=json -p '[{"op":"test","path":"/spec/taints/2/key","value":"node.kubernetes.io/out-of-service"},{"op":"remove","path":"/spec/taints/2"}]'
     └ node/node-b has the taint only:NoSchedule, which the pod does not tolerate
-      → give the pod a toleration of it (spec.tolerations), or take it off: stead edit node node-b
+      → add a toleration to the pod (spec.tolerations), or remove the taint: stead edit node node-b
     "#);
 }
 
@@ -345,8 +345,8 @@ fn reports_no_execute_taint_and_pending_evictions() {
       → remove the taint: stead patch node node-a --type=json -p '[{"op":"test","path":"/spec/taints/0/key","value":"repair"},{"op":"remove","path":"/spec/taints/0"}]'
     "#);
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
-    pod/web-0 may not stay on node node-a
-    └ it is evicted in 10m unless node node-a loses the taint repair
+    pod/web-0 will be evicted from node node-a
+    └ it will be evicted in 10m unless node node-a loses the taint repair
       → to let it stay longer, add a toleration to its template (spec.tolerations)
     "#);
 }
@@ -366,15 +366,15 @@ fn ready_pod_reports_pending_resize() {
     };
     let message = "Node didn't have enough capacity: cpu, requested: 9000, capacity: 4000";
     insta::assert_snapshot!(output("Infeasible", message), @r#"
-    pod/web-0 is Running and Ready, with the resources that it had before it was resized
+    pod/web-0 is Running and Ready, but its resize has not been applied
       Node didn't have enough capacity: cpu, requested: 9000, capacity: 4000
-    → lower the containers' resources.requests; the node has no more than that
+    → lower the containers' resources.requests, which exceed the node's capacity
     "#);
     let message = "Node didn't have enough resource: cpu, requested: 3000, used: 2000, capacity: 4000";
     insta::assert_snapshot!(output("Deferred", message), @r#"
-    pod/web-0 is Running and Ready, with the resources that it had before it was resized
+    pod/web-0 is Running and Ready, but its resize has not been applied
       Node didn't have enough resource: cpu, requested: 3000, used: 2000, capacity: 4000
-    → it gets them when others release them: lower resources.requests of this pod or of others, or remove pods that are not needed
+    → the resize is waiting for free capacity: lower resources.requests of this pod or of others, or remove pods that are not needed
     "#);
 }
 
@@ -434,7 +434,7 @@ fn overlay_failure_is_reported_on_both_nodes() {
     ");
     insta::assert_snapshot!(why(&sim, "node/node-b"), @r"
     node/node-b has 0 pods and needs attention
-    └ pods of node/node-a do not reach those here
+    └ pods on node/node-a cannot reach pods on this node
       └ node node-b has not answered
         → open a port
     ");
@@ -461,6 +461,6 @@ fn evicted_pod_suggests_how_to_avoid_eviction() {
     insta::assert_snapshot!(why(&sim, "pod/big"), @r#"
     pod/big has failed (Evicted)
       Usage of EmptyDir volume "cache" exceeds the limit "1Mi".
-    → let it write less outside its PVCs, or raise the limit that it names
+    → write less data outside its PVCs, or raise the limit in the message
     "#);
 }

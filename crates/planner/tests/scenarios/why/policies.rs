@@ -48,17 +48,17 @@ fn policy_lists_rules_and_selected_pods() {
     let open = json!({"podSelector": {}, "policyTypes": ["Egress"], "egress": [{}]});
     let sim = with_policies([("example", example), ("none", none), ("open", open)]);
     insta::assert_snapshot!(why(&sim, "netpol/example"), @r#"
-    networkpolicy/example is for pods with app=web of namespace default: web-0 and web-1
+    networkpolicy/example applies to pods with app=web in namespace default: web-0 and web-1
     └ they can be reached only from 172.17.0.0/16 except 172.17.1.0/24, all pods of namespaces with project=myproject (there is none) or pods with role=frontend of namespace default (there is none) on TCP 6379; from pods with app of namespace ops (there is none), unless another policy allows more
     └ they can connect only to 10.0.0.0/24 on TCP 32000-32768; to anybody on UDP dns, unless another policy allows more
     "#);
     insta::assert_snapshot!(why(&sim, "netpol/none"), @r#"
-    networkpolicy/none is for pods with app=wbe, and there is none
-    → if there should be, compare spec.podSelector with the labels: stead get pods --show-labels
+    networkpolicy/none applies to pods with app=wbe, but there are none
+    → if that is unexpected, compare spec.podSelector with the labels: stead get pods --show-labels
     "#);
     insta::assert_snapshot!(why(&sim, "networkpolicy/open"), @r#"
-    networkpolicy/open is for all pods of namespace default: web-0 and web-1
-    └ they may connect to anybody
+    networkpolicy/open applies to all pods in namespace default: web-0 and web-1
+    └ all egress traffic is allowed
     "#);
     insta::assert_snapshot!(why(&sim, "netpol/other"), @r#"
     networkpolicy/other does not exist in namespace default

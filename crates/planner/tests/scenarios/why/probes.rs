@@ -27,7 +27,7 @@ fn exec_probe_failure_suggests_running_command() {
     let sim = with_probe("readinessProbe", json!({"exec": {"command": ["pg_isready", "-U", "my user"]}}));
     let message = "Readiness probe failed: command exited with 2: /tmp:5432 - no response";
     insta::assert_snapshot!(explain_probe_failure(&sim, 4, message), @r#"
-    statefulset/web: web-1 waits until web-0 is Ready (waiting for 9s)
+    statefulset/web: web-1 is waiting for web-0 to be Ready (waiting for 9s)
     └ pod/web-0 is not Ready
       └ container web has failed its readiness probe 4 times (exec pg_isready -U 'my user')
           command exited with 2: /tmp:5432 - no response
@@ -40,7 +40,7 @@ fn http_probe_failure_suggests_logs() {
     let sim = with_probe("readinessProbe", json!({"httpGet": {"path": "/ready", "port": "http"}}));
     let message = "Readiness probe failed: GET /ready on port 8080 answered 503";
     insta::assert_snapshot!(explain_probe_failure(&sim, 1, message), @r#"
-    statefulset/web: web-1 waits until web-0 is Ready (waiting for 9s)
+    statefulset/web: web-1 is waiting for web-0 to be Ready (waiting for 9s)
     └ pod/web-0 is not Ready
       └ container web has failed its readiness probe once (httpGet /ready on port http)
           GET /ready on port 8080 answered 503
@@ -53,7 +53,7 @@ fn tcp_probe_failure_names_port() {
     let sim = with_probe("readinessProbe", json!({"tcpSocket": {"port": 5432}}));
     let message = "Readiness probe failed: tcp 10.42.0.7:5432: connection refused";
     insta::assert_snapshot!(explain_probe_failure(&sim, 4, message), @r"
-    statefulset/web: web-1 waits until web-0 is Ready (waiting for 9s)
+    statefulset/web: web-1 is waiting for web-0 to be Ready (waiting for 9s)
     └ pod/web-0 is not Ready
       └ container web has failed its readiness probe 4 times (tcpSocket 5432)
           tcp 10.42.0.7:5432: connection refused
@@ -66,12 +66,12 @@ fn tcp_probe_failure_names_port() {
 fn grpc_probe_timeout_suggests_longer_timeout() {
     let sim =
         with_probe("readinessProbe", json!({"grpc": {"port": 9000, "service": "db"}, "timeoutSeconds": 2}));
-    let message = "Readiness probe failed: no answer within 2 s";
+    let message = "Readiness probe failed: timed out after 2 s";
     insta::assert_snapshot!(explain_probe_failure(&sim, 3, message), @r"
-    statefulset/web: web-1 waits until web-0 is Ready (waiting for 9s)
+    statefulset/web: web-1 is waiting for web-0 to be Ready (waiting for 9s)
     └ pod/web-0 is not Ready
       └ container web has failed its readiness probe 3 times (grpc 9000 db)
-          no answer within 2 s
+          timed out after 2 s
         → see why it is slow: stead logs web-0 -c web
         → or raise the probe's timeoutSeconds (now 2)
     ");
@@ -82,7 +82,7 @@ fn unknown_named_port_is_a_manifest_error() {
     let sim = with_probe("readinessProbe", json!({"httpGet": {"path": "/", "port": "htpp"}}));
     let message = "Readiness probe failed: the container has no port named \"htpp\"";
     insta::assert_snapshot!(explain_probe_failure(&sim, 1, message), @r#"
-    statefulset/web: web-1 waits until web-0 is Ready (waiting for 9s)
+    statefulset/web: web-1 is waiting for web-0 to be Ready (waiting for 9s)
     └ pod/web-0 is not Ready
       └ container web has failed its readiness probe once (httpGet / on port htpp)
           the container has no port named "htpp"
@@ -95,14 +95,14 @@ fn startup_probe_reports_its_deadline() {
     let probe = json!({"tcpSocket": {"port": 5432}, "periodSeconds": 5, "failureThreshold": 30});
     let sim = with_probe("startupProbe", probe);
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
-    statefulset/web: web-1 waits until web-0 is Ready (waiting for 9s)
+    statefulset/web: web-1 is waiting for web-0 to be Ready (waiting for 9s)
     └ pod/web-0 is not Ready
       └ container web runs; its startup probe (tcpSocket 5432) has not succeeded yet
         └ it has run for 9 s; if the probe does not succeed within 150 s, it is restarted
     "#);
     let message = "Startup probe failed: tcp 10.42.0.7:5432: connection refused";
     insta::assert_snapshot!(explain_probe_failure(&sim, 2, message), @r"
-    statefulset/web: web-1 waits until web-0 is Ready (waiting for 9s)
+    statefulset/web: web-1 is waiting for web-0 to be Ready (waiting for 9s)
     └ pod/web-0 is not Ready
       └ container web has failed its startup probe 2 times (tcpSocket 5432)
           tcp 10.42.0.7:5432: connection refused
@@ -137,7 +137,7 @@ fn ignores_probe_failure_of_previous_run() {
     sim.tick(15);
     let message = "Readiness probe failed: tcp 10.42.0.7:5432: connection refused";
     insta::assert_snapshot!(explain_probe_failure(&sim, 4, message), @r#"
-    statefulset/web: web-1 waits until web-0 is Ready (waiting for 24s)
+    statefulset/web: web-1 is waiting for web-0 to be Ready (waiting for 24s)
     └ pod/web-0 is not Ready
       └ container web runs; its readiness probe (tcpSocket 5432) has not succeeded yet
     "#);
@@ -172,6 +172,6 @@ fn container_without_probes_waits_for_node_status() {
     });
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 is not Ready
-    └ container web runs; it is ready once its postStart hook has ended
+    └ container web is running; it becomes ready when its postStart hook finishes
     "#);
 }

@@ -20,14 +20,14 @@ fn reports_missing_env_secret_and_key() {
         json!({"reason": "CreateContainerConfigError", "message": "secret \"postgres-secret\" not found"});
     set_container_status(&mut sim, "web-0", &json!({"state": {"waiting": waiting}}));
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
-    statefulset/web waits until web-0 is Ready
-    └ pod/web-0 cannot start: what it refers to is missing
+    statefulset/web is waiting for web-0 to be Ready
+    └ pod/web-0 cannot start: a Secret or ConfigMap it needs is missing or incomplete
       └ secret/postgres-secret does not exist
         → create it: stead create secret generic postgres-secret --from-literal=password=VALUE
     "#);
     create(&mut sim, "Secret", "postgres-secret", json!({"pass": "eA=="}));
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
-    pod/web-0 cannot start: what it refers to is missing
+    pod/web-0 cannot start: a Secret or ConfigMap it needs is missing or incomplete
     └ secret/postgres-secret has no key "password"; it has pass
       → name an existing key, or add it: stead patch secret postgres-secret -p '{"stringData":{"password":"VALUE"}}'
     "#);
@@ -41,7 +41,7 @@ fn reports_missing_env_config_map_and_key() {
             "configMapKeyRef": {"name": "modes", "key": "mode"}}}]);
     });
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
-    pod/web-0 cannot start: what it refers to is missing
+    pod/web-0 cannot start: a Secret or ConfigMap it needs is missing or incomplete
     └ configmap/modes does not exist
       → create it: stead create configmap modes --from-literal=mode=VALUE
     └ configmap/settings does not exist
@@ -50,7 +50,7 @@ fn reports_missing_env_config_map_and_key() {
     create(&mut sim, "ConfigMap", "settings", json!({}));
     create(&mut sim, "ConfigMap", "modes", json!({}));
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
-    pod/web-0 cannot start: what it refers to is missing
+    pod/web-0 cannot start: a Secret or ConfigMap it needs is missing or incomplete
     └ configmap/modes has no key "mode"; it has none
       → name an existing key, or add it: stead patch configmap modes -p '{"data":{"mode":"VALUE"}}'
     "#);
@@ -69,7 +69,7 @@ fn reports_missing_volume_sources() {
         ]);
     });
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
-    pod/web-0 cannot start: what it refers to is missing
+    pod/web-0 cannot start: a Secret or ConfigMap it needs is missing or incomplete
     └ configmap/conf does not exist
       → create it: stead create configmap conf --from-literal=KEY=VALUE
     └ configmap/extra does not exist
@@ -81,7 +81,7 @@ fn reports_missing_volume_sources() {
     create(&mut sim, "ConfigMap", "conf", json!({"web.conf": "x"}));
     create(&mut sim, "ConfigMap", "extra", json!({"b.conf": "x"}));
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
-    pod/web-0 cannot start: what it refers to is missing
+    pod/web-0 cannot start: a Secret or ConfigMap it needs is missing or incomplete
     └ configmap/extra has no key "a.conf"; it has b.conf
       → name an existing key, or add it: stead patch configmap extra -p '{"data":{"a.conf":"VALUE"}}'
     └ secret/tls has no key "tls.key"; it has tls.crt
@@ -115,7 +115,7 @@ fn reports_missing_references_before_creation_and_scheduling() {
     });
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 does not exist
-    └ statefulset/web is about to create pod/web-0, which cannot start: what it refers to is missing
+    └ statefulset/web is about to create pod/web-0, which cannot start: a Secret or ConfigMap it needs is missing or incomplete
       └ secret/password does not exist
         → create it: stead create secret generic password --from-literal=KEY=VALUE
     └ statefulset/web: names like web-0.web do not resolve
@@ -126,7 +126,7 @@ fn reports_missing_references_before_creation_and_scheduling() {
         "spec": {"containers": [{"name": "main", "envFrom": [{"secretRef": {"name": "password"}}]}]}});
     sim.create_object(pod.clone());
     insta::assert_snapshot!(why(&sim, "pod/alone"), @r#"
-    pod/alone cannot start: what it refers to is missing
+    pod/alone cannot start: a Secret or ConfigMap it needs is missing or incomplete
     └ secret/password does not exist
       → create it: stead create secret generic password --from-literal=KEY=VALUE
     "#);
@@ -134,7 +134,7 @@ fn reports_missing_references_before_creation_and_scheduling() {
     pod["spec"]["nodeSelector"] = json!({"disk": "ssd"});
     sim.create_object(pod);
     insta::assert_snapshot!(why(&sim, "pod/picky"), @r"
-    pod/picky cannot start: what it refers to is missing
+    pod/picky cannot start: a Secret or ConfigMap it needs is missing or incomplete
     └ secret/password does not exist
       → create it: stead create secret generic password --from-literal=KEY=VALUE
     └ pod/picky has no node: 0/1 nodes are available
@@ -166,7 +166,7 @@ fn reports_sub_path_missing_from_config_map() {
     };
     let mut sim = mount("my.cnf");
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
-    pod/web-0 cannot start: what it refers to is missing
+    pod/web-0 cannot start: a Secret or ConfigMap it needs is missing or incomplete
     └ configmap/conf has no file "my.cnf", which container web mounts at /etc/my.cnf by its subPath; it has mysql.cnf
       → correct the subPath, or add the key and then recreate the pod: stead edit configmap conf
     "#);
@@ -176,7 +176,7 @@ fn reports_sub_path_missing_from_config_map() {
         json!({"restartCount": 1, "state": {"waiting": waiting}, "lastState": {"terminated": terminated}});
     set_container_status(&mut sim, "web-0", &status);
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
-    pod/web-0 is not Ready: what it refers to is missing
+    pod/web-0 is not Ready: a Secret or ConfigMap it needs is missing or incomplete
     └ configmap/conf has no file "my.cnf", which container web mounts at /etc/my.cnf by its subPath; it has mysql.cnf
       → correct the subPath, or add the key and then recreate the pod: stead edit configmap conf
     └ container web is in CrashLoopBackOff (1 restart)
@@ -191,20 +191,20 @@ fn reports_sub_path_missing_from_config_map() {
 fn pods_with_same_cause_are_reported_once() {
     let sim = with_secret("set replicas=50 parallel");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
-    statefulset/web waits until web-0 is Ready
-    └ pod/web-0 cannot start: what it refers to is missing
+    statefulset/web is waiting for web-0 to be Ready
+    └ pod/web-0 cannot start: a Secret or ConfigMap it needs is missing or incomplete
       └ secret/password does not exist
         → create it: stead create secret generic password --from-literal=password=VALUE
     web-1, web-2, web-3 and 46 more: the same
     "#);
     let sim = with_secret("set replicas=2 parallel");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
-    statefulset/web waits until web-0 is Ready
-    └ pod/web-0 cannot start: what it refers to is missing
+    statefulset/web is waiting for web-0 to be Ready
+    └ pod/web-0 cannot start: a Secret or ConfigMap it needs is missing or incomplete
       └ secret/password does not exist
         → create it: stead create secret generic password --from-literal=password=VALUE
-    statefulset/web waits until web-1 is Ready
-    └ pod/web-1 cannot start: what it refers to is missing
+    statefulset/web is waiting for web-1 to be Ready
+    └ pod/web-1 cannot start: a Secret or ConfigMap it needs is missing or incomplete
       └ secret/password does not exist
         → create it: stead create secret generic password --from-literal=password=VALUE
     "#);

@@ -23,7 +23,7 @@ fn governed_by(spec: Option<Value>) -> String {
 #[test]
 fn missing_governing_service_warns_about_dns() {
     insta::assert_snapshot!(governed_by(None), @r#"
-    statefulset/web waits for nothing: its pod is available
+    statefulset/web is healthy: its pod is available
     statefulset/web: names like web-0.web do not resolve
     └ service/web, which spec.serviceName names, does not exist
     → create it: echo '{"apiVersion":"v1","kind":"Service","metadata":{"name":"web"},"spec":{"clusterIP":"None","selector":{"app":"web"}}}' | stead apply -f -
@@ -34,9 +34,9 @@ fn missing_governing_service_warns_about_dns() {
 fn mismatched_selector_warns_about_dns() {
     let spec = json!({"clusterIP": "None", "selector": {"app": "wep"}});
     insta::assert_snapshot!(governed_by(Some(spec)), @r#"
-    statefulset/web waits for nothing: its pod is available
+    statefulset/web is healthy: its pod is available
     statefulset/web: names like web-0.web do not resolve
-    └ service/web selects app=wep, which the set's pods do not have
+    └ service/web selects app=wep, which the StatefulSet's pods do not have
     → put the template's labels into its spec.selector: stead edit svc web
     "#);
 }
@@ -45,7 +45,7 @@ fn mismatched_selector_warns_about_dns() {
 fn cluster_ip_service_causes_no_warning() {
     for selector in [json!({"app": "web"}), json!({"app": "web", "role": "primary"})] {
         let spec = json!({"clusterIP": "10.43.7.7", "selector": selector});
-        assert_eq!(governed_by(Some(spec)), "statefulset/web waits for nothing: its pod is available\n");
+        assert_eq!(governed_by(Some(spec)), "statefulset/web is healthy: its pod is available\n");
     }
 }
 
@@ -53,10 +53,10 @@ fn cluster_ip_service_causes_no_warning() {
 fn external_name_service_warns_about_dns() {
     let spec = json!({"type": "ExternalName", "externalName": "example.com"});
     insta::assert_snapshot!(governed_by(Some(spec)), @r#"
-    statefulset/web waits for nothing: its pod is available
+    statefulset/web is healthy: its pod is available
     statefulset/web: names like web-0.web do not resolve
-    └ service/web is of type ExternalName: it leads elsewhere
-    → name a headless Service that selects the set's pods in spec.serviceName of a new set
+    └ service/web is of type ExternalName and has no endpoints
+    → recreate the StatefulSet with spec.serviceName set to a headless Service that selects its pods
     "#);
 }
 
@@ -64,14 +64,14 @@ fn external_name_service_warns_about_dns() {
 fn matching_headless_service_causes_no_warning() {
     let spec = json!({"clusterIP": "None", "selector": {"app": "web"}});
     insta::assert_snapshot!(governed_by(Some(spec)), @r#"
-    statefulset/web waits for nothing: its pod is available
+    statefulset/web is healthy: its pod is available
     "#);
     let mut sim = Sim::new();
     script::run_line(&mut sim, "set replicas=0");
     sim.edit("StatefulSet", "web", |set| set["spec"]["serviceName"] = "".into());
     sim.settle();
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
-    statefulset/web waits for nothing: spec.replicas is 0
+    statefulset/web is healthy: spec.replicas is 0
     "#);
 }
 
@@ -96,7 +96,7 @@ fn services_report_backend_pods() {
     → compare spec.selector with the labels: stead get pods --show-labels
     "#);
     insta::assert_snapshot!(why(&sim, "svc/by-hand"), @r#"
-    service/by-hand has no selector: its endpoints are made by hand
+    service/by-hand has no selector: its endpoints are managed manually
     "#);
     insta::assert_snapshot!(why(&sim, "svc/none"), @r#"
     service/none does not exist in namespace default
@@ -115,12 +115,12 @@ fn services_report_backend_pods() {
     insta::assert_snapshot!(why(&sim, "svc/db"), @r"
     service/db has no pods: statefulset/db, whose pods it selects, has none yet
     └ statefulset/db
-      └ statefulset/db: db-0 cannot be made: a pod of that name exists and is not the set's; delete it
+      └ statefulset/db: db-0 cannot be created: a pod with that name exists and does not belong to the StatefulSet; delete it
         └ pod/db-0 has no owner: it was created by hand
           → delete it (this deletes the data that it keeps outside PVCs): stead delete pod db-0
-          → or let the set take it over: stead label pod db-0 --overwrite app=db
+          → or let the StatefulSet adopt it: stead label pod db-0 --overwrite app=db
       └ statefulset/db: names like db-0.web do not resolve
-        └ service/web selects app=web, which the set's pods do not have
+        └ service/web selects app=web, which the StatefulSet's pods do not have
         → put the template's labels into its spec.selector: stead edit svc web
     ");
     insta::assert_snapshot!(why(&sim, "svc/web"), @"service/web has 2 of 2 pods ready");
@@ -148,7 +148,7 @@ fn load_balancer_port_conflict_names_holder() {
     → or find and stop the process that has it: ss -ltnup
     ");
     insta::assert_snapshot!(explain_ports_error("NodePort", "PortTaken", "port 30080/TCP is taken by a process of this machine"), @r"
-    service/web cannot be reached at all of its node ports: port 30080/TCP is taken by a process of this machine
+    service/web is unreachable on some of its node ports: port 30080/TCP is taken by a process of this machine
     → choose another spec.ports[].nodePort for the service: stead edit svc web
     → or find and stop the process that has it: ss -ltnup
     ");
@@ -157,10 +157,10 @@ fn load_balancer_port_conflict_names_holder() {
     service/web has no load balancer address: port 80/TCP of 192.0.2.2 is taken by service/first of namespace default
     → choose another spec.ports[].port for the service: stead edit svc web
     "#);
-    let message = "spec.loadBalancerIP 203.0.113.7 is no address of this host";
+    let message = "spec.loadBalancerIP 203.0.113.7 is not an address of this host";
     insta::assert_snapshot!(explain_ports_error("LoadBalancer", "AddressNotHere", message), @r#"
-    service/web has no load balancer address: spec.loadBalancerIP 203.0.113.7 is no address of this host
-    → leave spec.loadBalancerIP out, or name one of the host's addresses: ip -4 addr
+    service/web has no load balancer address: spec.loadBalancerIP 203.0.113.7 is not an address of this host
+    → remove spec.loadBalancerIP, or set it to one of the host's addresses: ip -4 addr
     "#);
 }
 

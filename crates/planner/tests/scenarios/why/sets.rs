@@ -12,12 +12,12 @@ fn explain_after(script: &str) -> String {
 fn reports_wait_for_min_ready_seconds() {
     let mut sim = sim_after("set replicas=2 min-ready=10\n ready web-0");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
-    statefulset/web: web-1 waits until web-0 has been Ready for 10 s (minReadySeconds)
+    statefulset/web: web-1 is waiting for web-0 to be Ready for 10 s (minReadySeconds)
     └ pod/web-0 is Running and Ready for less than a second
     "#);
     sim.tick(4);
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
-    statefulset/web: web-1 waits until web-0 has been Ready for 10 s (minReadySeconds)
+    statefulset/web: web-1 is waiting for web-0 to be Ready for 10 s (minReadySeconds)
     └ pod/web-0 is Running and Ready for 4s
     "#);
 }
@@ -25,25 +25,25 @@ fn reports_wait_for_min_ready_seconds() {
 #[test]
 fn reports_wait_for_terminating_pod() {
     insta::assert_snapshot!(explain_after("set replicas=1\n ready web-0\n delete web-0"), @r#"
-    statefulset/web waits until web-0 is gone, which is terminating
-    └ pod/web-0 is terminating and was to stop at once, less than a second ago
+    statefulset/web is waiting for web-0 to terminate
+    └ pod/web-0 is terminating; it was deleted without a grace period less than a second ago
     "#);
     insta::assert_snapshot!(
         explain_after("set replicas=2 parallel\n ready web-0 web-1\n unready web-0\n replicas 1\n partition 2"), @r#"
-        statefulset/web waits until web-0 is Ready
+        statefulset/web is waiting for web-0 to be Ready
         └ pod/web-0 is being started by node node-a
-        statefulset/web waits until web-1 is gone, which is terminating
-        └ pod/web-1 is terminating and was to stop at once, less than a second ago
+        statefulset/web is waiting for web-1 to terminate
+        └ pod/web-1 is terminating; it was deleted without a grace period less than a second ago
         "#);
 }
 
 #[test]
 fn name_conflict_reports_owner_of_other_pod() {
     insta::assert_snapshot!(explain_after("foreign web-0\n set replicas=1"), @r"
-    statefulset/web: web-0 cannot be made: a pod of that name exists and is not the set's; delete it
+    statefulset/web: web-0 cannot be created: a pod with that name exists and does not belong to the StatefulSet; delete it
     └ pod/web-0 has no owner: it was created by hand
       → delete it (this deletes the data that it keeps outside PVCs): stead delete pod web-0
-      → or let the set take it over: stead label pod web-0 --overwrite app=web
+      → or let the StatefulSet adopt it: stead label pod web-0 --overwrite app=web
     ");
     let mut sim = sim_after("foreign web-0\n set replicas=1");
     sim.edit("Pod", "web-0", |pod| {
@@ -51,9 +51,9 @@ fn name_conflict_reports_owner_of_other_pod() {
     });
     sim.settle();
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
-    statefulset/web: web-0 cannot be made: a pod of that name exists and is not the set's; delete it
-    └ pod/web-0 is a static pod: node node-a makes it from a file
-      → take its manifest away there, or give it another name
+    statefulset/web: web-0 cannot be created: a pod with that name exists and does not belong to the StatefulSet; delete it
+    └ pod/web-0 is a static pod: node node-a creates it from a file
+      → remove its manifest on that node, or rename it
     "#);
     let mut sim = with_service();
     sim.create_object(json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "import", "namespace": "default"}}));
@@ -63,9 +63,9 @@ fn name_conflict_reports_owner_of_other_pod() {
             "uid": job, "controller": true}]}, "spec": {"nodeName": "node-a", "containers": []}}));
     run_steps(&mut sim, "set replicas=1");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r"
-    statefulset/web: web-0 cannot be made: a pod of that name exists and is not the set's; delete it
+    statefulset/web: web-0 cannot be created: a pod with that name exists and does not belong to the StatefulSet; delete it
     └ pod/web-0 belongs to job/import
-      → delete that, or the pod (this deletes the data that it keeps outside PVCs): stead delete pod web-0
+      → delete its owner, or the pod (this deletes the data that it keeps outside PVCs): stead delete pod web-0
     ");
 }
 
@@ -89,9 +89,9 @@ fn blocked_update_suggests_how_to_continue() {
 fn an_update_waits_for_a_pod_that_is_not_ready() {
     let script = "set replicas=2\n ready web-0\n ready web-1\n image web:2\n finish web-1";
     insta::assert_snapshot!(explain_after(script), @r#"
-    statefulset/web waits until web-1 is Ready
+    statefulset/web is waiting for web-1 to be Ready
     └ pod/web-1 is being started by node node-a
-    statefulset/web: web-0 is updated once web-1 is available
+    statefulset/web: web-0 will be updated once web-1 is available
     "#);
 }
 
@@ -130,7 +130,7 @@ fn an_ordinal_that_is_reserved_has_no_pod() {
 fn missing_pod_is_explained_by_its_stateful_set() {
     insta::assert_snapshot!(why(&sim_after("set replicas=2"), "pod/web-1"), @r#"
     pod/web-1 does not exist
-    └ statefulset/web: web-1 waits until web-0 is Ready
+    └ statefulset/web: web-1 is waiting for web-0 to be Ready
       └ pod/web-0 is being started by node node-a
     "#);
 }
@@ -168,7 +168,7 @@ fn admission_rejection_suggests_a_fix() {
     };
     insta::assert_snapshot!(suggested_fix("failed quota: small: must specify cpu for: web"), @"→ set the resources of its containers in the template, or defaults for all in a LimitRange; quota small needs them");
     insta::assert_snapshot!(suggested_fix("violates PodSecurity \"baseline:latest\": host namespaces (hostPID=true)"), @"→ change the template; or allow such pods: stead label ns default --overwrite pod-security.kubernetes.io/enforce=privileged");
-    insta::assert_snapshot!(suggested_fix("maximum cpu usage per Container is 1, but limit is 2"), @"→ change the template's resources, or what is allowed: stead edit limits");
+    insta::assert_snapshot!(suggested_fix("maximum cpu usage per Container is 1, but limit is 2"), @"→ change the template's resources, or the LimitRange: stead edit limits");
 }
 
 #[test]
@@ -181,15 +181,15 @@ fn unreachable_webhook_is_reported_with_a_workaround() {
     let failure_event = json!([warning("StatefulSet/web", 0, "FailedCreate", message)]);
     insta::assert_snapshot!(why_with(&sim, "sts/web", failure_event.clone()), @r#"
     statefulset/web is about to create pod/web-0
-    └ the API refused the last attempt
+    └ the API server rejected the last attempt
         create Pod web-0 in StatefulSet web failed error: Internal error occurred: failed calling webhook "check.example.com": failed to call webhook: Post "https://check.shop.svc:443/?timeout=10s": no endpoints available for service "check"
-      → see why its server does not answer; check.example.com stands in one of these: stead get validatingwebhookconfigurations,mutatingwebhookconfigurations
+      → check why its server does not respond; check.example.com is configured in one of these: stead get validatingwebhookconfigurations,mutatingwebhookconfigurations
     "#);
     let other = json!({"name": "other.example.com"});
     let checks = json!({"metadata": {"name": "checks"}, "webhooks": [other, {"name": "check.example.com"}]});
     sim.world.register_webhooks("ValidatingWebhookConfiguration", &[checks]);
     let output = why_with(&sim, "sts/web", failure_event);
-    insta::assert_snapshot!(output.lines().last().unwrap_or_default().trim(), @r#"→ see why its server does not answer; to go on without it until then: stead patch validatingwebhookconfiguration checks --type=json -p '[{"op":"replace","path":"/webhooks/1/failurePolicy","value":"Ignore"}]'"#);
+    insta::assert_snapshot!(output.lines().last().unwrap_or_default().trim(), @r#"→ check why its server does not respond; to bypass it until then: stead patch validatingwebhookconfiguration checks --type=json -p '[{"op":"replace","path":"/webhooks/1/failurePolicy","value":"Ignore"}]'"#);
 }
 
 #[test]
@@ -206,9 +206,9 @@ fn rejected_write_shows_api_error() {
     );
     insta::assert_snapshot!(why_with(&sim, "sts/web", json!([failure_event.clone()])), @r#"
     statefulset/web is about to create pod/web-0
-    └ the API refused the last attempt
+    └ the API server rejected the last attempt
         create Pod web-0 in StatefulSet web failed error: pods "web-0" is forbidden: exceeded quota: small, requested: pods=1, used: pods=4, limited: pods=4
-      → delete what is not needed, or allow more: stead edit quota small
+      → delete unused objects, or raise the quota: stead edit quota small
     "#);
     let mut done = super::warning(
         "StatefulSet/web",
@@ -225,13 +225,13 @@ fn rejected_write_shows_api_error() {
 #[test]
 fn reports_healthy_stateful_set() {
     insta::assert_snapshot!(explain_after("set replicas=1\n ready web-0"), @r#"
-    statefulset/web waits for nothing: its pod is available
+    statefulset/web is healthy: its pod is available
     "#);
     insta::assert_snapshot!(explain_after("set replicas=2\n ready web-0\n ready web-1"), @r#"
-    statefulset/web waits for nothing: 2 of 2 pods are available
+    statefulset/web is healthy: 2 of 2 pods are available
     "#);
     insta::assert_snapshot!(explain_after("set replicas=0"), @r#"
-    statefulset/web waits for nothing: spec.replicas is 0
+    statefulset/web is healthy: spec.replicas is 0
     "#);
     let sim = with_service();
     insta::assert_snapshot!(why(&sim, "sts/none"), @r#"
@@ -239,7 +239,7 @@ fn reports_healthy_stateful_set() {
     → check the name and the namespace (-n)
     "#);
     insta::assert_snapshot!(why(&sim, "widget/web"), @r#"
-    nothing is known about the kind widget
-    → see which kinds there are: stead api-resources
+    unknown kind widget
+    → list the available kinds: stead api-resources
     "#);
 }

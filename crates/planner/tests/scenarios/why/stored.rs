@@ -14,9 +14,9 @@ fn template(status: Value) -> Sim {
 
 #[test]
 fn unmanaged_kind_may_have_external_controller() {
-    insta::assert_snapshot!(why(&template(json!({})), "podtemplate/import"), @"podtemplate/import is there, and stead does nothing about it: it acts on no objects of this kind");
+    insta::assert_snapshot!(why(&template(json!({})), "podtemplate/import"), @"podtemplate/import exists, but stead does not act on objects of this kind");
     insta::assert_snapshot!(why(&template(json!({"active": 1})), "podtemplate/import"), @"
-    podtemplate/import is looked after by a controller that is not stead's
+    podtemplate/import is managed by an external controller
     → see its status: stead get podtemplate import -o yaml
     ");
 }
@@ -25,7 +25,7 @@ fn unmanaged_kind_may_have_external_controller() {
 fn api_policy_kind_needs_no_controller() {
     let mut sim = with_service();
     sim.create_object(json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding", "metadata": {"name": "admins"}}));
-    insta::assert_snapshot!(why(&sim, "clusterrolebinding/admins"), @"clusterrolebinding/admins exists and waits for nothing");
+    insta::assert_snapshot!(why(&sim, "clusterrolebinding/admins"), @"clusterrolebinding/admins exists and is not waiting for anything");
 }
 
 /// Explains an Ingress with this class and status. `has_class` creates the IngressClass `traefik`.
@@ -44,23 +44,23 @@ fn ingress_is_attributed_to_its_controller() {
     let served = json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.2"}]}});
     insta::assert_snapshot!(ingress(true, json!("traefik"), served), @"ingress/web is served at 192.0.2.2 by the controller of class traefik");
     insta::assert_snapshot!(ingress(true, json!("traefik"), json!({})), @r#"
-    ingress/web is left to the controller of IngressClass traefik, which has not written down an address: whoever reaches that controller reaches it
-    → if nobody answers there, see whether the controller runs: stead get pods,svc -A
+    ingress/web is handled by the controller of IngressClass traefik, which has not published an address: connect through that controller
+    → if it does not respond, check that the controller is running: stead get pods,svc -A
     "#);
 }
 
 #[test]
 fn reports_ingress_without_controller() {
     insta::assert_snapshot!(ingress(false, json!("nginx"), json!({})), @r#"
-    ingress/web is served by nobody: there is no IngressClass, and stead serves none itself
-    → install an ingress controller, as on any cluster, or make the service behind it one of type LoadBalancer
+    ingress/web is not served: there is no IngressClass, and stead has no built-in ingress controller
+    → install an ingress controller, or change the backend Service to type LoadBalancer
     "#);
     insta::assert_snapshot!(ingress(true, json!("nginx"), json!({})), @r#"
-    ingress/web is served by nobody: there is no IngressClass nginx
-    → name one that exists in spec.ingressClassName: traefik
+    ingress/web is not served: there is no IngressClass nginx
+    → set spec.ingressClassName to an existing class: traefik
     "#);
     insta::assert_snapshot!(ingress(true, Value::Null, json!({})), @r#"
-    ingress/web names no class: only a controller that takes all of them serves it
-    → name one in spec.ingressClassName: traefik
+    ingress/web has no class: only a controller that watches all Ingresses serves it
+    → set spec.ingressClassName to one of: traefik
     "#);
 }

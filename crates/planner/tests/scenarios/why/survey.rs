@@ -22,7 +22,7 @@ fn object_in_another_chain_is_not_repeated() {
     sim.settle();
     insta::assert_snapshot!(explain_all(&sim, None, Some("default")), @r"
     5 looked at
-    statefulset/web: web-1 waits until web-0 is Ready
+    statefulset/web: web-1 is waiting for web-0 to be Ready
     └ pod/web-0 is being started by node node-a
     pod/alone has no node: 0/1 nodes are available
     └ node/node-a lacks the label disk=ssd, which spec.nodeSelector requires
@@ -30,7 +30,7 @@ fn object_in_another_chain_is_not_repeated() {
     ");
     insta::assert_snapshot!(explain_all(&sim, Some("sts"), Some("default")), @r#"
     1 looked at
-    statefulset/web: web-1 waits until web-0 is Ready
+    statefulset/web: web-1 is waiting for web-0 to be Ready
     └ pod/web-0 is being started by node node-a
     "#);
     insta::assert_snapshot!(explain_all(&sim, Some("svc"), Some("default")), @r#"
@@ -69,7 +69,7 @@ fn object_blocked_by_healthy_object_is_reported() {
     sim.settle();
     insta::assert_snapshot!(explain_all(&sim, Some("pv"), None).replace(&volume, "VOLUME"), @r#"
     1 looked at
-    persistentvolume/VOLUME is being deleted and goes once PVC default/data-web-0 is gone
+    persistentvolume/VOLUME will be deleted once PVC default/data-web-0 is deleted
     └ pvc/data-web-0 is bound to volume VOLUME
     "#);
 }
@@ -81,8 +81,8 @@ fn back_reference_points_to_printed_explanation() {
     sim.settle();
     insta::assert_snapshot!(explain_all(&sim, None, Some("default")), @r"
     4 looked at
-    statefulset/web waits for nothing: its pod is available
-    pvc/data-web-0 is being deleted and goes once pod/web-0 no longer uses it
+    statefulset/web is healthy: its pod is available
+    pvc/data-web-0 will be deleted once pod/web-0 no longer uses it
     └ pod/web-0 is Running and Ready for less than a second
     → to release it and give the next pod an empty volume (this deletes the PVC's data, unless its reclaim policy is Retain): stead delete pod web-0
     → for a day after that, the data can be restored on its node: stead volume undelete pvc-uid-10
@@ -100,7 +100,7 @@ fn identical_explanations_are_grouped() {
     sim.settle();
     insta::assert_snapshot!(explain_all(&sim, None, Some("default")), @r#"
     8 looked at
-    pod/worker-0 cannot start: what it refers to is missing
+    pod/worker-0 cannot start: a Secret or ConfigMap it needs is missing or incomplete
     └ secret/password does not exist
       → create it: stead create secret generic password --from-literal=KEY=VALUE
     pod/worker-1, pod/worker-2, pod/worker-3 and 3 more: the same

@@ -23,8 +23,8 @@ fn a_pod_may_use_its_grace_period() {
     let mut sim = terminating("");
     sim.tick(9);
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
-    statefulset/web waits until web-0 is gone, which is terminating (waiting for 9s)
-    └ pod/web-0 is terminating; it has 22 of 30 s left to stop by itself
+    statefulset/web is waiting for web-0 to terminate (waiting for 9s)
+    └ pod/web-0 is terminating; 22 s of its 30 s grace period remain
     "#);
     sim.tick(33);
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
@@ -50,9 +50,9 @@ fn reports_blocking_finalizer() {
     sim.settle();
     sim.tick(40);
     insta::assert_snapshot!(why(&sim, "sts/web"), @r"
-    statefulset/web waits until web-0 is gone, which is terminating (waiting for 40s)
+    statefulset/web is waiting for web-0 to terminate (waiting for 40s)
     └ pod/web-0 is terminating; its grace period of 30 s ended 10s ago
-      └ finalizers hold it: example.com/backup
+      └ deletion is blocked by finalizers: example.com/backup
         → their controllers must remove them; if those no longer exist, edit metadata.finalizers (this deletes the object and any data that goes with it): stead edit pod web-0
     ");
 }
@@ -66,22 +66,22 @@ fn unreachable_node_blocks_pod_termination() {
     });
     sim.tick(60);
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
-    statefulset/web waits until web-0 is gone, which is terminating (waiting for 60s)
+    statefulset/web is waiting for web-0 to terminate (waiting for 60s)
     └ pod/web-0 is terminating; its grace period of 30 s ended 30s ago
-      └ only its node can say that its processes are gone
+      └ only its node can confirm that its containers have stopped
         └ node/node-a has 1 pod and needs attention
           └ it has not been Ready for 60s (NodeStatusUnknown)
               Kubelet stopped posting node status.
-            → start its stead again, with a node: stead stop && stead up --detach --no-node=false
-        → if you are sure that the machine of node node-a is off, give up all its pods: stead node off node-a
+            → restart stead with its node enabled: stead stop && stead up --detach --no-node=false
+        → if you are sure that node node-a is powered off, force-delete all its pods: stead node off node-a
     "#);
     sim.remove("Node", "node-a", &[]);
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 is terminating; its grace period of 30 s ended 30s ago
-    └ only its node can say that its processes are gone
+    └ only its node can confirm that its containers have stopped
       └ node/node-a is not registered
-        → if that is this machine, give it its name back: stead stop && stead up --detach --no-node=false --node-name node-a
-      → if you are sure that node node-a is off for good: stead delete pod web-0 --force --grace-period=0
+        → if that is this host, restore its node name: stead stop && stead up --detach --no-node=false --node-name node-a
+      → if you are sure that node node-a is permanently off: stead delete pod web-0 --force --grace-period=0
     "#);
 }
 
@@ -94,10 +94,10 @@ fn pod_on_unreachable_node_is_not_reported_healthy() {
     });
     sim.tick(5);
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
-    pod/web-0 is on node node-a, which does not report on it
+    pod/web-0 is on node node-a, which is not reporting its status
     └ node/node-a has 1 pod and needs attention
       └ it has not been Ready for 5s (NodeStatusUnknown)
-        → start its stead again, with a node: stead stop && stead up --detach --no-node=false
+        → restart stead with its node enabled: stead stop && stead up --detach --no-node=false
     "#);
 }
 
@@ -114,12 +114,12 @@ fn reports_deadline_of_self_fencing_node() {
         lease["metadata"]["annotations"] = json!({FENCE_AFTER: "30"});
     });
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r"
-    pod/web-0 is on node node-a, which does not report on it
+    pod/web-0 is on node node-a, which is not reporting its status
     └ node/node-a has 1 pod and needs attention
       └ it has not been Ready for 5s (NodeStatusUnknown)
-        → start stead again on that machine
-        → if you are sure that the machine of node node-a is off, give up all its pods: stead node off node-a
-      └ its pods are given up in 8 s, unless it is heard: it ends them itself when it is not heard for 30 s (--fence-after)
+        → restart stead on that node
+        → if you are sure that node node-a is powered off, force-delete all its pods: stead node off node-a
+      └ its pods are considered stopped in 8 s unless it reconnects: it stops them itself after 30 s out of contact (--fence-after)
     ");
     sim.edit_in("Lease", LEASE_NAMESPACE, "node-a", |lease| {
         lease["metadata"]["annotations"][FENCED_ANNOTATION] = timestamp_at(13).into();
@@ -127,9 +127,9 @@ fn reports_deadline_of_self_fencing_node() {
     insta::assert_snapshot!(why(&sim, "node/node-a"), @r"
     node/node-a has 1 pod and needs attention
     └ it has not been Ready for 5s (NodeStatusUnknown)
-      → start stead again on that machine
-      → if you are sure that the machine of node node-a is off, give up all its pods: stead node off node-a
-    └ its pods are given up, and may run elsewhere: it ends them itself when it is not heard for 30 s (--fence-after)
+      → restart stead on that node
+      → if you are sure that node node-a is powered off, force-delete all its pods: stead node off node-a
+    └ its pods are considered stopped and may run elsewhere: it stops them itself after 30 s out of contact (--fence-after)
     ");
 }
 
@@ -138,9 +138,9 @@ fn terminating_pvc_blocks_pod_creation() {
     let script =
         "set replicas=1 claims\n ready web-0\n delete-claim data-web-0\n delete web-0\n finish web-0";
     insta::assert_snapshot!(why(&sim_after(script), "sts/web"), @r"
-    statefulset/web: web-0 is made once its old PVC data-web-0 is gone, which is being deleted
+    statefulset/web: web-0 is waiting for the removal of its old PVC data-web-0, which is being deleted
     └ pvc/data-web-0 is being deleted
-      └ finalizers hold it: example.com/backup
+      └ deletion is blocked by finalizers: example.com/backup
         → their controllers must remove them; if those no longer exist, edit metadata.finalizers (this deletes the object and any data that goes with it): stead edit pvc data-web-0
     ");
 }
@@ -149,14 +149,14 @@ fn terminating_pvc_blocks_pod_creation() {
 fn scale_down_waits_for_remaining_pods() {
     let mut sim = sim_after("set replicas=2\n ready web-0\n ready web-1\n unready web-0\n replicas 1");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
-    statefulset/web waits until web-0 is Ready
+    statefulset/web is waiting for web-0 to be Ready
     └ pod/web-0 is being started by node node-a
-    statefulset/web: web-1 goes once web-0, which stays, is available
+    statefulset/web: web-1 will be deleted once the remaining pod web-0 is available
     "#);
     run_steps(&mut sim, "ready web-0");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
-    statefulset/web waits until web-1 is gone, which is terminating
-    └ pod/web-1 is terminating and was to stop at once, less than a second ago
+    statefulset/web is waiting for web-1 to terminate
+    └ pod/web-1 is terminating; it was deleted without a grace period less than a second ago
     "#);
 }
 
@@ -166,7 +166,7 @@ fn foreground_deletion_waits_for_pods() {
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
     statefulset/web is being deleted: its pods go with it, and its PVCs only where the retention policy says so
     statefulset/web goes once pod/web-0, which it owns, is gone
-    └ pod/web-0 is terminating and was to stop at once, less than a second ago
+    └ pod/web-0 is terminating; it was deleted without a grace period less than a second ago
     "#);
 }
 
@@ -182,7 +182,7 @@ fn pods_stay_behind_as_orphans() {
     "#);
     run_steps(&mut sim, "set replicas=1");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
-    statefulset/web waits for nothing: its pod is available
+    statefulset/web is healthy: its pod is available
     "#);
 }
 
@@ -191,7 +191,7 @@ fn reports_finalizer_of_stateful_set() {
     let sim = sim_after("set replicas=0\n delete-set example.com/audit");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r"
     statefulset/web is being deleted: its pods go with it, and its PVCs only where the retention policy says so
-    └ finalizers hold it: example.com/audit
+    └ deletion is blocked by finalizers: example.com/audit
       → their controllers must remove them; if those no longer exist, edit metadata.finalizers (this deletes the object and any data that goes with it): stead edit sts web
     ");
 }
@@ -202,14 +202,14 @@ fn namespace_deletion_waits_for_contents() {
     sim.remove("Namespace", "default", &[]);
     sim.settle();
     insta::assert_snapshot!(why(&sim, "ns/default"), @r#"
-    namespace/default has just been deleted: what is in it, pod/web-0 for one, is deleted in 5 s
+    namespace/default has just been deleted: its content, including pod/web-0, is deleted in 5 s
     └ pod/web-0 is Running and Ready for less than a second
     "#);
     sim.tick(5);
     sim.settle();
     insta::assert_snapshot!(why(&sim, "ns/default"), @r#"
-    namespace/default goes once pod/web-0 in it is gone (waiting for 5s)
-    └ pod/web-0 is terminating and was to stop at once, less than a second ago
+    deletion of namespace/default is blocked until pod/web-0 is deleted (waiting for 5s)
+    └ pod/web-0 is terminating; it was deleted without a grace period less than a second ago
     "#);
     let mut sim = sim_after("set replicas=1\n ready web-0");
     sim.edit("StatefulSet", "web", |set| set["metadata"]["finalizers"] = json!(["example.com/audit"]));
@@ -221,7 +221,7 @@ fn namespace_deletion_waits_for_contents() {
     insta::assert_snapshot!(why(&sim, "sts/web"), @r"
     statefulset/web is being deleted: its pods go with it, and its PVCs only where the retention policy says so
     └ its namespace default is being deleted
-    └ finalizers hold it: example.com/audit
+    └ deletion is blocked by finalizers: example.com/audit
       → their controllers must remove them; if those no longer exist, edit metadata.finalizers (this deletes the object and any data that goes with it): stead edit sts web
     ");
 }

@@ -20,7 +20,7 @@ fn write(server: &Stead, written: &mut Vec<String>) {
 fn wait_until_all_healthy(server: &Stead) {
     until("three of three servers are well", || {
         let output = server.try_run("why node/b");
-        String::from_utf8_lossy(&output.stdout).contains("(3 of 3 are well, and one can be lost)")
+        String::from_utf8_lossy(&output.stdout).contains("(3 of 3 are healthy, and one can be lost)")
     });
 }
 

@@ -205,7 +205,7 @@ impl UpgradeScenario {
         cause.arg("--data-dir").arg(stead.dir()).args(["why", "node/b"]);
         std::thread::scope(|scope| {
             scope.spawn(move || {
-                let behind = "(2 of 3 are well, and none can be lost; the etcd of b is behind)";
+                let behind = "(2 of 3 are healthy, and none can be lost; the etcd of b is behind)";
                 let reports_lag =
                     || String::from_utf8_lossy(&command::run(&mut cause).stdout).contains(behind);
                 within(2 * FAILOVER_TIMEOUT, "why tells of its etcd", reports_lag);
@@ -215,7 +215,7 @@ impl UpgradeScenario {
             assert!(etcd.with_extension("begun").exists(), "the server is ready, and its etcd does not run");
         });
         let output = stead.run("store show");
-        assert!(output.ends_with(": 3 of 3 are well, and one can be lost\n"), "{output}");
+        assert!(output.ends_with(": 3 of 3 are healthy, and one can be lost\n"), "{output}");
     }
 }
 

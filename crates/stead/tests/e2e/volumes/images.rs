@@ -160,6 +160,6 @@ fn provisioning_failure_appears_in_events_and_why() {
     stead.apply(&pvc_yaml("huge", "xfs", "1000Ti", ""));
     let output = stead.event("pvc/huge", "ProvisioningFailed");
     assert!(output.contains("request less, or move --data-dir to a larger one"), "{output}");
-    assert!(stead.run("why pvc/huge").contains("it has failed so far"));
+    assert!(stead.run("why pvc/huge").contains("the last attempt failed"));
     wait_for_loop_devices_detached(stead.dir());
 }

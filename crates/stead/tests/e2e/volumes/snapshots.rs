@@ -88,7 +88,7 @@ fn snapshot_can_be_restored_deleted_and_undeleted() {
             "wait --for=jsonpath={{.status.readyToUse}}=true volumesnapshot/{name} --timeout=60s"
         ));
         let event = stead.event(&format!("vs/{name}"), "AfterSnapshotFailed");
-        assert!(event.contains("in container main of pod/one has ended with exit code 3: over"), "{event}");
+        assert!(event.contains("in container main of pod/one failed with exit code 3: over"), "{event}");
         assert_eq!(stead.field(&format!("vs {name}"), ".status.restoreSize"), "1Mi");
         stead.shell("one", "rm /data/before");
     }
@@ -142,8 +142,8 @@ fn failed_pre_hook_prevents_snapshot() {
         )
     };
     for (pod, command, expected) in [
-        ("fails", "echo locked; exit 4", "in container main of pod/fails has ended with exit code 4: locked"),
-        ("hangs", "sleep 1000", "in container main of pod/hangs has not ended within 1 s"),
+        ("fails", "echo locked; exit 4", "in container main of pod/fails failed with exit code 4: locked"),
+        ("hangs", "sleep 1000", "in container main of pod/hangs timed out after 1 s"),
     ] {
         let pods = consumer_pod_yaml(pod, pod).replace("metadata: {", &hook_annotations(command));
         stead.apply(&(pvc_yaml(pod, "") + "---\n" + &pods));
