@@ -53,7 +53,7 @@
 #image-gc-high-threshold: 85
 #image-gc-low-threshold: 80
 
-# Where a new stead keeps its state: a file (embedded), an etcd that stead looks after (etcd), or the addresses of yours.
+# Where a new stead keeps its state: a file (embedded), an etcd managed by stead (etcd), or the addresses of yours.
 # `stead store move` changes it later. The files are for an etcd that speaks TLS; these are examples:
 #store: embedded
 #store-cafile: /etc/stead/etcd/ca.crt

@@ -71,9 +71,9 @@ pub(crate) fn ensure(tools: &Path) -> Result<()> {
     };
     setup::ensure(&[QEMU, BUSYBOX])?;
     let kernel = setup::unpack(package, "tests boot it in virtual machines", tools)?;
-    let kernel = kernel.canonicalize().with_context(|| format!("cannot look at {}", kernel.display()))?;
+    let kernel = kernel.canonicalize().with_context(|| format!("cannot access {}", kernel.display()))?;
     if !["vmlinuz", "initrd"].iter().all(|name| kernel.join(name).exists()) {
-        let files = tempfile::tempdir_in(tools).context("cannot make a folder")?;
+        let files = tempfile::tempdir_in(tools).context("cannot create a directory")?;
         let mut pack = Command::new("sh");
         shell::output(
             pack.args(["-c", BUILD_INITRD_SCRIPT, "pack"])
@@ -81,7 +81,7 @@ pub(crate) fn ensure(tools: &Path) -> Result<()> {
                 .arg(INITRD_SCRIPT)
                 .current_dir(files.path()),
         )
-        .context("cannot make the kernel's initrd")?;
+        .context("cannot create the kernel's initrd")?;
     }
     link(&kernel, &tools.join("kernel"))
 }

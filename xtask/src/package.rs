@@ -66,8 +66,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         }
     };
     let release = Release::from_args(args)?;
-    fs::create_dir_all(&args.out).with_context(|| format!("cannot make {}", args.out.display()))?;
-    let scratch = tempfile::tempdir_in(&args.out).context("cannot make a folder")?;
+    fs::create_dir_all(&args.out).with_context(|| format!("cannot create {}", args.out.display()))?;
+    let scratch = tempfile::tempdir_in(&args.out).context("cannot create a directory")?;
     let program = stripped(&program, scratch.path())?;
     let files = contents::files(&program)?;
     let package = debian::pack(&files, &release, scratch.path(), &args.out)?;

@@ -52,7 +52,7 @@ pub(crate) fn run() -> Result<()> {
     if dir.exists() {
         fs::remove_dir_all(dir).with_context(|| format!("cannot clear {}", dir.display()))?;
     }
-    fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     pack(&whole, &profile).with_context(|| format!("cannot write {}", profile.display()))?;
     println!("{} is made; `cargo xtask bench` builds stead with it", profile.display());
     Ok(())

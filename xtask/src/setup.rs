@@ -185,7 +185,7 @@ pub(crate) fn unpack(package: &str, purpose: &str, tools: &Path) -> Result<PathB
     if unfinished.exists() {
         fs::remove_dir_all(&unfinished).with_context(|| format!("cannot clear {}", unfinished.display()))?;
     }
-    fs::create_dir_all(&unfinished).with_context(|| format!("cannot make {}", unfinished.display()))?;
+    fs::create_dir_all(&unfinished).with_context(|| format!("cannot create {}", unfinished.display()))?;
     // By default apt downloads as the user `_apt`, which cannot write here.
     apt_get(&["download", "-qq", "-o", "APT::Sandbox::User=root", package], &unfinished)?;
     let deb = fs::read_dir(&unfinished)?
@@ -193,7 +193,7 @@ pub(crate) fn unpack(package: &str, purpose: &str, tools: &Path) -> Result<PathB
         .find(|path| path.extension().is_some_and(|extension| extension == "deb"))
         .with_context(|| format!("apt-get download left no package {package}"))?;
     shell::run(Command::new("dpkg-deb").arg("--extract").arg(&deb).arg(&unfinished))?;
-    fs::rename(&unfinished, &dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    fs::rename(&unfinished, &dir).with_context(|| format!("cannot create {}", dir.display()))?;
     Ok(dir)
 }
 

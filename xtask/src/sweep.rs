@@ -28,7 +28,7 @@ pub(crate) fn sweep(run: &Path, stead: &Path) -> Result<()> {
     if !run.exists() {
         return Ok(());
     }
-    let run = run.canonicalize().with_context(|| format!("cannot look at {}", run.display()))?;
+    let run = run.canonicalize().with_context(|| format!("cannot access {}", run.display()))?;
     let mut leftovers = Vec::new();
     let mut stuck = Vec::new();
     for dir in data_dirs(&run, MAX_DEPTH) {

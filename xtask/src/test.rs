@@ -160,8 +160,8 @@ impl RunPaths {
         let stead = target.join("debug/stead");
         sweep::sweep_older(&runs, &stead);
         let run = runs.join(format!("run-{}", std::process::id()));
-        std::fs::create_dir_all(&run).with_context(|| format!("cannot make {}", run.display()))?;
-        let run = run.canonicalize().with_context(|| format!("cannot look at {}", run.display()))?;
+        std::fs::create_dir_all(&run).with_context(|| format!("cannot create {}", run.display()))?;
+        let run = run.canonicalize().with_context(|| format!("cannot access {}", run.display()))?;
         let xtask = std::env::current_exe().context("cannot find the xtask binary")?;
         Ok(Self { images: target.join("images"), run, stead, tools: target.join("tools"), xtask })
     }

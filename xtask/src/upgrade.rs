@@ -41,7 +41,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     let etcd = ("etcd", "etcd-server", "the servers keep their state in it");
     let path = setup::path_with(&[etcd], &target.join("tools"))?;
     let run = target.join("e2e").join(format!("run-{}", std::process::id()));
-    fs::create_dir_all(&run).with_context(|| format!("cannot make {}", run.display()))?;
+    fs::create_dir_all(&run).with_context(|| format!("cannot create {}", run.display()))?;
     let mut test = cargo();
     test.args(["test", "--locked", "-p", "stead", "--test", "e2e", "--", TEST, "--exact", "--nocapture"]);
     test.env("PATH", path).env(OLDER, older).env("STEAD_IMAGES", target.join("images")).env(TEST_ROOT, &run);
@@ -60,7 +60,7 @@ fn build(runner: &Runner, commit: &str, target: &Path) -> Result<PathBuf> {
     if program.exists() {
         return Ok(program);
     }
-    fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
     let source = dir.join("source");
     if !source.exists() {
         // --force, because git still lists a worktree that was deleted by hand.
@@ -73,7 +73,7 @@ fn build(runner: &Runner, commit: &str, target: &Path) -> Result<PathBuf> {
     runner.run(&mut build)?;
     let unfinished = dir.join("stead.new");
     fs::copy(target.join("debug/stead"), &unfinished).context("cargo did not produce a binary")?;
-    fs::rename(&unfinished, &program).with_context(|| format!("cannot make {}", program.display()))?;
+    fs::rename(&unfinished, &program).with_context(|| format!("cannot create {}", program.display()))?;
     shell::run(git().args(["worktree", "remove", "--force"]).arg(&source))?;
     Ok(program)
 }

@@ -284,7 +284,7 @@ mod tests {
             assert_eq!(found.iter().map(|d| d.object.name()).collect::<Vec<_>>(), ["a", "b"]);
         }
         let duplicate_key = pod("a") + "{\"kind\": 1, \"kind\": 2}";
-        assert!(split(&duplicate_key, "x.json").expect_err("refused").to_string().contains("stands twice"));
+        assert!(split(&duplicate_key, "x.json").expect_err("refused").to_string().contains("duplicate key"));
     }
 
     #[test]

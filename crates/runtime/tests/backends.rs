@@ -188,7 +188,7 @@ async fn a_stopped_sandbox_has_no_process_and_its_containers_have_ended(
         assert_eq!(code(&state(runtime, "a-uid", id).await), 137, "{id}");
     }
     assert!(runtime.create_container("a-uid", host.shell("late.0", FOREVER)).await.is_err());
-    assert!(runtime.run_pod_sandbox(host.sandbox("a")).await.is_err(), "it is to be removed first");
+    assert!(runtime.run_pod_sandbox(host.sandbox("a")).await.is_err(), "it must be removed first");
 }
 
 async fn a_change_is_heard(host: &TestHost, runtime: &dyn Runtime) {

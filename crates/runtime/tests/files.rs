@@ -91,7 +91,7 @@ async fn crlf_script_error_names_line_endings() {
     runtime.create_container("a-uid", config).await.unwrap();
     let error = runtime.start_container("a-uid", "c.0").await.unwrap_err().to_string();
     let expected = "exec: \"/scripts/run.sh\": no such file or directory: its first line names the interpreter \"/bin/sh\" \
-                    and ends as on Windows (CR LF)";
+                    but ends with CRLF";
     assert!(error.starts_with(expected), "{error}");
     runtime.remove_pod_sandbox("a-uid").await.unwrap();
 }

@@ -505,12 +505,19 @@ async fn path_traversal_in_ids_is_rejected() {
     let runtime = host.daemon();
     let mut sandbox = host.sandbox("a");
     sandbox.id = "../a".to_owned();
-    assert!(runtime.run_pod_sandbox(sandbox).await.unwrap_err().to_string().contains("cannot be an id"));
+    assert!(runtime.run_pod_sandbox(sandbox).await.unwrap_err().to_string().contains("is not a valid ID"));
     let mut sandbox = host.sandbox("a");
     sandbox.cgroup_parent = "../elsewhere".to_owned();
-    assert!(runtime.run_pod_sandbox(sandbox).await.unwrap_err().to_string().contains("cannot be a cgroup"));
+    assert!(
+        runtime
+            .run_pod_sandbox(sandbox)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("is not a valid cgroup path")
+    );
     runtime.run_pod_sandbox(host.sandbox("a")).await.unwrap();
     let error = runtime.create_container("a-uid", host.shell("../c", "true")).await.unwrap_err();
-    assert!(error.to_string().contains("cannot be an id"));
+    assert!(error.to_string().contains("is not a valid ID"));
     runtime.remove_pod_sandbox("a-uid").await.unwrap();
 }

@@ -303,7 +303,7 @@ async fn v1_shim_is_supported_and_newer_shim_is_left_running() {
     let sandboxes = third.list_pod_sandboxes().await.unwrap();
     assert_eq!(sandboxes[0].pid, Some(shim), "who has not heard of it yet does not take it for dead");
     let error = third.containers("a-uid").await.unwrap_err().to_string();
-    assert!(error.contains("a newer stead has started it"), "{error}");
+    assert!(error.contains("a newer stead started this pod"), "{error}");
     assert_ne!(processes(&host), "", "it runs on");
     drop(third);
     fs::write(&file, record).unwrap();

@@ -158,7 +158,10 @@ async fn during_outage_reads_succeed_and_writes_fail_clearly() {
     let committed = store.write(put("/a", "1", None)).await.unwrap();
     cluster.kill(0);
     let rejection = store.write(put("/a", "2", Some(committed))).await.unwrap_err().to_string();
-    assert!(rejection.contains("-client:0 did not take it: "), "{rejection}");
+    assert!(
+        rejection.contains("cannot write to etcd at ") && rejection.contains("-client:0: "),
+        "{rejection}"
+    );
     assert_eq!(store.get("/a").await.unwrap().0.unwrap().value, "1");
     cluster.restart(0);
     let next = store.write(put("/a", "2", Some(committed))).await.unwrap();
@@ -194,7 +197,7 @@ async fn full_database_is_compacted_then_error_suggests_fix() {
         }
         assert!(stored.len() < 40, "it takes more than its quota");
     };
-    assert!(rejection.contains("delete what is not needed, or start it with a larger --quota-backend-bytes"));
+    assert!(rejection.contains("delete unneeded objects, or start it with a larger --quota-backend-bytes"));
     let (key, revision) = stored.pop().unwrap();
     store.write(deletion(&key, revision)).await.unwrap();
 }

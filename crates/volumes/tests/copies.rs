@@ -303,7 +303,11 @@ fn copy_on_full_disk_fails_and_is_cleaned_up() {
         let before = used_bytes(dir);
         let error = volumes.copy(&snapshot("snapshot-1", &original), "pvc-1", &NoWriters).unwrap_err();
         assert!(matches!(error, VolumeError::NoSpaceForCopy { .. }), "{error}");
-        assert!(error.to_string().starts_with("there is no room for a copy of pvc-1 on the file system of"));
+        assert!(
+            error
+                .to_string()
+                .starts_with("there is not enough space for a copy of pvc-1 on the file system of")
+        );
         if !supports_reflink {
             // ext4 frees blocks when its journal commits. On XFS the space must be free when `copy` returns.
             nix::unistd::sync();

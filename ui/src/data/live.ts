@@ -79,7 +79,7 @@ export interface Servers {
   ready: Record<string, boolean>;
   /** Those whose etcd does not keep up. */
   behind?: string[];
-  /** How many are well, and how many can be lost. */
+  /** How many are healthy, and how many can be lost. */
   message: string;
 }
 

@@ -49,7 +49,7 @@ pub(super) fn files(program: &Path) -> Result<Vec<File>> {
         let script = shell::output(Command::new(program).args(["completion", shell]))?;
         files.push(file(installed, archived, script.into_bytes()));
     }
-    let manual = tempfile::tempdir().context("cannot make a folder")?;
+    let manual = tempfile::tempdir().context("cannot create a directory")?;
     shell::run(Command::new(program).arg("__manual").arg(manual.path()))?;
     for entry in fs::read_dir(manual.path())? {
         let page = entry?;

@@ -74,7 +74,7 @@ fn with_packages(packages: &Packages, root: &Path, scratch: &Path) -> Result<tem
 
 /// Unpacks a root file system, and adds the test scripts in `/trial`.
 fn system(layer: &Path, scratch: &Path) -> Result<tempfile::TempDir> {
-    let system = tempfile::tempdir_in(scratch).context("cannot make a folder")?;
+    let system = tempfile::tempdir_in(scratch).context("cannot create a directory")?;
     shell::run(Command::new("tar").arg("-xf").arg(layer).arg("-C").arg(system.path()))?;
     let trial = system.path().join("trial");
     fs::create_dir(&trial)?;
@@ -100,7 +100,7 @@ fn run(system: &Path, script: &[&str]) -> Result<()> {
 /// The essential packages of a release of Debian and some others, as a tar archive; made once.
 fn debian(suite: &str, others: &[&str]) -> Result<PathBuf> {
     let roots = root().join("target/package/roots");
-    fs::create_dir_all(&roots).with_context(|| format!("cannot make {}", roots.display()))?;
+    fs::create_dir_all(&roots).with_context(|| format!("cannot create {}", roots.display()))?;
     let archive = roots.join(format!("{}.tar", [&[suite], others].concat().join("-")));
     if archive.exists() {
         return Ok(archive);
@@ -110,7 +110,7 @@ fn debian(suite: &str, others: &[&str]) -> Result<PathBuf> {
     let mut command = Command::new("mmdebstrap");
     command.args(["--mode=root", "--quiet", "--variant=essential", "--skip=output/dev"]);
     command.args(others.iter().map(|package| format!("--include={package}"))).arg(suite).arg(&unfinished);
-    let scratch = tempfile::tempdir().context("cannot make a folder")?;
+    let scratch = tempfile::tempdir().context("cannot create a directory")?;
     for (name, text) in images::sources_of(suite)? {
         let path = scratch.path().join(name);
         fs::write(&path, text)?;

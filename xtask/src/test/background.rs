@@ -123,7 +123,7 @@ impl BackgroundStep {
 }
 
 fn into(log: &Path, command: &mut Command) -> Result<()> {
-    let file = File::create(log).with_context(|| format!("cannot make {}", log.display()))?;
+    let file = File::create(log).with_context(|| format!("cannot create {}", log.display()))?;
     let same = file.try_clone().with_context(|| format!("cannot share {}", log.display()))?;
     command.stdout(file).stderr(same);
     Ok(())
@@ -144,6 +144,6 @@ mod tests {
             sleep.arg("1000"),
             Duration::from_millis(10),
         );
-        assert_eq!(step.into_result().unwrap_err().to_string(), "it said nothing for 0 s, and was ended");
+        assert_eq!(step.into_result().unwrap_err().to_string(), "killed after 0 s without output");
     }
 }

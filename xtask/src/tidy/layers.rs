@@ -55,13 +55,13 @@ mod tests {
             ("dns", "F3", &["node", "their tokio"]),
             ("xtask", "T", &[]),
         ]);
-        assert_eq!(formatted(&check(&repository)), ["dns: depends on node, which is not on a lower floor"]);
+        assert_eq!(formatted(&check(&repository)), ["dns: depends on node, which is not in a lower layer"]);
     }
 
     #[test]
     fn tests_may_use_neighbours_but_nothing_above() {
         let repository = Repository::with_crates(&[("a", "F1", &["dev b"]), ("b", "F2", &[])]);
-        assert_eq!(formatted(&check(&repository)), ["a: depends on b, which is not on a lower floor"]);
+        assert_eq!(formatted(&check(&repository)), ["a: depends on b, which is not in a lower layer"]);
     }
 
     #[test]

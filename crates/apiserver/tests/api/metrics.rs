@@ -151,7 +151,7 @@ async fn stats_summary_requires_node_stats_permission() {
     let without_disk = api.get(&format!("{path}?only_cpu_and_memory=true")).await.expect(200);
     assert_eq!(without_disk["withDisk"], false);
     let error = api.get("/api/v1/nodes/node-1/proxy/pods").await.expect_error(501);
-    assert!(error.contains("serves no kubelet API but /stats/summary"), "{error}");
+    assert!(error.contains("serves only /stats/summary"), "{error}");
 
     let get_as_ada = async |path: &str| api.call_as("ada", &[], "GET", path, &[], "").await;
     let error = get_as_ada(path).await.expect_error(403);

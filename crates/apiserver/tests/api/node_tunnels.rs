@@ -97,7 +97,7 @@ async fn only_nodes_can_open_tunnel() {
         result.expect_err("a refusal").to_string()
     };
     let master = error_message(server.client(|_| {}).await).await;
-    assert!(master.contains("is no node: only nodes connect here, with their certificates"), "{master}");
+    assert!(master.contains("is not a node: opening a tunnel requires a node certificate"), "{master}");
     let (certificate, key) = server.certificate("system:node:far", "others");
     let pretender = error_message(server.with_certificate(&certificate, &key).await).await;
     assert!(pretender.contains("cannot post path \\\"/tunnel\\\""), "{pretender}");

@@ -161,7 +161,7 @@ async fn namespace_deletion_waits_for_unavailable_aggregated_api() {
     namespace["metadata"]["resourceVersion"] = Value::Null;
     let error = api.put("/api/v1/namespaces/n/finalize", &namespace).await.expect_error(409);
     let expected = "Discovery failed for some groups, 1 failing: unable to retrieve the complete list of server APIs: \
-        wardle.example.com/v1: it was not looked at yet";
+        wardle.example.com/v1: availability has not been checked yet";
     assert!(error.ends_with(expected), "{error}");
     let conditions = api.get("/api/v1/namespaces/n").await.expect(200)["status"]["conditions"].take();
     let actual = (&conditions[0]["type"], &conditions[0]["message"]);

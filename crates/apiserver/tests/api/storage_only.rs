@@ -18,7 +18,7 @@ fn storage_only_kinds() -> impl Iterator<Item = &'static Kind> {
 }
 
 fn expect_warning(reply: Reply, kind: &Kind, code: u16, operation: &str) -> Value {
-    let expected = format!("stead stores this {} and does nothing about it", kind.kind);
+    let expected = format!("stead stores this {} but does not act on objects of this kind", kind.kind);
     let has_warning =
         reply.warnings.iter().any(|warning| warning.starts_with("299 - ") && warning.contains(&expected));
     assert!(has_warning, "{operation} of {}: {:?}", kind.resource(), reply.warnings);
@@ -66,7 +66,11 @@ async fn kinds_with_controllers_do_not_warn() {
     let others = KINDS.iter().filter(|kind| !storage_only.contains(&kind.resource()));
     for kind in others {
         let reply = api.post(&format!("{}?dryRun=All", collection(kind)), &sample(kind)).await;
-        assert!(!reply.warnings.iter().any(|w| w.contains("does nothing about it")), "{:?}", reply.warnings);
+        assert!(
+            !reply.warnings.iter().any(|w| w.contains("does not act on objects of this kind")),
+            "{:?}",
+            reply.warnings
+        );
     }
     let is_storage_only = |resource: &str| storage_only.iter().any(|storage_only| storage_only == resource);
     assert!(

@@ -102,7 +102,7 @@ async fn yaml_body_is_accepted() {
     let created =
         api.call("POST", CONFIG_MAPS, &[("content-type", "application/yaml")], yaml).await.expect(201);
     assert_eq!(created["data"], json!({"x": "true"}));
-    for (broken, expected) in [("a: [", "line 1: "), ("a: 1\n---\nb: 2\n", "it holds several documents")] {
+    for (broken, expected) in [("a: [", "line 1: "), ("a: 1\n---\nb: 2\n", "it contains several documents")] {
         let reply = api.call("POST", CONFIG_MAPS, &[("content-type", "application/yaml")], broken).await;
         let error = reply.expect_error(400);
         assert!(error.starts_with(&format!("couldn't read the body as YAML: {expected}")), "{error}");

@@ -254,7 +254,7 @@ fn open_requires_valid_location_and_password() {
     assert!(duplicate.contains("already exists"), "{duplicate}");
     for text in ["", "ftp://host/x", "s3://"] {
         let error = RepositoryLocation::parse(text, world.runtime.handle()).unwrap_err().to_string();
-        assert!(error.ends_with("write a folder, s3://BUCKET/FOLDER or s3:HOST/BUCKET/FOLDER"), "{error}");
+        assert!(error.ends_with("use a directory, s3://BUCKET/PREFIX or s3:HOST/BUCKET/PREFIX"), "{error}");
     }
 }
 

@@ -108,7 +108,7 @@ async fn why_handles_kind_without_controller() {
     assert_eq!(stead.ok("why ns/default").await, "namespace/default is Active\n");
     let output = stead.fails("why event/x").await;
     assert!(
-        output.starts_with("error: nothing waits in objects of kind Event: ask about sts, deploy, rs, "),
+        output.starts_with("error: cannot explain objects of kind Event: use sts, deploy, rs, "),
         "{output}"
     );
     assert!(output.contains(", pod, pvc, ") && output.ends_with(", node or pv\n"), "{output}");
@@ -216,7 +216,7 @@ async fn why_without_name_lists_waiting_objects() {
     there are no statefulsets in namespace default
     "#);
     insta::assert_snapshot!(stead.ok("why nodes").await, @r#"
-    no nodes wait: the only one is healthy
+    no nodes are waiting: the only one is healthy
     "#);
     stead.ok("create secret generic db --from-literal=password=x").await;
     stead.ok("create secret generic db --from-literal=password=x -n shop").await;
@@ -224,10 +224,10 @@ async fn why_without_name_lists_waiting_objects() {
         .ok("patch pod db-0 --subresource status --type merge -p {\"status\":{\"phase\":\"Succeeded\"}}")
         .await;
     insta::assert_snapshot!(stead.ok("why pod").await, @r#"
-    no pods wait in namespace default: the only one is healthy
+    no pods are waiting in namespace default: the only one is healthy
     "#);
     insta::assert_snapshot!(stead.ok("why").await, @r#"
-    no objects wait in namespace default: all 2 are healthy
+    no objects are waiting in namespace default: all 2 are healthy
     "#);
 }
 

@@ -425,7 +425,7 @@ async fn connection_refused_suggests_stead_up() {
     assert_eq!(
         stead.fails("get pods").await,
         format!(
-            "error: stead is not running: nothing answers at https://{free}; start it with `stead up --data-dir {dir}`\n"
+            "error: stead is not running: connection to https://{free} refused; start it with `stead up --data-dir {dir}`\n"
         )
     );
 }

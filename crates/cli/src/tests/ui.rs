@@ -175,7 +175,7 @@ async fn serves_only_assets_and_api() {
         );
         let response = browser.get("/stead/watch?path=https://elsewhere.example/").await;
         assert!(
-            code(&response) == "400" && response.contains("it begins with /api/ or /apis/"),
+            code(&response) == "400" && response.contains("it must start with /api/ or /apis/"),
             "{response}"
         );
     })

@@ -218,7 +218,7 @@ fn restarts_and_termination_have_second_precision() {
     +3 min 20 s  3 min 17 s  pod/db-0  container db ended with exit code 1 (Error): no password
     +3 min 20 s              pod/db-0  not Ready: containers with unready status: [db]
     +3 min 21 s         1 s  pod/db-0  Warning BackOff: Back-off restarting failed container db
-    +3 min 29 s         7 s  pod/db-0  Warning BackOff: Back-off restarting failed container db (4 times by now)
+    +3 min 29 s         7 s  pod/db-0  Warning BackOff: Back-off restarting failed container db (4 times so far)
     +3 min 30 s         1 s  pod/db-0  container db started
     +2 h 12 min   2 h 9 min  pod/db-0  terminating with a grace period of 30 s
     "#);
@@ -500,10 +500,10 @@ fn repeated_events_are_reported_with_backoff() {
     insta::assert_snapshot!(out, @r#"
     since 2026-01-02T03:04:10.000Z
      +0.000 s             pod/db-0  Warning Unhealthy: Readiness probe failed: refused
-    +10.100 s   10.100 s  pod/db-0  Warning Unhealthy: Readiness probe failed: refused (2 times by now)
-    +30.100 s   20.000 s  pod/db-0  Warning Unhealthy: Readiness probe failed: refused (4 times by now)
-    +70.100 s   40.000 s  pod/db-0  Warning Unhealthy: Readiness probe failed: refused (8 times by now)
-    +2 min 30 s   80.000 s  pod/db-0  Warning Unhealthy: Readiness probe failed: refused (16 times by now)
+    +10.100 s   10.100 s  pod/db-0  Warning Unhealthy: Readiness probe failed: refused (2 times so far)
+    +30.100 s   20.000 s  pod/db-0  Warning Unhealthy: Readiness probe failed: refused (4 times so far)
+    +70.100 s   40.000 s  pod/db-0  Warning Unhealthy: Readiness probe failed: refused (8 times so far)
+    +2 min 30 s   80.000 s  pod/db-0  Warning Unhealthy: Readiness probe failed: refused (16 times so far)
     "#);
 }
 

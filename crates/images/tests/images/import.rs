@@ -126,12 +126,12 @@ fn truncation_is_reported_at_any_offset() {
         let end = last.unwrap_or(archive.len() - 1024);
         for cut in (512..end).step_by(512).chain((700..end).step_by(777)) {
             let error = import_bytes(&store, &archive[..cut]).unwrap_err().to_string();
-            assert!(error.contains("archive is cut short: "), "{cut} of {end}: {error}");
+            assert!(error.contains("archive is truncated: "), "{cut} of {end}: {error}");
         }
         for compress in [gzip, zstd] {
             let archive = compress(&archive);
             let error = import_bytes(&store, &archive[..archive.len() / 2]).unwrap_err().to_string();
-            assert!(error.contains("archive is cut short: "), "{error}");
+            assert!(error.contains("archive is truncated: "), "{error}");
         }
     }
     assert_eq!((store.layer_count(), store.temp_entry_count()), (0, 0));

@@ -175,8 +175,8 @@ async fn busy_token_server_is_retried_with_bounded_delay() {
 async fn error_names_failing_token_server() {
     for (status, body, expected) in [
         (500, "oops", "answers HTTP status 500 Internal Server Error oops"),
-        (200, "{}", "gives no token"),
-        (200, "<html>", "gives no token"),
+        (200, "{}", "returned no token"),
+        (200, "<html>", "returned no token"),
     ] {
         let registry = MockRegistry::with_image(&image(), move |request| match request.line.as_str() {
             line if line.starts_with("GET /token") => Some(MockResponse::new(status, body)),

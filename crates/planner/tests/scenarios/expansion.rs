@@ -177,9 +177,9 @@ fn pvcs_expand_sequentially_from_highest_ordinal() {
     assert_eq!(
         expansion_events,
         [
-            "GrowingClaim grow Claim data-web-2 to 2Gi",
-            "GrowingClaim grow Claim data-web-1 to 2Gi",
-            "GrowingClaim grow Claim data-web-0 to 2Gi",
+            "GrowingClaim expand PVC data-web-2 to 2Gi",
+            "GrowingClaim expand PVC data-web-1 to 2Gi",
+            "GrowingClaim expand PVC data-web-0 to 2Gi",
         ]
     );
     assert_eq!(progressing(&sim), "Complete ");
@@ -200,10 +200,10 @@ fn stateful_set_reports_expansion_progress() {
     sim.plan_only();
     assert_eq!(
         progressing(&sim),
-        "GrowingClaims data-web-1 is growing; 0 of 2 PVCs are as large as their template"
+        "GrowingClaims data-web-1 is expanding; 0 of 2 PVCs are as large as their template"
     );
     insta::assert_snapshot!(why(&sim, "sts/web"), @"
-    statefulset/web: data-web-1 is growing; 0 of 2 PVCs are as large as their template
+    statefulset/web: data-web-1 is expanding; 0 of 2 PVCs are as large as their template
     └ pvc/data-web-1 is expanding from 1Gi to 2Gi
     ");
     assert_eq!(
@@ -223,10 +223,10 @@ fn reports_class_that_forbids_expansion() {
     set_template_storage(&mut sim, "2Gi");
     sim.settle();
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
-    statefulset/web: data-web-0 cannot grow to 2Gi: its StorageClass "local" does not set allowVolumeExpansion: true; 0 of 1 PVCs are as large as their template
+    statefulset/web: data-web-0 cannot be expanded to 2Gi: its StorageClass "local" does not set allowVolumeExpansion: true; 0 of 1 PVCs are as large as their template
     "#);
     let message = progressing(&sim);
-    assert!(message.starts_with("Stalled data-web-0 cannot grow to 2Gi"), "{message}");
+    assert!(message.starts_with("Stalled data-web-0 cannot be expanded to 2Gi"), "{message}");
     sim.edit("StorageClass", "local", |class| class["allowVolumeExpansion"] = true.into());
     sim.settle();
     assert_eq!(stored_claim(&sim, "data-web-0")["status"]["capacity"]["storage"], "2Gi");
@@ -245,7 +245,7 @@ fn static_volume_is_not_reported_as_expanding() {
     sim.settle();
     let message = progressing(&sim);
     let expected = format!(
-        "Stalled data-web-0 cannot grow to 2Gi: volume {volume} is a manually created local or hostPath volume"
+        "Stalled data-web-0 cannot be expanded to 2Gi: volume {volume} is a manually created local or hostPath volume"
     );
     assert!(message.starts_with(&expected), "{message}");
 }

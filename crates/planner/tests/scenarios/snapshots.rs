@@ -116,7 +116,7 @@ fn a_claim_waits_for_its_snapshot_and_takes_no_empty_volume_instead() {
     sim.settle();
     insta::assert_snapshot!(why(&sim, "pvc/restored"), @"
     pvc/restored is not populated yet: volumesnapshot/later is not ready to use
-    └ volumesnapshot/later has failed so far, and is tried again: the disk is full
+    └ volumesnapshot/later failed on the last attempt and will be retried: the disk is full
     ");
     assert_eq!(stored(&sim, "VolumeSnapshot", "later")["status"]["error"]["message"], "the disk is full");
     sim.full_disk = false;
@@ -174,9 +174,9 @@ fn invalid_data_source_fails_provisioning() {
     device["volumeMode"] = "Block".into();
     let unsupported = json!({"dataSourceRef": {"apiGroup": "example.com", "kind": "Backup", "name": "b"}});
     for (name, spec, expected) in [
-        ("smaller", smaller, "500Mi is less than the 1Gi of volumesnapshot/first: ask for 1Gi or more"),
+        ("smaller", smaller, "500Mi is less than the 1Gi of volumesnapshot/first: request 1Gi or more"),
         ("device", device, "spec.volumeMode: \"Block\""),
-        ("foreign", unsupported, "fills volumes from a VolumeSnapshot or a PersistentVolumeClaim"),
+        ("foreign", unsupported, "populates volumes only from a VolumeSnapshot or a PersistentVolumeClaim"),
     ] {
         sim.create_object(claim(name, spec));
         sim.settle();
@@ -226,7 +226,7 @@ fn snapshot_deletion_waits_for_restore() {
     sim.remove("VolumeSnapshot", "first", &[]);
     sim.settle();
     insta::assert_snapshot!(why(&sim, "vs/first"), @r"
-    volumesnapshot/first is being deleted and goes once pvc/restored is filled
+    volumesnapshot/first will be deleted once pvc/restored is populated
     └ pvc/restored has no volume yet: class local creates one when a pod that mounts it has a node (WaitForFirstConsumer)
       └ no pod mounts it yet: it gets its volume when one does
     → let a pod mount that PVC, or delete it (this deletes the snapshot's data, unless its deletion policy is Retain): stead delete pvc restored

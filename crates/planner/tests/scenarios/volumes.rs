@@ -260,7 +260,7 @@ fn provisioner_reports_unsupported_pvc() {
     sim.settle();
     assert!(
         conditions(&sim, "block")
-            .contains("class now makes directories: name one with parameters.backing: image")
+            .contains("StorageClass now provisions directories: use one with parameters.backing: image")
     );
     assert_eq!(provisioner::plan(&sim.world, "node-a", "/volumes"), Vec::<VolumeAction>::new());
 }

@@ -59,7 +59,7 @@ made:
 - when: {metadata: {annotations: {stead.dev/reserve-ordinals: "6-4"}}}
   then: ["metadata.annotations[stead.dev/reserve-ordinals]: Invalid value: \"6-4\": the range 6-4 ends before it begins; write 4-6"]
 - when: {metadata: {annotations: {stead.dev/paused: "yes"}}}
-  then: ["metadata.annotations[stead.dev/paused]: Invalid value: \"yes\": must be "true" to pause the rollout or "false" to resume it"]
+  then: ["metadata.annotations[stead.dev/paused]: Invalid value: \"yes\": must be \"true\" to pause the rollout or \"false\" to resume it"]
 - when: {spec: {updateStrategy: {type: OnDelete, rollingUpdate: null}, podManagementPolicy: Parallel}}
   then: []
 - when: {metadata: {name: a-name-of-more-than-fifty-two-characters-as-upstream-breaks-on}}
@@ -74,7 +74,7 @@ changed:
 - when: {metadata: {annotations: {stead.dev/when-node-lost: Rebuild}}}
   then: ["metadata.annotations[stead.dev/when-node-lost]: Invalid value: \"Rebuild\": must be "rebuild"; omit it to let replicas wait for their node"]
 - when: {metadata: {annotations: {stead.dev/paused: "1"}}}
-  then: ["metadata.annotations[stead.dev/paused]: Invalid value: \"1\": must be "true" to pause the rollout or "false" to resume it"]
+  then: ["metadata.annotations[stead.dev/paused]: Invalid value: \"1\": must be \"true\" to pause the rollout or \"false\" to resume it"]
 - when: {spec: {selector: {matchLabels: {tier: db}}, template: {metadata: {labels: {tier: db}}}}}
   then: ["spec: Forbidden: updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', 'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden; this one changes spec.selector"]
 - when: {spec: {serviceName: other}}

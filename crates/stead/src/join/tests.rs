@@ -77,7 +77,7 @@ async fn node_joins_renews_certificate_and_is_rejected_after_removal() {
         matches!(secrets, Err(kube::Error::Api(status)) if status.code == 403),
         "not everybody's Secrets"
     );
-    assert!(join_error(&config, "b").await.contains("there is a node b already"));
+    assert!(join_error(&config, "b").await.contains("node b already exists"));
 
     let before = std::fs::read(instance.kubeconfig()).expect("a file");
     joined.renew_now().await.expect("renewed");

@@ -83,7 +83,7 @@ fn autoscale_creates_hpa_that_reports_scaling_disabled() {
     };
     fixture.watch_object_until("web", "it leaves a deployment without pods alone", is_disabled);
     let cause = fixture.stead("why hpa/web");
-    assert!(cause.contains("leaves deployment/web alone"), "{cause}");
+    assert!(cause.contains("does not scale deployment/web"), "{cause}");
     assert!(cause.contains("deployment/web -n autoscale --replicas=1"), "{cause}");
     fixture.stead("autoscale deployment web --name=memory --max=2 --memory=64Mi --cpu=50%");
     let second = fixture.get::<HorizontalPodAutoscaler>("memory").spec.metrics.expect("metrics");

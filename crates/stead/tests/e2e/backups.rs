@@ -92,7 +92,7 @@ fn postgresql_is_restored_on_another_node_with_identity_and_data() {
     assert_eq!(names(&stead), before);
     assert_eq!(stead.run("get nodes -o name"), "node/backup-found\n");
     let error = stead.expect_failure(&offsite.backup_command("restore", ""));
-    assert!(error.contains("is not empty") && error.contains("a restore replaces nothing"), "{error}");
+    assert!(error.contains("is not empty") && error.contains("a restore never overwrites data"), "{error}");
 }
 
 /// Sends `GET /` from this host and returns the last line of the response.

@@ -28,7 +28,7 @@ fn secrets_are_encrypted_at_rest_with_rotatable_required_key() {
     stead.run("create secret generic login --from-literal=password=hunter2-hunter2");
     let error = stead.expect_failure("secrets rotate-key");
     let dir = stead.dir().canonicalize().expect("a data directory");
-    let stop = format!("stop it with `{}` (its pods run on)", cli::command_line("stop", &dir));
+    let stop = format!("stop it with `{}` (its pods keep running)", cli::command_line("stop", &dir));
     assert!(error.contains(&stop), "{error}");
     stead.stop();
     assert!(!store_contains_plaintext(&stead));
@@ -44,7 +44,7 @@ fn secrets_are_encrypted_at_rest_with_rotatable_required_key() {
     std::fs::write(&keys, &first).expect("written");
     let error = stead.expect_failure("up --no-node --listen 127.0.0.1:0");
     let expect =
-        "does not hold the key that /core/secrets/default/login is sealed with: put the right file back";
+        "does not hold the key that /core/secrets/default/login is encrypted with: restore the right file";
     assert!(error.contains(expect) && error.lines().count() == 1, "{error}");
     std::fs::remove_file(&keys).expect("removed");
     let error = stead.expect_failure("up --no-node --listen 127.0.0.1:0");

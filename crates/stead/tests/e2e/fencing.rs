@@ -102,11 +102,14 @@ fn partitioned_node_kills_its_pods_before_replacements_start() {
     hosts[1].set_link_up(false);
     server.wait("condition=Ready=Unknown", "node/b");
     let cause = server.run(&format!("why pod/{fenced_pod}"));
-    assert!(cause.contains("its pods are force-deleted in ") && cause.contains("(--fence-after)"), "{cause}");
+    assert!(
+        cause.contains("its pods are considered stopped in ") && cause.contains("(--fence-after)"),
+        "{cause}"
+    );
     wait_until_moved_off_b(&pods, &fenced_pod);
     server.wait("condition=Ready", &format!("pod/{fenced_pod}"));
     let cause = server.run("why node/b");
-    assert!(cause.contains("its pods are force-deleted, and may run elsewhere"), "{cause}");
+    assert!(cause.contains("its pods are considered stopped and may run elsewhere"), "{cause}");
     assert_replica_rebuilt(&server, &lost_member, &old_volume);
 
     // The node reconnects and accepts new pods, but does not resume its old one.

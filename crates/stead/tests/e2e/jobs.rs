@@ -55,7 +55,7 @@ fn failed_job_reports_cause() {
     fixture.create::<Job>(job("import", "echo no such table >&2; exit 3", json!({"backoffLimit": 0})));
     fixture.wait("condition=failed", "job/import");
     let cause = fixture.stead("why job/import");
-    assert!(cause.contains("has failed for good: Job has reached the specified backoff limit"), "{cause}");
+    assert!(cause.contains("has failed permanently: Job has reached the specified backoff limit"), "{cause}");
     assert!(cause.contains("no such table"), "{cause}");
     let output = fixture.stead("describe job import");
     assert!(output.contains("0 Active (0 Ready) / 0 Succeeded / 1 Failed"), "{output}");

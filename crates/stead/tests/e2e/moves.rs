@@ -58,7 +58,7 @@ fn postgresql_moves_under_load_and_back_with_every_acknowledged_row() {
 
     let (rows, output) =
         move_under_load(&source, || source.run(&move_command("postgres", "--to", &target, "")));
-    assert!(output.contains("all checksums are the same") && output.contains("it was away for"), "{output}");
+    assert!(output.contains("all checksums are the same") && output.contains("it was down for"), "{output}");
     assert_eq!(
         sql(
             &target,
@@ -78,14 +78,17 @@ fn postgresql_moves_under_load_and_back_with_every_acknowledged_row() {
 
     target.run("delete sts postgres");
     let error = source.expect_failure(&move_command("postgres", "--to", &target, ""));
-    assert!(error.contains("its newest data is in the PVCs"), "old data never replaces newer: {error}");
+    assert!(
+        error.contains("its newest data is in the remaining PVCs"),
+        "old data never replaces newer: {error}"
+    );
     target.apply(&manifest);
     target.wait("condition=Available", "sts/postgres");
 
     // Moving back transfers only the changes.
     let (rows, output) =
         move_under_load(&target, || source.run(&move_command("postgres", "--from", &target, "")));
-    assert!(output.contains("it was away for"), "{output}");
+    assert!(output.contains("it was down for"), "{output}");
     assert_eq!(
         sql(
             &source,
@@ -95,7 +98,7 @@ fn postgresql_moves_under_load_and_back_with_every_acknowledged_row() {
     );
     source.run(&move_command("postgres", "--from", &target, "--done"));
     assert_eq!(target.run("get sts,pvc -o name"), "");
-    assert!(source.run("why sts/postgres").contains("waits for nothing"));
+    assert!(source.run("why sts/postgres").contains("is healthy"));
 }
 
 fn busybox_set() -> String {
@@ -202,13 +205,16 @@ fn read_write_once_pod_volumes_are_copied_while_pods_run() {
     for part in ["of class standard, with 8.4 MB in it", "8.4 MB to copy, a few seconds while db runs"] {
         assert!(plan.contains(part), "{plan}");
     }
-    assert!(plan.contains("the image busybox came from no registry: push it to one that https://"), "{plan}");
+    assert!(
+        plan.contains("the image busybox was not pulled from a registry: push it to one that https://"),
+        "{plan}"
+    );
     target.run(&format!("image import '{}'", images::archive("busybox").display()));
     let plan = source.run(&move_command("db", "--to", &target, "--dry-run"));
     assert!(!plan.contains("registry"), "the other one has it now: {plan}");
 
     let output = source.run(&move_command("db", "--to", &target, ""));
-    for part in ["took a snapshot of each volume of db", " while db runs\n", "it was away for"] {
+    for part in ["took a snapshot of each volume of db", " while db runs\n", "it was down for"] {
         assert!(output.contains(part), "{output}");
     }
     assert_eq!(target.shell("db-1", "md5sum /data/rows"), checksum);

@@ -113,7 +113,7 @@ fn infeasible_resize_is_reported_and_changes_nothing() {
         )
     );
     let cause = stead.run("why pod/first");
-    assert!(cause.contains("with the resources that it had before it was resized"), "{cause}");
+    assert!(cause.contains("but its resize has not been applied"), "{cause}");
     assert_eq!(
         status(&stead, "first", "resources.requests.cpu"),
         stead.field("pod second", ".spec.containers[0].resources.requests.cpu")

@@ -107,7 +107,7 @@ fn check_runtime_classes(stead: &Stead) {
     assert_eq!(stead.field("pod/plain", ".spec.overhead.cpu"), "10m");
     stead.apply(&pod("gvisor", "gvisor"));
     let event = stead.event("pod/gvisor", "FailedCreatePodSandBox");
-    let expect = "RuntimeClass gvisor asks for the handler runsc, and this node has only runc";
+    let expect = "RuntimeClass gvisor requires the handler runsc, but this node supports only runc";
     assert!(event.contains(expect), "{event}");
     assert!(stead.run("why pod/gvisor").contains(expect));
 }

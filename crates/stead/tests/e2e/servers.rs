@@ -138,7 +138,7 @@ fn migrate_store([a, b, c]: [&Stead; 3], host: &Host) {
     let _etcd = ExternalEtcd::start(host, dir.path());
     let uid = b.field("pod/db-0", ".metadata.uid");
     let error = c.expect_failure("store move embedded");
-    assert!(error.contains("a file is for one machine: remove the others first"), "{error}");
+    assert!(error.contains("the embedded store supports only one: remove the others first"), "{error}");
     with_concurrent_writes(b, || {
         let endpoint = format!("http://{}:2379", host.address());
         let stdout = c.run(&format!("store move {endpoint}"));
@@ -148,9 +148,9 @@ fn migrate_store([a, b, c]: [&Stead; 3], host: &Host) {
             stdout.starts_with(&format!("the state is in etcd at {endpoint}\na leads the servers a, b, c")),
             "{stdout}"
         );
-        assert!(b.run("store move etcd").starts_with("the state is now in an etcd that stead looks after"));
+        assert!(b.run("store move etcd").starts_with("the state is now in an etcd managed by stead"));
     });
-    assert!(a.dir().join("etcd").exists() && a.run("store show").contains("an etcd that stead looks after"));
+    assert!(a.dir().join("etcd").exists() && a.run("store show").contains("an etcd managed by stead"));
     assert_eq!(b.field("pod/db-0", ".metadata.uid"), uid);
 }
 
@@ -166,10 +166,7 @@ fn any_of_three_servers_can_be_lost() {
     let premature_join =
         command::run(premature_join.arg("--data-dir").arg(a.dir().with_file_name("early")).args(&args));
     let error = String::from_utf8_lossy(&premature_join.stderr).into_owned();
-    assert!(
-        error.contains("the state is in a file of the server") && error.contains("store move"),
-        "{error}"
-    );
+    assert!(error.contains("the server's state is in a file") && error.contains("store move"), "{error}");
 
     a.run("store move etcd");
     let b = hosts.join(1, &line, &[], &[]);

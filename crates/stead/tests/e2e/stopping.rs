@@ -36,7 +36,7 @@ fn stop_leaves_pods_running_and_down_stops_them() {
     );
     let error = stead.expect_failure("--data-dir /no/such/place stop");
     assert!(
-        error.starts_with("stead: there is no data directory /no/such/place: name the right one"),
+        error.starts_with("stead: there is no data directory /no/such/place: specify the right one"),
         "{error}"
     );
 }

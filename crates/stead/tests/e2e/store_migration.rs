@@ -72,7 +72,7 @@ fn store_migrates_to_etcd_and_back_without_disruption() {
         let endpoints: Vec<String> = cluster.endpoints().iter().map(ToString::to_string).collect();
         let data = stead.dir().join("etcd");
         let output = stead.run("store move etcd");
-        assert!(output.starts_with("the state is now in an etcd that stead looks after"), "{output}");
+        assert!(output.starts_with("the state is now in an etcd managed by stead"), "{output}");
         assert!(data.exists() && !stead.dir().join("state.redb").exists());
         assert!(!contains_plaintext_secret(&data), "Secrets are encrypted there, too");
         // etcd is restarted without any client noticing.
@@ -118,7 +118,7 @@ fn interrupted_migration_loses_nothing() {
         move_command.wait().expect("it ends, too");
         stead.up();
         assert_eq!(names(&stead), all);
-        let is_in_etcd = stead.run("store show").contains("an etcd that stead looks after");
+        let is_in_etcd = stead.run("store show").contains("an etcd managed by stead");
         to = if is_in_etcd { "embedded" } else { "etcd" };
     }
     stead.run(&format!("store move {to}"));

@@ -240,7 +240,7 @@ mod tests {
                 && reject_unready_node(&node("Unknown"), &[]).is_ok()
         );
         let error = reject_unready_node(&node("Unknown"), &pods).unwrap_err().to_string();
-        assert!(error.contains("these pods have ended: shop/db-0"), "{error}");
+        assert!(error.contains("the termination of these pods: shop/db-0"), "{error}");
     }
 
     #[test]

@@ -218,7 +218,7 @@ mod tests {
         };
         check("get pods --kubeconfig=/etc/passwd", "unexpected argument '--kubeconfig'");
         check("exec db-0 -- sh", "the UI does not run \"exec\": run it in a terminal");
-        check("ui", "the page does not run \"ui\"");
+        check("ui", "the UI does not run \"ui\"");
         check("", "unrecognized subcommand");
     }
 }

@@ -152,7 +152,7 @@ fn why_explains_failed_job_of_cron_job() {
     }
     insta::assert_snapshot!(explain_cron_job(&sim), @r"
     cronjob/backup: its last job, backup-29453820, has failed
-    └ job/backup-29453820 has failed for good: Job has reached the specified backoff limit (BackoffLimitExceeded)
+    └ job/backup-29453820 has failed permanently: Job has reached the specified backoff limit (BackoffLimitExceeded)
       └ pod/POD has failed
         └ container main ended with exit code 3 5m30s ago
       → fix the cause, then delete and recreate the job: a finished job does not run again

@@ -373,7 +373,7 @@ fn a_job_of_another_controller_is_left_to_it() {
     insta::assert_snapshot!(run_script("job managedBy=example.com/queue"), @r"
     > job managedBy=example.com/queue
     create job/import
-      ManagedByOthers: it is left to example.com/queue
+      ManagedByOthers: it is managed by example.com/queue
     = 0 active, 0 succeeded, 0 failed
     ");
 }

@@ -216,7 +216,7 @@ fn reports_unfinished_init_container() {
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 is not Ready
     └ init container migrate has not finished yet; it has run for 40s
-      → see what it does: stead logs web-0 -c migrate
+      → read its log: stead logs web-0 -c migrate
     "#);
 }
 
@@ -232,9 +232,9 @@ fn stuck_rollout_suggests_undo() {
       └ container web has no image (ImagePullBackOff)
           cannot pull docker.io/library/web:2: docker.io has no such image
         → check the name and the tag web:2
-        → name another: stead set image sts/web web=IMAGE
+        → use another image: stead set image sts/web web=IMAGE
         → or import it on the node: stead image import FILE
-    → or go back: stead rollout undo sts/web
+    → or roll back: stead rollout undo sts/web
     statefulset/web: web-0 will be updated once web-1 is available
     ");
     // A rollback does not help if the previous template uses the same image.

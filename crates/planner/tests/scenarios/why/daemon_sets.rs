@@ -29,7 +29,7 @@ fn daemon_set_reports_unready_pod() {
       └ container web has no image (ErrImagePull)
           has no such image
         → check the name and the tag agent:1
-        → name another: stead set image ds/agent web=IMAGE
+        → use another image: stead set image ds/agent web=IMAGE
         → or import it on the node: stead image import FILE
     ");
     sim.ready(&pod);

@@ -52,7 +52,7 @@ fn deployment_reports_unready_pod() {
     └ container web has no image (ErrImagePull)
         has no such image
       → check the name and the tag shop:1
-      → name another: stead set image deploy/shop web=IMAGE
+      → use another image: stead set image deploy/shop web=IMAGE
       → or import it on the node: stead image import FILE
     ");
 }

@@ -32,7 +32,7 @@ fn reports_image_not_found() {
     └ container web has no image (ImagePullBackOff)
         cannot pull docker.io/library/web:1: docker.io has no such image
       → check the name and the tag web:1
-      → name another: stead set image sts/web web=IMAGE
+      → use another image: stead set image sts/web web=IMAGE
       → or import it on the node: stead image import FILE
     ");
 }
@@ -47,7 +47,7 @@ fn reports_invalid_image_name() {
     └ container web has no image (InvalidImageName)
         image name "Web:1:2" is not valid: capitals are not allowed
       → Web:1:2 is not a valid image name
-      → name another: stead set image sts/web web=IMAGE
+      → use another image: stead set image sts/web web=IMAGE
     "#);
 }
 

@@ -97,7 +97,7 @@ fn startup_probe_reports_its_deadline() {
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
     statefulset/web: web-1 is waiting for web-0 to be Ready (waiting for 9s)
     └ pod/web-0 is not Ready
-      └ container web runs; its startup probe (tcpSocket 5432) has not succeeded yet
+      └ container web is running; its startup probe (tcpSocket 5432) has not succeeded yet
         └ it has run for 9 s; if the probe does not succeed within 150 s, it is restarted
     "#);
     let message = "Startup probe failed: tcp 10.42.0.7:5432: connection refused";
@@ -117,12 +117,12 @@ fn reports_remaining_initial_delay() {
     let sim = with_probe("readinessProbe", json!({"tcpSocket": {"port": 5432}, "initialDelaySeconds": 30}));
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 is not Ready
-    └ container web runs; its readiness probe begins in 21 s (initialDelaySeconds)
+    └ container web is running; its readiness probe begins in 21 s (initialDelaySeconds)
     "#);
     let sim = with_probe("readinessProbe", json!({"tcpSocket": {"port": 5432}}));
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 is not Ready
-    └ container web runs; its readiness probe (tcpSocket 5432) has not succeeded yet
+    └ container web is running; its readiness probe (tcpSocket 5432) has not succeeded yet
     "#);
 }
 
@@ -139,7 +139,7 @@ fn ignores_probe_failure_of_previous_run() {
     insta::assert_snapshot!(explain_probe_failure(&sim, 4, message), @r#"
     statefulset/web: web-1 is waiting for web-0 to be Ready (waiting for 24s)
     └ pod/web-0 is not Ready
-      └ container web runs; its readiness probe (tcpSocket 5432) has not succeeded yet
+      └ container web is running; its readiness probe (tcpSocket 5432) has not succeeded yet
     "#);
 }
 
@@ -150,7 +150,7 @@ fn ignores_events_of_previous_pod_with_same_name() {
     event["involvedObject"]["uid"] = "another".into();
     insta::assert_snapshot!(why_with(&sim, "pod/web-0", json!([event])), @r#"
     pod/web-0 is not Ready
-    └ container web runs; its readiness probe (tcpSocket 5432) has not succeeded yet
+    └ container web is running; its readiness probe (tcpSocket 5432) has not succeeded yet
     "#);
 }
 

@@ -72,7 +72,7 @@ fn name_conflict_reports_owner_of_other_pod() {
 #[test]
 fn blocked_update_suggests_how_to_continue() {
     insta::assert_snapshot!(explain_after("set replicas=1 on-delete\n ready web-0\n image web:2"), @r"
-    statefulset/web: 1 of 1 pods are of an older revision and are replaced when you delete them (OnDelete)
+    statefulset/web: 1 of 1 pods are outdated and are replaced when you delete them (OnDelete)
     → to update the next one: stead delete pod web-0
     ");
     insta::assert_snapshot!(explain_after("set replicas=1 partition=1\n ready web-0\n image web:2"), @r#"
@@ -80,8 +80,8 @@ fn blocked_update_suggests_how_to_continue() {
     → to update them, too: stead patch sts web -p '{"spec":{"updateStrategy":{"rollingUpdate":{"partition":0}}}}'
     "#);
     insta::assert_snapshot!(explain_after("set replicas=1\n ready web-0\n pause\n image web:2"), @r#"
-    statefulset/web is paused: 1 of 1 pods are of another revision
-    → to go on: stead rollout resume sts/web
+    statefulset/web is paused: 1 of 1 pods are outdated
+    → to resume: stead rollout resume sts/web
     "#);
 }
 

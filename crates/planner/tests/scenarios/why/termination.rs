@@ -164,8 +164,8 @@ fn scale_down_waits_for_remaining_pods() {
 fn foreground_deletion_waits_for_pods() {
     let sim = sim_after("set replicas=1\n ready web-0\n delete-set foregroundDeletion");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
-    statefulset/web is being deleted: its pods go with it, and its PVCs only where the retention policy says so
-    statefulset/web goes once pod/web-0, which it owns, is gone
+    statefulset/web is being deleted with its pods; its PVCs are deleted only if the retention policy requires it
+    statefulset/web: deletion of statefulset/web is blocked until its dependent pod/web-0 is deleted
     └ pod/web-0 is terminating; it was deleted without a grace period less than a second ago
     "#);
 }
@@ -190,7 +190,7 @@ fn pods_stay_behind_as_orphans() {
 fn reports_finalizer_of_stateful_set() {
     let sim = sim_after("set replicas=0\n delete-set example.com/audit");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r"
-    statefulset/web is being deleted: its pods go with it, and its PVCs only where the retention policy says so
+    statefulset/web is being deleted with its pods; its PVCs are deleted only if the retention policy requires it
     └ deletion is blocked by finalizers: example.com/audit
       → their controllers must remove them; if those no longer exist, edit metadata.finalizers (this deletes the object and any data that goes with it): stead edit sts web
     ");
@@ -208,7 +208,7 @@ fn namespace_deletion_waits_for_contents() {
     sim.tick(5);
     sim.settle();
     insta::assert_snapshot!(why(&sim, "ns/default"), @r#"
-    deletion of namespace/default is blocked until pod/web-0 is deleted (waiting for 5s)
+    namespace/default: deletion of namespace/default is blocked until pod/web-0 is deleted (waiting for 5s)
     └ pod/web-0 is terminating; it was deleted without a grace period less than a second ago
     "#);
     let mut sim = sim_after("set replicas=1\n ready web-0");
@@ -219,7 +219,7 @@ fn namespace_deletion_waits_for_contents() {
     sim.finish("web-0");
     sim.settle();
     insta::assert_snapshot!(why(&sim, "sts/web"), @r"
-    statefulset/web is being deleted: its pods go with it, and its PVCs only where the retention policy says so
+    statefulset/web is being deleted with its pods; its PVCs are deleted only if the retention policy requires it
     └ its namespace default is being deleted
     └ deletion is blocked by finalizers: example.com/audit
       → their controllers must remove them; if those no longer exist, edit metadata.finalizers (this deletes the object and any data that goes with it): stead edit sts web

@@ -85,7 +85,7 @@ impl Case<'_> {
 
     pub(super) fn wait_for_rollout(&self) {
         self.run(&format!("rollout status sts/db --timeout={TIMEOUT_SECS}s"));
-        self.wait_for_explanation("sts/db", "waits for nothing");
+        self.wait_for_explanation("sts/db", "is healthy");
     }
 
     fn why(&self, arguments: &str) -> String {

@@ -16,7 +16,7 @@ pub(super) fn sidecar(case: &Case<'_>) {
     spec["containers"].as_array_mut().expect("containers").push(proxy);
     case.apply(&object("batch/v1", "Job", "plain", json!({"spec": {"template": {"spec": spec}}})));
     let cause = case.wait_for_explanation("job/plain", "container proxy is still running");
-    assert!(cause.contains("move proxy to initContainers") && !cause.contains("goes on running"), "{cause}");
+    assert!(cause.contains("move proxy to initContainers") && !cause.contains("keeps running"), "{cause}");
     case.apply(&object("batch/v1", "Job", "native", json!({"spec": {"template": {"spec": native}}})));
     case.wait("condition=Complete", "job/native");
 }

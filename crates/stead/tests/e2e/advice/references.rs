@@ -58,7 +58,7 @@ pub(super) fn images(case: &Case<'_>) {
         case.apply(&workload);
         let target = format!("{}/db", kind.to_lowercase());
         case.advice(&target, Remedy::SetImage).fill("IMAGE", "busybox").paste();
-        case.wait_for_explanation(&target, "waits for nothing");
+        case.wait_for_explanation(&target, "is healthy");
     }
     case.apply(&pod("p", json!({}), json!({"image": "myapp"})));
     crate::harness::images::link_layers("myapp", case.stead.dir());
@@ -126,5 +126,5 @@ pub(super) fn other_kinds(case: &Case<'_>) {
     case.apply(&object("policy/v1", "PodDisruptionBudget", "db", json!({"spec": spec})));
     case.wait("jsonpath={.status.currentHealthy}=1", "pdb/db");
     case.edit("pdb/db", "s/minAvailable: 1/minAvailable: 0/");
-    case.wait_for_explanation("pdb/db", "lets one pod be evicted");
+    case.wait_for_explanation("pdb/db", "allows one pod to be evicted");
 }

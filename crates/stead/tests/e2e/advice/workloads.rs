@@ -34,7 +34,7 @@ pub(super) fn on_delete(case: &Case<'_>) {
         assert!(case.paste("sts/db", Remedy::ReplacePod).contains(&format!("\"{pod}\" deleted")));
         case.ready(pod);
     }
-    case.wait_for_explanation("sts/db", "waits for nothing");
+    case.wait_for_explanation("sts/db", "is healthy");
 }
 
 pub(super) fn foreign_pods(case: &Case<'_>) {

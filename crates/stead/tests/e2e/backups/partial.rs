@@ -58,7 +58,7 @@ fn every_volume_that_a_backup_lacks_is_named() {
         for line in [
             "missing: PVC default/far (its data is on node b)",
             "missing: PVC default/going (it is being deleted",
-            "missing: PVC default/lost (the folder of volume",
+            "missing: PVC default/lost (the directory of volume",
             &format!("missing: pv {kept} (its data is on node b)"),
             "missing: volumesnapshot default/old (its data is on node b)",
             SKIPPED,

@@ -9,7 +9,7 @@ const RELEASE: &str = "03dbe7ab";
 #[test]
 fn data_directories_with_embedded_and_etcd_state_are_opened() {
     let dir = unpack(RELEASE);
-    for (name, store) in [("embedded", "state.redb"), ("etcd", "an etcd that stead looks after")] {
+    for (name, store) in [("embedded", "state.redb"), ("etcd", "an etcd managed by stead")] {
         let data = dir.path().join(name);
         import_busybox(&data);
         let stead = Stead::resume(name, &data);

@@ -34,7 +34,7 @@ fn stateful_set_pvcs_expand_online_highest_ordinal_first() {
     stead.run(&resize_command("8Mi"));
     stead.run(&resize_command("400Mi"));
     for ordinal in [2, 1, 0] {
-        assert_eq!(expansion_events.line(), format!("grow Claim data-db-{ordinal} to 400Mi"));
+        assert_eq!(expansion_events.line(), format!("expand PVC data-db-{ordinal} to 400Mi"));
     }
     stead.wait("jsonpath={.status.capacity.storage}=400Mi", "pvc/data-db-0");
     stead.wait("'jsonpath={.status.conditions[?(@.type==\"Progressing\")].reason}=Complete'", "sts/db");

@@ -20,7 +20,7 @@ fn expansion_and_snapshot_resume_once_space_is_freed() {
 
     stead.run("patch pvc data --type merge -p '{\"spec\": {\"resources\": {\"requests\": {\"storage\": \"332Mi\"}}}}'");
     let message = stead.event("pvc/data", "VolumeResizeFailed");
-    assert!(message.contains("needs 33554432 bytes more, and "), "{message}");
+    assert!(message.contains("needs 33554432 more bytes, but only "), "{message}");
     assert!(message.contains("free space, or request less"), "{message}");
     assert!(stead.run("why pvc/data").contains("free space, or request less"));
     stead.apply(
@@ -29,7 +29,7 @@ fn expansion_and_snapshot_resume_once_space_is_freed() {
     );
     stead.wait("jsonpath={.status.error.message}", "vs/early");
     let message = stead.field("vs early", ".status.error.message");
-    assert!(message.contains("there is no room for a copy of "), "{message}");
+    assert!(message.contains("there is not enough space for a copy of "), "{message}");
     assert_eq!(stead.field("pvc data", ".status.capacity.storage"), "300Mi");
     assert_eq!(stead.shell("one", "cat /data/row"), "precious\n", "the pod has what it was promised");
 
