@@ -1,6 +1,6 @@
 /**
- * Builds the page into dist/, to the byte the same from the same sources; with `--tests`, the unit tests into
- * target/tests instead, as Node.js 18 cannot read TypeScript.
+ * Builds the UI reproducibly into dist/. With `--tests`, compiles the unit tests into target/tests instead, because
+ * Node.js 18 cannot run TypeScript.
  */
 
 import { mkdir, readFile, readdir, rm, writeFile } from "node:fs/promises";
@@ -12,10 +12,10 @@ import { build } from "esbuild";
 const here = fileURLToPath(new URL(".", import.meta.url));
 const at = (...names) => join(here, ...names);
 
-/** Licences that let a program be given on with a copy of them. */
+/** Licences that permit redistribution if their text is included. */
 const ALLOWED = new Set(["MIT", "ISC", "BSD-2-Clause", "BSD-3-Clause", "Apache-2.0"]);
 
-/** The terminal's library writes styles where the page's Content-Security-Policy takes none: see src/adopted-style.ts. */
+/** Patches xterm.js to avoid inline styles, which the Content-Security-Policy blocks. See src/adopted-style.ts. */
 const terminalStyles = {
   name: "terminal-styles",
   setup(building) {
@@ -35,8 +35,8 @@ const terminalStyles = {
 };
 
 async function page() {
-  const [flag, folder] = process.argv.slice(2);
-  const out = flag === "--out" ? folder : at("dist");
+  const [flag, dir] = process.argv.slice(2);
+  const out = flag === "--out" ? dir : at("dist");
   await rm(out, { recursive: true, force: true });
   await mkdir(out, { recursive: true });
   const common = {
@@ -51,14 +51,14 @@ async function page() {
   await writeFile(join(out, "licences.txt"), await licences(built.flatMap(({ metafile }) => Object.keys(metafile.inputs))));
 }
 
-/** What the page consists of besides our own sources, and under which terms. */
+/** Returns the licence texts of the bundled dependencies. */
 async function licences(inputs) {
   const names = inputs.map((path) => /^node_modules\/((?:@[^/]+\/)?[^/]+)\//.exec(path)?.[1]).filter(Boolean);
   const texts = [...new Set(names)].sort().map(async (name) => {
     const about = JSON.parse(await readFile(at("node_modules", name, "package.json"), "utf8"));
     const file = (await readdir(at("node_modules", name))).find((each) => /^licen[cs]e/i.test(each));
-    if (file === undefined) throw new Error(`${name} has no file with its licence`);
-    if (!ALLOWED.has(about.license)) throw new Error(`${name} is under ${about.license}: nobody has looked at that yet`);
+    if (file === undefined) throw new Error(`${name} has no licence file`);
+    if (!ALLOWED.has(about.license)) throw new Error(`${name} is under ${about.license}, which is not an allowed licence`);
     return `${name} ${about.version}\n\n${(await readFile(at("node_modules", name, file), "utf8")).trim()}\n`;
   });
   const own = "This page is a part of stead, under the Apache License 2.0. It contains:\n";

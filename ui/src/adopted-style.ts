@@ -1,7 +1,7 @@
 /**
- * What stands in for `<style>` in the terminal's library. That writes rules for its colours and sizes into such elements,
- * and the page's Content-Security-Policy takes no styles from there. A sheet that a script makes is allowed: it is not
- * text in the page that somebody else could have put there.
+ * Replaces `<style>` in xterm.js, which writes its colour and size rules into such elements. The
+ * Content-Security-Policy blocks inline styles but allows constructed stylesheets, which cannot be injected through
+ * markup.
  */
 export class AdoptedStyle extends HTMLElement {
   private readonly rules = new CSSStyleSheet();
@@ -27,5 +27,5 @@ export class AdoptedStyle extends HTMLElement {
   }
 }
 
-/** `build.mjs` writes it into the library where that says `style`. */
+/** The element name that `build.mjs` substitutes for `style` in xterm.js. */
 const NAME = "adopted-style";

@@ -1,8 +1,8 @@
-/** The page of `stead ui`: StatefulSets as houses, live. */
+/** The entry point of the web UI. */
 
 import { render } from "preact";
 
-import { askJson, type Session } from "./data/server.ts";
+import { requestJson, type Session } from "./data/server.ts";
 import "./style/index.css";
 import { App } from "./view/app.tsx";
 
@@ -11,12 +11,12 @@ const root = document.getElementById("page");
 async function start(): Promise<void> {
   if (root === null) return;
   try {
-    const session = await askJson<Session>("/stead/session");
+    const session = await requestJson<Session>("/stead/session");
     root.replaceChildren();
     render(<App session={session} />, root);
   } catch (error) {
-    const sentence = error instanceof Error ? error.message : String(error);
-    render(<p class="sorry" role="alert">{sentence}</p>, root);
+    const message = error instanceof Error ? error.message : String(error);
+    render(<p class="error-banner" role="alert">{message}</p>, root);
   }
 }
 

@@ -1,131 +1,131 @@
-/** Everything that the page knows of the namespace that is looked at. */
+/** The UI state for the selected namespace. */
 
-import { live, whys, type Cause, type Servers } from "./data/live.ts";
+import { watchNamespace, watchExplanations, type Cause, type Servers } from "./data/watch.ts";
 import { controllerOf } from "./data/objects.ts";
-import { rightsIn, type Rights } from "./data/rights.ts";
-import { ask, Refusal, type Session } from "./data/server.ts";
-import { Usage, type Use } from "./data/usage.ts";
-import { World, type Resource } from "./data/world.ts";
+import { fetchPermissions, type Permissions } from "./data/permissions.ts";
+import { request, HttpError, type Session } from "./data/server.ts";
+import { Usage, type Sample } from "./data/usage.ts";
+import { Store, type Resource } from "./data/store.ts";
 import { Timeline, type Entry } from "./model/timeline.ts";
 
 export class Page {
-  readonly world = new World((flush) => requestAnimationFrame(flush));
+  readonly store = new Store((flush) => requestAnimationFrame(flush));
   readonly timeline = new Timeline();
   readonly usage: Usage;
-  rights: Rights = new Set();
+  permissions: Permissions = new Set();
   connection: "connecting" | "open" | "lost" = "connecting";
-  /** Why nothing comes any more. */
-  farewell: string | undefined;
-  /** Kinds that are not shown, with the API's own sentence. */
-  readonly refused = new Map<Resource, string>();
+  /** The error that ended the session. */
+  sessionError: string | undefined;
+  /** Resources that cannot be listed, with the API's error message. */
+  readonly listErrors = new Map<Resource, string>();
   readonly listed = new Set<Resource>();
-  /** Kinds that may not be read, and would tell more of why something waits. */
+  /** Kinds that the user cannot list, so explanations may be incomplete. */
   hidden: string[] = [];
-  /** The servers, where there are several. */
+  /** The control plane status, if there are several servers. */
   servers: Servers | undefined;
   private causes = new Map<string, Cause[]>();
-  private readonly ends: (() => void)[] = [];
+  private readonly cleanups: (() => void)[] = [];
 
-  /** `announce` says aloud what has changed. */
+  /** `announce` reports a change to screen readers. */
   constructor(readonly session: Session, readonly namespace: string, announce: (entry: Entry) => void) {
-    const { world } = this;
-    world.onChange((change) => {
-      const news = this.timeline.note(change, Date.now());
-      if (news) announce(news);
+    const { store } = this;
+    store.onChange((change) => {
+      const entry = this.timeline.record(change, Date.now());
+      if (entry) announce(entry);
     });
-    this.ends.push(live(world, namespace, {
+    this.cleanups.push(watchNamespace(store, namespace, {
       onState: (state) => {
         this.connection = state;
-        world.changed();
-        if (state === "lost") void this.askWhetherKnown();
+        store.changed();
+        if (state === "lost") void this.checkSession();
       },
-      onRefused: (resource, sentence, code) => {
-        // The server of the page is there, and the API is not: it is asked again.
+      onError: (resource, message, code) => {
+        // `stead ui` is reachable but the API server is not. The watch is retried.
         if (code >= 500) this.connection = "lost";
-        else this.refused.set(resource, sentence);
-        world.changed();
+        else this.listErrors.set(resource, message);
+        store.changed();
       },
       onListed: (resource) => {
         this.connection = "open";
-        this.refused.delete(resource);
+        this.listErrors.delete(resource);
         this.listed.add(resource);
         if (resource === "pods") this.usage.now();
       },
     }));
-    this.ends.push(whys(namespace, ({ items, hidden, servers }) => {
+    this.cleanups.push(watchExplanations(namespace, ({ items, hidden, servers }) => {
       const before = this.causes;
       this.hidden = hidden ?? [];
       this.servers = servers;
       this.causes = new Map(items.map((item) => [`${item.kind}/${item.name}`, item.causes]));
-      world.changed();
+      store.changed();
       for (const key of new Set([...before.keys(), ...this.causes.keys()])) this.touch(key);
     }));
-    this.usage = new Usage(namespace, () => this.nodes(), (uses) => this.take(uses));
-    void rightsIn(namespace).then((rights) => {
-      this.rights = rights;
-      for (const set of [...world.all("statefulsets").values(), ...world.all("deployments").values()]) {
-        world.touched(set.metadata.uid);
+    this.usage = new Usage(namespace, () => this.nodes(), (samples) => this.recordSamples(samples));
+    void fetchPermissions(namespace).then((permissions) => {
+      this.permissions = permissions;
+      for (const set of [...store.all("statefulsets").values(), ...store.all("deployments").values()]) {
+        store.invalidate(set.metadata.uid);
       }
-      world.changed();
+      store.changed();
     });
   }
 
   close(): void {
     this.usage.stop();
-    for (const end of this.ends) end();
+    for (const end of this.cleanups) end();
   }
 
-  /** A server that was started again does not know this browser, and no waiting helps: it says what does. */
-  private async askWhetherKnown(): Promise<void> {
+  /** Stops reconnecting and shows the server's error if the session is invalid, as after a restart of `stead ui`. */
+  private async checkSession(): Promise<void> {
     try {
-      await ask("/stead/session");
+      await request("/stead/session");
     } catch (error) {
-      if (!(error instanceof Refusal) || error.code !== 401) return;
-      this.farewell = error.message;
+      if (!(error instanceof HttpError) || error.code !== 401) return;
+      this.sessionError = error.message;
       this.close();
-      this.world.changed();
+      this.store.changed();
     }
   }
 
-  /** Why something waits; nothing if it does not. */
+  /** Returns the reasons that an object is waiting, if any. */
   why(kind: string, name: string): Cause[] {
     return this.causes.get(`${kind}/${name}`) ?? [];
   }
 
-  /** Whatever concerns an object in words of `KIND/NAME` is drawn again. */
+  /** Invalidates the workload of the object that `key` (`KIND/NAME`) identifies. */
   private touch(key: string): void {
     const [kind, name = ""] = key.split("/");
-    const { world } = this;
-    const pod = kind === "Pod" ? world.all("pods").get(name) : undefined;
+    const { store } = this;
+    const pod = kind === "Pod" ? store.all("pods").get(name) : undefined;
     const owner = pod && controllerOf(pod)?.uid;
-    const object = pod ?? world.all("statefulsets").get(name) ?? world.all("deployments").get(name);
-    world.touched(owner ?? object?.metadata.uid);
-    world.changed();
+    const object = pod ?? store.all("statefulsets").get(name) ?? store.all("deployments").get(name);
+    store.invalidate(owner ?? object?.metadata.uid);
+    store.changed();
   }
 
   private nodes(): string[] {
-    const names = [...this.world.all("pods").values()].flatMap((pod) => pod.spec?.nodeName ?? []);
+    const names = [...this.store.all("pods").values()].flatMap((pod) => pod.spec?.nodeName ?? []);
     return [...new Set(names)];
   }
 
-  private take(uses: Map<string, Use>): void {
+  private recordSamples(samples: Map<string, Sample>): void {
     const at = Date.now() / 1000;
-    const sums = new Map<string, Use>();
-    for (const [name, use] of uses) {
-      this.usage.note(`pod ${name}`, use, at);
-      const pod = this.world.all("pods").get(name);
+    const sums = new Map<string, Sample>();
+    for (const [name, sample] of samples) {
+      this.usage.record(`pod ${name}`, sample, at);
+      const pod = this.store.all("pods").get(name);
       const owner = pod && controllerOf(pod)?.uid;
-      if (owner !== undefined) sums.set(owner, add(sums.get(owner), use));
+      if (owner !== undefined) sums.set(owner, add(sums.get(owner), sample));
     }
-    for (const [owner, use] of sums) {
-      this.usage.note(owner, use, at);
-      this.world.touched(owner);
+    for (const [owner, sample] of sums) {
+      this.usage.record(owner, sample, at);
+      this.store.invalidate(owner);
     }
   }
 }
 
-function add(a: Use | undefined, b: Use): Use {
-  const sum: Use = { ...a };
+function add(a: Sample | undefined, b: Sample): Sample {
+  const sum: Sample = { ...a };
   for (const key of ["cpu", "memory", "disk"] as const) {
     const value = b[key];
     if (value !== undefined) sum[key] = (sum[key] ?? 0) + value;

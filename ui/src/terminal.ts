@@ -1,6 +1,6 @@
 /**
- * A terminal over a WebSocket, in Kubernetes' protocol for remote commands: the first byte of a message names its
- * channel. Built apart from the page, as most people never open one.
+ * A terminal that uses Kubernetes' remote command protocol over a WebSocket: the first byte of each message is the
+ * channel. It is bundled separately, because most sessions never open a terminal.
  */
 
 import { FitAddon } from "@xterm/addon-fit";
@@ -11,7 +11,7 @@ import { AdoptedStyle } from "./adopted-style.ts";
 const PROTOCOL = "v5.channel.k8s.io";
 const [STDIN, STDOUT, STDERR, ERROR, RESIZE] = [0, 1, 2, 3, 4];
 
-/** Opens a terminal in an element; `ended` gets the last word. Answers with what closes it. */
+/** Opens a terminal in `parent`; `ended` receives the exit message. Returns a function that closes the terminal. */
 export function openTerminal(parent: HTMLElement, path: string, ended: (why: string) => void): () => void {
   AdoptedStyle.define();
   const style = getComputedStyle(parent);
@@ -34,7 +34,7 @@ export function openTerminal(parent: HTMLElement, path: string, ended: (why: str
     socket.send(message);
   };
   const size = () => send(RESIZE ?? 4, JSON.stringify({ Width: terminal.cols, Height: terminal.rows }));
-  let word = "The connection was closed.";
+  let reason = "The connection was closed.";
   socket.onopen = () => {
     fit.fit();
     size();
@@ -44,9 +44,9 @@ export function openTerminal(parent: HTMLElement, path: string, ended: (why: str
     const message = new Uint8Array(event.data);
     const rest = message.subarray(1);
     if (message[0] === STDOUT || message[0] === STDERR) terminal.write(rest);
-    if (message[0] === ERROR) word = lastWord(new TextDecoder().decode(rest));
+    if (message[0] === ERROR) reason = exitMessage(new TextDecoder().decode(rest));
   };
-  socket.onclose = () => ended(word);
+  socket.onclose = () => ended(reason);
   terminal.onData((text) => send(STDIN ?? 0, text));
   terminal.onResize(size);
   const observer = new ResizeObserver(() => fit.fit());
@@ -59,10 +59,10 @@ export function openTerminal(parent: HTMLElement, path: string, ended: (why: str
   };
 }
 
-function lastWord(text: string): string {
+function exitMessage(text: string): string {
   try {
     const status = JSON.parse(text) as { status?: string; message?: string };
-    return status.status === "Success" ? "The shell has ended." : (status.message ?? text);
+    return status.status === "Success" ? "The shell exited." : (status.message ?? text);
   } catch {
     return text;
   }

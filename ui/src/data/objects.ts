@@ -1,4 +1,4 @@
-/** What the page reads of Kubernetes' objects. Everything may be missing: clusters differ, and objects grow. */
+/** The Kubernetes fields that the UI reads. Most are optional, because they vary by cluster and object state. */
 
 export interface OwnerReference {
   kind: string;
@@ -131,7 +131,7 @@ export interface KubeEvent extends KubeObject {
   series?: { count?: number; lastObservedTime?: string };
 }
 
-/** A ControllerRevision: one version of a set's template. */
+/** A ControllerRevision: one version of a StatefulSet's template. */
 export interface Revision extends KubeObject {
   revision?: number;
 }
@@ -141,7 +141,7 @@ export interface Snapshot extends KubeObject {
   status?: { readyToUse?: boolean; creationTime?: string; restoreSize?: string };
 }
 
-/** Who owns an object as its controller. */
+/** Returns the owner reference of the object's controller. */
 export function controllerOf(object: KubeObject): OwnerReference | undefined {
   return object.metadata.ownerReferences?.find((owner) => owner.controller === true);
 }

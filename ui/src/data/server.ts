@@ -1,4 +1,4 @@
-/** Requests to the server that serves the page, and what it says when it refuses one. */
+/** The HTTP and WebSocket client for the `stead ui` server. */
 
 export interface Session {
   context: string;
@@ -7,46 +7,46 @@ export interface Session {
   user: string;
   serverVersion: string;
   isStead: boolean;
-  /** How a command finds this cluster, like `stead --kubeconfig FILE`. */
+  /** The command prefix that selects this cluster, such as `stead --kubeconfig FILE`. */
   command?: string;
 }
 
-/** An answer that is no success, with the server's own sentence. */
-export class Refusal extends Error {
+/** An HTTP error response, with the server's message. */
+export class HttpError extends Error {
   constructor(readonly code: number, message: string) {
     super(message);
   }
 }
 
-/** Whether asking again would be answered in the same way: it may not be asked, or nobody knows it there. */
-export function isFinal(error: unknown): boolean {
-  return error instanceof Refusal && error.code !== 429 && (error.code < 500 || error.code === 501);
+/** Returns whether a retry would fail in the same way, as for a forbidden or unsupported request. */
+export function isPermanent(error: unknown): boolean {
+  return error instanceof HttpError && error.code !== 429 && (error.code < 500 || error.code === 501);
 }
 
-/** Fetches, and turns every answer that is no success into a [`Refusal`]. */
-export async function ask(path: string, init: RequestInit = {}): Promise<Response> {
+/** Calls `fetch`, and throws an `HttpError` for an unsuccessful response. */
+export async function request(path: string, init: RequestInit = {}): Promise<Response> {
   const response = await fetch(path, { credentials: "same-origin", ...init }).catch((error: unknown) => {
     if (init.signal?.aborted) throw error;
-    // Chromium breaks requests off whenever the machine gets or loses an address, as it does with each pod.
-    throw new Error("the connection to stead ui broke off: see whether it was done, and try again");
+    // Chromium aborts requests when the host's IP addresses change, which happens when a pod starts or stops.
+    throw new Error("the connection to stead ui was interrupted: check whether the action completed before retrying");
   });
-  if (!response.ok) throw new Refusal(response.status, await sentenceOf(response));
+  if (!response.ok) throw new HttpError(response.status, await errorMessage(response));
   return response;
 }
 
-async function sentenceOf(response: Response): Promise<string> {
+async function errorMessage(response: Response): Promise<string> {
   const text = (await response.text()).trim();
   try {
     const status = JSON.parse(text) as { message?: unknown };
     if (typeof status.message === "string" && status.message !== "") return status.message;
   } catch {
-    // Not every answer is JSON: then its text is the sentence.
+    // The body is not JSON, so use it as the message.
   }
-  return text === "" ? `the server answered ${response.status}` : text;
+  return text === "" ? `the server responded with status ${response.status}` : text;
 }
 
-export async function askJson<T>(path: string, init?: RequestInit): Promise<T> {
-  return (await ask(path, init)).json() as Promise<T>;
+export async function requestJson<T>(path: string, init?: RequestInit): Promise<T> {
+  return (await request(path, init)).json() as Promise<T>;
 }
 
 export function post(body: unknown, signal?: AbortSignal): RequestInit {
@@ -54,63 +54,63 @@ export function post(body: unknown, signal?: AbortSignal): RequestInit {
   return { method: "POST", headers, body: JSON.stringify(body), ...(signal && { signal }) };
 }
 
-export interface Ran {
+export interface CommandResult {
   exitCode: number;
   stdout: string;
   stderr: string;
 }
 
-/** Runs a verb of stead's own command line. */
-export function run(words: string[], stdin?: string): Promise<Ran> {
-  return askJson<Ran>("/stead/run", post({ arguments: words, ...(stdin !== undefined && { stdin }) }));
+/** Runs a stead subcommand on the server. */
+export function run(args: string[], stdin?: string): Promise<CommandResult> {
+  return requestJson<CommandResult>("/stead/run", post({ arguments: args, ...(stdin !== undefined && { stdin }) }));
 }
 
-/** What becomes of a socket that is opened again whenever it closes. */
-export interface Line {
+/** Callbacks for a reconnecting WebSocket. */
+export interface StreamHandlers {
   onLine: (text: string) => void;
   onState: (state: "open" | "lost") => void;
 }
 
-const FIRST_PAUSE = 250;
-const LONGEST_PAUSE = 8000;
+const INITIAL_BACKOFF = 250;
+const MAX_BACKOFF = 8000;
 
 /**
- * Reads the lines that the server tells over a WebSocket, and connects again when it is lost, ever later. Answers with
- * what ends it. (Browsers open at most six plain connections to one host; WebSockets do not count.)
+ * Reads lines from a WebSocket, reconnecting with exponential backoff. Returns a function that closes it. WebSockets
+ * are exempt from the browser's limit of six connections per host.
  */
-export function follow(path: string, line: Line): () => void {
+export function follow(path: string, handlers: StreamHandlers): () => void {
   let socket: WebSocket | undefined;
-  let pause = FIRST_PAUSE;
+  let backoff = INITIAL_BACKOFF;
   let timer: number | undefined;
-  let over = false;
+  let stopped = false;
   const connect = () => {
     timer = undefined;
     const opened = new WebSocket(new URL(path, location.href.replace(/^http/, "ws")));
     socket = opened;
     opened.onmessage = (event) => {
-      pause = FIRST_PAUSE;
-      for (const text of String(event.data).split("\n")) if (text !== "") line.onLine(text);
+      backoff = INITIAL_BACKOFF;
+      for (const text of String(event.data).split("\n")) if (text !== "") handlers.onLine(text);
     };
-    opened.onopen = () => line.onState("open");
+    opened.onopen = () => handlers.onState("open");
     opened.onclose = () => {
-      if (over) return;
-      line.onState("lost");
-      timer = window.setTimeout(connect, pause);
-      pause = Math.min(pause * 2, LONGEST_PAUSE);
+      if (stopped) return;
+      handlers.onState("lost");
+      timer = window.setTimeout(connect, backoff);
+      backoff = Math.min(backoff * 2, MAX_BACKOFF);
     };
   };
-  // Back from a sleep or another network: nobody wants to wait for the pause to end.
-  const again = () => {
+  // Skip the remaining backoff when the browser comes back online.
+  const reconnectNow = () => {
     if (timer === undefined) return;
     window.clearTimeout(timer);
     connect();
   };
-  window.addEventListener("online", again);
+  window.addEventListener("online", reconnectNow);
   connect();
   return () => {
-    over = true;
+    stopped = true;
     window.clearTimeout(timer);
-    window.removeEventListener("online", again);
+    window.removeEventListener("online", reconnectNow);
     socket?.close();
   };
 }

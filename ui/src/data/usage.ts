@@ -1,35 +1,35 @@
 /**
- * What pods use, over time. Nobody tells changes of these figures, so they are asked for while somebody looks: of the
- * kubelets (processor, memory, volumes), or of the metrics API where those may not be asked.
+ * Pod resource usage over time. Metrics cannot be watched, so they are polled while the tab is visible: from the
+ * kubelets (CPU, memory, volumes), or from the metrics API if kubelet access is denied.
  */
 
 import { quantity } from "../model/text.ts";
-import { askJson, isFinal } from "./server.ts";
+import { requestJson, isPermanent } from "./server.ts";
 
-const EVERY = 5000;
-/** Volumes are counted file by file, so that they are asked for less often: every so many rounds. */
-const VOLUMES = 6;
-/** An hour of points. */
-const KEPT = 720;
-const MOST_NODES = 50;
-/** Pods of Deployments have new names each time: the oldest are forgotten. */
-const MOST_HISTORIES = 5000;
+const POLL_INTERVAL = 5000;
+/** Measuring a volume walks its files, so volume usage is requested only once in this many polls. */
+const VOLUME_POLL_PERIOD = 6;
+/** One hour of samples. */
+const MAX_SAMPLES = 720;
+const MAX_NODES = 50;
+/** Bounds memory use, because every replacement pod of a Deployment has a new name. */
+const MAX_HISTORIES = 5000;
 
-export interface Use {
-  /** Cores. */
+export interface Sample {
+  /** CPU usage in cores. */
   cpu?: number;
-  /** Bytes. */
+  /** Memory usage in bytes. */
   memory?: number;
-  /** Bytes in volumes that claims are for. */
+  /** PVC usage in bytes. */
   disk?: number;
 }
 
-export interface Fill {
+export interface VolumeUsage {
   used: number;
   capacity: number;
 }
 
-/** Points over time, as plots want them: a column for the times, and one for each figure. */
+/** A time series in uPlot's layout: one column of timestamps and one per metric. */
 export interface History {
   at: number[];
   cpu: (number | null)[];
@@ -51,112 +51,112 @@ interface PodMetrics {
 }
 
 export class Usage {
-  /** Of claims, by name. */
-  readonly fills = new Map<string, Fill>();
+  /** Volume usage by PVC name. */
+  readonly volumes = new Map<string, VolumeUsage>();
   private readonly histories = new Map<string, History>();
   private timer: number | undefined;
-  private way: "kubelet" | "metrics" | "none" = "kubelet";
-  private rounds = 0;
+  private source: "kubelet" | "metrics" | "none" = "kubelet";
+  private polls = 0;
   private readonly disks = new Map<string, number>();
-  private isAsking = false;
-  private over = false;
+  private isPolling = false;
+  private stopped = false;
 
-  /** `nodes` says where pods run; `told` is called after each round. */
+  /** `nodes` returns the nodes to poll; `onUpdate` receives the samples of each poll. */
   constructor(
     private readonly namespace: string,
     private readonly nodes: () => string[],
-    private readonly told: (uses: Map<string, Use>) => void,
+    private readonly onUpdate: (samples: Map<string, Sample>) => void,
   ) {
-    document.addEventListener("visibilitychange", this.look);
+    document.addEventListener("visibilitychange", this.onVisibilityChange);
   }
 
-  /** Looks now: there are other pods than before. */
+  /** Polls immediately. Called when the pod list has changed. */
   now(): void {
-    if (document.hidden || this.isAsking) return;
+    if (document.hidden || this.isPolling) return;
     window.clearTimeout(this.timer);
-    void this.round();
+    void this.poll();
   }
 
   stop(): void {
-    this.over = true;
+    this.stopped = true;
     window.clearTimeout(this.timer);
-    document.removeEventListener("visibilitychange", this.look);
+    document.removeEventListener("visibilitychange", this.onVisibilityChange);
   }
 
   history(key: string): History | undefined {
     return this.histories.get(key);
   }
 
-  /** Adds a point to what is known of something: a pod, or a set as the sum of its pods. */
-  note(key: string, use: Use, at: number): void {
+  /** Appends a sample to the history of a pod, or of a workload (the sum of its pods). */
+  record(key: string, sample: Sample, at: number): void {
     const history = this.histories.get(key) ?? { at: [], cpu: [], memory: [], disk: [] };
     this.histories.set(key, history);
     const [oldest] = this.histories.keys();
-    if (this.histories.size > MOST_HISTORIES && oldest !== undefined) this.histories.delete(oldest);
+    if (this.histories.size > MAX_HISTORIES && oldest !== undefined) this.histories.delete(oldest);
     history.at.push(at);
-    history.cpu.push(use.cpu ?? null);
-    history.memory.push(use.memory ?? null);
-    history.disk.push(use.disk ?? null);
-    if (history.at.length <= KEPT) return;
+    history.cpu.push(sample.cpu ?? null);
+    history.memory.push(sample.memory ?? null);
+    history.disk.push(sample.disk ?? null);
+    if (history.at.length <= MAX_SAMPLES) return;
     for (const column of [history.at, history.cpu, history.memory, history.disk]) column.shift();
   }
 
-  private readonly look = () => {
+  private readonly onVisibilityChange = () => {
     if (this.timer === undefined) this.now();
   };
 
-  private async round(): Promise<void> {
+  private async poll(): Promise<void> {
     this.timer = undefined;
-    this.isAsking = true;
-    const uses = new Map<string, Use>();
-    if (this.way === "kubelet" && !(await this.askNodes(uses))) this.way = "metrics";
-    if (this.way === "metrics" && !(await this.askMetrics(uses))) this.way = "none";
-    this.isAsking = false;
-    if (this.over) return;
-    if (uses.size > 0) this.told(uses);
-    if (this.way !== "none" && !document.hidden) this.timer = window.setTimeout(() => void this.round(), EVERY);
+    this.isPolling = true;
+    const samples = new Map<string, Sample>();
+    if (this.source === "kubelet" && !(await this.pollKubelets(samples))) this.source = "metrics";
+    if (this.source === "metrics" && !(await this.pollMetricsApi(samples))) this.source = "none";
+    this.isPolling = false;
+    if (this.stopped) return;
+    if (samples.size > 0) this.onUpdate(samples);
+    if (this.source !== "none" && !document.hidden) this.timer = window.setTimeout(() => void this.poll(), POLL_INTERVAL);
   }
 
-  /** Whether the kubelets answer. */
-  private async askNodes(uses: Map<string, Use>): Promise<boolean> {
-    const nodes = this.nodes().slice(0, MOST_NODES);
-    const query = this.rounds % VOLUMES === 0 ? "" : "?only_cpu_and_memory=true";
-    if (nodes.length > 0) this.rounds += 1;
-    const answers = await Promise.allSettled(nodes.map(async (node) => {
+  /** Polls the kubelets. Returns false if all of them fail permanently. */
+  private async pollKubelets(samples: Map<string, Sample>): Promise<boolean> {
+    const nodes = this.nodes().slice(0, MAX_NODES);
+    const query = this.polls % VOLUME_POLL_PERIOD === 0 ? "" : "?only_cpu_and_memory=true";
+    if (nodes.length > 0) this.polls += 1;
+    const responses = await Promise.allSettled(nodes.map(async (node) => {
       const path = `/api/v1/nodes/${encodeURIComponent(node)}/proxy/stats/summary${query}`;
-      return askJson<Summary>(path);
+      return requestJson<Summary>(path);
     }));
-    for (const answer of answers) if (answer.status === "fulfilled") this.read(answer.value, uses);
-    return nodes.length === 0 || !answers.every((answer) => answer.status === "rejected" && isFinal(answer.reason));
+    for (const response of responses) if (response.status === "fulfilled") this.read(response.value, samples);
+    return nodes.length === 0 || !responses.every((response) => response.status === "rejected" && isPermanent(response.reason));
   }
 
-  private read(summary: Summary, uses: Map<string, Use>): void {
+  private read(summary: Summary, samples: Map<string, Sample>): void {
     for (const { podRef, cpu, memory, volume } of summary.pods ?? []) {
       if (podRef.namespace !== this.namespace) continue;
-      const use: Use = {};
-      if (cpu?.usageNanoCores !== undefined) use.cpu = cpu.usageNanoCores / 1e9;
-      if (memory?.workingSetBytes !== undefined) use.memory = memory.workingSetBytes;
+      const sample: Sample = {};
+      if (cpu?.usageNanoCores !== undefined) sample.cpu = cpu.usageNanoCores / 1e9;
+      if (memory?.workingSetBytes !== undefined) sample.memory = memory.workingSetBytes;
       const claimed = (volume ?? []).flatMap(({ usedBytes: used, capacityBytes: capacity = 0, pvcRef }) =>
         (pvcRef === undefined || used === undefined ? [] : [{ name: pvcRef.name, used, capacity }]));
-      for (const { name, used, capacity } of claimed) this.fills.set(name, { used, capacity });
+      for (const { name, used, capacity } of claimed) this.volumes.set(name, { used, capacity });
       if (claimed.length > 0) this.disks.set(podRef.name, claimed.reduce((sum, { used }) => sum + used, 0));
       const disk = this.disks.get(podRef.name);
-      if (disk !== undefined) use.disk = disk;
-      uses.set(podRef.name, use);
+      if (disk !== undefined) sample.disk = disk;
+      samples.set(podRef.name, sample);
     }
   }
 
-  private async askMetrics(uses: Map<string, Use>): Promise<boolean> {
+  private async pollMetricsApi(samples: Map<string, Sample>): Promise<boolean> {
     const path = `/apis/metrics.k8s.io/v1beta1/namespaces/${encodeURIComponent(this.namespace)}/pods`;
     try {
-      for (const { metadata, containers } of (await askJson<PodMetrics>(path)).items ?? []) {
+      for (const { metadata, containers } of (await requestJson<PodMetrics>(path)).items ?? []) {
         const sum = (read: (usage: { cpu?: string; memory?: string }) => string | undefined) =>
           (containers ?? []).reduce((total, { usage }) => total + (quantity(read(usage ?? {})) ?? 0), 0);
-        uses.set(metadata.name, { cpu: sum((usage) => usage.cpu), memory: sum((usage) => usage.memory) });
+        samples.set(metadata.name, { cpu: sum((usage) => usage.cpu), memory: sum((usage) => usage.memory) });
       }
       return true;
     } catch (error) {
-      return !isFinal(error);
+      return !isPermanent(error);
     }
   }
 }

@@ -1,26 +1,26 @@
-/** What a pod says of itself, in a word or two. */
+/** Summarises a pod's status. */
 
 import type { ContainerStatus, Pod } from "../data/objects.ts";
 
-/** What a window shows; the words beside it say more. */
-export type State = "ready" | "starting" | "failed" | "leaving" | "done" | "empty";
+/** The state that a status icon shows. */
+export type State = "ready" | "starting" | "failed" | "terminating" | "done" | "empty";
 
-export interface PodSays {
+export interface PodSummary {
   state: State;
   text: string;
-  /** When that began, if anybody wrote it down. */
+  /** The time when the pod entered this state, if known. */
   since?: string;
   restarts: number;
 }
 
-/** Reasons for which a container waits that pass by themselves. */
-const ON_THE_WAY = new Set(["ContainerCreating", "PodInitializing", "Pulling"]);
+/** Container waiting reasons that are part of a normal start. */
+const STARTUP_REASONS = new Set(["ContainerCreating", "PodInitializing", "Pulling"]);
 
 export function isReady(pod: Pod | undefined): boolean {
   return pod !== undefined && pod.metadata.deletionTimestamp === undefined && readyCondition(pod)?.status === "True";
 }
 
-/** Whether it has been Ready for as long as its set asks for. */
+/** Returns whether the pod has been Ready for `minReadySeconds`. */
 export function isAvailable(pod: Pod | undefined, minReadySeconds: number, now: number): boolean {
   if (pod === undefined || !isReady(pod)) return false;
   const since = Date.parse(readyCondition(pod)?.lastTransitionTime ?? "");
@@ -31,35 +31,35 @@ export function readyCondition(pod: Pod) {
   return pod.status?.conditions?.find((condition) => condition.type === "Ready");
 }
 
-/** The state of a pod, as `kubectl get` sums it up, and in plainer words where there are some. */
-export function say(pod: Pod): PodSays {
+/** Returns a short pod status, similar to the STATUS column of `kubectl get`. */
+export function summarizePod(pod: Pod): PodSummary {
   const { status, metadata } = pod;
   const containers = [...(status?.initContainerStatuses ?? []), ...(status?.containerStatuses ?? [])];
   const restarts = containers.reduce((sum, container) => sum + (container.restartCount ?? 0), 0);
-  const says = (state: State, text: string, since?: string): PodSays =>
+  const display = (state: State, text: string, since?: string): PodSummary =>
     ({ state, text, restarts, ...(since !== undefined && { since }) });
-  if (metadata.deletionTimestamp !== undefined) return says("leaving", "Terminating", metadata.deletionTimestamp);
-  if (status?.phase === "Succeeded") return says("done", "Completed");
-  if (status?.phase === "Failed") return says("failed", status.reason ?? "Failed");
+  if (metadata.deletionTimestamp !== undefined) return display("terminating", "Terminating", metadata.deletionTimestamp);
+  if (status?.phase === "Succeeded") return display("done", "Completed");
+  if (status?.phase === "Failed") return display("failed", status.reason ?? "Failed");
   const ready = readyCondition(pod);
-  if (ready?.status === "True") return says("ready", "Ready", ready.lastTransitionTime);
-  const trouble = containers.map(troubleOf).find((text) => text !== undefined);
-  if (trouble !== undefined) return says("failed", trouble, ready?.lastTransitionTime ?? metadata.creationTimestamp);
-  return says("starting", onTheWay(pod, containers), metadata.creationTimestamp);
+  if (ready?.status === "True") return display("ready", "Ready", ready.lastTransitionTime);
+  const failure = containers.map(failureReason).find((text) => text !== undefined);
+  if (failure !== undefined) return display("failed", failure, ready?.lastTransitionTime ?? metadata.creationTimestamp);
+  return display("starting", startupStatus(pod, containers), metadata.creationTimestamp);
 }
 
-function troubleOf({ state, ready }: ContainerStatus): string | undefined {
+function failureReason({ state, ready }: ContainerStatus): string | undefined {
   const waiting = state?.waiting?.reason;
-  if (waiting !== undefined && !ON_THE_WAY.has(waiting)) return waiting;
+  if (waiting !== undefined && !STARTUP_REASONS.has(waiting)) return waiting;
   const ended = state?.terminated;
   if (ended === undefined || ready === true || ended.exitCode === 0) return undefined;
   return ended.reason ?? `exit code ${ended.exitCode ?? "unknown"}`;
 }
 
-function onTheWay(pod: Pod, containers: ContainerStatus[]): string {
+function startupStatus(pod: Pod, containers: ContainerStatus[]): string {
   const scheduled = pod.status?.conditions?.find((condition) => condition.type === "PodScheduled");
   if (scheduled?.status === "False") return scheduled.reason ?? "Unschedulable";
-  if (pod.spec?.nodeName === undefined) return "Waits for a node";
+  if (pod.spec?.nodeName === undefined) return "Waiting for a node";
   const inits = pod.status?.initContainerStatuses ?? [];
   const done = inits.filter((container) => container.state?.terminated?.exitCode === 0).length;
   if (done < inits.length && inits.some((container) => container.state?.running)) return `Init ${done}/${inits.length}`;

@@ -1,6 +1,6 @@
-/** Times, sizes and commands as people read them. */
+/** Formats durations, sizes and commands for display. */
 
-/** `3 s`, `5 min`, `2 h`, `4 d`: how long ago something was. */
+/** Formats the time since `from`, such as `3 s`, `5 min`, `2 h` or `4 d`. */
 export function age(from: string | undefined, now: number): string {
   const then = Date.parse(from ?? "");
   if (Number.isNaN(then)) return "";
@@ -16,14 +16,14 @@ const SUFFIXES: Record<string, number> = {
   Ki: 2 ** 10, Mi: 2 ** 20, Gi: 2 ** 30, Ti: 2 ** 40, Pi: 2 ** 50,
 };
 
-/** A quantity of Kubernetes, like `100m` or `10Gi`, as a number. */
+/** Parses a Kubernetes quantity, such as `100m` or `10Gi`. */
 export function quantity(text: string | undefined): number | undefined {
   const parts = /^([+-]?[\d.]+(?:[eE][+-]?\d+)?)([A-Za-z]*)$/.exec(text ?? "");
   const factor = SUFFIXES[parts?.[2] ?? ""];
   return parts && factor !== undefined ? Number(parts[1]) * factor : undefined;
 }
 
-/** `3.4 GiB` */
+/** Formats a size, such as `3.4 GiB`. */
 export function bytes(value: number): string {
   const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
   let unit = 0;
@@ -32,23 +32,23 @@ export function bytes(value: number): string {
   return `${size >= 100 || unit === 0 ? Math.round(size) : Number(size.toFixed(1))} ${units[unit] ?? ""}`;
 }
 
-/** `120 m` of a processor, or `1.5` of them. */
+/** Formats CPU usage in millicores (`120 m`) or cores (`1.5`). */
 export function cores(value: number): string {
   return value < 1 ? `${Math.round(value * 1000)} m` : String(Number(value.toFixed(2)));
 }
 
-/** A command line that a shell reads as these words. */
-export function commandLine(words: string[]): string {
-  return words.map((word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`)).join(" ");
+/** Joins arguments into a command line with shell quoting. */
+export function commandLine(args: string[]): string {
+  return args.map((word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`)).join(" ");
 }
 
-/** The colours and moves that a program wrote for a terminal, left out. */
+/** Strips ANSI escape sequences. */
 export function withoutEscapes(text: string): string {
    
   return text.replace(/\u001b(?:\[[0-?]*[ -/]*[@-~]|\][^\u0007\u001b]*(?:\u0007|\u001b\\)|[@-Z\\-_])/g, "").replace(/\r$/gm, "");
 }
 
-/** `1 pod`, `3 pods` */
+/** Formats a count with its noun: `1 pod`, `3 pods`. */
 export function plural(count: number, noun: string): string {
   return `${count} ${noun}${count === 1 ? "" : "s"}`;
 }

@@ -1,43 +1,43 @@
-/** What happened, in order: events as clusters write them down, and what the page saw of pods itself. */
+/** A timeline of Kubernetes events and observed pod transitions. */
 
 import type { KubeEvent, Pod } from "../data/objects.ts";
-import type { Change } from "../data/world.ts";
-import { isReady, readyCondition, say } from "./pod.ts";
+import type { Change } from "../data/store.ts";
+import { isReady, readyCondition, summarizePod } from "./pod.ts";
 
 export interface Entry {
   key: string;
-  /** In milliseconds. */
+  /** Unix time in milliseconds. */
   at: number;
   kind: string;
   name: string;
   text: string;
   tone: "good" | "bad" | "plain";
   count: number;
-  /** A step on the usual way, which the states of pods tell already. */
+  /** Whether this is a routine event that the pod transitions already cover. */
   isRoutine: boolean;
 }
 
-/** Events of the usual way of a pod and its volume. */
+/** Event reasons of the normal pod and volume lifecycle. */
 const ROUTINE = new Set([
   "Scheduled", "Pulling", "Pulled", "Created", "Started", "Killing", "WaitForFirstConsumer", "ExternalProvisioning",
   "Provisioning", "ProvisioningSucceeded", "SuccessfulAttachVolume", "ScalingReplicaSet",
 ]);
-/** What the page sees itself, once it looks. */
-const SEEN = new Set(["SuccessfulCreate", "SuccessfulDelete"]);
+/** Event reasons that duplicate pod transitions once the watch is running. */
+const OBSERVED_BY_WATCH = new Set(["SuccessfulCreate", "SuccessfulDelete"]);
 
-/** More is not kept; the oldest go first. */
-const KEPT = 5000;
+/** The oldest entries are dropped beyond this limit. */
+const MAX_ENTRIES = 5000;
 
 export class Timeline {
   private entries = new Map<string, Entry>();
   private sorted: Entry[] | undefined = [];
-  /** Grows with each change. */
+  /** Incremented on each change. */
   version = 0;
 
-  /** Takes in what has become of an object; answers with what is new and worth saying aloud. */
-  note(change: Change, now: number): Entry | undefined {
+  /** Records a change. Returns its entry if screen readers should announce it. */
+  record(change: Change, now: number): Entry | undefined {
     if (change.resource === "events") {
-      // An event that the cluster forgot stays in our history.
+      // Expired events stay in the timeline.
       if (change.after) this.add(fromEvent(change.after, change.listed));
       return undefined;
     }
@@ -47,11 +47,11 @@ export class Timeline {
     return change.listed ? undefined : entry;
   }
 
-  /** The newest first. */
+  /** Returns all entries, newest first. */
   all(): Entry[] {
     this.sorted ??= [...this.entries.values()].sort((a, b) => b.at - a.at);
-    if (this.sorted.length > KEPT) {
-      for (const entry of this.sorted.splice(KEPT)) this.entries.delete(entry.key);
+    if (this.sorted.length > MAX_ENTRIES) {
+      for (const entry of this.sorted.splice(MAX_ENTRIES)) this.entries.delete(entry.key);
     }
     return this.sorted;
   }
@@ -60,8 +60,8 @@ export class Timeline {
     this.entries.set(entry.key, entry);
     this.sorted = undefined;
     this.version += 1;
-    // Nobody may look for a long time.
-    if (this.entries.size > 2 * KEPT) this.all();
+    // Trim here too, because a background tab does not render.
+    if (this.entries.size > 2 * MAX_ENTRIES) this.all();
   }
 }
 
@@ -74,16 +74,16 @@ function fromEvent(event: KubeEvent, listed: boolean): Entry {
     kind: involvedObject?.kind ?? "", name: involvedObject?.name ?? "",
     text: event.message ?? event.reason ?? "", tone: event.type === "Warning" ? "bad" : "plain",
     count: series?.count ?? event.count ?? 1,
-    isRoutine: ROUTINE.has(event.reason ?? "") || (SEEN.has(event.reason ?? "") && (!listed || isAboutClaim(event))),
+    isRoutine: ROUTINE.has(event.reason ?? "") || (OBSERVED_BY_WATCH.has(event.reason ?? "") && (!listed || isAboutClaim(event))),
   };
 }
 
-/** A set writes `create Claim …` for each volume, too. */
+/** Matches the `create Claim …` event that a StatefulSet records for each PVC. */
 function isAboutClaim({ message }: KubeEvent): boolean {
   return message?.startsWith("create Claim ") === true;
 }
 
-/** What is worth telling of a change to a pod: it is Ready, is so no longer, fails, or is gone. */
+/** Returns an entry if a pod was created or deleted, failed, or changed readiness. */
 function fromPod({ before, after, listed }: Change<"pods">, now: number): Entry | undefined {
   const pod = after ?? before;
   if (pod === undefined) return undefined;
@@ -103,12 +103,13 @@ function fromPod({ before, after, listed }: Change<"pods">, now: number): Entry 
 function fromStates(
   before: Pod | undefined, after: Pod, entry: (what: string, text: string, tone: Entry["tone"]) => Entry,
 ): Entry | undefined {
-  const [was, is] = [before?.metadata.uid === after.metadata.uid ? before && say(before) : undefined, say(after)];
+  const was = before?.metadata.uid === after.metadata.uid ? before && summarizePod(before) : undefined;
+  const is = summarizePod(after);
   if (was?.state === is.state && was.text === is.text) return undefined;
   switch (is.state) {
     case "ready": return entry("ready", "is Ready", "good");
     case "failed": return entry("failed", is.text, "bad");
-    case "leaving": return entry("leaving", "is terminating", "plain");
+    case "terminating": return entry("terminating", "is terminating", "plain");
     case "starting": return was?.state === "ready" ? entry("unready", "is no longer Ready", "bad")
       : was === undefined ? entry("created", "is created", "plain") : undefined;
     default: return undefined;

@@ -1,48 +1,48 @@
-/** Says aloud, for screen readers, what has changed, and shows for a moment what a command said. */
+/** Announces changes to screen readers and shows command output in a toast. */
 
 import type { VNode } from "preact";
 import { useMemo, useState } from "preact/hooks";
 
 import type { Entry } from "../model/timeline.ts";
 
-/** Many changes in a moment are one sentence: nobody can listen to a thousand. */
-const EVERY = 1500;
-const MOST = 3;
-const SHOWN = 6000;
+/** Changes within this many milliseconds are batched, to avoid flooding screen readers. */
+const ANNOUNCE_INTERVAL = 1500;
+const MAX_ANNOUNCED = 3;
+const TOAST_DURATION = 6000;
 
 export interface AnnouncerState {
   spoken: string;
   shown: string;
-  note: (entry: Entry) => void;
-  say: (text: string) => void;
+  record: (entry: Entry) => void;
+  toast: (text: string) => void;
 }
 
 export function useAnnouncer(): AnnouncerState {
   const [spoken, setSpoken] = useState("");
   const [shown, setShown] = useState("");
-  const does = useMemo(() => {
+  const handlers = useMemo(() => {
     let waiting: string[] = [];
     let timer: number | undefined;
     let hiding: number | undefined;
     const speak = () => {
       timer = undefined;
-      const rest = waiting.length - MOST;
-      setSpoken(waiting.slice(0, MOST).join(". ") + (rest > 0 ? `, and ${rest} more changes` : ""));
+      const rest = waiting.length - MAX_ANNOUNCED;
+      setSpoken(waiting.slice(0, MAX_ANNOUNCED).join(". ") + (rest > 0 ? `, and ${rest} more changes` : ""));
       waiting = [];
     };
     return {
-      note: (entry: Entry) => {
+      record: (entry: Entry) => {
         waiting.push(`${entry.name} ${entry.text}`);
-        timer ??= window.setTimeout(speak, EVERY);
+        timer ??= window.setTimeout(speak, ANNOUNCE_INTERVAL);
       },
-      say: (text: string) => {
+      toast: (text: string) => {
         setShown(text);
         window.clearTimeout(hiding);
-        hiding = window.setTimeout(() => setShown(""), SHOWN);
+        hiding = window.setTimeout(() => setShown(""), TOAST_DURATION);
       },
     };
   }, []);
-  return { spoken, shown, ...does };
+  return { spoken, shown, ...handlers };
 }
 
 export function Announcer({ announcer }: { announcer: AnnouncerState }): VNode {

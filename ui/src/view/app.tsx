@@ -1,4 +1,4 @@
-/** The street: a bar above, the houses of one namespace, what happened beside them, and one pod from near. */
+/** The top-level layout: toolbar, workloads, timeline and pod panel. */
 
 import type { VNode } from "preact";
 import { useCallback, useEffect, useRef, useState } from "preact/hooks";
@@ -7,63 +7,63 @@ import type { Session } from "../data/server.ts";
 import type { Action } from "../model/actions.ts";
 import type { Entry } from "../model/timeline.ts";
 import { Page } from "../page.ts";
-import { readPlace, writePlace } from "../place.ts";
+import { parseRoute, formatRoute } from "../route.ts";
 import { Announcer, useAnnouncer } from "./announcer.tsx";
 import { Columns } from "./columns.tsx";
-import { HouseOf } from "./house.tsx";
-import { Lodge } from "./lodge.tsx";
+import { StatefulSetCard } from "./stateful-set.tsx";
+import { DeploymentCard } from "./deployment.tsx";
 import { Namespaces } from "./namespaces.tsx";
-import { Nothing } from "./nothing.tsx";
+import { EmptyState } from "./empty-state.tsx";
 import { Panel } from "./panel.tsx";
-import { Question } from "./question.tsx";
+import { ActionDialog } from "./action-dialog.tsx";
 import { ServerList } from "./servers.tsx";
-import { Happened, usePaced } from "./timeline.tsx";
+import { TimelineView, useThrottled } from "./timeline.tsx";
 
 export function App({ session }: { session: Session }): VNode {
-  const [place, setPlace] = useState(() => readPlace(location.hash));
+  const [route, setRoute] = useState(() => parseRoute(location.hash));
   const [action, setAction] = useState<Action>();
   const opener = useRef<HTMLElement | null>(null);
   const announcer = useAnnouncer();
-  const namespace = place.namespace ?? (session.namespace || "default");
-  const page = usePage(session, namespace, announcer.note);
-  const go = useCallback((pod?: string) => {
+  const namespace = route.namespace ?? (session.namespace || "default");
+  const page = usePage(session, namespace, announcer.record);
+  const navigate = useCallback((pod?: string) => {
     if (pod !== undefined) opener.current = document.activeElement as HTMLElement | null;
-    location.hash = writePlace({ namespace, ...(pod !== undefined && { pod }) });
+    location.hash = formatRoute({ namespace, ...(pod !== undefined && { pod }) });
   }, [namespace]);
   const close = useCallback(() => {
-    go();
+    navigate();
     opener.current?.focus();
-  }, [go]);
+  }, [navigate]);
   useEffect(() => {
-    const moved = () => setPlace(readPlace(location.hash));
+    const moved = () => setRoute(parseRoute(location.hash));
     window.addEventListener("hashchange", moved);
     return () => window.removeEventListener("hashchange", moved);
   }, []);
   useEffect(() => {
     document.title = `${namespace} · stead`;
   }, [namespace]);
-  const happened = usePaced(page?.timeline.version ?? 0);
+  const timelineVersion = useThrottled(page?.timeline.version ?? 0);
   const program = session.command ?? "stead";
   return (
-    <div class={place.pod === undefined ? "street" : "street beside-panel"}>
+    <div class={route.pod === undefined ? "layout" : "layout beside-panel"}>
       <a class="skip" href="#happened" onClick={skip}>Skip to what happened</a>
       <Bar session={session} page={page} namespace={namespace} onNamespace={(name) => {
-        location.hash = writePlace({ namespace: name });
+        location.hash = formatRoute({ namespace: name });
       }} />
       <main aria-label={`Namespace ${namespace}`}>
-        {page && <Houses page={page} selected={place.pod} onSelect={go} onAsk={setAction} />}
+        {page && <Workloads page={page} selected={route.pod} onSelect={navigate} onAction={setAction} />}
       </main>
       <section class="happened" id="happened" tabIndex={-1} aria-label="What happened">
         <h2>What happened</h2>
-        {page && <Happened timeline={page.timeline} version={happened} onSelect={(_, name) => go(name)} />}
+        {page && <TimelineView timeline={page.timeline} version={timelineVersion} onSelect={(_, name) => navigate(name)} />}
       </section>
-      {page && place.pod !== undefined && (
-        <Panel page={page} name={place.pod} program={program} onAsk={setAction} onClose={close} />
+      {page && route.pod !== undefined && (
+        <Panel page={page} name={route.pod} program={program} onAction={setAction} onClose={close} />
       )}
       {action && (
-        <Question action={action} program={program} onDone={(said) => {
+        <ActionDialog action={action} program={program} onDone={(output) => {
           setAction(undefined);
-          if (said) announcer.say(said);
+          if (output) announcer.toast(output);
         }} />
       )}
       <Announcer announcer={announcer} />
@@ -71,23 +71,23 @@ export function App({ session }: { session: Session }): VNode {
   );
 }
 
-/** The hash has the place, so that a link within the page must not change it. */
+/** Focuses the timeline without changing the URL fragment, which holds the route. */
 function skip(event: Event): void {
   event.preventDefault();
   document.getElementById("happened")?.focus();
 }
 
-/** The page of a namespace, drawn again once a frame in which something changed. */
+/** Returns the state of a namespace, and renders once per frame with changes. */
 function usePage(session: Session, namespace: string, announce: (entry: Entry) => void): Page | undefined {
   const [page, setPage] = useState<Page>();
   const [, draw] = useState(0);
   useEffect(() => {
-    const made = new Page(session, namespace, announce);
-    const end = made.world.onFrame(() => draw((count) => count + 1));
-    setPage(made);
+    const instance = new Page(session, namespace, announce);
+    const end = instance.store.onFrame(() => draw((count) => count + 1));
+    setPage(instance);
     return () => {
       end();
-      made.close();
+      instance.close();
     };
   }, [session, namespace]);
   return page?.namespace === namespace ? page : undefined;
@@ -102,15 +102,15 @@ interface BarProps {
 
 function Bar({ session, page, namespace, onNamespace }: BarProps): VNode {
   const connection = page?.connection ?? "connecting";
-  const says = { connecting: "connecting…", open: "live", lost: "connection lost: trying again" }[connection];
+  const display = { connecting: "connecting…", open: "live", lost: "connection lost: reconnecting" }[connection];
   return (
     <header class="bar">
       <h1><img src="/assets/icon.svg" alt="" width="22" height="22" /> stead</h1>
       <Namespaces namespace={namespace} onNamespace={onNamespace} />
-      <span class="whereabouts" title={`${session.server}, Kubernetes ${session.serverVersion}, as ${session.user}`}>
+      <span class="context" title={`${session.server}, Kubernetes ${session.serverVersion}, as ${session.user}`}>
         {session.context || session.server}
       </span>
-      <span class={`connection ${connection}`} role="status">{says}</span>
+      <span class={`connection ${connection}`} role="status">{display}</span>
     </header>
   );
 }
@@ -121,41 +121,43 @@ function byName<T extends { metadata: { name: string } }>(objects: Iterable<T>):
   return [...objects].sort((a, b) => ORDER.compare(a.metadata.name, b.metadata.name));
 }
 
-interface HousesProps {
+interface WorkloadsProps {
   page: Page;
   selected: string | undefined;
   onSelect: (name: string) => void;
-  onAsk: (action: Action) => void;
+  onAction: (action: Action) => void;
 }
 
-function Houses({ page, selected, ...does }: HousesProps): VNode {
-  const { world } = page;
-  const sets = byName(world.all("statefulsets").values());
-  const deployments = byName(world.all("deployments").values());
-  const refused = [...page.refused].filter(([resource]) => resource === "statefulsets" || resource === "pods");
-  const mine = (owner: string) => (selected?.startsWith(`${owner}-`) === true ? selected : undefined);
+function Workloads({ page, selected, ...handlers }: WorkloadsProps): VNode {
+  const { store } = page;
+  const sets = byName(store.all("statefulsets").values());
+  const deployments = byName(store.all("deployments").values());
+  const listErrors = [...page.listErrors].filter(([resource]) => resource === "statefulsets" || resource === "pods");
+  const selectedIn = (owner: string) => (selected?.startsWith(`${owner}-`) === true ? selected : undefined);
   return (
     <>
-      {page.farewell !== undefined && <p class="sorry" role="alert">{page.farewell}</p>}
-      {refused.map(([resource, sentence]) => <p key={resource} class="sorry" role="alert">{sentence}</p>)}
-      <Columns least={450}>
+      {page.sessionError !== undefined && <p class="error-banner" role="alert">{page.sessionError}</p>}
+      {listErrors.map(([resource, message]) => <p key={resource} class="error-banner" role="alert">{message}</p>)}
+      <Columns minWidth={450}>
         {sets.map((set) => (
-          <HouseOf key={set.metadata.uid} page={page} set={set} version={world.version(set.metadata.uid)} {...does}
-            selected={mine(set.metadata.name)} />
+          <StatefulSetCard key={set.metadata.uid} page={page} set={set} version={store.version(set.metadata.uid)} {...handlers}
+            selected={selectedIn(set.metadata.name)} />
         ))}
       </Columns>
       {deployments.length > 0 && <h2 class="kind">Deployments <span>interchangeable pods</span></h2>}
-      <div class="lodges">
+      <div class="deployments">
         {deployments.map((deployment) => (
-          <Lodge key={deployment.metadata.uid} page={page} deployment={deployment} {...does}
-            version={world.version(deployment.metadata.uid)} selected={mine(deployment.metadata.name)} />
+          <DeploymentCard key={deployment.metadata.uid} page={page} deployment={deployment} {...handlers}
+            version={store.version(deployment.metadata.uid)} selected={selectedIn(deployment.metadata.name)} />
         ))}
       </div>
       {page.servers && <ServerList servers={page.servers} />}
       {page.hidden.length > 0 && (
-        <p class="unseen">You may not list {page.hidden.join(", ")}: why something waits may lie there.</p>
+        <p class="permission-note">You cannot list {page.hidden.join(", ")}, so explanations may be incomplete.</p>
       )}
-      {sets.length === 0 && deployments.length === 0 && page.listed.has("statefulsets") && <Nothing namespace={page.namespace} />}
+      {sets.length === 0 && deployments.length === 0 && page.listed.has("statefulsets") && (
+        <EmptyState namespace={page.namespace} />
+      )}
     </>
   );
 }

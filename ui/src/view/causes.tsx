@@ -1,20 +1,20 @@
-/** Why something waits, down to what can be done about it, in the words of `stead why`. */
+/** Renders the causes and fixes from `stead why`. */
 
 import type { VNode } from "preact";
 
-import type { Cause } from "../data/live.ts";
-import { Command } from "./small.tsx";
+import type { Cause } from "../data/watch.ts";
+import { Command } from "./common.tsx";
 
 interface Props {
   causes: Cause[];
-  /** It does not go on by itself. */
-  isTrouble?: boolean;
+  /** Whether the user needs to intervene. */
+  isFailure?: boolean;
 }
 
-export function Causes({ causes, isTrouble }: Props): VNode | null {
+export function Causes({ causes, isFailure }: Props): VNode | null {
   if (causes.length === 0) return null;
   return (
-    <ul class={isTrouble === true ? "causes trouble" : "causes"}>
+    <ul class={isFailure === true ? "causes failure" : "causes"}>
       {causes.map((cause, index) => (
         <li key={index}>
           <span class="cause">{cause.text}</span>

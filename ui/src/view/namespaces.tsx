@@ -1,4 +1,4 @@
-/** Chooses the namespace: from a list, or by name where the list may not be read. */
+/** The namespace selector: a dropdown, or a text field if the user cannot list namespaces. */
 
 import type { VNode } from "preact";
 import { useEffect, useState } from "preact/hooks";

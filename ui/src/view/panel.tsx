@@ -1,4 +1,4 @@
-/** One pod from near: its containers, volumes and figures, its log, and a terminal in it. */
+/** The side panel for a pod: containers, volumes, metrics, logs and a terminal. */
 
 import type { VNode } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
@@ -6,33 +6,33 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import type { ContainerStatus, Pod } from "../data/objects.ts";
 import { controllerOf } from "../data/objects.ts";
 import { deletePod, restore, snapshot, snapshotsOf, type Action } from "../model/actions.ts";
-import { say } from "../model/pod.ts";
+import { summarizePod } from "../model/pod.ts";
 import type { Page } from "../page.ts";
 import { Causes } from "./causes.tsx";
-import { LockerOf } from "./floors.tsx";
+import { PvcUsage } from "./replicas.tsx";
 import { Log } from "./log.tsx";
 import { Plots } from "./plots.tsx";
-import { Age, Copy, Pane } from "./small.tsx";
+import { Age, Copy, StatusIcon } from "./common.tsx";
 import { Shell } from "./shell.tsx";
 
 interface Props {
   page: Page;
   name: string;
   program: string;
-  onAsk: (action: Action) => void;
+  onAction: (action: Action) => void;
   onClose: () => void;
 }
 
-const TABS = ["Now", "Log", "Terminal"] as const;
+const TABS = ["Overview", "Log", "Terminal"] as const;
 type Tab = (typeof TABS)[number];
 
 export function Panel(props: Props): VNode {
   const { page, name, onClose } = props;
-  const pod = page.world.all("pods").get(name);
-  const [tab, setTab] = useState<Tab>("Now");
+  const pod = page.store.all("pods").get(name);
+  const [tab, setTab] = useState<Tab>("Overview");
   const title = useRef<HTMLHeadingElement>(null);
   useEffect(() => title.current?.focus(), [name]);
-  const tabs = TABS.filter((each) => each === "Now" || page.rights.has(each === "Log" ? "readLogs" : "runCommands"));
+  const tabs = TABS.filter((each) => each === "Overview" || page.permissions.has(each === "Log" ? "readLogs" : "runCommands"));
   const escape = (event: KeyboardEvent) => {
     // In a terminal, Escape belongs to the program.
     if (event.key === "Escape" && !(event.target as Element).closest(".xterm")) onClose();
@@ -40,9 +40,9 @@ export function Panel(props: Props): VNode {
   return (
     <aside class="panel" aria-labelledby="panel-title" onKeyDown={escape}>
       <header>
-        <Pane state={pod ? say(pod).state : "empty"} />
+        <StatusIcon state={pod ? summarizePod(pod).state : "empty"} />
         <h2 id="panel-title" ref={title} tabIndex={-1}>{name}</h2>
-        <span class="state">{pod ? say(pod).text : "There is no such pod now"}</span>
+        <span class="state">{pod ? summarizePod(pod).text : "Not found"}</span>
         <button type="button" class="close" onClick={onClose} aria-label="Close">✕</button>
       </header>
       <div class="tabs" role="tablist">
@@ -53,10 +53,10 @@ export function Panel(props: Props): VNode {
         ))}
       </div>
       <div class="tab-panel" role="tabpanel" id="tab-panel" aria-labelledby={`tab-${tab}`}>
-        {tab === "Now" && <Now {...props} pod={pod} />}
+        {tab === "Overview" && <Overview {...props} pod={pod} />}
         {tab === "Log" && pod && <Log key={name} pod={pod} program={props.program} />}
         {tab === "Terminal" && pod && <Shell key={pod.metadata.uid} pod={pod} program={props.program} />}
-        {tab !== "Now" && !pod && <p class="vacant">There is no pod {name} now.</p>}
+        {tab !== "Overview" && !pod && <p class="placeholder">Pod {name} does not exist.</p>}
       </div>
     </aside>
   );
@@ -70,14 +70,14 @@ function change(event: KeyboardEvent, tabs: Tab[], tab: Tab, setTab: (tab: Tab) 
   document.getElementById(`tab-${next}`)?.focus();
 }
 
-function Now({ page, name, pod, onAsk }: Props & { pod: Pod | undefined }): VNode {
+function Overview({ page, name, pod, onAction }: Props & { pod: Pod | undefined }): VNode {
   const history = page.usage.history(`pod ${name}`);
   const containers = [...(pod?.status?.initContainerStatuses ?? []), ...(pod?.status?.containerStatuses ?? [])];
   const owner = pod && controllerOf(pod);
-  const returns = owner === undefined ? "never" : owner.kind === "StatefulSet" ? "same" : "other";
+  const replacement = owner === undefined ? "never" : owner.kind === "StatefulSet" ? "same" : "other";
   return (
     <>
-      <Causes causes={page.why("Pod", name)} isTrouble={pod !== undefined && say(pod).state === "failed"} />
+      <Causes causes={page.why("Pod", name)} isFailure={pod !== undefined && summarizePod(pod).state === "failed"} />
       {pod && (
         <dl class="facts">
           <dt>Node</dt><dd>{pod.spec?.nodeName ?? "none yet"}</dd>
@@ -94,29 +94,29 @@ function Now({ page, name, pod, onAsk }: Props & { pod: Pod | undefined }): VNod
       <ul class="containers">
         {containers.map((container) => (
           <li key={container.name}>
-            <strong>{container.name}</strong> <span>{containerSays(container)}</span>
+            <strong>{container.name}</strong> <span>{containerSummary(container)}</span>
             <div class="image">{imageOf(pod, container.name)}</div>
           </li>
         ))}
       </ul>
-      <Volumes page={page} pod={pod} onAsk={onAsk} />
+      <Volumes page={page} pod={pod} onAction={onAction} />
       <Plots history={history} points={history?.at.length ?? 0} isLarge />
       <Labels pod={pod} />
-      {pod && page.rights.has("deletePod") && (
+      {pod && page.permissions.has("deletePod") && (
         <div class="buttons">
-          <button type="button" class="danger" onClick={() => onAsk(deletePod(pod, returns))}>Delete the pod</button>
+          <button type="button" class="danger" onClick={() => onAction(deletePod(pod, replacement))}>Delete the pod</button>
         </div>
       )}
     </>
   );
 }
 
-function containerSays({ state, restartCount }: ContainerStatus): string {
+function containerSummary({ state, restartCount }: ContainerStatus): string {
   const restarts = (restartCount ?? 0) > 0 ? `, ${restartCount}× restarted` : "";
-  if (state?.running) return `runs${restarts}`;
+  if (state?.running) return `running${restarts}`;
   const ended = state?.terminated;
-  if (ended) return `ended with ${ended.exitCode ?? "?"}${ended.reason === undefined ? "" : ` (${ended.reason})`}${restarts}`;
-  return `${state?.waiting?.reason ?? "waits"}${restarts}`;
+  if (ended) return `exit code ${ended.exitCode ?? "?"}${ended.reason === undefined ? "" : ` (${ended.reason})`}${restarts}`;
+  return `${state?.waiting?.reason ?? "waiting"}${restarts}`;
 }
 
 function imageOf(pod: Pod | undefined, container: string): string {
@@ -124,12 +124,12 @@ function imageOf(pod: Pod | undefined, container: string): string {
   return all.find((each) => each.name === container)?.image ?? "";
 }
 
-function Volumes({ page, pod, onAsk }: Pick<Props, "page" | "onAsk"> & { pod: Pod | undefined }): VNode | null {
+function Volumes({ page, pod, onAction }: Pick<Props, "page" | "onAction"> & { pod: Pod | undefined }): VNode | null {
   const claims = (pod?.spec?.volumes ?? []).flatMap((volume) =>
     volume.persistentVolumeClaim ? [{ volume: volume.name, claim: volume.persistentVolumeClaim.claimName }] : []);
   if (claims.length === 0) return null;
-  const all = page.world.all("persistentvolumeclaims");
-  const mayCopy = page.listed.has("volumesnapshots") && !page.refused.has("volumesnapshots");
+  const all = page.store.all("persistentvolumeclaims");
+  const mayCopy = page.listed.has("volumesnapshots") && !page.listErrors.has("volumesnapshots");
   return (
     <>
       <h3>Volumes</h3>
@@ -138,16 +138,16 @@ function Volumes({ page, pod, onAsk }: Pick<Props, "page" | "onAsk"> & { pod: Po
           const object = all.get(claim);
           const capacity = object?.status?.capacity?.storage;
           const phase = object?.status?.phase ?? "Pending";
-          const locker = { volume: claim, claim, phase, ...(capacity !== undefined && { capacity }) };
-          const snapshots = snapshotsOf(claim, page.world.all("volumesnapshots").values());
+          const pvc = { volume: claim, claim, phase, ...(capacity !== undefined && { capacity }) };
+          const snapshots = snapshotsOf(claim, page.store.all("volumesnapshots").values());
           return (
             <li key={volume}>
-              <LockerOf page={page} locker={locker} />
-              {mayCopy && page.rights.has("takeSnapshots") && (
-                <button type="button" onClick={() => onAsk(snapshot(claim, page.namespace, new Date()))}>Snapshot</button>
+              <PvcUsage page={page} pvc={pvc} />
+              {mayCopy && page.permissions.has("takeSnapshots") && (
+                <button type="button" onClick={() => onAction(snapshot(claim, page.namespace, new Date()))}>Snapshot</button>
               )}
-              {mayCopy && object && page.rights.has("makeClaims") && snapshots.length > 0 && (
-                <button type="button" onClick={() => onAsk(restore(object, snapshots, all))}>Restore</button>
+              {mayCopy && object && page.permissions.has("createClaims") && snapshots.length > 0 && (
+                <button type="button" onClick={() => onAction(restore(object, snapshots, all))}>Restore</button>
               )}
             </li>
           );

@@ -1,9 +1,9 @@
-/** The machines that have the API, where there are several: which one leads, and whether one can be lost. */
+/** Lists the control plane servers, with the leader and the fault tolerance. */
 
 import type { VNode } from "preact";
 
-import type { Servers } from "../data/live.ts";
-import { Pane } from "./small.tsx";
+import type { Servers } from "../data/watch.ts";
+import { StatusIcon } from "./common.tsx";
 
 export function ServerList({ servers }: { servers: Servers }): VNode {
   return (
@@ -11,11 +11,11 @@ export function ServerList({ servers }: { servers: Servers }): VNode {
       <h2 class="kind">Servers <span>{servers.message}</span></h2>
       <ul>
         {Object.entries(servers.ready).map(([name, isReady]) => {
-          const trouble = isReady ? servers.behind?.includes(name) && "its etcd is behind" : "silent";
+          const failure = isReady ? servers.behind?.includes(name) && "etcd is lagging" : "unreachable";
           return (
             <li key={name} data-server={name}>
-              <Pane state={trouble ? "failed" : "ready"} /> {name}
-              <span>{[name === servers.leader && "leads", trouble].filter(Boolean).join(", ")}</span>
+              <StatusIcon state={failure ? "failed" : "ready"} /> {name}
+              <span>{[name === servers.leader && "leader", failure].filter(Boolean).join(", ")}</span>
             </li>
           );
         })}

@@ -1,4 +1,4 @@
-/** A terminal in a container. The program that draws it is large, and comes when somebody wants it. */
+/** A shell in a container. The large terminal bundle is loaded on demand. */
 
 import type { VNode } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
@@ -7,9 +7,9 @@ import type { Pod } from "../data/objects.ts";
 import { commandLine } from "../model/text.ts";
 import type { openTerminal } from "../terminal.ts";
 import { containersOf } from "./log.tsx";
-import { Command } from "./small.tsx";
+import { Command } from "./common.tsx";
 
-/** The best shell that there is. */
+/** Runs bash if it is installed, otherwise sh. */
 const SHELL = ["sh", "-c", "command -v bash >/dev/null && exec bash || exec sh"];
 
 export function Shell({ pod, program }: { pod: Pod; program: string }): VNode {
@@ -21,20 +21,20 @@ export function Shell({ pod, program }: { pod: Pod; program: string }): VNode {
   const element = useRef<HTMLDivElement>(null);
   useEffect(() => {
     let close: (() => void) | undefined;
-    let over = false;
+    let stopped = false;
     setEnded(undefined);
     const query = new URLSearchParams({ container, stdin: "true", stdout: "true", tty: "true" });
     for (const word of SHELL) query.append("command", word);
     const path = `/api/v1/namespaces/${encodeURIComponent(namespace)}/pods/${encodeURIComponent(name)}/exec?${query}`;
     void load().then((open) => {
-      if (!over && element.current) close = open(element.current, path, setEnded);
+      if (!stopped && element.current) close = open(element.current, path, setEnded);
     }, () => setEnded("the terminal could not be loaded"));
     return () => {
-      over = true;
+      stopped = true;
       close?.();
     };
   }, [name, namespace, container, round]);
-  const words = ["exec", "-it", name, "-n", namespace, ...(containers.length > 1 ? ["-c", container] : []), "--", "sh"];
+  const args = ["exec", "-it", name, "-n", namespace, ...(containers.length > 1 ? ["-c", container] : []), "--", "sh"];
   return (
     <div class="shell-of">
       {containers.length > 1 && (
@@ -48,7 +48,7 @@ export function Shell({ pod, program }: { pod: Pod; program: string }): VNode {
       {ended !== undefined && (
         <p role="status">{ended} <button type="button" onClick={() => setRound(round + 1)}>Open another</button></p>
       )}
-      <Command line={`${program} ${commandLine(words)}`} />
+      <Command line={`${program} ${commandLine(args)}`} />
     </div>
   );
 }

@@ -1,12 +1,12 @@
-/** What happened, the newest first. It grows as one scrolls back. */
+/** Renders the timeline, newest first, and adds older entries on scroll. */
 
 import type { VNode } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 
 import type { Timeline } from "../model/timeline.ts";
-import { still } from "./small.tsx";
+import { memo } from "./common.tsx";
 
-const AT_ONCE = 60;
+const PAGE_SIZE = 60;
 
 interface Props {
   timeline: Timeline;
@@ -14,8 +14,8 @@ interface Props {
   onSelect: (kind: string, name: string) => void;
 }
 
-export const Happened = still(function Happened({ timeline, onSelect }: Props): VNode {
-  const [shown, setShown] = useState(AT_ONCE);
+export const TimelineView = memo(function TimelineView({ timeline, onSelect }: Props): VNode {
+  const [shown, setShown] = useState(PAGE_SIZE);
   const end = useRef<HTMLLIElement>(null);
   const [isFull, setFull] = useState(false);
   const entries = timeline.all().filter((entry) => isFull || !entry.isRoutine);
@@ -23,7 +23,7 @@ export const Happened = still(function Happened({ timeline, onSelect }: Props): 
   useEffect(() => {
     if (end.current === null) return undefined;
     const observer = new IntersectionObserver((seen) => {
-      if (seen.some((entry) => entry.isIntersecting)) setShown((count) => count + AT_ONCE);
+      if (seen.some((entry) => entry.isIntersecting)) setShown((count) => count + PAGE_SIZE);
     }, { rootMargin: "200px" });
     observer.observe(end.current);
     return () => observer.disconnect();
@@ -31,7 +31,7 @@ export const Happened = still(function Happened({ timeline, onSelect }: Props): 
   return (
     <>
       <label class="full">
-        <input type="checkbox" checked={isFull} onChange={(event) => setFull(event.currentTarget.checked)} /> Routine events, too
+        <input type="checkbox" checked={isFull} onChange={(event) => setFull(event.currentTarget.checked)} /> Show routine events
       </label>
       <ol class="timeline">
       {entries.slice(0, shown).map((entry) => (
@@ -39,15 +39,15 @@ export const Happened = still(function Happened({ timeline, onSelect }: Props): 
           <time dateTime={new Date(entry.at).toISOString()}>{clock(entry.at)}</time>
           <div>
             {entry.kind === "Pod"
-              ? <button type="button" class="who" onClick={() => onSelect(entry.kind, entry.name)}>{entry.name}</button>
-              : <span class="who">{entry.name}</span>}{" "}
+              ? <button type="button" class="subject" onClick={() => onSelect(entry.kind, entry.name)}>{entry.name}</button>
+              : <span class="subject">{entry.name}</span>}{" "}
             <span class="what">{entry.text}</span>
             {entry.count > 1 && <span class="times" title={`${entry.count} times`}> ×{entry.count}</span>}
           </div>
         </li>
       ))}
       {more && <li class="more" ref={end}>earlier…</li>}
-      {entries.length === 0 && <li class="none">Nothing has happened lately.</li>}
+      {entries.length === 0 && <li class="none">No recent events.</li>}
       </ol>
     </>
   );
@@ -56,22 +56,22 @@ export const Happened = still(function Happened({ timeline, onSelect }: Props): 
 const TIME = new Intl.DateTimeFormat(undefined, { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" });
 const DAY = new Intl.DateTimeFormat(undefined, { month: "short", day: "numeric" });
 
-/** The time of day; before today, the day too. */
+/** Formats a time, with the date if it is before today. */
 function clock(at: number): string {
   const midnight = new Date().setHours(0, 0, 0, 0);
   return at >= midnight ? TIME.format(at) : `${DAY.format(at)} ${TIME.format(at)}`;
 }
 
-/** A list that changes with every frame is nobody's to read: it is drawn a few times a second. */
-export function usePaced(value: number, pause = 250): number {
+/** Throttles a value, so that a rapidly changing list stays readable. */
+export function useThrottled(value: number, interval = 250): number {
   const [, draw] = useState(0);
   const last = useRef({ value, at: 0 });
   const now = performance.now();
-  if (last.current.value !== value && now - last.current.at >= pause) last.current = { value, at: now };
+  if (last.current.value !== value && now - last.current.at >= interval) last.current = { value, at: now };
   const isLate = last.current.value !== value;
   useEffect(() => {
     if (!isLate) return undefined;
-    const timer = window.setTimeout(() => draw((count) => count + 1), pause);
+    const timer = window.setTimeout(() => draw((count) => count + 1), interval);
     return () => window.clearTimeout(timer);
   }, [isLate]);
   return last.current.value;

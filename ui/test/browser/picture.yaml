@@ -1,5 +1,5 @@
-# What the README's picture shows: a roll on its way down, a volume whose replica left, a missing Secret, and a
-# Deployment. Each state lasts, so that the picture is the same each time.
+# Workloads for the screenshot: a rollout in progress, a retained PVC, a missing Secret and a Deployment. Each state
+# is stable, so the screenshot is reproducible.
 apiVersion: v1
 kind: Service
 metadata: {name: postgres}
@@ -15,7 +15,7 @@ spec:
   template:
     metadata: {labels: {app: postgres}}
     spec:
-      # The second replica of the new revision takes its time.
+      # Blocks the rollout at the second updated replica.
       initContainers:
       - name: prepare
         image: postgres:17
@@ -44,7 +44,7 @@ spec:
   template:
     metadata: {labels: {app: cache}}
     spec:
-      # So that volumes are not all as full.
+      # Gives each volume a different usage.
       initContainers:
       - name: fill
         image: busybox

@@ -1,17 +1,17 @@
 /**
- * The story of a StatefulSet, as somebody sees it on the page: `node story.mjs ADDRESS`, where ADDRESS is what
- * `stead ui` prints. It needs a stead that has the image busybox. Nothing sleeps: each step waits for what is shown.
+ * Tests a StatefulSet's lifecycle in the UI: `node story.mjs ADDRESS`, with the URL that `stead ui` prints. Requires
+ * the busybox image. Each step waits for page content and never sleeps.
  */
 
 import assert from "node:assert/strict";
 import { readFile } from "node:fs/promises";
 import { createRequire } from "node:module";
 
-import { apartment, create, open, settled } from "./browser.mjs";
+import { replica, create, open, settled } from "./browser.mjs";
 
 const HOSTILE = `<img src=x onerror="window.hacked = true"><script>window.hacked = true</script>`;
 
-/** Its first replica is ready when its volume holds a file; the others wait for nothing but their turn. */
+/** Returns a StatefulSet whose first replica is Ready only when /data/go exists. */
 function web() {
   const ready = `test "$HOSTNAME" != web-0 || test -e /data/go`;
   const container = {
@@ -30,16 +30,16 @@ function web() {
   };
 }
 
-/** Remembers every state that the house is shown in, from the highest apartment down. */
-async function remember(page) {
+/** Records every rendered state of the replicas, highest ordinal first. */
+async function recordStates(page) {
   await page.evaluate(() => {
-    const house = document.querySelector("[data-set=web]");
-    const look = () => [...house.querySelectorAll("[data-apartment]")].map(({ dataset }) => ({ ...dataset }));
-    window.seen = [look()];
+    const model = document.querySelector("[data-set=web]");
+    const capture = () => [...model.querySelectorAll("[data-replica]")].map(({ dataset }) => ({ ...dataset }));
+    window.seen = [capture()];
     window.observer?.disconnect();
-    window.observer = new MutationObserver(() => window.seen.push(look()));
+    window.observer = new MutationObserver(() => window.seen.push(capture()));
     const attributeFilter = ["data-state", "data-revision"];
-    window.observer.observe(house, { subtree: true, childList: true, attributes: true, attributeFilter });
+    window.observer.observe(model, { subtree: true, childList: true, attributes: true, attributeFilter });
   });
 }
 
@@ -49,64 +49,64 @@ async function comesUpInOrder(page) {
     spec: { clusterIP: "None", selector: { app: "web" }, ports: [{ port: 80 }] },
   });
   await create(page, sets, web());
-  await apartment(page, "web-0").getByText("Running, not ready").waitFor();
-  await apartment(page, "web-1").getByText("starts after web-0").waitFor();
-  await apartment(page, "web-2").getByText("starts after web-1").waitFor();
-  await remember(page);
+  await replica(page, "web-0").getByText("Running, not ready").waitFor();
+  await replica(page, "web-1").getByText("starts after web-0").waitFor();
+  await replica(page, "web-2").getByText("starts after web-1").waitFor();
+  await recordStates(page);
 }
 
-/** The terminal answers, and what is written there lies in the locker. */
+/** Checks that the terminal runs commands and can write to the volume. */
 async function terminalEchoes(page) {
-  await apartment(page, "web-0").getByRole("button", { name: /web-0 / }).first().click();
+  await replica(page, "web-0").getByRole("button", { name: /web-0 / }).first().click();
   await page.getByRole("tab", { name: "Terminal" }).click();
   await page.locator(".xterm-helper-textarea").focus();
-  await page.keyboard.type("echo $((6 * 7))-apartments; touch /data/go\n");
-  await page.locator(".xterm-rows", { hasText: "42-apartments" }).waitFor();
+  await page.keyboard.type("echo $((6 * 7))-replicas; touch /data/go\n");
+  await page.locator(".xterm-rows", { hasText: "42-replicas" }).waitFor();
   await Promise.all(["web-0", "web-1", "web-2"].map((name) => settled(page, name)));
   const seen = await page.evaluate(() => window.seen);
-  for (const down of seen) {
-    const ready = down.map((each) => each.state === "ready");
-    assert.ok(!ready.some((is, index) => is && ready.slice(index).includes(false)), `out of order: ${JSON.stringify(down)}`);
+  for (const rows of seen) {
+    const ready = rows.map((each) => each.state === "ready");
+    assert.ok(!ready.some((is, index) => is && ready.slice(index).includes(false)), `out of order: ${JSON.stringify(rows)}`);
   }
   await page.getByRole("button", { name: "Close" }).click();
 }
 
-/** Without its old volume, the pod would never be ready again. */
-async function returnsWithItsLocker(page) {
+/** Checks that a recreated pod keeps its volume, without which it cannot become Ready. */
+async function recreatedPodKeepsVolume(page) {
   const uid = () => page.evaluate(async (path) => {
-    const answer = await fetch(path);
-    return answer.ok ? (await answer.json()).metadata.uid : "";
+    const response = await fetch(path);
+    return response.ok ? (await response.json()).metadata.uid : "";
   }, `/api/v1/namespaces/${namespace}/pods/web-0`);
   const before = await uid();
-  await remember(page);
-  await apartment(page, "web-0").getByRole("button", { name: /web-0 / }).first().click();
+  await recordStates(page);
+  await replica(page, "web-0").getByRole("button", { name: /web-0 / }).first().click();
   await page.getByRole("button", { name: "Delete the pod" }).click();
-  const question = page.getByRole("dialog");
-  await question.getByText(`delete pod web-0 -n ${namespace}`).waitFor();
-  await question.getByText("the same volumes").waitFor();
-  await question.getByRole("button", { name: "Delete the pod", exact: true }).click();
-  await page.waitForFunction(() => window.seen.some((down) => down.at(-1).state !== "ready"));
+  const dialog = page.getByRole("dialog");
+  await dialog.getByText(`delete pod web-0 -n ${namespace}`).waitFor();
+  await dialog.getByText("the same volumes").waitFor();
+  await dialog.getByRole("button", { name: "Delete the pod", exact: true }).click();
+  await page.waitForFunction(() => window.seen.some((rows) => rows.at(-1).state !== "ready"));
   await settled(page, "web-0");
   assert.notEqual(await uid(), before, "it is another pod");
   await page.getByRole("button", { name: "Close" }).click();
 }
 
 async function rollsFromTheTop(page) {
-  const before = await apartment(page, "web-0").getAttribute("data-revision");
-  await remember(page);
-  const house = page.locator("[data-set=web]");
-  await house.getByRole("button", { name: "Restart" }).click();
-  const question = page.getByRole("dialog");
-  await question.getByText(`rollout restart sts/web -n ${namespace}`).waitFor();
-  await question.getByRole("button", { name: "Restart", exact: true }).click();
+  const before = await replica(page, "web-0").getAttribute("data-revision");
+  await recordStates(page);
+  const model = page.locator("[data-set=web]");
+  await model.getByRole("button", { name: "Restart" }).click();
+  const dialog = page.getByRole("dialog");
+  await dialog.getByText(`rollout restart sts/web -n ${namespace}`).waitFor();
+  await dialog.getByRole("button", { name: "Restart", exact: true }).click();
   await page.waitForFunction((old) => {
-    const down = window.seen.at(-1);
-    return down.every((each) => each.state === "ready" && each.revision !== old);
+    const rows = window.seen.at(-1);
+    return rows.every((each) => each.state === "ready" && each.revision !== old);
   }, before);
   const seen = await page.evaluate(() => window.seen);
-  const orders = seen.map((down) => down.map((each) => (each.revision === before ? "old" : "new")));
-  for (const down of orders) assert.ok(!down.join(" ").includes("old new"), `not from the top: ${down.join(" ")}`);
-  assert.ok(orders.some((down) => down[0] === "new" && down.at(-1) === "old"), "the roll is seen while it goes");
+  const orders = seen.map((rows) => rows.map((each) => (each.revision === before ? "old" : "new")));
+  for (const rows of orders) assert.ok(!rows.join(" ").includes("old new"), `not from the top: ${rows.join(" ")}`);
+  assert.ok(orders.some((rows) => rows[0] === "new" && rows.at(-1) === "old"), "the rollout's progress is visible");
 }
 
 async function namesTheMissingSecret(page) {
@@ -116,48 +116,48 @@ async function namesTheMissingSecret(page) {
   set.spec = { ...set.spec, replicas: 1, volumeClaimTemplates: [], selector: { matchLabels: { app: "db" } } };
   const env = [{ name: "PASSWORD", valueFrom: value }];
   const containers = [{ name: "db", image: "busybox", command: ["sleep", "1000000"], env }];
-  // It does not hear that it is to end.
+  // The container ignores SIGTERM.
   set.spec.template = { metadata: { labels: { app: "db" } }, spec: { containers, terminationGracePeriodSeconds: 0 } };
   await create(page, sets, set);
-  const house = page.locator("[data-set=db]");
-  await house.getByText("secret/db-password does not exist").first().waitFor();
-  await house.locator("code", { hasText: "create secret generic db-password" }).first().waitFor();
+  const model = page.locator("[data-set=db]");
+  await model.getByText("secret/db-password does not exist").first().waitFor();
+  await model.locator("code", { hasText: "create secret generic db-password" }).first().waitFor();
   await create(page, `/api/v1/namespaces/${namespace}/secrets`, {
     apiVersion: "v1", kind: "Secret", metadata: { name: "db-password" }, stringData: { password: "swordfish" },
   });
   await settled(page, "db-0");
-  await house.getByText("does not exist").first().waitFor({ state: "detached" });
+  await model.getByText("does not exist").first().waitFor({ state: "detached" });
 }
 
-/** A snapshot of a volume, and a new claim with what it holds. */
+/** Takes a snapshot and restores it into a new PVC. */
 async function copiesAVolume(page) {
-  await apartment(page, "web-0").getByRole("button", { name: /web-0 / }).first().click();
-  const question = page.getByRole("dialog");
+  await replica(page, "web-0").getByRole("button", { name: /web-0 / }).first().click();
+  const dialog = page.getByRole("dialog");
   await page.getByRole("button", { name: "Snapshot" }).click();
-  await question.getByText("kind: VolumeSnapshot").waitFor();
-  await question.getByRole("button", { name: "Take it" }).click();
+  await dialog.getByText("kind: VolumeSnapshot").waitFor();
+  await dialog.getByRole("button", { name: "Create snapshot" }).click();
   await page.getByRole("button", { name: "Restore" }).click();
-  await question.getByRole("button", { name: "Restore", exact: true }).click();
+  await dialog.getByRole("button", { name: "Restore", exact: true }).click();
   await page.getByText("persistentvolumeclaim/data-web-0-restored created").waitFor();
   await page.getByRole("button", { name: "Close" }).click();
 }
 
-/** Whatever names, events and logs contain is text. */
-async function staysText(page) {
+/** Checks that HTML in events and logs is rendered as text. */
+async function escapesHtml(page) {
   const involvedObject = { kind: "StatefulSet", name: "web", namespace };
   await create(page, `/api/v1/namespaces/${namespace}/events`, {
     apiVersion: "v1", kind: "Event", metadata: { name: "hostile" }, involvedObject, message: HOSTILE, type: "Warning",
     reason: "Hostile", firstTimestamp: new Date().toISOString(), lastTimestamp: new Date().toISOString(),
   });
   await page.locator(".timeline", { hasText: HOSTILE }).waitFor();
-  await apartment(page, "web-2").getByRole("button", { name: /web-2 / }).first().click();
+  await replica(page, "web-2").getByRole("button", { name: /web-2 / }).first().click();
   await page.getByRole("tab", { name: "Log" }).click();
   await page.getByRole("log").getByText(HOSTILE).waitFor();
   assert.equal(await page.locator("img[src=x]").count(), 0);
   assert.equal(await page.evaluate(() => window.hacked), undefined);
 }
 
-/** Names, roles and contrast, as a program that knows the rules finds them. */
+/** Checks accessible names, roles and contrast with axe-core. */
 async function isAccessible(page) {
   await page.evaluate(await readFile(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8"));
   const { violations } = await page.evaluate(() => window.axe.run());
@@ -167,12 +167,12 @@ async function isAccessible(page) {
 
 const address = process.argv[2];
 if (address === undefined) throw new Error("usage: node story.mjs ADDRESS");
-const { browser, page, complaints } = await open(address);
+const { browser, page, errors } = await open(address);
 const { namespace } = await page.evaluate(async () => (await fetch("/stead/session")).json());
 const sets = `/apis/apps/v1/namespaces/${namespace}/statefulsets`;
 try {
   const steps = [
-    comesUpInOrder, terminalEchoes, returnsWithItsLocker, rollsFromTheTop, copiesAVolume, namesTheMissingSecret, staysText,
+    comesUpInOrder, terminalEchoes, recreatedPodKeepsVolume, rollsFromTheTop, copiesAVolume, namesTheMissingSecret, escapesHtml,
     isAccessible,
   ];
   for (const step of steps) {
@@ -180,12 +180,12 @@ try {
     await step(page);
     console.log(`${step.name}: ${((performance.now() - start) / 1000).toFixed(1)} s`);
   }
-  assert.deepEqual(complaints, []);
+  assert.deepEqual(errors, []);
 } catch (error) {
   console.error(String(error));
-  const picture = process.env.STEAD_TEST_ROOT ?? ".";
-  await page.screenshot({ path: `${picture}/page.png` });
-  console.error(`what the page says:\n${await page.locator("body").innerText()}\n${complaints.join("\n")}`);
+  const dir = process.env.STEAD_TEST_ROOT ?? ".";
+  await page.screenshot({ path: `${dir}/page.png` });
+  console.error(`page content:\n${await page.locator("body").innerText()}\n${errors.join("\n")}`);
   throw error;
 } finally {
   await browser.close();

@@ -9,24 +9,24 @@ const SET: StatefulSet = {
   spec: { replicas: 3, volumeClaimTemplates: [{ metadata: { name: "data" } }] },
 };
 
-test("scaling down says who goes, and keeps volumes", () => {
+test("scale-down lists the deleted pods and keeps volumes", () => {
   const action = scaleSet(SET);
   const values = { replicas: "1" };
-  assert.deepEqual(action.words(values), ["scale", "sts/db", "--replicas=1", "-n", "shop"]);
+  assert.deepEqual(action.args(values), ["scale", "sts/db", "--replicas=1", "-n", "shop"]);
   assert.deepEqual(action.notes(values),
-    ["db-2, db-1 will go, the highest first.", "Their volumes are kept for when they come back."]);
-  assert.equal(action.loses(values), undefined);
+    ["db-2, db-1 will be deleted, highest ordinal first.", "Their volumes are retained and reused on scale-up."]);
+  assert.equal(action.dataLoss(values), undefined);
   assert.deepEqual(action.notes({ replicas: "5" }), []);
 });
 
-test("where the set deletes volumes, somebody has to agree", () => {
+test("scale-down warns of data loss if it deletes PVCs", () => {
   const spec = { ...SET.spec, persistentVolumeClaimRetentionPolicy: { whenScaled: "Delete" } };
   const action = scaleSet({ ...SET, spec });
-  assert.match(action.loses({ replicas: "2" }) ?? "", /^Delete 1 volume with all data: data-db-2\./);
-  assert.equal(action.loses({ replicas: "3" }), undefined);
+  assert.match(action.dataLoss({ replicas: "2" }) ?? "", /^Delete 1 volume with all data: data-db-2\./);
+  assert.equal(action.dataLoss({ replicas: "3" }), undefined);
 });
 
-test("a restore never goes into a claim that is there, and names are quoted where they must be", () => {
+test("restore picks an unused PVC name and quotes YAML values", () => {
   const claim: Claim = { metadata: { name: "data-db-0", namespace: "shop" }, status: { capacity: { storage: "1Gi" } } };
   const taken = new Map([claim, { metadata: { name: "data-db-0-restored" } }].map((each) => [each.metadata.name, each]));
   const action = restore(claim, [{ metadata: { name: "123" } }], taken);

@@ -10,17 +10,17 @@ test("ages are short, and never negative", () => {
   assert.deepEqual(ages, ["30 s", "10 min", "4 h", "2 d", "0 s", ""]);
 });
 
-test("quantities are read as Kubernetes writes them", () => {
+test("quantities are parsed and sizes are formatted", () => {
   assert.deepEqual(["100m", "2", "10Gi", "1.5k", "1e3", "x", undefined].map(quantity),
     [0.1, 2, 10 * 2 ** 30, 1500, 1000, undefined, undefined]);
   assert.deepEqual([0, 1023, 1536, 10 * 2 ** 30].map(bytes), ["0 B", "1023 B", "1.5 KiB", "10 GiB"]);
 });
 
-test("a shell reads a shown command as the words that run", () => {
+test("displayed commands are shell-quoted", () => {
   assert.equal(commandLine(["scale", "sts/db", "--replicas=3"]), "scale sts/db --replicas=3");
   assert.equal(commandLine(["a", "it's; rm", "", "$(x)"]), `a 'it'\\''s; rm' '' '$(x)'`);
 });
 
-test("what colours a terminal is left out of a log, and nothing else", () => {
+test("only ANSI escapes are stripped from logs", () => {
   assert.equal(withoutEscapes("\u001b[1;32mok\u001b[0m <b>\u001b]0;title\u0007\r\nx"), "ok <b>\nx");
 });

@@ -1,42 +1,42 @@
-/** All windows of a high house at one look. It is one picture, so that a thousand of them cost no more than ten. */
+/** An overview of all replicas of a large StatefulSet. It uses one canvas, to stay fast with thousands of replicas. */
 
 import type { VNode } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 
-import { count, type Apartment } from "../model/house.ts";
+import { count, type Replica } from "../model/stateful-set.ts";
 
 const GAP = 3;
-/** Windows of very high houses are smaller. */
+/** Cell sizes in pixels. Cells are smaller above `many` replicas. */
 const SIZES = { many: 300, usual: 12, small: 8 };
 
-export function Facade({ down, onPick }: { down: Apartment[]; onPick: (index: number) => void }): VNode {
+export function Minimap({ descending, onPick }: { descending: Replica[]; onPick: (index: number) => void }): VNode {
   const canvas = useRef<HTMLCanvasElement>(null);
-  const picture = useRef<Picture | undefined>(undefined);
+  const painter = useRef<Painter | undefined>(undefined);
   useEffect(() => {
     if (canvas.current === null) return undefined;
-    const made = new Picture(canvas.current);
-    picture.current = made;
-    return () => made.end();
+    const instance = new Painter(canvas.current);
+    painter.current = instance;
+    return () => instance.end();
   }, []);
-  useEffect(() => picture.current?.show(down), [down]);
+  useEffect(() => painter.current?.show(descending), [descending]);
   const pick = (event: MouseEvent) => {
-    const index = picture.current?.indexAt(event.offsetX, event.offsetY) ?? down.length;
-    if (index < down.length) onPick(index);
+    const index = painter.current?.indexAt(event.offsetX, event.offsetY) ?? descending.length;
+    if (index < descending.length) onPick(index);
   };
-  const states = [...count(down.map((apartment) => apartment.says.state))].map(([state, many]) => `${many} ${state}`);
+  const states = [...count(descending.map((replica) => replica.display.state))].map(([state, many]) => `${many} ${state}`);
   return (
-    <div class="facade">
-      <canvas ref={canvas} onClick={pick} role="img" aria-label={`Windows: ${states.join(", ")}`} />
+    <div class="minimap">
+      <canvas ref={canvas} onClick={pick} role="img" aria-label={`Replicas: ${states.join(", ")}`} />
     </div>
   );
 }
 
-/** Paints the windows, the highest ordinal first. It looks at the page only when that changes its size or colours. */
-class Picture {
+/** Paints one cell per replica, highest ordinal first. Reads the DOM only after a resize or theme change. */
+class Painter {
   private columns = 1;
   private cell = SIZES.usual;
   private width = 0;
-  private down: Apartment[] = [];
+  private descending: Replica[] = [];
   private readonly colours = new Map<string, string>();
   private readonly scheme = matchMedia("(prefers-color-scheme: dark)");
   private readonly observer = new ResizeObserver(([entry]) => {
@@ -54,14 +54,14 @@ class Picture {
     this.scheme.removeEventListener("change", this.recolour);
   }
 
-  /** Which window is at a place in the picture. */
+  /** Returns the index of the cell at a canvas position. */
   indexAt(x: number, y: number): number {
     const step = this.cell + GAP;
     return Math.floor(y / step) * this.columns + Math.min(this.columns - 1, Math.floor(x / step));
   }
 
-  show(down: Apartment[]): void {
-    this.down = down;
+  show(descending: Replica[]): void {
+    this.descending = descending;
     this.paint();
   }
 
@@ -77,13 +77,13 @@ class Picture {
   }
 
   private paint(): void {
-    const { canvas, width, down } = this;
+    const { canvas, width, descending } = this;
     const context = canvas.getContext("2d");
     if (context === null || width === 0) return;
-    this.cell = down.length > SIZES.many ? SIZES.small : SIZES.usual;
+    this.cell = descending.length > SIZES.many ? SIZES.small : SIZES.usual;
     const [cell, step] = [this.cell, this.cell + GAP];
     this.columns = Math.max(1, Math.floor((width + GAP) / step));
-    const height = Math.ceil(down.length / this.columns) * step;
+    const height = Math.ceil(descending.length / this.columns) * step;
     const scale = window.devicePixelRatio || 1;
     const [wide, high] = [Math.round(width * scale), Math.round(height * scale)];
     if (canvas.width !== wide || canvas.height !== high) {
@@ -92,11 +92,11 @@ class Picture {
     }
     context.setTransform(scale, 0, 0, scale, 0, 0);
     context.clearRect(0, 0, width, height);
-    down.forEach((apartment, index) => {
+    descending.forEach((replica, index) => {
       const [x, y] = [(index % this.columns) * step, Math.floor(index / this.columns) * step];
-      context.fillStyle = this.colour(`--pane-${apartment.says.state}`);
+      context.fillStyle = this.colour(`--status-${replica.display.state}`);
       context.fillRect(x, y, cell, cell);
-      if (apartment.pod === undefined || apartment.isUpdated) return;
+      if (replica.pod === undefined || replica.isUpdated) return;
       context.fillStyle = this.colour("--old");
       context.fillRect(x, y + cell - 3, cell, 3);
     });

@@ -1,6 +1,6 @@
 /**
- * What the page knows of one namespace, kept by a watch. Changes are taken in as they come and told once a frame, each
- * with the owners that it concerns: a thousand changes in a frame draw a house once.
+ * A cache of one namespace's objects, updated by a watch. Listeners are notified once per animation frame and versions
+ * are tracked per owner, so a burst of changes renders each workload once.
  */
 
 import type {
@@ -22,12 +22,12 @@ export interface Tables {
 
 export type Resource = keyof Tables;
 
-/** What has become of one object. */
+/** The creation, update or deletion of one object. */
 export interface Change<R extends Resource = Resource> {
   resource: R;
   before?: Tables[R];
   after?: Tables[R];
-  /** It came with a list: it may be old. */
+  /** Whether the change came from a list, and so may not be recent. */
   listed: boolean;
 }
 
@@ -36,7 +36,7 @@ const RESOURCES: Resource[] = [
   "events", "volumesnapshots",
 ];
 
-export class World {
+export class Store {
   private readonly tables = new Map<Resource, Map<string, KubeObject>>(RESOURCES.map((name) => [name, new Map()]));
   private readonly podsOf = new Map<string, Map<string, Pod>>();
   private readonly ownersOfSets = new Map<string, string>();
@@ -45,7 +45,7 @@ export class World {
   private readonly watchers = new Set<(change: Change) => void>();
   private scheduled = false;
 
-  /** `schedule` runs what it is given once, soon: a frame of the browser. */
+  /** `schedule` runs its callback once, normally in the next animation frame. */
   constructor(private readonly schedule: (flush: () => void) => void) {}
 
   all<R extends Resource>(resource: R): Map<string, Tables[R]> {
@@ -54,26 +54,26 @@ export class World {
 
   /** The pods that an owner controls, by name. */
   owned(uid: string | undefined): Map<string, Pod> {
-    return this.podsOf.get(uid ?? "") ?? NOBODY;
+    return this.podsOf.get(uid ?? "") ?? NO_PODS;
   }
 
-  /** Grows whenever something about an object changes: itself, its pods, their volumes. */
+  /** Returns a counter that increases when the object, its pods or their volumes change. */
   version(uid: string | undefined): number {
     return this.versions.get(uid ?? "") ?? 0;
   }
 
-  /** Calls back once a frame in which something has changed. */
+  /** Registers a listener that is called once per frame with changes. */
   onFrame(listener: () => void): () => void {
     this.listeners.add(listener);
     return () => this.listeners.delete(listener);
   }
 
-  /** Calls back for each change, at once. */
+  /** Registers a listener that is called synchronously for each change. */
   onChange(watcher: (change: Change) => void): void {
     this.watchers.add(watcher);
   }
 
-  /** Takes a whole list in: what is not in it is gone. */
+  /** Replaces all cached objects of a resource with a list. */
   replace<R extends Resource>(resource: R, items: Tables[R][]): void {
     const names = new Set(items.map((item) => item.metadata.name));
     for (const [name, item] of this.all(resource)) {
@@ -83,24 +83,24 @@ export class World {
     this.changed();
   }
 
-  /** Takes one change in. */
-  apply<R extends Resource>(resource: R, object: Tables[R], gone: boolean, listed = false): void {
+  /** Applies one watch event or list item. */
+  apply<R extends Resource>(resource: R, object: Tables[R], deleted: boolean, listed = false): void {
     const table = this.all(resource);
     const { name } = object.metadata;
     const before = table.get(name);
-    if (before?.metadata.resourceVersion !== undefined && !gone
+    if (before?.metadata.resourceVersion !== undefined && !deleted
       && before.metadata.resourceVersion === object.metadata.resourceVersion) return;
-    if (gone) table.delete(name);
+    if (deleted) table.delete(name);
     else table.set(name, object);
-    if (resource === "pods") this.index(before as Pod | undefined, gone ? undefined : object as Pod);
+    if (resource === "pods") this.index(before as Pod | undefined, deleted ? undefined : object as Pod);
     this.touch(resource, object);
-    const change: Change = { resource, listed, ...(before && { before }), ...(!gone && { after: object }) };
+    const change: Change = { resource, listed, ...(before && { before }), ...(!deleted && { after: object }) };
     for (const watcher of this.watchers) watcher(change);
     this.changed();
   }
 
-  /** Something besides the objects has changed: volumes are fuller, a cause is known. */
-  touched(uid: string | undefined): void {
+  /** Marks an object for rendering, for example after its metrics or explanation changed. */
+  invalidate(uid: string | undefined): void {
     if (uid === undefined) return;
     this.versions.set(uid, this.version(uid) + 1);
     this.changed();
@@ -119,7 +119,7 @@ export class World {
     const [old, now] = [before && controllerOf(before)?.uid, after && controllerOf(after)?.uid];
     if (before && old !== undefined && old !== now) {
       this.podsOf.get(old)?.delete(before.metadata.name);
-      this.touched(old);
+      this.invalidate(old);
     }
     if (after && now !== undefined) {
       const pods = this.podsOf.get(now) ?? new Map<string, Pod>();
@@ -131,29 +131,29 @@ export class World {
 
   private touch(resource: Resource, object: KubeObject): void {
     const { uid, name } = object.metadata;
-    this.touched(uid);
+    this.invalidate(uid);
     const owner = controllerOf(object)?.uid;
     if (resource === "replicasets" && uid !== undefined && owner !== undefined) this.ownersOfSets.set(uid, owner);
     if (owner !== undefined) {
-      this.touched(owner);
-      // A pod of a Deployment concerns the ReplicaSet's owner.
-      this.touched(this.ownersOfSets.get(owner));
+      this.invalidate(owner);
+      // A change to a ReplicaSet's pod also invalidates the Deployment.
+      this.invalidate(this.ownersOfSets.get(owner));
     }
     if (resource === "persistentvolumeclaims" || resource === "services") {
       for (const set of this.all("statefulsets").values()) {
         const concerned = resource === "services" ? set.spec?.serviceName === name : isClaimOf(set, name);
-        if (concerned) this.touched(set.metadata.uid);
+        if (concerned) this.invalidate(set.metadata.uid);
       }
     }
     if (resource === "volumesnapshots") {
-      for (const set of this.all("statefulsets").values()) this.touched(set.metadata.uid);
+      for (const set of this.all("statefulsets").values()) this.invalidate(set.metadata.uid);
     }
   }
 }
 
-const NOBODY: Map<string, Pod> = new Map();
+const NO_PODS: Map<string, Pod> = new Map();
 
-/** Whether a claim is one that a set makes for one of its replicas. */
+/** Returns whether a PVC name matches one of the StatefulSet's volumeClaimTemplates. */
 export function isClaimOf(set: StatefulSet, claim: string): boolean {
   return (set.spec?.volumeClaimTemplates ?? []).some(({ metadata }) => {
     const prefix = `${metadata.name}-${set.metadata.name}-`;

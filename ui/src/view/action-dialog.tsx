@@ -1,4 +1,4 @@
-/** Asks before something is done, shows the command that it is, and runs that. */
+/** A dialog that shows an action's command and runs it after confirmation. */
 
 import type { VNode } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
@@ -6,61 +6,61 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { run } from "../data/server.ts";
 import type { Action, Field, Values } from "../model/actions.ts";
 import { commandLine } from "../model/text.ts";
-import { Command } from "./small.tsx";
+import { Command } from "./common.tsx";
 
 interface Props {
   action: Action;
-  /** How a command finds this cluster. */
+  /** The command prefix that selects this cluster. */
   program: string;
-  /** It is over: with what the command said, or without a word when nobody wanted it. */
-  onDone: (said?: string) => void;
+  /** Called with the command's output, or with no argument if the user cancelled. */
+  onDone: (output?: string) => void;
 }
 
-export function Question({ action, program, onDone }: Props): VNode {
+export function ActionDialog({ action, program, onDone }: Props): VNode {
   const dialog = useRef<HTMLDialogElement>(null);
   const [values, setValues] = useState<Values>(() => Object.fromEntries(action.fields.map(({ name, value }) => [name, value])));
-  const [isSure, setSure] = useState(false);
+  const [isConfirmed, setConfirmed] = useState(false);
   const [isRunning, setRunning] = useState(false);
-  const [trouble, setTrouble] = useState("");
+  const [failure, setFailure] = useState("");
   useEffect(() => dialog.current?.showModal(), []);
-  const loses = action.loses(values);
-  const words = action.words(values);
+  const dataLoss = action.dataLoss(values);
+  const args = action.args(values);
   const input = action.stdin?.(values);
-  const line = `${program} ${commandLine(words)}${input === undefined ? "" : ` <<'EOF'\n${input}EOF`}`;
-  const go = async (event: Event) => {
+  const line = `${program} ${commandLine(args)}${input === undefined ? "" : ` <<'EOF'\n${input}EOF`}`;
+  const submit = async (event: Event) => {
     event.preventDefault();
     setRunning(true);
-    setTrouble("");
+    setFailure("");
     try {
-      const { exitCode, stdout, stderr } = await run(words, input);
+      const { exitCode, stdout, stderr } = await run(args, input);
       if (exitCode === 0) onDone(stdout.trim());
-      else setTrouble((stderr || stdout).trim() || `it ended with exit code ${exitCode}`);
+      else setFailure((stderr || stdout).trim() || `the command failed with exit code ${exitCode}`);
     } catch (error) {
-      setTrouble(error instanceof Error ? error.message : String(error));
+      setFailure(error instanceof Error ? error.message : String(error));
     }
     setRunning(false);
   };
   return (
-    <dialog class="question" ref={dialog} onClose={() => onDone()} aria-labelledby="question-title">
-      <form onSubmit={(event) => void go(event)}>
-        <h2 id="question-title">{action.title}</h2>
+    <dialog class="dialog" ref={dialog} onClose={() => onDone()} aria-labelledby="dialog-title">
+      <form onSubmit={(event) => void submit(event)}>
+        <h2 id="dialog-title">{action.title}</h2>
         {action.fields.map((field) => (
           <Input key={field.name} field={field} value={values[field.name] ?? ""}
             onValue={(value) => setValues({ ...values, [field.name]: value })} />
         ))}
         {action.notes(values).map((note) => <p key={note}>{note}</p>)}
-        {loses !== undefined && (
-          <label class="loses">
-            <input type="checkbox" checked={isSure} onChange={(event) => setSure(event.currentTarget.checked)} />
-            <span>{loses}</span>
+        {dataLoss !== undefined && (
+          <label class="data-loss">
+            <input type="checkbox" checked={isConfirmed} onChange={(event) => setConfirmed(event.currentTarget.checked)} />
+            <span>{dataLoss}</span>
           </label>
         )}
         <Command line={line} />
-        {trouble !== "" && <p class="trouble" role="alert">{trouble}</p>}
+        {failure !== "" && <p class="failure" role="alert">{failure}</p>}
         <div class="buttons">
           <button type="button" onClick={() => dialog.current?.close()}>Cancel</button>
-          <button type="submit" class={loses === undefined ? "go" : "go danger"}
-            disabled={isRunning || (loses !== undefined && !isSure)}>
+          <button type="submit" class={dataLoss === undefined ? "primary" : "primary danger"}
+            disabled={isRunning || (dataLoss !== undefined && !isConfirmed)}>
             {isRunning ? "Running…" : action.verb}
           </button>
         </div>

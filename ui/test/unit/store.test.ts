@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import type { Pod, StatefulSet } from "../../src/data/objects.ts";
-import { World, type Change } from "../../src/data/world.ts";
+import { Store, type Change } from "../../src/data/store.ts";
 import { Timeline } from "../../src/model/timeline.ts";
 
 const SET: StatefulSet = {
@@ -18,14 +18,14 @@ function pod(name: string, uid: string, ready: boolean, owner = "set"): Pod {
   };
 }
 
-/** A world whose frames come when the test says so. */
-function world(): { world: World; frame: () => number } {
+/** Returns a store whose frames the test triggers manually. */
+function store(): { store: Store; frame: () => number } {
   let flush: (() => void) | undefined;
   let frames = 0;
-  const made = new World((next) => {
+  const instance = new Store((next) => {
     flush = next;
   });
-  made.onFrame(() => {
+  instance.onFrame(() => {
     frames += 1;
   });
   const frame = () => {
@@ -34,11 +34,11 @@ function world(): { world: World; frame: () => number } {
     next?.();
     return frames;
   };
-  return { world: made, frame };
+  return { store: instance, frame };
 }
 
-test("a thousand changes are one frame, and concern their set", () => {
-  const { world: it, frame } = world();
+test("a thousand changes invalidate their StatefulSet in one frame", () => {
+  const { store: it, frame } = store();
   it.replace("statefulsets", [SET]);
   frame();
   const before = it.version("set");
@@ -48,8 +48,8 @@ test("a thousand changes are one frame, and concern their set", () => {
   assert.equal(it.owned("set").size, 1000);
 });
 
-test("claims and services of a set concern it, and others do not", () => {
-  const { world: it } = world();
+test("only its own PVCs and Service invalidate a StatefulSet", () => {
+  const { store: it } = store();
   it.replace("statefulsets", [SET]);
   const concerns = (change: () => void) => {
     const before = it.version("set");
@@ -62,30 +62,30 @@ test("claims and services of a set concern it, and others do not", () => {
   assert.ok(!concerns(() => it.apply("services", { metadata: { name: "web" } }, false)));
 });
 
-test("a list that is read again takes away what is gone, and a pod that changed hands has one owner", () => {
-  const { world: it } = world();
+test("a relist removes deleted pods and reindexes changed owners", () => {
+  const { store: it } = store();
   it.replace("pods", [pod("db-0", "a", true), pod("db-1", "b", true)]);
   it.replace("pods", [pod("db-1", "c", true, "other")]);
   assert.deepEqual([...it.owned("set").keys()], []);
   assert.deepEqual([...it.owned("other").keys()], ["db-1"]);
 });
 
-test("the timeline tells what becomes of pods, and aloud only what is new", () => {
-  const { world: it } = world();
+test("the timeline records pod transitions and announces only live ones", () => {
+  const { store: it } = store();
   const timeline = new Timeline();
-  const aloud: string[] = [];
+  const announced: string[] = [];
   let now = Date.parse("2026-01-02T00:00:00Z");
   it.onChange((change: Change) => {
     now += 1000;
-    const entry = timeline.note(change, now);
-    if (entry) aloud.push(`${entry.name} ${entry.text}`);
+    const entry = timeline.record(change, now);
+    if (entry) announced.push(`${entry.name} ${entry.text}`);
   });
   it.replace("pods", [pod("db-0", "a", true)]);
   it.apply("pods", pod("db-0", "a", false), false);
   it.apply("pods", pod("db-0", "a", false), true);
   it.apply("pods", pod("db-0", "b", false), false);
   it.apply("pods", pod("db-0", "b", true), false);
-  const told = ["db-0 is no longer Ready", "db-0 is deleted", "db-0 is created", "db-0 is Ready"];
-  assert.deepEqual(aloud, told);
-  assert.deepEqual(timeline.all().map((entry) => `${entry.name} ${entry.text}`), [...told.reverse(), "db-0 became Ready"]);
+  const expected = ["db-0 is no longer Ready", "db-0 is deleted", "db-0 is created", "db-0 is Ready"];
+  assert.deepEqual(announced, expected);
+  assert.deepEqual(timeline.all().map((entry) => `${entry.name} ${entry.text}`), [...expected.reverse(), "db-0 became Ready"]);
 });

@@ -1,16 +1,16 @@
-/** Where one looks, as the address has it behind `#`: `/NAMESPACE` or `/NAMESPACE/POD`, so that it can be sent on. */
+/** The route is stored in the URL fragment, as `#/NAMESPACE` or `#/NAMESPACE/POD`, so links can be shared. */
 
-export interface Place {
+export interface Route {
   namespace?: string;
   pod?: string;
 }
 
-export function readPlace(hash: string): Place {
+export function parseRoute(hash: string): Route {
   const [namespace, pod] = hash.replace(/^#?\/?/, "").split("/").map(decode);
   return { ...(namespace ? { namespace } : {}), ...(pod ? { pod } : {}) };
 }
 
-export function writePlace({ namespace, pod }: Place): string {
+export function formatRoute({ namespace, pod }: Route): string {
   return `#/${[namespace, pod].flatMap((part) => (part === undefined ? [] : [encodeURIComponent(part)])).join("/")}`;
 }
 
