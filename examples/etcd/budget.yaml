@@ -1,4 +1,4 @@
-# Whoever empties a node (kubectl drain) takes one member at a time
+# Limits evictions (kubectl drain) to one member at a time
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

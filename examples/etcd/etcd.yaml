@@ -1,4 +1,4 @@
-# The members find each other by these names, also before they are ready
+# Headless Service for peer discovery, including unready members
 apiVersion: v1
 kind: Service
 metadata:
@@ -14,7 +14,7 @@ spec:
   - name: peer
     port: 2380
 ---
-# Clients come here, and reach members that have a leader
+# Client Service: routes to members that have a leader
 apiVersion: v1
 kind: Service
 metadata:
@@ -33,7 +33,7 @@ metadata:
 spec:
   serviceName: etcd
   replicas: 3
-  podManagementPolicy: Parallel  # None is ready before most of them run
+  podManagementPolicy: Parallel  # No pod is ready until a majority is running
   persistentVolumeClaimRetentionPolicy:
     whenScaled: Retain  # With Delete, scaling to 0 would erase all data
   selector:
@@ -47,11 +47,11 @@ spec:
         kubectl.kubernetes.io/default-container: etcd
     spec:
       initContainers:
-      # Decides from the ordinal, and from what the cluster says, how this member begins
+      # Decides from the ordinal and the cluster's state whether to bootstrap or join
       - name: join
         image: busybox:latest
         env:
-        - name: FOUNDERS  # How many begin together; stays as it is when the set grows
+        - name: FOUNDERS  # The initial cluster size; do not change it when scaling
           value: "3"
         command:
         - sh
@@ -60,8 +60,8 @@ spec:
           name=$(hostname); ordinal=${name##*-}; peer=http://$name.etcd:2380
           ordinals=$(seq 0 $((FOUNDERS - 1)))
           ask() { timeout 5 wget -q -O - --post-data "$2" "http://etcd-client:2379/v3/cluster/member/$1"; }
-          # Whether every founder answers, and none of them has ever been in a cluster
-          nobody_began() {
+          # Succeeds if all initial members respond and none has ever joined a cluster
+          all_founders_empty() {
             for founder in $ordinals; do
               timeout 5 wget -q -O /tmp/known "http://etcd-$founder.etcd:2380/members" || return 1
               if grep -q clientURLs /tmp/known; then return 1; fi
@@ -71,29 +71,29 @@ spec:
           state=new
           members=$(echo "$ordinals" | sed 's|.*|etcd-&=http://etcd-&.etcd:2380|' | paste -sd ,)
           if [ ! -d /var/lib/etcd/data/member/wal ]; then
-            # Without data. Whoever asks is told so, where a member would say whom it knows.
-            mkdir -p /tmp/nobody; echo '[]' > /tmp/nobody/members; httpd -p 2380 -h /tmp/nobody
+            # The volume is empty. Signal that to peers by serving an empty member list.
+            mkdir -p /tmp/empty; echo '[]' > /tmp/empty/members; httpd -p 2380 -h /tmp/empty
             state=existing
             until ask list '{}' > /tmp/members; do
-              # Asked twice, as a member that has only just started knows nobody yet
-              if [ "$ordinal" -lt "$FOUNDERS" ] && nobody_began && sleep 1 && nobody_began; then
+              # Check twice, because a member that has just started also lists no peers
+              if [ "$ordinal" -lt "$FOUNDERS" ] && all_founders_empty && sleep 1 && all_founders_empty; then
                 state=new; break
               fi
-              echo "waiting: no cluster has a leader, and not every founder says that there is none"; sleep 1
+              echo "waiting: no cluster has a leader, and not all initial members have reported an empty volume"; sleep 1
             done
           fi
           if [ "$state" = existing ]; then
-            # A cluster is there already. Members join it one after the other.
+            # The cluster already exists. Members join one at a time.
             until [ "$ordinal" -eq 0 ] || grep -q "http://etcd-$((ordinal - 1)).etcd:2379" /tmp/members; do
               sleep 1; ask list '{}' > /tmp/members
             done
             if grep -q "http://$name.etcd:2379" /tmp/members; then
-              # It knows this member, whose data is gone: to the others it is somebody new.
+              # This member is registered but lost its data, so it must rejoin with a new ID.
               id=$(tr '{' '\n' < /tmp/members | sed -n "s|^\"ID\":\"\([0-9]*\)\".*\"$peer\".*|\1|p")
               ask remove "{\"ID\":\"$id\"}" > /tmp/members
             fi
             until grep -q "\"$peer\"" /tmp/members; do
-              ask add "{\"peerURLs\":[\"$peer\"]}" > /dev/null || sleep 1  # Refused while others are still joining
+              ask add "{\"peerURLs\":[\"$peer\"]}" > /dev/null || sleep 1  # Fails while others are still joining
               ask list '{}' > /tmp/members
             done
             members=$(grep -o 'http://[^"]*:2380' /tmp/members | sed 's|http://\([^.]*\).*|\1=&|' | paste -sd ,)
@@ -117,14 +117,14 @@ spec:
           mountPath: /etc/etcd
       containers:
       - name: etcd
-        image: rancher/mirrored-coreos-etcd:v3.5.9  # etcd's own image, as Docker Hub has it
+        image: rancher/mirrored-coreos-etcd:v3.5.9  # A Docker Hub mirror of the official image
         command: [etcd, --config-file=/etc/etcd/etcd.yaml]
         ports:
         - name: client
           containerPort: 2379
         - name: peer
           containerPort: 2380
-        readinessProbe:  # Healthy is who has a leader
+        readinessProbe:  # A member is healthy if it has a leader
           httpGet:
             path: /health
             port: client

@@ -1,4 +1,4 @@
-# The brokers find each other by these names, also before they are ready
+# Headless Service for peer discovery, including unready brokers
 apiVersion: v1
 kind: Service
 metadata:
@@ -21,7 +21,7 @@ metadata:
 spec:
   serviceName: kafka
   replicas: 3
-  podManagementPolicy: Parallel  # None is ready before most of them run
+  podManagementPolicy: Parallel  # No pod is ready until a majority is running
   selector:
     matchLabels:
       app: kafka

@@ -1,4 +1,4 @@
-# Three servers with the same data, each of which takes writes. A write is acknowledged when all of them have it.
+# A Galera cluster of three writable members. A write is acknowledged once all members have received it.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -6,7 +6,7 @@ metadata:
 stringData:
   password: swordfish
 ---
-# Clients read and write here: it leads to members that are in step with the others
+# Client Service for reads and writes: routes to synced members
 apiVersion: v1
 kind: Service
 metadata:
@@ -17,7 +17,7 @@ spec:
   ports:
   - port: 3306
 ---
-# Members find each other here, also before they are ready
+# Headless Service for peer discovery, including unready members
 apiVersion: v1
 kind: Service
 metadata:
@@ -47,12 +47,12 @@ data:
     wsrep_cluster_name=mariadb
     wsrep_cluster_address=gcomm://mariadb-pods
     wsrep_sst_method=rsync
-    # How long a member may be silent before the others go on without it, and how long one waits for a majority
+    # Timeouts for evicting an unresponsive member and for waiting for a quorum
     wsrep_provider_options="evs.keepalive_period=PT0.5S;evs.suspect_timeout=PT1.5S;pc.wait_prim_timeout=PT10S"
   start.sh: |
     #!/bin/bash
-    # Members join those that run. When none runs, the one with the newest data must begin, or what only it has would be
-    # lost. So each says what it has, and nobody begins before all have.
+    # Join the running members. If there are none, the member with the newest data must bootstrap the cluster, or
+    # writes would be lost. Each member therefore publishes its position and waits for all the others.
     set -eu -o pipefail
     trap 'exit 1' TERM
     cd /var/lib/mysql
@@ -78,11 +78,11 @@ data:
       position=$(sed -n 's/.*Recovered position: *\([^, ]*\).*/\1/p' /tmp/recovery)
     fi
 
-    # Whoever asks at port 4569 is told, and so are we
+    # Exchange positions with the other members on port 4569
     me="${rank:-${position##*:}} $HOSTNAME"
     echo "$me" > /tmp/state
     socat TCP-LISTEN:4569,fork,reuseaddr EXEC:'cat /tmp/state' &
-    said=
+    reported=
     while sleep 0.2; do
       echo "$me" > /tmp/waiting
       member='' busy=''
@@ -101,7 +101,7 @@ data:
       first=$(sort -k 2 /tmp/waiting | head -n 1)
       newest=$(sort -k 1,1nr -k 2 /tmp/waiting | head -n 1)
       if [ -n "$busy" ]; then
-        why="$busy is starting"  # One after the other
+        why="$busy is starting"  # Start one member at a time
       elif [ -n "$member" ]; then
         [ "$first" != "$me" ] || break
         why="${first#* } joins first"
@@ -109,8 +109,8 @@ data:
         [ "$count" -lt "$MEMBERS" ] || [ "$newest" != "$me" ] || break
         why="no member runs, and $count of $MEMBERS say what they have; ${newest#* } has the newest data"
       fi
-      [ "$why" = "$said" ] || echo "waiting: $why"
-      said=$why
+      [ "$why" = "$reported" ] || echo "waiting: $why"
+      reported=$why
     done
     echo started > /tmp/state
 
@@ -120,7 +120,7 @@ data:
         exit 1
       fi
       rm -f joining
-      echo "this member begins, with writes up to ${position##*:}"
+      echo "bootstrapping the cluster, with writes up to ${position##*:}"
       if [ "$rank" = -3 ]; then
         rm -rf new
         [ ! -e data ] || mv data "incomplete-$EPOCHSECONDS"
@@ -146,7 +146,7 @@ data:
       --wsrep-cluster-address="gcomm://$member"
   state.sh: |
     #!/bin/bash
-    # 4: in step with the others; 0: cut off from the majority
+    # 4: synced; 0: partitioned from the majority
     mariadb -NB -e "select variable_value from information_schema.global_status where variable_name='wsrep_local_state'"
 ---
 apiVersion: apps/v1
@@ -156,7 +156,7 @@ metadata:
 spec:
   serviceName: mariadb-pods
   replicas: 3
-  podManagementPolicy: Parallel  # After all were down, the one that must begin may be any of them
+  podManagementPolicy: Parallel  # After a full outage, any member may have to start first
   selector:
     matchLabels:
       app: mariadb
@@ -175,7 +175,7 @@ spec:
         image: mariadb:10.11
         command: [bash, /etc/galera/start.sh]
         env:
-        - name: MEMBERS  # As many as `replicas`: change both
+        - name: MEMBERS  # Keep equal to replicas
           value: "3"
         - name: POD_IP
           valueFrom:
@@ -193,7 +193,7 @@ spec:
             command: [bash, -c, "bash /etc/galera/state.sh | grep -x 4 && rm -f /var/lib/mysql/joining"]
           periodSeconds: 2
           timeoutSeconds: 2
-        livenessProbe:  # Whoever is cut off starts again, and waits for the others
+        livenessProbe:  # Restarts a partitioned member, which then waits for the others
           exec:
             command: [bash, -c, "! bash /etc/galera/state.sh | grep -x 0"]
           periodSeconds: 2

@@ -1,12 +1,11 @@
-# Three members that know each other by name. Once, when they run, one of them must be told who belongs to the set:
-# see README.md.
+# A replica set of three members. Initiate it once after the pods start: see README.md.
 apiVersion: v1
 kind: Service
 metadata:
   name: mongodb
 spec:
   clusterIP: None
-  publishNotReadyAddresses: true  # Members look for each other before they are ready
+  publishNotReadyAddresses: true  # Members contact each other before they are ready
   selector:
     app: mongodb
   ports:

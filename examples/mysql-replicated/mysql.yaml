@@ -1,4 +1,4 @@
-# mysql-0 takes writes; the others start with a copy of its data, follow it, and answer reads.
+# mysql-0 is the primary. The other pods clone its data, replicate from it and serve reads.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -7,7 +7,7 @@ stringData:
   password: swordfish
   replication-password: pilotfish
 ---
-# Names for each server: mysql-0.mysql takes writes
+# Headless Service for per-pod DNS names: mysql-0.mysql is the primary
 apiVersion: v1
 kind: Service
 metadata:
@@ -20,7 +20,7 @@ spec:
   ports:
   - port: 3306
 ---
-# One name for reads: any server that is ready
+# Read Service: routes to any ready server
 apiVersion: v1
 kind: Service
 metadata:
@@ -51,8 +51,8 @@ data:
     ordinal=${HOSTNAME##*-}
     server=(mysqld --server-id=$((100 + ordinal)))
 
-    # The image takes a half-initialised volume for a complete one. The marker exists until it really is complete,
-    # and no client can connect before that.
+    # The image treats a partly initialised volume as complete. This marker exists until initialisation finishes, and
+    # no client can connect before then.
     data=/var/lib/mysql
     marker=$data/.initialising
     if [ -e $marker ] || [ -z "$(ls --ignore=lost+found $data)" ]; then
@@ -199,7 +199,7 @@ spec:
       app: mysql
   updateStrategy:
     rollingUpdate:
-      partition: 1  # Updates stop before the server that takes writes, until you lower this to 0
+      partition: 1  # Rollouts skip the primary until you lower this to 0
   template:
     metadata:
       labels:

@@ -1,4 +1,4 @@
-# The password of root, which mysql.yaml refers to
+# The root password used by mysql.yaml
 apiVersion: v1
 kind: Secret
 metadata:

@@ -1,4 +1,4 @@
-# Gives each server a name: mysql-0.mysql takes writes
+# Headless Service for per-pod DNS names: mysql-0.mysql is the primary
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,4 @@
-# The servers find each other by these names, also before they are ready
+# Headless Service for peer discovery, including unready servers
 apiVersion: v1
 kind: Service
 metadata:
@@ -16,7 +16,7 @@ spec:
   - name: monitor
     port: 8222
 ---
-# Clients come here, and reach servers that are ready
+# Client Service: routes to ready servers
 apiVersion: v1
 kind: Service
 metadata:
@@ -58,7 +58,7 @@ metadata:
 spec:
   serviceName: nats
   replicas: 3
-  podManagementPolicy: Parallel  # None is ready before most of them run
+  podManagementPolicy: Parallel  # No pod is ready until a majority is running
   selector:
     matchLabels:
       app: nats

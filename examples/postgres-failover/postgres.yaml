@@ -1,5 +1,5 @@
-# Patroni runs PostgreSQL in each pod and elects who takes writes. What it must remember, it keeps in the Kubernetes
-# API, in Endpoints: those of the Service `postgres` lead to the elected server.
+# Patroni runs PostgreSQL in each pod and elects the primary. It stores its state in Endpoints objects, and points the
+# Service `postgres` at the primary.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -8,7 +8,7 @@ stringData:
   password: swordfish
   replication-password: pilotfish
 ---
-# Clients write here. Without a selector: Patroni says where it leads
+# Write Service. It has no selector, because Patroni manages its Endpoints
 apiVersion: v1
 kind: Service
 metadata:
@@ -20,7 +20,7 @@ spec:
   - name: postgresql
     port: 5432
 ---
-# One name for reads: any server that is ready
+# Read Service: routes to any ready server
 apiVersion: v1
 kind: Service
 metadata:
@@ -31,7 +31,7 @@ spec:
   ports:
   - port: 5432
 ---
-# Names for each server
+# Headless Service for per-pod DNS names
 apiVersion: v1
 kind: Service
 metadata:
@@ -61,7 +61,7 @@ rules:
   resources: [pods]
   verbs: [get, list, patch, update, watch]
 - apiGroups: [""]
-  resources: [services]  # One that keeps the Endpoints with the configuration from being cleaned up
+  resources: [services]  # A Service protects the configuration Endpoints from cleanup
   verbs: [create]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -124,24 +124,24 @@ data:
       bin_dir: /usr/lib/postgresql/15/bin
       pgpass: /tmp/pgpass
       basebackup: [verbose, checkpoint: fast]
-      # A server that cannot follow with the data it has gets a new copy: the one that takes writes has all that counts
+      # Clone the primary again if a replica's data cannot be reused
       remove_data_directory_on_rewind_failure: true
       remove_data_directory_on_diverged_timelines: true
       parameters:
         unix_socket_directories: /tmp
-        wal_retrieve_retry_interval: 500ms  # How soon a server asks again for the one that takes writes
+        wal_retrieve_retry_interval: 500ms  # How often a replica retries its connection to the primary
       pg_hba:
       - local  all          all       trust
       - host   all          all  all  scram-sha-256
       - host   replication  all  all  scram-sha-256
     bootstrap:  # Keep this section last: start.sh cuts it off for the other servers
       initdb: [data-checksums, encoding: UTF8]
-      # For all servers, and only read when the first begins; later: patronictl edit-config
+      # Cluster-wide settings, read only at bootstrap. Change them later with patronictl edit-config
       dcs:
-        synchronous_mode: true  # A write is acknowledged when another server has it, and only such a server takes over
-        synchronous_mode_strict: true  # Also while there is no other
-        primary_start_timeout: 0  # Do not wait for a crashed server when another can take over
-        # Seconds. Who has not renewed its term for `ttl` is replaced
+        synchronous_mode: true  # Commits wait for a synchronous standby, and only that standby can be promoted
+        synchronous_mode_strict: true  # Block writes while there is no standby
+        primary_start_timeout: 0  # Fail over immediately if the primary crashes
+        # In seconds. A leader that has not renewed its lease within `ttl` is replaced
         ttl: 8
         loop_wait: 1
         retry_timeout: 3
@@ -155,7 +155,7 @@ metadata:
 spec:
   serviceName: postgres-pods
   replicas: 3
-  podManagementPolicy: Parallel  # Whoever has the newest data must be able to start
+  podManagementPolicy: Parallel  # The pod with the newest data must be able to start first
   selector:
     matchLabels:
       app: postgres
@@ -169,7 +169,7 @@ spec:
         runAsUser: 101
         runAsGroup: 103
         fsGroup: 103
-        fsGroupChangePolicy: OnRootMismatch  # PostgreSQL refuses a folder whose mode was changed
+        fsGroupChangePolicy: OnRootMismatch  # PostgreSQL rejects a data directory with a changed mode
       containers:
       - name: postgres
         image: ghcr.io/zalando/spilo-15:3.0-p1  # PostgreSQL 15 and Patroni
@@ -228,8 +228,8 @@ spec:
             - |
               # 503 means that Patroni's main loop hangs. No response is normal while Patroni starts
               [ "$(curl -s -m 1 -o /dev/null -w '%{http_code}' http://127.0.0.1:8008/liveness)" != 503 ] || exit 1
-              # When all servers start at once, Patroni may tell one to follow, and not whom: that one must start again.
-              # While no server leads there is nobody to follow, and a restart would only hold up the election
+              # When all servers start at once, Patroni may configure a standby without primary_conninfo, which needs
+              # a restart. Skip the restart while there is no leader, because it would delay the election
               [ ! -e /data/postgres/standby.signal ] || grep -q ^primary_conninfo /data/postgres/postgresql.conf ||
                 curl -sf -o /dev/null http://127.0.0.1:8008/leader ||
                 ! curl -sf http://127.0.0.1:8008/cluster | grep -q '"role": "leader", "state": "running"'

@@ -1,4 +1,4 @@
-# postgres-0 takes writes; the others start with a copy of it, follow it, and answer reads.
+# postgres-0 is the primary. The other pods clone it, replicate from it and serve reads.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -11,7 +11,7 @@ kind: ConfigMap
 metadata:
   name: postgres-replication
 data:
-  # As the image has it, and servers may copy from each other
+  # The image's default rules, plus replication connections
   pg_hba.conf: |
     local  all          all       trust
     host   all          all  all  scram-sha-256
@@ -78,7 +78,7 @@ data:
     mv -T "$new" "$PGDATA"
     sync "${PGDATA%/*}"
 ---
-# Names for each server: postgres-0.database takes writes
+# Headless Service for per-pod DNS names: postgres-0.database is the primary
 apiVersion: v1
 kind: Service
 metadata:
@@ -91,7 +91,7 @@ spec:
   ports:
   - port: 5432
 ---
-# One name for reads: any server that is ready
+# Read Service: routes to any ready server
 apiVersion: v1
 kind: Service
 metadata:
@@ -115,7 +115,7 @@ spec:
       app: postgres
   updateStrategy:
     rollingUpdate:
-      partition: 1  # Updates stop before the server that takes writes, until you lower this to 0
+      partition: 1  # Rollouts skip the primary until you lower this to 0
   template:
     metadata:
       labels:
@@ -147,9 +147,9 @@ spec:
         image: postgres:17
         args:
         - --hba_file=/etc/replication/pg_hba.conf
-        - --wal_keep_size=256MB  # How far a replica may fall behind while it is away
-        - --wal_receiver_timeout=10s  # How long it takes a silent primary for one that still is there
-        - --cluster_name=$(NAME)  # Which pg_stat_replication shows
+        - --wal_keep_size=256MB  # WAL retained for disconnected replicas
+        - --wal_receiver_timeout=10s  # Timeout for detecting an unresponsive primary
+        - --cluster_name=$(NAME)  # Shown in pg_stat_replication
         ports:
         - containerPort: 5432
         env:
@@ -166,12 +166,12 @@ spec:
             - -c
             - |
               pg_isready --host=127.0.0.1 --username=postgres || exit
-              # While postgres-0 answers, a replica must follow it: else it has only what was once
+              # While postgres-0 is up, a replica must be streaming, or it would serve stale data
               if [ "$HOSTNAME" != postgres-0 ] && pg_isready --host=postgres-0.database --timeout=2; then
                 psql --username=postgres --command='select status from pg_stat_wal_receiver' | grep streaming
               fi
           periodSeconds: 2
-          failureThreshold: 5  # When postgres-0 is back, a replica asks for it every 5 seconds
+          failureThreshold: 5  # Allows for the replica's reconnect interval of 5 seconds
           timeoutSeconds: 5
         volumeMounts:
         - name: data

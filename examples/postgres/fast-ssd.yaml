@@ -1,5 +1,5 @@
-# The class that postgres.yaml asks for, provided by stead: a folder per volume, on this machine's disk.
-# Another cluster has another provisioner.
+# The StorageClass used by postgres.yaml. stead provisions one local directory per volume.
+# On another cluster, change the provisioner.
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata:

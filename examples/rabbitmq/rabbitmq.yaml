@@ -1,4 +1,4 @@
-# The nodes find each other by these names, also before they are ready
+# Headless Service for peer discovery, including unready nodes
 apiVersion: v1
 kind: Service
 metadata:
@@ -14,7 +14,7 @@ spec:
   - name: nodes
     port: 25672
 ---
-# Clients come here, and reach nodes that are ready
+# Client Service: routes to ready nodes
 apiVersion: v1
 kind: Service
 metadata:
@@ -131,7 +131,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
-        # A node is known by its name: it must be the same whenever the pod comes back
+        # The node name is its identity, so it must be stable across restarts
         - name: RABBITMQ_NODENAME
           value: rabbit@$(POD_NAME).rabbitmq
         - name: RABBITMQ_USE_LONGNAME
@@ -141,7 +141,7 @@ spec:
             secretKeyRef:
               name: rabbitmq
               key: cookie
-        # One scheduler that sleeps when there is nothing to do: enough to try it out
+        # One Erlang scheduler without busy waiting is enough for a demo
         - name: RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS
           value: +S 1:1 +sbwt none +sbwtdcpu none +sbwtdio none
         ports:
@@ -149,7 +149,7 @@ spec:
           containerPort: 5672
         - name: management
           containerPort: 15672
-        readinessProbe:  # It listens when it has started
+        readinessProbe:  # The port opens when startup is complete
           tcpSocket:
             port: amqp
           periodSeconds: 5

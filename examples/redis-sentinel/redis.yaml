@@ -1,5 +1,5 @@
-# One server takes writes, two copy it. A Sentinel in each pod watches; when two of them miss the server that takes
-# writes, they elect another, and the Service `redis` leads there.
+# One primary and two replicas, with a Sentinel in each pod. When two Sentinels cannot reach the primary, they promote
+# a replica, and the Service `redis` is updated to route to it.
 apiVersion: v1
 kind: Service
 metadata:
@@ -8,7 +8,7 @@ spec:
   ports:
   - port: 6379
 ---
-# Names for each server
+# Headless Service for per-pod DNS names
 apiVersion: v1
 kind: Service
 metadata:
@@ -53,7 +53,7 @@ kind: ConfigMap
 metadata:
   name: redis-scripts
 data:
-  # The Service remembers who took writes last (its selector), and since which election (an annotation)
+  # The Service records the last primary (in its selector) and the election epoch (in an annotation)
   service.sh: |
     account=/var/run/secrets/kubernetes.io/serviceaccount
     ask() {
@@ -62,7 +62,7 @@ data:
     }
     load() { service=$(ask -X GET); }
     field() { printf '%s\n' "$service" | sed -n "s|.*\"$1\": *\"\([^\"]*\)\".*|\1|p"; }
-  # Before a pod starts: who takes writes?
+  # Finds the current primary before the server starts
   join.sh: |
     set -eu
     . /scripts/service.sh
@@ -71,7 +71,7 @@ data:
     until load; do echo "waiting: cannot read the Service redis"; sleep 1; done
     primary=$(field statefulset.kubernetes.io/pod-name)
     election=$(field redis-election)
-    if [ -z "$primary" ] && [ -e /data/sentinel.conf ]; then  # The Service was deleted; the volumes are from before
+    if [ -z "$primary" ] && [ -e /data/sentinel.conf ]; then  # The Service was deleted, but the volumes were retained
       primary=$(sed -n 's/^sentinel monitor redis \([^.]*\).*/\1/p' /data/sentinel.conf)
     fi
     echo "${primary:-redis-0}" > /run/redis/primary
@@ -118,14 +118,14 @@ data:
     #!/bin/bash
     set -eu
     trap 'exit 1' TERM
-    # At the pod's start the Service knows who takes writes; after a crash the Sentinel beside this server does
+    # The primary is read from the Service at pod startup, and from the local Sentinel after a crash
     elected() { redis-cli -p 26379 sentinel get-master-addr-by-name redis | head -n 1 | cut -d . -f 1; }
     until redis-cli -p 26379 ping > /dev/null 2>&1; do sleep 0.1; done
     if [ -e /run/redis/started ]; then elected > /run/redis/primary; fi
     touch /run/redis/started
     primary=$(cat /run/redis/primary)
-    # Whoever took writes and starts again leaves them to another, if one can: the Sentinels may be electing it already,
-    # and what is written here meanwhile would be lost
+    # A restarted primary yields to an eligible replica: a failover may already be in progress, and writes accepted
+    # here in the meantime would be lost
     another_can() {
       for pod in $(redis-cli -p 26379 sentinel replicas redis | grep -A 1 -x ip | grep redis-pods); do
         if timeout 1 redis-cli -h "$pod" info replication 2>&1 | grep -q 'slave_priority:[1-9]'; then return 0; fi
@@ -139,8 +139,8 @@ data:
     [ "$primary" = "$HOSTNAME" ] || set -- --replicaof "$primary.redis-pods" 6379
     # Replication offsets do not survive a restart, so the time of the last write is published for guard.sh
     written=$(find /data -name lost+found -prune -o -name 'appendonly.aof.*' -printf '%T@\n' | sort -n | tail -n 1)
-    # A write is on disk before it is acknowledged, and refused while no other server follows. A server that has not
-    # followed another since it started cannot be elected (priority 0, until ready.sh changes it)
+    # Writes are synced before they are acknowledged, and rejected while no replica is connected. A server cannot be
+    # promoted until it has replicated since its start (priority 0, until ready.sh changes it)
     exec redis-server --dir /data --appendonly yes --appendfsync always --protected-mode no \
       --min-replicas-to-write 1 --min-replicas-max-lag 3 --repl-diskless-sync-delay 0 \
       --replica-announce-ip "$HOSTNAME.redis-pods" --replica-priority 0 \
@@ -175,12 +175,12 @@ data:
       sync /data/sentinel.new
       mv /data/sentinel.new /data/sentinel.conf
     fi
-    # Tells the container `service` who takes writes: now, and after each election
+    # Reports the primary to the container `service`, at startup and after each election
     tell() {
       until redis-cli -p 26379 ping 2>&1; do sleep 0.1; done
-      redis-cli -p 26379 sentinel debug info-period 1000  # Else it may not hear of a new server for ten seconds
+      redis-cli -p 26379 sentinel debug info-period 1000  # The default can take ten seconds to find a new replica
       redis-cli -p 26379 subscribe +switch-master +promoted-slave | while read -r _; do
-        # In this order: the old primary under the number of the new election would never be corrected
+        # Read the epoch first: the old primary paired with the new epoch would never be corrected
         election=$(redis-cli -p 26379 sentinel master redis | grep -A 1 -x config-epoch | tail -n 1)
         primary=$(redis-cli -p 26379 sentinel get-master-addr-by-name redis | head -n 1)
         if [ -n "$primary" ] && [ -n "$election" ]; then echo "${primary%%.*} $election" > /run/redis/elected; fi
@@ -191,7 +191,7 @@ data:
   lead.sh: |
     set -eu
     . /scripts/service.sh
-    # The newest election counts. With the version that was read, so that nobody else's change is undone
+    # The highest epoch wins. The resourceVersion prevents overwriting a concurrent update
     lead() {
       load || return 1
       last=$(field redis-election)

@@ -1,4 +1,4 @@
-# redis-0 takes writes; the others copy it, follow it, and answer reads.
+# redis-0 is the primary. The other pods replicate from it and serve reads.
 apiVersion: v1
 kind: Service
 metadata:
@@ -73,12 +73,12 @@ data:
   ready.sh: |
     #!/bin/bash
     set -eu
-    redis-cli ping | grep PONG  # Not while it reads its data
+    redis-cli ping | grep PONG  # Fails while the data is loading
     if [ -e /data/empty ]; then  # A new replica must have its first copy on disk
       [ "$(redis-cli info | grep -cE '^(master_link_status:up|aof_rewrite_(in_progress|scheduled):0)')" = 3 ]
       rm -f /data/empty
     fi
-    # While redis-0 answers, a replica must follow it: else it has only what was once
+    # While redis-0 is up, a replica must be connected to it, or it would serve stale data
     if [ "$HOSTNAME" != redis-0 ] && timeout 2 redis-cli -h redis-0.redis ping; then
       redis-cli info replication | grep master_link_status:up
     fi

@@ -1,4 +1,4 @@
-# The servers find each other by these names, also before they are ready
+# Headless Service for peer discovery, including unready servers
 apiVersion: v1
 kind: Service
 metadata:
@@ -16,7 +16,7 @@ spec:
   - name: election
     port: 3888
 ---
-# Clients come here, and reach servers that belong to a quorum
+# Client Service: routes to servers in the quorum
 apiVersion: v1
 kind: Service
 metadata:
@@ -35,7 +35,7 @@ metadata:
 spec:
   serviceName: zookeeper
   replicas: 3
-  podManagementPolicy: Parallel  # None is ready before most of them run
+  podManagementPolicy: Parallel  # No pod is ready until a majority is running
   selector:
     matchLabels:
       app: zookeeper
@@ -96,7 +96,7 @@ spec:
           value: "false"
         - name: ZK_SERVER_HEAP  # MiB
           value: "128"
-        # A pod comes back with another address: Java must not remember names for long
+        # A recreated pod has a new IP address, so keep Java's DNS cache short
         - name: SERVER_JVMFLAGS
           value: -Dsun.net.inetaddr.ttl=1 -Dsun.net.inetaddr.negative.ttl=1 -XX:+UseSerialGC -XX:TieredStopAtLevel=1
         ports:
@@ -106,7 +106,7 @@ spec:
           containerPort: 2888
         - name: election
           containerPort: 3888
-        # Who belongs to no quorum has no mode
+        # A server reports a mode only while it is in a quorum
         readinessProbe:
           exec:
             command: [bash, -c, "exec 3<>/dev/tcp/127.0.0.1/2181 && echo srvr >&3 && grep -q ^Mode <&3"]
