@@ -2,7 +2,7 @@ note: MariaDB as Debian packages it, initialised in the same steps as the offici
 root:
   debian:
     packages: [gosu, mariadb-server, tzdata]
-    # The official image's user, so that volumes and securityContexts fit.
+    # Use the official image's UID and GID, so that volumes and securityContexts are compatible.
     before: |
       echo 'mysql:x:999:999::/var/lib/mysql:/bin/sh' >> "$1/etc/passwd"
       echo 'mysql:x:999:' >> "$1/etc/group"

@@ -3,14 +3,13 @@ root:
   debian:
     # The images redis and curl share this layer.
     packages: [postgresql, redis-server, curl, gosu]
-    # Compilation of queries to machine code needs LLVM: half the image, for what a demonstration never uses.
-    # The server notices that the library is not there and does without.
+    # Omit LLVM, which is half of the image and only needed for JIT compilation. PostgreSQL runs without it.
     exclude:
       - /usr/lib/*/libLLVM*
       - /usr/lib/*/libz3*
       - /usr/lib/postgresql/*/lib/bitcode*
       - /usr/lib/postgresql/*/lib/llvmjit*
-    # The official image's user, so that volumes and securityContexts fit; and no cluster of Debian's own.
+    # Use the official image's UID and GID, and do not create Debian's default cluster.
     before: |
       echo 'postgres:x:999:999::/var/lib/postgresql:/bin/bash' >> "$1/etc/passwd"
       echo 'postgres:x:999:' >> "$1/etc/group"

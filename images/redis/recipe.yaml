@@ -1,6 +1,6 @@
 note: Redis as Debian packages it, started the way users of the official image expect.
 root:
-  # It has redis-server, too: a layer less to install
+  # The postgres base layer includes redis-server, which saves building another
   from: postgres
 remove: [/usr/bin/curl, /usr/bin/openssl, /usr/bin/psql, /usr/lib/postgresql]
 tags:

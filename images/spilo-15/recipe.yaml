@@ -3,7 +3,7 @@ note: >-
 repository: ghcr.io/zalando/spilo-15
 root:
   debian:
-    # Patroni wants one of several clients that it does not need here; this is the smallest.
+    # The patroni package requires a DCS client, which is unused here. This is the smallest.
     packages: [postgresql, patroni, python3-etcd, curl]
     # As in the image postgres.
     exclude:
@@ -11,7 +11,7 @@ root:
       - /usr/lib/*/libz3*
       - /usr/lib/postgresql/*/lib/bitcode*
       - /usr/lib/postgresql/*/lib/llvmjit*
-    # The user of Zalando's image, and no cluster of Debian's own.
+    # Use the UID and GID of Zalando's image, and do not create Debian's default cluster.
     before: |
       echo 'postgres:x:101:103::/tmp:/bin/bash' >> "$1/etc/passwd"
       echo 'postgres:x:103:' >> "$1/etc/group"

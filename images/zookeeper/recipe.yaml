@@ -1,9 +1,9 @@
 note: ZooKeeper as Debian packages it (3.8), started the way users of the official image expect.
 root:
   debian:
-    # The package zookeeper wants a Java with windows; its scripts are short, see rootfs.
+    # The zookeeper package depends on a graphical JRE, so rootfs provides the scripts instead.
     packages: [libzookeeper-java, openjdk-17-jre-headless]
-    # The official image's user, so that volumes and securityContexts fit.
+    # Use the official image's UID and GID, so that volumes and securityContexts are compatible.
     before: |
       echo 'zookeeper:x:1000:1000::/data:/bin/false' >> "$1/etc/passwd"
       echo 'zookeeper:x:1000:' >> "$1/etc/group"

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Starts ZooKeeper with the variables that the official image knows.
+# Starts ZooKeeper, configured by the official image's environment variables.
 set -e
 
 if [[ $1 == zkServer.sh && $(id -u) == 0 ]]; then

@@ -34,7 +34,7 @@ MESSAGE
 
 make_cluster() {
     local options=(--username="$POSTGRES_USER" ${POSTGRES_INITDB_WALDIR:+--waldir="$POSTGRES_INITDB_WALDIR"})
-    # POSTGRES_INITDB_ARGS is a piece of shell, quotes and all.
+    # POSTGRES_INITDB_ARGS may contain shell quoting.
     eval 'options+=('"$POSTGRES_INITDB_ARGS"')'
     initdb "${options[@]}" --pwfile=<(printf '%s\n' "$POSTGRES_PASSWORD")
     local method=${POSTGRES_HOST_AUTH_METHOD:-}

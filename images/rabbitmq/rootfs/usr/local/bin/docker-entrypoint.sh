@@ -1,5 +1,5 @@
 #!/bin/bash
-# Starts RabbitMQ and its tools as the user that the official image has for them.
+# Runs RabbitMQ and its tools as the same user as the official image.
 set -eu
 
 if [[ $1 == rabbitmq* && $(id -u) == 0 ]]; then

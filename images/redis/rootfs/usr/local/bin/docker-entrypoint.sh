@@ -1,5 +1,5 @@
 #!/bin/bash
-# Starts Redis as users of the official image expect: in /data, as a user of its own.
+# Starts Redis like the official image: in /data, as a dedicated user.
 set -eu
 
 if [ "${1:0:1}" = - ] || [ "${1%.conf}" != "$1" ]; then
@@ -14,7 +14,7 @@ if [ "$(id -u)" = 0 ]; then
     exec setpriv --reuid=redis --regid=redis --init-groups -- "$0" "$@"
 fi
 cd /data
-# Without a password Debian's Redis answers only its own machine. Whoever brings a file says there how it is to be.
+# Without a password, Debian's Redis accepts only local clients. Disable that unless a config file is given.
 if [ $# = 1 ] || [ "${2:0:1}" = - ]; then
     set -- "$@" --protected-mode no
 fi
