@@ -1,60 +1,59 @@
-# Settings of the stead in /var/lib/stead, read when it starts.
+# Configuration for the stead instance in /var/lib/stead, read at startup.
 #
-# Each is named as its flag of `stead up`. Lines that begin with # do not count: they show the defaults, or examples where
-# it says so. To change a setting, remove the # and write another value; then start stead again (`systemctl restart
-# stead`): pods run on meanwhile.
+# Each key is a flag of `stead up`. The commented values are defaults unless marked as examples. To change a setting,
+# uncomment and edit it, then run `systemctl restart stead`. Pods keep running during the restart.
 #
-# A flag of `stead up` goes before this file. This file goes before what flags of earlier starts said.
+# Command-line flags override this file, which overrides flags saved from earlier starts.
 
-# Where the API listens. 0.0.0.0:6443 is all addresses of this machine.
+# The API server's listen address. Use 0.0.0.0:6443 for all interfaces.
 #listen: 127.0.0.1:6443
 
-# The node's name. It is the host's when nothing is said, and stays what it was at the first start. An example:
+# The node name. It defaults to the hostname and is fixed at the first start. An example:
 #node-name: db1
 
-# The address at which other machines reach this one, when it is not the one that the API listens on. An example:
+# The address that other nodes use to reach this one, if it differs from the listen address. An example:
 #node-ip: 10.0.0.5
 
-# Run the control plane alone, and no pods on this machine.
+# Run only the control plane, without pods.
 #no-node: false
 
-# The ranges that pods and services get addresses from. They can change only while no pods run (`stead down`).
+# The IP ranges for pods and Services. Stop all pods (`stead down`) before changing them.
 #pod-cidr: 10.42.0.0/16
 #service-cidr: 10.43.0.0/16
 
-# How pods of several machines reach each other: wireguard (encrypted), vxlan, or routes (machines of one network). The
-# others follow the first machine.
+# The pod network between nodes: wireguard (encrypted), vxlan, or routes (nodes on the same network). Joining nodes
+# use the first node's setting.
 #links: wireguard
 
-# Where DNS answers besides the address that pods ask at, for programs of this machine. An example:
+# An additional listen address for cluster DNS, for programs on the host. An example:
 #dns-listen: 127.0.0.1:5353
 
-# Mirrors that are asked for images before the registry itself, one a line. `stead image pull` asks them, too. Examples:
+# Mirrors to try before the registry, one per line. `stead image pull` also uses them. Examples:
 #registry-mirror:
 #- docker.io=http://10.0.0.5:5000
 #- quay.io=https://mirror.example.com
 
-# Kernel parameters that pods may set besides the safe ones; a trailing * matches any ending. Examples:
+# Unsafe sysctls that pods may set; a trailing * matches any suffix. Examples:
 #allowed-unsafe-sysctls:
 #- net.core.somaxconn
 #- kernel.msg*
 
-# End the pods of this machine when the API has not heard it for so long, so that they can run elsewhere. An example:
+# Stop this node's pods after this long without contact with the API server, so they can fail over. An example:
 #fence-after: 30s
 
-# With less memory or disk left than this, pods are evicted. "" is for never.
+# Evict pods when free memory or disk space falls below these thresholds. "" disables eviction.
 #eviction-hard: memory.available<100Mi,nodefs.available<500Mi,nodefs.inodesFree<5%
 
-# How long the node says that something is short after it was last so.
+# How long a pressure condition stays set after the pressure ends.
 #eviction-pressure-transition-period: 5m
 
-# How full the disk may be, in percent, before images are removed that nobody uses, and how full it is then left.
-# 100 is for not before eviction-hard is reached.
+# Above the high disk usage threshold (in percent), unused images are deleted until usage reaches the low one. With
+# 100, images are deleted only when eviction-hard is reached.
 #image-gc-high-threshold: 85
 #image-gc-low-threshold: 80
 
-# Where a new stead keeps its state: a file (embedded), an etcd managed by stead (etcd), or the addresses of yours.
-# `stead store move` changes it later. The files are for an etcd that speaks TLS; these are examples:
+# The datastore of a new cluster: a file (embedded), an etcd managed by stead (etcd), or external etcd endpoints.
+# Change it later with `stead store move`. The TLS files for an external etcd are examples:
 #store: embedded
 #store-cafile: /etc/stead/etcd/ca.crt
 #store-certfile: /etc/stead/etcd/client.crt

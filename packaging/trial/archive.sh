@@ -1,5 +1,5 @@
 #!/bin/sh
-# In a root without any library: the program from the archive, put where its INSTALL says.
+# Tests the release archive, installed as INSTALL describes, in a root file system without shared libraries.
 set -eu
 
 cd /trial/archive/*/

@@ -1,6 +1,6 @@
 #!/bin/sh
-# On a machine with systemd, at each of its starts: the first time the package is installed and a set runs; then that set
-# must have come back by itself, and outlives an upgrade.
+# Runs at each boot of a systemd host. The first boot installs the package and starts a StatefulSet. The second checks
+# that the StatefulSet restarts automatically and survives an upgrade.
 set -eu
 
 fail() {
@@ -14,7 +14,7 @@ ready() { stead rollout status statefulset/db --timeout=170s; }
 
 if [ ! -e /usr/bin/stead ]; then
     dpkg --install /trial/stead.deb
-    ! systemctl --quiet is-enabled stead || fail "it starts before somebody wants it to"
+    ! systemctl --quiet is-enabled stead || fail "the service is enabled by default"
     systemctl enable --now stead
     stead image import /trial/busybox.tar
     stead apply -f /trial/set.yaml
@@ -26,7 +26,7 @@ if [ ! -e /usr/bin/stead ]; then
     exit
 fi
 
-systemctl is-active stead || fail "stead was not started with the machine"
+systemctl is-active stead || fail "stead was not started at boot"
 ready
 [ "$(starts)" = 4 ] || fail "two containers should have started twice, and there are $(starts) starts"
 [ "$(cat /var/lib/stead/volumes/*/data/stops | wc -l)" = 2 ] || fail "a preStop hook did not reach db-0 at shutdown"
@@ -34,12 +34,12 @@ running=$(pods)
 old=$(systemctl show --property MainPID stead)
 dpkg --install /trial/upgrade.deb
 [ "$(systemctl show --property MainPID stead)" != "$old" ] || fail "the old stead still runs"
-[ "$(pods)" = "$running" ] || fail "the upgrade has touched pods"
+[ "$(pods)" = "$running" ] || fail "the upgrade restarted pods"
 systemctl stop stead
 systemctl start stead
 [ "$(pods)" = "$running" ] || fail "pods have not outlived a restart"
 dpkg --purge stead
 ! systemctl --quiet is-active stead || fail "it still runs"
-! grep -l shim /proc/[0-9]*/cmdline 2> /dev/null || fail "pods run without their program"
-[ "$(starts)" = 4 ] || fail "the data of volumes is gone"
+! grep -l shim /proc/[0-9]*/cmdline 2> /dev/null || fail "pods are still running after removal"
+[ "$(starts)" = 4 ] || fail "volume data was lost"
 echo "SECOND START DONE"

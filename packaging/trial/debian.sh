@@ -1,6 +1,6 @@
 #!/bin/sh
-# In a root of Debian's without systemd: installs the package, uses it, upgrades it while pods run on, and removes it.
-# /trial has the packages, an image and a manifest.
+# Tests installing, using, upgrading (with running pods) and removing the package on Debian without systemd. /trial
+# holds the packages, an image and a manifest.
 set -eu
 
 fail() {
@@ -19,9 +19,9 @@ running=$(pods)
 
 echo "-- upgrade to $2"
 echo '# mine' >> /etc/stead/stead.yaml
-dpkg --install "/trial/$2" | tee /tmp/said
-grep -q 'stead stop && stead up --detach' /tmp/said || fail "it does not say that the old stead still runs"
-[ "$(pods)" = "$running" ] || fail "the upgrade has touched pods"
+dpkg --install "/trial/$2" | tee /tmp/output
+grep -q 'stead stop && stead up --detach' /tmp/output || fail "the upgrade printed no restart hint"
+[ "$(pods)" = "$running" ] || fail "the upgrade restarted pods"
 stead stop
 stead up --detach
 [ "$(pods)" = "$running" ] || fail "the new stead has not taken over the pods that run"
@@ -30,8 +30,8 @@ grep -q '# mine' /etc/stead/stead.yaml || fail "the upgrade has replaced setting
 
 echo "-- remove"
 dpkg --remove stead
-[ "$(starts)" = 2 ] || fail "the data of volumes is gone"
-! grep -l shim /proc/[0-9]*/cmdline 2> /dev/null || fail "pods run without their program"
-dpkg --purge stead | tee /tmp/said
-grep -q 'rm -r /var/lib/stead' /tmp/said || fail "it does not say where the data is"
+[ "$(starts)" = 2 ] || fail "volume data was lost"
+! grep -l shim /proc/[0-9]*/cmdline 2> /dev/null || fail "pods are still running after removal"
+dpkg --purge stead | tee /tmp/output
+grep -q 'rm -r /var/lib/stead' /tmp/output || fail "the purge did not print the data directory"
 [ "$(starts)" = 2 ] || fail "a purge has deleted volumes"

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Runs a script in the root folder $1 as if that were a machine: with processes, mounts, a network and cgroups of its
-# own. When the script ends, all that it has started ends too, and nothing of it is left.
+# Runs a script in the root directory $1, with its own PID, mount and network namespaces and cgroups. All its
+# processes and resources are cleaned up when it exits.
 set -eu
 
 root=$1
@@ -16,7 +16,7 @@ trap remove EXIT
 trap 'exit 1' HUP INT TERM
 for mount in $mounts; do
     [ -d "$mount/$name" ] || mkdir "$mount/$name"
-    # What a group of version 2 does not have, those below it cannot have; one of version 1 begins without processors.
+    # In cgroup v2, a parent must enable controllers for its children. In v1, a new cpuset has no CPUs.
     for controller in cpu cpuset io memory pids; do
         [ ! -f "$mount/cgroup.subtree_control" ] || echo "+$controller" > "$mount/cgroup.subtree_control" || :
     done 2> /dev/null
@@ -42,13 +42,13 @@ unshare --mount --net --uts --ipc --pid --fork --kill-child sh -eu -c '
         mount --bind "$mount/$name" ".$mount"
     done
     ip link set lo up
-    # Addresses of services are reached by the way to everywhere else.
+    # Service IPs are reached through the default route.
     ip link add eth0 type bridge
     ip address add 192.0.2.2/24 dev eth0
     ip link set eth0 up
     ip route add default via 192.0.2.1
     hostname machine
-    # A root that is only changed (chroot) is left again by who enters a mount namespace, as the pods of stead do.
+    # Use pivot_root, because entering a mount namespace, as pods do, would undo a chroot.
     cp "$(command -v busybox)" trial
     pivot_root . trial/host
     exec /trial/busybox sh -c "/trial/busybox umount -l /trial/host; exec \"\$@\"" sh "$@"

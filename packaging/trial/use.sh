@@ -1,5 +1,5 @@
 #!/bin/sh
-# Starts stead, runs a set, and finds the API by its address, by a name in /etc/hosts and by one that DNS knows.
+# Starts stead, runs a StatefulSet, and connects to the API server by IP address, /etc/hosts name and DNS name.
 set -eu
 
 stead up --detach --dns-listen 127.0.0.1:53
