@@ -1,4 +1,4 @@
-# What `kubectl get -o wide` shows of each kind's sample, changed by a merge patch, at noon of 2026-01-01.
+# The expected `kubectl get -o wide` row for each kind's sample after a merge patch, at noon on 2026-01-01.
 - plural: namespaces
   given: {metadata: {creationTimestamp: "2025-12-30T11:00:00Z"}, status: {phase: Terminating}}
   then: {Name: team-a, Status: Terminating, Age: 2d1h}
@@ -215,7 +215,7 @@
 - plural: clusterrolebindings
   given: {subjects: null}
   then: {Name: reader, Role: ClusterRole/reader, Age: <unknown>, Users: "", Groups: "", ServiceAccounts: ""}
-# Declared in a few lines, most of them.
+# Most of the following kinds have short declarative definitions.
 - plural: replicationcontrollers
   given: {status: {replicas: 2, readyReplicas: 1}, metadata: {creationTimestamp: "2026-01-01T11:00:00Z"}}
   then: {Name: web, Desired: 2, Current: 2, Ready: 1, Age: 60m, Containers: web, Images: nginx, Selector: app=web}

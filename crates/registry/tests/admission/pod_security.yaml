@@ -1,5 +1,6 @@
-# The rows of https://kubernetes.io/docs/concepts/security/pod-security-standards/, with values that each allows and
-# forbids. The pod has one container, a, and is as restricted as it can be but for what a case says.
+# Allowed and forbidden values for each control in
+# https://kubernetes.io/docs/concepts/security/pod-security-standards/. Each case modifies a fully restricted pod with
+# one container, a.
 control: none
 cases:
 - {}

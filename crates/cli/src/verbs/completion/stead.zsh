@@ -24,7 +24,7 @@ _stead() {
     esac
 }
 
-# As a file of $fpath this is the function's body; sourced, it has to be registered.
+# When autoloaded from $fpath, this file is the function body. When sourced, it must register the function.
 if [ "$funcstack[1]" = _stead ]; then
     _stead "$@"
 else

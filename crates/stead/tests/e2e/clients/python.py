@@ -95,7 +95,7 @@ run = lambda *words, **options: stream(
     core.connect_get_namespaced_pod_exec, "db-0", NAMESPACE, command=list(words), stdout=True, stderr=True, **options
 )
 print("exec", run("hostname").strip())
-# It ends only when told: a line that arrives together with the end is one that this client does not give out.
+# The script waits for input before exiting, because this client drops a line that arrives with the exit status.
 script = "read line; echo got $line; read end; exit 3"
 session = run("sh", "-c", script, stdin=True, _preload_content=False)
 session.write_stdin("a line\n")

@@ -1,4 +1,4 @@
-# An admission webhook of a few lines: it makes a certificate for itself, prints it in base64, and marks or refuses what it is shown.
+# A minimal admission webhook. It prints its self-signed certificate in base64, then labels or rejects objects.
 cd /tmp
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2 -subj /CN=hook \
     -addext subjectAltName=DNS:hook.default.svc -keyout key.pem -out crt.pem 2>/dev/null

@@ -1,4 +1,4 @@
 apiVersion: v2
 name: hooks
-description: A set between a job that prepares it and one that looks at it
+description: A StatefulSet with hook Jobs before and after installation
 version: 1.0.0

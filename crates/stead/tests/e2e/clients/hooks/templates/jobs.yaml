@@ -1,4 +1,4 @@
-# Before anything else: what the set needs.
+# Runs before the StatefulSet is installed.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -17,7 +17,7 @@ spec:
         imagePullPolicy: Never
         command: ["sh", "-c", "echo ready to begin"]
 ---
-# When all is ready: whether it answers.
+# Checks that the StatefulSet responds once it is ready.
 apiVersion: batch/v1
 kind: Job
 metadata:
