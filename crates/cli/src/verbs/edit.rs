@@ -12,7 +12,7 @@ use super::set::difference;
 use crate::apply;
 use crate::error::Error;
 use crate::manifests::Files;
-use crate::output::{Report, without_managed_fields};
+use crate::output::{DryRun, Report, without_managed_fields};
 use crate::selection::{self, FetchedObject, Filters};
 use crate::session::Session;
 use crate::text;
@@ -97,7 +97,10 @@ impl Edit {
             return session.eprintln("Edit cancelled, no changes made.");
         }
         let url = found.url().with("dryRun", self.report.dry_run.parameter());
-        let changed = session.api.patch(&url, form, &patch).await?;
+        let changed = match self.report.dry_run {
+            DryRun::Client => edited,
+            DryRun::None | DryRun::Server => session.api.patch(&url, form, &patch).await?,
+        };
         self.report.print_result(session, &found.resource, &changed, "edited")
     }
 }

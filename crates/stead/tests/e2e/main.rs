@@ -16,6 +16,7 @@ mod completion;
 mod crash_recovery;
 mod daemon_sets;
 mod deployments;
+mod editing;
 mod encryption;
 mod error_messages;
 mod escapes;

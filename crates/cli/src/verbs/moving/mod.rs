@@ -64,7 +64,7 @@ pub struct Move {
     #[arg(long, conflicts_with = "copy")]
     one_by_one: bool,
     /// Only print the plan
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["undo", "done"])]
     dry_run: bool,
     /// Only print the destination's objects: yaml, json, …
     #[arg(short = 'o', long, value_name = "FORMAT")]
@@ -124,7 +124,7 @@ impl Move {
 
     /// Prompts for confirmation and performs the requested operation.
     async fn execute(&self, steps: &Migration<'_>) -> Result<(), Error> {
-        let (old, new, session) = (steps.source, steps.destination, steps.session);
+        let (old, new) = (steps.source, steps.destination);
         let name = &old.set;
         if self.undo && steps.undoes_one_by_one() {
             let prompt = format!("Bring all replicas of statefulset/{name} back to {}?", old.describe());
@@ -162,11 +162,20 @@ impl Move {
                 format!("Delete statefulset/{name} in {}, with {}?", old.describe(), claims.join(", "));
             return if self.confirm(&prompt)? { steps.finish().await } else { cancelled() };
         }
+        self.move_or_copy(steps).await
+    }
+
+    /// Prints the plan, prompts for confirmation, and starts or resumes the move or copy.
+    async fn move_or_copy(&self, steps: &Migration<'_>) -> Result<(), Error> {
+        let (old, new, session) = (steps.source, steps.destination, steps.session);
+        let name = &old.set;
         if steps.is_complete() {
-            // The previous command may have exited before the cleanup.
-            steps.settle().await?;
-            if steps.survey.mode == MoveMode::OneByOne {
-                Peers::new(old, new, steps.survey).sync().await?;
+            if !self.dry_run {
+                // The previous command may have exited before the cleanup.
+                steps.settle().await?;
+                if steps.survey.mode == MoveMode::OneByOne {
+                    Peers::new(old, new, steps.survey).sync().await?;
+                }
             }
             return session.println(format!(
                 "statefulset/{name} has been moved to {} already{NEXT_STEPS_HINT}",
@@ -264,5 +273,14 @@ mod tests {
     #[test]
     fn why_uses_the_move_annotation() {
         assert_eq!(planner::explain::MOVE_ANNOTATION, mover::state::ANNOTATION);
+    }
+
+    #[test]
+    fn dry_run_is_rejected_with_undo_and_done() {
+        for flag in ["--undo", "--done"] {
+            let command = <Move as clap::Args>::augment_args(clap::Command::new("move"));
+            let parsed = command.try_get_matches_from(["move", "sts/db", "--to=other", "--dry-run", flag]);
+            assert_eq!(parsed.unwrap_err().kind(), clap::error::ErrorKind::ArgumentConflict, "{flag}");
+        }
     }
 }
