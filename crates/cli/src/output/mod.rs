@@ -58,12 +58,19 @@ impl FromStr for Format {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        Self::parse(text, text::read)
+    }
+}
+
+impl Format {
+    /// Parses the value of `-o`. The `…-file` formats load their template with `read_file`.
+    pub(crate) fn parse(text: &str, read_file: fn(&Path) -> Result<String, String>) -> Result<Self, String> {
         let (format_name, rest) =
             text.split_once('=').map_or((text, None), |(format_name, rest)| (format_name, Some(rest)));
         let require_argument = |placeholder: &str| {
             rest.ok_or_else(|| format!("{format_name} needs {placeholder}: -o {format_name}={placeholder}"))
         };
-        let file = |path: &str| text::read(Path::new(path));
+        let file = |path: &str| read_file(Path::new(path));
         let path = |text: &str, as_json| {
             let template =
                 Template::parse(text).map_err(|e| format!("error parsing jsonpath {text}, {e}"))?;

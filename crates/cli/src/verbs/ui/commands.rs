@@ -1,5 +1,6 @@
 //! `/stead/run`: runs CLI commands with this session's server and credentials.
 
+use std::any::TypeId;
 use std::ffi::OsString;
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -11,13 +12,14 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::error::Error;
+use crate::output::Format;
 use crate::session::{Out, Session};
 use crate::verbs::{self, Command};
 
 /// The longest output of a command.
 const MAX_OUTPUT: usize = 16 << 20;
 /// Flags that read local files, which the UI may not use.
-const FILE_FLAGS: [&str; 2] = ["from_file", "from_env_file"];
+const FILE_FLAGS: [&str; 3] = ["from_file", "from_env_file", "patch_file"];
 
 /// The request body.
 #[derive(Debug, Deserialize)]
@@ -133,15 +135,28 @@ impl FromArgMatches for Checked {
 
 impl CommandFactory for Checked {
     fn command() -> clap::Command {
-        Line::command()
+        reject_template_files(Line::command())
     }
 
     fn command_for_update() -> clap::Command {
-        Line::command_for_update()
+        reject_template_files(Line::command_for_update())
     }
 }
 
 impl Parser for Checked {}
+
+/// Makes every `-o` flag reject template files. They are read during parsing, and a parse error quotes them, so
+/// [`names_files`] would be too late.
+fn reject_template_files(command: clap::Command) -> clap::Command {
+    fn parse(text: &str) -> Result<Format, String> {
+        Format::parse(text, |_| {
+            Err("the UI reads no files of this machine: pass the template inline".to_owned())
+        })
+    }
+    command.mut_subcommands(reject_template_files).mut_args(|arg| {
+        if arg.get_value_parser().type_id() == TypeId::of::<Format>() { arg.value_parser(parse) } else { arg }
+    })
+}
 
 /// Returns whether the command terminates and needs no terminal.
 fn is_allowed(command: &Command) -> bool {
@@ -191,6 +206,8 @@ mod tests {
             "rollout undo sts/db --to-revision=2",
             "delete pod db-0 --wait=false",
             "apply -f -",
+            "get pods -o jsonpath={.items}",
+            "patch sts/db -p {}",
             "create secret generic db --from-literal=password=x",
             "rollout status sts/db --watch=false",
         ] {
@@ -207,6 +224,7 @@ mod tests {
             "create --filename=-,/etc/passwd",
             "create configmap c --from-file=/etc/passwd",
             "create secret generic c --from-env-file=/etc/passwd",
+            "patch sts/db --patch-file=x.yaml",
             "scale --replicas=1 -f x.yaml",
             "apply --server-side=true -f /etc/passwd",
         ] {
@@ -220,5 +238,20 @@ mod tests {
         check("exec db-0 -- sh", "the UI does not run \"exec\": run it in a terminal");
         check("ui", "the UI does not run \"ui\"");
         check("", "unrecognized subcommand");
+    }
+
+    #[test]
+    fn template_files_are_rejected_without_being_read() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "{.confidential").unwrap();
+        for command in
+            ["get pods -o ", "events -o", "rollout restart sts/db --output=", "create configmap c -o "]
+        {
+            for format in ["jsonpath-file", "custom-columns-file"] {
+                let message = rejection(&format!("{command}{format}={}", file.path().display())).unwrap();
+                assert!(message.contains("the UI reads no files"), "{message}");
+                assert!(!message.contains("confidential"), "{message}");
+            }
+        }
     }
 }
