@@ -3,6 +3,7 @@
 mod access;
 mod causes;
 mod commands;
+mod events;
 mod explain;
 mod harness;
 mod rollouts;

@@ -9,7 +9,7 @@ use crate::describe;
 use crate::error::Error;
 use crate::follow::{WatchUpdateRef, follow};
 use crate::output::table::Aligner;
-use crate::output::{Format, list_of, without_managed_fields};
+use crate::output::{DataFormat, Format, list_of, without_managed_fields};
 use crate::selection::{self, ObjectQuery};
 use crate::session::Session;
 
@@ -53,9 +53,7 @@ impl Events {
                 let events = events.into_iter().map(without_managed_fields).collect();
                 session.print(format.print(&list_of(events))?)
             }
-            Some(Format::Name) => {
-                events.iter().try_for_each(|e| session.println(format!("event/{}", e.name())))
-            }
+            Some(Format::Name) => events.iter().try_for_each(|e| print_name(session, e)),
             _ if events.is_empty() => session.eprintln(if self.all_namespaces {
                 "No events found.".to_owned()
             } else {
@@ -88,9 +86,16 @@ impl Events {
         let mut aligner = Aligner::default();
         let mut headed = self.no_headers;
         let mut print = |events: &[Value]| -> Result<(), Error> {
+            let mut events = events.iter().filter(|e| self.matches_type(e));
+            match &self.output {
+                Some(Format::Data(format)) => {
+                    return events.try_for_each(|e| print_document(session, format, e));
+                }
+                Some(Format::Name) => return events.try_for_each(|e| print_name(session, e)),
+                Some(Format::Wide) | None => {}
+            }
             let now = Timestamp::now();
-            let mut rows: Vec<_> =
-                events.iter().filter(|e| self.matches_type(e)).map(|event| self.row(event, now)).collect();
+            let mut rows: Vec<_> = events.map(|event| self.row(event, now)).collect();
             if rows.is_empty() {
                 return Ok(());
             }
@@ -140,6 +145,20 @@ impl Events {
         }
         row
     }
+}
+
+fn print_name(session: &Session, event: &Value) -> Result<(), Error> {
+    session.println(format!("event/{}", event.name()))
+}
+
+/// Prints one event of a watch as a separate document, like `get --watch`.
+fn print_document(session: &Session, format: &DataFormat, event: &Value) -> Result<(), Error> {
+    let mut event = without_managed_fields(event.clone());
+    // The items of the initial list lack these fields.
+    event["apiVersion"] = "v1".into();
+    event["kind"] = "Event".into();
+    let separator = if matches!(format, DataFormat::Yaml) { "---\n" } else { "" };
+    session.print(format.print(&event)? + separator)
 }
 
 /// Narrows a list of events down to those about an object.
