@@ -1,9 +1,8 @@
 //! The tunnel device for pod traffic between nodes.
 
 use std::fs::File;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Read};
 use std::net::Ipv4Addr;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use rustix::io::Errno;
@@ -148,12 +147,12 @@ impl Overlay {
 /// Loads or generates the node's private key, which never leaves the node. The kernel clamps it.
 fn private_key(path: &Path) -> io::Result<Key> {
     let mut key = Key::default();
-    match File::open(path) {
-        Ok(mut file) => file.read_exact(&mut key)?,
-        Err(error) if error.kind() == ErrorKind::NotFound => {
+    match File::open(path).and_then(|mut file| file.read_exact(&mut key)) {
+        Ok(()) => {}
+        // Older releases did not write the key atomically, so a crash may have left it truncated.
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) => {
             File::open("/dev/urandom")?.read_exact(&mut key)?;
-            let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
-            file.write_all(&key)?;
+            atomic_file::write(path, &key, 0o600)?;
         }
         Err(error) => return Err(error),
     }
@@ -174,5 +173,15 @@ mod tests {
         assert_ne!(key, Key::default());
         assert_eq!(private_key(&path).unwrap(), key);
         assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    }
+
+    #[test]
+    fn truncated_private_key_is_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("wireguard-key");
+        std::fs::write(&path, "").unwrap();
+        let key = private_key(&path).unwrap();
+        assert_ne!(key, Key::default());
+        assert_eq!(std::fs::read(&path).unwrap(), key);
     }
 }
