@@ -109,6 +109,8 @@ fn has_restarted_too_often(view: &JobView<'_>, limit: i32) -> bool {
 /// Returns the time left until `activeDeadlineSeconds`, or `None` if it is unset or the Job is suspended.
 pub(super) fn deadline_remaining(view: &JobView<'_>) -> Option<SignedDuration> {
     let seconds = view.spec.active_deadline_seconds.filter(|_| !view.is_suspended())?;
-    let since = view.status.start_time.as_ref().map_or(view.now, |time| Timestamp::min(time.0, view.now));
+    // While a Job is being resumed, its status still has the start time from before the suspension.
+    let start_time = view.status.start_time.as_ref().filter(|_| view.condition("Suspended").is_none());
+    let since = start_time.map_or(view.now, |time| Timestamp::min(time.0, view.now));
     Some(SignedDuration::from_secs(seconds) - view.now.duration_since(since))
 }

@@ -277,6 +277,15 @@ fn suspended_job_has_no_pods_and_no_deadline() {
 }
 
 #[test]
+fn resuming_restarts_the_active_deadline() {
+    let script = "job activeDeadlineSeconds=30\n run 1\n suspend\n fail 1\n tick 60\n resume\n tick 29";
+    let output = run_script(script);
+    assert!(output.contains("Job resumed") && !output.contains("FailureTarget"), "{output}");
+    let output = run_script(&format!("{script}\n tick 2"));
+    assert!(output.contains("FailureTarget"), "{output}");
+}
+
+#[test]
 fn lower_parallelism_deletes_pods_without_counting_failures() {
     insta::assert_snapshot!(run_script("job completions=4 parallelism=3\n run 1\n parallelism 1\n fail 2 3\n succeed 1"), @r"
     > job completions=4 parallelism=3
