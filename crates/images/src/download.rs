@@ -83,7 +83,10 @@ impl<'a> Download<'a> {
         self.current = None;
         self.interruptions += 1;
         self.attempts_without_progress += 1;
-        let may_pass = matches!(fault, Fault::Unreachable(_) | Fault::Proxy(_) | Fault::Refused(_));
+        let may_pass = matches!(
+            fault,
+            Fault::Unreachable(_) | Fault::Proxy(_) | Fault::Certificate(_) | Fault::Refused(_)
+        );
         if !may_pass
             || self.interruptions > MAX_INTERRUPTIONS
             || self.attempts_without_progress > MAX_ATTEMPTS_WITHOUT_PROGRESS

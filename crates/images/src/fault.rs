@@ -21,6 +21,8 @@ pub enum Fault {
     Unreachable(String),
     /// The request failed at or behind a proxy; the proxy and the cause.
     Proxy(String),
+    /// The wrapped connection failure was caused by an untrusted or unusable certificate.
+    Certificate(Box<Fault>),
     /// The endpoint returned another error.
     Refused(String),
     /// The content is corrupt, or not an image for this platform.
@@ -38,6 +40,7 @@ impl fmt::Display for Fault {
             Self::Busy(cause) => write!(f, "is busy: {cause}"),
             Self::Unreachable(cause) => write!(f, "cannot be reached: {cause}"),
             Self::Proxy(cause) => write!(f, "was not reached through {cause}"),
+            Self::Certificate(fault) => write!(f, "{fault}"),
             Self::Refused(cause) => write!(f, "refused: {cause}"),
             Self::Bad(cause) => write!(f, "sent what cannot be used: {cause}"),
             Self::Store(cause) => write!(f, "sent it, but it cannot be stored: {cause}"),
@@ -94,7 +97,7 @@ fn advice(attempts: &[Attempt]) -> &'static str {
             "; check back later, or give credentials: many registries allow more pulls with them"
         }
         Some(Fault::NotFound) => "; check the name and the tag",
-        Some(Fault::Unreachable(cause) | Fault::Proxy(cause)) if cause.contains("certificate") => {
+        Some(Fault::Certificate(_)) => {
             "; put the certificate of its authority into certs.d/HOST/ca.crt of stead's data directory"
         }
         Some(Fault::Unreachable(_)) => {

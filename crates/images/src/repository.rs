@@ -41,8 +41,8 @@ pub(crate) struct Repository {
 impl Repository {
     /// Creates a client without sending a request.
     pub(crate) fn new(endpoint: &Endpoint, name: &Reference) -> Result<Self, Fault> {
-        let certs =
-            certs::load(endpoint.certs.as_deref(), &endpoint.authority).map_err(Fault::Unreachable)?;
+        let certs = certs::load(endpoint.certs.as_deref(), &endpoint.authority)
+            .map_err(|cause| Fault::Certificate(Box::new(Fault::Unreachable(cause))))?;
         let select_proxy = |url: &Url| Some(proxy::for_url(url.as_str()).ok()??.url_with_credentials());
         let mut client = Client::builder()
             .proxy(reqwest::Proxy::custom(select_proxy))
