@@ -42,6 +42,7 @@ pub mod quantity;
 pub mod resource_list;
 pub mod schedule;
 pub mod schema;
+pub mod size;
 pub mod spelling;
 pub mod status;
 pub mod structural;

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use apimachinery::size::format_bytes;
 use bytes::BytesMut;
 use http::header::{ACCEPT, CONTENT_TYPE, USER_AGENT, WARNING};
 use http::{Method, Request, Response};
@@ -287,7 +288,8 @@ impl Lines<'_> {
             }
             if searched > MAX_LINE_BYTES {
                 return Err(Error::plain(format!(
-                    "the server sent a line of more than {MAX_LINE_BYTES} bytes"
+                    "the server sent a line of more than {}",
+                    format_bytes(MAX_LINE_BYTES as u64)
                 )));
             }
             match self.body.frame().await {

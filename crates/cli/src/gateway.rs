@@ -1,5 +1,6 @@
 //! Proxies requests to the API server with the user's credentials, including streams and protocol upgrades.
 
+use apimachinery::size::format_bytes;
 use http::header::{CONNECTION, HOST, HeaderName, TRANSFER_ENCODING, UPGRADE};
 use http::{Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
@@ -30,7 +31,7 @@ pub(crate) async fn forward_request(
     let body = match Limited::new(body, max_body).collect().await {
         Ok(body) => Body::from(body.to_bytes()),
         Err(error) if error.is::<LengthLimitError>() => {
-            let message = format!("the body is longer than {max_body} bytes");
+            let message = format!("the body is longer than {}", format_bytes(max_body as u64));
             return error_response(StatusCode::PAYLOAD_TOO_LARGE, &message);
         }
         Err(error) => return error_response(StatusCode::BAD_REQUEST, &error.to_string()),

@@ -6,6 +6,7 @@ use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use apimachinery::size::format_bytes;
 use tar::EntryType;
 
 use crate::compression::{Compression, decompress};
@@ -122,7 +123,11 @@ impl Archive {
     pub(crate) fn read(&self, name: &str, max: u64) -> io::Result<Vec<u8>> {
         let (reader, size) = self.reader(name)?;
         if size > max {
-            return Err(io::Error::other(format!("{name} has {size} bytes, more than {max}")));
+            return Err(io::Error::other(format!(
+                "{name} has {}, more than {}",
+                format_bytes(size),
+                format_bytes(max)
+            )));
         }
         let mut bytes = Vec::new();
         reader.take(max).read_to_end(&mut bytes)?;

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io::{self, Read};
 
+use apimachinery::size::format_bytes;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -87,7 +88,7 @@ impl<R: Read> Read for HashingReader<R> {
         self.hash.update(&buf[..n]);
         self.read += n as u64;
         if self.read > self.limit {
-            return Err(io::Error::other(format!("more than {} bytes", self.limit)));
+            return Err(io::Error::other(format!("more than {}", format_bytes(self.limit))));
         }
         Ok(n)
     }

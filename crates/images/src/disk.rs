@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
+use apimachinery::size::format_bytes;
 use rustix::fs::fstatvfs;
 
 const MIB: u64 = 1 << 20;
@@ -47,9 +48,10 @@ impl DiskGuard {
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         // File systems without a fixed size report no blocks.
         let problem = if disk.f_blocks > 0 && free < self.reserved_bytes.saturating_add(bytes) {
-            let (needed, free, reserved) =
-                (bytes.div_ceil(MIB).max(1), free / MIB, self.reserved_bytes.div_ceil(MIB));
-            format!("it needs {needed}Mi more, {free}Mi is free and {reserved}Mi must stay free")
+            let [needed, free, reserved] =
+                [bytes.div_ceil(MIB).max(1), free / MIB, self.reserved_bytes.div_ceil(MIB)]
+                    .map(|mib| format_bytes(mib.saturating_mul(MIB)));
+            format!("it needs {needed} more, {free} is free and {reserved} must stay free")
         } else if disk.f_favail < self.reserved_inodes {
             format!("{} inodes must stay free", self.reserved_inodes)
         } else {

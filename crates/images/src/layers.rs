@@ -129,7 +129,7 @@ impl Layers {
         unpack(&mut content, &root, LIMITS, &disk)?;
         let padding = io::copy(&mut content.by_ref().take(MAX_PADDING + 1), &mut io::sink());
         if padding.map_err(UnpackError::Read)? > MAX_PADDING {
-            return Err(UnpackError::TooBig { unit: "bytes after its last entry", limit: MAX_PADDING }.into());
+            return Err(UnpackError::TooBig { part: " after its last entry", limit: MAX_PADDING }.into());
         }
         let (actual, _) = content.finish().map_err(UnpackError::Read)?;
         let (travelled, size) = travelled.finish().map_err(UnpackError::Read)?;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use apimachinery::size::format_bytes;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -182,7 +183,7 @@ pub(crate) async fn read_body(response: Response, what: &str) -> Result<Vec<u8>,
     while let Some(chunk) = chunks.next().await {
         bytes.extend_from_slice(&chunk?);
         if bytes.len() as u64 > MAX_DOCUMENT {
-            return Err(Fault::Bad(format!("its {what} has more than {MAX_DOCUMENT} bytes")));
+            return Err(Fault::Bad(format!("its {what} has more than {}", format_bytes(MAX_DOCUMENT))));
         }
     }
     Ok(bytes)

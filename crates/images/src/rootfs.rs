@@ -10,6 +10,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 
+use apimachinery::size::format_bytes;
+
 /// As many symbolic links as Linux follows in one path.
 pub(crate) const MAX_LINKS: usize = 40;
 
@@ -44,7 +46,7 @@ pub(crate) fn read_file(layers: &[PathBuf], path: &str, max: u64) -> io::Result<
                 let mut bytes = Vec::new();
                 File::open(file)?.take(max + 1).read_to_end(&mut bytes)?;
                 if bytes.len() as u64 > max {
-                    return Err(io::Error::other(format!("it is larger than {max} bytes")));
+                    return Err(io::Error::other(format!("it is larger than {}", format_bytes(max))));
                 }
                 return Ok(Some(bytes));
             }

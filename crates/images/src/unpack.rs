@@ -11,6 +11,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use apimachinery::size::format_bytes;
 use rustix::fs::{FileType, Timespec, makedev};
 use tar::EntryType;
 
@@ -59,12 +60,15 @@ pub enum UnpackError {
         /// The archive's type flag.
         kind: u8,
     },
-    /// The layer exceeds a limit.
-    #[error("the layer has more than {limit} {unit}")]
+    /// The layer has more entries than this limit.
+    #[error("the layer has more than {0} entries")]
+    TooManyEntries(u64),
+    /// The layer, or a part of it, exceeds a size limit.
+    #[error("the layer has more than {}{part}", format_bytes(*limit))]
     TooBig {
-        /// `bytes` or `entries`.
-        unit: &'static str,
-        /// The limit that was exceeded.
+        /// The part of the layer, with a leading space; empty for the whole layer.
+        part: &'static str,
+        /// The limit that was exceeded, in bytes.
         limit: u64,
     },
     /// A filesystem operation failed.
@@ -102,7 +106,7 @@ pub(crate) fn unpack(
         budget.set(None);
         entry_count += 1;
         if entry_count + unpacker.tree.implicit_directories() > limits.entries {
-            return Err(UnpackError::TooBig { unit: "entries", limit: limits.entries });
+            return Err(UnpackError::TooManyEntries(limits.entries));
         }
         unpacker.unpack_entry(&mut entry, &pax::records(&headers.take()).map_err(UnpackError::Read)?)?;
         if unpacker.pending_bytes > MAX_PENDING_TIMES {
@@ -111,10 +115,7 @@ pub(crate) fn unpack(
         // Drain the entry, or its unread bytes would count against the next header's budget.
         if io::copy(&mut entry.take(MAX_HEADER + 1), &mut io::sink()).map_err(UnpackError::Read)? > MAX_HEADER
         {
-            return Err(UnpackError::TooBig {
-                unit: "bytes in an entry that is not a file",
-                limit: MAX_HEADER,
-            });
+            return Err(UnpackError::TooBig { part: " in an entry that is not a file", limit: MAX_HEADER });
         }
     }
     unpacker.set_directory_times()
@@ -158,9 +159,9 @@ impl<R: Read> Read for HeaderGuard<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let n = self.inner.read(buf)?;
         if let Some(remaining) = self.budget.get() {
-            let remaining = remaining
-                .checked_sub(n as u64)
-                .ok_or_else(|| io::Error::other(format!("a header of more than {MAX_HEADER} bytes")))?;
+            let remaining = remaining.checked_sub(n as u64).ok_or_else(|| {
+                io::Error::other(format!("a header of more than {}", format_bytes(MAX_HEADER)))
+            })?;
             self.budget.set(Some(remaining));
         }
         Ok(n)
@@ -303,7 +304,7 @@ impl Unpacker<'_> {
         resolved: &ResolvedPath,
     ) -> Result<(), EntryError> {
         if entry.size() > self.limits.bytes - self.bytes {
-            return Err(EntryError::Unpack(UnpackError::TooBig { unit: "bytes", limit: self.limits.bytes }));
+            return Err(EntryError::Unpack(UnpackError::TooBig { part: "", limit: self.limits.bytes }));
         }
         let mut file = resolved.create_file()?;
         let mut buffer = vec![0; (entry.size() as usize).clamp(1, 256 << 10)];

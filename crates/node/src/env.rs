@@ -362,10 +362,7 @@ mod tests {
     fn exponential_expansion_is_rejected() {
         let mut env = vec![json!({"name": "V", "value": "$(V)$(V)"}); 22];
         let error = build_env(json!(env), json!(null)).unwrap_err();
-        assert!(
-            error.starts_with("env V: the environment exceeds the total size limit of 2097152"),
-            "{error}"
-        );
+        assert!(error.starts_with("env V: the environment exceeds the total size limit of 2Mi"), "{error}");
         env.truncate(10);
         assert!(build_env(json!(env), json!(null)).is_ok());
         env.extend((0..600).map(|i| json!({"name": format!("W{i}"), "value": "$(V)"})));

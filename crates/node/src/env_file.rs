@@ -6,6 +6,7 @@ use std::io::{self, Read};
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
+use apimachinery::size::format_bytes;
 use k8s_openapi::api::core::v1::FileKeySelector;
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
 
@@ -49,7 +50,7 @@ fn read(volume: &Path, path: &Path) -> io::Result<String> {
         return Err(io::Error::other("it is not a file"));
     }
     if metadata.len() > MAX_FILE_SIZE {
-        return Err(io::Error::other(format!("it is longer than {MAX_FILE_SIZE} bytes")));
+        return Err(io::Error::other(format!("it is longer than {}", format_bytes(MAX_FILE_SIZE))));
     }
     let mut text = String::new();
     // NONBLOCK: a lease on the file must not delay the node either.

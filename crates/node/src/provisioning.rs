@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use apimachinery::quantity::Quantity;
+use apimachinery::size::format_bytes;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use planner::snapshot::types::VolumeSnapshotContent;
 use planner::snapshot::work::{self, SnapshotStep, SnapshotWork};
@@ -252,7 +253,7 @@ async fn expand(host: &Arc<Host>, expansion: ExpansionStep) -> Result<(), Failur
 /// whose size is not enforced.
 fn warn_if_larger_than_disk(host: &Host, claim: &ObjectRef, bytes: u64) {
     let Some(space) = host.volumes.space().ok().filter(|space| bytes > space.total) else { return };
-    let [requested, total, available] = [bytes, space.total, space.available].map(volumes::format_gib);
+    let [requested, total, available] = [bytes, space.total, space.available].map(format_bytes);
     let message = format!(
         "the PVC requests {requested}, but the disk has only {total}, of which {available} is free and \
          shared by all volumes"

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::persistent::format_gib;
+use apimachinery::size::format_bytes;
 
 /// The error of a volume operation.
 #[derive(Debug, thiserror::Error)]
@@ -19,7 +19,7 @@ pub enum VolumeError {
     },
     /// The capacity exceeds the size of the file system.
     #[error("volume {name} is to hold {}, but the file system of {} has only {}: request less, or move --data-dir \
-             to a larger one", format_gib(*capacity), path.display(), format_gib(*total))]
+             to a larger one", format_bytes(*capacity), path.display(), format_bytes(*total))]
     TooLarge {
         /// The volume.
         name: String,
@@ -31,8 +31,9 @@ pub enum VolumeError {
         path: PathBuf,
     },
     /// There is too little free space for an image, which is allocated in full.
-    #[error("volume {name} needs {needed} more bytes, but only {available} are available on the file system of \
-         {} ({headroom} are reserved for the host): free space, or request less", path.display())]
+    #[error("volume {name} needs {} more, but only {} is available on the file system of \
+         {} ({} is reserved for the host): free space, or request less",
+         format_bytes(*needed), format_bytes(*available), path.display(), format_bytes(*headroom))]
     NoSpace {
         /// The volume.
         name: String,
@@ -153,8 +154,8 @@ pub enum VolumeError {
         from: String,
     },
     /// The disk is too full for a copy.
-    #[error("there is not enough space for a copy of {from} on the file system of {} ({headroom} bytes are \
-         reserved for the host): free space", path.display())]
+    #[error("there is not enough space for a copy of {from} on the file system of {} ({} is \
+         reserved for the host): free space", path.display(), format_bytes(*headroom))]
     NoSpaceForCopy {
         /// The original.
         from: String,

@@ -48,7 +48,7 @@ pub use copy::{NoWriters, Writers};
 pub use empty_dir::{EmptyDir, Medium, set_up_empty_dir};
 pub use error::VolumeError;
 pub use fs_group::{FsGroupChangePolicy, apply_fs_group};
-pub use persistent::{Space, Volume, Volumes, format_gib};
+pub use persistent::{Space, Volume, Volumes};
 pub use projected::{ProjectedFile, set_up_projected, write_projected};
 pub use record::{Backing, FsType, SnapshotSource, VolumeSpec};
 pub use teardown::{tear_down, unmount_below};

@@ -37,15 +37,6 @@ pub struct Space {
     pub available: u64,
 }
 
-/// Formats a size in GiB, such as `98.4Gi`.
-pub fn format_gib(bytes: u64) -> String {
-    let tenths = (u128::from(bytes) * 10) >> 30;
-    match (tenths / 10, tenths % 10) {
-        (whole, 0) => format!("{whole}Gi"),
-        (whole, part) => format!("{whole}.{part}Gi"),
-    }
-}
-
 /// The directory that holds all persistent volumes.
 #[derive(Clone, Debug)]
 pub struct Volumes {
@@ -378,18 +369,12 @@ pub(crate) mod tests {
         let (_dir, volumes) = open();
         let huge = VolumeSpec { capacity_bytes: 1 << 60, backing: Backing::Image, ..spec("pvc-1") };
         let message = volumes.provision(&huge).unwrap_err().to_string();
-        assert!(message.contains("is to hold 1073741824Gi"), "{message}");
-        let total = format_gib(volumes.space().unwrap().total);
+        assert!(message.contains("is to hold 1Ei"), "{message}");
+        let total = apimachinery::size::format_bytes(volumes.space().unwrap().total);
         assert!(message.contains(&format!("has only {total}")), "{message}");
         assert_eq!(volumes.list().unwrap(), [], "nothing was made");
         volumes.provision(&VolumeSpec { backing: Backing::Directory, ..huge }).unwrap();
         volumes.grow("pvc-1", 1 << 61).unwrap();
-    }
-
-    #[test]
-    fn sizes_are_formatted_in_gi_with_one_decimal() {
-        let sizes = [0, 1 << 30, 3 << 29, 105_688_743_936, u64::MAX].map(format_gib);
-        assert_eq!(sizes, ["0Gi", "1Gi", "1.5Gi", "98.4Gi", "17179869183.9Gi"]);
     }
 
     #[test]

@@ -82,8 +82,8 @@ fn oversized_structures_are_refused() {
     for (image, expected) in [
         (TestImage::new("a", [through_link]), "nested more than 256 deep"),
         (TestImage::new("a", [looped]), "Too many levels of symbolic links"),
-        (TestImage::new("a", [stuffed]), "bytes in an entry that is not a file"),
-        (padded, "bytes after its last entry"),
+        (TestImage::new("a", [stuffed]), "1Mi in an entry that is not a file"),
+        (padded, "16Mi after its last entry"),
         (TestImage { config: json!({"Env": vec![""; 100_001]}), ..files(0, 0) }, "more than 100000 values"),
     ] {
         check(&store, &store.import(&image).unwrap_err(), expected);

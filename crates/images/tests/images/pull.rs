@@ -310,7 +310,7 @@ async fn a_manifest_that_is_too_large_is_refused() {
     let error =
         store.store.pull(&format!("{host}/app:1"), &PullOptions::default(), |_| {}).await.unwrap_err();
     let text = error.to_string();
-    assert!(text.contains("its manifest has more than 8388608 bytes"), "{text}");
+    assert!(text.contains("its manifest has more than 8Mi"), "{text}");
 }
 
 #[tokio::test]

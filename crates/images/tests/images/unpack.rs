@@ -209,7 +209,7 @@ fn oversized_header_is_rejected() {
     let long = "x".repeat(2 << 20);
     let tar = Tar::new().entry("name", EntryType::GNULongName, &long, |_| {}).file("a", "");
     let error = unpack_error(tar);
-    assert_eq!(error, "cannot read the layer: a header of more than 1048576 bytes");
+    assert_eq!(error, "cannot read the layer: a header of more than 1Mi");
 }
 
 #[test]

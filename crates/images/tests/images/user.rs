@@ -90,7 +90,7 @@ fn special_or_oversized_account_files_are_refused() {
         for (layer, reason) in [
             (Tar::new().entry(file, EntryType::Fifo, "", |_| {}), "it is not a regular file"),
             (pipe().link(EntryType::Symlink, file, "/pipe"), "it is not a regular file"),
-            (Tar::new().file(file, &"x".repeat(5 << 20)), "it is larger than 4194304 bytes"),
+            (Tar::new().file(file, &"x".repeat(5 << 20)), "it is larger than 4Mi"),
         ] {
             assert_eq!(
                 resolve([base(), layer], "1"),

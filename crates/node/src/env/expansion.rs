@@ -1,5 +1,6 @@
 //! `$(NAME)` expansion with a bounded result (`third_party/forked/golang/expansion`).
 
+use apimachinery::size::format_bytes;
 use k8s_openapi::api::core::v1::Pod;
 
 /// Linux's limit for the arguments and environment of a process with the default stack size (`ARG_MAX`).
@@ -9,7 +10,7 @@ const POD_LIMIT: usize = 32 << 20;
 
 /// A [`Budget`] is exhausted.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("exceeds the total size limit of {0} bytes after expansion")]
+#[error("exceeds the total size limit of {} after expansion", format_bytes(*.0 as u64))]
 pub(crate) struct TooLarge(usize);
 
 /// The bytes that a series of expansions may produce.

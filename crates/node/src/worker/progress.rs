@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use apimachinery::size::format_bytes;
 use images::Progress;
 
 /// The interval between progress checks. A faster pull only gets a completion event.
@@ -9,9 +10,6 @@ pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The number of progress steps, which bounds the events per pull.
 const PROGRESS_STEPS: u64 = 4;
-
-/// The bytes per megabyte, as in `stead image`.
-const MEGABYTE: f64 = 1e6;
 
 /// The last reported progress step of a pull.
 #[derive(Default)]
@@ -26,11 +24,10 @@ impl ProgressReporter {
             return None;
         }
         self.0 = step;
-        let megabytes = |bytes: u64| bytes as f64 / MEGABYTE;
         Some(format!(
-            "Pulling image \"{image}\": {:.1} of {:.1} MB, {layers_done} of {layers} layers",
-            megabytes(bytes_done),
-            megabytes(bytes)
+            "Pulling image \"{image}\": {} of {}, {layers_done} of {layers} layers",
+            format_bytes(bytes_done),
+            format_bytes(bytes)
         ))
     }
 }
@@ -47,7 +44,8 @@ mod tests {
             (0..=10_000).filter_map(|n| reporter.next_message("db:1", progress_at(n * 1000))).collect();
         assert_eq!(
             messages,
-            ["2.5", "5.0", "7.5"].map(|n| format!("Pulling image \"db:1\": {n} of 10.0 MB, 1 of 3 layers"))
+            ["2.4Mi", "4.8Mi", "7.2Mi"]
+                .map(|n| format!("Pulling image \"db:1\": {n} of 9.5Mi, 1 of 3 layers"))
         );
         assert_eq!(
             ProgressReporter::default().next_message("db:1", Progress::default()),

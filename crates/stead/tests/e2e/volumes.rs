@@ -100,7 +100,7 @@ fn pvc_larger_than_disk_binds_with_warning() {
     stead.wait("condition=Ready", "pod/one");
     wait_for_bound_volume(&stead, "data");
     let message = stead.event("pvc/data", "VolumeLargerThanDisk");
-    assert!(message.starts_with("the PVC requests 512000Gi, but the disk has only "), "{message}");
+    assert!(message.starts_with("the PVC requests 500Ti, but the disk has only "), "{message}");
 }
 
 #[test]

@@ -61,11 +61,11 @@ fn provisioning_on_full_disk_fails_and_is_cleaned_up() {
         let small = outer.volumes.provision(&ext4("pvc-0", 64)).unwrap();
         let disk = Disk::open(&small);
         let failure = disk.volumes.provision(&ext4("pvc-1", 53)).unwrap_err().to_string();
-        assert!(failure.starts_with("volume pvc-1 needs 55574528 more bytes, but only "), "{failure}");
-        assert!(failure.ends_with("are reserved for the host): free space, or request less"), "{failure}");
+        assert!(failure.starts_with("volume pvc-1 needs 53Mi more, but only "), "{failure}");
+        assert!(failure.ends_with("is reserved for the host): free space, or request less"), "{failure}");
         disk.volumes.provision(&ext4("pvc-2", 16)).unwrap();
         let failure = disk.volumes.grow("pvc-2", 53 * MIB).unwrap_err().to_string();
-        assert!(failure.starts_with("volume pvc-2 needs 38797312 bytes more"), "{failure}");
+        assert!(failure.starts_with("volume pvc-2 needs 37Mi more"), "{failure}");
         assert_eq!(fs::metadata(disk.dir.join("pvc-2/image")).unwrap().len(), 16 * MIB);
         fill(&small.join("rest"));
         // The file system reserves some space for new directories, so exhaust that too.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use apimachinery::meta::ObjectExt;
+use apimachinery::size::format_bytes;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use mover::estimate::{copy_time_and_downtime, local_only_images, nodes, pvc_usage};
@@ -11,7 +12,7 @@ use mover::state::replicas;
 use serde_json::{Value, json};
 
 use super::plan::{MoveMode, MovePlan};
-use super::progress::{format_duration, format_size};
+use super::progress::format_duration;
 use super::site::Site;
 use crate::api::Url;
 
@@ -66,7 +67,7 @@ async fn duration_summary(source: &Site, destination: &Site, survey: &MovePlan, 
     let rates = [measure_bandwidth(source).await, measure_bandwidth(destination).await];
     let (copy, away) = copy_time_and_downtime(bytes, rates.into_iter().flatten().min());
     let set = &source.set;
-    let total = format_size(bytes);
+    let total = format_bytes(bytes);
     if survey.mode == MoveMode::Copy {
         return format!("{total} to copy, {}; {set} keeps running", format_approximate(copy));
     }

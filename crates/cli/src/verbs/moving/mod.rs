@@ -278,7 +278,7 @@ mod tests {
     #[test]
     fn dry_run_is_rejected_with_undo_and_done() {
         for flag in ["--undo", "--done"] {
-            let command = <Move as clap::Args>::augment_args(clap::Command::new("move"));
+            let command = <super::Move as clap::Args>::augment_args(clap::Command::new("move"));
             let parsed = command.try_get_matches_from(["move", "sts/db", "--to=other", "--dry-run", flag]);
             assert_eq!(parsed.unwrap_err().kind(), clap::error::ErrorKind::ArgumentConflict, "{flag}");
         }

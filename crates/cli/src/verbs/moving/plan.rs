@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::annotations::RESERVE_ORDINALS;
 use apimachinery::meta::ObjectExt;
+use apimachinery::size::format_bytes;
 use mover::claims::{Claim, are_ordinals_contiguous, claims, select_storage_class, unused_claims};
 use mover::clean::{is_subset, sanitize};
 use mover::dependencies::{KINDS, dependencies};
@@ -11,7 +12,6 @@ use mover::state::{ANNOTATION, Phase, State, replicas};
 use serde_json::{Value, json};
 
 use super::estimate::Estimate;
-use super::progress::format_size;
 use super::site::Site;
 use crate::api::Url;
 use crate::error::Error;
@@ -255,7 +255,7 @@ impl MovePlan {
                 "will be created"
             };
             let used = estimate.used.get(&claim.name);
-            let used = used.map_or_else(String::new, |used| format!(", with {} in it", format_size(*used)));
+            let used = used.map_or_else(String::new, |used| format!(", with {} in it", format_bytes(*used)));
             text += &format!("  pvc/{}: {status}, {} of class {class}{used}\n", claim.name, claim.size());
         }
         for (object, fate) in &self.objects {

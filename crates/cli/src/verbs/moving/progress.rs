@@ -4,6 +4,8 @@ use std::cell::RefCell;
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
+use apimachinery::size::format_bytes;
+
 /// The minimum interval between redraws.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -62,23 +64,11 @@ fn text(done: u64, total: u64, time: Duration) -> String {
     let remaining = Duration::from_secs(total.saturating_sub(done).div_ceil(rate.max(1)));
     format!(
         "{} of {}, {}/s, {} left",
-        format_size(done),
-        format_size(total),
-        format_size(rate),
+        format_bytes(done),
+        format_bytes(total),
+        format_bytes(rate),
         format_duration(remaining)
     )
-}
-
-/// Formats a byte count.
-pub(super) fn format_size(bytes: u64) -> String {
-    let units = ["bytes", "kB", "MB", "GB", "TB"];
-    let (mut scaled, mut unit) = (bytes as f64, 0);
-    while scaled >= 999.5 && unit + 1 < units.len() {
-        scaled /= 1000.0;
-        unit += 1;
-    }
-    let digits = usize::from(unit > 0 && scaled < 9.95);
-    format!("{scaled:.digits$} {}", units[unit])
 }
 
 /// Formats a duration.
@@ -97,10 +87,8 @@ mod tests {
 
     #[test]
     fn progress_has_a_rate_and_the_time_that_is_left() {
-        let text = text(300_000_000, 1_200_000_000, Duration::from_secs(10));
-        assert_eq!(text, "300 MB of 1.2 GB, 30 MB/s, 30 s left");
-        assert_eq!(format_size(999), "999 bytes");
-        assert_eq!(format_size(999_600), "1.0 MB");
+        let text = text(300 << 20, 1200 << 20, Duration::from_secs(10));
+        assert_eq!(text, "300Mi of 1.2Gi, 30Mi/s, 30 s left");
         assert_eq!(format_duration(Duration::from_millis(3210)), "3.2 s");
         assert_eq!(format_duration(Duration::from_secs(7260)), "2 h 1 min");
     }

@@ -2,13 +2,14 @@
 
 use std::time::Instant;
 
+use apimachinery::size::format_bytes;
 use futures::future;
 use mover::claims::Claim;
 use mover::set::Placement;
 use mover::state::{ANNOTATION, Phase, start_patch};
 use serde_json::{Value, json};
 
-use super::progress::{format_duration, format_size};
+use super::progress::format_duration;
 use super::site::Precondition;
 use super::steps::{Copiers, Migration};
 use crate::error::Error;
@@ -41,7 +42,7 @@ impl Migration<'_> {
             Ok(old) => {
                 let started = Instant::now();
                 let (transferred, _) = self.copy_pass(&self.volumes(&old, new), Vec::new()).await?;
-                let (transferred, time) = (format_size(transferred), format_duration(started.elapsed()));
+                let (transferred, time) = (format_bytes(transferred), format_duration(started.elapsed()));
                 self.session
                     .println(format!("{transferred} copied in {time} while {} runs", self.source.set))?;
             }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use apimachinery::meta::ObjectExt;
+use apimachinery::size::format_bytes;
 use futures::{StreamExt, TryStreamExt, future};
 use mover::claims::Claim;
 use mover::set::{
@@ -14,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::copier::{self, Copier, Volume};
 use super::plan::{MoveMode, MovePlan, ObjectStatus};
-use super::progress::{Progress, format_duration, format_size};
+use super::progress::{Progress, format_duration};
 use super::site::{Precondition, Site};
 use crate::api::PatchType;
 use crate::error::Error;
@@ -270,7 +271,7 @@ impl Migration<'_> {
             let time = started.elapsed();
             self.session.println(format!(
                 "{} copied in {} while {} runs",
-                format_size(transferred),
+                format_bytes(transferred),
                 format_duration(time),
                 self.source.set
             ))?;
@@ -334,9 +335,10 @@ impl Migration<'_> {
             total += transferred;
             if is_same {
                 let time = format_duration(started.elapsed());
-                return self
-                    .session
-                    .println(format!("{} copied in {time}, all checksums are the same", format_size(total)));
+                return self.session.println(format!(
+                    "{} copied in {time}, all checksums are the same",
+                    format_bytes(total)
+                ));
             }
         }
         Err(Error::plain(format!(

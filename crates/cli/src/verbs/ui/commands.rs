@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use apimachinery::size::format_bytes;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -52,7 +53,8 @@ impl Write for OutputBuffer {
         let mut buffer = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if buffer.len() + bytes.len() > MAX_OUTPUT {
             return Err(io::Error::other(format!(
-                "the output is longer than {MAX_OUTPUT} bytes: narrow the request"
+                "the output is longer than {}: narrow the request",
+                format_bytes(MAX_OUTPUT as u64)
             )));
         }
         buffer.extend_from_slice(bytes);

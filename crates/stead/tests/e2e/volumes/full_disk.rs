@@ -20,7 +20,7 @@ fn expansion_and_snapshot_resume_once_space_is_freed() {
 
     stead.run("patch pvc data --type merge -p '{\"spec\": {\"resources\": {\"requests\": {\"storage\": \"332Mi\"}}}}'");
     let message = stead.event("pvc/data", "VolumeResizeFailed");
-    assert!(message.contains("needs 33554432 more bytes, but only "), "{message}");
+    assert!(message.contains("needs 32Mi more, but only "), "{message}");
     assert!(message.contains("free space, or request less"), "{message}");
     assert!(stead.run("why pvc/data").contains("free space, or request less"));
     stead.apply(
