@@ -6,6 +6,7 @@
 mod bench;
 mod clients;
 mod demo;
+mod docs;
 mod fresh;
 mod fuzz;
 mod images;
@@ -71,6 +72,8 @@ enum Command {
     Fuzz(fuzz::Args),
     /// Check the project conventions that can be automated
     Tidy,
+    /// Build the manual with mdBook, and check or regenerate its CLI reference
+    Docs(docs::Args),
     /// Inject bugs into the StatefulSet planner, and show which check detects each
     Sabotage(sabotage::Args),
     /// Regenerate the field metadata table from public packages, and compare it
@@ -97,6 +100,7 @@ fn main() -> ExitCode {
         Command::Simulate(args) => simulate::run(&args),
         Command::Fuzz(args) => fuzz::run(&args),
         Command::Tidy => tidy::run(&root()),
+        Command::Docs(args) => docs::run(&args),
         Command::Sabotage(args) => sabotage::run(&args),
         Command::Schema => schema::run(),
     };

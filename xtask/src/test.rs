@@ -21,7 +21,7 @@ use crate::setup::{
 };
 use crate::shell::{self, Runner};
 use crate::sweep::{self, TEST_ROOT};
-use crate::{cargo, clients, demo, kernel, page, root, tidy};
+use crate::{cargo, clients, demo, docs, kernel, page, root, tidy};
 use background::BackgroundStep;
 use compile::{BuildSummary, TestBinary};
 use report::Report;
@@ -83,6 +83,7 @@ pub(crate) fn run() -> Result<()> {
     if let (Some(Ok(environment)), Some(program)) = (environment.get(), end_to_end.get()) {
         suites::power_cut(&runner, environment, program).report_to(&mut report);
     }
+    check_docs(&runner, &mut report, &paths);
     report.step(&runner, "demo", || {
         let mut commands = demo::test_commands(&paths.stead, &paths.run.join("demo"))?;
         commands.iter_mut().try_for_each(|command| runner.run(command.env(TEST_ROOT, &paths.run)))
@@ -107,6 +108,15 @@ fn check_and_build(runner: &Runner, report: &mut Report, on_ready: impl FnMut(Te
     // The build ran clippy, so no separate lint pass is needed.
     report.step(runner, "lints", || built.as_ref().map_or(Ok(()), BuildSummary::refuse_warnings));
     built.is_some()
+}
+
+/// Checks that the CLI reference is current and that the manual builds.
+fn check_docs(runner: &Runner, report: &mut Report, paths: &RunPaths) {
+    report.step(runner, "CLI reference", || docs::cli_reference::check(&paths.stead));
+    match docs::book::skip_reason() {
+        Some(reason) => report.skip("book", reason),
+        None => report.step(runner, "book", docs::book::build),
+    }
 }
 
 /// Installs all of Debian's packages that tests need.

@@ -9,6 +9,8 @@ mod forbidden;
 mod layers;
 mod lengths;
 mod licences;
+mod links;
+mod names;
 mod purity;
 mod repository;
 mod source;
@@ -64,6 +66,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
     }
     for source in &sources {
         findings.extend(forbidden::check(source));
+        findings.extend(names::check(source));
         if repository.is_pure(&source.path) {
             findings.extend(purity::check(source));
         }
@@ -74,6 +77,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
     findings.extend(dependencies::check(&repository));
     findings.extend(licences::check(&repository));
     findings.extend(deviations::check(&repository.files));
+    findings.extend(links::check(&repository.files, |path| root.join(path).is_file()));
     findings.sort();
     findings.iter().for_each(|finding| println!("{finding}"));
     println!("{}", lengths::summary(&sources));
