@@ -19,6 +19,22 @@ pub struct Status {
     pub details: Value,
     /// `metadata.continue`: the token for resuming a list whose page has expired; otherwise empty.
     pub continue_token: String,
+    /// The error's kind, if the server handles it specially. It is not serialized.
+    pub kind: Option<Box<ErrorKind>>,
+}
+
+/// An error that the server must recognize, but that upstream's codes and reasons do not distinguish.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ErrorKind {
+    /// A conversion webhook failed.
+    ConversionWebhook,
+    /// A request was forbidden for an object that has no name yet.
+    ForbiddenUnnamed {
+        /// `plural` or `plural.group`.
+        resource: String,
+        /// The reason for the denial.
+        cause: String,
+    },
 }
 
 impl std::error::Error for Status {}
@@ -32,7 +48,28 @@ impl fmt::Display for Status {
 impl Status {
     /// A status with no details.
     pub fn new(code: u16, reason: &'static str, message: impl Into<String>) -> Self {
-        Self { code, reason, message: message.into(), details: Value::Null, continue_token: String::new() }
+        Self {
+            code,
+            reason,
+            message: message.into(),
+            details: Value::Null,
+            continue_token: String::new(),
+            kind: None,
+        }
+    }
+
+    /// Sets the error's kind.
+    pub fn with_kind(self, kind: ErrorKind) -> Self {
+        Self { kind: Some(Box::new(kind)), ..self }
+    }
+
+    /// Uses `generateName` in the message if an object without a name was forbidden (upstream:
+    /// `admission.NewForbidden`). Returns other errors unchanged.
+    pub fn with_generate_name(mut self, prefix: &str) -> Self {
+        if let Some(ErrorKind::ForbiddenUnnamed { resource, cause }) = self.kind.as_deref() {
+            self.message = Self::forbidden(resource, prefix, cause).message;
+        }
+        self
     }
 
     /// 404: `pods "db-0" not found`. `resource` is `plural` or `plural.group`.
@@ -67,13 +104,13 @@ impl Status {
 
     /// 403: the request is forbidden for the given reason.
     pub fn forbidden(resource: &str, name: &str, cause: &str) -> Self {
-        Self::for_object(
-            403,
-            "Forbidden",
-            resource,
-            name,
-            format!("{resource} {name:?} is forbidden: {cause}"),
-        )
+        let message = format!("{resource} {name:?} is forbidden: {cause}");
+        let status = Self::for_object(403, "Forbidden", resource, name, message);
+        if !name.is_empty() {
+            return status;
+        }
+        status
+            .with_kind(ErrorKind::ForbiddenUnnamed { resource: resource.to_owned(), cause: cause.to_owned() })
     }
 
     /// 422: the object failed validation. `kind` is `Kind` or `Kind.group`.
@@ -181,4 +218,17 @@ fn details(name: &str, group: &str, kind: &str) -> Value {
         }
     }
     Value::Object(out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn generate_name_replaces_only_a_missing_name() {
+        let message = |status: Status| status.with_generate_name("db-").message;
+        assert_eq!(message(Status::forbidden("pods", "", "no")), r#"pods "db-" is forbidden: no"#);
+        assert_eq!(message(Status::forbidden("pods", "a", "no")), r#"pods "a" is forbidden: no"#);
+        assert_eq!(message(Status::bad_request(r#""" is forbidden"#)), r#""" is forbidden"#);
+    }
 }

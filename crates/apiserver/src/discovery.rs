@@ -10,14 +10,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::StatusCode;
 use http::header::{HeaderValue, VARY};
-use registry::aggregation::{AggregatedServer, AggregatedServers, GROUP};
+use registry::aggregation::{AggregatedServer, GROUP};
 use registry::{Catalogue, Kind, Scope, Subresource, VERSIONS, reviews, version_rank};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use crate::aggregation::DiscoveryCache;
-use crate::api::Request;
+use crate::aggregation::AggregatedApis;
 use crate::endpoints::negotiate;
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::route::{Route, path_segment};
 
@@ -48,12 +48,6 @@ const GROUP_PRIORITIES: &[&str] = &[
     "flowcontrol.apiserver.k8s.io",
     "resource.k8s.io",
 ];
-
-/// The aggregated API servers and their discovery data.
-pub(crate) struct AggregatedApis<'a> {
-    pub(crate) servers: Arc<AggregatedServers>,
-    pub(crate) discovery_cache: &'a DiscoveryCache,
-}
 
 impl AggregatedApis<'_> {
     /// Returns the aggregated servers for versions of `group` that are not served locally.

@@ -7,9 +7,9 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
 use futures::future::join_all;
 use serde_json::Value;
+use tunnel::Tunnels;
 
-use crate::api::ApiServer;
-use crate::metrics::{MetricsSource, UsageSample};
+use crate::metrics::{Metrics, MetricsSource, UsageSample};
 use crate::node_streams::NodeStreams;
 
 /// Pod resource usage, by namespace and name.
@@ -33,7 +33,23 @@ impl PodsUsage {
     }
 }
 
-impl ApiServer {
+/// The node in this process and the nodes that are connected through tunnels.
+pub(crate) struct Nodes {
+    local: Arc<dyn NodeStreams>,
+    metrics: Arc<Metrics>,
+    tunnels: Arc<Tunnels>,
+}
+
+impl Nodes {
+    pub(crate) fn new(local: Arc<dyn NodeStreams>, metrics: Arc<Metrics>) -> Self {
+        Self { local, metrics, tunnels: Arc::default() }
+    }
+
+    /// Returns the tunnels of connected nodes.
+    pub(crate) fn tunnels(&self) -> &Arc<Tunnels> {
+        &self.tunnels
+    }
+
     /// Returns the stream provider for a node's pods.
     ///
     /// # Errors
@@ -43,7 +59,7 @@ impl ApiServer {
         if let Some(tunnel) = self.tunnels().find(name) {
             return Ok(tunnel);
         }
-        let local = self.streams();
+        let local = &self.local;
         if local.serves_node(name) {
             return Ok(Arc::clone(local));
         }
@@ -56,18 +72,18 @@ impl ApiServer {
 
     /// Returns the node's stream provider if it is connected, otherwise the local one.
     pub(crate) fn node_or_local(&self, node: &str) -> Arc<dyn NodeStreams> {
-        self.node(node).unwrap_or_else(|_| Arc::clone(self.streams()))
+        self.node(node).unwrap_or_else(|_| Arc::clone(&self.local))
     }
 
     /// Returns whether a local or remote metrics source exists.
     pub(crate) fn has_metrics_source(&self) -> bool {
-        self.metrics().source().is_some() || !self.tunnels().all().is_empty()
+        self.metrics.source().is_some() || !self.tunnels().all().is_empty()
     }
 
     /// Collects the resource usage of all nodes, by name.
     pub(crate) async fn nodes_usage(&self) -> BTreeMap<String, UsageSample> {
         let tunnels = self.tunnels().all();
-        let local_request = self.metrics().source().map(|local| local.nodes()).into_iter();
+        let local_request = self.metrics.source().map(|local| local.nodes()).into_iter();
         join_all(local_request.chain(tunnels.iter().map(|tunnel| tunnel.nodes())))
             .await
             .into_iter()
@@ -79,7 +95,7 @@ impl ApiServer {
     pub(crate) async fn pods_usage(&self) -> PodsUsage {
         let tunnels = self.tunnels().all();
         let local = async {
-            match self.metrics().source() {
+            match self.metrics.source() {
                 Some(local) => local.pods().await,
                 None => BTreeMap::new(),
             }
@@ -93,7 +109,7 @@ impl ApiServer {
     pub(crate) fn node_metrics_source(&self, node: &str) -> Option<Arc<dyn MetricsSource>> {
         match self.tunnels().find(node) {
             Some(tunnel) => Some(tunnel),
-            None => self.metrics().source().filter(|_| self.streams().serves_node(node)).cloned(),
+            None => self.metrics.source().filter(|_| self.local.serves_node(node)).cloned(),
         }
     }
 }

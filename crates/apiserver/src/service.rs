@@ -14,13 +14,14 @@ use http_body_util::BodyExt;
 use hyper::upgrade::OnUpgrade;
 use registry::{Catalogue, Subresource};
 
-use crate::api::{ApiServer, Request};
+use crate::api::ApiServer;
 use crate::authn::{self, Client};
-use crate::authz::{self, RequestInfo};
+use crate::authz::RequestInfo;
 use crate::endpoints::body::RequestBody;
 use crate::endpoints::legacy_watch;
-use crate::endpoints::origin::Origin;
+use crate::endpoints::origin::{Connection, Origin};
 use crate::endpoints::query::Query;
+use crate::endpoints::request::Request;
 use crate::endpoints::request_body::{collect, discard_and_reject};
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::response_encoding::ResponseFormat;
@@ -39,6 +40,20 @@ pub struct ApiService {
     api: ApiServer,
     client: Client,
     origin: Origin,
+}
+
+impl ApiServer {
+    /// Returns an in-process service authenticated as `user`.
+    pub fn service(&self, user: UserInfo) -> ApiService {
+        ApiService::new(self.clone(), user.into(), Origin::Process)
+    }
+
+    /// Creates the state of a new connection and the service that handles `client`'s requests on it.
+    pub(crate) fn connection(&self, client: impl Into<Client>) -> (Arc<Connection>, ApiService) {
+        let connection = Arc::new(Connection::new(self.next_connection_id()));
+        let origin = Origin::Connection(Arc::clone(&connection));
+        (connection, ApiService::new(self.clone(), client.into(), origin))
+    }
 }
 
 impl<B> tower::Service<http::Request<B>> for ApiService
@@ -169,14 +184,14 @@ async fn authorize_and_route(
     client: &Client,
     parts: &http::request::Parts,
 ) -> Result<(Arc<UserInfo>, Route), Status> {
-    let user = authn::authenticate(api, client, &parts.headers).await?;
+    let user = api.authenticator().authenticate(client, &parts.headers).await?;
     let path = parts.uri.path();
     if !user.is_master() {
         let info = RequestInfo::new(&parts.method, path, parts.uri.query().unwrap_or_default());
-        let allowed = authz::authorize(api, &user, &info.attributes()).await;
+        let allowed = api.authorizer().authorize(&user, &info.attributes()).await;
         match (allowed, info.fine_grained_attributes()) {
             (Err(denied), Some(narrower)) => {
-                authz::authorize(api, &user, &narrower).await.map_err(|_| denied)?;
+                api.authorizer().authorize(&user, &narrower).await.map_err(|_| denied)?;
             }
             (allowed, _) => allowed?,
         }
@@ -185,13 +200,13 @@ async fn authorize_and_route(
     let parsed = route::parse(path, &Catalogue::default());
     // Built-in resources are never delegated to an aggregated server.
     if !matches!(parsed, Ok(Route::Resource(_) | Route::Health))
-        && let Some(server) = api.server_for(path).await?
+        && let Some(server) = api.aggregator().server_for(path).await?
     {
         return Ok((user, Route::Server(server)));
     }
     let route = match parsed {
         // Consult the CRDs only for paths that are not built in.
-        Err(_) => route::parse(path, &*api.catalogue().await?)?,
+        Err(_) => route::parse(path, &*api.reader().catalogue().await?)?,
         Ok(route) => route,
     };
     Ok((user, route))

@@ -2,6 +2,7 @@
 //! classes (`Strategy::admit`, `Strategy::apply_references`), upstream's admission plugins (`registry::admission`), and
 //! resource quotas.
 
+mod node_restriction;
 mod plugins;
 mod policies;
 mod quota;
@@ -10,21 +11,26 @@ mod webhooks;
 
 use std::sync::Arc;
 
+use apimachinery::inject::{Clock, Random};
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
 use jiff::Timestamp;
+use registry::admission::webhooks::Webhooks;
 use registry::nodes::{Operation, Write};
 use registry::policies::Policies;
 use registry::{Allocations, Catalogue, ClusterView, Kind, rbac, tokens};
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use crate::api::ApiServer;
-use crate::authn::ISSUER;
-use crate::authz::Cache;
+use crate::authn::{ISSUER, TokenKey};
+use crate::authz::Authorizer;
 use crate::endpoints::route::{self, Target};
+use crate::objects::identifiers;
+use crate::objects::index_cache::Cache;
 use crate::objects::ownership::Author;
-use crate::objects::storage::random_suffix;
+use crate::objects::reader::Reader;
+use crate::objects::storage::Storage;
+use crate::outbound::Outbound;
 
 pub(crate) use webhooks::Stage;
 
@@ -43,12 +49,28 @@ fn restore_metadata(mutated: &mut Value, original: &Value, is_create: bool) {
     }
 }
 
+/// Runs the admission steps of a write.
+pub(crate) struct AdmissionChain {
+    pub(crate) reader: Arc<Reader>,
+    pub(crate) storage: Arc<Storage>,
+    pub(crate) authorizer: Arc<Authorizer>,
+    pub(crate) outbound: Arc<Outbound>,
+    pub(crate) token_key: Arc<TokenKey>,
+    pub(crate) service_cidr: String,
+    pub(crate) clock: Clock,
+    pub(crate) random: Random,
+    pub(crate) state: AdmissionState,
+}
+
 /// Admission state shared by all writes.
 #[derive(Default)]
-pub(crate) struct Admission {
+pub(crate) struct AdmissionState {
     write_lock: Arc<Mutex<()>>,
     quota_tracker: quota::QuotaTracker,
+    /// The allocated IP addresses and node ports.
+    allocations: Cache<Allocations>,
     policies: Cache<Policies>,
+    webhooks: Cache<Webhooks>,
 }
 
 /// A guard that keeps a write's admission decisions valid until it is dropped.
@@ -77,7 +99,7 @@ pub(crate) fn admission_attributes<'a>(
     }
 }
 
-impl ApiServer {
+impl AdmissionChain {
     /// Runs kind-specific admission that reads other objects. The returned guard blocks other such writes, so the state
     /// that was read stays valid.
     pub(crate) async fn admit(
@@ -91,13 +113,17 @@ impl ApiServer {
         if reads.is_empty() && !allocates && !defines {
             return Ok(None);
         }
-        let guard = Arc::clone(&self.admission().write_lock).lock_owned().await;
-        let allocations = if allocates { self.allocations().await? } else { Arc::default() };
-        let catalogue = if defines { self.catalogue().await? } else { Arc::default() };
-        let mut view = AdmissionView { api: self, lists: Vec::new(), allocations, catalogue };
+        let guard = Arc::clone(&self.state.write_lock).lock_owned().await;
+        let allocations = if allocates {
+            self.state.allocations.current(self.reader.store()).await?
+        } else {
+            Arc::default()
+        };
+        let catalogue = if defines { self.reader.catalogue().await? } else { Arc::default() };
+        let mut view = AdmissionView { chain: self, lists: Vec::new(), allocations, catalogue };
         for plural in reads {
             let Some(kind) = registry::KINDS.iter().find(|k| k.plural == *plural) else { continue };
-            view.lists.push((plural, self.list_objects(&registry::storage_prefix(kind)).await?));
+            view.lists.push((plural, self.reader.list_objects(&registry::storage_prefix(kind)).await?));
         }
         kind.strategy.admit(new, old, &view)?;
         Ok(Some(AdmissionGuard { lock: Some(guard), quota_reservation: None }))
@@ -117,19 +143,24 @@ impl ApiServer {
         for (plural, name) in requested {
             let Some(kind) = registry::KINDS.iter().find(|kind| kind.plural == plural) else { continue };
             let stored = match name {
-                None => self.list_objects(&registry::storage_prefix(kind)).await?,
+                None => self.reader.list_objects(&registry::storage_prefix(kind)).await?,
                 Some(name) => {
                     let (namespace, name) = name.split_once('/').unwrap_or((&target.namespace, &name));
                     let key = registry::key(kind, namespace, name);
-                    let (stored, _) =
-                        self.store().get(&key).await.map_err(|error| Status::internal(error.to_string()))?;
-                    let stored = stored.map(|stored| self.object_cache().read(&stored.into())).transpose()?;
+                    let (stored, _) = self
+                        .reader
+                        .store()
+                        .get(&key)
+                        .await
+                        .map_err(|error| Status::internal(error.to_string()))?;
+                    let stored =
+                        stored.map(|stored| self.reader.object_cache().read(&stored.into())).transpose()?;
                     stored.into_iter().collect()
                 }
             };
             view.lists.push((plural, stored));
         }
-        target.kind.strategy.apply_references(object, &view, &random_suffix(self.random()))
+        target.kind.strategy.apply_references(object, &view, &identifiers::random_suffix(&self.random))
     }
 
     /// Rejects RBAC writes that grant permissions the user does not have.
@@ -142,7 +173,7 @@ impl ApiServer {
     ) -> Result<(), Status> {
         match author.user() {
             Some(user) if kind.group == rbac::GROUP => {
-                rbac::escalation::check(&*self.policy().await?, user.subject(), kind, new, old)
+                rbac::escalation::check(&*self.authorizer.policy().await?, user.subject(), kind, new, old)
             }
             _ => Ok(()),
         }
@@ -153,7 +184,7 @@ impl ApiServer {
         if name.is_empty() {
             return Ok(Arc::default());
         }
-        Ok(self.find(&registry::key(&registry::NAMESPACE, "", name)).await?.unwrap_or_default())
+        Ok(self.reader.find(&registry::key(&registry::NAMESPACE, "", name)).await?.unwrap_or_default())
     }
 
     /// Rejects new objects in a namespace that does not exist (404) or is terminating (403) (upstream: the
@@ -162,7 +193,7 @@ impl ApiServer {
         let (kind, namespace) = (&registry::NAMESPACE, &target.namespace);
         let namespace_target =
             Target { kind, namespace: String::new(), name: namespace.clone(), subresource: None };
-        let object = self.object_cache().read(&self.read(&namespace_target).await?)?;
+        let object = self.reader.object_cache().read(&self.storage.read(&namespace_target).await?)?;
         if !object.is_terminating() {
             return Ok(());
         }
@@ -176,7 +207,7 @@ impl ApiServer {
 }
 
 struct AdmissionView<'a> {
-    api: &'a ApiServer,
+    chain: &'a AdmissionChain,
     lists: Vec<(&'static str, Vec<Arc<Value>>)>,
     allocations: Arc<Allocations>,
     catalogue: Arc<Catalogue>,
@@ -184,8 +215,8 @@ struct AdmissionView<'a> {
 
 impl<'a> AdmissionView<'a> {
     /// Creates an empty view.
-    fn empty(api: &'a ApiServer) -> Self {
-        AdmissionView { api, lists: Vec::new(), allocations: Arc::default(), catalogue: Arc::default() }
+    fn empty(chain: &'a AdmissionChain) -> Self {
+        AdmissionView { chain, lists: Vec::new(), allocations: Arc::default(), catalogue: Arc::default() }
     }
 }
 
@@ -204,16 +235,16 @@ impl ClusterView for AdmissionView<'_> {
     }
 
     fn now(&self) -> Timestamp {
-        self.api.clock().now()
+        self.chain.clock.now()
     }
 
     fn service_cidr(&self) -> &str {
-        self.api.service_cidr()
+        &self.chain.service_cidr
     }
 
     fn token(&self, account: &Value, secret: &Value) -> Result<String, Status> {
-        let (id, now) = (self.api.new_id(), self.api.clock().now());
+        let (id, now) = (identifiers::new_id(&self.chain.random), self.chain.clock.now());
         let claims = tokens::legacy_claims(account, secret, id, ISSUER, now);
-        self.api.token_key().sign(&claims).map_err(Status::internal)
+        self.chain.token_key.sign(&claims).map_err(Status::internal)
     }
 }

@@ -1,18 +1,15 @@
 //! Runs the plugins of `registry::admission`, loading the objects they need.
 
-use std::sync::Arc;
-
 use apimachinery::status::Status;
 use registry::Scope;
 use registry::admission::{PLUGINS, Plugin};
 use registry::nodes::Write;
 use serde_json::Value;
 
-use super::{AdmissionView, admission_attributes};
-use crate::api::ApiServer;
+use super::{AdmissionChain, AdmissionView, admission_attributes};
 use crate::endpoints::route::Target;
 
-impl ApiServer {
+impl AdmissionChain {
     /// Runs the mutating plugins on a new object.
     pub(crate) async fn run_mutating_plugins(
         &self,
@@ -63,18 +60,16 @@ impl ApiServer {
         for plural in reads {
             let Some(kind) = registry::KINDS.iter().find(|kind| kind.plural == *plural) else { continue };
             let stored = match kind.scope {
-                Scope::Namespaced => self.list_objects(&registry::namespace_prefix(kind, namespace)).await?,
+                Scope::Namespaced => {
+                    self.reader.list_objects(&registry::namespace_prefix(kind, namespace)).await?
+                }
                 // The namespace itself.
-                Scope::Cluster => self.find(&registry::key(kind, "", namespace)).await?.into_iter().collect(),
+                Scope::Cluster => {
+                    self.reader.find(&registry::key(kind, "", namespace)).await?.into_iter().collect()
+                }
             };
             view.lists.push((plural, stored));
         }
         Ok(Some(view))
-    }
-
-    /// The object under a key, if there is one.
-    pub(crate) async fn find(&self, key: &str) -> Result<Option<Arc<Value>>, Status> {
-        let (stored, _) = self.store().get(key).await.map_err(|error| Status::internal(error.to_string()))?;
-        stored.map(|stored| self.object_cache().read(&stored.into())).transpose()
     }
 }

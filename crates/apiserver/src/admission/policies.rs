@@ -14,7 +14,7 @@ use registry::policies::{
 };
 use serde_json::{Value, json};
 
-use crate::api::ApiServer;
+use super::AdmissionChain;
 use crate::authz::AuthorizerSnapshot;
 use crate::endpoints::options::DeleteOptions;
 use crate::endpoints::route::{self, Target};
@@ -50,7 +50,7 @@ struct MatchedBinding {
     config_error: Option<String>,
 }
 
-impl ApiServer {
+impl AdmissionChain {
     /// Prepares policy admission for a create or update.
     pub(crate) async fn policy_admission<'a>(
         &self,
@@ -89,7 +89,7 @@ impl ApiServer {
         if admission.0.is_none() {
             return Ok(());
         }
-        let object = self.object_cache().read(&self.read(target).await?)?;
+        let object = self.reader.object_cache().read(&self.storage.read(target).await?)?;
         let mut warnings = Vec::new();
         admission.validate(self, &Value::Null, Some(&object), &mut warnings).await?;
         warnings.iter().for_each(|warning| tracing::warn!(name = target.name, "{warning}"));
@@ -104,7 +104,7 @@ impl ApiServer {
         operation: &'static str,
         options: Value,
     ) -> Result<PolicyAdmission<'a>, Status> {
-        let policies = self.admission().policies.current(self.store()).await?;
+        let policies = self.state.policies.current(self.reader.store()).await?;
         let is_idle = policies.has_no_bindings(AdmissionPhase::Mutate)
             && policies.has_no_bindings(AdmissionPhase::Validate);
         if is_idle || user.name == API_SERVER_USER {
@@ -120,14 +120,14 @@ impl PolicyAdmission<'_> {
     /// request it if the object has changed since they ran.
     pub(crate) async fn mutate(
         &self,
-        api: &ApiServer,
+        chain: &AdmissionChain,
         part: UpdateScope,
         new: &mut Value,
         old: Option<&Value>,
         reinvocation: &mut ReinvocationContext,
     ) -> Result<(), Status> {
         match &self.0 {
-            Some(request) => request.mutate(api, part, new, old, reinvocation).await,
+            Some(request) => request.mutate(chain, part, new, old, reinvocation).await,
             None => Ok(()),
         }
     }
@@ -139,13 +139,13 @@ impl PolicyAdmission<'_> {
     /// Returns the first denial.
     pub(crate) async fn validate(
         &self,
-        api: &ApiServer,
+        chain: &AdmissionChain,
         new: &Value,
         old: Option<&Value>,
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
         match &self.0 {
-            Some(request) => request.validate(api, new, old, warnings).await,
+            Some(request) => request.validate(chain, new, old, warnings).await,
             None => Ok(()),
         }
     }
@@ -194,20 +194,21 @@ impl PolicyRequest<'_> {
 
     async fn mutate(
         &self,
-        api: &ApiServer,
+        chain: &AdmissionChain,
         part: UpdateScope,
         new: &mut Value,
         old: Option<&Value>,
         reinvocation: &mut ReinvocationContext,
     ) -> Result<(), Status> {
         let old_object = old.unwrap_or(&Value::Null);
-        let bindings = self.matched_bindings(api, AdmissionPhase::Mutate, new, old_object).await?;
+        let bindings = self.matched_bindings(chain, AdmissionPhase::Mutate, new, old_object).await?;
         // A mutation can change which policies match, so identify bindings by address, not by index.
         let binding_id = |matched: &MatchedBinding| Arc::as_ptr(&matched.binding).addr();
         if !bindings.iter().any(|matched| reinvocation.should_invoke(binding_id(matched))) {
             return Ok(());
         }
-        let (rules, request) = (AuthorizerSnapshot::for_user(api, self.user).await?, self.request(new));
+        let (rules, request) =
+            (AuthorizerSnapshot::for_user(&chain.authorizer, self.user).await?, self.request(new));
         for matched in &bindings {
             if !reinvocation.should_invoke(binding_id(matched)) {
                 continue;
@@ -273,17 +274,18 @@ impl PolicyRequest<'_> {
 
     async fn validate(
         &self,
-        api: &ApiServer,
+        chain: &AdmissionChain,
         new: &Value,
         old: Option<&Value>,
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
         let old_object = old.unwrap_or(&Value::Null);
-        let bindings = self.matched_bindings(api, AdmissionPhase::Validate, new, old_object).await?;
+        let bindings = self.matched_bindings(chain, AdmissionPhase::Validate, new, old_object).await?;
         if bindings.is_empty() {
             return Ok(());
         }
-        let (rules, request) = (AuthorizerSnapshot::for_user(api, self.user).await?, self.request(new));
+        let (rules, request) =
+            (AuthorizerSnapshot::for_user(&chain.authorizer, self.user).await?, self.request(new));
         let mut rejection = None;
         for matched in &bindings {
             let mut denials = Vec::new();
@@ -364,7 +366,7 @@ impl PolicyRequest<'_> {
 
     async fn matched_bindings(
         &self,
-        api: &ApiServer,
+        chain: &AdmissionChain,
         purpose: AdmissionPhase,
         new: &Value,
         old: &Value,
@@ -373,7 +375,7 @@ impl PolicyRequest<'_> {
         for candidate in self.policies.matching_bindings(purpose, &self.subject(new, old)) {
             let (policy, binding) = (Arc::clone(candidate.policy), Arc::clone(candidate.binding));
             let params = match candidate.match_error {
-                None => self.params(api, &policy, &binding).await?,
+                None => self.params(chain, &policy, &binding).await?,
                 Some(reason) => Err(reason),
             };
             let (params, config_error) = match params {
@@ -388,13 +390,13 @@ impl PolicyRequest<'_> {
     /// Resolves a policy's parameter objects. The inner error explains why they are unavailable.
     async fn params(
         &self,
-        api: &ApiServer,
+        chain: &AdmissionChain,
         policy: &Policy,
         binding: &Binding,
     ) -> Result<Result<Vec<Arc<Value>>, String>, Status> {
         let mut kind: Option<&'static Kind> = None;
         if let Some((api_version, name)) = &policy.param_kind {
-            let catalogue = api.catalogue().await?;
+            let catalogue = chain.reader.catalogue().await?;
             kind = catalogue.served().find(|kind| kind.kind == name && kind.api_version() == *api_version);
             if kind.is_none() {
                 let message = "failed to find resource referenced by paramKind";
@@ -405,8 +407,8 @@ impl PolicyRequest<'_> {
             (Err(reason), _) => return Ok(Err(reason)),
             (Ok(Params::Named(namespace, name)), Some(kind)) => {
                 let param_target = Target { kind, namespace, name, subresource: None };
-                match api.read(&param_target).await {
-                    Ok(stored) => vec![api.object_cache().read(&stored)?],
+                match chain.storage.read(&param_target).await {
+                    Ok(stored) => vec![chain.reader.object_cache().read(&stored)?],
                     Err(status) if status.code == 404 => Vec::new(),
                     Err(status) => return Err(status),
                 }
@@ -416,7 +418,7 @@ impl PolicyRequest<'_> {
                     "" => registry::storage_prefix(kind),
                     namespace => registry::namespace_prefix(kind, namespace),
                 };
-                let mut objects = api.list_objects(&prefix).await?;
+                let mut objects = chain.reader.list_objects(&prefix).await?;
                 objects.retain(|object| selector.matches(&object.meta_map("labels")));
                 objects
             }

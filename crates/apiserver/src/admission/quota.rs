@@ -16,11 +16,12 @@ use registry::Scope;
 use registry::nodes::{Operation, Write};
 use store::Error;
 
+use super::AdmissionChain;
+
 pub(super) use self::reservations::ReservationGuard;
 use self::reservations::{PendingReservations, Reservation, Reservations, WriteId};
 use self::usage::UsageCache;
 use super::AdmissionGuard;
-use crate::api::ApiServer;
 
 const QUOTAS: &str = "resourcequotas";
 
@@ -31,7 +32,7 @@ pub(super) struct QuotaTracker {
     reservations: Arc<Reservations>,
 }
 
-impl ApiServer {
+impl AdmissionChain {
     /// Reserves quota for a write and adds the reservation to its admission guard.
     ///
     /// # Errors
@@ -49,11 +50,11 @@ impl ApiServer {
         }
         let quotas = registry::resource_prefix(QUOTAS, write.namespace);
         let quotas =
-            self.store().list(&quotas, None, 1, None).await.map_err(|error| internal_error(&error))?;
+            self.reader.store().list(&quotas, None, 1, None).await.map_err(|error| internal_error(&error))?;
         if quotas.items.is_empty() {
             return Ok(guard);
         }
-        let reservation_guard = self.admission().quota_tracker.reserve_quota(self, write, dry_run).await?;
+        let reservation_guard = self.state.quota_tracker.reserve_quota(self, write, dry_run).await?;
         Ok(match (guard, reservation_guard) {
             (None, None) => None,
             (guard, reservation_guard) => Some(AdmissionGuard {
@@ -67,7 +68,7 @@ impl ApiServer {
 impl QuotaTracker {
     async fn reserve_quota(
         &self,
-        api: &ApiServer,
+        chain: &AdmissionChain,
         write: &Write<'_>,
         dry_run: bool,
     ) -> Result<Option<ReservationGuard>, Status> {
@@ -82,10 +83,10 @@ impl QuotaTracker {
         // events.
         let mut pending = PendingReservations::snapshot(&self.reservations);
         let accounts = usage
-            .accounts(api.store(), write.namespace, &mut pending)
+            .accounts(chain.reader.store(), write.namespace, &mut pending)
             .await
             .map_err(|error| internal_error(&error))?;
-        let (now, mut amounts) = (api.clock().now(), Vec::new());
+        let (now, mut amounts) = (chain.clock.now(), Vec::new());
         for account in accounts {
             let reserved = pending.reserved_for(write.namespace, account.name());
             let requested = account

@@ -5,13 +5,14 @@ use apimachinery::status::Status;
 use registry::admission::webhooks::{Operation, ReinvocationContext};
 use serde_json::Value;
 
+use super::AdmissionChain;
 use super::policies::PolicyAdmission;
 use super::webhooks::{WebhookRequest, options};
-use crate::api::{ApiServer, Request};
+use crate::endpoints::request::Request;
 use crate::endpoints::route::Target;
 use crate::objects::rest::UpdateScope;
 
-impl ApiServer {
+impl AdmissionChain {
     /// Runs admission on a body posted to a subresource.
     pub(crate) async fn admit_subresource_create(
         &self,

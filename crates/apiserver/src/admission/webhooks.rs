@@ -17,15 +17,15 @@ use registry::policies::Activation;
 use registry::{Kind, Subresource, VERSIONS};
 use serde_json::{Value, json};
 
-use super::AdmissionGuard;
-use crate::api::ApiServer;
+use super::{AdmissionChain, AdmissionGuard};
 use crate::authz::AuthorizerSnapshot;
 use crate::endpoints::content;
 use crate::endpoints::options::{DeleteOptions, FieldValidation};
 use crate::endpoints::route::{self, Target};
-use crate::handlers::scale;
+use crate::objects::identifiers;
 use crate::objects::ownership::Author;
 use crate::objects::rest::{self, UpdateScope};
+use crate::objects::scale;
 use crate::user::UserInfo;
 
 /// The API server's own user.
@@ -58,7 +58,7 @@ pub(super) struct WebhookRequest<'a> {
     namespace: Arc<Value>,
 }
 
-impl ApiServer {
+impl AdmissionChain {
     /// Prepares a request for webhooks. Returns `None` if it is exempt or no webhooks are configured.
     pub(super) async fn webhook_request<'a>(
         &self,
@@ -70,7 +70,7 @@ impl ApiServer {
         if target.kind.group == GROUP || user.name == API_SERVER_USER {
             return Ok(None);
         }
-        let hooks = self.outbound().webhooks.current(self.store()).await?;
+        let hooks = self.state.webhooks.current(self.reader.store()).await?;
         if hooks.mutating().next().is_none() && hooks.validating().next().is_none() {
             return Ok(None);
         }
@@ -80,7 +80,7 @@ impl ApiServer {
         let mut versions: Vec<&'static Kind> = vec![kind];
         versions.extend(others.map(|version| &version.served));
         if kind.strategy.custom().is_some() {
-            let catalogue = self.catalogue().await?;
+            let catalogue = self.reader.catalogue().await?;
             let is_other = |other: &&Kind| {
                 other.group == kind.group && other.plural == kind.plural && other.version != kind.version
             };
@@ -168,7 +168,7 @@ impl WebhookAdmission<'_> {
     /// Runs the mutating webhooks on the part of the object being written, and starts the policies' reinvocation round.
     pub(crate) async fn mutate(
         &self,
-        api: &ApiServer,
+        chain: &AdmissionChain,
         part: UpdateScope,
         new: &mut Value,
         old: Option<&Value>,
@@ -176,7 +176,7 @@ impl WebhookAdmission<'_> {
     ) -> Result<(), Status> {
         policies.begin_reinvocation();
         let Some(request) = &self.0 else { return Ok(()) };
-        if !request.mutate(api, new, old.unwrap_or(&Value::Null), warnings).await? {
+        if !request.mutate(chain, new, old.unwrap_or(&Value::Null), warnings).await? {
             return Ok(());
         }
         policies.record_mutation();
@@ -190,15 +190,15 @@ impl WebhookAdmission<'_> {
     /// Returns the first denial.
     pub(crate) async fn validate(
         &self,
-        api: &ApiServer,
+        chain: &AdmissionChain,
         new: &mut Value,
         old: Option<&Value>,
         mut guard: Option<AdmissionGuard>,
         warnings: &mut Vec<String>,
     ) -> Result<Option<AdmissionGuard>, Status> {
         let Some(request) = &self.0 else { return Ok(guard) };
-        match request.validate(api, new, old.unwrap_or(&Value::Null), &mut guard, warnings).await? {
-            true => api.admit(request.target.kind, new, old).await,
+        match request.validate(chain, new, old.unwrap_or(&Value::Null), &mut guard, warnings).await? {
+            true => chain.admit(request.target.kind, new, old).await,
             false => Ok(guard),
         }
     }
@@ -208,7 +208,7 @@ impl WebhookRequest<'_> {
     /// Runs the mutating webhooks and returns whether any changed the object.
     pub(super) async fn mutate(
         &self,
-        api: &ApiServer,
+        chain: &AdmissionChain,
         new: &mut Value,
         old: &Value,
         warnings: &mut Vec<String>,
@@ -220,7 +220,7 @@ impl WebhookRequest<'_> {
                     break;
                 }
                 let before = new.clone();
-                self.rerun_mutating_plugins(api, new).await?;
+                self.rerun_mutating_plugins(chain, new).await?;
                 if *new != before {
                     reinvocation.record_mutation();
                 }
@@ -230,11 +230,11 @@ impl WebhookRequest<'_> {
                 if !reinvocation.should_invoke(index) {
                     continue;
                 }
-                let Some(versioned_kind) = self.match_webhook(api, webhook, new, old).await? else {
+                let Some(versioned_kind) = self.match_webhook(chain, webhook, new, old).await? else {
                     continue;
                 };
                 let changed =
-                    self.call_mutating_webhook(api, webhook, versioned_kind, new, old, warnings).await?;
+                    self.call_mutating_webhook(chain, webhook, versioned_kind, new, old, warnings).await?;
                 reinvocation.record_invocation(index, webhook.is_reinvoked, changed);
                 has_changed |= changed;
             }
@@ -244,10 +244,10 @@ impl WebhookRequest<'_> {
 
     /// Reruns built-in mutation so that content added by webhooks also gets the namespace's defaults and the
     /// ServiceAccount token.
-    async fn rerun_mutating_plugins(&self, api: &ApiServer, new: &mut Value) -> Result<(), Status> {
+    async fn rerun_mutating_plugins(&self, chain: &AdmissionChain, new: &mut Value) -> Result<(), Status> {
         if self.operation == Operation::Create && self.target.subresource.is_none() {
-            api.run_mutating_plugins(self.target, new).await?;
-            api.default_from_references(self.target, new).await?;
+            chain.run_mutating_plugins(self.target, new).await?;
+            chain.default_from_references(self.target, new).await?;
         }
         Ok(())
     }
@@ -256,7 +256,7 @@ impl WebhookRequest<'_> {
     /// whether a guard was released.
     pub(super) async fn validate(
         &self,
-        api: &ApiServer,
+        chain: &AdmissionChain,
         new: &Value,
         old: &Value,
         guard: &mut Option<AdmissionGuard>,
@@ -264,7 +264,7 @@ impl WebhookRequest<'_> {
     ) -> Result<bool, Status> {
         let mut matched = Vec::new();
         for webhook in self.hooks.validating() {
-            if let Some(versioned_kind) = self.match_webhook(api, webhook, new, old).await? {
+            if let Some(versioned_kind) = self.match_webhook(chain, webhook, new, old).await? {
                 matched.push((webhook, versioned_kind));
             }
         }
@@ -273,7 +273,7 @@ impl WebhookRequest<'_> {
         }
         let had_guard = guard.take().is_some();
         let responses = matched.into_iter().map(|(webhook, versioned_kind)| {
-            self.call_webhook(api, webhook, versioned_kind, new, old, false)
+            self.call_webhook(chain, webhook, versioned_kind, new, old, false)
         });
         let mut rejection = None;
         for response in join_all(responses).await {
@@ -292,7 +292,7 @@ impl WebhookRequest<'_> {
     /// Returns the version in which to send the request, or `None` if the webhook does not match.
     async fn match_webhook(
         &self,
-        api: &ApiServer,
+        chain: &AdmissionChain,
         webhook: &Webhook,
         new: &Value,
         old: &Value,
@@ -300,11 +300,11 @@ impl WebhookRequest<'_> {
         let Some(versioned_kind) = self.matching_version(webhook, new, old) else { return Ok(None) };
         let Some(conditions) = &webhook.conditions else { return Ok(Some(versioned_kind)) };
         let (new, old) = (
-            self.convert_for_webhook(api, versioned_kind, new).await?,
-            self.convert_for_webhook(api, versioned_kind, old).await?,
+            self.convert_for_webhook(chain, versioned_kind, new).await?,
+            self.convert_for_webhook(chain, versioned_kind, old).await?,
         );
         let review = self.build_review(webhook, versioned_kind, &new, &old, "");
-        let rules = AuthorizerSnapshot::for_user(api, self.user).await?;
+        let rules = AuthorizerSnapshot::for_user(&chain.authorizer, self.user).await?;
         let activation = Activation {
             request: &review["request"],
             object: &new,
@@ -340,19 +340,19 @@ impl WebhookRequest<'_> {
 
     async fn call_mutating_webhook(
         &self,
-        api: &ApiServer,
+        chain: &AdmissionChain,
         webhook: &Webhook,
         versioned_kind: &'static Kind,
         new: &mut Value,
         old: &Value,
         warnings: &mut Vec<String>,
     ) -> Result<bool, Status> {
-        let Some(response) = self.call_webhook(api, webhook, versioned_kind, new, old, true).await? else {
+        let Some(response) = self.call_webhook(chain, webhook, versioned_kind, new, old, true).await? else {
             return Ok(false);
         };
         warnings.extend(response.warnings);
         let Some(patch) = response.verdict? else { return Ok(false) };
-        let converted = self.convert_for_webhook(api, versioned_kind, new).await?;
+        let converted = self.convert_for_webhook(chain, versioned_kind, new).await?;
         let mut patched = webhooks::apply_patch(webhook, &converted, &patch)?;
         if patched == converted {
             return Ok(false);
@@ -380,7 +380,7 @@ impl WebhookRequest<'_> {
             *new = patched;
             return Ok(true);
         }
-        let mut changed = api.convert(versioned_kind, self.target.kind, patched).await?;
+        let mut changed = chain.storage.convert(versioned_kind, self.target.kind, patched).await?;
         super::restore_metadata(&mut changed, new, self.operation == Operation::Create);
         self.target.kind.strategy.set_defaults(&mut changed);
         *new = changed;
@@ -390,7 +390,7 @@ impl WebhookRequest<'_> {
     /// Converts an object to the form sent to a webhook.
     async fn convert_for_webhook(
         &self,
-        api: &ApiServer,
+        chain: &AdmissionChain,
         versioned_kind: &'static Kind,
         object: &Value,
     ) -> Result<Value, Status> {
@@ -400,7 +400,7 @@ impl WebhookRequest<'_> {
         if self.target.subresource == Some(Subresource::Scale) {
             return scale::scale_from_object(self.target, object);
         }
-        let mut converted = api.convert(self.target.kind, versioned_kind, object.clone()).await?;
+        let mut converted = chain.storage.convert(self.target.kind, versioned_kind, object.clone()).await?;
         for field in self.hidden_fields {
             converted.meta_mut().remove(*field);
         }
@@ -435,7 +435,7 @@ impl WebhookRequest<'_> {
     /// Calls a webhook. Returns `None` if the call fails and its failure policy is `Ignore`.
     async fn call_webhook(
         &self,
-        api: &ApiServer,
+        chain: &AdmissionChain,
         webhook: &Webhook,
         versioned_kind: &'static Kind,
         new: &Value,
@@ -446,13 +446,14 @@ impl WebhookRequest<'_> {
             return Err(webhooks::denied_dry_run(webhook));
         }
         let (new, old) = (
-            self.convert_for_webhook(api, versioned_kind, new).await?,
-            self.convert_for_webhook(api, versioned_kind, old).await?,
+            self.convert_for_webhook(chain, versioned_kind, new).await?,
+            self.convert_for_webhook(chain, versioned_kind, old).await?,
         );
-        let (uid, seconds) = (api.new_id(), webhook.timeout_seconds);
+        let (uid, seconds) = (identifiers::new_id(&chain.random), webhook.timeout_seconds);
         let review = self.build_review(webhook, versioned_kind, &new, &old, &uid);
         let query = format!("?timeout={seconds}s");
-        let result = api.post_json(&webhook.client, &query, &review, Duration::from_secs(seconds)).await;
+        let result =
+            chain.outbound.post_json(&webhook.client, &query, &review, Duration::from_secs(seconds)).await;
         let response =
             result.map_err(|cause| format!("failed to call webhook: {cause}")).and_then(|response| {
                 AdmissionResponse::parse(webhook, &uid, mutates, &response)

@@ -7,30 +7,27 @@ use apimachinery::status::Status;
 use apimachinery::time;
 use bytes::Bytes;
 use futures::future::join_all;
-use futures::{StreamExt, stream};
 use http::Method;
 use http::header::{ACCEPT, HOST};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use registry::Subresource;
 use registry::admission::webhooks::Destination;
 use registry::aggregation::{AggregatedServer, GROUP, PLURAL, available_condition};
-use registry::{DEFINITIONS, Subresource, flow_schemas};
 use serde_json::{Value, json};
 
-use super::{ServerDiscovery, set_auth_proxy_headers};
-use crate::api::ApiServer;
+use super::{AggregatedDocument, Aggregator, ServerDiscovery, set_auth_proxy_headers};
 use crate::endpoints::route::Target;
 use crate::objects::ownership::Author;
 use crate::objects::rest::UpdateScope;
-use crate::objects::storage::Update;
-use crate::openapi::AggregatedDocument;
 use crate::outbound::{Trust, client};
 use crate::user::UserInfo;
+use crate::writer::Update;
 
 /// The check intervals for available and for unavailable servers.
-const CHECK_INTERVAL: Duration = Duration::from_secs(30);
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for a discovery request.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum size of a discovery response.
@@ -39,50 +36,11 @@ const MAX_RESPONSE_BYTES: usize = 8 << 20;
 /// The result of an availability check. The error holds the condition's reason and message.
 type Availability = Result<(), (&'static str, String)>;
 
-impl ApiServer {
-    /// Monitors aggregated servers forever, waking on changes. Like upstream's API server, also maintains the
-    /// APIServices of custom resources and the conditions of FlowSchemas.
-    pub async fn watch_servers(&self) {
-        let prefixes = [GROUP, DEFINITIONS.0, flow_schemas::GROUP].map(|group| format!("/{group}/"));
-        loop {
-            let revision = self.store().revision();
-            let delay = match self.reconcile_aggregation().await {
-                Ok(delay) => delay,
-                Err(status) => {
-                    tracing::warn!("cannot check aggregated API servers: {status}");
-                    Some(CHECK_INTERVAL)
-                }
-            };
-            let changed = async {
-                let watches = prefixes.iter().map(|prefix| self.store().watch(prefix, revision));
-                let received_event = match watches.collect::<Result<Vec<_>, _>>() {
-                    Ok(watches) => stream::select_all(watches).next().await.is_some(),
-                    Err(_) => false,
-                };
-                if !received_event {
-                    // The store is being migrated, or another server is the leader.
-                    tokio::time::sleep(RETRY_INTERVAL).await;
-                }
-            };
-            match delay {
-                None => changed.await,
-                Some(delay) => drop(tokio::time::timeout(delay, changed).await),
-            }
-        }
-    }
-
-    /// Reconciles once and returns the delay until the next periodic check, or `None` if there are no aggregated
-    /// servers.
-    async fn reconcile_aggregation(&self) -> Result<Option<Duration>, Status> {
-        self.sync_crd_api_services().await?;
-        self.mark_flow_schemas().await?;
-        self.check_aggregated_servers().await
-    }
-
+impl Aggregator {
     /// Checks every server once and returns the delay until the next check, or `None` if there are no servers.
-    async fn check_aggregated_servers(&self) -> Result<Option<Duration>, Status> {
+    pub(crate) async fn check_aggregated_servers(&self) -> Result<Option<Duration>, Status> {
         let servers = self.aggregated_servers().await?;
-        self.outbound().discovery_cache.retain_servers(&servers);
+        self.discovery_cache.retain_servers(&servers);
         let checks = servers.all().map(|server| async {
             let availability = self.check_availability(server).await;
             (self.update_available_condition(server, &availability).await, availability.is_ok())
@@ -103,7 +61,7 @@ impl ApiServer {
             return Ok(());
         };
         let service_label = format!("service/{name} in {namespace:?}");
-        let service = self.find(&registry::key(&registry::SERVICE, namespace, name)).await;
+        let service = self.reader.find(&registry::key(&registry::SERVICE, namespace, name)).await;
         let Some(service) = service.ok().flatten() else {
             return Err(("ServiceNotFound", format!("{service_label} is not present")));
         };
@@ -111,7 +69,7 @@ impl ApiServer {
         if !ports.any(|listening| listening["port"] == *port) {
             return Err(("ServicePortError", format!("{service_label} is not listening on port {port}")));
         }
-        if self.resolve_service(namespace, name, *port).await.is_err() {
+        if self.outbound.resolve_service(namespace, name, *port).await.is_err() {
             return Err(("MissingEndpoints", format!("endpoints for {service_label} have no addresses")));
         }
         let path = format!("/apis/{}/{}", server.group, server.version);
@@ -133,7 +91,7 @@ impl ApiServer {
         .await;
         let document = &index.ok().and_then(Result::ok).unwrap_or_default()["paths"][&path[1..]];
         let openapi = document["serverRelativeURL"].as_str().map(str::to_owned);
-        self.outbound().discovery_cache.insert(server, ServerDiscovery { resources, openapi });
+        self.discovery_cache.insert(server, ServerDiscovery { resources, openapi });
         Ok(())
     }
 
@@ -166,7 +124,7 @@ impl ApiServer {
             format!("{} {url:?}: {cause}", if *method == Method::GET { "Get" } else { "Delete" })
         };
         let connection =
-            self.connect_tls(&server.client, tls).await.map_err(|cause| request_error(&cause))?;
+            self.outbound.connect_tls(&server.client, tls).await.map_err(|cause| request_error(&cause))?;
         let (mut sender, driver) =
             http1::handshake(TokioIo::new(connection)).await.map_err(|error| request_error(&error))?;
         tokio::spawn(driver);
@@ -199,7 +157,7 @@ impl ApiServer {
             Ok(()) => ("True", "Passed", "all checks passed"),
             Err((reason, message)) => ("False", *reason, message.as_str()),
         };
-        let (name, now) = (server.name.clone(), time::format_seconds(self.clock().now()));
+        let (name, now) = (server.name.clone(), time::format_seconds(self.clock.now()));
         let target = Target { kind, namespace: String::new(), name, subresource: Some(Subresource::Status) };
         let (author, warnings) = (&Author::Server, &mut Vec::new());
         let update = Update { target: &target, scope: UpdateScope::Status, dry_run: false, author, warnings };
@@ -218,6 +176,6 @@ impl ApiServer {
             new["status"]["conditions"] = std::iter::once(condition).chain(others).collect();
             Ok(new)
         };
-        self.update(update, change).await.map(drop)
+        self.writer.update(update, change).await.map(drop)
     }
 }

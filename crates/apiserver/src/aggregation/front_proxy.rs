@@ -4,13 +4,11 @@
 
 use std::sync::{Arc, PoisonError};
 
-use apimachinery::status::Status;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
-use crate::api::ApiServer;
+use super::Aggregator;
 use crate::outbound::Identity;
-use crate::pki::Pki;
 use crate::user::UserInfo;
 
 /// Characters that must be escaped in header names.
@@ -35,18 +33,10 @@ const NON_TOKEN_CHARS: &AsciiSet = &CONTROLS
     .add(b'{')
     .add(b'}');
 
-impl ApiServer {
-    /// Loads the front-proxy client certificate and publishes its CA for aggregated servers.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the store fails or the certificates cannot be saved.
-    pub async fn publish_front_proxy(&self, pki: &Pki) -> Result<(), Status> {
-        let proxy = pki.front_proxy().map_err(Status::internal)?;
-        let identity = Identity { certificate_pem: proxy.certificate_pem, key_pem: proxy.key_pem };
-        *self.outbound().front_proxy.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some(Arc::new(identity));
-        self.publish_config_map(registry::bootstrap::front_proxy_ca(&proxy.ca_pem)).await
+impl Aggregator {
+    /// Sets the client identity presented to aggregated servers.
+    pub(crate) fn set_front_proxy(&self, identity: Identity) {
+        *self.front_proxy.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(identity));
     }
 }
 

@@ -11,17 +11,19 @@ mod register;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use apimachinery::inject::Clock;
 use apimachinery::status::Status;
 use registry::aggregation::{AggregatedServer, AggregatedServers};
 use serde_json::Value;
 
-use crate::api::ApiServer;
-use crate::discovery::AggregatedApis;
-use crate::outbound::Identity;
+use crate::objects::index_cache::Cache;
+use crate::objects::reader::Reader;
+use crate::objects::storage::Storage;
+use crate::outbound::{Identity, Outbound};
+use crate::writer::Writer;
 
-pub(crate) use forward::proxy_to_aggregated_server;
+pub(crate) use availability::{CHECK_INTERVAL, RETRY_INTERVAL};
 pub(crate) use front_proxy::set_auth_proxy_headers;
-pub(crate) use namespace_deletion::delete_namespace_content;
 
 /// The latest discovery data of each aggregated server, by APIService name.
 #[derive(Default)]
@@ -55,17 +57,58 @@ impl DiscoveryCache {
     }
 }
 
-impl ApiServer {
+/// The path prefix and the OpenAPI v2 document of an aggregated API server.
+pub(crate) type AggregatedDocument = (String, Value);
+
+/// The aggregated API servers and their discovery data.
+pub(crate) struct AggregatedApis<'a> {
+    pub(crate) servers: Arc<AggregatedServers>,
+    pub(crate) discovery_cache: &'a DiscoveryCache,
+}
+
+/// Tracks the aggregated API servers and sends requests to them.
+pub(crate) struct Aggregator {
+    reader: Arc<Reader>,
+    storage: Arc<Storage>,
+    writer: Arc<Writer>,
+    outbound: Arc<Outbound>,
+    clock: Clock,
+    servers: Cache<AggregatedServers>,
+    /// The front-proxy client certificate presented to aggregated API servers.
+    front_proxy: Mutex<Option<Arc<Identity>>>,
+    discovery_cache: DiscoveryCache,
+}
+
+impl Aggregator {
+    pub(crate) fn new(
+        reader: Arc<Reader>,
+        storage: Arc<Storage>,
+        writer: Arc<Writer>,
+        outbound: Arc<Outbound>,
+        clock: Clock,
+    ) -> Self {
+        Self {
+            reader,
+            storage,
+            writer,
+            outbound,
+            clock,
+            servers: Cache::default(),
+            front_proxy: Mutex::default(),
+            discovery_cache: DiscoveryCache::default(),
+        }
+    }
+
     /// Returns the current aggregated servers.
     pub(crate) async fn aggregated_servers(&self) -> Result<Arc<AggregatedServers>, Status> {
-        self.outbound().servers.current(self.store()).await
+        self.servers.current(self.reader.store()).await
     }
 
     /// Returns the aggregated servers with their discovery data.
     pub(crate) async fn aggregated_apis(&self) -> Result<AggregatedApis<'_>, Status> {
         Ok(AggregatedApis {
             servers: self.aggregated_servers().await?,
-            discovery_cache: &self.outbound().discovery_cache,
+            discovery_cache: &self.discovery_cache,
         })
     }
 
@@ -85,7 +128,7 @@ impl ApiServer {
     }
 
     /// Returns the client identity presented to aggregated servers.
-    fn front_proxy(&self) -> Option<Arc<Identity>> {
-        self.outbound().front_proxy.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(crate) fn front_proxy(&self) -> Option<Arc<Identity>> {
+        self.front_proxy.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }

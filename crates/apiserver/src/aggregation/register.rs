@@ -9,7 +9,7 @@ use registry::aggregation::{GROUP, PLURAL, is_built_in};
 use registry::{Kind, storage_prefix};
 use serde_json::{Value, json};
 
-use crate::api::ApiServer;
+use super::Aggregator;
 use crate::endpoints::route::Target;
 use crate::objects::ownership::Author;
 use crate::objects::storage::error_status;
@@ -21,15 +21,15 @@ const AUTOMANAGED_FOR_CRD: &str = "true";
 const GROUP_PRIORITY: u64 = 1000;
 const VERSION_PRIORITY: u64 = 100;
 
-impl ApiServer {
+impl Aggregator {
     /// Creates missing APIServices and deletes those whose CRDs no longer exist.
-    pub(super) async fn sync_crd_api_services(&self) -> Result<(), Status> {
+    pub(crate) async fn sync_crd_api_services(&self) -> Result<(), Status> {
         let Some(kind) = registry::by_resource(GROUP, "v1", PLURAL) else { return Ok(()) };
-        let catalogue = self.catalogue().await?;
+        let catalogue = self.reader.catalogue().await?;
         let custom = catalogue.custom().filter(|kind| !is_built_in(kind.group, kind.version));
         let mut desired: BTreeMap<String, &Kind> =
             custom.map(|kind| (format!("{}.{}", kind.version, kind.group), kind)).collect();
-        for service in self.list_objects(&storage_prefix(kind)).await? {
+        for service in self.reader.list_objects(&storage_prefix(kind)).await? {
             let is_obsolete = desired.remove(service.name()).is_none();
             if is_obsolete && service.label(AUTOMANAGED) == Some(AUTOMANAGED_FOR_CRD) {
                 self.delete_api_service(kind, &service).await?;
@@ -38,7 +38,7 @@ impl ApiServer {
         for (name, custom) in desired {
             let object = build_api_service(&name, custom);
             let target = api_service_target(kind, &name);
-            match self.create_object(&target, object, false, &Author::Server, &mut Vec::new()).await {
+            match self.writer.create_object(&target, object, false, &Author::Server, &mut Vec::new()).await {
                 Err(status) if status.reason != "AlreadyExists" => return Err(status),
                 _ => {}
             }
@@ -49,7 +49,7 @@ impl ApiServer {
     async fn delete_api_service(&self, kind: &'static Kind, service: &Value) -> Result<(), Status> {
         let target = api_service_target(kind, service.name());
         let revision = service.resource_version().parse().unwrap_or_default();
-        match self.remove(&target, revision).await.map_err(|error| error_status(&target, error)) {
+        match self.storage.remove(&target, revision).await.map_err(|error| error_status(&target, error)) {
             Err(status) if !matches!(status.reason, "Conflict" | "NotFound") => Err(status),
             _ => Ok(()),
         }

@@ -4,8 +4,7 @@ use apimachinery::status::Status;
 use registry::tokens::{self, BoundObjectRef};
 use serde_json::Value;
 
-use super::ISSUER;
-use crate::api::ApiServer;
+use super::{Authenticator, ISSUER};
 use crate::endpoints::route::Target;
 use crate::joining::token;
 use crate::objects::codec;
@@ -19,57 +18,60 @@ pub(crate) struct VerifiedToken {
     pub(crate) audiences: Vec<String>,
 }
 
-/// Verifies a token against `audiences`. The inner error is the reason for rejecting it.
-///
-/// # Errors
-///
-/// Fails if the store cannot be read.
-pub(crate) async fn verify(
-    api: &ApiServer,
-    token: &str,
-    audiences: &[&str],
-) -> Result<Result<VerifiedToken, String>, Status> {
-    if let Some(bootstrapper) = token::identify(api, token).await? {
-        let is_api_audience = |audience: &&&str| **audience == ISSUER;
-        let audiences: Vec<String> =
-            audiences.iter().filter(is_api_audience).map(|a| (*a).to_owned()).collect();
-        let user = bootstrapper.filter(|_| !audiences.is_empty());
-        return Ok(user
-            .map(|user| VerifiedToken { user, audiences })
-            .ok_or_else(|| "invalid bearer token".to_owned()));
-    }
-    let Some(claims) = api.token_key().verify(token).filter(|claims| claims["iss"] == ISSUER) else {
-        return Ok(Err("invalid bearer token".to_owned()));
-    };
-    let is_token_audience = |audience: &&&str| match &claims["aud"] {
-        Value::Array(all) => all.iter().any(|one| one == *audience),
-        one => one == *audience,
-    };
-    let audiences: Vec<String> =
-        audiences.iter().filter(is_token_audience).map(|a| (*a).to_owned()).collect();
-    if audiences.is_empty() {
-        return Ok(Err(format!("token audiences {} is invalid for the target audiences", claims["aud"])));
-    }
-    let now = api.clock().now();
-    let bound_refs = match tokens::bound_object_refs(&claims, now) {
-        Ok(bound_refs) => bound_refs,
-        Err(reason) => return Ok(Err(reason)),
-    };
-    for bound_ref in &bound_refs {
-        if let Err(reason) = bound_ref.check(get_bound_object(api, bound_ref).await?.as_ref(), token, now) {
-            return Ok(Err(reason));
+impl Authenticator {
+    /// Verifies a token against `audiences`. The inner error is the reason for rejecting it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store cannot be read.
+    pub(crate) async fn verify(
+        &self,
+        token: &str,
+        audiences: &[&str],
+    ) -> Result<Result<VerifiedToken, String>, Status> {
+        if let Some(bootstrapper) = token::identify(&self.storage, &self.clock, token).await? {
+            let is_api_audience = |audience: &&&str| **audience == ISSUER;
+            let audiences: Vec<String> =
+                audiences.iter().filter(is_api_audience).map(|a| (*a).to_owned()).collect();
+            let user = bootstrapper.filter(|_| !audiences.is_empty());
+            return Ok(user
+                .map(|user| VerifiedToken { user, audiences })
+                .ok_or_else(|| "invalid bearer token".to_owned()));
         }
+        let Some(claims) = self.token_key.verify(token).filter(|claims| claims["iss"] == ISSUER) else {
+            return Ok(Err("invalid bearer token".to_owned()));
+        };
+        let is_token_audience = |audience: &&&str| match &claims["aud"] {
+            Value::Array(all) => all.iter().any(|one| one == *audience),
+            one => one == *audience,
+        };
+        let audiences: Vec<String> =
+            audiences.iter().filter(is_token_audience).map(|a| (*a).to_owned()).collect();
+        if audiences.is_empty() {
+            return Ok(Err(format!("token audiences {} is invalid for the target audiences", claims["aud"])));
+        }
+        let now = self.clock.now();
+        let bound_refs = match tokens::bound_object_refs(&claims, now) {
+            Ok(bound_refs) => bound_refs,
+            Err(reason) => return Ok(Err(reason)),
+        };
+        for bound_ref in &bound_refs {
+            if let Err(reason) = bound_ref.check(self.get_bound_object(bound_ref).await?.as_ref(), token, now)
+            {
+                return Ok(Err(reason));
+            }
+        }
+        Ok(Ok(VerifiedToken { user: user_from_claims(&bound_refs[0], &claims), audiences }))
     }
-    Ok(Ok(VerifiedToken { user: user_from_claims(&bound_refs[0], &claims), audiences }))
-}
 
-async fn get_bound_object(api: &ApiServer, bound_ref: &BoundObjectRef) -> Result<Option<Value>, Status> {
-    let Some(kind) = registry::by_resource("", "v1", bound_ref.plural) else { return Ok(None) };
-    let (namespace, name) = (bound_ref.namespace.clone(), bound_ref.name.clone());
-    match api.read(&Target { kind, namespace, name, subresource: None }).await {
-        Ok(stored) => codec::decode(&stored).map(Some),
-        Err(status) if status.reason == "NotFound" => Ok(None),
-        Err(status) => Err(status),
+    async fn get_bound_object(&self, bound_ref: &BoundObjectRef) -> Result<Option<Value>, Status> {
+        let Some(kind) = registry::by_resource("", "v1", bound_ref.plural) else { return Ok(None) };
+        let (namespace, name) = (bound_ref.namespace.clone(), bound_ref.name.clone());
+        match self.storage.read(&Target { kind, namespace, name, subresource: None }).await {
+            Ok(stored) => codec::decode(&stored).map(Some),
+            Err(status) if status.reason == "NotFound" => Ok(None),
+            Err(status) => Err(status),
+        }
     }
 }
 

@@ -8,8 +8,7 @@ use http::HeaderMap;
 use percent_encoding::percent_decode_str;
 use registry::rbac::{self, Attributes};
 
-use crate::api::ApiServer;
-use crate::authz;
+use super::Authenticator;
 use crate::user::{ANONYMOUS, AUTHENTICATED, UNAUTHENTICATED, UserInfo};
 
 const USER: &str = "impersonate-user";
@@ -50,50 +49,56 @@ pub(super) fn parse_headers(headers: &HeaderMap) -> Result<Option<UserInfo>, Sta
     Ok(Some(requested))
 }
 
-/// Checks that `user` may impersonate every attribute of `requested`, and returns it with its implicit groups added.
-///
-/// # Errors
-///
-/// 403 for the first attribute that is denied.
-pub(super) async fn impersonate(
-    api: &ApiServer,
-    user: &UserInfo,
-    mut requested: UserInfo,
-) -> Result<UserInfo, Status> {
-    let account = rbac::split_service_account(&requested.name);
-    let attributes_for = |group: &'static str, resource: &'static str| Attributes {
-        verb: "impersonate",
-        group,
-        resource,
-        ..Attributes::default()
-    };
-    let mut checks = vec![match account {
-        Some((namespace, name)) => Attributes { namespace, name, ..attributes_for("", "serviceaccounts") },
-        None => Attributes { name: &requested.name, ..attributes_for("", "users") },
-    }];
-    if !requested.uid.is_empty() {
-        checks.push(Attributes { name: &requested.uid, ..attributes_for(AUTHENTICATION_GROUP, "uids") });
-    }
-    checks.extend(requested.groups.iter().map(|name| Attributes { name, ..attributes_for("", "groups") }));
-    for (key, values) in &requested.extra {
-        let extra_attributes = |name| Attributes {
-            subresource: key,
-            name,
-            ..attributes_for(AUTHENTICATION_GROUP, "userextras")
+impl Authenticator {
+    /// Checks that `user` may impersonate every attribute of `requested`, and returns it with its implicit groups
+    /// added.
+    ///
+    /// # Errors
+    ///
+    /// 403 for the first attribute that is denied.
+    pub(super) async fn impersonate(
+        &self,
+        user: &UserInfo,
+        mut requested: UserInfo,
+    ) -> Result<UserInfo, Status> {
+        let account = rbac::split_service_account(&requested.name);
+        let attributes_for = |group: &'static str, resource: &'static str| Attributes {
+            verb: "impersonate",
+            group,
+            resource,
+            ..Attributes::default()
         };
-        checks.extend(values.iter().map(|value| extra_attributes(value.as_str())));
+        let mut checks = vec![match account {
+            Some((namespace, name)) => {
+                Attributes { namespace, name, ..attributes_for("", "serviceaccounts") }
+            }
+            None => Attributes { name: &requested.name, ..attributes_for("", "users") },
+        }];
+        if !requested.uid.is_empty() {
+            checks.push(Attributes { name: &requested.uid, ..attributes_for(AUTHENTICATION_GROUP, "uids") });
+        }
+        checks
+            .extend(requested.groups.iter().map(|name| Attributes { name, ..attributes_for("", "groups") }));
+        for (key, values) in &requested.extra {
+            let extra_attributes = |name| Attributes {
+                subresource: key,
+                name,
+                ..attributes_for(AUTHENTICATION_GROUP, "userextras")
+            };
+            checks.extend(values.iter().map(|value| extra_attributes(value.as_str())));
+        }
+        for attributes in &checks {
+            self.authorizer.authorize(user, attributes).await?;
+        }
+        if requested.groups.is_empty()
+            && let Some((namespace, _)) = account
+        {
+            requested.groups.extend(rbac::service_account_groups(namespace));
+        }
+        let implicit_group = if requested.name == ANONYMOUS { UNAUTHENTICATED } else { AUTHENTICATED };
+        if !requested.groups.iter().any(|group| group == AUTHENTICATED || group == UNAUTHENTICATED) {
+            requested.groups.push(implicit_group.to_owned());
+        }
+        Ok(requested)
     }
-    for attributes in &checks {
-        authz::authorize(api, user, attributes).await?;
-    }
-    if requested.groups.is_empty()
-        && let Some((namespace, _)) = account
-    {
-        requested.groups.extend(rbac::service_account_groups(namespace));
-    }
-    let implicit_group = if requested.name == ANONYMOUS { UNAUTHENTICATED } else { AUTHENTICATED };
-    if !requested.groups.iter().any(|group| group == AUTHENTICATED || group == UNAUTHENTICATED) {
-        requested.groups.push(implicit_group.to_owned());
-    }
-    Ok(requested)
 }

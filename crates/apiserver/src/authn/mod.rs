@@ -9,6 +9,7 @@ mod key;
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use apimachinery::inject::Clock;
 use apimachinery::status::Status;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -16,13 +17,15 @@ use http::header::{AUTHORIZATION, HeaderValue, SEC_WEBSOCKET_PROTOCOL};
 use http::{HeaderMap, StatusCode};
 use serde_json::json;
 
-use crate::api::ApiServer;
+use crate::authz::Authorizer;
 use crate::endpoints::respond::{self, ApiResponse};
-use crate::joining::members;
+use crate::joining::members::{self, Members};
+use crate::objects::index_cache::Cache;
+use crate::objects::reader::Reader;
+use crate::objects::storage::Storage;
 use crate::streaming::protocols;
 use crate::user::UserInfo;
 
-pub(crate) use bearer::verify;
 pub use certificate::CERTIFICATE_EXPIRED;
 pub(crate) use certificate::{Client, DeferredCertVerifier};
 pub use key::{KeyError, TokenKey};
@@ -33,34 +36,56 @@ pub(crate) const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
 /// The prefix of a WebSocket subprotocol that carries a bearer token.
 const TOKEN_PROTOCOL_PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
 
-/// Returns the user identified by the client certificate and the request headers.
-///
-/// # Errors
-///
-/// 401 for invalid credentials, 403 if impersonation is not allowed.
-pub(crate) async fn authenticate(
-    api: &ApiServer,
-    client: &Client,
-    headers: &HeaderMap,
-) -> Result<Arc<UserInfo>, Status> {
-    let is_rejected = client.is_rejected(api.clock().now());
-    let user = if !is_rejected && !client.user.is_anonymous() {
-        members::check(api, &client.user).await?;
-        Arc::clone(&client.user)
-    } else if let Some(token) = token(headers)? {
-        let verified = verify(api, &token, &[ISSUER]).await?.map_err(|reason| {
-            tracing::debug!("rejected a bearer token: {reason}");
-            Status::unauthorized()
-        })?;
-        Arc::new(verified.user)
-    } else if is_rejected {
-        return Err(client.rejection_status(api.clock().now()));
-    } else {
-        Arc::clone(&client.user)
-    };
-    match impersonation::parse_headers(headers)? {
-        None => Ok(user),
-        Some(impersonated) => impersonation::impersonate(api, &user, impersonated).await.map(Arc::new),
+/// Identifies the user of a request.
+pub(crate) struct Authenticator {
+    reader: Arc<Reader>,
+    storage: Arc<Storage>,
+    authorizer: Arc<Authorizer>,
+    token_key: Arc<TokenKey>,
+    clock: Clock,
+    members: Cache<Members>,
+}
+
+impl Authenticator {
+    pub(crate) fn new(
+        reader: Arc<Reader>,
+        storage: Arc<Storage>,
+        authorizer: Arc<Authorizer>,
+        token_key: Arc<TokenKey>,
+        clock: Clock,
+    ) -> Self {
+        Self { reader, storage, authorizer, token_key, clock, members: Cache::default() }
+    }
+
+    /// Returns the user identified by the client certificate and the request headers.
+    ///
+    /// # Errors
+    ///
+    /// 401 for invalid credentials, 403 if impersonation is not allowed.
+    pub(crate) async fn authenticate(
+        &self,
+        client: &Client,
+        headers: &HeaderMap,
+    ) -> Result<Arc<UserInfo>, Status> {
+        let is_rejected = client.is_rejected(self.clock.now());
+        let user = if !is_rejected && !client.user.is_anonymous() {
+            members::check(&self.members, self.reader.store(), &client.user).await?;
+            Arc::clone(&client.user)
+        } else if let Some(token) = token(headers)? {
+            let verified = self.verify(&token, &[ISSUER]).await?.map_err(|reason| {
+                tracing::debug!("rejected a bearer token: {reason}");
+                Status::unauthorized()
+            })?;
+            Arc::new(verified.user)
+        } else if is_rejected {
+            return Err(client.rejection_status(self.clock.now()));
+        } else {
+            Arc::clone(&client.user)
+        };
+        match impersonation::parse_headers(headers)? {
+            None => Ok(user),
+            Some(impersonated) => self.impersonate(&user, impersonated).await.map(Arc::new),
+        }
     }
 }
 

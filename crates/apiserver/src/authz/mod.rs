@@ -2,104 +2,152 @@
 //! (`registry::rbac`) decide. Error messages match upstream
 //! (`apiserver/pkg/endpoints/handlers/responsewriters/errors.go`).
 
-mod index_cache;
 mod request_info;
-pub(crate) mod restriction;
 mod rules;
+
+use std::sync::Arc;
 
 use apimachinery::status::Status;
 use planner::snapshot::hooks;
 use registry::Subresource;
 use registry::nodes::{self, Graph, NodeDecision};
-use registry::rbac::{Attributes, Decision};
+use registry::rbac::{Attributes, Decision, Policy};
 use serde_json::Value;
+use store::Store;
 
-use crate::api::ApiServer;
 use crate::endpoints::route::{self, Target};
+use crate::objects::index_cache::Cache;
 use crate::objects::ownership::Author;
 use crate::user::UserInfo;
 
-pub(crate) use index_cache::Cache;
 pub(crate) use request_info::RequestInfo;
 pub(crate) use rules::AuthorizerSnapshot;
 
-/// Authorizes a request.
-///
-/// # Errors
-///
-/// 403, naming the user, verb, resource and scope.
-pub(crate) async fn authorize(
-    api: &ApiServer,
-    user: &UserInfo,
-    attributes: &Attributes<'_>,
-) -> Result<(), Status> {
-    let decision = decide(api, user, attributes).await?;
-    if decision.allowed { Ok(()) } else { Err(forbidden(user, attributes, &decision.reason)) }
+/// Authorizes requests against the current RBAC policy and node graph.
+pub(crate) struct Authorizer {
+    store: Arc<dyn Store>,
+    policy: Cache<Policy>,
+    graph: Cache<Graph>,
 }
 
-/// Requires the `create` permission for a PUT or PATCH that creates a missing object.
-///
-/// # Errors
-///
-/// 403 if denied.
-pub(crate) async fn authorize_creation(
-    api: &ApiServer,
-    author: &Author,
-    target: &Target,
-) -> Result<(), Status> {
-    match author.user() {
-        Some(user) => authorize(api, user, &create_attributes(target)).await,
-        None => Ok(()),
+impl Authorizer {
+    pub(crate) fn new(store: Arc<dyn Store>) -> Self {
+        Self { store, policy: Cache::default(), graph: Cache::default() }
     }
-}
 
-/// Requires the `create` permission to open a stream to a pod. WebSockets use GET, which would otherwise let read-only
-/// users run commands (upstream: `ensureAuthorizedForVerb`).
-///
-/// # Errors
-///
-/// 403 if denied.
-pub(crate) async fn authorize_stream(
-    api: &ApiServer,
-    user: &UserInfo,
-    target: &Target,
-) -> Result<(), Status> {
-    authorize(api, user, &create_attributes(target)).await
-}
-
-/// Requires the `get` permission on `target`, for writes that would disclose its contents.
-///
-/// # Errors
-///
-/// 403 if denied.
-pub(crate) async fn authorize_get(api: &ApiServer, user: &UserInfo, target: &Target) -> Result<(), Status> {
-    authorize(api, user, &Attributes { verb: "get", ..create_attributes(target) }).await
-}
-
-/// Requires the `pods/exec` permission for an update that changes a pod's snapshot commands.
-///
-/// # Errors
-/// 403.
-pub(crate) async fn authorize_snapshot_commands(
-    api: &ApiServer,
-    user: &UserInfo,
-    target: &Target,
-    new: &Value,
-    old: &Value,
-) -> Result<(), Status> {
-    if !target.kind.has_subresource(Subresource::Exec) {
-        return Ok(());
+    /// Returns the current RBAC policy.
+    pub(crate) async fn policy(&self) -> Result<Arc<Policy>, Status> {
+        self.policy.current(&*self.store).await
     }
-    let Some(key) = hooks::changed_annotation(new, old) else { return Ok(()) };
-    let exec =
-        Attributes { subresource: route::path_segment(Subresource::Exec), ..create_attributes(target) };
-    if decide(api, user, &exec).await?.allowed {
-        return Ok(());
+
+    /// Returns the current node authorizer graph.
+    async fn graph(&self) -> Result<Arc<Graph>, Status> {
+        self.graph.current(&*self.store).await
     }
-    let detail = format!(
-        "changing metadata.annotations[{key}] needs that permission, because snapshots run commands in the pod"
-    );
-    Err(forbidden(user, &exec, &detail))
+
+    /// Authorizes a request.
+    ///
+    /// # Errors
+    ///
+    /// 403, naming the user, verb, resource and scope.
+    pub(crate) async fn authorize(&self, user: &UserInfo, attributes: &Attributes<'_>) -> Result<(), Status> {
+        let decision = self.decide(user, attributes).await?;
+        if decision.allowed { Ok(()) } else { Err(forbidden(user, attributes, &decision.reason)) }
+    }
+
+    /// Requires the `create` permission for a PUT or PATCH that creates a missing object.
+    ///
+    /// # Errors
+    ///
+    /// 403 if denied.
+    pub(crate) async fn authorize_creation(&self, author: &Author, target: &Target) -> Result<(), Status> {
+        match author.user() {
+            Some(user) => self.authorize(user, &create_attributes(target)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Requires the `create` permission to open a stream to a pod. WebSockets use GET, which would otherwise let
+    /// read-only users run commands (upstream: `ensureAuthorizedForVerb`).
+    ///
+    /// # Errors
+    ///
+    /// 403 if denied.
+    pub(crate) async fn authorize_stream(&self, user: &UserInfo, target: &Target) -> Result<(), Status> {
+        self.authorize(user, &create_attributes(target)).await
+    }
+
+    /// Requires the `get` permission on `target`, for writes that would disclose its contents.
+    ///
+    /// # Errors
+    ///
+    /// 403 if denied.
+    pub(crate) async fn authorize_get(&self, user: &UserInfo, target: &Target) -> Result<(), Status> {
+        self.authorize(user, &Attributes { verb: "get", ..create_attributes(target) }).await
+    }
+
+    /// Requires the `pods/exec` permission for an update that changes a pod's snapshot commands.
+    ///
+    /// # Errors
+    /// 403.
+    pub(crate) async fn authorize_snapshot_commands(
+        &self,
+        user: &UserInfo,
+        target: &Target,
+        new: &Value,
+        old: &Value,
+    ) -> Result<(), Status> {
+        if !target.kind.has_subresource(Subresource::Exec) {
+            return Ok(());
+        }
+        let Some(key) = hooks::changed_annotation(new, old) else { return Ok(()) };
+        let exec =
+            Attributes { subresource: route::path_segment(Subresource::Exec), ..create_attributes(target) };
+        if self.decide(user, &exec).await?.allowed {
+            return Ok(());
+        }
+        let detail = format!(
+            "changing metadata.annotations[{key}] needs that permission, because snapshots run commands in the pod"
+        );
+        Err(forbidden(user, &exec, &detail))
+    }
+
+    /// Returns the authorization decision for a request.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store cannot be read.
+    pub(crate) async fn decide(
+        &self,
+        user: &UserInfo,
+        attributes: &Attributes<'_>,
+    ) -> Result<Decision, Status> {
+        if user.is_master() {
+            return Ok(Decision { allowed: true, reason: String::new() });
+        }
+        let mut detail = String::new();
+        if let Some(node) = nodes::node_identity(user.subject()) {
+            match self.node_opinion(node, attributes).await? {
+                NodeDecision::Allow => return Ok(Decision { allowed: true, reason: String::new() }),
+                NodeDecision::NoOpinion(reason) => detail = reason,
+            }
+        }
+        let mut decision = self.policy().await?.decide(user.subject(), attributes);
+        if !decision.allowed && !detail.is_empty() {
+            let reasons = [detail, decision.reason];
+            decision.reason =
+                reasons.into_iter().filter(|reason| !reason.is_empty()).collect::<Vec<_>>().join("\n");
+        }
+        Ok(decision)
+    }
+
+    async fn node_opinion(&self, node: &str, attributes: &Attributes<'_>) -> Result<NodeDecision, Status> {
+        if nodes::needs_graph(attributes) {
+            Ok(nodes::authorize(node, &*self.graph().await?, attributes))
+        } else {
+            Ok(nodes::authorize(node, &Graph::default(), attributes))
+        }
+    }
 }
 
 /// Returns the authorization attributes for creating `target`.
@@ -112,47 +160,6 @@ fn create_attributes(target: &Target) -> Attributes<'_> {
         namespace: &target.namespace,
         name: &target.name,
         ..Attributes::default()
-    }
-}
-
-/// Returns the authorization decision for a request.
-///
-/// # Errors
-///
-/// Fails if the store cannot be read.
-pub(crate) async fn decide(
-    api: &ApiServer,
-    user: &UserInfo,
-    attributes: &Attributes<'_>,
-) -> Result<Decision, Status> {
-    if user.is_master() {
-        return Ok(Decision { allowed: true, reason: String::new() });
-    }
-    let mut detail = String::new();
-    if let Some(node) = nodes::node_identity(user.subject()) {
-        match node_opinion(api, node, attributes).await? {
-            NodeDecision::Allow => return Ok(Decision { allowed: true, reason: String::new() }),
-            NodeDecision::NoOpinion(reason) => detail = reason,
-        }
-    }
-    let mut decision = api.policy().await?.decide(user.subject(), attributes);
-    if !decision.allowed && !detail.is_empty() {
-        let reasons = [detail, decision.reason];
-        decision.reason =
-            reasons.into_iter().filter(|reason| !reason.is_empty()).collect::<Vec<_>>().join("\n");
-    }
-    Ok(decision)
-}
-
-async fn node_opinion(
-    api: &ApiServer,
-    node: &str,
-    attributes: &Attributes<'_>,
-) -> Result<NodeDecision, Status> {
-    if nodes::needs_graph(attributes) {
-        Ok(nodes::authorize(node, &*api.graph().await?, attributes))
-    } else {
-        Ok(nodes::authorize(node, &Graph::default(), attributes))
     }
 }
 
@@ -178,7 +185,8 @@ fn forbidden(user: &UserInfo, attributes: &Attributes<'_>, reason: &str) -> Stat
         "" => attributes.resource.to_owned(),
         group => format!("{}.{group}", attributes.resource),
     };
-    let mut status = Status::forbidden(&resource, attributes.name, &detail);
+    // Unlike admission errors, authorization errors never mention `generateName`.
+    let mut status = Status { kind: None, ..Status::forbidden(&resource, attributes.name, &detail) };
     if attributes.path.is_some() {
         status.message = format!("forbidden: {detail}");
     } else if attributes.name.is_empty() {

@@ -7,7 +7,6 @@ use apimachinery::status::Status;
 use registry::nodes::{self, Graph, NodeDecision};
 use registry::rbac::{Attributes, Policy};
 
-use crate::api::ApiServer;
 use crate::user::UserInfo;
 
 /// A snapshot of the authorization rules, with the requesting user.
@@ -18,12 +17,12 @@ pub(crate) struct AuthorizerSnapshot<'a> {
 }
 
 impl<'a> AuthorizerSnapshot<'a> {
-    pub(crate) async fn for_user(api: &ApiServer, user: &'a UserInfo) -> Result<Self, Status> {
+    pub(crate) async fn for_user(authorizer: &super::Authorizer, user: &'a UserInfo) -> Result<Self, Status> {
         let graph = match nodes::node_identity(user.subject()) {
-            Some(_) => api.graph().await?,
+            Some(_) => authorizer.graph().await?,
             None => Arc::default(),
         };
-        Ok(Self { user, policy: api.policy().await?, graph })
+        Ok(Self { user, policy: authorizer.policy().await?, graph })
     }
 
     fn allows(&self, user: &UserInfo, attributes: &Attributes<'_>) -> (bool, String) {

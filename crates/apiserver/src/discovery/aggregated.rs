@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use super::{
     AggregatedApis, groups, is_namespaced, kinds_of, subresource_info, subresources, verbs, versions,
 };
-use crate::api::Request;
 use crate::endpoints::conditional;
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::ApiResponse;
 use crate::endpoints::route::path_segment;
 

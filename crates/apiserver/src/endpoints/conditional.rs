@@ -6,7 +6,7 @@ use http::header::{ETAG, HeaderMap, HeaderValue, IF_NONE_MATCH};
 use serde_json::Value;
 use sha2::{Digest, Sha512};
 
-use crate::api::Request;
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::{self, ApiResponse};
 
 /// Returns the SHA-512 hash in uppercase hex, as upstream uses for these documents.

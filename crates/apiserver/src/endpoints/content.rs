@@ -5,9 +5,8 @@ use std::fmt::Display;
 use apimachinery::field::{FieldError, Path};
 use apimachinery::footprint::TooLarge;
 use apimachinery::protobuf;
-use apimachinery::schema::Schema;
 use apimachinery::schema::check::{self, CheckResult};
-use apimachinery::schema::{normalize, strict_json};
+use apimachinery::schema::{Schema, normalize, strict_json};
 use apimachinery::status::Status;
 use apimachinery::yaml;
 use http::HeaderMap;
@@ -15,8 +14,8 @@ use http::header::CONTENT_TYPE;
 use registry::Kind;
 use serde_json::{Value, json};
 
-use crate::api::Request;
 use crate::endpoints::options::FieldValidation;
+use crate::endpoints::request::Request;
 
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 /// The kind, its current version and a legacy version with the same fields that old clients still send (upstream:

@@ -6,27 +6,21 @@
 //! but stead is about as fast as kubectl. The list is therefore served at the revision of the get, and the following
 //! watch reports the deletion.
 
-use store::Revision;
+use store::Store;
 
-use crate::api::{ApiServer, Request};
 use crate::endpoints::list_options::ReadPoint;
-use crate::endpoints::origin::{Connection, Origin};
+use crate::endpoints::origin::{Connection, LastGet, Origin};
+use crate::endpoints::request::Request;
 use crate::endpoints::route::Target;
 use crate::objects::selection::Selection;
 
 /// The header that names the kubectl command that sent a request (KEP-859).
 const COMMAND_HEADER: &str = "kubectl-command";
 
-/// The last GET on a connection. One is enough, because kubectl waits for objects sequentially.
-pub(crate) struct LastGet {
-    key: String,
-    revision: Revision,
-}
-
 /// Records the key and revision of a GET from `kubectl delete`.
-pub(crate) fn record_get(api: &ApiServer, request: &Request, target: &Target) {
+pub(crate) fn record_get(store: &dyn Store, request: &Request, target: &Target) {
     if let Some(connection) = kubectl_delete_connection(request) {
-        *connection.last_get() = Some(LastGet { key: target.key(), revision: api.store().revision() });
+        *connection.last_get() = Some(LastGet { key: target.key(), revision: store.revision() });
     }
 }
 

@@ -12,6 +12,7 @@ pub(crate) mod options;
 pub(crate) mod origin;
 pub(crate) mod patching;
 pub(crate) mod query;
+pub(crate) mod request;
 pub(crate) mod request_body;
 pub(crate) mod respond;
 pub(crate) mod response_encoding;

@@ -7,9 +7,9 @@ use apimachinery::status::Status;
 use http::Method;
 use serde_json::Value;
 
-use crate::api::Request;
 use crate::endpoints::content;
 use crate::endpoints::origin::Origin;
+use crate::endpoints::request::Request;
 use crate::user::UserInfo;
 
 /// The handling of unknown and duplicate fields.

@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use apimachinery::status::Status;
+use store::Revision;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::connections::client_limit::{ClientLimit, Permit};
 use crate::connections::fairness;
-use crate::endpoints::deletion_wait::LastGet;
 
 /// A watch client that reads nothing for this long is disconnected.
 pub(crate) const WATCH_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -162,4 +162,10 @@ impl Drop for WatchPermit {
             progress.connection.watches.fetch_sub(1, Ordering::Relaxed);
         }
     }
+}
+
+/// The last GET on a connection. One is enough, because kubectl waits for objects sequentially.
+pub(crate) struct LastGet {
+    pub(super) key: String,
+    pub(super) revision: Revision,
 }

@@ -2,14 +2,13 @@
 
 use apimachinery::footprint;
 use apimachinery::patch::{json, merge, strategic};
-use apimachinery::schema::Schema;
-use apimachinery::schema::strict_json;
+use apimachinery::schema::{Schema, strict_json};
 use apimachinery::status::Status;
 use registry::Kind;
 use serde_json::Value;
 
-use crate::api::Request;
 use crate::endpoints::content;
+use crate::endpoints::request::Request;
 use crate::objects::ownership;
 
 const JSON: &str = "application/json-patch+json";

@@ -9,9 +9,10 @@ use http::HeaderMap;
 use http::header::EXPECT;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 
-use crate::api::MAX_BODY_BYTES;
 use crate::endpoints::respond::{self, ApiResponse};
 
+/// The maximum size of a request body (upstream: `MaxRequestBodyBytes`).
+const MAX_BODY_BYTES: usize = 3 << 20;
 /// The timeout for receiving a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 

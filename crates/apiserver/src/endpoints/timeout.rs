@@ -7,7 +7,7 @@ use apimachinery::status::Status;
 use http::Method;
 use registry::Subresource::{Attach, Exec, Log, PortForward, Proxy};
 
-use crate::api::Request;
+use crate::endpoints::request::Request;
 use crate::endpoints::route::Route;
 
 /// Returns the client's time limit. Long-running requests and durations that are not positive have none.

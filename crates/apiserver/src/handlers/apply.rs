@@ -10,16 +10,16 @@ use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::update::check_name;
-use crate::api::{ApiServer, Request};
-use crate::authz;
+use crate::api::ApiServer;
 use crate::endpoints::content;
 use crate::endpoints::options::WriteOptions;
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::ApiResponse;
 use crate::endpoints::route::Target;
 use crate::objects::codec::Stored;
 use crate::objects::ownership::{self, Author};
 use crate::objects::rest::{self, UpdateScope};
-use crate::objects::storage::Update;
+use crate::writer::Update;
 
 /// The maximum number of attempts when racing with a concurrent create or update.
 const MAX_ATTEMPTS: usize = 3;
@@ -73,6 +73,7 @@ pub(crate) async fn apply_scale(
     // A Scale is not a complete object, so a missing parent is not created.
     let update = config.update(target, UpdateScope::Main, warnings);
     Ok(api
+        .writer()
         .update(update, |old, attempt_warnings| config.merge_into(api, target, Some(old), attempt_warnings))
         .await?
         .into_stored())
@@ -121,6 +122,7 @@ impl<'a> ApplyRequest<'a> {
         for attempt in 1.. {
             let update = self.update(target, part, warnings);
             match api
+                .writer()
                 .update(update, |old, attempt_warnings| {
                     self.merge_into(api, target, Some(old), attempt_warnings)
                 })
@@ -136,9 +138,13 @@ impl<'a> ApplyRequest<'a> {
                 );
                 return Err(Status::conflict(&target.kind.resource(), &target.name, &reason));
             }
-            authz::authorize_creation(api, &self.author, target).await?;
+            api.authorizer().authorize_creation(&self.author, target).await?;
             let object = self.merge_into(api, target, None, warnings)?;
-            match api.create_object(target, object, self.options.dry_run, &self.author, warnings).await {
+            match api
+                .writer()
+                .create_object(target, object, self.options.dry_run, &self.author, warnings)
+                .await
+            {
                 // Another client created the object concurrently.
                 Err(status) if status.reason == "AlreadyExists" && attempt < MAX_ATTEMPTS => {}
                 created => return Ok((StatusCode::CREATED, created?)),

@@ -5,8 +5,8 @@ use http::Method;
 use registry::rbac::Attributes;
 
 use super::status;
-use crate::api::{ApiServer, Request};
-use crate::authz;
+use crate::api::ApiServer;
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::ApiResponse;
 use crate::endpoints::route::Target;
 use crate::objects::codec;
@@ -31,13 +31,13 @@ pub(super) async fn authorize(
     target: &Target,
     verb: &'static str,
 ) -> Result<(), Status> {
-    let csr = codec::decode(&api.read(target).await?)?;
+    let csr = codec::decode(&api.storage().read(target).await?)?;
     let signer = csr["spec"]["signerName"].as_str().unwrap_or_default();
     let domain = format!("{}/*", signer.split('/').next().unwrap_or_default());
     for name in [signer, &domain] {
         let (group, resource) = (target.kind.group, "signers");
         let attributes = Attributes { verb, group, resource, name, ..Attributes::default() };
-        if authz::decide(api, &request.user, &attributes).await?.allowed {
+        if api.authorizer().decide(&request.user, &attributes).await?.allowed {
             return Ok(());
         }
     }

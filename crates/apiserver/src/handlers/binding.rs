@@ -8,15 +8,15 @@ use registry::Subresource;
 use serde_json::{Value, json};
 
 use super::token;
-use crate::api::{ApiServer, Request};
-use crate::authz;
+use crate::api::ApiServer;
 use crate::endpoints::content;
 use crate::endpoints::options::WriteOptions;
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::route::Target;
 use crate::objects::ownership::Author;
 use crate::objects::rest::{self, UpdateScope};
-use crate::objects::storage::Update;
+use crate::writer::Update;
 
 /// Binds the pod named in the path or, for a standalone Binding, in its metadata.
 pub(crate) async fn binding(
@@ -44,12 +44,14 @@ pub(crate) async fn binding(
     }
     if let Some(annotations) = binding.meta_map("annotations") {
         // A Binding's annotations are copied to the pod.
-        let old = api.object_cache().read(&api.read(target).await?)?;
+        let old = api.reader().object_cache().read(&api.storage().read(target).await?)?;
         let mut new = Value::clone(&old);
         merge::apply(&mut new, &json!({"metadata": {"annotations": annotations}}));
-        authz::authorize_snapshot_commands(api, &request.user, target, &new, &old).await?;
+        api.authorizer().authorize_snapshot_commands(&request.user, target, &new, &old).await?;
     }
-    api.admit_subresource_create(request, target, &mut binding, options.dry_run, &mut warnings).await?;
+    api.admission()
+        .admit_subresource_create(request, target, &mut binding, options.dry_run, &mut warnings)
+        .await?;
     let node = token::find_node(api, &binding["target"]["name"]).await?;
     let resource = target.kind.resource();
     let author = &Author::Server;
@@ -76,7 +78,7 @@ pub(crate) async fn binding(
             .map_err(conflict)?;
         Ok(new)
     };
-    api.update(update, change).await?;
+    api.writer().update(update, change).await?;
     let success =
         json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
     Ok(respond::with_warnings(respond::json_value(StatusCode::CREATED, &success), &warnings))

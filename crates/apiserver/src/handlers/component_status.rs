@@ -5,8 +5,9 @@ use apimachinery::status::Status;
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use crate::api::{ApiServer, Request};
+use crate::api::ApiServer;
 use crate::endpoints::negotiate::ResponseShape;
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::route::Target;
 use crate::endpoints::table::ListMeta;

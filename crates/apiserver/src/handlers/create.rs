@@ -3,9 +3,10 @@
 use apimachinery::status::Status;
 use http::StatusCode;
 
-use crate::api::{ApiServer, Request};
+use crate::api::ApiServer;
 use crate::endpoints::content;
 use crate::endpoints::options::WriteOptions;
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::ApiResponse;
 use crate::endpoints::route::Target;
 use crate::objects::ownership::Author;
@@ -22,6 +23,6 @@ pub(crate) async fn create(
     if let Some(version) = request.version {
         version.check(&object)?;
     }
-    let stored = api.create_object(target, object, options.dry_run, &author, &mut warnings).await?;
+    let stored = api.writer().create_object(target, object, options.dry_run, &author, &mut warnings).await?;
     super::object_response(api, request, target, StatusCode::CREATED, &stored, &warnings).await
 }

@@ -2,7 +2,7 @@
 //! apiserver/pkg/registry/rest/delete.go, registry/generic/registry/store.go).
 
 use apimachinery::meta::ObjectExt;
-use apimachinery::status::Status;
+use apimachinery::status::{ErrorKind, Status};
 use http::StatusCode;
 use jiff::Timestamp;
 use registry::GarbageCollectionPolicy;
@@ -10,15 +10,15 @@ use registry::nodes::Operation;
 use serde_json::{Value, json};
 use store::{Durability, Error, Expect};
 
-use crate::api::{ApiServer, Request};
-use crate::authz::restriction;
+use crate::api::ApiServer;
 use crate::endpoints::options::{DeleteOptions, Propagation};
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::route::Target;
 use crate::objects::codec::{self, Stored};
-use crate::objects::custom;
 use crate::objects::rest::{self, UpdateScope};
-use crate::objects::storage::{self, Outcome};
+use crate::objects::storage;
+use crate::writer::Outcome;
 
 /// The garbage collector orphans the dependents and then removes this finalizer.
 const ORPHAN: &str = "orphan";
@@ -33,8 +33,8 @@ pub(crate) async fn delete(
     target: &Target,
 ) -> Result<ApiResponse, Status> {
     let options = DeleteOptions::from_request(request)?;
-    restriction::admit_deletion(api, &request.user, target, Operation::Delete, &options).await?;
-    api.check_deletion_policies(target, &request.user, &options).await?;
+    api.admission().restrict_node_deletion(&request.user, target, Operation::Delete, &options).await?;
+    api.admission().check_deletion_policies(target, &request.user, &options).await?;
     let warning = target.kind.semantics.delete_warning.filter(|_| options.propagation.is_none());
     let mut warnings = Vec::new();
     match delete_object(api, target, &options, &mut warnings).await? {
@@ -91,10 +91,12 @@ pub(crate) async fn delete_with_hook(
     let outcome = delete_in_version(api, target, options, on_mark, warnings).await;
     match outcome {
         // Uninstalling an operator also removes its conversion webhook, so fall back to the stored version.
-        Err(status) if custom::is_conversion_error(&status) => match api.in_stored_version(target).await? {
-            Some(stored) => delete_in_version(api, &stored, options, on_mark, warnings).await,
-            None => Err(status),
-        },
+        Err(status) if status.kind.as_deref() == Some(&ErrorKind::ConversionWebhook) => {
+            match api.storage().in_stored_version(target).await? {
+                Some(stored) => delete_in_version(api, &stored, options, on_mark, warnings).await,
+                None => Err(status),
+            }
+        }
         outcome => outcome,
     }
 }
@@ -110,12 +112,12 @@ async fn delete_in_version(
         return Err(Status::forbidden(&target.kind.resource(), &target.name, reason));
     }
     for _ in 0..MAX_ATTEMPTS {
-        let current = api.read(target).await?;
-        let object = api.object_cache().take(&current)?;
-        check_preconditions(target, &object, options)?;
+        let current = api.storage().read(target).await?;
+        let object = api.reader().object_cache().take(&current)?;
+        rest::check_delete_preconditions(target, &object, options)?;
         // A repeated delete needs admission only if it ends the grace period.
         if !object.is_terminating() || options.grace_period_seconds == Some(0) {
-            api.admit_deletion(target, options, &object, warnings).await?;
+            api.admission().admit_deletion(target, options, &object, warnings).await?;
         }
         let now = api.clock().now();
         let result = match plan(target, object, options, now) {
@@ -123,7 +125,8 @@ async fn delete_in_version(
             DeleteAction::Remove if options.dry_run => return Ok(Outcome::Removed(current)),
             DeleteAction::Remove => {
                 let expect = Expect::Revision(current.revision);
-                let removed = api.write(&target.key(), None, expect, durability(target, options)).await;
+                let removed =
+                    api.storage().write(&target.key(), None, expect, durability(target, options)).await;
                 removed.map(|revision| Outcome::Removed(Stored { revision, ..current }))
             }
             DeleteAction::Mark(mut marked) => {
@@ -146,15 +149,16 @@ async fn mark(
     current: &Stored,
     options: &DeleteOptions,
 ) -> Result<Result<Stored, Error>, Status> {
-    let bytes = api.encode(target.kind, &marked).await?;
+    let bytes = api.storage().encode(target.kind, &marked).await?;
     if options.dry_run {
         return Ok(Ok(Stored { bytes, revision: current.revision }));
     }
     let expect = Expect::Revision(current.revision);
-    let written = api.write(&target.key(), Some(bytes.clone()), expect, durability(target, options)).await;
+    let written =
+        api.storage().write(&target.key(), Some(bytes.clone()), expect, durability(target, options)).await;
     Ok(written.map(|revision| {
         let stored = Stored { bytes, revision };
-        api.cache_written(target.kind, &stored, marked);
+        api.storage().cache_written(target.kind, &stored, marked);
         stored
     }))
 }
@@ -165,29 +169,6 @@ fn durability(target: &Target, options: &DeleteOptions) -> Durability {
     match options.allow_deferred_sync && target.kind.deferred_status_sync {
         true => Durability::Deferred,
         false => storage::durability(target.kind, UpdateScope::Main),
-    }
-}
-
-/// Fails with 409 if the UID or resourceVersion precondition does not match.
-pub(crate) fn check_preconditions(
-    target: &Target,
-    object: &Value,
-    options: &DeleteOptions,
-) -> Result<(), Status> {
-    let conflict = |field: &str, expected: &str, actual: &str| {
-        let cause = if field == "UID" { "deleted and then recreated" } else { "modified" };
-        let reason = format!(
-            "the {field} in the precondition ({expected}) does not match the {field} in record ({actual}). \
-             The object might have been {cause}"
-        );
-        Err(Status::conflict(&target.kind.resource(), &target.name, &reason))
-    };
-    match (&options.uid, &options.resource_version) {
-        (Some(uid), _) if uid != object.uid() => conflict("UID", uid, object.uid()),
-        (_, Some(version)) if version != object.resource_version() => {
-            conflict("ResourceVersion", version, object.resource_version())
-        }
-        _ => Ok(()),
     }
 }
 

@@ -7,11 +7,11 @@ use registry::nodes::Operation;
 use serde_json::Value;
 
 use super::{delete, list};
-use crate::api::{ApiServer, Request};
-use crate::authz::restriction;
+use crate::api::ApiServer;
 use crate::endpoints::list_options::ListOptions;
 use crate::endpoints::negotiate::ResponseShape;
 use crate::endpoints::options::DeleteOptions;
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::route::Target;
 use crate::objects::codec;
@@ -41,9 +41,10 @@ pub(crate) async fn delete_collection(
             name: object.name().to_owned(),
             ..target.clone()
         };
-        restriction::admit(api, &request.user, &item_target, Operation::Delete, &Value::Null, &object)
+        api.admission()
+            .restrict_node_write(&request.user, &item_target, Operation::Delete, &Value::Null, &object)
             .await?;
-        api.check_deletion_policies(&item_target, &request.user, &options).await?;
+        api.admission().check_deletion_policies(&item_target, &request.user, &options).await?;
         let mut options = options.clone();
         if has_no_preconditions {
             options.uid = Some(object.uid().to_owned());

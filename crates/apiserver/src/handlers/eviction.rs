@@ -9,16 +9,16 @@ use registry::nodes::Operation;
 use serde_json::{Value, json};
 
 use super::delete;
-use crate::api::{ApiServer, Request};
-use crate::authz::restriction;
+use crate::api::ApiServer;
 use crate::endpoints::content;
 use crate::endpoints::options::{DeleteOptions, WriteOptions};
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::route::Target;
 use crate::objects::codec;
 use crate::objects::ownership::Author;
-use crate::objects::rest::UpdateScope;
-use crate::objects::storage::Update;
+use crate::objects::rest::{self, UpdateScope};
+use crate::writer::Update;
 
 /// The maximum number of attempts before a conflict is returned to the client (upstream: `EvictionsRetry`).
 const MAX_ATTEMPTS: usize = 20;
@@ -39,8 +39,10 @@ pub(crate) async fn eviction(
     }
     let mut options = DeleteOptions::from_json(&eviction["deleteOptions"])?;
     options.dry_run |= write.dry_run;
-    restriction::admit_deletion(api, &request.user, target, Operation::Create, &options).await?;
-    api.admit_subresource_create(request, target, &mut eviction, options.dry_run, &mut warnings).await?;
+    api.admission().restrict_node_deletion(&request.user, target, Operation::Create, &options).await?;
+    api.admission()
+        .admit_subresource_create(request, target, &mut eviction, options.dry_run, &mut warnings)
+        .await?;
     evict(api, target, &options).await?;
     let success =
         json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
@@ -50,9 +52,9 @@ pub(crate) async fn eviction(
 async fn evict(api: &ApiServer, target: &Target, options: &DeleteOptions) -> Result<(), Status> {
     let has_version_precondition = options.resource_version.is_some();
     for _ in 0..MAX_ATTEMPTS {
-        let object = codec::decode(&api.read(target).await?)?;
+        let object = codec::decode(&api.storage().read(target).await?)?;
         // Check preconditions first, so that a rejected eviction does not consume the budget.
-        delete::check_preconditions(target, &object, options)?;
+        rest::check_delete_preconditions(target, &object, options)?;
         let pin_version = || DeleteOptions {
             resource_version: Some(object.resource_version().to_owned()),
             ..options.clone()
@@ -90,7 +92,7 @@ async fn check_budgets(api: &ApiServer, target: &Target, object: &Value) -> Resu
         return Ok(verdict);
     }
     let prefix = registry::namespace_prefix(eviction::pdb_kind(), &target.namespace);
-    eviction::evaluate(object, api.list_objects(&prefix).await?.iter().map(AsRef::as_ref))
+    eviction::evaluate(object, api.reader().list_objects(&prefix).await?.iter().map(AsRef::as_ref))
 }
 
 /// Decrements the budget's allowed disruptions, guarded by its resourceVersion so that none is used twice.
@@ -117,7 +119,7 @@ async fn decrement_budget(
     let decrement = |old: &Value, _: &mut Vec<String>| {
         eviction::check_and_decrement(old, &target.name, api.clock().now())
     };
-    match api.update(update, decrement).await {
+    match api.writer().update(update, decrement).await {
         Err(status) if status.reason == "Conflict" => {
             let message = format!("couldn't update PodDisruptionBudget {budget:?} due to conflicts");
             let status = Status::new(504, "Timeout", format!("Timeout: {message}"));

@@ -3,10 +3,10 @@
 use apimachinery::status::Status;
 use serde_json::{Value, json};
 
-use crate::api::{ApiServer, Request};
-use crate::authz;
+use crate::api::ApiServer;
 use crate::container;
 use crate::endpoints::query::Query;
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::ApiResponse;
 use crate::endpoints::route::Target;
 use crate::node_streams::{ContainerRef, ExecOptions, StreamOptions};
@@ -25,13 +25,13 @@ const SPDY_PROTOCOLS: &[&str] =
     &["v4.channel.k8s.io", "v3.channel.k8s.io", "v2.channel.k8s.io", "channel.k8s.io"];
 
 pub(crate) async fn exec(api: &ApiServer, request: Request, target: &Target) -> Result<ApiResponse, Status> {
-    authz::authorize_stream(api, &request.user, target).await?;
+    api.authorizer().authorize_stream(&request.user, target).await?;
     let options = exec_options(&request.query)?;
     let streams = options.streams;
     let container = running_container(api, &request, target).await?;
     let mut options_json = admission_options(streams, &container);
     options_json["command"] = options.command.clone().into();
-    api.admit_connection(&request, target, "PodExecOptions", options_json).await?;
+    api.admission().admit_connection(&request, target, "PodExecOptions", options_json).await?;
     let upgrade = Upgrade::from_request(
         request,
         &Protocols { operation: "exec", websocket: WEBSOCKET_PROTOCOLS, spdy: SPDY_PROTOCOLS },
@@ -39,7 +39,7 @@ pub(crate) async fn exec(api: &ApiServer, request: Request, target: &Target) -> 
     let shutdown = api.shutdown_token().clone();
     let api = api.clone();
     // Start the session after the handshake: clients treat an earlier error as missing WebSocket support.
-    let session = async move { api.node(&container.node)?.exec(&container, options).await };
+    let session = async move { api.nodes().node(&container.node)?.exec(&container, options).await };
     Ok(streaming::command(upgrade, streams, session, shutdown))
 }
 
@@ -48,10 +48,11 @@ pub(crate) async fn attach(
     request: Request,
     target: &Target,
 ) -> Result<ApiResponse, Status> {
-    authz::authorize_stream(api, &request.user, target).await?;
+    api.authorizer().authorize_stream(&request.user, target).await?;
     let streams = stream_options(&request.query)?;
     let container = running_container(api, &request, target).await?;
-    api.admit_connection(&request, target, "PodAttachOptions", admission_options(streams, &container))
+    api.admission()
+        .admit_connection(&request, target, "PodAttachOptions", admission_options(streams, &container))
         .await?;
     let upgrade = Upgrade::from_request(
         request,
@@ -59,7 +60,7 @@ pub(crate) async fn attach(
     )?;
     let shutdown = api.shutdown_token().clone();
     let api = api.clone();
-    let session = async move { api.node(&container.node)?.attach(&container, streams).await };
+    let session = async move { api.nodes().node(&container.node)?.attach(&container, streams).await };
     Ok(streaming::command(upgrade, streams, session, shutdown))
 }
 
@@ -81,7 +82,7 @@ async fn running_container(
     request: &Request,
     target: &Target,
 ) -> Result<ContainerRef, Status> {
-    let pod: Value = codec::decode(&api.read(target).await?)?;
+    let pod: Value = codec::decode(&api.storage().read(target).await?)?;
     let container = container::choose(&pod, request.query.get("container"))?;
     container::require_scheduled(container)
 }

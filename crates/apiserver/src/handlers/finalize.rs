@@ -9,16 +9,16 @@ use serde_json::Value;
 
 use super::delete;
 use super::update::check_name;
-use crate::aggregation;
-use crate::api::{ApiServer, Request};
+use crate::api::ApiServer;
 use crate::endpoints::content;
 use crate::endpoints::options::{DeleteOptions, WriteOptions};
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::ApiResponse;
 use crate::endpoints::route::Target;
 use crate::objects::codec;
 use crate::objects::ownership::Author;
 use crate::objects::rest::UpdateScope;
-use crate::objects::storage::Update;
+use crate::writer::Update;
 
 pub(crate) async fn finalize(
     api: &ApiServer,
@@ -40,7 +40,7 @@ pub(crate) async fn finalize(
     // Dry-run first, so that a rejected request deletes no content.
     let trial =
         Update { target, scope: UpdateScope::Unrestricted, dry_run: true, author, warnings: &mut Vec::new() };
-    let mut stored = api.update(trial, change).await?.into_stored();
+    let mut stored = api.writer().update(trial, change).await?.into_stored();
     if !options.dry_run {
         delete_remaining_content(api, target, &codec::decode(&stored)?).await?;
         let update = Update {
@@ -50,7 +50,7 @@ pub(crate) async fn finalize(
             author,
             warnings: &mut warnings,
         };
-        stored = api.update(update, change).await?.into_stored();
+        stored = api.writer().update(update, change).await?.into_stored();
     }
     super::object_response(api, request, target, StatusCode::OK, &stored, &warnings).await
 }
@@ -62,9 +62,9 @@ async fn delete_remaining_content(api: &ApiServer, target: &Target, finalized: &
     {
         return Ok(());
     }
-    let kinds = api.catalogue().await?;
+    let kinds = api.reader().catalogue().await?;
     for kind in kinds.stored().filter(|kind| kind.scope == Scope::Namespaced) {
-        for object in api.list_objects(&registry::namespace_prefix(kind, &target.name)).await? {
+        for object in api.reader().list_objects(&registry::namespace_prefix(kind, &target.name)).await? {
             let namespace = target.name.clone();
             let item_target = Target { kind, namespace, name: object.name().to_owned(), subresource: None };
             let options = DeleteOptions::default();
@@ -74,5 +74,5 @@ async fn delete_remaining_content(api: &ApiServer, target: &Target, finalized: &
             }
         }
     }
-    if is_namespace(target.kind) { aggregation::delete_namespace_content(api, target).await } else { Ok(()) }
+    if is_namespace(target.kind) { api.aggregator().delete_namespace_content(target).await } else { Ok(()) }
 }

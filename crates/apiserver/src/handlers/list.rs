@@ -5,11 +5,12 @@ use apimachinery::status::Status;
 use http::StatusCode;
 use store::{Error, Revision};
 
-use crate::api::{ApiServer, Request};
+use crate::api::ApiServer;
 use crate::endpoints::continue_token::{Continue, Token};
 use crate::endpoints::deletion_wait;
 use crate::endpoints::list_options::{ListOptions, ReadPoint};
 use crate::endpoints::negotiate::ResponseShape;
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::route::Target;
 use crate::endpoints::table::ListMeta;
@@ -73,7 +74,7 @@ pub(crate) async fn select(
         let keys: Vec<_> = page.items.iter().map(|item| item.key.clone()).collect();
         let mut found: Vec<Stored> = page.items.into_iter().map(Stored::from).collect();
         if !options.as_stored {
-            api.all_as_served(target.kind, &mut found).await?;
+            api.storage().all_as_served(target.kind, &mut found).await?;
         }
         for (key, item) in keys.into_iter().zip(found) {
             unscanned -= 1;
@@ -120,7 +121,7 @@ async fn select_one(
     let (found, revision) = found.map_err(|error| error_status(target, options, error))?;
     let mut items = Vec::new();
     if let Some(found) = found {
-        let found = api.as_served(target.kind, found.into()).await?;
+        let found = api.storage().as_served(target.kind, found.into()).await?;
         items.extend(selection.matches(&found.bytes)?.then_some(found));
     }
     Ok((items, ListMeta { revision, ..ListMeta::default() }))
@@ -130,7 +131,7 @@ async fn select_one(
 fn revision(api: &ApiServer, options: &ListOptions) -> Result<Option<Revision>, Status> {
     match &options.read_point {
         ReadPoint::Newest(Some(requested)) => {
-            storage::check_revision_reached(api, *requested)?;
+            api.storage().check_revision_reached(*requested)?;
             Ok(None)
         }
         ReadPoint::Newest(None) => Ok(None),

@@ -9,10 +9,11 @@ use http::StatusCode;
 use jiff::{SignedDuration, Timestamp};
 
 use super::socket::{Handshake, MessageEncoding};
-use crate::api::{ApiServer, Request};
+use crate::api::ApiServer;
 use crate::container;
 use crate::endpoints::body::Body;
 use crate::endpoints::query::Query;
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::route::Target;
 use crate::node_streams::{LogOptions, LogSource};
@@ -30,7 +31,7 @@ pub(crate) async fn log(
     target: &Target,
 ) -> Result<ApiResponse, Status> {
     let options = log_options(&request.query, &target.name, request.clock.now())?;
-    let pod = codec::decode(&api.read(target).await?)?;
+    let pod = codec::decode(&api.storage().read(target).await?)?;
     let container = container::choose(&pod, request.query.get("container"))?;
     let socket = match Handshake::from_request(&mut request)? {
         Some(handshake) => Some((negotiate_protocol(&handshake.offered)?, handshake)),
@@ -39,7 +40,7 @@ pub(crate) async fn log(
     // Like upstream, return an empty log for an unscheduled pod.
     let log = match container.node.is_empty() {
         true => stream::empty().boxed(),
-        false => api.node(&container.node)?.logs(&container, options).await?.boxed(),
+        false => api.nodes().node(&container.node)?.logs(&container, options).await?.boxed(),
     };
     let log = log.take_until(api.shutdown_token().clone().cancelled_owned()).boxed();
     if let Some(((protocol, encoding), handshake)) = socket {

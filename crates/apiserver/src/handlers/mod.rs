@@ -32,8 +32,9 @@ use apimachinery::status::Status;
 use http::StatusCode;
 use registry::Kind;
 
-use crate::api::{ApiServer, Request};
+use crate::api::ApiServer;
 use crate::endpoints::negotiate::{self, Representation, ResponseShape};
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::route::Target;
 use crate::endpoints::table::Renderer;
@@ -70,7 +71,7 @@ async fn object_response(
     warnings: &[String],
 ) -> Result<ApiResponse, Status> {
     // The storage version may differ from the version that the client requested.
-    let stored = api.as_served(target.kind, stored.clone()).await?;
+    let stored = api.storage().as_served(target.kind, stored.clone()).await?;
     let response =
         respond::json_bytes(code, renderer(request, target, ResponseShape::Single)?.render_object(&stored)?);
     Ok(respond::with_warnings(response, warnings))

@@ -8,15 +8,16 @@ use registry::Version;
 use serde_json::Value;
 
 use super::update::check_name;
-use crate::api::{ApiServer, Request};
+use crate::api::ApiServer;
 use crate::endpoints::content;
 use crate::endpoints::options::WriteOptions;
 use crate::endpoints::patching::{self, Patch};
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::ApiResponse;
 use crate::endpoints::route::Target;
 use crate::objects::ownership::Author;
 use crate::objects::rest::UpdateScope;
-use crate::objects::storage::Update;
+use crate::writer::Update;
 
 pub(crate) async fn patch(
     api: &ApiServer,
@@ -64,7 +65,7 @@ pub(crate) async fn patch_part(
         }
         Ok(new)
     };
-    let stored = api.update(update, change).await?.into_stored();
+    let stored = api.writer().update(update, change).await?.into_stored();
     super::object_response(api, request, target, StatusCode::OK, &stored, &warnings).await
 }
 

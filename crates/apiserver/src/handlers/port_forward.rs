@@ -4,10 +4,10 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
 use serde_json::{Value, json};
 
-use crate::api::{ApiServer, Request};
-use crate::authz;
+use crate::api::ApiServer;
 use crate::container;
 use crate::endpoints::query::Query;
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::ApiResponse;
 use crate::endpoints::route::Target;
 use crate::objects::codec;
@@ -31,8 +31,8 @@ pub(crate) async fn port_forward(
     request: Request,
     target: &Target,
 ) -> Result<ApiResponse, Status> {
-    authz::authorize_stream(api, &request.user, target).await?;
-    let pod: Value = codec::decode(&api.read(target).await?)?;
+    api.authorizer().authorize_stream(&request.user, target).await?;
+    let pod: Value = codec::decode(&api.storage().read(target).await?)?;
     let pod_ref = container::require_scheduled(container::pod_ref(&pod))?;
     if pod["status"]["phase"] != "Running" {
         let phase = pod["status"]["phase"].as_str().unwrap_or_default();
@@ -42,7 +42,7 @@ pub(crate) async fn port_forward(
     }
     let requested_ports: Vec<u64> = request.query.all("ports").filter_map(|port| port.parse().ok()).collect();
     let options = if requested_ports.is_empty() { json!({}) } else { json!({"ports": requested_ports}) };
-    api.admit_connection(&request, target, "PodPortForwardOptions", options).await?;
+    api.admission().admit_connection(&request, target, "PodPortForwardOptions", options).await?;
     let ports = request.query.clone();
     let upgrade = Upgrade::from_request(request, &PROTOCOLS)?;
     let uses_channels = !upgrade.is_spdy() && !upgrade.protocol().starts_with("SPDY/");
@@ -53,7 +53,7 @@ pub(crate) async fn port_forward(
     let connect = move |port| -> futures::future::BoxFuture<'static, _> {
         let (api, pod_ref) = (api.clone(), pod_ref.clone());
         Box::pin(async move {
-            let node = api.node(&pod_ref.node).map_err(std::io::Error::other)?;
+            let node = api.nodes().node(&pod_ref.node).map_err(std::io::Error::other)?;
             node.port_forward(&pod_ref, port).await
         })
     };

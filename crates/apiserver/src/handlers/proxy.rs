@@ -1,15 +1,16 @@
 //! The `/proxy` subresource of pods, services and nodes.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use apimachinery::status::Status;
 use http::header::{LOCATION, UPGRADE};
 use http::{HeaderValue, Method, Response, StatusCode};
 use serde_json::{Value, json};
 
-use crate::api::{ApiServer, Request};
-use crate::endpoints::body::{Body, RequestBody};
+use crate::api::ApiServer;
+use crate::endpoints::body::Body;
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::route::Target;
 use crate::metrics;
@@ -26,13 +27,13 @@ pub(crate) async fn proxy(api: &ApiServer, request: Request, target: &Target) ->
     let kind = target.kind.singular;
     let name = SchemeNamePort::parse(kind, &target.name)?;
     let object = Target { name: name.name.to_owned(), subresource: None, ..target.clone() };
-    let object: Value = codec::decode(&api.read(&object).await?)?;
+    let object: Value = codec::decode(&api.storage().read(&object).await?)?;
     let options = match kind {
         "pod" => "PodProxyOptions",
         "service" => "ServiceProxyOptions",
         _ => "NodeProxyOptions",
     };
-    api.admit_connection(&request, target, options, json!({"path": path})).await?;
+    api.admission().admit_connection(&request, target, options, json!({"path": path})).await?;
     let (address, node) = match kind {
         "pod" => (proxy::pod_address(&object, &name)?, node_of(&object)),
         "service" => pick_service_endpoint(api, &target.namespace, &object, &name).await?,
@@ -44,12 +45,13 @@ pub(crate) async fn proxy(api: &ApiServer, request: Request, target: &Target) ->
     }
     let backend = ProxyTarget { host: address.to_string(), prefix: prefix.to_owned(), path: path.to_owned() };
     let connection = api
+        .nodes()
         .node_or_local(&node)
         .dial(address, name.https)
         .await
         .map_err(|e| proxy::unreachable(&format!("dial tcp {address}: {e}")))?;
     let shutdown = api.shutdown_token().clone();
-    proxy::forward(connection, into_http_request(request), &backend, shutdown).await
+    proxy::forward(connection, request.into_http(), &backend, shutdown).await
 }
 
 /// Serves the supported subset of the kubelet API for a node.
@@ -61,8 +63,8 @@ async fn serve_kubelet_path(
 ) -> Result<ApiResponse, Status> {
     if matches!(path, SUMMARY | METRICS) && request.method == Method::GET {
         // Fails with the reason if the node is unreachable.
-        api.node(node)?;
-        if let Some(source) = api.node_metrics_source(node) {
+        api.nodes().node(node)?;
+        if let Some(source) = api.nodes().node_metrics_source(node) {
             if path == METRICS {
                 return Ok(metrics::open_metrics(source.text().await));
             }
@@ -93,7 +95,8 @@ async fn pick_service_endpoint(
     let slices = endpoint_slices(api, namespace).await?;
     for endpoint in proxy::service_pod_endpoints(service, &slices, name, api.random().next() as usize)? {
         let (kind, namespace, name) = (&registry::POD, namespace.to_owned(), endpoint.pod.clone());
-        let Ok(stored) = api.read(&Target { kind, namespace, name, subresource: None }).await else {
+        let Ok(stored) = api.storage().read(&Target { kind, namespace, name, subresource: None }).await
+        else {
             continue;
         };
         let pod = codec::decode(&stored)?;
@@ -105,24 +108,7 @@ async fn pick_service_endpoint(
 }
 
 async fn endpoint_slices(api: &ApiServer, namespace: &str) -> Result<Vec<Arc<Value>>, Status> {
-    api.list_objects(&registry::namespace_prefix(&registry::ENDPOINT_SLICE, namespace)).await
-}
-
-/// Rebuilds the original HTTP request with its body still unread.
-pub(crate) fn into_http_request(request: Request) -> http::Request<RequestBody> {
-    let mut forwarded = http::Request::new(
-        request
-            .stream
-            .map(|stream| stream.into_inner().unwrap_or_else(PoisonError::into_inner))
-            .unwrap_or_default(),
-    );
-    *forwarded.method_mut() = request.method;
-    *forwarded.uri_mut() = request.uri;
-    *forwarded.headers_mut() = request.headers;
-    if let Some(upgrade) = request.upgrade {
-        forwarded.extensions_mut().insert(upgrade);
-    }
-    forwarded
+    api.reader().list_objects(&registry::namespace_prefix(&registry::ENDPOINT_SLICE, namespace)).await
 }
 
 /// Splits the path into the prefix that ends in `/proxy` and the remainder.

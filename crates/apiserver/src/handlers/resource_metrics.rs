@@ -12,8 +12,9 @@ use serde_json::{Map, Value, json};
 
 use super::component_status::component_status;
 use super::list;
-use crate::api::{ApiServer, Request};
+use crate::api::ApiServer;
 use crate::endpoints::list_options::ListOptions;
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::route::Target;
 use crate::metrics::{Usage, UsageSample};
@@ -33,14 +34,14 @@ pub(crate) async fn handle(
         MetricsSource::Usage(kind) => kind,
         MetricsSource::Components => return component_status(api, request, target).await,
     };
-    if !api.has_metrics_source() {
+    if !api.nodes().has_metrics_source() {
         let message = "metrics are unavailable: this server runs no node, and no node is connected";
         return Err(Status::new(503, "ServiceUnavailable", message));
     }
     let source_target = Target { kind: source_kind, ..target.clone() };
     let snapshot = UsageSnapshot::collect(api, source_kind.plural).await;
     if !target.name.is_empty() {
-        let object = codec::decode(&api.read(&source_target).await?)?;
+        let object = codec::decode(&api.storage().read(&source_target).await?)?;
         let found = snapshot.get(&object).map(|sample| metrics_object(target, &object, sample));
         let found = found.ok_or_else(|| Status::not_found(&target.kind.resource(), &target.name))?;
         return Ok(respond::json_value(StatusCode::OK, &found));
@@ -72,8 +73,8 @@ enum UsageSnapshot {
 impl UsageSnapshot {
     async fn collect(api: &ApiServer, plural: &str) -> Self {
         match plural {
-            "pods" => Self::Pods(api.pods_usage().await),
-            _ => Self::Nodes(api.nodes_usage().await),
+            "pods" => Self::Pods(api.nodes().pods_usage().await),
+            _ => Self::Nodes(api.nodes().nodes_usage().await),
         }
     }
 

@@ -8,11 +8,11 @@ use registry::reviews::{self, ReviewType};
 use serde_json::{Value, json};
 
 use super::binding;
-use crate::api::{ApiServer, Request};
+use crate::api::ApiServer;
 use crate::authn;
-use crate::authz;
 use crate::endpoints::content;
 use crate::endpoints::options::WriteOptions;
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::route::Target;
 use crate::user::UserInfo;
@@ -32,7 +32,7 @@ pub(crate) async fn review(
     let options = WriteOptions::from_request(request)?;
     let mut warnings = Vec::new();
     let mut review = content::decode_kind(request, target.kind, options.field_validation, &mut warnings)?;
-    crate::objects::storage::check_namespace(target, &review)?;
+    crate::writer::check_namespace(target, &review)?;
     reviews::check(target.kind, review_kind, &review, &target.namespace)?;
     review["status"] = review_status(api, request, review_kind, &review["spec"]).await?;
     if !target.namespace.is_empty() {
@@ -55,7 +55,7 @@ async fn review_status(
         ReviewType::SubjectAccess => review_access(api, &UserInfo::from_review(spec), spec).await,
         ReviewType::SelfSubjectRules => {
             let namespace = spec["namespace"].as_str().unwrap_or_default();
-            let policy = api.policy().await?;
+            let policy = api.authorizer().policy().await?;
             let mut resolved = policy.rules_for(request.user.subject(), namespace);
             if nodes::node_identity(request.user.subject()).is_some() {
                 resolved.errors.insert(0, nodes::RULE_RESOLUTION_ERROR.to_owned());
@@ -69,7 +69,7 @@ async fn review_status(
 async fn review_access(api: &ApiServer, user: &UserInfo, spec: &Value) -> Result<Value, Status> {
     let fields = reviews::field_requirements(spec);
     let attributes = reviews::attributes(spec, &fields);
-    Ok(reviews::access_review_status(&authz::decide(api, user, &attributes).await?))
+    Ok(reviews::access_review_status(&api.authorizer().decide(user, &attributes).await?))
 }
 
 async fn review_token(api: &ApiServer, spec: &Value) -> Result<Value, Status> {
@@ -79,7 +79,7 @@ async fn review_token(api: &ApiServer, spec: &Value) -> Result<Value, Status> {
         audiences.push(authn::ISSUER);
     }
     let token = spec["token"].as_str().unwrap_or_default();
-    Ok(match authn::verify(api, token, &audiences).await? {
+    Ok(match api.authenticator().verify(token, &audiences).await? {
         Ok(verified) => {
             json!({"authenticated": true, "user": verified.user.to_json(), "audiences": verified.audiences})
         }

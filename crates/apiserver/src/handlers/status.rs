@@ -5,7 +5,8 @@ use http::Method;
 use registry::Subresource;
 
 use super::{approval, get, patch, update};
-use crate::api::{ApiServer, Request};
+use crate::api::ApiServer;
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::ApiResponse;
 use crate::endpoints::route::Target;
 use crate::objects::rest::UpdateScope;

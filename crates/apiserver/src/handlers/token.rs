@@ -9,14 +9,15 @@ use registry::tokens::{self, TokenParams};
 use registry::{Kind, Scope};
 use serde_json::{Value, json};
 
-use crate::api::{ApiServer, Request};
+use crate::api::ApiServer;
 use crate::authn::ISSUER;
-use crate::authz::restriction;
 use crate::endpoints::content;
 use crate::endpoints::options::WriteOptions;
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::route::Target;
 use crate::objects::codec;
+use crate::objects::identifiers;
 
 pub(crate) async fn token(
     api: &ApiServer,
@@ -32,9 +33,13 @@ pub(crate) async fn token(
         options.field_validation,
         &mut warnings,
     )?;
-    restriction::admit(api, &request.user, target, Operation::Create, &token_request, &Value::Null).await?;
-    api.admit_subresource_create(request, target, &mut token_request, options.dry_run, &mut warnings).await?;
-    let account = codec::decode(&api.read(&Target { subresource: None, ..target.clone() }).await?)?;
+    api.admission()
+        .restrict_node_write(&request.user, target, Operation::Create, &token_request, &Value::Null)
+        .await?;
+    api.admission()
+        .admit_subresource_create(request, target, &mut token_request, options.dry_run, &mut warnings)
+        .await?;
+    let account = codec::decode(&api.storage().read(&Target { subresource: None, ..target.clone() }).await?)?;
     if !token_request.uid().is_empty() && token_request.uid() != account.uid() {
         let reason = format!(
             "the UID in the token request ({}) does not match the UID of the service account ({})",
@@ -61,7 +66,7 @@ pub(crate) async fn token(
         account: &account,
         bound_object: bound.as_ref(),
         node: node.as_ref(),
-        id: api.new_id(),
+        id: identifiers::new_id(api.random()),
         issuer: ISSUER,
         now: api.clock().now(),
     });
@@ -73,7 +78,7 @@ pub(crate) async fn token(
 
 async fn read(api: &ApiServer, kind: &'static Kind, namespace: &str, name: String) -> Result<Value, Status> {
     let namespace = if kind.scope == Scope::Namespaced { namespace.to_owned() } else { String::new() };
-    codec::decode(&api.read(&Target { kind, namespace, name, subresource: None }).await?)
+    codec::decode(&api.storage().read(&Target { kind, namespace, name, subresource: None }).await?)
 }
 
 /// The node of this name, if there is one.

@@ -7,8 +7,9 @@ use http::header::{CONNECTION, HeaderValue, UPGRADE};
 use http::{Method, Response, StatusCode};
 use registry::nodes;
 
-use crate::api::{ApiServer, Request};
+use crate::api::ApiServer;
 use crate::endpoints::body::Body;
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::ApiResponse;
 
 pub(crate) fn tunnel(api: &ApiServer, mut request: Request) -> Result<ApiResponse, Status> {
@@ -33,7 +34,7 @@ pub(crate) fn tunnel(api: &ApiServer, mut request: Request) -> Result<ApiRespons
             ::tunnel::PROTOCOL
         ))
     })?;
-    let (tunnels, shutdown) = (Arc::clone(api.tunnels()), api.shutdown_token().clone());
+    let (tunnels, shutdown) = (Arc::clone(api.nodes().tunnels()), api.shutdown_token().clone());
     tokio::spawn(async move {
         let serving = async {
             let result = match connection.await {

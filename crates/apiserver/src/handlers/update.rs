@@ -5,15 +5,15 @@ use apimachinery::status::Status;
 use http::StatusCode;
 use serde_json::Value;
 
-use crate::api::{ApiServer, Request};
-use crate::authz;
+use crate::api::ApiServer;
 use crate::endpoints::content;
 use crate::endpoints::options::WriteOptions;
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::ApiResponse;
 use crate::endpoints::route::Target;
 use crate::objects::ownership::Author;
 use crate::objects::rest::{self, UpdateScope};
-use crate::objects::storage::{self, Update};
+use crate::writer::{self, Update};
 
 pub(crate) async fn update(
     api: &ApiServer,
@@ -38,7 +38,7 @@ pub(crate) async fn put(
     let may_create = scope == UpdateScope::Main && target.kind.semantics.allows_create_on_update;
     let update = Update { target, scope, dry_run: options.dry_run, author: &author, warnings: &mut warnings };
     let change = |_: &Value, _: &mut Vec<String>| Ok(submitted.clone());
-    match api.update(update, change).await {
+    match api.writer().update(update, change).await {
         Err(status) if may_create && status.reason == "NotFound" => {
             create_on_update(api, request, target, submitted, options, &author, warnings).await
         }
@@ -62,8 +62,9 @@ async fn create_on_update(
     rest::check_precondition("UID", submitted.uid(), "")
         .map_err(|reason| Status::conflict(&target.kind.resource(), &target.name, &reason))?;
     request.version.map_or(Ok(()), |version| version.check(&submitted))?;
-    authz::authorize_creation(api, author, target).await?;
-    let stored = api.create_object(target, submitted, options.dry_run, author, &mut warnings).await?;
+    api.authorizer().authorize_creation(author, target).await?;
+    let stored =
+        api.writer().create_object(target, submitted, options.dry_run, author, &mut warnings).await?;
     super::object_response(api, request, target, StatusCode::CREATED, &stored, &warnings).await
 }
 
@@ -79,5 +80,5 @@ pub(crate) fn check_name(target: &Target, object: &Value) -> Result<(), Status> 
             target.name
         )));
     }
-    storage::check_namespace(target, object)
+    writer::check_namespace(target, object)
 }

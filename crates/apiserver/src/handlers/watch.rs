@@ -19,11 +19,12 @@ use self::encoder::EventEncoder;
 use self::watcher::{Bookmarks, Watcher};
 use super::list;
 use super::socket::{Handshake, MessageEncoding};
-use crate::api::{ApiServer, Request};
+use crate::api::ApiServer;
 use crate::endpoints::deletion_wait;
 use crate::endpoints::list_options::{ListOptions, Start, WatchOptions};
 use crate::endpoints::negotiate::{self, MediaType, ResponseShape};
 use crate::endpoints::origin::WatchPermit;
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::route::Target;
 use crate::objects::codec::Stored;
@@ -48,7 +49,7 @@ pub(crate) async fn watch(
     }
     let renderer = super::renderer(&request, target, ResponseShape::Watch)?;
     let options = WatchOptions::from_query(target.kind, &request.query)?;
-    let selection = Selection::from_request(&request, target)?.with_cache(api.watch_event_cache());
+    let selection = Selection::from_request(&request, target)?.with_cache(api.storage().watch_event_cache());
     let permit = WatchPermit::acquire(api.watches(), &request.origin, &request.user.name)?;
     let socket = Handshake::from_request(&mut request)?;
     let as_stored = request.query.flag("asStored");
@@ -106,11 +107,11 @@ async fn initial_state(
     match start {
         Start::Now => Ok((VecDeque::new(), api.store().revision())),
         Start::After(revision) => {
-            storage::check_revision_reached(api, *revision)?;
+            api.storage().check_revision_reached(*revision)?;
             Ok((VecDeque::new(), *revision))
         }
         Start::Initial(min_revision) => {
-            storage::check_revision_reached(api, min_revision.unwrap_or_default())?;
+            api.storage().check_revision_reached(min_revision.unwrap_or_default())?;
             let (items, meta) = list::select(api, list_options, target, selection).await?;
             Ok((items.into(), meta.revision))
         }

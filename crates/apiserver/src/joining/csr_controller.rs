@@ -16,14 +16,13 @@ use serde_json::{Value, json};
 
 use super::signers::{ParsedCsr, Signer};
 use crate::api::ApiServer;
-use crate::authz;
 use crate::endpoints::route::Target;
 use crate::objects::codec;
 use crate::objects::ownership::Author;
 use crate::objects::rest::UpdateScope;
-use crate::objects::storage::Update;
 use crate::pki::Pki;
 use crate::user::UserInfo;
+use crate::writer::Update;
 
 const GROUP: &str = "certificates.k8s.io";
 const PLURAL: &str = "certificatesigningrequests";
@@ -73,7 +72,7 @@ impl ApiServer {
         pki: &Pki,
     ) -> Result<Option<Duration>, Status> {
         let mut next = None::<Duration>;
-        for request in self.list_objects(prefix).await? {
+        for request in self.reader().list_objects(prefix).await? {
             let name = request.name().to_owned();
             let target = Target { kind, namespace: String::new(), name, subresource: None };
             let remaining = remaining_ttl(&request, self.clock().now());
@@ -93,8 +92,9 @@ impl ApiServer {
     }
 
     async fn delete_csr(&self, target: &Target) -> Result<(), Status> {
-        let stored = self.read(target).await?;
-        self.remove(target, stored.revision)
+        let stored = self.storage().read(target).await?;
+        self.storage()
+            .remove(target, stored.revision)
             .await
             .map(drop)
             .map_err(|error| Status::internal(error.to_string()))
@@ -163,7 +163,7 @@ impl ApiServer {
             subresource,
             ..Attributes::default()
         };
-        Ok(authz::decide(self, &user, &attributes).await?.allowed)
+        Ok(self.authorizer().decide(&user, &attributes).await?.allowed)
     }
 
     /// Returns the UID of the certificate's Node, creating the Node on a join. Returns `None` if the name is already
@@ -185,10 +185,11 @@ impl ApiServer {
         }
         let node = json!({"apiVersion": "v1", "kind": "Node", "spec": {}, "metadata": {"name": name,
             "labels": {"kubernetes.io/hostname": name}, "annotations": {JOINED: request.uid()}}});
-        let stored = match self.create_object(&target, node, false, &Author::Server, &mut Vec::new()).await {
-            Err(status) if status.reason == "AlreadyExists" => self.read(&target).await?,
-            created => created?,
-        };
+        let stored =
+            match self.writer().create_object(&target, node, false, &Author::Server, &mut Vec::new()).await {
+                Err(status) if status.reason == "AlreadyExists" => self.storage().read(&target).await?,
+                created => created?,
+            };
         let node = codec::decode(&stored)?;
         let created_by_this_csr = node["metadata"]["annotations"][JOINED] == request.uid();
         Ok((created_by_this_csr || has_condition(request, "Approved")).then(|| node.uid().to_owned()))
@@ -228,7 +229,7 @@ impl ApiServer {
             change(&mut new);
             Ok(new)
         };
-        self.update(update, change).await.map(drop)
+        self.writer().update(update, change).await.map(drop)
     }
 }
 

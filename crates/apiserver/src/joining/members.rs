@@ -6,8 +6,9 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
 use registry::rbac::NODE_PREFIX;
 use serde_json::Value;
+use store::{Revision, Store};
 
-use crate::api::ApiServer;
+use crate::objects::index_cache::{Cache, Index};
 use crate::user::UserInfo;
 
 /// The uid of each Node, by name.
@@ -30,14 +31,31 @@ impl Members {
     }
 }
 
+impl Index for Members {
+    fn prefixes() -> Vec<String> {
+        vec!["/core/nodes/".to_owned()]
+    }
+
+    fn apply(&mut self, _plural: &str, _namespace: &str, name: &str, object: Option<(&Value, Revision)>) {
+        Self::apply(self, name, object.map(|(object, _)| object));
+    }
+}
+
 /// Rejects the certificate of a deleted node.
 ///
 /// # Errors
 ///
 /// 401 if the Node no longer exists or was recreated.
-pub(crate) async fn check(api: &ApiServer, user: &UserInfo) -> Result<(), Status> {
+pub(crate) async fn check(
+    members: &Cache<Members>,
+    store: &dyn Store,
+    user: &UserInfo,
+) -> Result<(), Status> {
     // Most users are not nodes, so skip the index for them.
-    if user.uid.is_empty() || !user.name.starts_with(NODE_PREFIX) || api.members().await?.is_member(user) {
+    if user.uid.is_empty()
+        || !user.name.starts_with(NODE_PREFIX)
+        || members.current(store).await?.is_member(user)
+    {
         return Ok(());
     }
     Err(Status::unauthorized())

@@ -17,14 +17,15 @@ use planner::nodes::{CONTROL_PLANE, JOINED, LEADER, LEADER_ROLE, SERVER, VOTER};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use crate::api::{ApiServer, Request};
+use crate::api::ApiServer;
 use crate::connections::drain::OpenConnections;
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::route::Target;
 use crate::objects::codec;
 use crate::objects::ownership::Author;
 use crate::objects::rest::UpdateScope;
-use crate::objects::storage::Update;
+use crate::writer::Update;
 
 /// A control plane server.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -144,7 +145,7 @@ impl ApiServer {
             new
         };
         self.upsert_system_object(node, change).await?;
-        Ok(codec::decode(&self.read(&node_target(name)).await?)?.uid().to_owned())
+        Ok(codec::decode(&self.storage().read(&node_target(name)).await?)?.uid().to_owned())
     }
 
     /// Records the leader and the store's location (`planner::nodes::LEADER`) on the Nodes, and the voting members
@@ -215,7 +216,7 @@ impl ApiServer {
         };
         let (target, author, warnings) = (node_target(name), &Author::Server, &mut Vec::new());
         let update = Update { target: &target, scope: UpdateScope::Main, dry_run: false, author, warnings };
-        match self.update(update, change).await {
+        match self.writer().update(update, change).await {
             Err(status) if status.reason != "NotFound" => Err(status),
             _ => Ok(()),
         }
@@ -227,7 +228,7 @@ impl ApiServer {
     ///
     /// Fails on a store error.
     pub async fn peers(&self) -> Result<Vec<Server>, Status> {
-        let nodes = self.list_objects(&registry::storage_prefix(&registry::NODE)).await?;
+        let nodes = self.reader().list_objects(&registry::storage_prefix(&registry::NODE)).await?;
         let mut servers: Vec<Server> = nodes.iter().filter_map(|node| Server::from_node(node)).collect();
         servers.sort();
         Ok(servers)

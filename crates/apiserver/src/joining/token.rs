@@ -1,6 +1,7 @@
 //! Bootstrap tokens, the first credential of a joining node (upstream:
 //! `plugin/pkg/auth/authenticator/token/bootstrap`). Each is stored in a Secret in `kube-system`.
 
+use apimachinery::inject::Clock;
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
 use base64::Engine as _;
@@ -9,9 +10,9 @@ use jiff::Timestamp;
 use ring::digest::{SHA256, digest};
 use serde_json::Value;
 
-use crate::api::ApiServer;
 use crate::endpoints::route::Target;
 use crate::objects::codec;
+use crate::objects::storage::Storage;
 use crate::user::{AUTHENTICATED, UserInfo};
 
 /// The type of the Secrets.
@@ -37,16 +38,20 @@ fn split_token(token: &str) -> Option<[&str; 2]> {
 /// # Errors
 ///
 /// Fails on a store error.
-pub(crate) async fn identify(api: &ApiServer, token: &str) -> Result<Option<Option<UserInfo>>, Status> {
+pub(crate) async fn identify(
+    storage: &Storage,
+    clock: &Clock,
+    token: &str,
+) -> Result<Option<Option<UserInfo>>, Status> {
     let Some([id, secret]) = split_token(token) else { return Ok(None) };
     let (kind, namespace, name) =
         (&registry::SECRET, "kube-system".to_owned(), format!("{SECRET_NAME_PREFIX}{id}"));
-    let stored_secret = match api.read(&Target { kind, namespace, name, subresource: None }).await {
+    let stored_secret = match storage.read(&Target { kind, namespace, name, subresource: None }).await {
         Ok(stored) => codec::decode(&stored)?,
         Err(status) if status.reason == "NotFound" => return Ok(Some(None)),
         Err(status) => return Err(status),
     };
-    Ok(Some(validate_token(&stored_secret, [id, secret], api.clock().now())))
+    Ok(Some(validate_token(&stored_secret, [id, secret], clock.now())))
 }
 
 fn validate_token(stored_secret: &Value, [id, secret]: [&str; 2], now: Timestamp) -> Option<UserInfo> {

@@ -13,8 +13,8 @@ use jiff::Timestamp;
 use registry::CustomVersion;
 use serde_json::Value;
 
-use crate::api::Request;
 use crate::endpoints::options;
+use crate::endpoints::request::Request;
 use crate::endpoints::route::{self, Target};
 use crate::user::UserInfo;
 

@@ -13,6 +13,9 @@ use jiff::Timestamp;
 use registry::{Kind, Subresource};
 use serde_json::{Map, Value, json};
 
+use crate::endpoints::options::DeleteOptions;
+use crate::endpoints::route::Target;
+
 /// The part of an object that an update may write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum UpdateScope {
@@ -343,5 +346,28 @@ fn copy(new: &mut Value, old: &Value, field: &str) {
 fn remove(object: &mut Value, field: &str) {
     if let Some(map) = object.as_object_mut() {
         map.remove(field);
+    }
+}
+
+/// Fails with 409 if the UID or resourceVersion precondition does not match.
+pub(crate) fn check_delete_preconditions(
+    target: &Target,
+    object: &Value,
+    options: &DeleteOptions,
+) -> Result<(), Status> {
+    let conflict = |field: &str, expected: &str, actual: &str| {
+        let cause = if field == "UID" { "deleted and then recreated" } else { "modified" };
+        let reason = format!(
+            "the {field} in the precondition ({expected}) does not match the {field} in record ({actual}). \
+             The object might have been {cause}"
+        );
+        Err(Status::conflict(&target.kind.resource(), &target.name, &reason))
+    };
+    match (&options.uid, &options.resource_version) {
+        (Some(uid), _) if uid != object.uid() => conflict("UID", uid, object.uid()),
+        (_, Some(version)) if version != object.resource_version() => {
+            conflict("ResourceVersion", version, object.resource_version())
+        }
+        _ => Ok(()),
     }
 }

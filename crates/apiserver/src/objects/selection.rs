@@ -8,7 +8,7 @@ use bytes::Bytes;
 use registry::{Kind, Version};
 use serde_json::Value;
 
-use crate::api::Request;
+use crate::endpoints::request::Request;
 use crate::endpoints::route::Target;
 use crate::objects::attributes::{AttributeCache, Attributes};
 

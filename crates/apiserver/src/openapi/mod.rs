@@ -17,14 +17,16 @@ use apimachinery::status::Status;
 use http::StatusCode;
 use http::header::{ACCEPT, CACHE_CONTROL, EXPIRES, HeaderValue, LOCATION, VARY};
 use jiff::{SignedDuration, Timestamp};
-use registry::{Catalogue, Kind, MetricsSource, Scope, Subresource, reviews};
+use registry::{Catalogue, DEFINITIONS, Kind, MetricsSource, Scope, Subresource, reviews};
 use serde_json::{Map, Value, json};
 
-use crate::api::{ApiServer, Request};
-use crate::discovery::{self, AggregatedApis};
+use crate::aggregation::{AggregatedApis, Aggregator};
+use crate::discovery;
 use crate::endpoints::conditional;
+use crate::endpoints::request::Request;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::route::path_segment;
+use crate::objects::reader::Reader;
 use cache::Inputs;
 use types::Schemas;
 
@@ -51,9 +53,6 @@ pub(crate) struct Kinds {
     /// The stored CRDs, including their descriptions.
     pub(crate) definitions: Vec<Arc<Value>>,
 }
-
-/// The path prefix and the OpenAPI v2 document of an aggregated API server.
-pub(crate) type AggregatedDocument = (String, Value);
 
 /// Serves the `/openapi/v3` index. Each URL contains a hash so that clients can cache the document.
 pub(crate) fn index(request: &Request, kinds: &Catalogue, aggregated: &AggregatedApis<'_>) -> ApiResponse {
@@ -91,12 +90,12 @@ fn document_url(kinds: &Catalogue, path: &str, group: &str, version: &str) -> St
 
 /// Serves the document for `api/v1` or `apis/<group>/<version>`. A request with a stale hash is redirected.
 pub(crate) async fn document(
-    api: &ApiServer,
+    reader: &Reader,
     cache: &DocumentCache,
     request: &Request,
     path: &str,
 ) -> Result<ApiResponse, Status> {
-    let catalogue = api.catalogue().await?;
+    let catalogue = reader.catalogue().await?;
     let all = discovery::group_version_paths(&catalogue);
     let (_, group, version) = all.into_iter().find(|(p, ..)| p == path).ok_or_else(Status::no_such_path)?;
     let requested_hash = request.query.get("hash");
@@ -110,7 +109,7 @@ pub(crate) async fn document(
         }
     }
     let render = async {
-        let kinds = api.kinds().await?;
+        let kinds = load_kinds(reader).await?;
         serde_json::to_vec(&build(&kinds, group, version, &Descriptions::load(), false))
             .map_err(Status::internal)
     };
@@ -133,17 +132,19 @@ pub(crate) fn http_date(now: Timestamp, offset: SignedDuration) -> Result<Header
 
 /// `/openapi/v2`, as JSON or, for kubectl, as gnostic's protobuf.
 pub(crate) async fn document_v2(
-    api: &ApiServer,
+    reader: &Reader,
+    aggregator: &Aggregator,
     cache: &DocumentCache,
     request: &Request,
 ) -> Result<ApiResponse, Status> {
     let wants_protobuf = |text: &str| text.contains("proto-openapi.spec.v2") && text.contains("+protobuf");
     let is_protobuf =
         request.headers.get_all(ACCEPT).iter().any(|value| value.to_str().is_ok_and(wants_protobuf));
-    let (aggregated, catalogue) = (api.aggregated_openapi_documents().await?, api.catalogue().await?);
+    let (aggregated, catalogue) =
+        (aggregator.aggregated_openapi_documents().await?, reader.catalogue().await?);
     let aggregated_hash = &conditional::hash(&serde_json::to_vec(&aggregated).map_err(Status::internal)?);
     let render = async {
-        let kinds = api.kinds().await?;
+        let kinds = load_kinds(reader).await?;
         Ok(if is_protobuf { v2::protobuf(&kinds, &aggregated) } else { v2::json(&kinds, &aggregated) })
     };
     let media_type = if is_protobuf { PROTOBUF_V2 } else { "application/json" };
@@ -232,4 +233,16 @@ fn api_version(group: &str, version: &str) -> String {
 
 fn gvk(group: &str, version: &str, kind: &str) -> Value {
     json!({"group": group, "version": version, "kind": kind})
+}
+
+/// Returns the served kinds and the CRDs of the custom ones.
+async fn load_kinds(reader: &Reader) -> Result<Kinds, Status> {
+    let catalogue = reader.catalogue().await?;
+    let (group, plural) = DEFINITIONS;
+    let definitions = if catalogue.custom().next().is_none() {
+        Vec::new()
+    } else {
+        reader.list_objects(&format!("/{group}/{plural}/")).await?
+    };
+    Ok(Kinds { catalogue, definitions })
 }

@@ -7,7 +7,8 @@ use apimachinery::schema::Schema;
 use apimachinery::schema::descriptions::Descriptions;
 use serde_json::{Map, Value, json};
 
-use super::{AggregatedDocument, Kinds, gnostic};
+use super::{Kinds, gnostic};
+use crate::aggregation::AggregatedDocument;
 use crate::discovery;
 
 const V3_REFERENCE: &str = "#/components/schemas/";

@@ -6,37 +6,23 @@ mod trust;
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use apimachinery::inject::Random;
 use registry::Scope;
-use registry::admission::webhooks::{ClientConfig, Destination, Webhooks};
-use registry::aggregation::AggregatedServers;
+use registry::admission::webhooks::{ClientConfig, Destination};
 use rustls::pki_types::ServerName;
 use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use crate::aggregation::DiscoveryCache;
-use crate::api::ApiServer;
-use crate::authz::Cache;
 use crate::node_streams::PodConnection;
-use crate::objects::custom::ConversionCache;
+use crate::nodes::Nodes;
+use crate::objects::reader::Reader;
 use crate::proxy;
 
 use post::ConnectionPool;
 pub(crate) use trust::{Identity, Trust, client};
-
-/// The caches, credentials and connections for outbound calls.
-#[derive(Default)]
-pub(crate) struct Outbound {
-    pub(crate) webhooks: Cache<Webhooks>,
-    pub(crate) servers: Cache<AggregatedServers>,
-    /// The front-proxy client certificate presented to aggregated API servers.
-    pub(crate) front_proxy: Mutex<Option<Arc<Identity>>>,
-    pub(crate) discovery_cache: DiscoveryCache,
-    pub(crate) conversion_cache: ConversionCache,
-    pool: ConnectionPool,
-}
 
 /// The host and port of a server's URL.
 struct HostPort {
@@ -54,7 +40,19 @@ impl HostPort {
     }
 }
 
-impl ApiServer {
+/// The HTTPS client for webhooks and aggregated API servers.
+pub(crate) struct Outbound {
+    reader: Arc<Reader>,
+    nodes: Arc<Nodes>,
+    random: Random,
+    pool: ConnectionPool,
+}
+
+impl Outbound {
+    pub(crate) fn new(reader: Arc<Reader>, nodes: Arc<Nodes>, random: Random) -> Self {
+        Self { reader, nodes, random, pool: ConnectionPool::default() }
+    }
+
     /// Opens a TLS connection. Errors are returned to the API client and are worded like Go's.
     pub(crate) async fn connect_tls(
         &self,
@@ -68,7 +66,7 @@ impl ApiServer {
             }
             Destination::Service { namespace, name, port, .. } => {
                 let (address, node) = self.resolve_service(namespace, name, *port).await?;
-                let dialled = self.node_or_local(&node).dial(address, false).await;
+                let dialled = self.nodes.node_or_local(&node).dial(address, false).await;
                 dialled.map_err(|error| format!("dial tcp {address}: {}", go_error_message(&error)))?
             }
         };
@@ -90,10 +88,11 @@ impl ApiServer {
                 debug_assert_eq!(kind.scope, Scope::Namespaced);
                 let found = match name {
                     Some(name) => self
+                        .reader
                         .find(&registry::key(kind, namespace, name))
                         .await
                         .map(|o| o.into_iter().collect()),
-                    None => self.list_objects(&registry::namespace_prefix(kind, namespace)).await,
+                    None => self.reader.list_objects(&registry::namespace_prefix(kind, namespace)).await,
                 };
                 found.map_err(|status| status.message)
             };
@@ -104,7 +103,7 @@ impl ApiServer {
         let service_port = proxy::SchemeNamePort { https: true, name, port: &port };
         let ready =
             proxy::ready_addresses(service, &slices, &service_port).map_err(|status| status.message)?;
-        let choice = usize::try_from(self.random().below(ready.len().max(1) as u64)).unwrap_or_default();
+        let choice = usize::try_from(self.random.below(ready.len().max(1) as u64)).unwrap_or_default();
         ready.get(choice).cloned().ok_or_else(|| proxy::no_endpoints(name).message)
     }
 }

@@ -13,8 +13,8 @@ use hyper_util::rt::TokioIo;
 use registry::admission::webhooks::ClientConfig;
 use serde_json::Value;
 
+use super::Outbound;
 use super::trust::{self, Trust};
-use crate::api::ApiServer;
 
 /// The maximum number of idle connections per server, and of servers in the pool.
 const MAX_IDLE_PER_SERVER: usize = 4;
@@ -53,7 +53,7 @@ impl ConnectionPool {
     }
 }
 
-impl ApiServer {
+impl Outbound {
     /// Posts JSON and returns the parsed response within `timeout`. Errors are returned to the API client and are
     /// worded like Go's.
     pub(crate) async fn post_json(
@@ -94,7 +94,7 @@ impl ApiServer {
                 .map_err(|error| error.to_string())
         };
         // The server may have closed an idle connection before reading the request; fall back to a new one.
-        if let Some(mut sender) = self.outbound().pool.take(config)
+        if let Some(mut sender) = self.pool.take(config)
             && sender.ready().await.is_ok()
             && let Ok(response) = sender.try_send_request(request()?).await
         {
@@ -118,7 +118,7 @@ impl ApiServer {
         let status = response.status();
         let read = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
         let bytes = read.map_err(|error| error.to_string())?.to_bytes();
-        self.outbound().pool.put(config, sender);
+        self.pool.put(config, sender);
         Ok((status, bytes))
     }
 }

@@ -322,7 +322,7 @@ async fn renewed_front_proxy_certificate_is_used_without_a_restart() {
         let pki = Pki::with_clock(dir.path(), &[], Clock::new(move || time.parse().expect("a time")))
             .expect("a PKI");
         api.publish_front_proxy(&pki).await.expect("published");
-        let identity = api.outbound().front_proxy.lock().expect("a lock").clone().expect("an identity");
+        let identity = api.aggregator().front_proxy().expect("an identity");
         used.push(identity.certificate_pem.clone());
     }
     assert!(used[0] == used[1] && used[1] != used[2]);

@@ -38,8 +38,11 @@ impl EventEncoder {
         let side = async |side: &Option<store::Versioned>| {
             let Some(versioned) = side else { return Ok(None) };
             let stored = Stored { bytes: versioned.value.clone(), revision: versioned.revision };
-            let served =
-                if self.as_stored { stored } else { api.as_served(self.target.kind, stored).await? };
+            let served = if self.as_stored {
+                stored
+            } else {
+                api.storage().as_served(self.target.kind, stored).await?
+            };
             let bytes = served.bytes;
             Ok::<_, Status>(self.selection.matches_cached(&bytes)?.then_some(bytes))
         };

@@ -6,11 +6,11 @@ use apimachinery::status::Status;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
 
-use super::rest::UpdateScope;
-use super::storage::Update;
 use super::system_objects::{system_author, target_for_object};
 use crate::api::ApiServer;
+use crate::objects::rest::UpdateScope;
 use crate::pki::{self, Pki};
+use crate::writer::Update;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const TOKEN_TYPE: &str = "kubernetes.io/service-account-token";
@@ -49,7 +49,7 @@ impl ApiServer {
             let (target, author, warnings) =
                 (&target_for_object(&secret)?, &system_author(), &mut Vec::new());
             let update = Update { target, scope: UpdateScope::Main, dry_run: false, author, warnings };
-            let updated = self.update(update, |old, _: &mut Vec<String>| {
+            let updated = self.writer().update(update, |old, _: &mut Vec<String>| {
                 let mut new = old.clone();
                 if is_outdated(old, ca) {
                     new["data"]["ca.crt"] = BASE64_STANDARD.encode(ca).into();

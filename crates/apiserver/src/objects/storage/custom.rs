@@ -4,16 +4,17 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use apimachinery::status::Status;
+use apimachinery::status::{ErrorKind, Status};
 use bytes::Bytes;
 use registry::{CustomVersion, Kind, VERSIONS};
 use serde_json::Value;
 use store::{Durability, Error, Expect};
 
-use crate::api::ApiServer;
+use super::{Storage, error_status, readable};
 use crate::endpoints::route::Target;
 use crate::objects::codec::{self, Stored};
-use crate::objects::{readable, rest, storage};
+use crate::objects::identifiers;
+use crate::objects::rest;
 
 /// The maximum number of cached conversions, and the maximum size of each in bytes.
 const MAX_CACHE_ENTRIES: usize = 512;
@@ -53,14 +54,6 @@ impl ConversionCache {
     }
 }
 
-/// The prefix of conversion webhook errors, as upstream words them.
-const CONVERSION_ERROR_PREFIX: &str = "conversion webhook for ";
-
-/// Returns whether the error comes from a failed conversion webhook.
-pub(crate) fn is_conversion_error(status: &Status) -> bool {
-    status.message.starts_with(CONVERSION_ERROR_PREFIX)
-}
-
 /// Rejects creates while the kind's CRD is terminating (upstream: `crdHandler.ServeHTTP`).
 pub(crate) fn check_crd_not_terminating(kind: &Kind) -> Result<(), Status> {
     if !kind.strategy.custom().is_some_and(|custom| custom.is_terminating) {
@@ -70,7 +63,7 @@ pub(crate) fn check_crd_not_terminating(kind: &Kind) -> Result<(), Status> {
     Err(Status { message: reason.to_owned(), ..Status::method_not_allowed() })
 }
 
-impl ApiServer {
+impl Storage {
     /// Converts a stored object to the served version and current schema. Only custom resources need this, because
     /// their CRD may have changed.
     pub(crate) async fn as_served(&self, kind: &Kind, stored: Stored) -> Result<Stored, Status> {
@@ -93,7 +86,7 @@ impl ApiServer {
                 continue;
             }
             if custom.conversion.is_some()
-                && let Some(bytes) = self.outbound().conversion_cache.find(to, stored)
+                && let Some(bytes) = self.conversion_cache.find(to, stored)
             {
                 stored.bytes = bytes;
                 continue;
@@ -106,7 +99,7 @@ impl ApiServer {
             custom.from_storage(&mut object);
             let bytes = codec::encode_in_version(&kind.api_version(), kind, &object);
             if custom.conversion.is_some() {
-                self.outbound().conversion_cache.insert(to, stored.clone(), &bytes);
+                self.conversion_cache.insert(to, stored.clone(), &bytes);
             }
             stored.bytes = bytes;
         }
@@ -136,7 +129,7 @@ impl ApiServer {
     pub(crate) async fn is_in_old_version(&self, target: &Target) -> Result<bool, Status> {
         let Some(custom) = target.kind.strategy.custom() else { return Ok(false) };
         let (found, _) =
-            self.store().get(&target.key()).await.map_err(|error| storage::error_status(target, error))?;
+            self.reader.store().get(&target.key()).await.map_err(|error| error_status(target, error))?;
         let prefix = codec::prefix_for_version(custom.stored_api_version(), target.kind);
         Ok(found.is_some_and(|found| !found.value.starts_with(prefix.as_bytes())))
     }
@@ -144,12 +137,12 @@ impl ApiServer {
     /// Returns the target in the object's stored version, if that version is served and differs from the requested one.
     pub(crate) async fn in_stored_version(&self, target: &Target) -> Result<Option<Target>, Status> {
         let (found, _) =
-            self.store().get(&target.key()).await.map_err(|error| storage::error_status(target, error))?;
+            self.reader.store().get(&target.key()).await.map_err(|error| error_status(target, error))?;
         let Some(found) = found else { return Ok(None) };
         let object = codec::decode(&found.into())?;
         let version =
             object["apiVersion"].as_str().unwrap_or_default().rsplit('/').next().unwrap_or_default();
-        let catalogue = self.catalogue().await?;
+        let catalogue = self.reader.catalogue().await?;
         let kind = catalogue.by_resource(target.kind.group, version, target.kind.plural);
         let kind = kind.filter(|kind| !std::ptr::eq(*kind, target.kind));
         Ok(kind.map(|kind| Target { kind, ..target.clone() }))
@@ -193,13 +186,15 @@ impl ApiServer {
         let Some(first) = originals.first() else { return Ok(objects) };
         let string_field = |field: &str| first[field].as_str().unwrap_or_default();
         let context =
-            format!("{CONVERSION_ERROR_PREFIX}{}, Kind={}", string_field("apiVersion"), string_field("kind"));
-        let conversion_error = |reason: String| Status::new(500, "", format!("{context} {reason}"));
-        let uid = self.new_id();
+            format!("conversion webhook for {}, Kind={}", string_field("apiVersion"), string_field("kind"));
+        let conversion_error = |reason: String| {
+            Status::new(500, "", format!("{context} {reason}")).with_kind(ErrorKind::ConversionWebhook)
+        };
+        let uid = identifiers::new_id(&self.random);
         let review = conversion.build_review(&uid, desired, &originals);
         let query = format!("?timeout={TIMEOUT_SECONDS}s");
         let timeout = Duration::from_secs(TIMEOUT_SECONDS);
-        let response = self.post_json(&conversion.client, &query, &review, timeout).await;
+        let response = self.outbound.post_json(&conversion.client, &query, &review, timeout).await;
         let response = response.map_err(|reason| conversion_error(format!("failed: {reason}")))?;
         let converted =
             conversion.parse_response(&uid, desired, &originals, response).map_err(conversion_error)?;
@@ -223,7 +218,7 @@ impl ApiServer {
         }
         let failed = |error: Error| Status::internal(error.to_string());
         let remaining =
-            self.store().list(&format!("/{group}/{plural}/"), None, 0, None).await.map_err(failed)?;
+            self.reader.store().list(&format!("/{group}/{plural}/"), None, 0, None).await.map_err(failed)?;
         for item in remaining.items {
             let deleted =
                 self.write(&item.key, None, Expect::Revision(item.revision), Durability::Deferred).await;

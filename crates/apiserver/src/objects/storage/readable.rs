@@ -7,7 +7,7 @@ use registry::{GC_KINDS, KINDS, Kind};
 use serde_json::Value;
 use store::{Durability, Expect, Versioned};
 
-use crate::api::ApiServer;
+use super::Storage;
 use crate::objects::codec;
 
 /// `serde_json` parses a map with this key as embedded JSON. One such object would make every list of its kind
@@ -24,7 +24,7 @@ pub(crate) fn check_keys(json: &[u8]) -> Result<(), Status> {
     Ok(())
 }
 
-impl ApiServer {
+impl Storage {
     /// Rewrites the objects that an earlier release stored in a form that informers cannot decode, such as with a
     /// `null` in a list. A failure (a full disk, for example) does not prevent the start; the next start tries again.
     pub(crate) async fn repair_unreadable(&self) {
@@ -39,7 +39,7 @@ impl ApiServer {
                 check_keys(json).is_ok()
                     && Object::read(watched.name, &*String::from_utf8_lossy(json)).is_ok()
             };
-            let page = self.store().list(&registry::storage_prefix(kind), None, 0, None).await;
+            let page = self.reader.store().list(&registry::storage_prefix(kind), None, 0, None).await;
             let page = page.inspect_err(|error| {
                 tracing::warn!(kind = kind.kind, "cannot check stored objects: {error}");
             });

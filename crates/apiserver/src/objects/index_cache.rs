@@ -16,8 +16,6 @@ use serde_json::Value;
 use store::{Event, Revision, Store, Watch};
 use tokio::sync::Mutex;
 
-use crate::joining::members::Members;
-
 /// An index that is built incrementally from stored objects.
 pub(crate) trait Index: Default + Clone {
     /// Returns the key prefixes of the indexed objects.
@@ -44,16 +42,6 @@ impl Index for Graph {
 
     fn apply(&mut self, plural: &str, namespace: &str, name: &str, object: Option<(&Value, Revision)>) {
         Self::apply(self, plural, namespace, name, object.map(|(object, _)| object));
-    }
-}
-
-impl Index for Members {
-    fn prefixes() -> Vec<String> {
-        vec!["/core/nodes/".to_owned()]
-    }
-
-    fn apply(&mut self, _plural: &str, _namespace: &str, name: &str, object: Option<(&Value, Revision)>) {
-        Self::apply(self, name, object.map(|(object, _)| object));
     }
 }
 

@@ -15,8 +15,9 @@ use crate::endpoints::route::Target;
 use crate::objects::codec::{self, Stored};
 use crate::objects::ownership::Author;
 use crate::objects::rest::UpdateScope;
-use crate::objects::storage::{Update, error_status};
+use crate::objects::storage::error_status;
 use crate::user::UserInfo;
+use crate::writer::Update;
 
 impl ApiServer {
     /// Creates any missing system objects (namespaces, the `kubernetes` Service, default roles) and updates the roles.
@@ -26,7 +27,7 @@ impl ApiServer {
     ///
     /// Fails on a store error.
     pub async fn bootstrap(&self) -> Result<(), Status> {
-        self.repair_unreadable().await;
+        self.storage().repair_unreadable().await;
         let (namespaces, others): (Vec<_>, Vec<_>) = registry::bootstrap_objects(self.service_cidr())
             .into_iter()
             .chain(discovery::builtin_api_services())
@@ -86,12 +87,13 @@ impl ApiServer {
             Ok(new)
         };
         let (author, warnings) = (&system_author(), &mut Vec::new());
-        self.update(
-            Update { target: &target, scope: UpdateScope::Status, dry_run: false, author, warnings },
-            change,
-        )
-        .await
-        .map(drop)
+        self.writer()
+            .update(
+                Update { target: &target, scope: UpdateScope::Status, dry_run: false, author, warnings },
+                change,
+            )
+            .await
+            .map(drop)
     }
 
     /// Publishes the cluster CA bundle (PEM) in `kube-system`. The namespace controller copies it for pods, and other
@@ -183,16 +185,23 @@ impl ApiServer {
                 }
                 let update =
                     Update { target: &target, scope: UpdateScope::Main, dry_run: false, author, warnings };
-                return self.update(update, |old, _: &mut Vec<String>| Ok(change(old))).await.map(drop);
+                return self
+                    .writer()
+                    .update(update, |old, _: &mut Vec<String>| Ok(change(old)))
+                    .await
+                    .map(drop);
             }
-            self.remove(&target, stored.revision).await.map_err(|error| error_status(&target, error))?;
+            self.storage()
+                .remove(&target, stored.revision)
+                .await
+                .map_err(|error| error_status(&target, error))?;
         }
-        self.create_object(&target, object, false, author, warnings).await.map(drop)
+        self.writer().create_object(&target, object, false, author, warnings).await.map(drop)
     }
 
     /// Reads an object, or returns `None` if it does not exist.
     async fn read_optional(&self, target: &Target) -> Result<Option<Stored>, Status> {
-        match self.read(target).await {
+        match self.storage().read(target).await {
             Err(status) if status.reason == "NotFound" => Ok(None),
             read => read.map(Some),
         }

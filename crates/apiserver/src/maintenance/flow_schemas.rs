@@ -11,7 +11,7 @@ use crate::api::ApiServer;
 use crate::endpoints::route::Target;
 use crate::objects::ownership::Author;
 use crate::objects::rest::UpdateScope;
-use crate::objects::storage::Update;
+use crate::writer::Update;
 
 impl ApiServer {
     /// Brings the condition of all FlowSchemas up to date.
@@ -19,8 +19,8 @@ impl ApiServer {
         let kinds = [SCHEMAS, LEVELS].map(|plural| registry::by_resource(GROUP, "v1", plural));
         let [Some(schemas), Some(levels)] = kinds else { return Ok(()) };
         let (all, levels) = (
-            self.list_objects(&storage_prefix(schemas)).await?,
-            self.list_objects(&storage_prefix(levels)).await?,
+            self.reader().list_objects(&storage_prefix(schemas)).await?,
+            self.reader().list_objects(&storage_prefix(levels)).await?,
         );
         let levels: Vec<&str> = levels.iter().map(|level| level.name()).collect();
         let now = self.clock().now();
@@ -36,7 +36,7 @@ impl ApiServer {
             let (author, warnings) = (&Author::Server, &mut Vec::new());
             let update =
                 Update { target: &target, scope: UpdateScope::Status, dry_run: false, author, warnings };
-            match self.update(update, change).await {
+            match self.writer().update(update, change).await {
                 Err(status) if status.reason != "NotFound" => Err(status),
                 _ => Ok(()),
             }
