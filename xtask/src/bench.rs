@@ -1,6 +1,7 @@
 //! `cargo xtask bench`: benchmarks the release build of stead.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::Result;
@@ -12,6 +13,9 @@ use crate::{cargo, images, root, shipped};
 /// The command line of `cargo xtask bench`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
+    /// Gzipped PGO profile; default: the one that `cargo xtask profile` recorded, if any
+    #[arg(long, value_name = "FILE")]
+    profile: Option<PathBuf>,
     /// Flags for the benchmark: see `cargo xtask bench -- --help`
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     flags: Vec<OsString>,
@@ -22,8 +26,10 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     setup::require_root("cargo xtask bench")?;
     setup::ensure_to_build(&[MMDEBSTRAP, FIO, MKFS_EXT4, MKFS_XFS])?;
     let runner = Runner::new()?;
+    let compiler = shipped::Compiler::installed()?;
+    let profile = args.profile.clone().or_else(|| compiler.recorded_profile());
     // Build them separately, or feature unification would add the benchmark's features to stead.
-    shipped::build(|build| runner.run(build))?;
+    shipped::build(&compiler, profile.as_deref(), |build| runner.run(build))?;
     let mut bench = bench_command(&runner)?;
     images::ensure(&["busybox:latest"], &root().join("target/images"))?;
     let etcd = ("etcd", "etcd-server", "the etcd backend is benchmarked, too");

@@ -23,6 +23,12 @@ pub(crate) struct Args {
     /// Package this binary, with fast compression; default: build the release binary
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
+    /// Gzipped PGO profile; default: the one that `cargo xtask profile` recorded, if any
+    #[arg(long, value_name = "FILE", conflicts_with = "program")]
+    profile: Option<PathBuf>,
+    /// Require the pinned Rust version and a PGO profile, as for a published release
+    #[arg(long, conflicts_with = "program")]
+    official: bool,
     /// Package version; default: the workspace version plus the time of the last commit
     #[arg(long, value_name = "VERSION")]
     version: Option<String>,
@@ -57,13 +63,9 @@ struct Release {
 /// Builds both packages and prints their paths.
 pub(crate) fn run(args: &Args) -> Result<()> {
     setup::ensure_to_build(&[])?;
-    let program = match &args.program {
-        Some(program) => program.clone(),
-        None => {
-            println!("building the release binary (about 20 minutes on two cores, the first time)");
-            shipped::build(shell::run)?;
-            shipped::program()
-        }
+    let (program, profile) = match &args.program {
+        Some(program) => (program.clone(), None),
+        None => (shipped::binary_path(), build(args)?),
     };
     let release = Release::from_args(args)?;
     fs::create_dir_all(&args.out).with_context(|| format!("cannot create {}", args.out.display()))?;
@@ -75,6 +77,14 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     let archive = archive::pack(&files, &release, &args.out)?;
     println!("{}", archive.display());
     remove_older(&args.out, &[&package, &archive])?;
+    if let Some(profile) = profile {
+        let copy = args.out.join(format!("stead-{}.profdata.gz", release.version));
+        // `fs::copy` would truncate the profile if `--profile` names this same file.
+        fs::read(&profile)
+            .and_then(|bytes| fs::write(&copy, bytes))
+            .with_context(|| format!("cannot copy {} to {}", profile.display(), copy.display()))?;
+        println!("{}", copy.display());
+    }
     let Some(scope) = args.trial else { return Ok(()) };
     let next =
         Release { version: format!("{}+next", release.version), use_best_compression: false, ..release };
@@ -85,6 +95,18 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         TrialScope::Reboot => trial::reboot(&packages, scratch.path()),
         TrialScope::Here => trial::on_host_release(&packages, scratch.path()),
     }
+}
+
+/// Builds the release binary and returns the PGO profile that it used.
+fn build(args: &Args) -> Result<Option<PathBuf>> {
+    let compiler = shipped::Compiler::installed()?;
+    let profile = args.profile.clone().or_else(|| compiler.recorded_profile());
+    if args.official {
+        compiler.check_publishable(profile.as_deref())?;
+    }
+    println!("building the release binary (about 20 minutes on two cores, the first time)");
+    shipped::build(&compiler, profile.as_deref(), shell::run)?;
+    Ok(profile)
 }
 
 /// Removes the packages of other versions, so that `stead_*.deb` names one file.

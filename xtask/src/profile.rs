@@ -1,5 +1,5 @@
-//! `cargo xtask profile`: which functions of stead run often, for [`shipped`]. A stead that counts them is measured by
-//! the bench, which does what stead is to be quick at.
+//! `cargo xtask profile`: records the PGO profile for the release build ([`crate::shipped`]) by running the benchmark
+//! against an instrumented binary.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,10 +15,10 @@ use crate::shell::{self, Runner};
 use crate::shipped::Compiler;
 use crate::{bench, images, root};
 
-/// What the bench does: the control plane, one request after the other, and real containers.
-const PARTS: &str = "api,scale,start,sets,jobs";
+/// The benchmark parts to profile: the control plane, sequential requests and real containers.
+const WORKLOADS: &str = "api,scale,start,sets,jobs";
 
-/// Makes the profile for the Rust that is installed; those for others go.
+/// Records the profile for the active compiler.
 pub(crate) fn run() -> Result<()> {
     setup::require_root("cargo xtask profile")?;
     setup::ensure_to_build(&[MMDEBSTRAP])?;
@@ -26,40 +26,33 @@ pub(crate) fn run() -> Result<()> {
     let tool = setup::ensure_profdata(&compiler.host)?;
     images::ensure(&["busybox:latest"], &root().join("target/images"))?;
 
-    let dir = root().join("target/profiling");
+    let profile = compiler.profile_path();
+    let dir = profile.with_file_name("instrumented");
     let counts = dir.join("counts");
     if counts.exists() {
         fs::remove_dir_all(&counts).with_context(|| format!("cannot clear {}", counts.display()))?;
     }
     let flags = [format!("-Cprofile-generate={}", counts.display())];
-    // Functions are counted before they are optimised together, so the time for that is saved.
-    let mut build = compiler.build(&flags);
-    runner.run(build.args(["--config", "profile.shipped.lto=false", "--target-dir"]).arg(&dir))?;
+    runner.run(compiler.build_command(&flags).arg("--target-dir").arg(&dir))?;
     let stead = dir.join(&compiler.host).join("shipped/stead");
     let mut bench = bench::bench_command(&runner)?;
-    bench.args(["--only", PARTS, "--runs", "2", "--stead"]).arg(stead);
-    // A file for each process: one that is killed as it writes leaves those of the others whole.
+    bench.args(["--only", WORKLOADS, "--runs", "2", "--stead"]).arg(stead);
+    // Use one file per process, so that a process killed while writing corrupts only its own counters.
     bench.env("LLVM_PROFILE_FILE", counts.join("%p.profraw"));
     runner.run(&mut bench)?;
 
-    let whole = dir.join("stead.profdata");
+    let merged = dir.join("stead.profdata");
     let mut merge = Command::new(&tool);
-    // Sparse: without what never ran. It fails when no file can be read, not when one cannot.
+    // Omit functions that never ran, and fail only if every input is unreadable.
     merge.args(["merge", "--sparse", "--failure-mode=all", "-o"]);
-    shell::run(merge.arg(&whole).arg(&counts))?;
-    let profile = compiler.profile();
-    let dir = profile.parent().context("profiles have a folder")?;
-    if dir.exists() {
-        fs::remove_dir_all(dir).with_context(|| format!("cannot clear {}", dir.display()))?;
-    }
-    fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    pack(&whole, &profile).with_context(|| format!("cannot write {}", profile.display()))?;
-    println!("{} is made; `cargo xtask bench` builds stead with it", profile.display());
+    shell::run(merge.arg(&merged).arg(&counts))?;
+    compress(&merged, &profile).with_context(|| format!("cannot write {}", profile.display()))?;
+    println!("wrote {}; `cargo xtask package` and `cargo xtask bench` will use it", profile.display());
     Ok(())
 }
 
-fn pack(from: &Path, to: &Path) -> io::Result<()> {
-    let mut packed = GzEncoder::new(File::create(to)?, Compression::best());
-    io::copy(&mut File::open(from)?, &mut packed)?;
-    packed.finish().map(drop)
+fn compress(from: &Path, to: &Path) -> io::Result<()> {
+    let mut encoder = GzEncoder::new(File::create(to)?, Compression::best());
+    io::copy(&mut File::open(from)?, &mut encoder)?;
+    encoder.finish().map(drop)
 }

@@ -10,8 +10,8 @@ const HASH_BYTES: usize = 20;
 /// The match rate below which a profile is considered stale.
 const MIN_MATCH_PERCENT: usize = 50;
 
-/// The symbols of Rust's functions in a program or a profile.
-pub(super) fn symbols(file: &[u8]) -> impl Iterator<Item = &[u8]> {
+/// Returns the Rust function symbols in a binary or a profile.
+fn symbols(file: &[u8]) -> impl Iterator<Item = &[u8]> {
     memmem::find_iter(file, "_ZN").filter_map(|start| {
         let is_part = |byte: &&u8| byte.is_ascii_alphanumeric() || b"_$.".contains(byte);
         let word = &file[start..start + file[start..].iter().take_while(is_part).count()];
@@ -32,11 +32,11 @@ pub(super) fn summary(profile: &[u8], program: &[u8]) -> String {
     let found: HashSet<_> = in_profile.intersection(&in_binary).map(|symbol| name(symbol)).collect();
     match found.len() * 100 / comparable.len().max(1) {
         percent @ MIN_MATCH_PERCENT.. => {
-            format!("the profile fits: {percent} % of its functions are found again")
+            format!("the profile is current: {percent} % of its functions match")
         }
         percent => format!(
-            "the profile does not fit, only {percent} % of its functions are found again: stead is slower, and larger in \
-             memory (`cargo xtask profile` makes it anew)"
+            "the profile is stale: only {percent} % of its functions match; stead will be slower and use more \
+             memory (`cargo xtask profile` records a new one)"
         ),
     }
 }
@@ -53,8 +53,8 @@ mod tests {
             let program = format!("\0{}.llvm.7\0{}\0_ZN\0", symbol("open", open), symbol("read", read));
             summary(profile.as_bytes(), program.as_bytes())
         };
-        assert_eq!(with(1, 2), "the profile fits: 100 % of its functions are found again");
-        assert_eq!(with(1, 9), "the profile fits: 50 % of its functions are found again");
-        assert!(with(8, 9).starts_with("the profile does not fit, only 0 % of"));
+        assert_eq!(with(1, 2), "the profile is current: 100 % of its functions match");
+        assert_eq!(with(1, 9), "the profile is current: 50 % of its functions match");
+        assert!(with(8, 9).starts_with("the profile is stale: only 0 % of"));
     }
 }
