@@ -173,6 +173,10 @@ fn parse_messages(
             diagnostics.push_str(&output.rendered.unwrap_or_default());
             warnings += usize::from(output.level == "warning" && !output.spans.is_empty());
         }
+        // cargo builds no binary for a package without integration tests, so release its unit tests at the end.
+        if message.reason == "build-finished" {
+            waiting.drain(..).for_each(&mut on_ready);
+        }
         let is_test = message.profile.is_some_and(|profile| profile.test);
         let (Some(target), Some(path)) = (message.target, message.executable) else { continue };
         if message.reason != "compiler-artifact" {
@@ -262,6 +266,8 @@ mod tests {
             ready
         };
         assert_eq!(ready(&[&tests]), None);
+        let finished = r#"{"reason":"build-finished","success":true}"#;
+        assert_eq!(ready(&[&tests, finished]), Some(PathBuf::from("/w/tests/e2e/main.rs")));
         assert_eq!(ready(&[&tests, &line("examples/pod.rs", false)]), None, "an example is not that program");
         assert_eq!(ready(&[&tests, &program]), Some(PathBuf::from("/w/tests/e2e/main.rs")));
         assert_eq!(ready(&[&program, &tests]), Some(PathBuf::from("/w/tests/e2e/main.rs")));
