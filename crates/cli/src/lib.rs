@@ -13,6 +13,7 @@ mod apply;
 mod command_flags;
 mod command_line;
 mod connection;
+pub mod console;
 mod csa_upgrade;
 mod describe;
 mod duration;
@@ -45,12 +46,11 @@ pub use command_flags::{command_line, with_data_dir};
 pub use command_line::parse;
 pub use connection::{Connection, DEFAULT_DATA_DIR, LocalTarget, is_default_data_dir};
 pub use duration::parse as parse_duration;
+use error::Error;
+use session::Out;
 pub use verbs::Command;
 pub use verbs::completion::Completion;
 pub use verbs::version::Build;
-
-use error::Error;
-use session::Out;
 
 /// The hidden command for completion scripts. It takes the partial command line and, optionally, the part of the last
 /// argument that the shell replaces.

@@ -9,15 +9,17 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use cli::outln;
+use cluster::join::Membership;
+use cluster::state;
+use datadir::Instance;
 use network::Network;
 use node::shutdown::Order;
 use runtime::Runtime;
 use runtime::native::NativeRuntime;
 use volumes::Volumes;
 
-use crate::instance::Instance;
-use crate::join::Membership;
-use crate::{shutdown, state, stop};
+use crate::{shutdown, stop};
 
 /// The timeout for connecting to another server.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -66,7 +68,7 @@ pub(crate) fn run(down: &Down, data_dir: &Path) -> Result<()> {
     }
     let dir = instance.dir.display();
     if !down.purge {
-        say!("stead is down; state and volumes stay in {dir}");
+        outln!("stead is down; state and volumes stay in {dir}");
         return Ok(());
     }
     if let Err(error) = runtime.block_on(state::remove_external(&instance)) {
@@ -74,9 +76,9 @@ pub(crate) fn run(down: &Down, data_dir: &Path) -> Result<()> {
     }
     let others = instance.purge()?;
     if others.is_empty() {
-        say!("stead is down, and {dir} is removed");
+        outln!("stead is down, and {dir} is removed");
     } else {
-        say!("stead is down. {}", describe_leftovers(&instance.dir, &others));
+        outln!("stead is down. {}", describe_leftovers(&instance.dir, &others));
     }
     Ok(())
 }
@@ -147,7 +149,7 @@ async fn stop_pods(instance: &Instance, order: Order) -> Result<()> {
     let container_runtime: Arc<dyn Runtime> = NativeRuntime::new(instance.runtime());
     let failures = AtomicUsize::new(0);
     let report = |pod: &str, stopped: Result<(), runtime::Error>| match stopped {
-        Ok(()) => say!("stopped pod {pod}"),
+        Ok(()) => outln!("stopped pod {pod}"),
         Err(error) => {
             eprintln!("stead: cannot stop pod {pod}: {:#}", anyhow::Error::from(error));
             failures.fetch_add(1, Ordering::Relaxed);

@@ -2,40 +2,24 @@
 //!
 //! This top-level crate only selects implementations and starts them.
 
-/// Prints a line and ignores write errors, so that a command completes even if stdout is closed.
-macro_rules! say {
-    ($($words:tt)*) => {{
-        use std::io::Write as _;
-        let _ = writeln!(std::io::stdout(), $($words)*);
-    }};
-}
-
-mod backup;
-mod data_disk;
 mod down;
-mod files;
-mod image;
-mod instance;
 mod join;
 mod metrics;
 mod node_link;
 mod notify;
 #[cfg(target_env = "gnu")]
 mod nss;
-mod secrets;
-mod settings;
 mod shutdown;
-mod state;
 mod stop;
-#[cfg(test)]
-mod test_api;
 mod up;
-mod volume;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use admin::{backup, image, secrets, volume};
 use clap::{CommandFactory, Parser, Subcommand};
+use cli::console::format_error;
+use cluster::state;
 
 /// StatefulSets without the cluster: runs stock Kubernetes manifests of stateful workloads on one machine.
 #[derive(Parser)]
@@ -139,33 +123,9 @@ fn build_info() -> cli::Build {
     cli::Build { name, meaning: description }
 }
 
-/// Formats an error and its causes on one line. For an API error only the message is used, as the rest repeats it.
-fn format_error(error: &anyhow::Error) -> String {
-    let mut messages = Vec::new();
-    for cause in error.chain() {
-        if let Some(kube::Error::Api(status)) = cause.downcast_ref() {
-            messages.push(status.message.clone());
-            break;
-        }
-        messages.push(cause.to_string());
-    }
-    messages.join(": ")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn api_error_is_formatted_as_its_message() {
-        let status = kube::core::Status::failure("volumesnapshots \"s\" already exists", "AlreadyExists");
-        let error =
-            anyhow::Error::new(kube::Error::Api(status.boxed())).context("cannot make volumesnapshot/s");
-        assert_eq!(
-            format_error(&error),
-            "cannot make volumesnapshot/s: volumesnapshots \"s\" already exists"
-        );
-    }
 
     #[test]
     fn address_without_port_is_rejected_with_example() {

@@ -13,13 +13,14 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use cli::outln;
+use datadir::Instance;
 use node::Node;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixListener;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::instance::Instance;
 use crate::stop;
 
 const ACCEPTED: &str = "stopping";
@@ -98,7 +99,7 @@ fn follow(instance: &Instance, daemon: &UnixStream) -> Result<()> {
         if pod.is_empty() {
             return stop::terminate(instance).map(drop);
         }
-        say!("stopped pod {pod}");
+        outln!("stopped pod {pod}");
     }
     bail!("stead exited before its pods had stopped")
 }

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use cli::outln;
+use datadir::Instance;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
-
-use crate::instance::Instance;
 
 /// The timeout for stead to exit.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -18,17 +18,17 @@ pub(crate) fn run(data_dir: &Path) -> Result<()> {
     // If stead was never started on this host, there is nothing to stop. An explicit directory must exist, or a typo
     // would leave the intended instance running.
     if data_dir == Path::new(cli::DEFAULT_DATA_DIR) && !data_dir.exists() {
-        say!("stead is not running: there is no {} yet", data_dir.display());
+        outln!("stead is not running: there is no {} yet", data_dir.display());
         return Ok(());
     }
     let instance = Instance::find(data_dir)?;
     let start = instance.command("up");
     match terminate(&instance)? {
         Some(_) if instance.has_sandboxes() => {
-            say!("stead has stopped, and its pods keep running; `{start}` starts it again");
+            outln!("stead has stopped, and its pods keep running; `{start}` starts it again");
         }
-        Some(_) => say!("stead has stopped; `{start}` starts it again"),
-        None => say!("stead is not running in {}", instance.dir.display()),
+        Some(_) => outln!("stead has stopped; `{start}` starts it again"),
+        None => outln!("stead is not running in {}", instance.dir.display()),
     }
     Ok(())
 }

@@ -1,21 +1,12 @@
 //! `stead up`: the API, the controllers, the node and DNS, in one process.
 
-mod admission;
-mod advertise;
 mod api;
-mod catch_up;
 mod components;
 mod detach;
-pub(crate) mod keys;
-mod listener;
-mod log_rotation;
-mod lost_keys;
 mod memory;
 mod preflight;
 mod servers;
 mod standalone;
-mod store_discovery;
-mod topdir;
 mod worker;
 
 use std::path::{Path, PathBuf};
@@ -24,19 +15,21 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use apiserver::ApiServer;
+use cli::console::{warn, warn_user};
+use cli::outln;
+use cluster::join::{self, JoinConfig};
+use cluster::lost_keys;
+use cluster::settings::{self, EffectiveSettings, Settings};
+use cluster::state::{self, SharedStore, State};
+use cluster::tasks::TaskGroup;
+use datadir::{Instance, data_disk, log_rotation};
 use network::Network;
 use nix::sys::stat::{Mode, umask};
 use rustix::thread::disable_transparent_huge_pages;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use self::components::TaskGroup;
-pub(crate) use self::components::node_name;
-use crate::instance::Instance;
-use crate::join::{self, JoinConfig};
-use crate::settings::{self, EffectiveSettings, Settings};
-use crate::state::{self, SharedStore, State};
-use crate::{data_disk, notify};
+use crate::notify;
 
 /// The time that blocking work may continue after everything else has stopped.
 const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -78,14 +71,13 @@ impl Up {
         let address = network::address_towards(server).context(
             "this host has no address that the server can reach: specify one with --listen ADDR:PORT",
         )?;
-        self.settings.said.set("listen", Some(format!("{address}:{API_PORT}")));
+        self.settings.raw.set("listen", Some(format!("{address}:{API_PORT}")));
         Ok(())
     }
 
     /// Returns the first given flag that applies only to servers.
     pub(crate) fn server_only_flag(&self) -> Option<&'static str> {
-        let flag =
-            ["listen", "no-node", "service-cidr"].into_iter().find(|name| self.settings.said.has(name));
+        let flag = ["listen", "no-node", "service-cidr"].into_iter().find(|name| self.settings.raw.has(name));
         flag.or_else(|| (!self.files.is_empty()).then_some("filename"))
     }
 }
@@ -105,7 +97,7 @@ pub(crate) fn run(up: &Up, join_config: Option<&JoinConfig>, data_dir: &Path) ->
     if up.for_shutdown {
         rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))?;
     }
-    let effective = EffectiveSettings::resolve(&up.settings.said, data_dir, &up.forget)?;
+    let effective = EffectiveSettings::resolve(&up.settings.raw, data_dir, &up.forget)?;
     check(up, &effective.settings)?;
     // Files that others must read (a container's /etc/hosts) must not depend on the caller's umask.
     umask(Mode::S_IWGRP | Mode::S_IWOTH);
@@ -275,7 +267,7 @@ async fn serve(
             Ok(ExitAction::Restart) => {
                 closed?;
                 join_config = None;
-                reloaded = Some(EffectiveSettings::resolve(&up.settings.said, &instance.dir, &[])?);
+                reloaded = Some(EffectiveSettings::resolve(&up.settings.raw, &instance.dir, &[])?);
             }
             Ok(ExitAction::Removed { at_start }) => {
                 closed?;
@@ -334,7 +326,7 @@ fn announce_ready(in_background: bool, components: &Components, url: &str, messa
         warn_of_firewalls(components);
     }
     // A closed stdout does not stop stead.
-    say!("ready {message}");
+    outln!("ready {message}");
 }
 
 /// Reports firewalls that block pod traffic to the `--detach` parent. In the foreground they are logged.
@@ -343,16 +335,6 @@ fn warn_of_firewalls(components: &Components) {
     for obstacle in obstacles {
         warn(&format!("{obstacle}: {}", obstacle.fix));
     }
-}
-
-/// Sends a warning to the `--detach` parent process.
-pub(crate) fn warn(message: &str) {
-    say!("{}{message}", detach::WARNING_PREFIX);
-}
-
-/// Warns the user: through the `--detach` parent in the background, or in the log otherwise.
-fn warn_user(in_background: bool, message: &str) {
-    if in_background { warn(message) } else { tracing::warn!("{message}") }
 }
 
 impl Components {
@@ -422,7 +404,7 @@ mod tests {
             let matches = up.get_matches_from([&["up"], flags].concat());
             let up = <Up as clap::FromArgMatches>::from_arg_matches(&matches).unwrap();
             let settings =
-                EffectiveSettings::resolve(&up.settings.said, home.path(), &up.forget).unwrap().settings;
+                EffectiveSettings::resolve(&up.settings.raw, home.path(), &up.forget).unwrap().settings;
             let checked = check_cidrs(&settings, &instance);
             checked.map(|()| settings.service_cidr.to_string()).map_err(|error| error.to_string())
         };

@@ -9,14 +9,14 @@ use apimachinery::inject::{Clock, Random};
 use apimachinery::status::Status;
 use apiserver::ApiServer;
 use apiserver::pki::Pki;
+use cluster::state::State;
+use datadir::Instance;
 use jiff::Timestamp;
 use network::{AddressWatch, Ipv4Cidr};
 use store::Encrypted;
 
 use super::{Components, memory};
-use crate::instance::Instance;
 use crate::node_link::NodeLink;
-use crate::state::State;
 
 const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 

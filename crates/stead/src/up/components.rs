@@ -8,6 +8,10 @@ use anyhow::{Context, Result, anyhow, bail};
 use apimachinery::inject::Clock;
 use apiserver::{ApiServer, UserInfo};
 use client::{Clients, Informers};
+use cluster::advertise;
+use cluster::settings::{EffectiveSettings, Settings};
+use cluster::tasks::TaskGroup;
+use datadir::{Instance, topdir};
 use dns::Dns;
 use images::ImageStore;
 use jiff::Timestamp;
@@ -16,15 +20,11 @@ use network::{Ipv4Cidr, Network, Protocol};
 use node::Node;
 use runtime::native::NativeRuntime;
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use volumes::Volumes;
 
-use super::{Components, advertise, topdir};
-use crate::instance::Instance;
+use super::Components;
 use crate::metrics::{Metrics, NodeMetrics};
 use crate::node_link::NodeLink;
-use crate::settings::{EffectiveSettings, Settings};
 use crate::shutdown;
 
 /// The DNS domain of Services.
@@ -33,36 +33,6 @@ const CLUSTER_DOMAIN: &str = "cluster.local";
 const MAX_PODS: u32 = 250;
 /// The port of the cluster DNS server.
 const DNS_PORT: u16 = 53;
-
-/// Tasks that are cancelled together.
-#[derive(Default)]
-pub(super) struct TaskGroup {
-    /// Cancels the tasks.
-    pub(super) stop: CancellationToken,
-    tasks: TaskTracker,
-}
-
-impl TaskGroup {
-    /// Adds a task; it must end when [`TaskGroup::stop`] is cancelled.
-    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.spawn(task);
-    }
-
-    /// Adds a cancellation-safe task, which is dropped when the group stops.
-    pub(super) fn spawn_until_stop(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let stop = self.stop.clone();
-        self.spawn(async move {
-            stop.run_until_cancelled(task).await;
-        });
-    }
-
-    /// Cancels all tasks and waits for them to finish.
-    pub(super) async fn shutdown(&self) {
-        self.stop.cancel();
-        self.tasks.close();
-        self.tasks.wait().await;
-    }
-}
 
 /// Starts the controllers, the node and DNS. The node is Ready when this returns. Steps that can fail because of the
 /// host (CIDRs, ports) run before the node registers. The API listens at `address`.
@@ -74,7 +44,7 @@ pub(super) async fn start(
     link: &NodeLink,
 ) -> Result<()> {
     let settings = &effective.settings;
-    let node_name = node_name(settings.node_name.as_deref(), instance)?;
+    let node_name = datadir::node_name(settings.node_name.as_deref(), instance)?;
     let dns = prepare((effective, settings.pod_cidr), instance, Some(address.port()), components).await?;
     let group = &components.clients;
     let context = ControllerContext::for_api(api, group);
@@ -299,24 +269,4 @@ fn start_dns(dns: Dns, client: Client, group: &TaskGroup) {
             tracing::error!("the DNS server stopped: {error}");
         }
     });
-}
-
-/// Returns the node name. Pods and volumes are bound to it, so it is fixed at the first start, where it defaults to the
-/// hostname.
-pub(crate) fn node_name(requested: Option<&str>, instance: &Instance) -> Result<String> {
-    let host = || nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
-    let name = match (requested, instance.node_name()?) {
-        (Some(requested), Some(previous)) if requested != previous => bail!(
-            "the node of {} is called {previous}, and its pods and volumes are bound to that name: start it \
-             with --node-name {previous}",
-            instance.dir.display()
-        ),
-        (Some(requested), _) => requested.to_owned(),
-        (None, Some(previous)) => previous,
-        (None, None) => host().unwrap_or_else(|| "stead".to_owned()).to_lowercase(),
-    };
-    apimachinery::names::dns1123_subdomain(&name).map_err(|reason| {
-        anyhow!("{name:?} cannot be the node's name: choose another with --node-name ({reason})")
-    })?;
-    Ok(name)
 }

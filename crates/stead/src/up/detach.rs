@@ -7,13 +7,12 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
+use cli::console::WARNING_PREFIX;
+use cluster::settings::EffectiveSettings;
+use datadir::Instance;
 
 use super::{Up, apply_files};
-use crate::instance::Instance;
-use crate::settings::EffectiveSettings;
 
-/// The prefix of warnings that the background process prints before it is ready.
-pub(super) const WARNING_PREFIX: &str = "warning: ";
 /// The flag that replaces `--detach` for the background process.
 const IN_BACKGROUND: &str = "--in-background";
 /// The prefix of the fatal error that `main` prints.

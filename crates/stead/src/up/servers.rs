@@ -1,5 +1,5 @@
 //! A server in an HA control plane. Only the leader uses the state, serves the API and runs the controllers. The others
-//! stand by and forward connections to it ([`listener`](super::listener)), and one takes over if it fails.
+//! stand by and forward connections to it ([`listener`](cluster::listener)), and one takes over if it fails.
 //!
 //! Each server's node runs like any joined node, so pods are unaffected by a leader change.
 
@@ -14,25 +14,25 @@ use apimachinery::status::Status;
 use apiserver::pki::Pki;
 use apiserver::{ApiServer, Server};
 use client::Clients;
+use cluster::admission::{Leader, Peers};
+use cluster::join::{self, Membership};
+use cluster::keys::{self, KeyCoordinator};
+use cluster::listener::ConnectionRouter;
+use cluster::settings::EffectiveSettings;
+use cluster::state::{SharedStore, State};
+use cluster::store_discovery::StoreDiscovery;
+use cluster::{advertise, catch_up};
+use datadir::{Instance, files};
 use network::Ipv4Cidr;
 use planner::nodes::WITH_SERVERS;
 use store::{Candidate, OpenEtcdError};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::admission::{Leader, Peers};
 use super::api::{self, ClusterEndpoints};
-use super::keys::{self, KeyCoordinator};
-use super::listener::ConnectionRouter;
-use super::store_discovery::StoreDiscovery;
 use super::worker::{self, LocalApi};
-use super::{Components, ExitAction, Up, advertise, announce_ready, apply_files, catch_up, components};
-use crate::files;
-use crate::instance::Instance;
-use crate::join::{self, Membership};
+use super::{Components, ExitAction, Up, announce_ready, apply_files, components};
 use crate::node_link::NodeLink;
-use crate::settings::EffectiveSettings;
-use crate::state::{SharedStore, State};
 
 /// The interval for republishing the leader's data and checking certificates.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(10);
@@ -69,7 +69,7 @@ pub(super) async fn run(
     components: &Components,
 ) -> Result<ExitAction> {
     let settings = &effective.settings;
-    let name = components::node_name(settings.node_name.as_deref(), instance)?;
+    let name = datadir::node_name(settings.node_name.as_deref(), instance)?;
     let listener = apiserver::bind(settings.listen).await?;
     let address = listener.local_addr()?;
     let server =
@@ -122,8 +122,13 @@ pub(super) async fn run(
         let client = join::reloading_client(&admin.file, &membership.servers).await?;
         components.clients.spawn_until_stop(keys::follow(instance.clone(), name.clone(), client.clone()));
         effective.save(instance)?;
-        catch_up::start(Arc::clone(&shared_store), (client, name.clone()), components, up.in_background)
-            .await;
+        catch_up::start(
+            Arc::clone(&shared_store),
+            (client, name.clone()),
+            &components.clients,
+            up.in_background,
+        )
+        .await;
         run_until_removed(up, components, &admin, &membership, &router).await;
         Ok::<_, anyhow::Error>(ExitAction::Removed { at_start: false })
     };

@@ -7,17 +7,16 @@ use std::time::Duration;
 use anyhow::{Result, anyhow};
 use apiserver::ApiServer;
 use apiserver::pki::Pki;
+use cluster::admission::StandaloneAdmission;
+use cluster::settings::EffectiveSettings;
+use cluster::state::State;
+use datadir::{Instance, files};
 use network::Network;
 use tokio::net::TcpListener;
 
-use super::admission::StandaloneAdmission;
 use super::api::{self, ClusterEndpoints};
 use super::{Components, ExitAction, Up, announce_ready, apply_files, components};
-use crate::files;
-use crate::instance::Instance;
 use crate::node_link::NodeLink;
-use crate::settings::EffectiveSettings;
-use crate::state::State;
 
 /// The interval at which the API's endpoints are republished for pods.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(10);
@@ -81,7 +80,7 @@ async fn start(
     ));
     api::start_aggregator_and_signer(&api, &pki, components);
     let admission =
-        StandaloneAdmission::new(instance, components::node_name(None, instance).ok(), address, settings);
+        StandaloneAdmission::new(instance, datadir::node_name(None, instance).ok(), address, settings);
     admission.update_address(&api).await?;
     api.set_server_admission(Arc::clone(&admission) as _);
     for listener in std::iter::once(listener).chain(gateway_listener) {

@@ -4,17 +4,19 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
+use cli::console::warn_user;
 use client::{Clients, Informers};
+use cluster::advertise;
+use cluster::join::{self, JoinConfig, Membership, Servers};
+use cluster::settings::EffectiveSettings;
+use datadir::Instance;
 use network::Ipv4Cidr;
 use planner::Object;
 use tokio::sync::{Notify, watch};
 
 use super::components::NodeIdentity;
-use super::{Components, ExitAction, advertise, announce_ready, components, warn_user};
-use crate::instance::Instance;
-use crate::join::{self, JoinConfig, Membership, Servers};
+use super::{Components, ExitAction, announce_ready, components};
 use crate::node_link;
-use crate::settings::EffectiveSettings;
 
 /// Joins the cluster if necessary, and runs pods until the node is removed.
 pub(super) async fn run(
@@ -24,7 +26,7 @@ pub(super) async fn run(
     (join_config, in_background): (Option<&JoinConfig>, bool),
 ) -> Result<ExitAction> {
     let settings = &effective.settings;
-    let name = components::node_name(settings.node_name.as_deref(), instance)?;
+    let name = datadir::node_name(settings.node_name.as_deref(), instance)?;
     let existing = if instance.has_joined() { Some(Membership::open(instance).await?) } else { None };
     let checked = match &existing {
         Some(membership) => membership.check().await.map(|()| true),

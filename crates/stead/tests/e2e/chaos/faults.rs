@@ -91,7 +91,7 @@ impl Fault {
         match kind {
             FaultKind::DeletePod => run(stead, &format!("delete pod {pod} --wait=false"))?,
             FaultKind::KillPod => {
-                run(stead, &format!("delete pod {pod} --grace-period=0 --force --wait=false"))?
+                run(stead, &format!("delete pod {pod} --grace-period=0 --force --wait=false"))?;
             }
             FaultKind::KillContainer => {
                 let processes = children_of(shim(stead, pod)?);

@@ -1,0 +1,109 @@
+//! The backup password: either provided by the user, or generated, saved and printed for the user to record.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail};
+use datadir::Instance;
+
+/// A hint on how to provide the password.
+pub(super) const USAGE_HINT: &str = "use --password-file FILE or set STEAD_BACKUP_PASSWORD";
+const ENV_VAR: &str = "STEAD_BACKUP_PASSWORD";
+/// Letters and digits that are unambiguous when copied from paper.
+const ALPHABET: &[u8] = b"abcdefghjkmnpqrstuvwxyz23456789";
+/// The number of hyphen-separated groups of four characters, for 118 bits in total.
+const GROUPS: usize = 6;
+
+/// A password, and where it comes from.
+pub(super) struct Password {
+    text: String,
+    /// The file that stores the password, if it was generated.
+    saved_path: Option<PathBuf>,
+}
+
+impl Password {
+    /// Returns the password provided by the user, or else the previously generated one.
+    pub(super) fn find(file: Option<&Path>, data_dir: &Path) -> Result<Option<Self>> {
+        if let Some(file) = file {
+            let text = std::fs::read_to_string(file);
+            let text = text.with_context(|| format!("cannot read the password in {}", file.display()))?;
+            return Self::from_user_input(&text, &file.display().to_string()).map(Some);
+        }
+        if let Ok(text) = std::env::var(ENV_VAR) {
+            return Self::from_user_input(&text, ENV_VAR).map(Some);
+        }
+        let saved_path = Instance::backup_password(data_dir);
+        match std::fs::read_to_string(&saved_path) {
+            Ok(text) => Ok(Some(Self { text: text.trim().to_owned(), saved_path: Some(saved_path) })),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error).with_context(|| format!("cannot read {}", saved_path.display())),
+        }
+    }
+
+    fn from_user_input(text: &str, source: &str) -> Result<Self> {
+        let text = text.trim_end_matches(['\r', '\n']);
+        if text.is_empty() {
+            bail!("the password in {source} is empty: backups need one");
+        }
+        Ok(Self { text: text.to_owned(), saved_path: None })
+    }
+
+    /// Generates a password and saves it in the data directory.
+    pub(super) fn generate(data_dir: &Path) -> Result<Self> {
+        let letter = |_| char::from(ALPHABET[rand::random_range(0..ALPHABET.len())]);
+        let groups: Vec<String> = (0..GROUPS).map(|_| (0..4).map(letter).collect()).collect();
+        let (text, path) = (groups.join("-"), Instance::backup_password(data_dir));
+        if path.exists() {
+            bail!("{} already holds the password of other backups", path.display());
+        }
+        datadir::files::replace(&path, &format!("{text}\n"), 0o600)?;
+        Ok(Self { text, saved_path: Some(path) })
+    }
+
+    pub(super) fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// Returns the notice to print when a repository is created. Each line ends with a newline.
+    pub(super) fn notice(&self, repository: &str) -> String {
+        let warning = "the backups cannot be read without it";
+        match &self.saved_path {
+            Some(path) => format!(
+                "backups in {repository} are encrypted with this password:\n\
+                 \n    {}\n\
+                 \nWrite it down, away from this machine: {warning}.\n\
+                 A local copy is stored in {}.\n\
+                 \n",
+                self.text,
+                path.display()
+            ),
+            None => format!("backups in {repository} are encrypted with the password given: {warning}\n"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn generated_password_is_saved_and_shown() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(Password::find(None, dir.path()).unwrap().is_none());
+        let generated = Password::generate(dir.path()).unwrap();
+        assert_eq!(generated.text().len(), 29, "{}", generated.text());
+        assert!(generated.notice("/mnt/b").contains(generated.text()));
+        assert_eq!(Password::find(None, dir.path()).unwrap().unwrap().text(), generated.text());
+        assert!(Password::generate(dir.path()).is_err(), "a password is never replaced");
+        // A provided password takes precedence. The trailing newline that editors add is stripped.
+        let file = dir.path().join("mine");
+        std::fs::write(&file, "correct horse\n").unwrap();
+        let provided = Password::find(Some(&file), dir.path()).unwrap().unwrap();
+        assert_eq!(provided.text(), "correct horse");
+        assert!(!provided.notice("/mnt/b").contains("horse"));
+        std::fs::write(&file, "\n").unwrap();
+        assert!(
+            Password::find(Some(&file), dir.path()).err().unwrap().to_string().ends_with("backups need one")
+        );
+    }
+}

@@ -1,0 +1,188 @@
+//! Admits new servers, either on the leader or on a server that was standalone until now.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+
+use apimachinery::status::Status;
+use apiserver::{Admission, ApiServer, Server};
+use datadir::Instance;
+use futures::future::BoxFuture;
+use serde_json::Value;
+use store::Candidate;
+use tokio::sync::{Mutex, Notify, watch};
+
+use super::advertise;
+use super::keys::{self, KeyCoordinator};
+use crate::join::{self, ServerJoinRequest, ServerJoinResponse};
+use crate::settings::Settings;
+use crate::state::{self, State};
+
+/// The endpoint under `/servers/` where a server that was down queries the state's location.
+pub(crate) const STORE_LOCATION: &str = "whereabouts";
+/// The retry delay in seconds while this server is not yet ready for others.
+const RETRY_AFTER_SECONDS: u64 = 1;
+
+/// Admission on a standalone server. The first join request makes it restart in multi-server mode, and the requester
+/// must retry.
+pub struct StandaloneAdmission {
+    instance: Instance,
+    /// The node's name, or `None` without a node.
+    node: Option<String>,
+    listen: SocketAddr,
+    restart_requested: Notify,
+}
+
+impl StandaloneAdmission {
+    /// Creates the join handler of a standalone server.
+    pub fn new(
+        instance: &Instance,
+        node: Option<String>,
+        listen: SocketAddr,
+        settings: &Settings,
+    ) -> Arc<Self> {
+        let node = node.filter(|_| !settings.no_node);
+        Arc::new(Self { instance: instance.clone(), node, listen, restart_requested: Notify::new() })
+    }
+
+    /// Completes when this server must restart in multi-server mode.
+    pub async fn restart_requested(&self) {
+        self.restart_requested.notified().await;
+    }
+
+    /// Updates this server's published address, which nodes still use if the cluster once had several servers.
+    pub async fn update_address(&self, api: &ApiServer) -> anyhow::Result<()> {
+        let known = api.peers().await.map_err(|status| anyhow::anyhow!("{status}"))?;
+        let (Some(known), Ok(address)) = (known.first(), advertise::advertise_address(self.listen)) else {
+            return Ok(());
+        };
+        if Some(&known.name) == self.node.as_ref() && known.address != address {
+            api.publish_address(&known.name, address).await.map_err(|status| anyhow::anyhow!("{status}"))?;
+        }
+        Ok(())
+    }
+
+    /// Returns this server's name and advertised address.
+    fn local_server(&self) -> Result<Server, String> {
+        if !state::is_shared(&self.instance).map_err(|error| format!("{error:#}"))? {
+            return Err(format!(
+                "the server's state is in a file, which other servers cannot use: first run `{} etcd` on \
+                 that server",
+                self.instance.command("store move")
+            ));
+        }
+        let name = self.node.clone().ok_or(
+            "the server runs without a node (--no-node), but servers are identified by their nodes: start \
+             it with one",
+        )?;
+        let address = advertise::advertise_address(self.listen).map_err(|error| error.to_string())?;
+        Ok(Server { name, address, is_ready: true })
+    }
+}
+
+impl Admission for StandaloneAdmission {
+    fn admit<'a>(&'a self, api: &'a ApiServer, _: Value) -> BoxFuture<'a, Result<Value, Status>> {
+        Box::pin(async move {
+            let local = self.local_server().map_err(Status::bad_request)?;
+            let enrolled = join::enrol(api, &local, &self.instance).await;
+            enrolled.map_err(|error| Status::internal(format!("{error:#}")))?;
+            tracing::info!("another server is joining: restarting in multi-server mode");
+            self.restart_requested.notify_one();
+            let message = "the server is restarting in multi-server mode: try again";
+            let mut status = Status::new(503, "ServiceUnavailable", message);
+            status.details = serde_json::json!({"retryAfterSeconds": RETRY_AFTER_SECONDS});
+            Err(status)
+        })
+    }
+}
+
+/// The server list for the etcd membership reconciler. A new server is listed here before it is admitted.
+pub struct Peers {
+    names: watch::Sender<Vec<String>>,
+    /// Serializes refreshes, so that an older list never overwrites a newer one.
+    refresh_lock: Mutex<()>,
+}
+
+impl Peers {
+    /// Loads the current servers from the API.
+    pub async fn new(api: &ApiServer) -> Result<Self, Status> {
+        let peers = Self { names: watch::Sender::default(), refresh_lock: Mutex::default() };
+        peers.refresh(api).await.map(|_| peers)
+    }
+
+    /// Lists the current servers and publishes their names.
+    pub async fn refresh(&self, api: &ApiServer) -> Result<Vec<Server>, Status> {
+        let _guard = self.refresh_lock.lock().await;
+        let servers = api.peers().await?;
+        let latest: Vec<String> = servers.iter().map(|server| server.name.clone()).collect();
+        self.names.send_if_modified(|current| std::mem::replace(current, latest) != *current);
+        Ok(servers)
+    }
+
+    /// Watches the servers' node names.
+    pub fn names(&self) -> watch::Receiver<Vec<String>> {
+        self.names.subscribe()
+    }
+}
+
+/// The leader of several servers.
+pub struct Leader {
+    /// The leader's data directory.
+    pub instance: Instance,
+    /// The servers of the cluster.
+    pub peers: Arc<Peers>,
+    /// Distributes encryption keys to the other servers.
+    pub keys: Arc<KeyCoordinator>,
+    /// Weak, because the API server owns this struct and stops before the state.
+    pub state: Weak<State>,
+}
+
+impl Leader {
+    fn state(&self) -> Result<Arc<State>, Status> {
+        let not_leader =
+            || Status::new(503, "ServiceUnavailable", "this server is no longer the leader: try again");
+        self.state.upgrade().ok_or_else(not_leader)
+    }
+}
+
+impl Admission for Leader {
+    fn admit<'a>(&'a self, api: &'a ApiServer, request: Value) -> BoxFuture<'a, Result<Value, Status>> {
+        Box::pin(async move {
+            let ServerJoinRequest { name, address } =
+                serde_json::from_value(request).map_err(|error| Status::bad_request(error.to_string()))?;
+            let bad_request = |error: anyhow::Error| Status::bad_request(format!("{error:#}"));
+            let state = self.state()?;
+            api.enrol_server(&Server { name: name.clone(), address, is_ready: true }).await?;
+            self.peers.refresh(api).await?;
+            let candidate = Candidate { name, address: address.to_string() };
+            let store_info = state.admit(&candidate).await.map_err(bad_request)?;
+            let response = ServerJoinResponse::load(&self.instance, store_info).map_err(bad_request)?;
+            serde_json::to_value(response).map_err(|error| Status::internal(error.to_string()))
+        })
+    }
+
+    fn run_task<'a>(&'a self, task: &'a str, request: Value) -> BoxFuture<'a, Result<Value, Status>> {
+        Box::pin(async move {
+            match task {
+                keys::KEYS => self.keys.handle_report(request).await,
+                keys::ROTATION => self.keys.rotate(request).await,
+                state::MOVE => {
+                    let target = serde_json::from_value(request)
+                        .map_err(|error| Status::bad_request(error.to_string()))?;
+                    let message = self.state()?.relocate_all(target).await;
+                    message.map(Value::from).map_err(|error| Status::bad_request(format!("{error:#}")))
+                }
+                STORE_LOCATION => {
+                    let name = request["name"].as_str().unwrap_or_default();
+                    if !self.peers.names().borrow().iter().any(|known| known == name) {
+                        return Err(Status::bad_request(format!("{name} is no longer a server")));
+                    }
+                    let location = self.state()?.current_location().await;
+                    location
+                        .and_then(|location| Ok(serde_json::to_value(location)?))
+                        .map_err(|error| Status::internal(format!("{error:#}")))
+                }
+                _ => Err(Status::no_such_path()),
+            }
+        })
+    }
+}

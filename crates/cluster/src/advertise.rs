@@ -1,0 +1,43 @@
+//! Determines the address at which other nodes reach this host.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use anyhow::{Context, Result};
+
+/// Returns the IP at which other nodes reach a server that listens at `address`, or `None` if they cannot.
+pub fn advertise_ip(address: SocketAddr) -> Option<Ipv4Addr> {
+    match address.ip() {
+        ip if ip.is_loopback() => None,
+        ip if ip.is_unspecified() => network::default_route_address(),
+        IpAddr::V4(ip) => Some(ip),
+        IpAddr::V6(_) => None,
+    }
+}
+
+/// Returns the advertised IP and port.
+///
+/// # Errors
+///
+/// Fails with advice if the server is reachable only locally.
+pub fn advertise_address(address: SocketAddr) -> Result<SocketAddr> {
+    let ip = advertise_ip(address).with_context(|| {
+        format!(
+            "other nodes cannot reach a server at {address}: start it with --listen ADDR:{}, where ADDR is \
+             an address of its host that they can reach",
+            address.port()
+        )
+    })?;
+    Ok((ip, address.port()).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn loopback_address_is_not_advertised() {
+        let advertised = |address: &str| super::advertise_ip(address.parse().unwrap());
+        assert_eq!(advertised("127.0.0.1:6443"), None);
+        assert_eq!(advertised("10.0.0.1:6443"), Some(Ipv4Addr::new(10, 0, 0, 1)));
+    }
+}

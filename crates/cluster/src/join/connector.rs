@@ -1,0 +1,257 @@
+//! Connects a node to any of its servers, failing over to the next if one is unreachable.
+
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use datadir::Instance;
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt};
+use http::{HeaderName, HeaderValue, Request, Uri};
+use hyper_timeout::TimeoutConnector;
+use hyper_util::client::legacy;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use kube::client::{Body, ConfigExt};
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::{Client, Config};
+use proxy::{Route, Stream};
+use rustix::net::sockopt;
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+/// The TLS name that all servers share, regardless of address.
+const TLS_SERVER_NAME: &str = "kubernetes.default.svc";
+/// The timeout for establishing a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The delay before the next server is tried in parallel.
+const FALLBACK_DELAY: Duration = Duration::from_millis(300);
+/// A connection that is idle this long is considered lost: watches receive data every minute.
+const READ_TIMEOUT: Duration = Duration::from_secs(100);
+/// The idle time before and between TCP keepalive probes, which detect a failed host.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// The time after which an unresponsive connection is closed.
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The server addresses, most recently reachable first. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Servers(Arc<Mutex<Vec<String>>>);
+
+impl Servers {
+    /// Creates a list from `host:port` addresses.
+    pub fn new(addresses: Vec<String>) -> Self {
+        Self(Arc::new(Mutex::new(addresses)))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<String>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Replaces the set of addresses, keeping the order of known ones. Returns whether it changed.
+    pub fn update(&self, current: &[String]) -> bool {
+        let mut known = self.lock();
+        let before = known.len();
+        known.retain(|address| current.contains(address));
+        let new: Vec<String> = current.iter().filter(|address| !known.contains(address)).cloned().collect();
+        let changed = known.len() != before || !new.is_empty();
+        known.extend(new);
+        changed
+    }
+
+    /// Returns all addresses.
+    pub fn addresses(&self) -> Vec<String> {
+        self.lock().clone()
+    }
+
+    /// Connects to the first server that accepts.
+    async fn connect(&self) -> io::Result<Box<dyn Stream>> {
+        let mut addresses = self.addresses().into_iter();
+        let mut in_flight = FuturesUnordered::new();
+        let mut failure = io::Error::from(io::ErrorKind::NotFound);
+        loop {
+            if let Some(address) = addresses.next() {
+                let route = Route::within_cluster(&format!("https://{address}"));
+                in_flight.push(async move { (route.connect(&address, enable_keepalive).await, address) });
+            } else if in_flight.is_empty() {
+                return Err(failure);
+            }
+            let has_more = addresses.len() > 0;
+            let result = tokio::select! {
+                result = in_flight.next() => result,
+                () = sleep(FALLBACK_DELAY), if has_more => continue,
+            };
+            match result {
+                Some((Ok(stream), address)) => {
+                    let mut known = self.lock();
+                    if let Some(index) = known.iter().position(|known| *known == address) {
+                        known[..=index].rotate_right(1);
+                    }
+                    return Ok(stream);
+                }
+                Some((Err(error), _)) => failure = error,
+                None => {}
+            }
+        }
+    }
+}
+
+/// Enables TCP keepalive, so that the kernel closes the connection if the peer's host or network fails.
+pub fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
+    sockopt::set_socket_keepalive(stream, true)?;
+    sockopt::set_tcp_keepidle(stream, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepintvl(stream, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_user_timeout(stream, u32::try_from(TCP_USER_TIMEOUT.as_millis()).unwrap_or(u32::MAX))?;
+    Ok(())
+}
+
+/// An HTTP connector that ignores the request's address and connects to any server.
+#[derive(Clone)]
+struct Connector(Servers);
+
+impl tower::Service<Uri> for Connector {
+    type Response = TokioIo<Box<dyn Stream>>;
+    type Error = io::Error;
+    type Future = BoxFuture<'static, io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Uri) -> Self::Future {
+        let servers = self.0.clone();
+        Box::pin(async move {
+            let connected = timeout(CONNECT_TIMEOUT, servers.connect()).await;
+            let stream = connected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+            Ok(TokioIo::new(stream))
+        })
+    }
+}
+
+/// Returns a client that fails over between `servers`, using the certificate in `config`.
+///
+/// # Errors
+///
+/// Fails if the certificates are unusable.
+pub(crate) fn client(mut config: Config, servers: &Servers) -> Result<Client> {
+    config.tls_server_name = Some(TLS_SERVER_NAME.to_owned());
+    let secure = config.rustls_https_connector_with_connector(Connector(servers.clone()));
+    let mut connector = TimeoutConnector::new(secure.context("cannot use the certificates")?);
+    connector.set_read_timeout(Some(READ_TIMEOUT));
+    connector.set_reset_reader_on_write(true);
+    let client = legacy::Client::builder(TokioExecutor::new()).build::<_, Body>(connector);
+    let service = tower::ServiceBuilder::new().layer(config.base_uri_layer()).service(client);
+    Ok(Client::new(service, "default"))
+}
+
+/// Returns a client for `servers` with the kubeconfig's credentials. It reloads the file after a renewal.
+///
+/// # Errors
+///
+/// Fails if the kubeconfig cannot be read.
+pub async fn reloading_client(kubeconfig: &Path, servers: &Servers) -> Result<Client> {
+    let version =
+        |path: &Path| path.metadata().ok().map(|meta| (meta.ino(), meta.mtime(), meta.mtime_nsec()));
+    let loaded = tokio::sync::Mutex::new((version(kubeconfig), load(kubeconfig, servers).await?));
+    let shared = Arc::new((kubeconfig.to_owned(), servers.clone(), loaded));
+    let service = tower::service_fn(move |request: Request<Body>| {
+        let shared = Arc::clone(&shared);
+        async move {
+            let (path, servers, loaded) = &*shared;
+            let mut loaded = loaded.lock().await;
+            let current = version(path);
+            // While the file is unusable, the previous certificate may still be valid.
+            if current != loaded.0
+                && let Ok(client) = Box::pin(load(path, servers)).await
+            {
+                *loaded = (current, client);
+            }
+            let client = loaded.1.clone();
+            drop(loaded);
+            client.send(request).await
+        }
+    });
+    Ok(Client::new(service, "default"))
+}
+
+async fn load(kubeconfig: &Path, servers: &Servers) -> Result<Client> {
+    let config = Kubeconfig::read_from(kubeconfig);
+    let config = config.with_context(|| format!("cannot read {}", kubeconfig.display()))?;
+    client(proxy::load_kubeconfig(config, &KubeConfigOptions::default()).await?, servers)
+}
+
+/// Returns a client with this instance's kubeconfig that tries its own server first, then the others.
+///
+/// # Errors
+///
+/// See [`reloading_client`].
+pub async fn local_first_client(instance: &Instance) -> Result<Client> {
+    let path = instance.kubeconfig();
+    let config = Kubeconfig::read_from(&path).with_context(|| format!("cannot read {}", path.display()))?;
+    let url = config.clusters.first().and_then(|named| named.cluster.as_ref()?.server.clone());
+    let local = url.unwrap_or_default().trim_start_matches("https://").trim_end_matches('/').to_owned();
+    let others = instance.servers()?.into_iter().filter(|address| *address != local);
+    let addresses = std::iter::once(local.clone()).chain(others).collect();
+    reloading_client(&path, &Servers::new(addresses)).await
+}
+
+/// Returns a client that impersonates `user`.
+pub fn impersonate(admin: &Client, user: &str) -> Client {
+    let (admin, user) = (admin.clone(), HeaderValue::from_str(user).ok());
+    let service = tower::service_fn(move |mut request: Request<Body>| {
+        request
+            .headers_mut()
+            .extend(user.clone().map(|user| (HeaderName::from_static("impersonate-user"), user)));
+        let admin = admin.clone();
+        async move { admin.send(request).await }
+    });
+    Client::new(service, "default")
+}
+
+/// Returns whether the error is a connection failure or a 5xx response, so that a retry may succeed on another server.
+pub fn is_retriable(error: &anyhow::Error) -> bool {
+    error.chain().filter_map(|cause| cause.downcast_ref()).any(|cause| match cause {
+        kube::Error::Api(status) => status.code >= 500,
+        kube::Error::Service(_) | kube::Error::HyperError(_) => true,
+        _ => false,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn connect_fails_over_and_prefers_last_reachable_server() {
+        let closed = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listening = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let [closed_addr, listening_addr] =
+            [&closed, &listening].map(|listener| listener.local_addr().unwrap().to_string());
+        drop(closed);
+        let servers = Servers::new(vec![closed_addr.clone(), listening_addr.clone()]);
+        servers.connect().await.unwrap();
+        assert_eq!(servers.addresses(), [listening_addr.clone(), closed_addr.clone()]);
+        assert!(!servers.update(&[closed_addr, listening_addr.clone()]));
+        assert!(servers.update(&["127.0.0.1:1".to_owned(), listening_addr.clone()]));
+        assert_eq!(servers.addresses(), [listening_addr, "127.0.0.1:1".to_owned()]);
+        drop(listening);
+        assert!(servers.connect().await.is_err());
+    }
+
+    #[test]
+    fn connection_and_server_errors_are_retriable_but_forbidden_is_not() {
+        let is_retriable = |source| {
+            let error = node::Error::Register { name: "c".to_owned(), source };
+            super::is_retriable(&anyhow::Error::new(error).context("the node does not start"))
+        };
+        let api_error =
+            |code| kube::Error::Api(Box::new(kube::core::Status { code, ..kube::core::Status::default() }));
+        assert!(is_retriable(kube::Error::Service(io::Error::from(io::ErrorKind::ConnectionReset).into())));
+        assert!(is_retriable(api_error(503)));
+        assert!(!is_retriable(api_error(403)));
+    }
+}

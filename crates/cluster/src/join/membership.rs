@@ -1,0 +1,343 @@
+//! The credentials of a joined node: `DIR/kubeconfig`, with the server's address and the node's certificate.
+
+use std::fmt::Write as _;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, bail};
+use apiserver::pki::{Pki, has_same_key};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use datadir::{Instance, files};
+use http::{Method, Request, Response};
+use jiff::{SignedDuration, Timestamp};
+use kube::client::Body;
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::{Client, Config};
+use network::Ipv4Cidr;
+use planner::overlay::POD_CIDR;
+use planner::volume_binder::provisioner::{PROVISIONED_BY, PROVISIONER};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
+
+use super::certificate::{self, Certificate};
+use super::connector::{self, Servers};
+use super::join_config::Address;
+
+/// A certificate is renewed when less than this remains: four months of its one-year lifetime.
+const RENEWAL_PERIOD: SignedDuration = SignedDuration::from_hours(120 * 24);
+/// The interval between checks for a due renewal.
+const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The delay after an unsuccessful renewal.
+const RENEWAL_RETRY_INTERVAL: Duration = Duration::from_secs(45);
+
+/// This node's membership in a cluster with a remote server.
+pub struct Membership {
+    /// The node's name.
+    pub node: String,
+    /// The server's URL.
+    pub server: Address,
+    /// A client that authenticates with the node's current certificate.
+    pub client: Client,
+    /// Cancelled when the node has been removed from the cluster.
+    pub removed: CancellationToken,
+    /// The servers that the client connects to.
+    pub servers: Servers,
+    path: PathBuf,
+    purge_advice: String,
+}
+
+impl Membership {
+    /// Stores the credentials of a node that has just joined.
+    pub(super) async fn create(
+        instance: &Instance,
+        server: &Address,
+        ca: &CertificateDer<'_>,
+        node: &str,
+        issued: &Certificate,
+    ) -> Result<Self> {
+        let ca = pem(ca);
+        let text = kubeconfig(&server.to_string(), ca.as_bytes(), node, issued);
+        files::replace(&instance.kubeconfig(), &text, 0o600)?;
+        // Replace the servers of any earlier membership.
+        instance.save_servers(&[host_port(&server.to_string())])?;
+        Self::open(instance).await
+    }
+
+    /// Loads the credentials stored when the node joined.
+    ///
+    /// # Errors
+    ///
+    /// Fails if they cannot be read.
+    pub async fn open(instance: &Instance) -> Result<Self> {
+        let path = if instance.is_ha_server() { instance.node_kubeconfig() } else { instance.kubeconfig() };
+        let url = read(&path)?.clusters.first().and_then(|named| named.cluster.as_ref()?.server.clone());
+        let known = instance.servers()?;
+        let servers = if known.is_empty() { vec![host_port(&url.unwrap_or_default())] } else { known };
+        Self::load(instance, path, Servers::new(servers)).await
+    }
+
+    /// Loads the node credentials of an HA server, which connects to its own API server.
+    ///
+    /// # Errors
+    ///
+    /// See [`Membership::open`].
+    pub async fn open_on_server(instance: &Instance, address: SocketAddr) -> Result<Self> {
+        Self::load(instance, instance.node_kubeconfig(), Servers::new(vec![address.to_string()])).await
+    }
+
+    async fn load(instance: &Instance, path: PathBuf, servers: Servers) -> Result<Self> {
+        let config = read(&path)?;
+        let user = config.auth_infos.first().map(|named| named.name.clone()).unwrap_or_default();
+        let node = user
+            .strip_prefix("system:node:")
+            .with_context(|| format!("{} is not a node kubeconfig", path.display()))?;
+        let (node, config) = (node.to_owned(), client_config(config).await?);
+        let server = Address(config.cluster_url.clone());
+        let removed = CancellationToken::new();
+        let client = detect_removal(connector::reloading_client(&path, &servers).await?, removed.clone());
+        Ok(Self { node, server, client, removed, servers, path, purge_advice: instance.purge_advice() })
+    }
+
+    /// Checks that the node is still a member. An unreachable server is not an error.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node was removed.
+    pub async fn check(&self) -> Result<()> {
+        match self.get(&format!("/api/v1/nodes/{}", self.node)).await {
+            Err(kube::Error::Api(status)) if status.code == 401 && self.removed.is_cancelled() => bail!(
+                "node {} was removed from {}: join again with a new token, or {}",
+                self.node,
+                self.server,
+                self.purge_advice
+            ),
+            Err(error @ kube::Error::Api(_)) => Err(error.into()),
+            Err(error) => {
+                tracing::warn!(
+                    "{} does not respond; retrying while pods keep running ({error})",
+                    self.server
+                );
+                Ok(())
+            }
+            Ok(_) => Ok(()),
+        }
+    }
+
+    /// Returns the service CIDR.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server does not return a valid one.
+    pub async fn service_cidr(&self) -> Result<Ipv4Cidr> {
+        let range = self.get("/apis/networking.k8s.io/v1/servicecidrs/kubernetes").await?;
+        let range = range["spec"]["cidrs"][0].as_str().unwrap_or_default().to_owned();
+        range.parse().map_err(|error| anyhow!("the server's service CIDR {range:?} is invalid: {error}"))
+    }
+
+    /// Returns the names and pod CIDRs of the other nodes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the nodes cannot be listed.
+    pub async fn other_pod_cidrs(&self) -> Result<Vec<(String, Ipv4Cidr)>> {
+        let nodes = self.get("/api/v1/nodes").await?;
+        let nodes = nodes["items"].as_array().into_iter().flatten();
+        let range = |node: &Value| {
+            let name = node["metadata"]["name"].as_str()?.to_owned();
+            // The CIDR that the node reports overrides the one that the server assigned.
+            let annotated = node["metadata"]["annotations"][POD_CIDR].as_str();
+            Some((name, annotated.or(node["spec"]["podCIDR"].as_str())?.parse().ok()?))
+        };
+        Ok(nodes.filter_map(range).filter(|(name, _)| *name != self.node).collect())
+    }
+
+    /// Marks the node as not Ready and force-deletes its pods, so that they can be replaced. The caller must have
+    /// verified that they have stopped.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a request fails.
+    pub async fn report_shutdown(&self) -> Result<()> {
+        let path = format!("/api/v1/nodes/{}", self.node);
+        let now = apimachinery::time::format_seconds(Timestamp::now());
+        let unready = json!([{"type": "Ready", "status": "False", "reason": "SteadIsDown",
+            "message": "stead was stopped with `stead down`", "lastHeartbeatTime": now, "lastTransitionTime": now}]);
+        let patch = json!({"status": {"conditions": unready}});
+        self.send(Method::PATCH, &format!("{path}/status"), &patch).await?;
+        let pods = self.get(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{}", self.node)).await?;
+        for pod in pods["items"].as_array().into_iter().flatten() {
+            let metadata = |field: &str| pod["metadata"][field].as_str().unwrap_or_default();
+            let path = format!("/api/v1/namespaces/{}/pods/{}", metadata("namespace"), metadata("name"));
+            let delete_options = json!({"gracePeriodSeconds": 0, "preconditions": {"uid": metadata("uid")}});
+            self.send(Method::DELETE, &path, &delete_options).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the Node, which revokes its certificate's permissions, and its PVs, whose data is purged.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a request fails.
+    pub async fn leave(&self) -> Result<()> {
+        let volumes = self.get("/api/v1/persistentvolumes").await?;
+        for volume in volumes["items"].as_array().into_iter().flatten() {
+            let terms = &volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"];
+            let is_provisioned = volume["metadata"]["annotations"][PROVISIONED_BY] == PROVISIONER;
+            if is_provisioned && terms[0]["matchExpressions"][0]["values"] == json!([self.node]) {
+                let name = volume["metadata"]["name"].as_str().unwrap_or_default();
+                self.send(Method::DELETE, &format!("/api/v1/persistentvolumes/{name}"), &json!({})).await?;
+            }
+        }
+        let lease = format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{}", self.node);
+        self.send(Method::DELETE, &lease, &json!({})).await?;
+        self.send(Method::DELETE, &format!("/api/v1/nodes/{}", self.node), &json!({})).await
+    }
+
+    /// Sends a request, ignoring a 404 response.
+    async fn send(&self, method: Method, path: &str, body: &Value) -> Result<()> {
+        match client::send_json(&self.client, method, path, body).await {
+            Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+            sent => sent
+                .map(drop)
+                .with_context(|| format!("cannot notify {} that node {} is down", self.server, self.node)),
+        }
+    }
+
+    async fn get(&self, path: &str) -> Result<Value, kube::Error> {
+        let request = Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?;
+        self.client.request(request).await
+    }
+
+    /// Renews the certificate whenever it is due. Never returns.
+    pub async fn renew(&self) {
+        loop {
+            let is_due = || {
+                read(&self.path).is_ok_and(|config| {
+                    needs_renewal(&client_certificate(&config).certificate, Timestamp::now())
+                })
+            };
+            if is_due()
+                && let Err(error) = self.renew_now().await
+            {
+                tracing::warn!(
+                    "cannot renew the certificate of node {}: {}",
+                    self.node,
+                    cli::console::format_error(&error)
+                );
+            }
+            tokio::time::sleep(if is_due() { RENEWAL_RETRY_INTERVAL } else { RENEWAL_CHECK_INTERVAL }).await;
+        }
+    }
+
+    /// Obtains a new certificate and switches to it.
+    pub(super) async fn renew_now(&self) -> Result<()> {
+        let issued = certificate::obtain(&self.client, &self.node).await?;
+        let known = String::from_utf8(ca_data(&read(&self.path)?))?;
+        // Servers of earlier releases refuse this request.
+        let published =
+            self.get("/api/v1/namespaces/kube-system/configmaps/kube-root-ca.crt").await.unwrap_or_default();
+        let renewed = published["data"]["ca.crt"].as_str().filter(|ca| has_same_key(ca, &known));
+        // Only the first certificate was compared.
+        let renewed = renewed.and_then(|ca| CertificateDer::from_pem_slice(ca.as_bytes()).ok());
+        self.save(&issued, &renewed.map_or(known, |ca| pem(&ca)))
+    }
+
+    /// Replaces the certificate of a server's node if it has expired, after a long downtime or a clock step.
+    pub fn reissue_if_expired(&self, pki: &Pki) -> Result<()> {
+        let old = client_certificate(&read(&self.path)?).certificate;
+        if certificate::expiry(old.as_bytes()) > Timestamp::now() {
+            return Ok(());
+        }
+        let (certificate, key) = pki.reissue_node(&old)?;
+        self.save(&Certificate { certificate, key }, &pki.ca_pem())
+    }
+
+    fn save(&self, issued: &Certificate, ca: &str) -> Result<()> {
+        let server =
+            read(&self.path)?.clusters.first().and_then(|named| named.cluster.as_ref()?.server.clone());
+        let text = kubeconfig(&server.unwrap_or_default(), ca.as_bytes(), &self.node, issued);
+        files::replace(&self.path, &text, 0o600)
+    }
+}
+
+/// Returns a client that cancels `removed` when the server rejects the node. An expired certificate does not count,
+/// because the server's clock may be wrong.
+fn detect_removal(client: Client, removed: CancellationToken) -> Client {
+    let service = tower::service_fn(move |request: Request<Body>| {
+        let (client, removed) = (client.clone(), removed.clone());
+        async move {
+            let response = client.send(request).await?;
+            if response.status() != 401 {
+                return Ok(response);
+            }
+            let (parts, body) = response.into_parts();
+            let body = body.collect_bytes().await?;
+            let status: Value = serde_json::from_slice(&body).unwrap_or_default();
+            if status["details"]["causes"][0]["reason"] != apiserver::CERTIFICATE_EXPIRED {
+                removed.cancel();
+            }
+            Ok::<_, kube::Error>(Response::from_parts(parts, Body::from(body)))
+        }
+    });
+    Client::new(service, "default")
+}
+
+fn read(path: &std::path::Path) -> Result<Kubeconfig> {
+    Kubeconfig::read_from(path).with_context(|| format!("cannot read {}", path.display()))
+}
+
+/// Address and port of a URL.
+fn host_port(url: &str) -> String {
+    url.trim_start_matches("https://").trim_end_matches('/').to_owned()
+}
+
+/// Builds the client configuration from a kubeconfig.
+async fn client_config(kubeconfig: Kubeconfig) -> Result<Config> {
+    let mut config = proxy::load_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
+    config.default_retry = false;
+    Ok(config)
+}
+
+fn needs_renewal(certificate: &str, now: Timestamp) -> bool {
+    certificate::expiry(certificate.as_bytes()).duration_since(now) < RENEWAL_PERIOD
+}
+
+fn client_certificate(config: &Kubeconfig) -> Certificate {
+    let info = config.auth_infos.first().and_then(|named| named.auth_info.clone()).unwrap_or_default();
+    let text = |data: Option<String>| {
+        let bytes = BASE64_STANDARD.decode(data.unwrap_or_default()).unwrap_or_default();
+        String::from_utf8(bytes).unwrap_or_default()
+    };
+    Certificate { certificate: text(info.client_certificate_data), key: String::new() }
+}
+
+fn ca_data(config: &Kubeconfig) -> Vec<u8> {
+    let cluster = config.clusters.first().and_then(|named| named.cluster.clone()).unwrap_or_default();
+    BASE64_STANDARD.decode(cluster.certificate_authority_data.unwrap_or_default()).unwrap_or_default()
+}
+
+/// Encodes a certificate as PEM (RFC 7468).
+fn pem(der: &[u8]) -> String {
+    let mut text = "-----BEGIN CERTIFICATE-----\n".to_owned();
+    for line in BASE64_STANDARD.encode(der).as_bytes().chunks(64) {
+        let _ = writeln!(text, "{}", String::from_utf8_lossy(line));
+    }
+    text + "-----END CERTIFICATE-----\n"
+}
+
+pub(super) fn kubeconfig(server: &str, ca: &[u8], node: &str, issued: &Certificate) -> String {
+    let user = format!("system:node:{node}");
+    let data = |bytes: &[u8]| BASE64_STANDARD.encode(bytes);
+    apimachinery::yaml::to_string(&json!({
+        "apiVersion": "v1", "kind": "Config", "current-context": "stead",
+        "clusters": [{"name": "stead", "cluster": {"server": server, "certificate-authority-data": data(ca)}}],
+        "users": [{"name": user, "user": {
+            "client-certificate-data": data(issued.certificate.as_bytes()), "client-key-data": data(issued.key.as_bytes())}}],
+        "contexts": [{"name": "stead", "context": {"cluster": "stead", "user": user, "namespace": "default"}}],
+    }))
+}

@@ -1,0 +1,22 @@
+//! Cluster membership and the location of the state.
+//!
+//! [`state`] opens and migrates the store, and supervises the managed etcd. [`join`] obtains a new node's credentials,
+//! and [`admission`] accepts new servers. [`listener`] serves connections on the leader and forwards them elsewhere,
+//! [`keys`] distributes encryption keys, and [`settings`] holds a node's configuration. This crate starts no
+//! controllers and no node agent; the binary does.
+//!
+//! **Invariant: after an interruption at any step, the data directory's record names a store with the complete state.**
+
+pub mod admission;
+pub mod advertise;
+pub mod catch_up;
+pub mod join;
+pub mod keys;
+pub mod listener;
+pub mod lost_keys;
+pub mod settings;
+pub mod state;
+pub mod store_discovery;
+pub mod tasks;
+#[cfg(test)]
+mod test_api;

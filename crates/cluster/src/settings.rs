@@ -1,0 +1,202 @@
+//! The settings of an instance, such as its listen address, CIDRs and registry mirrors.
+//!
+//! There are four sources, in order of precedence: the flags of `stead up`, the settings file, flags saved from earlier
+//! starts, and the defaults. All use the flags' names and values, so one parser reads them, and a new setting is one
+//! field of [`Settings`].
+
+mod effective;
+mod file;
+mod pressure;
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Args, FromArgMatches};
+use images::Mirror;
+use network::{Ipv4Cidr, Transport};
+use planner::scheduler::SysctlPattern;
+
+pub use self::effective::{EffectiveSettings, mirrors};
+use self::pressure::Pressure;
+use crate::state;
+
+/// The flag that selects a settings file. It cannot be set in the file itself.
+const CONFIG: &str = "config";
+const NODE_NAME: &str = "node-name";
+const POD_CIDR: &str = "pod-cidr";
+const SERVICE_CIDR: &str = "service-cidr";
+/// The `--forget` value that clears all settings that can be cleared.
+const ALL: &str = "all";
+
+/// The settings of an instance, as flags of `stead up`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Settings {
+    /// The flags as they were given.
+    // Must be the first field: parsing the others removes their values from the matches.
+    #[command(flatten)]
+    pub raw: RawSettings,
+    /// Settings file (default: /etc/stead/stead.yaml for the default data directory)
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Address and port of the API
+    #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:6443", value_parser = parse_address)]
+    pub listen: SocketAddr,
+    /// Node name (default: the hostname)
+    #[arg(long, value_name = "NAME")]
+    pub node_name: Option<String>,
+    /// Address at which other nodes reach this one (default: the API's listen address, or the local address used to
+    /// reach the server)
+    #[arg(long, value_name = "ADDR")]
+    pub node_ip: Option<Ipv4Addr>,
+    /// Run only the control plane: nodes register through the API
+    #[arg(
+        long,
+        value_name = "true|false",
+        num_args = 0..=1,
+        require_equals = true,
+        default_value = "false",
+        default_missing_value = "true",
+        value_parser = parse_bool,
+        action = clap::ArgAction::Set,
+        hide_default_value = true
+    )]
+    pub no_node: bool,
+    /// Address range of pods
+    #[arg(long, value_name = "CIDR", default_value = "10.42.0.0/16")]
+    pub pod_cidr: Ipv4Cidr,
+    /// Address range of services
+    #[arg(long, value_name = "CIDR", default_value = "10.43.0.0/16")]
+    pub service_cidr: Ipv4Cidr,
+    /// Pod network backend between nodes: wireguard (encrypted), vxlan, or routes (nodes on the same network)
+    #[arg(long, value_name = "HOW")]
+    pub links: Option<Transport>,
+    /// Additional address and port to serve DNS on, for use by the host
+    #[arg(long, value_name = "ADDR:PORT", value_parser = parse_address)]
+    pub dns_listen: Option<SocketAddr>,
+    /// Mirror to try first for a registry's images
+    #[arg(long, value_name = "HOST=URL")]
+    pub registry_mirror: Vec<Mirror>,
+    /// The location of the state.
+    #[command(flatten)]
+    pub store: state::Flags,
+    /// The eviction and image garbage collection thresholds.
+    #[command(flatten)]
+    pub pressure: Pressure,
+    /// Kernel parameters that pods may set besides the safe ones; a trailing * matches any ending (kernel.msg*)
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub allowed_unsafe_sysctls: Vec<SysctlPattern>,
+    /// Stop this node's pods when it has been out of contact with the API this long (e.g. 30s), so that they can run
+    /// elsewhere
+    #[arg(long, value_name = "TIME", value_parser = fence_after)]
+    pub fence_after: Option<Duration>,
+}
+
+/// Parses `--fence-after`. The minimum spans a few lease renewals, so that a brief outage does not stop pods.
+fn fence_after(text: &str) -> Result<Duration, &'static str> {
+    let hint = "write a time of 10s or more, like 30s or 2m";
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let seconds = match unit {
+        "s" => 1,
+        "m" => 60,
+        "h" => 3600,
+        _ => return Err(hint),
+    };
+    let time = number.parse::<u32>().ok().and_then(|number| number.checked_mul(seconds)).ok_or(hint)?;
+    if time < 10 { Err(hint) } else { Ok(Duration::from_secs(time.into())) }
+}
+
+fn parse_address(text: &str) -> Result<SocketAddr, &'static str> {
+    text.parse().map_err(|_| "write an IP address and a port, like 127.0.0.1:6443")
+}
+
+fn parse_bool(text: &str) -> Result<bool, &'static str> {
+    text.parse().map_err(|_| "write true or false")
+}
+
+/// All settings, as flags.
+fn flags() -> Vec<Arg> {
+    Settings::augment_args(clap::Command::new("up")).get_arguments().cloned().collect()
+}
+
+/// The names of all settings.
+fn setting_names() -> Vec<String> {
+    flags().iter().filter_map(|flag| flag.get_long().map(str::to_owned)).collect()
+}
+
+/// Returns the settings that a settings file may contain.
+fn file_setting_names() -> Vec<String> {
+    setting_names().into_iter().filter(|name| name != CONFIG).collect()
+}
+
+/// Parses a name for `stead up --forget`. The node name is excluded because volumes are bound to it, and so are the
+/// store settings.
+pub fn parse_forget_name(name: &str) -> Result<String, String> {
+    let mut known = setting_names();
+    known.retain(|name| name != NODE_NAME && !state::FLAG_NAMES.contains(&name.as_str()));
+    known.push(ALL.to_owned());
+    if known.iter().any(|known| known == name) {
+        return Ok(name.to_owned());
+    }
+    Err(format!("write {}", known.join(", ")))
+}
+
+/// The unparsed values from one source of settings, by flag name.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RawSettings(BTreeMap<String, Vec<String>>);
+
+impl FromArgMatches for RawSettings {
+    /// Collects the flags given on the command line, without defaults.
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let values = |flag: &Arg| {
+            let id = flag.get_id().as_str();
+            let is_explicit = matches.value_source(id) == Some(ValueSource::CommandLine);
+            let raw_values = matches.get_raw(id).filter(|_| is_explicit)?;
+            Some((flag.get_long()?.to_owned(), raw_values.map(|raw| raw.to_string_lossy().into()).collect()))
+        };
+        Ok(Self(flags().iter().filter_map(values).collect()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl Args for RawSettings {
+    fn augment_args(command: clap::Command) -> clap::Command {
+        command
+    }
+
+    fn augment_args_for_update(command: clap::Command) -> clap::Command {
+        command
+    }
+}
+
+impl RawSettings {
+    /// Returns whether this source sets `name`.
+    pub fn has(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
+    /// Parses the raw values into settings.
+    fn parse(&self) -> Result<Settings, clap::Error> {
+        let flag = |name: &str, value: &String| format!("--{name}={value}");
+        let flags =
+            self.0.iter().flat_map(|(name, values)| values.iter().map(move |value| flag(name, value)));
+        let command = Settings::augment_args(clap::Command::new("up").no_binary_name(true));
+        Settings::from_arg_matches(&command.try_get_matches_from(flags)?)
+    }
+
+    /// Sets `name`, replacing any earlier value.
+    pub fn set(&mut self, name: &str, value: Option<String>) {
+        if let Some(value) = value {
+            self.0.insert(name.to_owned(), vec![value]);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

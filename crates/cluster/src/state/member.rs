@@ -1,0 +1,297 @@
+//! This server's member of the managed multi-server etcd. It joins once the leader has added it, starts from scratch if
+//! it was removed and re-added, and tracks the other members' endpoints.
+
+use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use datadir::Instance;
+use store::{Election, Endpoint, Endpoints, EtcdOptions, Member, Members};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use super::etcd_ca::EtcdCa;
+use super::managed_etcd::{self, ClusterConfig, ManagedEtcd};
+use super::record::{EtcdMembership, StoreConfig, StoreRecord};
+
+/// etcd's usual ports: for clients, and for other members.
+const PORTS: [u16; 2] = [2379, 2380];
+/// The maximum wait for a previous etcd process to release its ports.
+const PORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time that a healthy member may take to respond, on a busy host or during an etcd leader election.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The interval between retries.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// This server's etcd member. Dropping it stops the etcd process.
+pub(super) struct LocalMember {
+    /// The member's ID, if it was the only member until now.
+    pub(super) initial_member_id: Option<u64>,
+    member: Arc<MemberState>,
+    reconciler: OnceLock<JoinHandle<()>>,
+}
+
+struct MemberState {
+    instance: Instance,
+    peers: ClusterConfig,
+    endpoints: Endpoints,
+    etcd: Mutex<Option<ManagedEtcd>>,
+}
+
+/// The way a member starts.
+pub(super) enum StartMode {
+    /// As the only member: etcd is new or was standalone until now.
+    First,
+    /// As one of several members, with the recorded membership.
+    Known(EtcdMembership),
+}
+
+impl StartMode {
+    /// Returns the mode recorded by the last start.
+    pub(super) fn from_record(record: &StoreRecord) -> Self {
+        record.shared.clone().map_or(Self::First, Self::Known)
+    }
+}
+
+/// Returns the client and peer URLs of the member at `address`.
+pub(super) fn urls(address: IpAddr) -> [String; 2] {
+    PORTS.map(|port| format!("https://{}", SocketAddr::new(address, port)))
+}
+
+impl LocalMember {
+    /// Starts this server's etcd, if it is already a member.
+    pub(super) async fn start(
+        instance: &Instance,
+        (name, address): (&str, IpAddr),
+        config: &StoreConfig,
+        mode: StartMode,
+    ) -> Result<(EtcdOptions, Self)> {
+        managed_etcd::check_installed()?;
+        if address.is_unspecified() {
+            bail!("other servers cannot reach this one at {address}");
+        }
+        let previous = instance.clone();
+        tokio::task::spawn_blocking(move || managed_etcd::stop_orphaned_etcd(&previous)).await?;
+        wait_for_ports(address).await?;
+        let ca = match &mode {
+            StartMode::Known(shared) if !shared.other_endpoints.is_empty() => EtcdCa::load(instance)?,
+            _ => EtcdCa::ensure(instance)?,
+        };
+        let tls = ca.issue(instance, address)?;
+        let mut config = config.clone();
+        config.location.tls = tls.clone().for_clients();
+        let known = match &mode {
+            StartMode::First => None,
+            StartMode::Known(shared) => Some(shared),
+        };
+        let others =
+            known.into_iter().flat_map(|shared| &shared.other_endpoints).filter_map(|url| url.parse().ok());
+        let socket = managed_etcd::new_socket();
+        let endpoints = [managed_etcd::endpoint_at(instance, &socket)].into_iter().chain(others).collect();
+        let options = super::options(instance, &config, endpoints)?;
+        let [client, peer] = urls(address);
+        let cluster = vec![(name.to_owned(), peer.clone())];
+        let is_new = known.is_none();
+        let peers = ClusterConfig { name: name.to_owned(), peer, client, tls, cluster, socket, is_new };
+        let has_data = known.is_none_or(|shared| shared.member.is_some());
+        let etcd = has_data.then(|| ManagedEtcd::start(instance, Some(&peers))).transpose()?;
+        let member = MemberState {
+            instance: instance.clone(),
+            peers,
+            endpoints: options.endpoints.clone(),
+            etcd: Mutex::new(etcd),
+        };
+        let initial_id = match known {
+            None => Some(member.become_first(&Members::new(&options)?).await?),
+            Some(_) => None,
+        };
+        Ok((
+            options,
+            Self { initial_member_id: initial_id, member: Arc::new(member), reconciler: OnceLock::new() },
+        ))
+    }
+
+    /// Starts the task that reconciles this member.
+    pub(super) fn start_reconciler(&self, election: Arc<Election>, members: Members) {
+        let member = Arc::clone(&self.member);
+        self.reconciler
+            .get_or_init(|| tokio::spawn(async move { member.reconcile_loop(&election, &members).await }));
+    }
+
+    /// Returns whether this member is a voter but unresponsive: starting, stopped or lagging. A true result takes
+    /// [`RESPONSE_TIMEOUT`].
+    pub(super) async fn is_behind(&self, options: &EtcdOptions) -> Result<bool> {
+        let MemberState { instance, peers, .. } = &*self.member;
+        let list = Members::new(options)?.list().await?;
+        if !list.iter().any(|member| !member.is_learner && member.peer_urls.contains(&peers.peer)) {
+            return Ok(false);
+        }
+        let endpoints = vec![managed_etcd::endpoint_at(instance, &peers.socket)].into();
+        let local = Members::new(&EtcdOptions { endpoints, ..options.clone() })?;
+        let responds = async {
+            while local.list().await.is_err() {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+        };
+        Ok(timeout(RESPONSE_TIMEOUT, responds).await.is_err())
+    }
+
+    /// Stops the member's etcd and waits for it to exit.
+    pub(super) async fn stop(&self) {
+        if let Some(task) = self.reconciler.get() {
+            task.abort();
+        }
+        self.member.stop().await;
+    }
+}
+
+impl Drop for LocalMember {
+    fn drop(&mut self) {
+        if let Some(task) = self.reconciler.get() {
+            task.abort();
+        }
+        drop(self.member.take());
+    }
+}
+
+/// Waits until the ports are free. The etcd of a killed instance may still be exiting.
+async fn wait_for_ports(address: IpAddr) -> Result<()> {
+    let deadline = Instant::now() + PORT_RELEASE_TIMEOUT;
+    for port in PORTS {
+        while let Err(error) = TcpListener::bind((address, port)) {
+            if Instant::now() > deadline {
+                return Err(error).with_context(|| {
+                    format!("the etcd that the servers share needs port {port} of {address}, as etcd does by default")
+                });
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+    Ok(())
+}
+
+impl MemberState {
+    /// Gives a standalone etcd a peer URL that others can reach. Returns its member ID.
+    async fn become_first(&self, members: &Members) -> Result<u64> {
+        let list = members.list().await?;
+        let [only] = list.as_slice() else {
+            bail!("the etcd in {} has other members already", self.instance.etcd_data().display());
+        };
+        if only.peer_urls != [self.peers.peer.as_str()] {
+            members.update_peer_url(only.id, &self.peers.peer).await?;
+        }
+        Ok(only.id)
+    }
+
+    fn update_record(&self, change: impl FnOnce(&mut EtcdMembership)) -> Result<()> {
+        StoreRecord::update(&self.instance, |record| change(record.shared.get_or_insert_default()))
+    }
+
+    async fn reconcile_loop(&self, election: &Election, members: &Members) {
+        let mut changes = election.membership();
+        loop {
+            changes.mark_unchanged();
+            let outcome = self.reconcile(election, members).await;
+            if let Err(error) = &outcome {
+                tracing::debug!("cannot reconcile this server's etcd member yet: {error:#}");
+            }
+            // Wait for a membership change.
+            if outcome.is_ok_and(|is_settled| is_settled) {
+                if changes.changed().await.is_err() {
+                    return;
+                }
+            } else {
+                let _ = timeout(RETRY_INTERVAL, changes.changed()).await;
+            }
+        }
+    }
+
+    /// Reconciles the local member with etcd's member list. Returns whether nothing remains to be done.
+    async fn reconcile(&self, election: &Election, members: &Members) -> Result<bool> {
+        let list = members.list().await?;
+        self.update_endpoints(&list)?;
+        let known = StoreRecord::read(&self.instance)?.and_then(|record| record.shared?.member);
+        let peer = &self.peers.peer;
+        let by_id = list.iter().find(|member| Some(member.id) == known);
+        match by_id.or_else(|| list.iter().find(|member| member.peer_urls.contains(peer))) {
+            None => {
+                self.stop().await;
+                if election.membership().borrow().join_requests.get(&self.peers.name) != Some(peer) {
+                    election.set_join_request(Some(peer)).await?;
+                }
+                // The leader signals a change once it has added the member.
+                Ok(true)
+            }
+            Some(local_member) if Some(local_member.id) != known => {
+                if local_member.name.is_empty() {
+                    self.join(local_member.id, &list).await?;
+                } else {
+                    // The member's data is lost, so its identity cannot be reused.
+                    members.remove(local_member.id).await?;
+                }
+                Ok(false)
+            }
+            // The leader promotes the member once it has started. Keep the join request until then: removing it signals
+            // the change.
+            Some(local_member) if local_member.name.is_empty() => Ok(false),
+            Some(local_member) => {
+                if !local_member.peer_urls.contains(peer) {
+                    members.update_peer_url(local_member.id, peer).await?;
+                }
+                if election.membership().borrow().join_requests.contains_key(&self.peers.name) {
+                    election.set_join_request(None).await?;
+                }
+                Ok(true)
+            }
+        }
+    }
+
+    /// Updates and saves the endpoints of the other members.
+    fn update_endpoints(&self, list: &[Member]) -> Result<()> {
+        let others = list.iter().filter(|member| !member.peer_urls.contains(&self.peers.peer));
+        if others.clone().any(|member| !member.client_urls.iter().all(|url| url.starts_with("https://"))) {
+            // A member that was standalone until now still advertises its Unix socket.
+            return Ok(());
+        }
+        let mut others: Vec<String> = others.flat_map(|member| member.client_urls.clone()).collect();
+        others.sort();
+        let endpoints = others.iter().filter_map(|url| url.parse::<Endpoint>().ok());
+        let local = managed_etcd::endpoint_at(&self.instance, &self.peers.socket);
+        let endpoints: Vec<_> = [local].into_iter().chain(endpoints).collect();
+        if *self.endpoints.current() != *endpoints {
+            self.endpoints.set(endpoints);
+            self.update_record(|shared| shared.other_endpoints = others)?;
+        }
+        Ok(())
+    }
+
+    /// Starts etcd as the newly added member. Existing data belongs to a removed member and is deleted.
+    async fn join(&self, id: u64, list: &[Member]) -> Result<()> {
+        self.stop().await;
+        managed_etcd::remove(&self.instance)?;
+        self.update_record(|shared| shared.member = Some(id))?;
+        let cluster = list.iter().flat_map(|member| {
+            // The other members need names, but any will do.
+            let name = if member.id == id { self.peers.name.clone() } else { format!("{:x}", member.id) };
+            member.peer_urls.iter().map(move |peer| (name.clone(), peer.clone()))
+        });
+        let cluster = cluster.collect();
+        let etcd = ManagedEtcd::start(
+            &self.instance,
+            Some(&ClusterConfig { cluster, is_new: false, ..self.peers.clone() }),
+        )?;
+        *self.etcd.lock().expect("nothing panics under this lock") = Some(etcd);
+        Ok(())
+    }
+
+    /// Stops etcd if it is running, and waits for it to exit.
+    async fn stop(&self) {
+        let etcd = self.take();
+        let _ = tokio::task::spawn_blocking(move || drop(etcd)).await;
+    }
+
+    fn take(&self) -> Option<ManagedEtcd> {
+        self.etcd.lock().expect("nothing panics under this lock").take()
+    }
+}

@@ -1,0 +1,230 @@
+//! `stead store`: migrates the state while pods and the API keep running ([`show`](super::show) prints its location).
+//!
+//! Writes are blocked during the copy. Then `DIR/store.json` switches atomically to the new store, so after a crash the
+//! next start uses either the old store or the new one.
+
+use std::fs::DirBuilder;
+use std::io::{Read, Write};
+use std::net::Shutdown;
+use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context, Result, anyhow, bail};
+use cli::outln;
+use datadir::Instance;
+use http::Method;
+use store::{Etcd, Store};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixListener;
+
+use super::flags::{Backend, EtcdAccess, StoreLocation};
+use super::record::{self, StoreConfig, StoreRecord};
+use super::show::{describe_backend, describe_location, show};
+use super::{MigrationTarget, OpenStore, State, prepare_etcd};
+use crate::join;
+
+/// The maximum request size in bytes. A request holds a few paths and addresses.
+const MAX_REQUEST_BYTES: u64 = 64 << 10;
+
+/// The migration endpoint under `/servers/`.
+pub const MOVE: &str = "move";
+
+/// Flags of `stead store`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct StoreArgs {
+    #[command(subcommand)]
+    verb: StoreCommand,
+}
+
+#[derive(Clone, Debug, clap::Subcommand)]
+enum StoreCommand {
+    /// Migrate the state to a file, a managed etcd or an external etcd, while pods and the API keep running
+    Move(Move),
+    /// Show where the state is stored and which server is the leader
+    Show,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+struct Move {
+    /// embedded (a file in the data directory), etcd (managed by stead), or the URLs of an external etcd
+    #[arg(value_name = "embedded|etcd|URL,…")]
+    to: Backend,
+    #[command(flatten)]
+    access: EtcdAccess,
+}
+
+/// Runs `stead store …`.
+pub fn run(args: &StoreArgs, data_dir: &Path) -> Result<()> {
+    let instance = Instance::find(data_dir)?;
+    let request = match &args.verb {
+        StoreCommand::Show => return show(&instance),
+        StoreCommand::Move(request) => request.access.location(request.to.clone()),
+    };
+    let message = match instance.lock_holder() {
+        _ if instance.is_ha_server() => request_move_from_leader(&instance, request)?,
+        Some(_) => request_move(&instance, &request)?,
+        None => {
+            let _lock = instance.lock()?;
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            runtime.block_on(async {
+                let state = State::open(&instance, None).await?;
+                let message = state.relocate(&instance, request).await;
+                state.close().await?;
+                message
+            })?
+        }
+    };
+    outln!("{message}");
+    Ok(())
+}
+
+/// Returns the socket on which a running instance accepts migration requests.
+fn socket(instance: &Instance) -> PathBuf {
+    instance.run_dir().join("store.sock")
+}
+
+/// Requests a migration from the running instance and waits for it to finish.
+fn request_move(instance: &Instance, location: &StoreLocation) -> Result<String> {
+    let mut stream = UnixStream::connect(socket(instance)).context(
+        "the running stead does not accept store requests: it is still starting, or is an older version",
+    )?;
+    stream.write_all(&serde_json::to_vec(location)?)?;
+    stream.shutdown(Shutdown::Write)?;
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response)?;
+    let response: Result<String, String> = serde_json::from_slice(&response)
+        .context("stead exited during the move: the next start will use either the old or the new store")?;
+    response.map_err(|reason| anyhow!(reason))
+}
+
+/// Requests a migration from the current leader.
+fn request_move_from_leader(instance: &Instance, location: StoreLocation) -> Result<String> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let request = serde_json::to_value(MigrationTarget::read(location)?)?;
+    runtime.block_on(async {
+        let client = join::local_first_client(instance).await?;
+        match client::send_json(&client, Method::POST, &format!("/servers/{MOVE}"), &request).await {
+            Ok(message) => Ok(message.as_str().unwrap_or_default().to_owned()),
+            Err(kube::Error::Api(status)) if status.code == 404 => {
+                bail!("the leader runs an older stead that does not support this operation: upgrade it first")
+            }
+            Err(kube::Error::Api(status)) => Err(anyhow!(status.message)),
+            Err(error) => Err(error).with_context(|| {
+                format!(
+                    "no server responded: check where the state is with `{}`",
+                    instance.command("store show")
+                )
+            }),
+        }
+    })
+}
+
+impl State {
+    /// Serves `stead store move` requests indefinitely.
+    pub(super) async fn listen(self: &Arc<Self>, instance: &Instance) {
+        let path = socket(instance);
+        // Without a node, the run directory does not exist yet.
+        let _ = DirBuilder::new().recursive(true).mode(0o700).create(instance.run_dir());
+        let _ = std::fs::remove_file(&path);
+        let listener = match UnixListener::bind(&path) {
+            Ok(listener) => listener,
+            Err(error) => return tracing::warn!("cannot listen at {}: {error}", path.display()),
+        };
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let mut request = Vec::new();
+            if let Err(error) = (&mut stream).take(MAX_REQUEST_BYTES).read_to_end(&mut request).await {
+                tracing::warn!("cannot read a store request: {error}");
+                continue;
+            }
+            let message = match serde_json::from_slice(&request) {
+                Ok(location) => self.relocate(instance, location).await,
+                Err(error) => Err(error.into()),
+            };
+            let message = message.map_err(|error| format!("{error:#}"));
+            let response = serde_json::to_vec(&message).unwrap_or_default();
+            // The client may have disconnected.
+            let _ = stream.write_all(&response).await;
+        }
+    }
+
+    /// Migrates the state and switches to the new store. Returns a message for the user.
+    async fn relocate(self: &Arc<Self>, instance: &Instance, location: StoreLocation) -> Result<String> {
+        if self.shared.is_some() {
+            return self.relocate_all(MigrationTarget::read(location)?).await;
+        }
+        let mut opened = self.opened.lock().await;
+        if let Err(error) = record::remove_remnants(instance).await {
+            tracing::warn!("cannot clean up the previous store: {error:#}");
+        }
+        let mut record = StoreRecord::read(instance)?.unwrap_or_default();
+        if record.state.location == location {
+            bail!("{} already", describe_backend(&location.backend, instance));
+        }
+        let destination = describe_location(&location.backend, instance);
+        let is_same = is_same_state(instance, &record, &location).await?;
+        let target = match is_same {
+            true => StoreConfig { location, ..record.state.clone() },
+            false => StoreConfig::new(location),
+        };
+        if !is_same {
+            // Record the target for cleanup in case the migration is interrupted.
+            record.remnants.push(target.clone());
+            record.write(instance)?;
+        }
+        let mut next = None;
+        let moved = self.store.relocate(async |from: Arc<dyn Store>| {
+            let new_store = match is_same {
+                true => OpenStore::open(instance, &target).await?,
+                false => OpenStore::create_from(instance, &target, &*from).await?,
+            };
+            record.remnants.retain(|remnant| remnant.name != target.name);
+            let old = std::mem::replace(&mut record.state, target);
+            if !is_same {
+                record.remnants.push(old);
+            }
+            // This is the commit point of the migration.
+            record.write(instance)?;
+            opened
+                .close()
+                .await
+                .unwrap_or_else(|error| tracing::warn!("cannot close the previous store: {error:#}"));
+            let store = new_store.store();
+            next = Some(new_store);
+            Ok::<_, anyhow::Error>(store)
+        });
+        if let Err(error) = moved.await {
+            let _ = record::remove_remnants(instance).await;
+            return Err(error.context("the state stays where it is"));
+        }
+        if let Some(next) = next {
+            self.watch_ownership(next.ownership_lost());
+            // Dropping the old store stops its etcd, if any.
+            *opened = next;
+        }
+        let message = format!("the state is now in {destination}");
+        match record::remove_remnants(instance).await {
+            Ok(()) => Ok(message),
+            Err(error) => Ok(format!("{message}; the previous store could not be removed yet: {error:#}")),
+        }
+    }
+}
+
+/// Returns whether `location` holds the state in use, that is, the same etcd at other addresses. Fails if it holds
+/// other data.
+async fn is_same_state(instance: &Instance, record: &StoreRecord, location: &StoreLocation) -> Result<bool> {
+    let existing_path = match location.backend {
+        Backend::Embedded => instance.state(),
+        Backend::Managed => instance.etcd_data(),
+        Backend::Etcd(_) => {
+            let (_, options) =
+                prepare_etcd(instance, &StoreConfig { location: location.clone(), ..record.state.clone() })?;
+            return Ok(Etcd::exists(&options).await?);
+        }
+    };
+    if existing_path.exists() {
+        bail!("{} already exists and is not the current state: move it elsewhere", existing_path.display());
+    }
+    Ok(false)
+}

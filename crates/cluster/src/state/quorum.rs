@@ -1,0 +1,309 @@
+//! Manages the voting members of the managed etcd. The leader changes them one step at a time.
+//!
+//! Two voters are worse than one, because losing either stops all writes. So the number of voters is kept odd, and a
+//! surplus server is a learner. etcd allows one learner at a time.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::Result;
+use store::{Candidate, Member, Members};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use super::State;
+use super::member::urls;
+use super::record::StoreRecord;
+use super::shared_store::StoreConnection;
+
+/// The interval between retries.
+const RETRY_INTERVAL: Duration = Duration::from_millis(300);
+/// The timeout for the second server to join.
+const JOIN_TIMEOUT: Duration = Duration::from_mins(10);
+
+/// A change to etcd's membership.
+#[derive(Debug, PartialEq, Eq)]
+enum Step {
+    /// Add a learner with this peer URL.
+    Add(String),
+    Promote(u64),
+    Remove(u64),
+}
+
+/// The outcome of one reconcile step.
+enum ReconcileOutcome {
+    /// A change was made, and more may be needed.
+    Changed,
+    Settled,
+    /// There is not enough information yet.
+    Wait,
+    /// No other server shares the state any more.
+    Standalone,
+}
+
+/// A server that shares the state.
+#[derive(Clone, Debug)]
+struct Server {
+    name: String,
+    /// The peer URL of its etcd member.
+    peer: String,
+    /// Whether the server has requested to be added.
+    wants_to_join: bool,
+}
+
+impl Server {
+    fn matches(&self, member: &Member) -> bool {
+        member.name == self.name || member.peer_urls.contains(&self.peer)
+    }
+}
+
+/// Returns the next step towards the desired number of voters. `leader` is the leader's name.
+fn next_step(members: &[Member], servers: &[Server], leader: &str) -> Option<Step> {
+    let orphans = members.iter().filter(|member| !servers.iter().any(|server| server.matches(member)));
+    // Remove learners first, since they do not affect the quorum.
+    if let Some(orphan) = orphans.min_by_key(|member| !member.is_learner) {
+        let votes = members.iter().filter(|member| !member.is_learner).count();
+        if orphan.is_learner || votes > 1 {
+            return Some(Step::Remove(orphan.id));
+        }
+        // Removing the last voter would lose the state, so promote another member first.
+        let successor = members.iter().find(|member| member.is_learner && !member.name.is_empty());
+        return successor.map(|successor| Step::Promote(successor.id));
+    }
+    let is_member = |server: &Server| members.iter().any(|member| server.matches(member));
+    let present = servers.iter().filter(|server| server.wants_to_join || is_member(server)).count();
+    let target_voters = present.saturating_sub(1) | 1;
+    let (learners, voters): (Vec<_>, Vec<_>) = members.iter().partition(|member| member.is_learner);
+    if voters.len() > target_voters {
+        return voters.iter().find(|member| member.name != leader).map(|member| Step::Remove(member.id));
+    }
+    match learners.first() {
+        Some(learner) if voters.len() < target_voters && !learner.name.is_empty() => {
+            Some(Step::Promote(learner.id))
+        }
+        Some(_) => None,
+        None => {
+            let new = servers.iter().find(|server| server.wants_to_join && !is_member(server));
+            new.map(|server| Step::Add(server.peer.clone()))
+        }
+    }
+}
+
+impl State {
+    /// Watches the servers that vote in the managed etcd. Empty until known, and for an external etcd.
+    pub fn voters(&self) -> watch::Receiver<BTreeSet<String>> {
+        let empty = || watch::Sender::default().subscribe();
+        self.shared.as_ref().map_or_else(empty, |shared_state| shared_state.voters.subscribe())
+    }
+
+    /// Returns whether the servers share a managed etcd.
+    pub fn uses_managed_etcd(&self) -> bool {
+        self.shared.as_ref().is_some_and(|shared_state| shared_state.active().local_member.is_some())
+    }
+
+    /// Keeps the election candidates and the managed etcd's members in sync with `servers`, which must list each name
+    /// before it is [admitted](Self::admit). Unlisted servers are removed.
+    ///
+    /// Returns when all other servers have been removed. The caller must then close the state and reopen it standalone
+    /// ([`State::open`]).
+    pub async fn reconcile_members(&self, mut servers: watch::Receiver<Vec<String>>) {
+        let Some(shared_state) = &self.shared else { return std::future::pending().await };
+        let started = Instant::now();
+        let mut seen_names = BTreeSet::new();
+        // A previous leader may have made a change without announcing it.
+        let mut has_announced = false;
+        loop {
+            let (shared, moved) = shared_state.watch_active();
+            tokio::pin!(moved);
+            has_announced |= shared.local_member.is_none();
+            let mut changes = shared.election.membership();
+            changes.mark_unchanged();
+            let names: BTreeSet<String> = servers.borrow_and_update().iter().cloned().collect();
+            seen_names.extend(names.iter().cloned());
+            let is_early = started.elapsed() < JOIN_TIMEOUT;
+            let is_expected = |name: &str| names.contains(name);
+            let is_last = names.len() == 1 && (seen_names.len() > 1 || !is_early);
+            let reconcile = async {
+                match names.contains(&shared.candidate.name) {
+                    true => shared.reconcile(is_expected, is_last, &shared_state.voters).await,
+                    // A list without this server has not been populated yet.
+                    false => Ok(ReconcileOutcome::Wait),
+                }
+            };
+            let outcome = tokio::select! {
+                biased;
+                // Make no more changes in the previous store.
+                () = &mut moved => Ok(ReconcileOutcome::Changed),
+                outcome = reconcile => outcome,
+            };
+            let delay = match outcome {
+                Ok(ReconcileOutcome::Changed) => {
+                    has_announced = shared.local_member.is_none();
+                    continue;
+                }
+                Ok(ReconcileOutcome::Settled) if !has_announced => {
+                    has_announced = shared.election.notify_membership_change().await.is_ok();
+                    if has_announced { continue } else { RETRY_INTERVAL }
+                }
+                Ok(ReconcileOutcome::Settled | ReconcileOutcome::Wait) => JOIN_TIMEOUT,
+                Ok(ReconcileOutcome::Standalone) => return,
+                Err(error) => {
+                    // The change may have been applied despite the error.
+                    has_announced = shared.local_member.is_none();
+                    tracing::debug!("cannot update etcd's members yet: {error:#}");
+                    RETRY_INTERVAL
+                }
+            };
+            let changed = async {
+                tokio::select! {
+                    biased;
+                    Ok(()) = servers.changed() => {}
+                    Ok(()) = changes.changed() => {}
+                    () = &mut moved => has_announced = false,
+                    else => std::future::pending().await,
+                }
+            };
+            let _ = timeout(delay, changed).await;
+        }
+    }
+}
+
+impl StoreConnection {
+    /// Performs one reconcile step.
+    async fn reconcile(
+        &self,
+        is_expected: impl Fn(&str) -> bool,
+        is_last: bool,
+        voters: &watch::Sender<BTreeSet<String>>,
+    ) -> Result<ReconcileOutcome> {
+        let admitted = self.election.admitted().await?;
+        // The state is being migrated away from this store.
+        if !admitted.iter().any(|server| server.name == self.candidate.name) {
+            return Ok(ReconcileOutcome::Wait);
+        }
+        if let Some(removed) = admitted.iter().find(|server| !is_expected(&server.name)) {
+            tracing::info!("{} is no longer a server", removed.name);
+            self.election.remove_candidate(&removed.name).await?;
+            return Ok(ReconcileOutcome::Changed);
+        }
+        if self.local_member.is_some() && self.change_members(&admitted, voters).await? {
+            return Ok(ReconcileOutcome::Changed);
+        }
+        if !is_last || admitted.len() > 1 {
+            return Ok(ReconcileOutcome::Settled);
+        }
+        StoreRecord::update(&self.instance, |record| record.shared = None)?;
+        self.election.remove_candidate(&self.candidate.name).await?;
+        Ok(ReconcileOutcome::Standalone)
+    }
+
+    /// Applies one etcd membership change if needed, and returns whether it did.
+    async fn change_members(
+        &self,
+        admitted: &[Candidate],
+        voters_tx: &watch::Sender<BTreeSet<String>>,
+    ) -> Result<bool> {
+        let members = Members::new(&self.options)?;
+        let join_requests = self.election.join_requests().await?;
+        let servers = admitted.iter().filter_map(|server| {
+            let address: SocketAddr = server.address.parse().ok()?;
+            let [_, peer] = urls(address.ip());
+            Some(Server {
+                name: server.name.clone(),
+                peer,
+                wants_to_join: join_requests.contains_key(&server.name),
+            })
+        });
+        let (list, servers) = (members.list().await?, servers.collect::<Vec<_>>());
+        let votes = |server: &&Server| list.iter().any(|member| !member.is_learner && server.matches(member));
+        let voters = servers.iter().filter(votes).map(|server| server.name.clone()).collect();
+        voters_tx.send_if_modified(|current| std::mem::replace(current, voters) != *current);
+        let Some(step) = next_step(&list, &servers, &self.candidate.name) else {
+            return Ok(false);
+        };
+        match &step {
+            Step::Add(peer) => members.add_learner(peer).await?,
+            Step::Promote(id) => members.promote(*id).await?,
+            Step::Remove(id) => members.remove(*id).await?,
+        }
+        // Log only on success: promotion fails until the learner has caught up, and is retried often.
+        tracing::info!("etcd's members: {step:?}");
+        Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(id: u64, name: &str, is_learner: bool) -> Member {
+        let peer_urls = vec![format!("https://{}:2380", if name.is_empty() { "new" } else { name })];
+        Member { id, name: name.to_owned(), peer_urls, client_urls: Vec::new(), is_learner }
+    }
+
+    /// Applies steps until none remain, and returns the members after each, with voters in upper case. Removed members
+    /// request to rejoin, and new members start immediately.
+    fn simulate(members: &mut Vec<Member>, servers: &[&str]) -> String {
+        let mut history = Vec::new();
+        loop {
+            let wants_to_join = |name: &str| !members.iter().any(|member| member.name == name);
+            let servers: Vec<Server> = servers
+                .iter()
+                .map(|name| Server {
+                    name: (*name).to_owned(),
+                    peer: format!("https://{name}:2380"),
+                    wants_to_join: wants_to_join(name),
+                })
+                .collect();
+            match next_step(members, &servers, "a") {
+                None => break,
+                Some(Step::Add(peer)) => {
+                    let id = 1 + members.iter().map(|member| member.id).max().unwrap_or(0);
+                    let name = peer.trim_start_matches("https://").trim_end_matches(":2380");
+                    members.push(member(id, name, true));
+                }
+                Some(Step::Promote(id)) => {
+                    members.iter_mut().find(|member| member.id == id).expect("it is there").is_learner =
+                        false;
+                }
+                Some(Step::Remove(id)) => members.retain(|member| member.id != id),
+            }
+            let name = |member: &Member| match member.is_learner {
+                true => member.name.clone(),
+                false => member.name.to_uppercase(),
+            };
+            history.push(members.iter().map(name).collect::<String>());
+        }
+        history.join(" ")
+    }
+
+    #[test]
+    fn voter_count_stays_odd_as_servers_join_and_leave() {
+        let mut members = vec![member(1, "a", false)];
+        assert_eq!(simulate(&mut members, &["a"]), "");
+        assert_eq!(simulate(&mut members, &["a", "b"]), "Ab");
+        assert_eq!(simulate(&mut members, &["a", "b", "c"]), "AB ABc ABC");
+        assert_eq!(simulate(&mut members, &["a", "b", "c", "d"]), "ABCd");
+        assert_eq!(simulate(&mut members, &["a", "b", "d"]), "ABd ABD");
+        assert_eq!(simulate(&mut members, &["a", "d"]), "AD A Ad");
+        assert_eq!(simulate(&mut members, &["a"]), "A");
+        let mut members = vec![member(1, "b", false), member(2, "a", true)];
+        assert_eq!(simulate(&mut members, &["a"]), "BA A");
+    }
+
+    #[test]
+    fn unstarted_learner_blocks_further_changes() {
+        let members = [member(1, "a", false), member(2, "", true)];
+        let server = |name: &str, peer: &str| Server {
+            name: name.to_owned(),
+            peer: format!("https://{peer}:2380"),
+            wants_to_join: false,
+        };
+        let servers =
+            [server("a", "a"), server("b", "new"), Server { wants_to_join: true, ..server("c", "c") }];
+        assert_eq!(next_step(&members, &servers, "a"), None);
+        // The server was removed before its member started.
+        assert_eq!(next_step(&members, &servers[..1], "a"), Some(Step::Remove(2)));
+    }
+}

@@ -1,0 +1,182 @@
+//! `DIR/store.json`: the location of the state, and the leftovers to remove elsewhere.
+//!
+//! A migration updates the file atomically once the copy is complete. A remnant is the target of an interrupted
+//! migration, or the source of a completed one. Each store has a unique name that is also recorded in etcd, so the live
+//! state is never mistaken for a remnant, whatever addresses that etcd has.
+
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
+
+use anyhow::{Context, Result, anyhow};
+use datadir::{Instance, files};
+use serde::{Deserialize, Serialize};
+use store::{Etcd, OpenEtcdError, TlsFiles};
+
+use super::flags::{Backend, StoreLocation};
+use super::managed_etcd;
+
+/// The contents of `DIR/store.json`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct StoreRecord {
+    #[serde(flatten)]
+    pub(super) state: StoreConfig,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) remnants: Vec<StoreConfig>,
+    /// Set only if other servers share the state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) shared: Option<EtcdMembership>,
+}
+
+/// This server's view of the managed etcd's membership. Empty for an external etcd.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct EtcdMembership {
+    /// The ID of the etcd member that owns the data in `DIR/etcd`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) member: Option<u64>,
+    /// The client URLs of the other members.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(rename = "others")]
+    pub(super) other_endpoints: Vec<String>,
+}
+
+/// The name and location of a complete or partial copy of the state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct StoreConfig {
+    /// The unique name that identifies the owner of the data in etcd.
+    pub(super) name: String,
+    #[serde(flatten)]
+    pub(super) location: StoreLocation,
+}
+
+impl StoreConfig {
+    /// Returns the configuration of a new store, with a random name.
+    pub(super) fn new(location: StoreLocation) -> Self {
+        Self { name: format!("{:032x}", rand::random::<u128>()), location }
+    }
+}
+
+/// The serialized form of a store location.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct SerializedLocation {
+    store: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    cafile: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    certfile: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    keyfile: Option<PathBuf>,
+    #[serde(default)]
+    prefix: String,
+}
+
+impl Serialize for StoreLocation {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self { backend, tls, prefix } = self.clone();
+        let TlsFiles { ca: cafile, certificate: certfile, key: keyfile } = tls;
+        SerializedLocation { store: backend.to_string(), cafile, certfile, keyfile, prefix }
+            .serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for StoreLocation {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let SerializedLocation { store, cafile, certfile, keyfile, prefix } =
+            SerializedLocation::deserialize(deserializer)?;
+        let backend: Backend = store.parse().map_err(serde::de::Error::custom)?;
+        let tls = TlsFiles { ca: cafile, certificate: certfile, key: keyfile };
+        Ok(Self { backend, tls, prefix })
+    }
+}
+
+impl StoreRecord {
+    /// Reads the record. Returns `None` if the file does not exist.
+    pub(super) fn read(instance: &Instance) -> Result<Option<Self>> {
+        let path = instance.store_record();
+        let text = match std::fs::read(&path) {
+            Ok(text) => text,
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
+        };
+        let record = serde_json::from_slice(&text).map_err(|error| {
+            anyhow!("{} is not a valid store record ({error}): restore it from a backup", path.display())
+        });
+        record.map(Some)
+    }
+
+    pub(super) fn write(&self, instance: &Instance) -> Result<()> {
+        files::replace(&instance.store_record(), &(serde_json::to_string_pretty(self)? + "\n"), 0o600)
+    }
+
+    /// Reads, modifies and writes the record under a lock, since other tasks may also update it.
+    pub(super) fn update(instance: &Instance, change: impl FnOnce(&mut Self)) -> Result<()> {
+        static LOCK: Mutex<()> = Mutex::new(());
+        let _guard = LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut record = Self::read(instance)?.unwrap_or_default();
+        change(&mut record);
+        record.write(instance)
+    }
+
+    /// Deletes the record, for example after a failed first start.
+    pub(super) fn delete(instance: &Instance) {
+        let _ = std::fs::remove_file(instance.store_record());
+    }
+}
+
+/// Removes the leftovers of migrations. No migration may be in progress.
+pub(super) async fn remove_remnants(instance: &Instance) -> Result<()> {
+    let Some(record) = StoreRecord::read(instance)? else { return Ok(()) };
+    for remnant in &record.remnants {
+        // There is only one store file and one managed etcd. If the state uses it, the remnant has been overwritten.
+        let is_replaced = !remnant.location.backend.is_external()
+            && remnant.location.backend == record.state.location.backend;
+        if !is_replaced {
+            remove(instance, remnant).await?;
+        }
+        StoreRecord::update(instance, |record| record.remnants.retain(|entry| entry.name != remnant.name))?;
+    }
+    Ok(())
+}
+
+/// Deletes the data of a store.
+pub(super) async fn remove(instance: &Instance, config: &StoreConfig) -> Result<()> {
+    match config.location.backend {
+        Backend::Embedded => instance.remove_state(),
+        Backend::Managed => managed_etcd::remove(instance),
+        Backend::Etcd(_) => {
+            let (_, options) = super::prepare_etcd(instance, config)?;
+            match Etcd::remove(&options).await {
+                // Another state now uses that location.
+                Ok(()) | Err(OpenEtcdError::InUse { .. }) => Ok(()),
+                Err(error) => Err(error.into()),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn record_round_trips() {
+        let home = tempfile::tempdir().unwrap();
+        let instance = Instance::open(home.path()).unwrap();
+        assert_eq!(StoreRecord::read(&instance).unwrap(), None);
+        let tls = TlsFiles { ca: Some("/ca.crt".into()), ..TlsFiles::default() };
+        let backend = "https://10.0.0.1:2379".parse().unwrap();
+        let state = StoreConfig::new(StoreLocation { backend, tls, prefix: "/stead".into() });
+        let shared = Some(EtcdMembership {
+            member: Some(u64::MAX),
+            other_endpoints: vec!["https://10.0.0.2:2379".into()],
+        });
+        let record =
+            StoreRecord { state, remnants: vec![StoreConfig::new(StoreLocation::default())], shared };
+        record.write(&instance).unwrap();
+        assert_eq!(StoreRecord::read(&instance).unwrap(), Some(record));
+        std::fs::write(instance.store_record(), "{").unwrap();
+        let message = StoreRecord::read(&instance).unwrap_err().to_string();
+        assert!(message.contains("store.json is not a valid store record"), "{message}");
+    }
+}

@@ -1,0 +1,502 @@
+//! One of the stead instances on a host: its data directory, and the names derived from it.
+
+mod lock;
+mod saved;
+
+use std::ffi::OsString;
+use std::fs::{File, Permissions};
+use std::io::ErrorKind;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, anyhow, bail};
+use apimachinery::hash::fnv1a_64;
+use network::Ipv4Cidr;
+use nix::fcntl::Flock;
+use runtime::native::NativeConfig;
+
+use crate::{data_disk, files};
+
+/// The file in the data directory that stores the pod CIDR.
+const POD_CIDR: &str = "pod-cidr";
+/// The file in the data directory that stores the service CIDR.
+const SERVICE_CIDR: &str = "service-cidr";
+/// The file in the data directory that stores the node name.
+const NODE_NAME: &str = "node-name";
+/// The file in the data directory that stores the remaining flags of `stead up`.
+const SETTINGS: &str = "settings.yaml";
+/// Subdirectories of the data directory. Only root may access them: they hold Secrets, keys and setuid binaries.
+const SUBDIRS: [&str; 6] = ["images", "network", "pki", "pods", "sandboxes", "volumes"];
+/// The data directory of the managed etcd. Exists only while the state is stored there.
+const ETCD: &str = "etcd";
+/// Files below the data directory.
+const FILES: [&str; 16] = [
+    KEYS,
+    NODE_KUBECONFIG,
+    SERVERS,
+    "kubeconfig",
+    LOCK,
+    NODE_NAME,
+    POD_CIDR,
+    SERVICE_CIDR,
+    SETTINGS,
+    LOG,
+    PREVIOUS_LOG,
+    STATE,
+    STATE_RESERVE,
+    STATE_JOURNAL,
+    STORE,
+    RESTORE_MARKER,
+];
+const LOCK: &str = "lock";
+/// Marker file that exists during a restore. If it remains, the data directory is incomplete.
+const RESTORE_MARKER: &str = "restoring";
+/// The generated backup password. A purge keeps it, because the backups outlive the data directory.
+const BACKUP_PASSWORD: &str = "backup-password";
+/// The runtime directory, which a reboot clears.
+const RUN_DIR: &str = "/run/stead";
+/// The node's kubeconfig on an HA server, where `kubeconfig` holds the admin credentials.
+const NODE_KUBECONFIG: &str = "node-kubeconfig";
+/// The addresses of the known servers, one per line.
+const SERVERS: &str = "servers";
+/// The log of a detached stead.
+const LOG: &str = "stead.log";
+const PREVIOUS_LOG: &str = "stead.log.1";
+/// The keys that encrypt Secrets.
+const KEYS: &str = "encryption-keys";
+/// The store's file.
+const STATE: &str = "state.redb";
+/// Records the storage backend, if the state is or ever was outside the embedded store.
+const STORE: &str = "store.json";
+/// The store's journal, next to the store file.
+const STATE_JOURNAL: &str = "state.redb-journal";
+/// The disk space that the store reserves for deletions.
+const STATE_RESERVE: &str = "state.redb-reserve";
+
+/// The paths and names of one instance.
+#[derive(Clone)]
+pub struct Instance {
+    /// The data directory, absolute.
+    pub dir: PathBuf,
+    /// A hash of the data directory's path, as 16 hexadecimal digits.
+    pub id: String,
+}
+
+/// Returns the id of the instance whose data directory has this canonical path.
+pub(crate) fn instance_id(dir: &Path) -> String {
+    format!("{:016x}", fnv1a_64(dir.as_os_str().as_encoded_bytes().iter().copied()))
+}
+
+impl Instance {
+    /// Opens the instance in `dir`, creating the directory if necessary.
+    pub fn open(dir: &Path) -> Result<Self> {
+        data_disk::check(dir)?;
+        let create_private_dir = |path: &Path| {
+            let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
+            created.with_context(|| {
+                format!(
+                    "cannot create the data directory {}: choose another one with --data-dir",
+                    path.display()
+                )
+            })
+        };
+        create_private_dir(dir)?;
+        for directory in SUBDIRS.map(|name| dir.join(name)) {
+            create_private_dir(&directory)?;
+            // An older release or the user's umask may have left wider permissions.
+            std::fs::set_permissions(&directory, Permissions::from_mode(0o700))
+                .with_context(|| format!("cannot use {}", directory.display()))?;
+        }
+        Self::find(dir)
+    }
+
+    /// Opens the existing instance in `dir`.
+    pub fn find(dir: &Path) -> Result<Self> {
+        let display_path = dir.display();
+        let dir = dir.canonicalize().map_err(|error| match error.kind() {
+            ErrorKind::NotFound => {
+                anyhow!(
+                    "there is no data directory {display_path}: specify the right one with --data-dir, or \
+                     create it with stead up"
+                )
+            }
+            _ => anyhow!("cannot use the data directory {display_path}: {error}"),
+        })?;
+        let images = std::fs::metadata(dir.join("images"));
+        if images.as_ref().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
+            bail!("{display_path} is accessible only to its owner: run as that user (try sudo)");
+        }
+        if !images.is_ok_and(|images| images.is_dir()) {
+            bail!("{display_path} is not a data directory of stead: specify the right one with --data-dir");
+        }
+        Ok(Self { id: instance_id(&dir), dir })
+    }
+
+    /// Removes the data directory if it holds no data yet, for example after a start that failed its initial checks.
+    pub fn remove_if_unused(&self) {
+        if self.has_state() || self.has_joined() {
+            return;
+        }
+        data_disk::remove_record(&self.dir);
+        // Only empty directories are removed, so errors are expected.
+        for directory in SUBDIRS.map(|name| self.dir.join(name)) {
+            let _ = std::fs::remove_dir(directory);
+        }
+        if !SUBDIRS.iter().any(|name| self.dir.join(name).exists()) {
+            let _ = std::fs::remove_file(self.lock_path());
+            let _ = std::fs::remove_dir(&self.dir);
+        }
+    }
+
+    /// Deletes all of stead's files, including volume data, and the data directory if it is then empty. Returns the
+    /// remaining entries.
+    pub fn purge(&self) -> Result<Vec<OsString>> {
+        // Remove the lock last, so that an interrupted purge can be found again.
+        let files = FILES.iter().filter(|name| **name != LOCK).map(|name| self.dir.join(name));
+        let files = files.flat_map(files::with_leftovers);
+        for path in SUBDIRS.iter().chain([&ETCD]).map(|name| self.dir.join(name)).chain(files) {
+            volumes::tear_down(&path)?;
+        }
+        volumes::tear_down(&self.lock_path())?;
+        data_disk::remove_record(&self.dir);
+        let others = std::fs::read_dir(&self.dir)
+            .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect::<Result<Vec<_>, _>>());
+        let others = others.with_context(|| format!("cannot read {}", self.dir.display()))?;
+        if others.is_empty() {
+            std::fs::remove_dir(&self.dir)
+                // A mount point cannot be removed.
+                .or_else(|error| if error.kind() == ErrorKind::ResourceBusy { Ok(()) } else { Err(error) })
+                .with_context(|| format!("cannot remove {}", self.dir.display()))?;
+        }
+        Ok(others)
+    }
+
+    /// Fails if a restore into this directory was interrupted.
+    pub fn reject_incomplete_restore(&self) -> Result<()> {
+        if !self.dir.join(RESTORE_MARKER).exists() {
+            return Ok(());
+        }
+        bail!(
+            "a restore into {} was interrupted: run it again, or {}",
+            self.dir.display(),
+            self.purge_advice()
+        )
+    }
+
+    /// Marks the directory as being restored, and locks it. The directory must be empty, apart from the remains of an
+    /// interrupted restore, which are removed.
+    pub fn begin_restore(dir: &Path) -> Result<(Self, Flock<File>)> {
+        data_disk::check(dir)?;
+        if dir.join(RESTORE_MARKER).exists() {
+            let interrupted = Self::open(dir)?;
+            let _lock = interrupted.lock()?;
+            interrupted.purge()?;
+        }
+        let existing = match std::fs::read_dir(dir) {
+            Ok(entries) => entries.map(|entry| Ok(entry?.file_name())).collect::<std::io::Result<Vec<_>>>(),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+            Err(error) => Err(error),
+        };
+        let existing = existing.with_context(|| format!("cannot read {}", dir.display()))?;
+        if let Some(other) = existing.iter().find(|name| *name != BACKUP_PASSWORD && *name != "lost+found") {
+            bail!(
+                "{} is not empty (it contains {other:?}), and a restore never overwrites data: specify \
+                 another directory with --data-dir, or move this one away once stead and its pods are \
+                 stopped",
+                dir.display()
+            );
+        }
+        let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
+        created.and_then(|()| File::create(dir.join(RESTORE_MARKER))).with_context(|| {
+            format!("cannot use {}: choose another directory with --data-dir", dir.display())
+        })?;
+        let instance = Self::open(dir)?;
+        let lock = instance.lock()?;
+        Ok((instance, lock))
+    }
+
+    /// Syncs the restored data to disk and removes the restore marker.
+    pub fn end_restore(&self) -> Result<()> {
+        let finish = || {
+            let directory = File::open(&self.dir)?;
+            rustix::fs::syncfs(&directory)?;
+            std::fs::remove_file(self.dir.join(RESTORE_MARKER))?;
+            directory.sync_all()
+        };
+        finish().with_context(|| format!("cannot finish {}", self.dir.display()))
+    }
+
+    /// Returns the path of the generated backup password.
+    pub fn backup_password(dir: &Path) -> PathBuf {
+        dir.join(BACKUP_PASSWORD)
+    }
+
+    /// The store's file.
+    pub fn state(&self) -> PathBuf {
+        self.dir.join(STATE)
+    }
+
+    /// Returns whether the instance has cluster state, locally or in etcd.
+    pub fn has_state(&self) -> bool {
+        [STATE, STORE].iter().any(|name| self.dir.join(name).exists())
+    }
+
+    /// Removes the store file, its journal and its reserve file.
+    pub fn remove_state(&self) -> Result<()> {
+        for path in [STATE, STATE_JOURNAL, STATE_RESERVE].map(|name| self.dir.join(name)) {
+            match std::fs::remove_file(&path) {
+                Err(error) if error.kind() != ErrorKind::NotFound => {
+                    return Err(error).with_context(|| format!("cannot remove {}", path.display()));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the path of the file that records the storage backend.
+    pub fn store_record(&self) -> PathBuf {
+        self.dir.join(STORE)
+    }
+
+    /// Returns the data directory of the managed etcd.
+    pub fn etcd_data(&self) -> PathBuf {
+        self.dir.join(ETCD)
+    }
+
+    /// The keys that Secrets in the store's file are encrypted with.
+    pub fn encryption_keys(&self) -> PathBuf {
+        self.dir.join(KEYS)
+    }
+
+    /// Returns the directory of certificates for registries that do not use a public CA.
+    pub fn registry_certs(&self) -> PathBuf {
+        self.dir.join("certs.d")
+    }
+
+    /// The log of a detached stead.
+    pub fn log(&self) -> PathBuf {
+        self.dir.join(LOG)
+    }
+
+    /// The log before its last rotation.
+    pub fn previous_log(&self) -> PathBuf {
+        self.dir.join(PREVIOUS_LOG)
+    }
+
+    /// Returns the directory for sockets and locks, which a reboot clears.
+    pub fn run_dir(&self) -> PathBuf {
+        PathBuf::from(RUN_DIR).join(&self.id)
+    }
+
+    /// Returns the path of the sysctl records that all instances on this host share.
+    pub fn sysctl_records() -> PathBuf {
+        PathBuf::from(RUN_DIR).join("sysctls")
+    }
+
+    /// The parent of all this instance's cgroups.
+    pub(crate) fn cgroup_root(&self) -> String {
+        format!("/stead-{}", &self.id[..8])
+    }
+
+    /// Returns the container runtime's configuration: directories, cgroup root and shim command.
+    pub fn runtime(&self) -> NativeConfig {
+        NativeConfig {
+            root: self.dir.join("sandboxes"),
+            run_dir: self.run_dir(),
+            cgroup_root: self.cgroup_root(),
+            shim_command: vec!["/proc/self/exe".into(), "shim".into()],
+        }
+    }
+
+    /// Returns the pod network configuration, with the current service CIDR. That CIDR may overlap another instance's
+    /// if the user chose it or pods already use it. `host_ports` are the host's ports that pods must reach.
+    pub fn network(
+        &self,
+        pod_cidr: Ipv4Cidr,
+        is_service_cidr_chosen: bool,
+        host_ports: Vec<(network::Protocol, u16)>,
+    ) -> Result<network::Config> {
+        Ok(network::Config {
+            dir: self.dir.join("network"),
+            pod_cidr,
+            service_cidr: self.service_cidr()?,
+            shares_service_cidr: is_service_cidr_chosen || self.pod_cidr()?.is_some(),
+            instance: self.id.clone(),
+            mtu: None,
+            sysctl_state_file: Self::sysctl_records(),
+            host_ports,
+        })
+    }
+
+    /// Returns whether there are running or leftover pod sandboxes.
+    pub fn has_sandboxes(&self) -> bool {
+        runtime::native::has_sandboxes(&self.runtime().root)
+    }
+
+    /// Returns the `stead VERB` command line that targets this instance.
+    pub fn command(&self, verb: &str) -> String {
+        cli::command_line(verb, &self.dir)
+    }
+
+    /// Returns the advice to purge this instance, with its consequence. Messages never advise a purge in other words.
+    pub fn purge_advice(&self) -> String {
+        format!(
+            "run `{}`, which permanently deletes its volumes and their data",
+            self.command("down --purge")
+        )
+    }
+
+    /// Returns the path of the flags saved by earlier starts.
+    pub fn settings(&self) -> PathBuf {
+        self.dir.join(SETTINGS)
+    }
+
+    /// Returns whether this is a worker node of a remote server: it has a kubeconfig but no state.
+    pub fn has_joined(&self) -> bool {
+        self.kubeconfig().exists() && !self.has_state()
+    }
+
+    /// Returns whether this is one of several servers: it has state, and a node kubeconfig in addition to the admin's.
+    pub fn is_ha_server(&self) -> bool {
+        self.node_kubeconfig().exists() && self.has_state()
+    }
+
+    /// Removes this node's cluster credentials and server list.
+    pub fn remove_membership(&self) -> Result<()> {
+        for path in [self.kubeconfig(), self.node_kubeconfig(), self.dir.join(SERVERS)] {
+            volumes::tear_down(&path)?;
+        }
+        Ok(())
+    }
+
+    /// Marks this instance as the only server.
+    pub fn become_standalone(&self) -> Result<()> {
+        volumes::tear_down(&self.node_kubeconfig())?;
+        Ok(())
+    }
+
+    /// Returns the path of the node's kubeconfig on a host that also runs an API server.
+    pub fn node_kubeconfig(&self) -> PathBuf {
+        self.dir.join(NODE_KUBECONFIG)
+    }
+
+    /// The kubeconfig that `stead up` writes, or `stead join`.
+    pub fn kubeconfig(&self) -> PathBuf {
+        self.dir.join("kubeconfig")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn data_dir_lock_is_exclusive() {
+        let dir = tempfile::tempdir().unwrap();
+        let instance = Instance::open(dir.path()).unwrap();
+        assert_eq!(instance.lock_holder(), None);
+        let guard = instance.lock().unwrap();
+        assert_eq!(instance.lock_holder(), Some(std::process::id().cast_signed()));
+        let error = instance.lock().unwrap_err().to_string();
+        assert!(error.contains("choose another --data-dir"), "{error}");
+        drop(guard);
+        assert!(instance.lock().is_ok());
+    }
+
+    #[test]
+    fn open_restricts_permissions_to_owner() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("pods")).unwrap();
+        std::fs::set_permissions(dir.path().join("pods"), Permissions::from_mode(0o777)).unwrap();
+        let instance = Instance::open(dir.path()).unwrap();
+        let _guard = instance.lock().unwrap();
+        for entry in std::fs::read_dir(dir.path()).unwrap() {
+            let entry = entry.unwrap();
+            let mode = entry.metadata().unwrap().permissions().mode();
+            assert_eq!(mode & 0o077, 0, "{:?}", entry.path());
+        }
+    }
+
+    #[test]
+    fn unrelated_directory_is_rejected() {
+        let home = tempfile::tempdir().unwrap();
+        std::fs::write(home.path().join("thesis"), "four years").unwrap();
+        let error = Instance::find(home.path()).err().unwrap().to_string();
+        assert!(error.ends_with("specify the right one with --data-dir"), "{error}");
+        let error = Instance::find(&home.path().join("missing")).err().unwrap().to_string();
+        assert!(error.starts_with("there is no data directory"), "{error}");
+    }
+
+    #[test]
+    fn lock_waits_only_if_holder_was_killed() {
+        let home = tempfile::tempdir().unwrap();
+        let instance = Instance::open(home.path()).unwrap();
+        let mut guard = Some(instance.lock().unwrap());
+        let message = instance.lock_when_free(|| panic!("the lock holder is alive")).unwrap_err().to_string();
+        assert!(message.contains(&format!("another stead (process {})", std::process::id())), "{message}");
+        let mut exited = std::process::Command::new("true").spawn().unwrap();
+        exited.wait().unwrap();
+        std::fs::write(instance.lock_path(), exited.id().to_string()).unwrap();
+        assert!(instance.lock_when_free(|| false).is_err());
+        instance.lock_when_free(|| guard.take().is_some()).unwrap();
+        assert!(guard.is_none());
+    }
+
+    #[test]
+    fn purge_keeps_unrelated_files() {
+        let home = tempfile::tempdir().unwrap();
+        let dir = home.path().join("stead");
+        let instance = Instance::open(&dir).unwrap();
+        drop(store::Embedded::open(instance.state()).unwrap());
+        std::fs::write(dir.join("volumes/row"), "1").unwrap();
+        std::fs::write(dir.join("thesis"), "four years").unwrap();
+        assert_eq!(instance.purge().unwrap(), ["thesis"]);
+        let remaining = std::fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().file_name());
+        assert_eq!(remaining.collect::<Vec<_>>(), ["thesis"]);
+        std::fs::remove_file(dir.join("thesis")).unwrap();
+        assert!(instance.purge().unwrap().is_empty());
+        assert!(!dir.exists());
+    }
+
+    #[test]
+    fn restore_needs_empty_directory_and_restarts_after_interruption() {
+        let home = tempfile::tempdir().unwrap();
+        let dir = home.path().join("stead");
+        let (instance, lock) = Instance::begin_restore(&dir).unwrap();
+        assert!(Instance::begin_restore(&dir).is_err(), "one at a time");
+        std::fs::write(instance.state(), "half of the objects").unwrap();
+        std::fs::write(Instance::backup_password(&dir), "swordfish").unwrap();
+        drop(lock);
+        let message = instance.reject_incomplete_restore().unwrap_err().to_string();
+        assert!(message.contains("was interrupted: run it again"), "{message}");
+        assert!(
+            message.contains("--purge --data-dir ") && message.contains("permanently deletes"),
+            "{message}"
+        );
+
+        let (instance, _lock) = Instance::begin_restore(&dir).unwrap();
+        assert!(!instance.state().exists());
+        instance.end_restore().unwrap();
+        instance.reject_incomplete_restore().unwrap();
+        let message = Instance::begin_restore(&dir).err().unwrap().to_string();
+        assert!(message.contains("is not empty") && message.contains("never overwrites data"), "{message}");
+        assert!(!message.contains("--purge"), "{message}");
+        instance.purge().unwrap();
+        assert_eq!(std::fs::read_to_string(Instance::backup_password(&dir)).unwrap(), "swordfish");
+    }
+
+    #[test]
+    fn failed_start_removes_only_unused_data_dir() {
+        let home = tempfile::tempdir().unwrap();
+        let dir = home.path().join("stead");
+        let instance = Instance::open(&dir).unwrap();
+        drop(instance.lock().unwrap());
+        instance.remove_if_unused();
+        assert!(!dir.exists());
+        let instance = Instance::open(&dir).unwrap();
+        std::fs::write(dir.join("images/refs.json"), "{}").unwrap();
+        instance.remove_if_unused();
+        assert!(dir.join("images/refs.json").exists());
+    }
+}
