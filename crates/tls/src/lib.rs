@@ -1,7 +1,10 @@
-//! The crypto provider for TLS connections to servers whose certificates stead did not issue.
+//! The crypto provider and the certificate verifier for outbound TLS connections.
 //!
-//! It is rustls's ring provider plus verification of ECDSA P-521 signatures, which Go accepts and ring lacks. It does
-//! not sign with P-521 keys, and it does not decide which certificates are trusted.
+//! [`provider`] is rustls's ring provider plus verification of ECDSA P-521 signatures, which Go accepts and ring lacks.
+//! It does not sign with P-521 keys. [`client_builder`] lets a [`TrustPolicy`] decide which certificates are trusted.
+//! **Invariant: handshake signatures are verified under every policy**, so the server must hold the certificate's key.
+
+mod verifier;
 
 use std::sync::LazyLock;
 
@@ -12,6 +15,8 @@ use rustls::SignatureScheme;
 use rustls::crypto::ring::default_provider;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm, alg_id};
+
+pub use verifier::{InsecureSkipVerify, TrustPolicy, client_builder};
 
 /// Each algorithm with the handshake scheme that uses the same hash. In TLS 1.2 a scheme does not fix the curve.
 static P521: [(SignatureScheme, EcdsaP521); 3] = [

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 
 use jiff::Timestamp;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{CertificateError, ClientConfig, Error, RootCertStore};
+use tls::TrustPolicy;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// The system trust store, loaded on first use by a configuration without a `caBundle`.
@@ -69,17 +69,11 @@ pub(crate) fn client(trust: Trust<'_>, identity: Option<&Identity>) -> Result<Ar
     }
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(trusted.iter().cloned());
-    let verifier = Verifier {
-        trusted,
-        roots,
-        skip_verify: trust == Trust::InsecureSkipVerify,
-        provider: Arc::clone(&provider),
+    let policy: Arc<dyn TrustPolicy> = match trust {
+        Trust::InsecureSkipVerify => Arc::new(tls::InsecureSkipVerify),
+        Trust::Bundle(_) => Arc::new(CaBundle { trusted, roots, provider: Arc::clone(&provider) }),
     };
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier));
+    let config = tls::client_builder(provider, policy).map_err(|error| error.to_string())?;
     let Some(identity) = identity else { return Ok(Arc::new(config.with_no_client_auth())) };
     let chain = CertificateDer::pem_slice_iter(identity.certificate_pem.as_bytes()).filter_map(Result::ok);
     let key =
@@ -90,25 +84,20 @@ pub(crate) fn client(trust: Trust<'_>, identity: Option<&Identity>) -> Result<Ar
 /// Like upstream, accepts a certificate that is itself in the bundle as well as one signed by a CA in it. Many webhooks
 /// use self-signed certificates.
 #[derive(Debug)]
-struct Verifier {
+struct CaBundle {
     trusted: Vec<CertificateDer<'static>>,
     roots: RootCertStore,
-    skip_verify: bool,
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
+impl TrustPolicy for CaBundle {
+    fn verify(
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
-        _: &[u8],
         now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        if self.skip_verify {
-            return Ok(ServerCertVerified::assertion());
-        }
+    ) -> Result<(), Error> {
         let parsed = ParsedCertificate::try_from(certificate)?;
         if self.trusted.contains(certificate) {
             check_validity_period(certificate, now)?;
@@ -116,32 +105,7 @@ impl ServerCertVerifier for Verifier {
             let algorithms = self.provider.signature_verification_algorithms.all;
             verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms)?;
         }
-        verify_server_name(&parsed, name)?;
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        rustls::crypto::verify_tls12_signature(message, certificate, signature, algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        rustls::crypto::verify_tls13_signature(message, certificate, signature, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
+        verify_server_name(&parsed, name)
     }
 }
 

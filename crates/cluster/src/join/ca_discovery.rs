@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring};
+use rustls::client::danger::ServerCertVerifier;
+use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{CertificateError, Error, RootCertStore};
 use sha2::{Digest, Sha256};
+use tls::TrustPolicy;
 use tokio_rustls::TlsConnector;
 
 use super::join_config::{Address, JoinConfig};
@@ -38,17 +39,12 @@ pub(super) async fn fetch_ca(invitation: &JoinConfig) -> Result<CertificateDer<'
     let stream =
         connecting.map_err(|_| connect_error(&"timed out"))?.map_err(|error| connect_error(&error))?;
     let provider = Arc::new(ring::default_provider());
-    let pinned = Arc::new(PinnedCaVerifier {
+    let pinned = Arc::new(PinnedCa {
         hash: invitation.ca_hash.clone(),
-        algorithms: provider.signature_verification_algorithms,
         provider: Arc::clone(&provider),
         verified_ca: Mutex::default(),
     });
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::clone(&pinned) as _)
-        .with_no_client_auth();
+    let config = tls::client_builder(provider, Arc::clone(&pinned) as _)?.with_no_client_auth();
     let name = ServerName::try_from(server.host().0.to_owned())
         .with_context(|| format!("{server} is not a valid server address"))?;
     let handshake = TlsConnector::from(Arc::new(config)).connect(name, stream);
@@ -89,22 +85,20 @@ fn describe_tls_error(server: &Address, error: &Error) -> Option<String> {
 
 /// Accepts any certificate signed by the CA with the pinned hash.
 #[derive(Debug)]
-struct PinnedCaVerifier {
+struct PinnedCa {
     hash: String,
-    algorithms: WebPkiSupportedAlgorithms,
     provider: Arc<CryptoProvider>,
     verified_ca: Mutex<Option<CertificateDer<'static>>>,
 }
 
-impl ServerCertVerifier for PinnedCaVerifier {
-    fn verify_server_cert(
+impl TrustPolicy for PinnedCa {
+    fn verify(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
         now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
+    ) -> Result<(), Error> {
         let is_pinned = |certificate: &&CertificateDer<'_>| hash(certificate) == self.hash;
         let ca = intermediates.iter().find(is_pinned).ok_or(CertificateError::UnknownIssuer)?;
         let mut roots = RootCertStore::empty();
@@ -112,32 +106,9 @@ impl ServerCertVerifier for PinnedCaVerifier {
         let verifier =
             WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&self.provider));
         let verifier = verifier.build().map_err(|error| Error::General(error.to_string()))?;
-        let verified =
-            verifier.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)?;
+        verifier.verify_server_cert(end_entity, intermediates, server_name, &[], now)?;
         *self.verified_ca.lock().unwrap_or_else(PoisonError::into_inner) = Some(ca.clone().into_owned());
-        Ok(verified)
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        rustls::crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        rustls::crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        Ok(())
     }
 }
 
