@@ -6,6 +6,9 @@
 //! Objects are passed as [`serde_json::Value`]: the API is generic over kinds, and [`meta::ObjectExt`] reads the fields
 //! they all share. Kind-specific code converts the value to the `k8s-openapi` type.
 //!
+//! Cron schedules, JSON patches, JSONPath and YAML 1.1 scalars are hand-written because they must behave as upstream's
+//! Go libraries do, and protobuf because one field table then serves all kinds without generated code.
+//!
 //! ```
 //! use apimachinery::{labels::Selector, meta::ObjectExt, patch::strategic, schema::Schema};
 //! use serde_json::json;

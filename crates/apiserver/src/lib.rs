@@ -7,6 +7,9 @@
 //!
 //! [`ApiServer::service`] exposes the API without a socket, for a `kube::Client` in the same process;
 //! [`ApiServer::serve`] serves it on a TLS listener.
+//!
+//! Routing is hand-written because CRDs add and remove routes at run time, and JWTs because they use one algorithm and
+//! `jsonwebtoken` does not support ring.
 
 mod admission;
 mod aggregation;

@@ -8,13 +8,15 @@
 //!
 //! **Invariant: an unreadable or corrupt file is an error and is never skipped.**
 //!
+//! The format is hand-written, and tested against restic, because `rustic_core` declares its API unstable.
+//!
 //! ```
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let dir = tempfile::tempdir()?;
-//! use backup::{Content, Part, Place, Repository};
+//! use backup::{Content, Part, Repository, RepositoryLocation};
 //!
 //! let runtime = tokio::runtime::Runtime::new()?;
-//! let place = Place::prepare(&dir.path().join("backups").display().to_string(), runtime.handle())?;
+//! let place = RepositoryLocation::prepare(&dir.path().join("backups").display().to_string(), runtime.handle())?;
 //! let repository = Repository::create(&place, "correct horse")?;
 //! let hello = Part { path: "/hello".into(), content: Content::Bytes(b"world".to_vec()), hold: None };
 //! let stored = repository.store("node-1", "one file", [Ok(hello)])?;

@@ -7,6 +7,9 @@
 //!
 //! `verbs` has one file per command. Pure logic (tables, descriptions, rollout messages) is in sibling modules that do
 //! no network I/O.
+//!
+//! Tables are hand-written because their output must equal kubectl's, and progress bars because they need only a small
+//! part of `indicatif`.
 
 mod api;
 mod apply;

@@ -1,8 +1,11 @@
-//! The API client of controllers and nodes. [`Informers`] keep a [`planner::Simulation`] current, [`Executor`] executes
+//! The API client of controllers and nodes. [`Informers`] keep a [`planner::World`] current, [`Executor`] executes
 //! a plan's actions, [`Recorder`] writes and aggregates events, and [`Clients`] selects each component's identity.
 //!
 //! This crate makes no decisions, and derives paths from `registry::KINDS`. **Invariant: every request goes through a
 //! [`kube::Client`]**, so it works both in-process and against a remote cluster.
+//!
+//! The informers do not use `kube-runtime` because planners read all kinds from one shared cache, not one store per
+//! kind.
 
 mod clients;
 mod clock_steps;

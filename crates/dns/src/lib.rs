@@ -5,6 +5,8 @@
 //! forwards other queries to the host's resolvers. There is no recursion and no cache.
 //! **Invariant: cluster names are answered from the current API state, and never forwarded.**
 //!
+//! The server uses `hickory-proto` directly because it needs none of `hickory-server`'s zone storage or transfers.
+//!
 //! ```
 //! use dns::zone::{Key, Service, Target, Zone};
 //! use hickory_proto::op::Query;

@@ -4,6 +4,9 @@
 //! and usable as overlayfs lower directories. This crate mounts and runs nothing. **Invariant: a name resolves only to
 //! a complete, verified and durable image; incomplete work stays in `tmp/` and is discarded.**
 //!
+//! The registry client and its few OCI types are hand-written because most of the code handles mirrors, resumed
+//! downloads and error messages, which `oci-client` would not replace.
+//!
 //! ```no_run
 //! let store = images::ImageStore::open("/var/lib/stead/images".as_ref())?;
 //! for image in store.import("postgres.tar".as_ref(), &[])? {

@@ -8,6 +8,8 @@
 //! **Invariant: no two pods have the same address at once. The kernel enforces this, because links are named after
 //! their addresses.**
 //!
+//! The nftables encoding is hand-written because `nftnl` links a C library, and stead is a static binary.
+//!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! use network::{Config, Network, PodRef, Protocol};

@@ -3,6 +3,9 @@
 //! [`native`] runs real containers, with one shim process per pod that outlives stead. [`fake`] is an in-memory backend
 //! for testing callers. Both pass the same contract tests. The runtime makes no policy decisions. **Reported process
 //! state always comes from the kernel: a container has exited only when all its processes have.**
+//!
+//! The native backend is hand-written because it starts containers faster than `libcontainer`, at the cost of not
+//! receiving that project's security fixes.
 
 mod binary_pages;
 mod cgroup;

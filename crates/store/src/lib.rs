@@ -4,6 +4,9 @@
 //! revision stored with it. **Invariant: an acknowledged write is never lost, and a revision is never reused.** Every
 //! backend passes the same contract tests.
 //!
+//! The etcd client is hand-written because it needs only a few gRPC calls, and `etcd-client` would add tonic, prost and
+//! their code generators.
+//!
 //! ```
 //! use store::{Durability, Expect, Memory, Store, Write};
 //! use futures::StreamExt;
