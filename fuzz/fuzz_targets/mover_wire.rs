@@ -3,26 +3,26 @@
 #![cfg_attr(fuzzing, no_main)]
 #![allow(dead_code, unreachable_pub, reason = "included modules are used only in part")]
 
-#[path = "../../crates/mover/src/files/entry.rs"]
+#[path = "../../crates/copier/src/entry.rs"]
 mod entry;
-#[path = "../../crates/mover/src/files/sys.rs"]
+#[path = "../../crates/copier/src/sys.rs"]
 mod sys;
-#[path = "../../crates/mover/src/files/wire.rs"]
+#[path = "../../crates/copier/src/wire.rs"]
 mod wire;
 
 use std::io;
 
-use blocks::lz4::{pack, unpack};
+use blocks::lz4::{compress, decompress};
 use entry::{Entry, EntryKind, Meta};
 
 fuzz::target!();
 
 fn check(input: &[u8]) -> Option<()> {
-    let mut packed = Vec::new();
-    if pack(input, &mut packed) {
-        assert_eq!(unpack(&packed, input.len()).as_deref(), Ok(input));
+    let mut compressed = Vec::new();
+    if compress(input, &mut compressed) {
+        assert_eq!(decompress(&compressed, input.len()).as_deref(), Ok(input));
     }
-    let block = unpack(input, 256).ok().map(|block| assert_eq!(block.len(), 256));
+    let block = decompress(input, 256).ok().map(|block| assert_eq!(block.len(), 256));
     let mut unframer = wire::FrameDecoder::default();
     let frames = input.chunks(7).try_for_each(|chunk| unframer.feed(chunk, |_, _| io::Result::Ok(()))).ok();
     let entry = Entry::decode(&mut &*input).ok().map(|entry| {
@@ -43,7 +43,7 @@ fn seeds() -> Vec<impl AsRef<[u8]>> {
     let meta = Meta { attributes: vec![(c"user.a".into(), vec![1])], ..Meta::default() };
     let entry = |kind| encode(&Entry { path: b"a/b".to_vec(), meta: meta.clone(), kind });
     let mut block = Vec::new();
-    pack(&b"abcd".repeat(64), &mut block);
+    compress(&b"abcd".repeat(64), &mut block);
     vec![
         entry(EntryKind::Directory(vec![b"c".to_vec()])),
         entry(EntryKind::HardLink(b"c".to_vec())),

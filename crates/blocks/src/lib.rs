@@ -1,18 +1,16 @@
 //! Block-level primitives: chunking ([`chunker`]), hashing ([`hash`]) and compression ([`lz4`]).
 //!
 //! **This crate holds exactly the code that processes every byte of user data.** It is optimized even in debug builds,
-//! so its users (`backup`, `mover`) need not be. It has no dependencies, because `mover` compiles it into its copier
-//! with rustc alone.
+//! so its users (`backup`, `copier`) need not be. The chunker is written here because it must cut exactly where restic
+//! does, with each repository's polynomial.
 //!
 //! ```
-//! let mut packed = Vec::new();
 //! let block = b"the same again, ".repeat(100);
-//! assert!(blocks::pack::pack(&block, &mut packed));
-//! assert_eq!(blocks::pack::unpack(&packed, block.len()), Ok(block));
+//! let mut compressed = Vec::new();
+//! assert!(blocks::lz4::compress(&block, &mut compressed));
+//! assert_eq!(blocks::lz4::decompress(&compressed, block.len()), Ok(block));
 //! ```
 
-#[cfg(target_arch = "x86_64")]
-mod blake2b_avx2;
 pub mod chunker;
 pub mod hash;
 pub mod lz4;

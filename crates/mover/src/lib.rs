@@ -2,7 +2,7 @@
 //!
 //! Most modules are pure: finding a StatefulSet's dependencies ([`dependencies`]), adapting objects to the destination
 //! ([`clean`], [`claims`], [`set`]), splitting a StatefulSet across two clusters ([`ordinal_split`], [`peers`]),
-//! estimating a move ([`estimate`]) and tracking its progress ([`state`]). The copier ([`files`]) is a small binary
+//! estimating a move ([`estimate`]) and tracking its progress ([`state`]). The [`copier`] is a small binary
 //! that runs in a pod with access to the data. **Invariant: this crate never contacts a cluster.** The command (`cli`)
 //! does that; it connects the streams of two copiers and may be interrupted at any time.
 
@@ -10,11 +10,12 @@ pub mod claims;
 pub mod clean;
 pub mod dependencies;
 pub mod estimate;
-pub mod files;
 pub mod ordinal_split;
 pub mod peers;
 pub mod set;
 pub mod state;
+
+pub use copier;
 
 /// The static copier binary, which runs in any image. Empty if stead was built without the static C library.
 pub static COPIER: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/copier"));

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
 use serde::Deserialize;
 
 use super::licences::{Allowed, Package};
-use crate::{cargo, root, shell};
+use crate::{cargo, shell};
 
 /// A file that belongs to the project.
 #[derive(Clone, Debug)]
@@ -124,21 +124,12 @@ fn files(root: &Path) -> Result<Vec<File>> {
 fn crates() -> Result<Vec<Crate>> {
     #[derive(Deserialize)]
     struct Metadata {
-        packages: Vec<Member>,
-    }
-    #[derive(Deserialize)]
-    struct Member {
-        manifest_path: PathBuf,
-        #[serde(flatten)]
-        of: Crate,
+        packages: Vec<Crate>,
     }
     let text = shell::output(cargo().args(["metadata", "--format-version", "1", "--no-deps"]))?;
     let metadata: Metadata =
         serde_json::from_str(&text).context("cannot parse the output of cargo metadata")?;
-    // What stands in for others' crates is theirs to use, and on no floor.
-    let patches = root().join("patches");
-    let ours = metadata.packages.into_iter().filter(|member| !member.manifest_path.starts_with(&patches));
-    Ok(ours.map(|member| member.of).collect())
+    Ok(metadata.packages)
 }
 
 fn packages() -> Result<Vec<Package>> {

@@ -5,8 +5,7 @@ use super::source::Source;
 
 /// Each module with unsafe code.
 const MODULES: &[&str] = &[
-    "crates/blocks/src/blake2b_avx2.rs",
-    "crates/mover/src/files/sys.rs",
+    "crates/copier/src/sys.rs",
     "crates/network/src/diagnosis/sys.rs",
     "crates/node/src/async_fd.rs",
     "crates/proxy/src/keepalive/sys.rs",

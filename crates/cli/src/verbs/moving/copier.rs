@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use apimachinery::meta::ObjectExt;
 use mover::claims::Claim;
-use mover::files::Outcome;
-use mover::files::wire::{DATA, END, ERROR, FrameDecoder, PROGRESS};
+use mover::copier::Outcome;
+use mover::copier::wire::{DATA, END, ERROR, FrameDecoder, PROGRESS};
 use mover::set::{TOOLS_DIR, VOLUMES_DIR};
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncSeekExt, AsyncWriteExt};

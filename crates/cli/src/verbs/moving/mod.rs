@@ -1,6 +1,6 @@
 //! `move`: migrates a StatefulSet and its data between clusters.
 //!
-//! Two copiers (`mover::files`) communicate through this command and the two API servers; nothing else needs to be
+//! Two copiers (`mover::copier`) communicate through this command and the two API servers; nothing else needs to be
 //! reachable. Progress is recorded on the StatefulSets (`mover::state`).
 
 mod copier;

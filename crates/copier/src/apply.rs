@@ -8,7 +8,7 @@ use std::path::Path;
 
 use blocks::hash::{Hash, block_hash};
 use blocks::is_zero;
-use blocks::lz4::unpack;
+use blocks::lz4::decompress;
 
 use super::Outcome;
 use super::compare::mark;
@@ -176,7 +176,7 @@ fn write_blocks(
         input.read_exact(&mut expected_hash)?;
         let mut data = if kind == mark::COMPRESSED {
             let size = read_varint(input)?.min(BLOCK_SIZE as u64) as usize;
-            unpack(&read_bytes(input, BLOCK_SIZE)?, size).map_err(corrupt_stream)?
+            decompress(&read_bytes(input, BLOCK_SIZE)?, size).map_err(corrupt_stream)?
         } else {
             read_bytes(input, BLOCK_SIZE)?
         };

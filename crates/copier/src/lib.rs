@@ -1,8 +1,12 @@
 //! The copier: a standalone binary that runs in a pod with access to the data and communicates only over its standard
 //! streams.
 //!
-//! This module is compiled twice: into a small static binary that runs in any image (`helper/main.rs`), and into this
-//! crate, for tests and for the shared wire format.
+//! The destination sends an index of block hashes, and the source responds with the blocks that differ
+//! ([`execute_job`]). `mover` embeds a static build of the binary; `stead move` uploads it and relays its frames
+//! ([`wire`]). Dependencies are kept minimal, because they are compiled twice and uploaded to every pod.
+//!
+//! **Invariant: a copy may be interrupted at any point.** The copier keeps no state outside the tree, so the next run
+//! transfers the remaining differences.
 
 mod apply;
 mod compare;
@@ -14,7 +18,6 @@ mod sys;
 mod tests;
 pub mod wire;
 
-use std::fs::OpenOptions;
 use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
 
@@ -76,21 +79,4 @@ pub fn execute_job(job: &str, root: &Path, input: impl Read, output: impl Write)
         Ok(outcome) => out.end(END, &outcome.to_bytes()),
         Err(error) => out.end(ERROR, error.to_string().as_bytes()),
     }
-}
-
-/// The copier's entry point; the arguments are `JOB DIR`. Takes a lock per directory, because a copier whose connection
-/// was lost may still be running.
-///
-/// # Errors
-///
-/// See [`execute_job`].
-pub fn main() -> io::Result<()> {
-    let args: Vec<String> = std::env::args().collect();
-    let [program, job, root] = args.as_slice() else {
-        return Err(io::Error::other("usage: copier index|diff|apply DIR, or listen|meet|reach ADDRESS"));
-    };
-    let lock = Path::new(program).with_file_name(format!("{}.lock", root.replace('/', "-")));
-    let lock = OpenOptions::new().create(true).append(true).open(lock)?;
-    lock.lock()?;
-    execute_job(job, Path::new(root), io::stdin().lock(), io::stdout().lock())
 }

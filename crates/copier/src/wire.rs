@@ -11,7 +11,7 @@ pub const DATA: u8 = 1;
 pub const PROGRESS: u8 = 2;
 /// The last frame after a failure, with the error message.
 pub const ERROR: u8 = 3;
-/// The last frame after success, with an [`crate::files::Outcome`].
+/// The last frame after success, with an [`crate::Outcome`].
 pub const END: u8 = 4;
 /// The length of a frame header, which holds the kind and the payload length.
 pub const HEADER_LEN: usize = 5;

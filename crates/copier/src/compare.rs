@@ -7,7 +7,7 @@ use std::path::Path;
 
 use blocks::hash::{Hash, block_hash};
 use blocks::is_zero;
-use blocks::lz4::pack;
+use blocks::lz4::compress;
 
 use super::entry::{Entry, EntryKind, compare_paths, full_path};
 use super::scan::{BLOCK_SIZE, Block, BlockReader, disk_usage, path_error, scan};
@@ -203,7 +203,7 @@ fn send_block(
         return write_varint(out, buffer.len() as u64);
     }
     let mut compressed = Vec::new();
-    let is_compressed = pack(buffer, &mut compressed);
+    let is_compressed = compress(buffer, &mut compressed);
     write_varint(out, if is_compressed { mark::COMPRESSED } else { mark::DATA })?;
     write_varint(out, offset)?;
     write_varint(out, (block == Block::Data { has_holes: true }).into())?;
