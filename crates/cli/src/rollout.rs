@@ -7,7 +7,6 @@ use apimachinery::patch::strategic;
 use apimachinery::schema::Schema;
 use planner::conditions;
 use planner::deployment::{POD_TEMPLATE_HASH, REVISION};
-use planner::explain;
 use serde_json::{Value, json};
 
 use crate::error::Error;

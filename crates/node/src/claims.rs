@@ -2,8 +2,8 @@
 //! processes that write to it.
 
 use k8s_openapi::api::core::v1::Pod;
+use node_plan::pod_actions::is_terminal;
 use planner::claimed_volumes;
-use planner::pod_actions::is_terminal;
 use planner::volume_binder::volume_of;
 use runtime::{Error, Runtime, SandboxConfig};
 

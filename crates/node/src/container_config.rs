@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{Container, Pod};
-use planner::pod_actions::ContainerId;
+use node_plan::pod_actions::ContainerId;
 use runtime::{ContainerConfig, Device, Mount, Resources, Security};
 
 use crate::env::Budget;

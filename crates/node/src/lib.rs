@@ -1,7 +1,7 @@
 //! The kubelet equivalent: runs the pods that are bound to this node.
 //!
 //! Each pod has a worker that observes the pod, runtime, volumes and probes, gets its next actions from
-//! `planner::pod_actions`, writes the status and performs the actions. This crate does not schedule pods or manage
+//! `node_plan::pod_actions`, writes the status and performs the actions. This crate does not schedule pods or manage
 //! StatefulSets. **Invariant: a pod name is reused only after the runtime has confirmed that the previous pod's
 //! processes have exited, and PVC data is never deleted with a pod.**
 
@@ -58,8 +58,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use k8s_openapi::api::core::v1::{Container, Pod};
+use node_plan::pod_actions::{ContainerId, Record, RecordState};
 use planner::EventType;
-use planner::pod_actions::{ContainerId, Record, RecordState};
 use tokio::task::JoinSet;
 
 pub use exec::{Exec, Input, Output, Streams};

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
-use planner::pod_actions::is_terminal;
+use node_plan::pod_actions::is_terminal;
 use planner::{Change, Key, Object, World};
 use runtime::SandboxStatus;
 use serde_json::json;

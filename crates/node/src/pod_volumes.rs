@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
 use k8s_openapi::api::core::v1::{Container, Pod, Volume};
-use planner::pod_actions::ContainerId;
+use node_plan::pod_actions::ContainerId;
 use runtime::{Device, Mount, Propagation};
 use volumes::{EmptyDir, FsGroupChangePolicy, Medium, VolumeError};
 

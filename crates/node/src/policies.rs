@@ -1,4 +1,4 @@
-//! Applies the rules that `planner::network_policy` computes to the pod network.
+//! Applies the rules that `node_plan::network_policy` computes to the pod network.
 //!
 //! A pod's worker syncs its rules before assigning an address, so that they apply to its first packet. A loop handles
 //! all other relevant changes. The rules are kernel state and stay in effect while stead is down.
@@ -10,8 +10,8 @@ use std::time::Duration;
 use network::{
     AllowRule, DirectionRules, NamedPort, NetworkError, Peer, PodRules, Policy, PolicyErrors, Port, Protocol,
 };
-use planner::network_policy::failures::{NOT_PROGRAMMED, PROGRAMMED};
-use planner::network_policy::{self as compiled, Direction, Enforcer, PendingChanges};
+use node_plan::network_policy::failures::{NOT_PROGRAMMED, PROGRAMMED};
+use node_plan::network_policy::{self as compiled, Direction, Enforcer, PendingChanges};
 use planner::world::object_ref;
 use planner::{EventType, Key};
 use tokio::sync::Notify;

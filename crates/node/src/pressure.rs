@@ -1,6 +1,6 @@
 //! Node-pressure eviction. Every ten seconds the node checks memory and disk, reports its conditions, reclaims unused
 //! resources, and finally evicts pods one at a time (`pkg/kubelet/eviction/eviction_manager.go`).
-//! [`planner::node_pressure`] chooses what to remove.
+//! [`node_plan::node_pressure`] chooses what to remove.
 
 mod images;
 mod measure;
@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
-use planner::EventType;
-use planner::node_pressure::{
+use node_plan::node_pressure::{
     Condition, Eviction, ImageGcPolicy, Observations, PodUsage, Pressure, Resource, TRANSITION_PERIOD,
     ThresholdMet, Thresholds, has_limits, over_limit, reasons, select_victim,
 };
-use planner::pod_actions::{Record, is_terminal};
+use node_plan::pod_actions::{Record, is_terminal};
+use planner::EventType;
 use planner::world::object_ref;
 use tokio::time::{Instant, timeout};
 

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Probe};
-use planner::pod_actions::{ProbeFailure, ProbeState};
+use node_plan::pod_actions::{ProbeFailure, ProbeState};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;

@@ -5,7 +5,7 @@ use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
-use planner::pod_actions::{ContainerId, Record, RecordState, ephemeral_containers};
+use node_plan::pod_actions::{ContainerId, Record, RecordState, ephemeral_containers};
 use runtime::{ContainerState, ContainerStatus};
 
 use crate::container_config::annotation_keys;

@@ -1,4 +1,4 @@
-//! The kube-proxy equivalent: applies the rules that `planner::service_proxy` computes to the pod network.
+//! The kube-proxy equivalent: applies the rules that `node_plan::service_proxy` computes to the pod network.
 //!
 //! One loop processes the changes since its last run, reserves host ports, programs the kernel and updates Service
 //! statuses. It wakes on relevant API changes, on external firewall changes, and periodically while a port is in use.
@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use network::{Frontend, Network, NetworkError, Protocol, RuleWatch, ServiceRule};
-use planner::service_proxy::{
+use node_plan::service_proxy::{
     FrontendKey, FrontendKind, HostAddresses, PendingChanges, PortError, Proxy, Rule,
 };
 use planner::{EventType, Key, overlay};

@@ -24,10 +24,10 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use planner::Action;
-use planner::pod_actions::{
+use node_plan::pod_actions::{
     ContainerId, ImageState, PodAction, Record, Sandbox, Snapshot, Volumes, is_terminal, plan, plan_rejection,
 };
+use planner::Action;
 use planner::scheduler::ResizeRejection;
 use planner::world::object_ref;
 use serde_json::json;

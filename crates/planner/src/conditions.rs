@@ -81,13 +81,13 @@ impl ConditionState {
     /// Returns `Progressing=True` with the message of the plan's first unintentional wait.
     pub(crate) fn in_progress(reason: &str, plan: &Plan) -> Self {
         let first = plan.waiting_on.iter().find(|waiting| !is_hold(waiting));
-        Self::new(true, reason, first.map_or("", |waiting| &waiting.message))
+        Self::new(true, reason, first.and_then(Waiting::condition_message).unwrap_or_default())
     }
 
     /// Returns `Progressing=False` for a workload that is complete or intentionally on hold.
     pub(crate) fn idle(plan: &Plan) -> Self {
         match plan.waiting_on.iter().find(|waiting| is_hold(waiting)) {
-            Some(hold) => Self::new(false, hold.reason, hold.message.clone()),
+            Some(hold) => Self::new(false, hold.reason, hold.condition_message().unwrap_or_default()),
             None => Self::new(false, reasons::COMPLETE, ""),
         }
     }
@@ -221,11 +221,18 @@ impl ConditionInputs<'_> {
     fn overdue(&self, plan: &Plan) -> Option<ConditionState> {
         plan.waiting_on.iter().filter(|waiting| !is_hold(waiting)).find_map(|waiting| {
             if (self.needs_intervention)(waiting) {
-                return Some(ConditionState::new(true, waiting.reason, waiting.message.clone()));
+                return Some(ConditionState::new(
+                    true,
+                    waiting.reason,
+                    waiting.condition_message().unwrap_or_default(),
+                ));
             }
             let waited = self.now.duration_since(waiting.since?);
             let minutes = PROGRESS_DEADLINE.as_mins();
-            let message = format!("{} (for more than {minutes} minutes)", waiting.message);
+            let message = format!(
+                "{} (for more than {minutes} minutes)",
+                waiting.condition_message().unwrap_or_default()
+            );
             (waited >= PROGRESS_DEADLINE)
                 .then(|| ConditionState::new(true, reasons::PROGRESS_DEADLINE_EXCEEDED, message))
         })

@@ -12,7 +12,7 @@ use crate::pods::{claimed_volumes, is_terminal};
 use crate::world::{Key, KindName, Object, World, object_ref, to_value};
 
 /// The event reason when the API server rejects a PVC.
-pub(crate) const FAILED_BINDING: &str = "FailedBinding";
+pub const FAILED_BINDING: &str = "FailedBinding";
 
 /// The ephemeral volume controller.
 pub struct EphemeralVolumes;

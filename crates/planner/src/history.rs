@@ -59,7 +59,7 @@ fn raw_template(revision: &ControllerRevision) -> Option<&Value> {
 }
 
 /// The pod template that a revision holds.
-pub(crate) fn revision_template(revision: &ControllerRevision) -> PodTemplateSpec {
+pub fn revision_template(revision: &ControllerRevision) -> PodTemplateSpec {
     // An unparsable template becomes the empty one, which never equals a real template.
     raw_template(revision).and_then(|t| PodTemplateSpec::read(t.clone().into()).ok()).unwrap_or_default()
 }

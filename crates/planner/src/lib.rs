@@ -26,6 +26,7 @@
 //! ```
 
 mod actors;
+pub mod cause;
 pub mod check;
 pub mod cluster_role_aggregation;
 pub mod conditions;
@@ -37,29 +38,25 @@ pub mod deployment;
 pub mod disruption;
 pub mod endpoint_slice;
 pub mod ephemeral_volume;
-pub mod explain;
 pub mod fencing;
 pub mod garbage_collector;
 pub mod heartbeats;
-mod history;
+pub mod history;
 pub mod horizontal_pod_autoscaler;
 pub mod job;
 pub mod metrics;
 mod names;
 pub mod namespace;
-pub mod network_policy;
 pub mod node_lifecycle;
-pub mod node_pressure;
 pub mod node_restriction;
 pub mod nodes;
-mod numbers;
-mod objects;
+pub mod numbers;
+pub mod objects;
 pub mod overlay;
-mod phases;
+pub mod phases;
 pub mod plan;
-pub mod pod_actions;
 pub mod pod_gc;
-mod pods;
+pub mod pods;
 pub mod rebuild;
 pub mod relocation;
 pub mod replica_set;
@@ -68,14 +65,15 @@ pub mod resource_quota;
 pub mod scheduler;
 pub mod servers;
 pub mod service_cidrs;
-pub mod service_proxy;
 pub mod snapshot;
 pub mod stateful_set;
+mod suggested_fix;
 pub mod taint_eviction;
 mod template;
 pub mod token_cleaner;
 pub mod ttl_after_finished;
 pub mod volume_binder;
+pub mod webhooks;
 pub mod world;
 
 use jiff::Timestamp;
@@ -84,6 +82,7 @@ pub use actors::is_acted_on;
 pub use phases::claim_phase;
 pub use plan::{Action, EventType, ObjectRef, Plan, RejectedWrite, Waiting};
 pub use pods::{claimed_volumes, container_of, field_path};
+pub use suggested_fix::SuggestedFix;
 pub use world::{Change, Key, KindName, Object, World};
 
 /// The reconcile logic of a controller.

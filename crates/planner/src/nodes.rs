@@ -116,12 +116,12 @@ pub(crate) fn conditions(node: &Node) -> &[NodeCondition] {
 }
 
 /// The condition of this type.
-pub(crate) fn condition<'n>(node: &'n Node, kind: &str) -> Option<&'n NodeCondition> {
+pub fn condition<'n>(node: &'n Node, kind: &str) -> Option<&'n NodeCondition> {
     conditions(node).iter().find(|condition| condition.type_ == kind)
 }
 
 /// Returns whether the node's Ready condition is True.
-pub(crate) fn is_ready(node: &Node) -> bool {
+pub fn is_ready(node: &Node) -> bool {
     condition(node, "Ready").is_some_and(|ready| ready.status == "True")
 }
 
@@ -131,7 +131,7 @@ pub fn is_marked_not_ready(node: &Node) -> bool {
 }
 
 /// Returns the node's taints.
-pub(crate) fn taints(node: &Node) -> &[Taint] {
+pub fn taints(node: &Node) -> &[Taint] {
     node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default()
 }
 
@@ -146,16 +146,16 @@ pub(crate) fn is_unreachable(node: &Node) -> bool {
 }
 
 /// Returns whether the node has the out-of-service taint.
-pub(crate) fn is_out_of_service(node: &Node) -> bool {
+pub fn is_out_of_service(node: &Node) -> bool {
     taints(node).iter().any(|taint| taint.key == OUT_OF_SERVICE)
 }
 
 /// Returns whether `stead node off` set the taint.
-pub(crate) fn is_declared_off(taint: &Taint) -> bool {
+pub fn is_declared_off(taint: &Taint) -> bool {
     taint.key == OUT_OF_SERVICE && taint.value.as_deref() == Some(DECLARED_OFF)
 }
 
 /// The pods that are bound to the node of this name.
-pub(crate) fn pods_on<'w>(world: &'w World, node: &'w str) -> impl Iterator<Item = &'w Arc<Pod>> {
+pub fn pods_on<'w>(world: &'w World, node: &'w str) -> impl Iterator<Item = &'w Arc<Pod>> {
     world.pods.iter().filter(move |pod| node_name(pod) == Some(node))
 }

@@ -40,7 +40,7 @@ pub(crate) fn scaled_value(value: &IntOrString, total: i64, rounding: Rounding) 
 }
 
 /// Truncates a timestamp to whole seconds, so that it round-trips through the API.
-pub(crate) fn time(at: Timestamp) -> Time {
+pub fn time(at: Timestamp) -> Time {
     Time(Timestamp::from_second(at.as_second()).unwrap_or(at))
 }
 

@@ -9,7 +9,7 @@ use crate::plan::{Action, ObjectRef};
 use crate::world::{World, object_ref};
 
 /// Whether the object is being deleted.
-pub(crate) fn is_terminating(meta: &ObjectMeta) -> bool {
+pub fn is_terminating(meta: &ObjectMeta) -> bool {
     meta.deletion_timestamp.is_some()
 }
 
@@ -19,32 +19,32 @@ pub(crate) fn is_self_or_namespace_terminating(world: &World, meta: &ObjectMeta)
 }
 
 /// Whether this namespace is being deleted.
-pub(crate) fn is_namespace_terminating(world: &World, namespace: &str) -> bool {
+pub fn is_namespace_terminating(world: &World, namespace: &str) -> bool {
     world.namespaces.get("", namespace).is_some_and(|object| is_terminating(&object.metadata))
 }
 
 /// Returns the name; empty only if the object did not come from the API.
-pub(crate) fn name(meta: &ObjectMeta) -> &str {
+pub fn name(meta: &ObjectMeta) -> &str {
     meta.name.as_deref().unwrap_or_default()
 }
 
 /// The namespace; empty for cluster-scoped objects.
-pub(crate) fn namespace(meta: &ObjectMeta) -> &str {
+pub fn namespace(meta: &ObjectMeta) -> &str {
     meta.namespace.as_deref().unwrap_or_default()
 }
 
 /// Returns the UID; empty only if the object did not come from the API.
-pub(crate) fn uid(meta: &ObjectMeta) -> &str {
+pub fn uid(meta: &ObjectMeta) -> &str {
     meta.uid.as_deref().unwrap_or_default()
 }
 
 /// The label `key`.
-pub(crate) fn label<'a>(meta: &'a ObjectMeta, key: &str) -> Option<&'a str> {
+pub fn label<'a>(meta: &'a ObjectMeta, key: &str) -> Option<&'a str> {
     meta.labels.as_ref()?.get(key).map(String::as_str)
 }
 
 /// The annotation `key`.
-pub(crate) fn annotation<'a>(meta: &'a ObjectMeta, key: &str) -> Option<&'a str> {
+pub fn annotation<'a>(meta: &'a ObjectMeta, key: &str) -> Option<&'a str> {
     meta.annotations.as_ref()?.get(key).map(String::as_str)
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn owners(meta: &ObjectMeta) -> &[OwnerReference] {
 }
 
 /// Returns the controller's owner reference (`metav1.GetControllerOf`).
-pub(crate) fn controller_of(meta: &ObjectMeta) -> Option<&OwnerReference> {
+pub fn controller_of(meta: &ObjectMeta) -> Option<&OwnerReference> {
     owners(meta).iter().find(|owner| owner.controller == Some(true))
 }
 
@@ -71,7 +71,7 @@ pub(crate) fn controller_ref<K: Resource + Metadata<Ty = ObjectMeta>>(owner: &K)
 }
 
 /// Parses a typed label selector. A missing selector matches nothing, as does an invalid one (which the API rejects).
-pub(crate) fn selector<'s>(typed: impl Into<Option<&'s LabelSelector>>) -> Selector {
+pub fn selector<'s>(typed: impl Into<Option<&'s LabelSelector>>) -> Selector {
     let Some(typed) = typed.into() else { return Selector::nothing() };
     let expressions = typed
         .match_expressions
@@ -94,7 +94,7 @@ where
 }
 
 /// Returns a status merge patch with a UID precondition.
-pub(crate) fn status_patch<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K, status: &Value) -> Action {
+pub fn status_patch<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K, status: &Value) -> Action {
     let patch = json!({"metadata": {"uid": uid(object.metadata())}, "status": status});
     Action::PatchStatus { target: object_ref(object), patch }
 }
@@ -118,7 +118,7 @@ pub(crate) fn remove_finalizer<K: Resource + Metadata<Ty = ObjectMeta>>(
 }
 
 /// Whether the object has this finalizer.
-pub(crate) fn has_finalizer(meta: &ObjectMeta, finalizer: &str) -> bool {
+pub fn has_finalizer(meta: &ObjectMeta, finalizer: &str) -> bool {
     meta.finalizers.iter().flatten().any(|existing| existing == finalizer)
 }
 
@@ -133,6 +133,6 @@ pub(crate) fn force_delete<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) 
 }
 
 /// Formats a reference for messages, such as `pod/web-0`.
-pub(crate) fn display_name(object: &ObjectRef) -> String {
+pub fn display_name(object: &ObjectRef) -> String {
     format!("{}/{}", object.kind.to_lowercase(), object.name)
 }

@@ -8,6 +8,6 @@ pub fn claim_phase(claim: &PersistentVolumeClaim) -> Option<&str> {
 }
 
 /// Returns the PV's phase, if set: `Pending`, `Available`, `Bound`, `Released` or `Failed`.
-pub(crate) fn volume_phase(volume: &PersistentVolume) -> Option<&str> {
+pub fn volume_phase(volume: &PersistentVolume) -> Option<&str> {
     volume.status.as_ref()?.phase.as_deref()
 }

@@ -7,7 +7,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::{Metadata, Resource};
 use serde_json::Value;
 
-use crate::explain::Fix;
+use crate::SuggestedFix;
+use crate::cause::WaitCause;
 use crate::horizontal_pod_autoscaler::AutoscalerState;
 use crate::world::{Key, object_ref};
 
@@ -135,12 +136,12 @@ pub struct Waiting {
     pub blocker: ObjectRef,
     /// A CamelCase reason, such as `PredecessorNotReady`. Each planner documents its reasons.
     pub reason: &'static str,
-    /// A one-sentence explanation that names the blocker.
-    pub message: String,
+    /// The details of the wait.
+    pub cause: WaitCause,
     /// The start of the wait, if known.
     pub since: Option<Timestamp>,
     /// A suggested fix, shown by `stead why`.
-    pub fix: Option<Fix>,
+    pub fix: Option<SuggestedFix>,
 }
 
 /// A write that the API rejected although the plan was not stale.
@@ -168,12 +169,17 @@ pub struct Plan {
 impl Plan {
     /// Records that `waiter` is waiting for `blocker`. If `blocker` is terminating, the wait starts at its deletion
     /// request.
-    pub(crate) fn wait<W, O>(&mut self, waiter: &W, blocker: &O, reason: &'static str, message: String)
-    where
+    pub(crate) fn wait<W, O>(
+        &mut self,
+        waiter: &W,
+        blocker: &O,
+        reason: &'static str,
+        cause: impl Into<WaitCause>,
+    ) where
         W: Resource + Metadata<Ty = ObjectMeta>,
         O: Resource + Metadata<Ty = ObjectMeta>,
     {
-        self.wait_since(deletion_requested_at(blocker.metadata()), waiter, blocker, reason, message);
+        self.wait_since(deletion_requested_at(blocker.metadata()), waiter, blocker, reason, cause);
     }
 
     /// Records that `waiter` has been waiting for `blocker` since the given time.
@@ -183,19 +189,19 @@ impl Plan {
         waiter: &W,
         blocker: &O,
         reason: &'static str,
-        message: String,
+        cause: impl Into<WaitCause>,
     ) where
         W: Resource + Metadata<Ty = ObjectMeta>,
         O: Resource + Metadata<Ty = ObjectMeta>,
     {
         let (waiter, blocker) = (object_ref(waiter), object_ref(blocker));
-        self.waiting_on.push(Waiting { waiter, blocker, reason, message, since, fix: None });
+        self.waiting_on.push(Waiting { waiter, blocker, reason, cause: cause.into(), since, fix: None });
     }
 
     /// Attaches a suggested fix to the most recently recorded wait.
-    pub(crate) fn suggest_fix(&mut self, fix: impl Into<Fix>) {
+    pub(crate) fn suggest_fix(&mut self, fix: SuggestedFix) {
         if let Some(waiting) = self.waiting_on.last_mut() {
-            waiting.fix = Some(fix.into());
+            waiting.fix = Some(fix);
         }
     }
 

@@ -9,8 +9,9 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 
-use crate::nodes::{OUT_OF_SERVICE, is_out_of_service, is_ready, pods_on};
-use crate::objects::{display_name, force_delete, is_terminating, name, uid};
+use crate::cause::DeletionWait;
+use crate::nodes::{is_out_of_service, is_ready, pods_on};
+use crate::objects::{force_delete, is_terminating, name, uid};
 use crate::plan::{Action, ObjectRef, Plan, deletion_requested_at};
 use crate::pods::{is_terminal, node_name};
 use crate::world::{Key, KindName, Object, World, object_ref};
@@ -85,17 +86,13 @@ impl Planner for PodGarbageCollector {
         }
         let waiter = object_ref(&**pod);
         let blocker = node.map_or_else(|| unregistered_node_ref(bound_node), |node| object_ref(&**node));
-        let message = format!(
-            "{} will be removed once node {bound_node} confirms that its processes have stopped, or the \
-             node is marked as shut down ({OUT_OF_SERVICE})",
-            display_name(&waiter)
-        );
+        let cause = DeletionWait::NodeLost.into();
         let since = deletion_requested_at(&pod.metadata);
         plan.waiting_on.push(Waiting {
             waiter,
             blocker,
             reason: reasons::NODE_LOST,
-            message,
+            cause,
             since,
             fix: None,
         });

@@ -29,7 +29,7 @@ const STUCK_REASONS: &[&str] = &[
 ];
 
 /// Returns the phase, or an empty string if it is unset.
-pub(crate) fn phase(pod: &Pod) -> &str {
+pub fn phase(pod: &Pod) -> &str {
     pod.status.as_ref().and_then(|s| s.phase.as_deref()).unwrap_or_default()
 }
 
@@ -58,45 +58,45 @@ pub fn is_terminal(pod: &Pod) -> bool {
 }
 
 /// Returns the spec. The API rejects pods without one.
-pub(crate) fn spec(pod: &Pod) -> Option<&PodSpec> {
+pub fn spec(pod: &Pod) -> Option<&PodSpec> {
     pod.spec.as_ref()
 }
 
 /// Returns whether an init container is a sidecar (KEP-753). On regular containers, the same policy only controls
 /// restarts.
-pub(crate) fn is_sidecar(container: &Container) -> bool {
+pub fn is_sidecar(container: &Container) -> bool {
     container.restart_policy.as_deref() == Some("Always")
 }
 
 /// The containers that run as long as the pod does.
-pub(crate) fn long_running_containers(pod: &Pod) -> impl Iterator<Item = &Container> {
+pub fn long_running_containers(pod: &Pod) -> impl Iterator<Item = &Container> {
     let spec = spec(pod);
     let init = spec.into_iter().flat_map(|spec| spec.init_containers.iter().flatten());
     spec.into_iter().flat_map(|spec| &spec.containers).chain(init.filter(|container| is_sidecar(container)))
 }
 
 /// The node that the pod is bound to.
-pub(crate) fn node_name(pod: &Pod) -> Option<&str> {
+pub fn node_name(pod: &Pod) -> Option<&str> {
     spec(pod)?.node_name.as_deref().filter(|node| !node.is_empty())
 }
 
 /// The pod's address, once it has one.
-pub(crate) fn address(pod: &Pod) -> Option<&str> {
+pub fn address(pod: &Pod) -> Option<&str> {
     pod.status.as_ref()?.pod_ip.as_deref().filter(|ip| !ip.is_empty())
 }
 
 /// The condition of this type.
-pub(crate) fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
+pub fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
     pod.status.as_ref()?.conditions.as_ref()?.iter().find(|c| c.type_ == kind)
 }
 
 /// The condition of a pod that is about to be terminated by a disruption (KEP-3329).
-pub(crate) const DISRUPTION_TARGET: &str = "DisruptionTarget";
+pub const DISRUPTION_TARGET: &str = "DisruptionTarget";
 
 /// The condition of a pod whose resize the node has not admitted (KEP-1287).
-pub(crate) const RESIZE_PENDING: &str = "PodResizePending";
+pub const RESIZE_PENDING: &str = "PodResizePending";
 /// The condition of a pod whose resize is being applied.
-pub(crate) const RESIZE_IN_PROGRESS: &str = "PodResizeInProgress";
+pub const RESIZE_IN_PROGRESS: &str = "PodResizeInProgress";
 
 /// Returns a patch that adds or replaces a condition. It writes the whole list, so it has a resourceVersion
 /// precondition.
@@ -113,17 +113,17 @@ pub(crate) fn status_with_condition(pod: &Pod, condition: PodCondition) -> Actio
 }
 
 /// Whether the pod has the condition Ready.
-pub(crate) fn is_ready(pod: &Pod) -> bool {
+pub fn is_ready(pod: &Pod) -> bool {
     condition(pod, "Ready").is_some_and(|c| c.status == "True")
 }
 
 /// Whether the pod runs and is Ready.
-pub(crate) fn is_running_and_ready(pod: &Pod) -> bool {
+pub fn is_running_and_ready(pod: &Pod) -> bool {
     phase(pod) == "Running" && is_ready(pod)
 }
 
 /// Returns the time at which the pod became Ready, if it is Ready.
-pub(crate) fn ready_since(pod: &Pod) -> Option<Timestamp> {
+pub fn ready_since(pod: &Pod) -> Option<Timestamp> {
     let ready = condition(pod, "Ready").filter(|c| c.status == "True")?;
     ready.last_transition_time.as_ref().map(|time| time.0)
 }
@@ -153,7 +153,7 @@ pub(crate) fn is_available(pod: &Pod, min_ready_seconds: i32, now: Timestamp) ->
 }
 
 /// The statuses of the init containers, then of the containers.
-pub(crate) fn container_statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+pub fn container_statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     let status = pod.status.as_ref();
     let init = status.and_then(|s| s.init_container_statuses.as_deref()).unwrap_or_default();
     let main = status.and_then(|s| s.container_statuses.as_deref()).unwrap_or_default();
@@ -173,7 +173,7 @@ pub fn is_stuck_reason(reason: &str) -> bool {
 
 /// Returns the reason and message if the pod needs user intervention: an image pull error, a crash loop, a bad
 /// reference, or no suitable node. A pod that is merely not Ready yet is not stuck.
-pub(crate) fn stuck_reason(pod: &Pod, now: Timestamp) -> Option<(&str, &str)> {
+pub fn stuck_reason(pod: &Pod, now: Timestamp) -> Option<(&str, &str)> {
     if unschedulable_grace_remaining(pod, now).is_some_and(|remaining| !remaining.is_positive()) {
         let message = condition(pod, "PodScheduled").and_then(|existing| existing.message.as_deref());
         return Some((UNSCHEDULABLE, message.unwrap_or_default()));
@@ -207,7 +207,7 @@ pub(crate) fn unready_since(pod: &Pod) -> Option<Timestamp> {
 }
 
 /// Describes how many of a healthy workload's desired pods are available.
-pub(crate) fn availability_summary(desired: i64, available: i64) -> String {
+pub fn availability_summary(desired: i64, available: i64) -> String {
     match desired {
         0 => "spec.replicas is 0".to_owned(),
         1 if available == 1 => "its pod is available".to_owned(),
@@ -227,6 +227,6 @@ pub fn claimed_volumes(pod: &Pod) -> impl Iterator<Item = (&Volume, Cow<'_, str>
 }
 
 /// Returns the names of the pod's PVCs, in volume order.
-pub(crate) fn claim_names(pod: &Pod) -> impl Iterator<Item = Cow<'_, str>> {
+pub fn claim_names(pod: &Pod) -> impl Iterator<Item = Cow<'_, str>> {
     claimed_volumes(pod).map(|(_, claim)| claim)
 }

@@ -12,6 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta};
 use serde_json::json;
 
 use crate::Planner;
+use crate::cause::DeletionWait;
 use crate::numbers::time;
 use crate::objects::{
     delete, guarded_patch, has_finalizer, is_terminating, label, name, namespace, remove_finalizer,
@@ -22,7 +23,7 @@ use crate::plan::{Action, Plan};
 use crate::world::{Key, KindName, Object, World, to_value};
 
 /// The finalizer that keeps a ServiceCIDR while Services use its addresses.
-pub(crate) const FINALIZER: &str = "networking.k8s.io/service-cidr-finalizer";
+pub const FINALIZER: &str = "networking.k8s.io/service-cidr-finalizer";
 const FAMILY: &str = "ipaddress.kubernetes.io/ip-family";
 /// The resource in the [`ParentReference`] of a Service's IPAddress.
 const SERVICES: &str = "services";
@@ -134,8 +135,7 @@ fn sync_service_cidr(world: &World, range: &ServiceCIDR, now: Timestamp, plan: &
         let message = "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new \
                      ServiceCIDR";
         set_ready_condition(range, ("False", "Terminating", message), now, plan);
-        let detail = format!("a Service still uses its address {}", name(&address.metadata));
-        plan.wait(range, address, reasons::ADDRESSES_IN_USE, detail);
+        plan.wait(range, address, reasons::ADDRESSES_IN_USE, DeletionWait::AddressInUse);
     }
 }
 

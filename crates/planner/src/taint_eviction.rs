@@ -7,6 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod, PodCondition, Taint};
 
 use crate::Planner;
+use crate::cause::SchedulingWait;
 use crate::nodes::{no_execute_taints, pods_on};
 use crate::numbers::time;
 use crate::objects::{delete, is_terminating, name, namespace};
@@ -60,13 +61,11 @@ impl Planner for TaintEviction {
         let Some((deadline, taint)) = deadlines.min_by_key(|(deadline, _)| *deadline) else { return plan };
         let remaining = deadline.duration_since(now);
         if remaining.is_positive() {
-            let (node_name, remaining_text) =
-                (name(&node.metadata), apimachinery::time::human_age(now, deadline));
-            let message = format!(
-                "it will be evicted in {remaining_text} unless node {node_name} loses the taint {}",
-                taint.key
-            );
-            plan.wait_since(None, &**pod, node, reasons::TEMPORARILY_TOLERATED, message);
+            let cause = SchedulingWait::TaintTolerated {
+                taint: taint.key.clone(),
+                remaining: remaining.unsigned_abs(),
+            };
+            plan.wait_since(None, &**pod, node, reasons::TEMPORARILY_TOLERATED, cause);
             plan.requeue(remaining);
             return plan;
         }

@@ -32,7 +32,6 @@ use serde_json::Value;
 
 use crate::custom_resources::CustomResourceDefinition;
 use crate::endpoint_slice::{ServicesByLabel, SlicesByService};
-use crate::explain::Webhooks;
 use crate::heartbeats::Heartbeats;
 use crate::horizontal_pod_autoscaler::AutoscalerStates;
 use crate::plan::ObjectRef;
@@ -40,9 +39,10 @@ pub use crate::pods::CachedPodFields;
 use crate::resource_quota::QuotaTrackers;
 pub use crate::scheduler::Placements;
 use crate::snapshot::types::{VolumeSnapshot, VolumeSnapshotClass, VolumeSnapshotContent};
+use crate::webhooks::Webhooks;
 use index::{Slot, revision};
 pub use partial::Partial;
-pub(crate) use partial::strip_group;
+pub use partial::strip_group;
 use partial::{PartialTable, PartialTables};
 use table::AnyTable;
 pub use table::{Aggregate, CachedFields, HasMetadata, Table};
@@ -190,7 +190,7 @@ macro_rules! world {
             /// Quota usage. Recomputed on demand unless the informers maintain it ([`World::count`]).
             pub(crate) accounts: QuotaTrackers,
             /// The admission webhook configurations, loaded only for `stead why`.
-            pub(crate) webhooks: Webhooks,
+            pub webhooks: Webhooks,
             others: PartialTables,
             hidden: BTreeSet<&'static str>,
         }
@@ -417,7 +417,7 @@ impl World {
     }
 
     /// Returns the name under which the object's kind is cached ([`KindName`]).
-    pub(crate) fn kind_of(&self, object: &ObjectRef) -> String {
+    pub fn kind_of(&self, object: &ObjectRef) -> String {
         let group = object.api_version.split('/').next().unwrap_or_default();
         let custom = format!("{}.{group}", object.kind);
         if self.others.contains_key(custom.as_str()) { custom } else { object.kind.clone() }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
+use node_plan::pod_actions::{ContainerId, Record, RecordState};
 use planner::Key;
-use planner::pod_actions::{ContainerId, Record, RecordState};
 
 /// The scripted behaviour of one container run.
 #[derive(Clone, Debug, Default)]

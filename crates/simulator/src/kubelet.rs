@@ -1,4 +1,4 @@
-//! A simulated kubelet that manages a Node, its pods and its volumes. It applies the real `planner::pod_actions` and
+//! A simulated kubelet that manages a Node, its pods and its volumes. It applies the real `node_plan::pod_actions` and
 //! provisioner to a simulated host.
 
 use std::collections::BTreeMap;

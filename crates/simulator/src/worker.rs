@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
-use planner::pod_actions::{
+use node_plan::pod_actions::{
     ContainerId, ImageState, PodAction, PodPlan, ProbeState, Record, Sandbox, Snapshot, Volumes, plan,
     resizable_containers,
 };

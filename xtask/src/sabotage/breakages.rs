@@ -65,8 +65,8 @@ pub(super) const BREAKAGES: &[Breakage] = &[
         description: "in order, a pod does not wait for its predecessor to be Ready",
         edits: &[edit(
             "stateful_set/scale.rs",
-            "wait_for_pod(set, pod, reasons::PREDECESSOR_NOT_READY, message, plan);\n            false",
-            "wait_for_pod(set, pod, reasons::PREDECESSOR_NOT_READY, message, plan);\n            true",
+            "wait_for_pod(set, pod, reasons::PREDECESSOR_NOT_READY, cause, plan);\n            false",
+            "wait_for_pod(set, pod, reasons::PREDECESSOR_NOT_READY, cause, plan);\n            true",
         )],
     },
     Breakage {
@@ -126,8 +126,8 @@ pub(super) const BREAKAGES: &[Breakage] = &[
         edits: &[
             edit(
                 "stateful_set/scale.rs",
-                "            plan.requeue(rest);\n            let message",
-                "            let message",
+                "            plan.requeue(rest);\n            let cause",
+                "            let cause",
             ),
             edit(
                 "stateful_set/mod.rs",

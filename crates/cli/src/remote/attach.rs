@@ -117,7 +117,7 @@ pub(crate) async fn wait_for_pod(
     });
     let result = tokio::time::timeout(timeout, waiting).await;
     result.unwrap_or_else(|_| {
-        let flag = planner::explain::namespace_flag(pod.namespace());
+        let flag = explain::namespace_flag(pod.namespace());
         let message =
             format!("timed out waiting for the condition: find the cause with `stead why pod/{name}{flag}`");
         Err(Error::plain(session.flags.add_to(&message)))

@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 use jiff::SignedDuration;
 use node::PressureConfig;
-use planner::node_pressure::{DEFAULT_THRESHOLDS, ImageGcPolicy, Thresholds};
+use node_plan::node_pressure::{DEFAULT_THRESHOLDS, ImageGcPolicy, Thresholds};
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Pressure {

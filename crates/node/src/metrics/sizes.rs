@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
+use node_plan::node_pressure::PodUsage;
 use planner::claimed_volumes;
-use planner::node_pressure::PodUsage;
 use tokio::time::{Instant, timeout};
 
 use super::CACHE_TTL;

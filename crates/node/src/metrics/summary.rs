@@ -7,7 +7,7 @@ use std::time::Duration;
 use apimachinery::time::format_seconds;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use planner::node_pressure::DiskUsage;
+use node_plan::node_pressure::DiskUsage;
 use planner::{Key, claimed_volumes};
 use runtime::{PodUsage, Usage};
 use serde_json::{Value, json};

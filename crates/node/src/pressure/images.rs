@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use node_plan::node_pressure::{Capacity, ImageGcPolicy, ImageRecords, reasons};
+use node_plan::pod_actions::is_terminal;
 use planner::EventType;
-use planner::node_pressure::{Capacity, ImageGcPolicy, ImageRecords, reasons};
-use planner::pod_actions::is_terminal;
 use tokio::time::Instant;
 
 use super::measure;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Pod, Volume};
-use planner::node_pressure::{Capacity, ContainerUsage, DiskUsage, Observations, PodUsage, Resource};
+use node_plan::node_pressure::{Capacity, ContainerUsage, DiskUsage, Observations, PodUsage, Resource};
 
 use crate::container_config::annotation_keys;
 use crate::host::Host;

@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PodSpec;
 use network::PodRef;
+use node_plan::pod_actions::{ContainerId, PodAction, Volumes};
 use planner::EventType;
 use planner::nodes::check_runtime_class;
-use planner::pod_actions::{ContainerId, PodAction, Volumes};
 use runtime::{PidNamespaceMode, SandboxConfig};
 
 use super::{RetryableError, SandboxPhase, Worker, lock};

@@ -1,7 +1,7 @@
 //! The worker's response to a step of the wall clock.
 
 use jiff::Timestamp;
-use planner::pod_actions::ImageState;
+use node_plan::pod_actions::ImageState;
 
 use super::{SandboxPhase, Worker};
 use crate::host::{lock, now};

@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use k8s_openapi::api::core::v1::Pod;
+use node_plan::node_pressure::Eviction;
+use node_plan::pod_actions::{Record, is_terminal};
 use planner::Key;
-use planner::node_pressure::Eviction;
-use planner::pod_actions::{Record, is_terminal};
 use tokio::sync::{Notify, watch};
 
 use super::lock;

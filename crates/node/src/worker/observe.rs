@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use k8s_openapi::api::core::v1::{FileKeySelector, Pod};
-use planner::pod_actions::{ContainerId, ProbeState, Record, Sandbox, Snapshot};
+use node_plan::pod_actions::{ContainerId, ProbeState, Record, Sandbox, Snapshot};
 use runtime::SandboxStatus;
 
 use super::{SandboxPhase, State, Worker, lock};

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Container, LifecycleHandler, Pod};
+use node_plan::pod_actions::{ContainerId, Record, restart_message_suffix};
 use planner::EventType;
-use planner::pod_actions::{ContainerId, Record, restart_message_suffix};
 
 use super::{Worker, lock};
 use crate::hooks::run_hook;

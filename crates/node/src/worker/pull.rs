@@ -6,8 +6,8 @@ use std::time::Instant;
 use images::{Image, Progress, PullError, PullOptions, PullSecret, Reference};
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Container, Pod};
+use node_plan::pod_actions::{ImageState, Record};
 use planner::EventType;
-use planner::pod_actions::{ImageState, Record};
 
 use super::actions::time_after;
 use super::progress::{PROGRESS_INTERVAL, ProgressReporter};

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
+use node_plan::pod_actions::{ContainerId, Record, is_resizing};
 use planner::EventType;
-use planner::pod_actions::{ContainerId, Record, is_resizing};
 use planner::scheduler::ResizeRejection;
 use runtime::ContainerConfig;
 use serde_json::{Map, Value, json};

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use planner::pod_actions::{PodAction, PodPlan, Record};
+use node_plan::pod_actions::{PodAction, PodPlan, Record};
 
 use super::{Handle, StepError, Worker};
 use crate::host::Host;

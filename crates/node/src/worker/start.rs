@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Container, FileKeySelector, Pod};
+use node_plan::pod_actions::{ContainerId, ProbeState, Record, RecordState, START_ERROR, target_container};
 use planner::EventType;
-use planner::pod_actions::{ContainerId, ProbeState, Record, RecordState, START_ERROR, target_container};
 use runtime::{ContainerConfig, Mount};
 
 use super::actions::{RETRY_INTERVAL, ignore_missing, time_after};

@@ -2,8 +2,8 @@
 //! `pkg/kubelet/images`).
 
 use k8s_openapi::api::core::v1::{ContainerStateWaiting, ContainerStatus, Pod, PodStatus};
+use node_plan::pod_actions::DEADLINE_EXCEEDED;
 use planner::EventType::{Normal, Warning};
-use planner::pod_actions::DEADLINE_EXCEEDED;
 
 use super::Worker;
 

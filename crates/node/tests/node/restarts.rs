@@ -91,7 +91,7 @@ fn restart_policy_never_pod_fails_after_sandbox_loss() {
         fixture.up();
     }
     fixture.pod_until("again", |pod| restarts(pod) == 1);
-    let status = fixture.pod_until("once", planner::pod_actions::is_terminal).status.unwrap();
+    let status = fixture.pod_until("once", node_plan::pod_actions::is_terminal).status.unwrap();
     assert_eq!(status.phase.as_deref(), Some("Failed"));
     let terminated = status.container_statuses.unwrap().remove(0).state.unwrap().terminated.unwrap();
     assert_eq!((terminated.reason.as_deref(), terminated.exit_code), (Some("ContainerStatusUnknown"), 137));

@@ -13,10 +13,11 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, Job};
 
 use crate::Planner;
-use crate::explain::{Fix, Remedy};
-use crate::objects::{controller_of, display_name, is_self_or_namespace_terminating, name, namespace};
+use crate::SuggestedFix;
+use crate::cause::JobWait;
+use crate::objects::{controller_of, is_self_or_namespace_terminating, name, namespace};
 use crate::plan::Plan;
-use crate::world::{Key, KindName, Object, World, object_ref};
+use crate::world::{Key, KindName, Object, World};
 use due::ScheduledRun;
 
 /// The reasons in a CronJob plan's `waiting_on`.
@@ -102,24 +103,18 @@ impl CronJobView<'_> {
     fn start_due_job(&self, plan: &mut Plan) -> Option<ScheduledRun> {
         let cron = self.cron;
         if is_self_or_namespace_terminating(self.world, &cron.metadata) {
-            plan.wait(cron, cron, reasons::BEING_DELETED, "it is being deleted".to_owned());
+            plan.wait(cron, cron, reasons::BEING_DELETED, JobWait::Deleting);
             return None;
         }
         if self.spec.suspend == Some(true) {
-            plan.wait(cron, cron, reasons::SUSPENDED, "it is suspended (spec.suspend)".to_owned());
-            let (cron_name, flag) =
-                (name(&cron.metadata), crate::explain::namespace_flag(namespace(&cron.metadata)));
-            plan.suggest_fix(Fix::run(
-                Remedy::Unsuspend,
-                "resume it",
-                format!(r#"stead patch cronjob {cron_name}{flag} -p '{{"spec":{{"suspend":false}}}}'"#),
-            ));
+            plan.wait(cron, cron, reasons::SUSPENDED, JobWait::ScheduleSuspended);
+            plan.suggest_fix(SuggestedFix::Unsuspend);
             return None;
         }
         let schedule = match due::schedule(&self.spec) {
             Ok(schedule) => schedule,
             Err(error) => {
-                plan.wait(cron, cron, reasons::INVALID_SCHEDULE, format!("its schedule is invalid: {error}"));
+                plan.wait(cron, cron, reasons::INVALID_SCHEDULE, JobWait::InvalidSchedule { error });
                 return None;
             }
         };
@@ -133,12 +128,8 @@ impl CronJobView<'_> {
         if self.spec.concurrency_policy.as_deref() == Some("Forbid")
             && let Some(first) = running.first()
         {
-            let (due, job) = (schedule.format_local(due.at), display_name(&object_ref(&***first)));
-            let message = format!(
-                "the job scheduled for {due} is waiting for {job} to finish because \
-                     spec.concurrencyPolicy is Forbid"
-            );
-            plan.wait(cron, &***first, reasons::JOB_ALREADY_ACTIVE, message);
+            let cause = JobWait::ConcurrencyForbidden { due: schedule.format_local(due.at) };
+            plan.wait(cron, &***first, reasons::JOB_ALREADY_ACTIVE, cause);
             return None;
         }
         if self.spec.concurrency_policy.as_deref() == Some("Replace") {
@@ -153,8 +144,7 @@ impl CronJobView<'_> {
         let ended = self.jobs.iter().filter(|job| crate::job::finished(job).is_some());
         let last = ended.max_by_key(|job| jobs::start_order(job));
         if let Some(job) = last.filter(|job| crate::job::finished(job) == Some("Failed")) {
-            let message = format!("its last job, {}, has failed", name(&job.metadata));
-            plan.wait_since(None, self.cron, &***job, reasons::LAST_JOB_FAILED, message);
+            plan.wait_since(None, self.cron, &***job, reasons::LAST_JOB_FAILED, JobWait::LastJobFailed);
         }
     }
 }

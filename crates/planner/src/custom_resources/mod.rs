@@ -13,7 +13,9 @@ use k8s_openapi::Resource;
 use serde_json::json;
 
 use crate::Planner;
-use crate::objects::{display_name, guarded_patch, has_finalizer, is_terminating, name, remove_finalizer};
+use crate::SuggestedFix;
+use crate::cause::{DeletionWait, WaitCause};
+use crate::objects::{guarded_patch, has_finalizer, is_terminating, remove_finalizer};
 use crate::plan::{Action, ObjectRef, Plan, Waiting, deletion_requested_at};
 use crate::world::{Key, KindName, Object, World, object_ref};
 pub use types::{
@@ -124,21 +126,12 @@ fn do_plan_cleanup(world: &World, definition: &CustomResourceDefinition, plan: &
         plan.actions.push(remove_finalizer(definition, CLEANUP_FINALIZER));
         return;
     };
-    let (crd_name, instance_name) = (display_name(&object_ref(definition)), display_name(&first.reference()));
-    let message = match objects.len() {
-        1 => {
-            format!("deletion of {crd_name} is blocked until its custom resource {instance_name} is deleted")
-        }
-        count => format!(
-            "deletion of {crd_name} is blocked until its {count} custom resources are deleted, including \
-             {instance_name}"
-        ),
-    };
+    let cause = DeletionWait::CustomResources { count: objects.len() }.into();
     plan.waiting_on.push(Waiting {
         waiter: object_ref(definition),
         blocker: first.reference(),
         reason: reasons::INSTANCES_REMAIN,
-        message,
+        cause,
         since: deletion_requested_at(&definition.metadata),
         fix: None,
     });
@@ -168,13 +161,13 @@ fn do_plan_names(world: &World, definition: &CustomResourceDefinition, plan: &mu
         return;
     };
     let conflict = definition.status.conditions.iter().find(|condition| condition.type_ == "NamesAccepted");
-    let conflict = conflict.map_or("a name is already in use", |condition| condition.message.as_str());
+    let conflict = conflict.map(|condition| condition.message.clone());
     plan.waiting_on.push(Waiting {
         waiter: object_ref(definition),
         blocker: object_ref(&**other),
         reason: reasons::NAMES_TAKEN,
-        message: format!("its kind is not served: {conflict} by {}", name(&other.metadata)),
+        cause: WaitCause::NamesTaken { conflict },
         since: None,
-        fix: Some("use different names, or delete the other CRD (this deletes all its objects)".into()),
+        fix: Some(SuggestedFix::RenameDefinition),
     });
 }

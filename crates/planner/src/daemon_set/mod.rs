@@ -20,6 +20,7 @@ use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetSpec};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+use crate::cause::HoldWait;
 use crate::conditions::requeue_for_deadline;
 use crate::controller_ref::OwnedObjects;
 use crate::numbers::{Rounding, scaled_value};
@@ -218,8 +219,7 @@ fn plan_set(world: &World, key: &Key, rejection: Option<&RejectedWrite>, now: Ti
     let Some(spec) = set.spec.as_ref() else { return plan };
     if is_self_or_namespace_terminating(world, &set.metadata) {
         // The revisions may already be deleted, so the status cannot be computed. Upstream skips it too.
-        let message = "it is being deleted along with its pods".to_owned();
-        plan.wait(&**set, &**set, reasons::BEING_DELETED, message);
+        plan.wait(&**set, &**set, reasons::BEING_DELETED, HoldWait::DeletingWithPods);
         return plan;
     }
     let pods = world.pods.controlled_by(&set.metadata).map(|(pod, _)| pod);

@@ -6,6 +6,8 @@ use k8s_openapi::api::core::v1::Pod;
 use super::node_state::{Eligibility, NodeState};
 use super::revisions::Revision;
 use super::{DaemonSetView, conditions, reasons};
+use crate::SuggestedFix;
+use crate::cause::{HoldWait, RolloutWait};
 use crate::numbers::{self, unless_zero};
 use crate::objects::name;
 use crate::plan::{Action, Plan, RejectedWrite};
@@ -64,17 +66,13 @@ pub(super) fn report_waits(view: &DaemonSetView<'_>, revision: &Revision<'_>, pl
     let waiting: Vec<&Pod> =
         view.desired_nodes().flat_map(|(_, state)| state.live()).filter(unavailable).collect();
     if let Some(first) = waiting.first() {
-        let message = match waiting.len() {
-            1 => format!("{} is not available yet", name(&first.metadata)),
-            count => format!("{count} pods are not available yet, including {}", name(&first.metadata)),
-        };
-        plan.wait_since(unready_since(first), view.set, *first, reasons::POD_NOT_AVAILABLE, message);
+        let cause = RolloutWait::PodsUnavailable { count: waiting.len() };
+        plan.wait_since(unready_since(first), view.set, *first, reasons::POD_NOT_AVAILABLE, cause);
     }
     for (node, state) in view.desired_nodes().filter(|_| view.max_surge(1) == 0) {
         if let Some(pod) = state.terminating().filter(|_| state.live().next().is_none()) {
-            let pod_name = name(&pod.metadata);
-            let message = format!("the next pod on node {node} is waiting for {pod_name} to terminate");
-            plan.wait(view.set, pod, reasons::POD_TERMINATING, message);
+            let cause = RolloutWait::DaemonTerminating { node: node.to_owned() };
+            plan.wait(view.set, pod, reasons::POD_TERMINATING, cause);
         }
     }
     let outdated: Vec<&Pod> = view
@@ -83,13 +81,9 @@ pub(super) fn report_waits(view: &DaemonSetView<'_>, revision: &Revision<'_>, pl
         .filter(|pod| !revision.is_pod_updated(pod))
         .collect();
     if let Some(first) = outdated.first().filter(|_| !view.is_rolling_update()) {
-        let message = format!(
-            "{} of {} nodes run a pod of an older template, which is replaced when you delete it (OnDelete), for \
-             instance: delete pod {}",
-            outdated.len(),
-            view.desired_nodes().count(),
-            name(&first.metadata)
-        );
-        plan.wait(view.set, view.set, reasons::ON_DELETE, message);
+        let cause =
+            HoldWait::DaemonOnDelete { outdated: outdated.len(), nodes: view.desired_nodes().count() };
+        plan.wait(view.set, view.set, reasons::ON_DELETE, cause);
+        plan.suggest_fix(SuggestedFix::ReplacePod(name(&first.metadata).to_owned()));
     }
 }

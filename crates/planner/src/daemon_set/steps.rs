@@ -7,6 +7,7 @@ use super::node_state::{Eligibility, NodeState};
 use super::pods::new_pod;
 use super::revisions::Revision;
 use super::{DaemonSetView, backoff, reasons};
+use crate::cause::RolloutWait;
 use crate::objects::{delete, is_terminating, name, namespace};
 use crate::plan::{Action, EventType, Plan};
 use crate::pods::{is_ready, is_terminal, node_name, phase};
@@ -114,9 +115,8 @@ fn do_plan_node<'w>(
         };
         plan.requeue(remaining);
         let seconds = remaining.as_secs().max(1);
-        let message =
-            format!("node {node} gets its next pod in {seconds} s, after {failures} consecutive failures");
-        plan.wait_since(None, view.set, last, reasons::BACKING_OFF, message);
+        let cause = RolloutWait::DaemonBackoff { node: node.to_owned(), seconds, failures };
+        plan.wait_since(None, view.set, last, reasons::BACKING_OFF, cause);
         return;
     }
     steps.delete.extend(state.finished());

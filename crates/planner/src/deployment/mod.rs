@@ -20,6 +20,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::Planner;
+use crate::cause::HoldWait;
 use crate::controller_ref::OwnedObjects;
 use crate::objects::{
     controller_of, is_self_or_namespace_terminating, is_terminating, name, namespace, selector, uid,
@@ -117,8 +118,7 @@ fn plan_deployment(world: &World, deployment: &Deployment, now: Timestamp) -> Pl
     }
     let mut rollout = Rollout::new(world, deployment, owned.owned, now);
     if is_deleting {
-        let message = "it is being deleted along with its pods".to_owned();
-        plan.wait(deployment, deployment, waits::BEING_DELETED, message);
+        plan.wait(deployment, deployment, waits::BEING_DELETED, HoldWait::DeletingWithPods);
         status::do_plan_status(&rollout, &mut plan);
         return plan;
     }

@@ -2,7 +2,8 @@
 
 use super::rollout::{ReplicaSetId, Rollout};
 use super::{revisions, rolling_update, waits};
-use crate::objects::{controller_of, name, namespace, uid};
+use crate::cause::WaitCause;
+use crate::objects::{controller_of, namespace, uid};
 use crate::plan::Plan;
 use crate::pods::is_terminal;
 
@@ -28,8 +29,7 @@ fn old_pods_running(rollout: &Rollout<'_>, plan: &mut Plan) -> bool {
         !is_terminal(pod) && controller_of(&pod.metadata).is_some_and(|owner| is_old(&owner.uid))
     });
     if let Some(pod) = running {
-        let message = format!("new pods are created once {} has terminated", name(&pod.metadata));
-        plan.wait(rollout.deployment, &**pod, waits::OLD_PODS_RUNNING, message);
+        plan.wait(rollout.deployment, &**pod, waits::OLD_PODS_RUNNING, WaitCause::OldPodRunning);
     }
     running.is_some() || rollout.old.iter().any(|set| set.status_count(|status| Some(status.replicas)) > 0)
 }

@@ -4,6 +4,8 @@ use k8s_openapi::api::apps::v1::{DeploymentStatus, ReplicaSetStatus};
 
 use super::rollout::Rollout;
 use super::{conditions, revisions, waits};
+use crate::SuggestedFix;
+use crate::cause::{HoldWait, WaitCause};
 use crate::numbers::unless_zero;
 use crate::plan::{Action, Plan};
 use crate::world::to_value;
@@ -54,19 +56,14 @@ pub(super) fn report_waits(rollout: &Rollout<'_>, plan: &mut Plan) {
     let has_old = rollout.old.iter().any(|set| set.replicas() > 0);
     if rollout.is_paused() {
         if has_old || rollout.new.is_none() {
-            let message = "it is paused; to resume, set spec.paused to false (stead rollout resume)";
-            plan.wait(deployment, deployment, waits::PAUSED, message.to_owned());
+            plan.wait(deployment, deployment, waits::PAUSED, HoldWait::DeploymentPaused);
+            plan.suggest_fix(SuggestedFix::ResumeDeployment);
         }
         return;
     }
     let Some((new, current)) = rollout.new.as_ref().and_then(|new| Some((new, new.current?))) else { return };
     if new.available() < new.replicas() {
-        let message = format!(
-            "{} of {} pods of replicaset/{} are available",
-            new.available(),
-            new.replicas(),
-            new.name()
-        );
-        plan.wait(deployment, current, waits::NEW_PODS_UNAVAILABLE, message);
+        let cause = WaitCause::NewPodsUnavailable { available: new.available(), total: new.replicas() };
+        plan.wait(deployment, current, waits::NEW_PODS_UNAVAILABLE, cause);
     }
 }

@@ -114,7 +114,7 @@ pub fn budgets_of<'w>(world: &'w World, pod: &'w Pod) -> impl Iterator<Item = &'
 }
 
 /// Whether the budget covers pods with these labels.
-pub(crate) fn covers(budget: &PodDisruptionBudget, pod_meta: &ObjectMeta) -> bool {
+pub fn covers(budget: &PodDisruptionBudget, pod_meta: &ObjectMeta) -> bool {
     budget_selector(budget).matches(&pod_meta.labels)
 }
 

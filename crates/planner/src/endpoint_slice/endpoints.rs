@@ -53,7 +53,7 @@ pub(super) fn target_ref(pod: &Pod) -> ObjectReference {
 }
 
 /// Resolves a Service's target port for the pod, looking up a name in the container ports (`podutil.FindPort`).
-pub(crate) fn find_port(pod: &Pod, port: &ServicePort) -> Option<i32> {
+pub fn find_port(pod: &Pod, port: &ServicePort) -> Option<i32> {
     match port.target_port.as_ref() {
         Some(IntOrString::Int(0)) | None => Some(port.port),
         Some(IntOrString::Int(number)) => Some(*number),
@@ -99,7 +99,7 @@ pub(super) fn endpoint_port(port: &Port) -> EndpointPort {
 }
 
 /// Returns the Service's `publishNotReadyAddresses`.
-pub(crate) fn publishes_not_ready(service: &Service) -> bool {
+pub fn publishes_not_ready(service: &Service) -> bool {
     service.spec.as_ref().and_then(|spec| spec.publish_not_ready_addresses).unwrap_or(false)
 }
 

@@ -23,16 +23,13 @@ impl Aggregate<EndpointSlice> for SlicesByService {
 }
 
 /// Returns the Service named in the slice's label.
-pub(crate) fn service_of(slice: &EndpointSlice) -> Option<Key> {
+pub fn service_of(slice: &EndpointSlice) -> Option<Key> {
     let service = label(&slice.metadata, SERVICE_NAME_LABEL)?;
     Some(Key::new(namespace(&slice.metadata), service))
 }
 
 /// Returns the Service's slices in name order.
-pub(crate) fn slices_of<'w>(
-    world: &'w World,
-    service: &Key,
-) -> impl Iterator<Item = &'w EndpointSlice> + use<'w> {
+pub fn slices_of<'w>(world: &'w World, service: &Key) -> impl Iterator<Item = &'w EndpointSlice> + use<'w> {
     let keys = world.endpoint_slices.aggregate().0.get(service).into_iter().flatten();
     keys.filter_map(|key| world.endpoint_slices.get(&key.namespace, &key.name).map(|slice| &**slice))
 }

@@ -10,9 +10,10 @@ mod legacy;
 mod mirror;
 mod slices;
 
-pub(crate) use endpoints::{find_port, publishes_not_ready};
+pub use endpoints::{find_port, publishes_not_ready};
+pub(crate) use index::services_of;
 pub use index::{ServicesByLabel, SlicesByService};
-pub(crate) use index::{service_of, services_of, slices_of};
+pub use index::{service_of, slices_of};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;

@@ -49,13 +49,13 @@ pub(crate) fn fence_timeout_of(world: &World, node: &str) -> Option<SignedDurati
 }
 
 /// Returns the fence timeout declared in a node's lease.
-pub(crate) fn fence_timeout(lease: &Lease) -> Option<SignedDuration> {
+pub fn fence_timeout(lease: &Lease) -> Option<SignedDuration> {
     let seconds = annotation(&lease.metadata, FENCE_AFTER)?.parse::<u32>().ok()?;
     Some(SignedDuration::from_secs(seconds.into()))
 }
 
 /// Returns whether the lease's node has been declared fenced.
-pub(crate) fn is_fenced(lease: &Lease) -> bool {
+pub fn is_fenced(lease: &Lease) -> bool {
     annotation(&lease.metadata, FENCED_ANNOTATION).is_some()
 }
 

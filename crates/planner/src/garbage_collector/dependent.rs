@@ -4,7 +4,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use serde_json::{Map, json};
 
 use super::{FOREGROUND, ORPHAN, find_owner, known_kind, patch_meta, reasons};
-use crate::objects::{display_name, has_finalizer, is_terminating, namespace, owners};
+use crate::cause::DeletionWait;
+use crate::objects::{has_finalizer, is_terminating, namespace, owners};
 use crate::plan::{Action, EventType, ObjectRef, Plan, Waiting};
 use crate::world::{Object, World};
 
@@ -133,10 +134,6 @@ fn invalid_namespace_events(world: &World, object: &Object, dangling: &[ObjectRe
 
 fn unresolvable(object: &Object, owner: &OwnerReference) -> Waiting {
     let (waiter, blocker) = (object.reference(), reference(owner, ""));
-    let message = format!(
-        "{} is cluster-scoped and cannot be owned by the namespaced {}: it will never be collected",
-        display_name(&waiter),
-        display_name(&blocker)
-    );
-    Waiting { waiter, blocker, reason: reasons::OWNER_REF_INVALID_NAMESPACE, message, since: None, fix: None }
+    let cause = DeletionWait::NamespacedOwner.into();
+    Waiting { waiter, blocker, reason: reasons::OWNER_REF_INVALID_NAMESPACE, cause, since: None, fix: None }
 }

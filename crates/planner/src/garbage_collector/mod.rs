@@ -10,7 +10,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use serde_json::{Value, json};
 
 use crate::Planner;
-use crate::objects::{display_name, has_finalizer, is_terminating, name, namespace, owners, uid};
+use crate::cause::DeletionWait;
+use crate::objects::{has_finalizer, is_terminating, name, namespace, owners, uid};
 use crate::plan::{Action, Plan, Waiting, deletion_requested_at};
 use crate::world::{Key, Object, World, strip_group};
 
@@ -121,22 +122,12 @@ fn do_plan_foreground(world: &World, object: &Object, plan: &mut Plan) {
         plan.actions.push(without_finalizer(object, FOREGROUND));
         return;
     };
-    let (owner, dependent) = (display_name(&object.reference()), display_name(&first.reference()));
-    let message = match blocking.len() {
-        1 => format!("deletion of {owner} is blocked until its dependent {dependent} is deleted"),
-        count => {
-            format!(
-                "deletion of {owner} is blocked until its {count} dependents are deleted, including \
-                 {dependent}"
-            )
-        }
-    };
     let reason = reasons::DEPENDENT_REMAINS;
     plan.waiting_on.push(Waiting {
         waiter: object.reference(),
         blocker: first.reference(),
         reason,
-        message,
+        cause: DeletionWait::Dependents { count: blocking.len() }.into(),
         since: deletion_requested_at(meta),
         fix: None,
     });

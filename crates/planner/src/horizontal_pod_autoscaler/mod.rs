@@ -29,7 +29,7 @@ use crate::world::{Key, KindName, Object, World, object_ref, to_value};
 use reconcile::Reconciler;
 pub use state::{AutoscalerState, AutoscalerStates, MetricsResponse, is_custom_or_external, record_metrics};
 use state::{Evaluation, MetricsReading};
-pub(crate) use waits::scaled_by;
+pub use waits::scaled_by;
 
 /// The interval between reconciles (`--horizontal-pod-autoscaler-sync-period`).
 pub const SYNC_PERIOD: SignedDuration = SignedDuration::from_secs(15);

@@ -7,8 +7,9 @@ use k8s_openapi::api::autoscaling::v2::{
 
 use super::reconcile::min_replicas;
 use super::{ABLE_TO_SCALE, SCALING_ACTIVE, reasons, target};
-use crate::explain::{Fix, Remedy, edit_fix, namespace_flag};
-use crate::objects::{display_name, name, namespace};
+use crate::SuggestedFix;
+use crate::cause::WaitCause;
+use crate::objects::{display_name, name};
 use crate::plan::{ObjectRef, Plan};
 use crate::world::World;
 
@@ -47,16 +48,16 @@ pub(super) fn explain(world: &World, hpa: &HorizontalPodAutoscaler, plan: &mut P
         let detail = condition.message.as_deref().unwrap_or_default();
         let detail =
             REDUNDANT_PREFIXES.iter().find_map(|prefix| detail.strip_prefix(prefix)).unwrap_or(detail);
-        let target_name = display_name(&target);
-        let message = match *reason {
-            reasons::SCALING_DISABLED => format!("it does not scale {target_name}, which has 0 replicas"),
+        let error = detail.to_owned();
+        let cause = match *reason {
+            reasons::SCALING_DISABLED => WaitCause::ScalingDisabled { target: target.clone() },
             reasons::FAILED_GET_SCALE | reasons::FAILED_UPDATE_SCALE => {
-                format!("it cannot scale {target_name}: {detail}")
+                WaitCause::CannotScale { target: target.clone(), error }
             }
-            _ => format!("it cannot compute the replica count of {target_name}: {detail}"),
+            _ => WaitCause::CannotComputeReplicas { target: target.clone(), error },
         };
         let since = condition.last_transition_time.as_ref().map(|time| time.0);
-        plan.wait_since(since, hpa, hpa, reason, message);
+        plan.wait_since(since, hpa, hpa, reason, cause);
         let target_exists = || world.find(&target.kind, &target.namespace, &target.name).is_some();
         if let Some(waiting) = plan.waiting_on.last_mut()
             && detail.contains("pods might be unready")
@@ -65,43 +66,24 @@ pub(super) fn explain(world: &World, hpa: &HorizontalPodAutoscaler, plan: &mut P
             // Continue the chain at the target, which explains why its pods are not Ready.
             waiting.blocker = target.clone();
         }
-        if let Some(fix) = suggest_fix(hpa, &target, reason, detail) {
+        if let Some(fix) = suggest_fix(&target, reason, detail) {
             plan.suggest_fix(fix);
         }
     }
 }
 
 /// Returns the suggested fix for a failure reason.
-fn suggest_fix(hpa: &HorizontalPodAutoscaler, target: &ObjectRef, reason: &str, detail: &str) -> Option<Fix> {
-    let (hpa_name, flag) = (name(&hpa.metadata), namespace_flag(namespace(&hpa.metadata)));
-    let edit = |text: &str| edit_fix(text, &format!("hpa {hpa_name}"), namespace(&hpa.metadata));
+fn suggest_fix(target: &ObjectRef, reason: &str, detail: &str) -> Option<SuggestedFix> {
     Some(match reason {
-        reasons::SCALING_DISABLED => {
-            let (kind, name) = (target.kind.to_lowercase(), &target.name);
-            Fix::run(
-                Remedy::Scale,
-                "to resume autoscaling, scale it up",
-                format!("stead scale {kind}/{name}{flag} --replicas=1"),
-            )
-        }
-        reasons::FAILED_GET_SCALE => edit("create it, or name another in spec.scaleTargetRef"),
-        reasons::AMBIGUOUS_SELECTOR => Fix::run(
-            Remedy::DeleteAutoscaler,
-            "delete one of the two",
-            format!("stead delete hpa {hpa_name}{flag}"),
-        ),
+        reasons::SCALING_DISABLED => SuggestedFix::ScaleUp(target.clone()),
+        reasons::FAILED_GET_SCALE => SuggestedFix::CorrectScaleTarget,
+        reasons::AMBIGUOUS_SELECTOR => SuggestedFix::DeleteAutoscaler,
         reasons::FAILED_GET_PODS_METRIC
         | reasons::FAILED_GET_OBJECT_METRIC
-        | reasons::FAILED_GET_EXTERNAL_METRIC => edit(
-            "stead itself measures cpu and memory: install a server for this metric, such as prometheus-adapter or KEDA, \
-             or use one of type Resource",
-        ),
+        | reasons::FAILED_GET_EXTERNAL_METRIC => SuggestedFix::InstallMetricsAdapter,
         _ => {
             let (resource, _) = detail.split_once("missing request for ")?.1.split_once(' ')?;
-            format!(
-                "set resources.requests.{resource} for each container in the pod template, or give the metric a \
-                 target of type AverageValue"
-            ).into()
+            SuggestedFix::SetRequests { resource: resource.to_owned() }
         }
     })
 }
@@ -150,7 +132,7 @@ fn format_range(hpa: &HorizontalPodAutoscaler) -> String {
 }
 
 /// Returns a sentence naming the HPA that has scaled this object, if any.
-pub(crate) fn scaled_by(world: &World, kind: &str, ns: &str, target_name: &str) -> Option<String> {
+pub fn scaled_by(world: &World, kind: &str, ns: &str, target_name: &str) -> Option<String> {
     let mut hpas = world.horizontal_pod_autoscalers.in_namespace(ns).filter(|hpa| {
         let target = &hpa.spec.scale_target_ref;
         target.kind == kind && target.name == target_name

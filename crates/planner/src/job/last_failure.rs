@@ -28,26 +28,32 @@ const MAX_LINES: usize = 10;
 /// The value of the annotation.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct LastFailure {
+pub struct LastFailure {
     /// Distinguishes an annotation that was copied along with the manifest of an earlier Job.
     job_uid: String,
-    pub(crate) pod: String,
-    pub(crate) exits: Vec<Exit>,
+    /// The pod's name.
+    pub pod: String,
+    /// The containers that failed.
+    pub exits: Vec<Exit>,
 }
 
 /// The end of one container run.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Exit {
-    pub(crate) container: String,
-    pub(crate) exit_code: i32,
-    pub(crate) reason: Option<String>,
-    pub(crate) output: String,
+pub struct Exit {
+    /// The container's name.
+    pub container: String,
+    /// The exit code.
+    pub exit_code: i32,
+    /// The termination reason, such as `OOMKilled`.
+    pub reason: Option<String>,
+    /// The end of the termination message.
+    pub output: String,
 }
 
 impl LastFailure {
     /// Returns the failure that was recorded for this Job.
-    pub(crate) fn from_job(job: &Job) -> Option<Self> {
+    pub fn from_job(job: &Job) -> Option<Self> {
         let failure: Self = serde_json::from_str(annotation(&job.metadata, ANNOTATION)?).ok()?;
         (failure.job_uid == uid(&job.metadata)).then_some(failure)
     }

@@ -19,6 +19,7 @@ use k8s_openapi::api::batch::v1::{Job, JobCondition, JobSpec, JobStatus};
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::Planner;
+use crate::cause::JobWait;
 use crate::check;
 use crate::controller_ref::OwnedObjects;
 use crate::objects::{
@@ -28,7 +29,7 @@ use crate::objects::{
 use crate::plan::Plan;
 use crate::pods::{is_terminal, phase};
 use crate::world::{Key, KindName, Object, World};
-pub(crate) use last_failure::LastFailure;
+pub use last_failure::{Exit, LastFailure};
 
 /// The reasons in a Job plan's `waiting_on`.
 pub mod reasons {
@@ -105,7 +106,12 @@ impl Planner for JobPlanner {
         let Some(job) = world.jobs.get(&key.namespace, &key.name) else { return plan };
         let Some(spec) = job.spec.clone() else { return plan };
         if let Some(manager) = external_manager(&spec) {
-            plan.wait(&**job, &**job, reasons::MANAGED_BY_OTHERS, format!("it is managed by {manager}"));
+            plan.wait(
+                &**job,
+                &**job,
+                reasons::MANAGED_BY_OTHERS,
+                JobWait::ManagedBy { manager: manager.to_owned() },
+            );
             return plan;
         }
         if finished(job).is_some() {
@@ -212,7 +218,7 @@ fn plan_job(view: &JobView<'_>, plan: &mut Plan) {
     // Write the status first, so that a pod is recorded before its finalizer is removed.
     status::do_plan_status(view, &counts, outcome.as_ref(), plan);
     if view.is_deleting {
-        plan.wait(view.job, view.job, reasons::BEING_DELETED, "it is being deleted".to_owned());
+        plan.wait(view.job, view.job, reasons::BEING_DELETED, JobWait::Deleting);
         return;
     }
     match &outcome {

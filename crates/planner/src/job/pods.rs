@@ -9,6 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use super::counts::{PodCounts, uncounted};
 use super::outcome::JobOutcome;
 use super::{COMPLETION_INDEX, JobView, TRACKING_FINALIZER, backoff, is_tracked, reasons};
+use crate::cause::JobWait;
 use crate::names::NameSequence;
 use crate::numbers;
 use crate::objects::{controller_ref, delete, name, remove_finalizer, uid};
@@ -82,9 +83,8 @@ pub(super) fn do_plan_pods(view: &JobView<'_>, counts: &PodCounts, plan: &mut Pl
     create_pods(view, &indexes, plan);
     if delay.is_positive() {
         plan.requeue(delay);
-        let message =
-            format!("it creates the next pod in {} s, backing off after a failure", delay.as_secs().max(1));
-        plan.wait_since(None, view.job, view.job, reasons::BACKING_OFF, message);
+        let cause = JobWait::Backoff { seconds: delay.as_secs().max(1) };
+        plan.wait_since(None, view.job, view.job, reasons::BACKING_OFF, cause);
     }
 }
 

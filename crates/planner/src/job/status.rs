@@ -10,9 +10,10 @@ use super::counts::{PodCounts, uncounted};
 use super::failure_policy::{FailureAction, failure_action};
 use super::outcome::{JobOutcome, deadline_remaining};
 use super::{JobView, TRACKING_FINALIZER, backoff, is_tracked, last_failure, pods, reasons};
-use crate::explain::{Fix, Remedy};
+use crate::SuggestedFix;
+use crate::cause::JobWait;
 use crate::numbers::{self, time, unless_zero};
-use crate::objects::{name, remove_finalizer, uid};
+use crate::objects::{remove_finalizer, uid};
 use crate::plan::{Action, EventType, Plan};
 use crate::pods::phase;
 use crate::world::{World, object_ref, to_value};
@@ -226,26 +227,15 @@ fn set_condition(
 pub(super) fn report_waits(view: &JobView<'_>, plan: &mut Plan) {
     let job = view.job;
     if view.is_suspended() {
-        plan.wait(job, job, reasons::SUSPENDED, "it is suspended (spec.suspend) and runs no pods".to_owned());
-        let (flag, name) =
-            (crate::explain::namespace_flag(crate::objects::namespace(&job.metadata)), name(&job.metadata));
-        plan.suggest_fix(Fix::run(
-            Remedy::Unsuspend,
-            "resume it",
-            format!(r#"stead patch job {name}{flag} -p '{{"spec":{{"suspend":false}}}}'"#),
-        ));
+        plan.wait(job, job, reasons::SUSPENDED, JobWait::Suspended);
+        plan.suggest_fix(SuggestedFix::Unsuspend);
     }
     let active: Vec<&Pod> = view.active().collect();
     if let Some(first) = active.first() {
-        let pod = name(&first.metadata);
-        let message = match active.len() {
-            1 => format!("{pod} has not finished yet"),
-            count => format!("{count} pods have not finished yet, including {pod}"),
-        };
-        plan.wait_since(None, job, *first, reasons::PODS_RUNNING, message);
+        let cause = JobWait::PodsRunning { count: active.len() };
+        plan.wait_since(None, job, *first, reasons::PODS_RUNNING, cause);
     } else if let Some(first) = view.terminating().next() {
-        let message = format!("{} is still terminating", name(&first.metadata));
-        plan.wait(job, first, reasons::PODS_TERMINATING, message);
+        plan.wait(job, first, reasons::PODS_TERMINATING, JobWait::PodTerminating);
     }
 }
 
@@ -253,14 +243,12 @@ pub(super) fn report_waits(view: &JobView<'_>, plan: &mut Plan) {
 pub(super) fn explain_failure(world: &World, job: &Job, plan: &mut Plan) {
     let Some(failed) = super::condition(job, "Failed") else { return };
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
-    let message = format!("it has failed permanently: {} ({})", text(&failed.message), text(&failed.reason));
+    let cause = JobWait::Failed { reason: text(&failed.reason), message: text(&failed.message) };
     let owned = world.pods.controlled_by(&job.metadata).map(|(pod, _)| pod);
     let failed_pods = owned.filter(|pod| phase(pod) == "Failed");
     match failed_pods.max_by_key(|pod| backoff::finished_at(pod)) {
-        Some(pod) => plan.wait_since(None, job, &**pod, reasons::FAILED, message),
-        None => plan.wait_since(None, job, job, reasons::FAILED, message),
+        Some(pod) => plan.wait_since(None, job, &**pod, reasons::FAILED, cause),
+        None => plan.wait_since(None, job, job, reasons::FAILED, cause),
     }
-    plan.suggest_fix(
-        "fix the cause, then delete and recreate the job: a finished job does not run again".to_owned(),
-    );
+    plan.suggest_fix(SuggestedFix::RecreateJob);
 }

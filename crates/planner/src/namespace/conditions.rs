@@ -41,7 +41,7 @@ pub(super) fn aggregated_server_failure(namespace: &Namespace) -> Option<&str> {
 }
 
 /// Returns the error with which the API last rejected the deletion of an object in the namespace.
-pub(crate) fn deletion_failure(namespace: &Namespace) -> Option<&str> {
+pub fn deletion_failure(namespace: &Namespace) -> Option<&str> {
     let mut conditions = namespace.status.as_ref()?.conditions.as_ref()?.iter();
     conditions
         .find(|condition| condition.type_ == CONTENT_FAILURE)?

@@ -10,11 +10,13 @@ use k8s_openapi::api::core::v1::Namespace;
 use serde_json::{Map, Value, json};
 
 use crate::Planner;
-use crate::explain::{Fix, Remedy};
-use crate::objects::{display_name, guarded_patch, is_terminating, name, namespace};
+use crate::SuggestedFix;
+use crate::cause::DeletionWait;
+use crate::objects::{guarded_patch, is_terminating, name, namespace};
 use crate::plan::{Action, Plan, RejectedWrite, Waiting, deletion_requested_at};
 use crate::world::{Key, KindName, Object, World, object_ref, to_value};
-pub(crate) use conditions::{deletion_failure, group_resource};
+pub use conditions::deletion_failure;
+pub(crate) use conditions::group_resource;
 
 /// The finalizer in a namespace's spec that is removed once its content is deleted.
 pub const FINALIZER: &str = "kubernetes";
@@ -187,12 +189,7 @@ fn do_plan_deletion(world: &World, ns: &Namespace, now: Timestamp, plan: &mut Pl
             waiter: object_ref(ns),
             blocker: first.reference(),
             reason: reasons::CONTENT_HAS_GRACE,
-            message: format!(
-                "namespace/{} has just been deleted: its content, including {}, is deleted in {} s",
-                name(&ns.metadata),
-                display_name(&first.reference()),
-                remaining.as_secs().max(1)
-            ),
+            cause: DeletionWait::NamespaceGracePeriod { seconds: remaining.as_secs().max(1) }.into(),
             since: deleted,
             fix: None,
         });
@@ -208,19 +205,12 @@ fn do_plan_deletion(world: &World, ns: &Namespace, now: Timestamp, plan: &mut Pl
     }
     let all_terminating = plan.actions.is_empty();
     if let Some(first) = content.first() {
-        let (ns_name, object_name) = (name(&ns.metadata), display_name(&first.reference()));
-        let message = match content.len() {
-            1 => format!("deletion of namespace/{ns_name} is blocked until {object_name} is deleted"),
-            count => format!(
-                "deletion of namespace/{ns_name} is blocked until its {count} objects are deleted, \
-                 including {object_name}"
-            ),
-        };
+        let cause = DeletionWait::NamespaceContent { count: content.len() }.into();
         plan.waiting_on.push(Waiting {
             waiter: object_ref(ns),
             blocker: first.reference(),
             reason: reasons::CONTENT_REMAINS,
-            message,
+            cause,
             since: deleted,
             fix: None,
         });
@@ -234,14 +224,13 @@ fn do_plan_deletion(world: &World, ns: &Namespace, now: Timestamp, plan: &mut Pl
     let finalizers = finalized.spec.get_or_insert_default().finalizers.get_or_insert_default();
     if let Some(index) = finalizers.iter().position(|finalizer| finalizer == FINALIZER) {
         finalizers.remove(index);
-        let advice = "check why it does not respond, or delete its APIService";
         plan.waiting_on.extend(conditions::aggregated_server_failure(ns).map(|detail| Waiting {
             waiter: object_ref(ns),
             blocker: object_ref(ns),
             reason: reasons::OTHER_SERVERS,
-            message: format!("namespace/{} is waiting for another API server: {detail}", name(&ns.metadata)),
+            cause: DeletionWait::AggregatedServer { error: detail.to_owned() }.into(),
             since: deleted,
-            fix: Some(Fix::run(Remedy::Inspect, advice, "stead get apiservices")),
+            fix: Some(SuggestedFix::CheckApiServices),
         }));
         plan.actions.push(Action::Finalize(to_value(&finalized)));
     } else {

@@ -18,7 +18,7 @@ use crate::objects::{is_terminating, name, uid};
 use crate::plan::{Action, EventType, Plan};
 use crate::pods::{self, status_with_condition};
 use crate::world::{Key, KindName, Object, World, object_ref};
-pub(crate) use taints::is_condition_taint;
+pub use taints::is_condition_taint;
 
 /// The time without heartbeats after which a node is unhealthy (`--node-monitor-grace-period`).
 pub const NODE_MONITOR_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(50);

@@ -62,7 +62,7 @@ pub(super) fn do_plan_taints(world: &World, node: &Node, now: Timestamp, plan: &
 }
 
 /// Returns whether the taint reflects a node condition or a cordon. Only this controller manages such taints.
-pub(crate) fn is_condition_taint(taint: &Taint) -> bool {
+pub fn is_condition_taint(taint: &Taint) -> bool {
     let no_schedule =
         CONDITION_TAINTS.iter().map(|(_, key)| *key).chain([NOT_READY, UNREACHABLE, UNSCHEDULABLE]);
     match taint.effect.as_str() {

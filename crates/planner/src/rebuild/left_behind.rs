@@ -8,7 +8,7 @@ use crate::world::World;
 
 /// Returns the volumes left behind by a namespace's PVCs, each with its PVC name. Volumes that were bound again are
 /// excluded.
-pub(crate) fn left_behind<'w>(
+pub fn left_behind<'w>(
     world: &'w World,
     ns: &'w str,
 ) -> impl Iterator<Item = (&'w PersistentVolume, &'w str)> {

@@ -21,7 +21,8 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use serde_json::json;
 
-use crate::explain::{Fix, Remedy};
+use crate::SuggestedFix;
+use crate::cause::WaitCause;
 use crate::fencing::{self, fenced_lease};
 use crate::nodes::{is_out_of_service, is_ready, is_unreachable, taints};
 use crate::objects::{
@@ -34,7 +35,7 @@ use crate::volume_binder::matching::{is_bound, volume_of};
 use crate::volume_binder::{protection, provisioner};
 use crate::world::{Key, KindName, Object, World, object_ref};
 use crate::{Planner, check};
-pub(crate) use left_behind::left_behind;
+pub use left_behind::left_behind;
 
 /// A PV annotation with the UID of the PVC that was deleted because the PV's node was lost.
 pub const LEFT_BEHIND: &str = "stead.dev/left-behind";
@@ -268,27 +269,17 @@ fn wait_for_quorum(
     plan: &mut Plan,
 ) {
     let Some(StrandedClaim { node, .. }) = affected.first() else { return };
-    let (pod, node_name) = (pod_name(set, ordinal), name(&node.metadata));
-    let message = format!(
-        "{pod}, whose data is on the lost node {node_name}, will be rebuilt on another node once {} of {} \
-         replicas are available to copy from; {} now",
-        availability.quorum(),
-        availability.desired,
-        if availability.available == 1 {
-            "1 is".to_owned()
-        } else {
-            format!("{} are", availability.available)
-        },
-    );
-    plan.wait(set, *node, reasons::TOO_FEW_COPIES, message);
-    let flag = crate::explain::namespace_flag(namespace(&set.metadata));
-    let retain = affected.iter().map(|StrandedClaim { volume, .. }| {
-        let patch = r#"{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}"#;
-        format!("stead patch pv {} -p '{patch}'", name(&volume.metadata))
+    let pod = pod_name(set, ordinal);
+    let cause = WaitCause::TooFewCopies {
+        pod: pod.clone(),
+        quorum: availability.quorum(),
+        available: availability.available,
+        total: availability.desired,
+    };
+    plan.wait(set, *node, reasons::TOO_FEW_COPIES, cause);
+    plan.suggest_fix(SuggestedFix::StartEmpty {
+        pod,
+        volumes: affected.iter().map(|stranded| name(&stranded.volume.metadata).to_owned()).collect(),
+        claims: affected.iter().map(|stranded| name(&stranded.claim.metadata).to_owned()).collect(),
     });
-    let claims: Vec<&str> = affected.iter().map(|affected| name(&affected.claim.metadata)).collect();
-    let delete = format!("stead delete pvc {}{flag}", claims.join(" "));
-    let commands: Vec<String> = retain.chain([delete]).collect();
-    let text = format!("restart that node, or start {pod} with empty volumes and retain the old data");
-    plan.suggest_fix(Fix::run(Remedy::StartEmpty, text, commands.join(" && ")));
 }

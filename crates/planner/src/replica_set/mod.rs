@@ -15,6 +15,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
 
+use crate::cause::{HoldWait, RolloutWait};
 use crate::controller_ref::OwnedObjects;
 use crate::objects::{controller_of, is_self_or_namespace_terminating, is_terminating, name, namespace};
 use crate::plan::{Plan, RejectedWrite};
@@ -117,8 +118,7 @@ pub(crate) fn plan<K: Replicated>(world: &World, key: &Key, now: Timestamp) -> P
     // Write the status first, so that it is updated even if pod creation fails.
     status::do_plan_status(&view, &mut plan);
     if is_deleting {
-        let message = "it is being deleted along with its pods".to_owned();
-        plan.wait(&**set, &**set, reasons::BEING_DELETED, message);
+        plan.wait(&**set, &**set, reasons::BEING_DELETED, HoldWait::DeletingWithPods);
     } else {
         scale::do_plan_replicas(&view, &mut plan);
         view.wait_for_pods(&mut plan);
@@ -175,11 +175,8 @@ impl<'w, K: Replicated> ReplicaSetView<'w, K> {
     fn wait_for_pods(&self, plan: &mut Plan) {
         let unavailable: Vec<&Pod> = self.active().filter(|pod| !self.is_available(pod)).collect();
         let Some(first) = unavailable.first() else { return };
-        let message = match unavailable.len() {
-            1 => format!("{} is not available yet", name(&first.metadata)),
-            count => format!("{count} pods are not available yet, including {}", name(&first.metadata)),
-        };
-        plan.wait_since(unready_since(first), &**self.set, *first, reasons::POD_NOT_AVAILABLE, message);
+        let cause = RolloutWait::PodsUnavailable { count: unavailable.len() };
+        plan.wait_since(unready_since(first), &**self.set, *first, reasons::POD_NOT_AVAILABLE, cause);
     }
 
     /// Requeues for when `minReadySeconds` elapses, since no watch event signals it.

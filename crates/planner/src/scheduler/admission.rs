@@ -8,7 +8,6 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use super::affinity;
 use super::filter_failures::FilterFailure;
 use super::resources::{NodeInfo, Shortage, requests};
-use crate::node_pressure;
 
 /// The reason and message with which a pod fails node admission.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,7 +41,7 @@ impl From<Shortage> for Rejection {
 ///
 /// Returns the first failed check.
 pub fn admit<'p>(node: &Node, others: impl IntoIterator<Item = &'p Pod>, pod: &Pod) -> Result<(), Rejection> {
-    node_pressure::admit(node, pod)?;
+    super::pressure::admit(node, pod)?;
     let os = pod.spec.as_ref().and_then(|spec| spec.os.as_ref());
     if os.is_some_and(|os| os.name != "linux") {
         let message = "Failed to admit pod as the OS field doesn't match node OS".to_owned();

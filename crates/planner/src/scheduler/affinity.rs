@@ -77,7 +77,7 @@ pub(super) fn tolerates_cordon(pod: &Pod) -> bool {
 }
 
 /// Returns whether the toleration matches the taint (`Toleration.ToleratesTaint`).
-pub(crate) fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
+pub fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
     let non_empty = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
     if non_empty(&toleration.effect).is_some_and(|effect| effect != taint.effect) {
         return false;

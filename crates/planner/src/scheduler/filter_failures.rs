@@ -15,7 +15,7 @@ use crate::volume_binder::matching::volume_of;
 use crate::world::World;
 
 /// A reason why a pod does not fit a node. `Display` gives upstream's message.
-pub(crate) enum FilterFailure<'w> {
+pub enum FilterFailure<'w> {
     /// The node is cordoned.
     Cordoned,
     /// The node is not Ready.
@@ -126,7 +126,7 @@ pub(super) fn filter<'w>(state: &PreFilterState<'_, 'w>, info: &NodeInfo<'w>) ->
 
 /// Returns each node's filter failures, counting the pods in `assumed` as placed. Empty if the problem does not depend
 /// on the node.
-pub(crate) fn failures_by_node<'w>(
+pub fn failures_by_node<'w>(
     world: &'w World,
     pod: &Pod,
     assumed: &[(&'w Pod, String)],
@@ -144,7 +144,7 @@ pub(crate) fn failures_by_node<'w>(
 }
 
 /// Returns the pod on the node that uses a host port that `pod` needs.
-pub(crate) fn port_holder<'w>(world: &'w World, node: &Node, pod: &Pod) -> Option<&'w Pod> {
+pub fn port_holder<'w>(world: &'w World, node: &Node, pod: &Pod) -> Option<&'w Pod> {
     let pods = world.pods.iter().map(|other| &**other);
     let mut node_pods =
         pods.filter(|other| node_name(other) == Some(name(&node.metadata)) && !is_terminal(other));
@@ -156,12 +156,12 @@ pub(crate) fn port_holder<'w>(world: &'w World, node: &Node, pod: &Pod) -> Optio
 }
 
 /// Returns the node that the PVC's volume is tied to.
-pub(crate) fn node_of_claim<'w>(world: &'w World, claim: &PersistentVolumeClaim) -> Option<&'w str> {
+pub fn node_of_claim<'w>(world: &'w World, claim: &PersistentVolumeClaim) -> Option<&'w str> {
     node_of_volume(volume_of(world, claim)?)
 }
 
 /// Returns the volume's node if its affinity is exactly `kubernetes.io/hostname In [NODE]`.
-pub(crate) fn node_of_volume(volume: &PersistentVolume) -> Option<&str> {
+pub fn node_of_volume(volume: &PersistentVolume) -> Option<&str> {
     let affinity = volume.spec.as_ref()?.node_affinity.as_ref()?;
     let terms = &affinity.required.as_ref()?.node_selector_terms;
     let [term] = terms.as_slice() else { return None };

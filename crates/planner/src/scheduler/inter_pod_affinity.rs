@@ -149,7 +149,7 @@ pub(super) fn scores(world: &World, indexes: &[&PodIndex], pod: &Pod, nodes: &[&
 
 /// Returns a pod in the node's topology domain that conflicts with `pod`, and the topology key, for diagnostics.
 /// `is_own_rule` selects `pod`'s own anti-affinity instead of the other pod's.
-pub(crate) fn conflicting_pod<'w>(
+pub fn conflicting_pod<'w>(
     world: &'w World,
     node: &Node,
     pod: &Pod,

@@ -11,6 +11,7 @@ mod inter_pod_affinity;
 mod placements;
 mod pod_index;
 mod preemption;
+pub mod pressure;
 mod reservation;
 mod resources;
 mod schedule;
@@ -26,18 +27,17 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodSchedulingGate};
 
 pub use admission::{Rejection, ResizeRejection, admit, admit_resize};
-pub(crate) use affinity::{matches_node_affinity, selects, tolerates, untolerated};
-pub(crate) use filter_failures::{
-    FilterFailure, failures_by_node, node_of_claim, node_of_volume, port_holder,
-};
-pub(crate) use inter_pod_affinity::conflicting_pod;
+pub use affinity::tolerates;
+pub(crate) use affinity::{matches_node_affinity, selects, untolerated};
+pub use filter_failures::{FilterFailure, failures_by_node, node_of_claim, node_of_volume, port_holder};
+pub use inter_pod_affinity::conflicting_pod;
 pub use placements::Placements;
 pub use reservation::{SCHEDULED_KIND, assign, can_reserve, reserve, unreserve};
-pub(crate) use resources::{Shortage, ports_on_host, requested};
+pub use resources::{Shortage, ports_on_host, requested};
 pub use schedule::{SCHEDULED, scheduled_message};
-pub(crate) use sysctls::allowable_sysctls;
+pub use sysctls::allowable_sysctls;
 pub use sysctls::{SYSCTL_FORBIDDEN, SysctlPattern, admit_sysctls};
-pub(crate) use terms::AffinityTerms;
+pub use terms::{AffinityTerm, AffinityTerms};
 pub(crate) use volumes::waits_for_consumer;
 pub use volumes::{SELECTED_NODE, is_read_write_once_pod};
 

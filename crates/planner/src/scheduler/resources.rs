@@ -20,15 +20,15 @@ pub(super) type HostPort = (String, String, i32);
 const PODS: &str = "pods";
 
 /// An insufficient resource. Amounts are millicores for `cpu`, and bytes or units otherwise.
-pub(crate) struct Shortage {
+pub struct Shortage {
     /// The resource name, such as `memory`.
-    pub(crate) resource: String,
+    pub resource: String,
     /// The pod's request.
-    pub(crate) requested: i64,
+    pub requested: i64,
     /// The total requests of other pods.
-    pub(crate) used: i64,
+    pub used: i64,
     /// The node's allocatable amount.
-    pub(crate) capacity: i64,
+    pub capacity: i64,
 }
 
 /// Formats the shortage as upstream's scheduler does.
@@ -128,7 +128,7 @@ pub(super) fn host_ports(pod: &Pod) -> impl Iterator<Item = HostPort> {
 }
 
 /// Returns the container and sidecar ports that set `hostPort`.
-pub(crate) fn ports_on_host(pod: &Pod) -> impl Iterator<Item = &ContainerPort> {
+pub fn ports_on_host(pod: &Pod) -> impl Iterator<Item = &ContainerPort> {
     let ports = long_running_containers(pod).flat_map(|container| container.ports.iter().flatten());
     ports.filter(|port| port.host_port.is_some_and(|number| number > 0))
 }
@@ -147,7 +147,7 @@ pub(super) fn requests(pod: &Pod) -> ResourceAmounts<'_> {
 }
 
 /// Returns a pod's request for one resource.
-pub(crate) fn requested(pod: &Pod, resource: &str) -> i64 {
+pub fn requested(pod: &Pod, resource: &str) -> i64 {
     requests(pod).get(resource).copied().unwrap_or_default()
 }
 

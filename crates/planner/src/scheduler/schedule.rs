@@ -10,8 +10,9 @@ use super::cluster::{Cluster, FailuresByNode};
 use super::preemption::{self, PreemptionResult};
 use super::volumes::{self, ClaimProblem, PodClaims, SELECTED_NODE};
 use super::{gates, nominated_node, reasons};
+use crate::SuggestedFix;
 use crate::Waiting;
-use crate::explain::{Fix, Remedy, namespace_flag};
+use crate::cause::{SchedulingWait, WaitCause};
 use crate::numbers::time;
 use crate::objects::{guarded_patch, name, namespace, status_patch};
 use crate::plan::{Action, EventType, ObjectRef, Plan};
@@ -23,9 +24,8 @@ use crate::world::{World, object_ref};
 pub(super) fn schedule<'w>(cluster: &mut Cluster<'w>, pod: &'w Pod, now: Timestamp, plan: &mut Plan) {
     let gates = gates(pod);
     if !gates.is_empty() {
-        let gates: Vec<&str> = gates.iter().map(|gate| gate.name.as_str()).collect();
-        let message = format!("scheduling gates must be removed first: {}", gates.join(", "));
-        plan.wait(pod, pod, reasons::SCHEDULING_GATED, message);
+        let cause = SchedulingWait::Gated { gates: gates.iter().map(|gate| gate.name.clone()).collect() };
+        plan.wait(pod, pod, reasons::SCHEDULING_GATED, cause);
         return;
     }
     let claims = match volumes::pod_claims(cluster.world, pod) {
@@ -36,8 +36,7 @@ pub(super) fn schedule<'w>(cluster: &mut Cluster<'w>, pod: &'w Pod, now: Timesta
     };
     match cluster.select_node(pod, &claims) {
         Ok(_) if volumes::is_already_assigned(&claims, &mut cluster.assigned_claims) => {
-            let message = "its ReadWriteOncePod volume is being assigned to another pod".to_owned();
-            plan.wait(pod, pod, reasons::UNSCHEDULABLE, message);
+            plan.wait(pod, pod, reasons::UNSCHEDULABLE, SchedulingWait::ClaimContended);
         }
         Ok(index) => {
             cluster.assume(pod, index);
@@ -57,9 +56,11 @@ fn try_preemption<'w>(
     plan: &mut Plan,
 ) {
     let message = unschedulable_message(failures);
+    let no_node_fits = |message| SchedulingWait::NoNodeFits { nodes: failures.len(), message };
+    let preempting = |count, node: &str| SchedulingWait::Preempting { count, node: node.to_owned() };
     // Reserved capacity may be released shortly, which requeues the scheduler.
     if cluster.world.pods.aggregate().has_reservations() {
-        plan.wait(pod, pod, reasons::UNSCHEDULABLE, message);
+        plan.wait(pod, pod, reasons::UNSCHEDULABLE, no_node_fits(message));
         return;
     }
     match preemption::preempt(cluster, pod, claims, failures) {
@@ -68,27 +69,20 @@ fn try_preemption<'w>(
             cluster.nominate(pod, victims.node);
             let node = name(&cluster.node(victims.node).metadata);
             if let Some(first) = victims.pods.first() {
-                plan.wait(pod, *first, reasons::PREEMPTING, preemption_message(victims.pods.len(), node));
+                plan.wait(pod, *first, reasons::PREEMPTING, preempting(victims.pods.len(), node));
             }
             mark_unschedulable(pod, message, Some(node), None, now, plan);
         }
         PreemptionResult::InProgress(victim) => {
             let node = nominated_node(pod);
-            plan.wait(pod, victim, reasons::PREEMPTING, preemption_message(1, node.unwrap_or_default()));
+            plan.wait(pod, victim, reasons::PREEMPTING, preempting(1, node.unwrap_or_default()));
             mark_unschedulable(pod, message, node, None, now, plan);
         }
         PreemptionResult::None => {
             cluster.clear_nomination(pod);
-            plan.wait(pod, pod, reasons::UNSCHEDULABLE, message.clone());
+            plan.wait(pod, pod, reasons::UNSCHEDULABLE, no_node_fits(message.clone()));
             mark_unschedulable(pod, message, None, None, now, plan);
         }
-    }
-}
-
-fn preemption_message(pods: usize, node: &str) -> String {
-    match pods {
-        1 => format!("a lower-priority pod must terminate first on node {node}"),
-        pods => format!("{pods} lower-priority pods must terminate first on node {node}"),
     }
 }
 
@@ -100,14 +94,11 @@ fn bind(pod: &Pod, node: &Node, claims: &PodClaims<'_>, plan: &mut Plan) {
         plan.actions.push(guarded_patch(claim, patch));
     }
     if let Some(claim) = claims.pending_claim() {
-        let claim_name = name(&claim.metadata);
-        let message = match volume_name(claim) {
-            Some(volume) => format!("PVC {claim_name} has volume {volume}, but is not Bound yet"),
-            None => {
-                format!("PVC {claim_name} must get its volume on node {node_name} before the pod is bound")
-            }
+        let cause = match volume_name(claim) {
+            Some(volume) => SchedulingWait::ClaimBinding { volume: volume.to_owned() },
+            None => SchedulingWait::ClaimProvisioning { node: node_name.to_owned() },
         };
-        plan.wait(pod, claim, reasons::VOLUME_BINDING, message);
+        plan.wait(pod, claim, reasons::VOLUME_BINDING, cause);
         return;
     }
     plan.actions.push(Action::Bind { pod: object_ref(pod), node: node_name.to_owned() });
@@ -149,7 +140,7 @@ fn report_claim_problem(
     plan: &mut Plan,
 ) {
     let message = format!("0/{nodes} nodes are available: {}.", problem.message());
-    let mut fix = None;
+    let fix = matches!(problem, ClaimProblem::NotOwned(..)).then_some(SuggestedFix::DeleteConflictingClaim);
     let claim = world.claims.get(namespace(&pod.metadata), problem.claim());
     let blocker = claim.map_or_else(
         || ObjectRef {
@@ -161,27 +152,14 @@ fn report_claim_problem(
         },
         |claim| object_ref(&**claim),
     );
-    let detail = match problem {
-        ClaimProblem::Unbound(claim) => format!("PVC {claim} has no volume yet"),
-        ClaimProblem::NotCreated(claim) => format!("PVC {claim} has not been created yet"),
-        ClaimProblem::NotOwned(claim, detail) => {
-            let command = format!("stead delete pvc {claim}{}", namespace_flag(namespace(&pod.metadata)));
-            let text = "rename the pod or its volume, or delete that PVC";
-            fix = Some(Fix::run(Remedy::DeleteConflictingClaim, text, command));
-            detail.clone()
-        }
-        other => other.message(),
+    let cause = match problem {
+        ClaimProblem::Unbound(_) => SchedulingWait::ClaimUnbound.into(),
+        ClaimProblem::NotCreated(_) => SchedulingWait::ClaimNotCreated.into(),
+        other => WaitCause::Reported { message: other.message() },
     };
     let absent = matches!(problem, ClaimProblem::Missing(_)).then(|| blocker.clone());
     let reason = reasons::CLAIM_NOT_READY;
-    plan.waiting_on.push(Waiting {
-        waiter: object_ref(pod),
-        blocker,
-        reason,
-        message: detail,
-        since: None,
-        fix,
-    });
+    plan.waiting_on.push(Waiting { waiter: object_ref(pod), blocker, reason, cause, since: None, fix });
     // This briefly applies to every new pod, so do not report it yet.
     if matches!(problem, ClaimProblem::NotCreated(_))
         && let Some(remaining) = grace_remaining(pod, now)

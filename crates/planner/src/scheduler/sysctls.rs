@@ -59,7 +59,7 @@ impl SysctlPattern {
 }
 
 /// Returns the pod's unsafe sysctls that a node could allow.
-pub(crate) fn allowable_sysctls(pod: &Pod) -> impl Iterator<Item = String> {
+pub fn allowable_sysctls(pod: &Pod) -> impl Iterator<Item = String> {
     let context = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
     let requested = context.into_iter().flat_map(|context| context.sysctls.iter().flatten());
     let names = requested.map(|sysctl| sysctl::normalized(&sysctl.name));

@@ -12,14 +12,14 @@ use crate::world::World;
 
 /// A parsed pod affinity term: the pods it matches and its topology key.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct AffinityTerm {
+pub struct AffinityTerm {
     /// The namespaces matched by name.
     namespaces: BTreeSet<String>,
     /// The namespaces matched by label.
     namespace_selector: Selector,
     selector: Selector,
     /// Nodes with the same value of this label form one topology domain.
-    pub(crate) topology_key: String,
+    pub topology_key: String,
 }
 
 impl AffinityTerm {
@@ -52,7 +52,7 @@ impl AffinityTerm {
     }
 
     /// Returns the term's pod label selector.
-    pub(crate) fn selector(&self) -> &Selector {
+    pub fn selector(&self) -> &Selector {
         &self.selector
     }
 }
@@ -82,17 +82,18 @@ pub(super) fn selector_with_keys(
 
 /// All affinity and anti-affinity terms of a pod.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct AffinityTerms {
+pub struct AffinityTerms {
     /// The required affinity terms, all of which must match.
-    pub(crate) affinity: Vec<AffinityTerm>,
+    pub affinity: Vec<AffinityTerm>,
     /// The required anti-affinity terms, none of which may match.
-    pub(crate) anti_affinity: Vec<AffinityTerm>,
+    pub anti_affinity: Vec<AffinityTerm>,
     /// The preferred terms with their weights, which are negative for anti-affinity.
     pub(super) preferred: Vec<(i64, AffinityTerm)>,
 }
 
 impl AffinityTerms {
-    pub(crate) fn from_pod(pod: &Pod) -> Self {
+    /// Parses the pod's affinity and anti-affinity terms.
+    pub fn from_pod(pod: &Pod) -> Self {
         let Some(affinity) = affinity(pod) else { return Self::default() };
         let terms = |required: Option<&Vec<PodAffinityTerm>>| -> Vec<AffinityTerm> {
             required.into_iter().flatten().map(|term| AffinityTerm::from_api(pod, term)).collect()

@@ -5,7 +5,8 @@ use serde_json::json;
 use super::protection::{CONTENT_BOUND, with_finalizers};
 use super::reasons;
 use super::types::{VolumeSnapshot, VolumeSnapshotContent};
-use crate::objects::{guarded_patch, has_finalizer, is_terminating, name, namespace, remove_finalizer};
+use crate::cause::StorageWait;
+use crate::objects::{guarded_patch, has_finalizer, is_terminating, remove_finalizer};
 use crate::plan::Plan;
 use crate::volume_binder::provisioner::PROVISIONER;
 use crate::world::World;
@@ -23,18 +24,13 @@ pub(super) fn do_plan_content(world: &World, content: &VolumeSnapshotContent, pl
         return;
     }
     if let Some(snapshot) = live_snapshot(world, content) {
-        let message = format!(
-            "it will be deleted once volumesnapshot {}/{} is deleted",
-            namespace(&snapshot.metadata),
-            name(&snapshot.metadata)
-        );
-        return plan.wait(content, snapshot, reasons::IN_USE, message);
+        return plan.wait(content, snapshot, reasons::IN_USE, StorageWait::ContentInUse);
     }
     if content.spec.deletion_policy != "Delete" {
         // The data is retained, so a new content can import it by its handle.
         plan.actions.push(remove_finalizer(content, CONTENT_BOUND));
     } else if content.spec.driver == PROVISIONER {
-        plan.wait(content, content, reasons::DELETING, "the node is deleting its data".to_owned());
+        plan.wait(content, content, reasons::DELETING, StorageWait::ContentDeleting);
     }
 }
 

@@ -10,6 +10,7 @@ use super::protection::{
 };
 use super::types::{VolumeSnapshot, VolumeSnapshotClass, VolumeSnapshotContent, VolumeSnapshotStatus};
 use super::{DEFAULT_CLASS, MANAGED_BY, content_name, content_of, is_ready, reasons};
+use crate::cause::{StorageWait, WaitCause};
 use crate::objects::{annotation, guarded_patch, is_terminating, name, namespace, status_patch, uid};
 use crate::plan::{Action, EventType, Plan};
 use crate::volume_binder::matching::volume_of;
@@ -186,7 +187,7 @@ fn snapshot_class<'w>(
 /// Reports why the snapshot cannot be taken. The status and event are written only when the error changes.
 fn report_blocker(snapshot: &VolumeSnapshot, blocker: SnapshotBlocker, plan: &mut Plan) {
     let SnapshotBlocker { reason, event_reason, message } = blocker;
-    plan.wait(snapshot, snapshot, reason, message.clone());
+    plan.wait(snapshot, snapshot, reason, WaitCause::Reported { message: message.clone() });
     let status = snapshot.status.clone().unwrap_or_default();
     let current_error = status.error.and_then(|error| error.message);
     if current_error.as_ref() != Some(&message) || status.ready_to_use != Some(false) {
@@ -235,12 +236,11 @@ fn sync_from_content(snapshot: &VolumeSnapshot, content: &VolumeSnapshotContent,
     if after.ready_to_use != Some(true) {
         match after.error.and_then(|error| error.message) {
             Some(failure) => {
-                let message = format!("it failed on the last attempt and will be retried: {failure}");
-                plan.wait(snapshot, snapshot, reasons::FAILED, message);
+                let cause = StorageWait::SnapshotFailed { error: failure };
+                plan.wait(snapshot, snapshot, reasons::FAILED, cause);
             }
             None => {
-                let message = "its data is being copied".to_owned();
-                plan.wait(snapshot, snapshot, reasons::TAKING, message);
+                plan.wait(snapshot, snapshot, reasons::TAKING, StorageWait::SnapshotCopying);
             }
         }
     }

@@ -6,6 +6,7 @@ use serde_json::json;
 use super::protection::{SNAPSHOT_AS_SOURCE, SNAPSHOT_BOUND};
 use super::types::VolumeSnapshot;
 use super::{content_of, reasons};
+use crate::cause::StorageWait;
 use crate::objects::{delete, guarded_patch, has_finalizer, is_terminating, name, namespace};
 use crate::plan::Plan;
 use crate::volume_binder::source::{self, Source, is_populated};
@@ -25,15 +26,13 @@ pub(super) fn do_plan_deletion(world: &World, snapshot: &VolumeSnapshot, plan: &
             && matches!(source::data_source(claim), Some(Source::Snapshot(name)) if name == snapshot_name)
     });
     if let Some(claim) = restoring_claim.filter(|_| content.is_some()) {
-        let message = format!("it will be deleted once pvc/{} is populated", name(&claim.metadata));
-        return plan.wait(snapshot, &**claim, reasons::IN_USE, message);
+        return plan.wait(snapshot, &**claim, reasons::IN_USE, StorageWait::SnapshotInUse);
     }
     if let Some(content) = content.filter(|content| content.spec.deletion_policy == "Delete") {
         if !is_terminating(&content.metadata) {
             plan.actions.push(delete(content));
         }
-        let message = "it is waiting for its data to be deleted".to_owned();
-        return plan.wait(snapshot, content, reasons::DELETING, message);
+        return plan.wait(snapshot, content, reasons::DELETING, StorageWait::SnapshotDeleting);
     }
     let existing = snapshot.metadata.finalizers.iter().flatten();
     let remaining: Vec<&String> =

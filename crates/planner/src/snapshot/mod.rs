@@ -23,7 +23,8 @@ use crate::volume_binder::volume_of;
 use crate::world::{Key, KindName, Object, World};
 use types::{VolumeSnapshot, VolumeSnapshotContent};
 
-pub(crate) use protection::{CLAIM_CLONED, CONTENT_BOUND, FINALIZERS};
+pub(crate) use protection::CONTENT_BOUND;
+pub use protection::{CLAIM_CLONED, FINALIZERS};
 
 /// The annotation that marks the default VolumeSnapshotClass.
 const DEFAULT_CLASS: &str = "snapshot.storage.kubernetes.io/is-default-class";

@@ -15,7 +15,7 @@ use crate::world::World;
 /// The finalizer of a PVC that is being snapshotted.
 pub(super) const CLAIM_AS_SOURCE: &str = "snapshot.storage.kubernetes.io/pvc-as-source-protection";
 /// The finalizer of a PVC that is being cloned (`sigs.k8s.io/sig-storage-lib-external-provisioner`).
-pub(crate) const CLAIM_CLONED: &str = "provisioner.storage.kubernetes.io/cloning-protection";
+pub const CLAIM_CLONED: &str = "provisioner.storage.kubernetes.io/cloning-protection";
 /// The finalizer of a snapshot that PVCs may be restored from.
 pub(super) const SNAPSHOT_AS_SOURCE: &str =
     "snapshot.storage.kubernetes.io/volumesnapshot-as-source-protection";
@@ -26,7 +26,7 @@ pub(crate) const CONTENT_BOUND: &str =
     "snapshot.storage.kubernetes.io/volumesnapshotcontent-bound-protection";
 
 /// All finalizers that the snapshot controller removes when they are no longer needed.
-pub(crate) const FINALIZERS: [&str; 5] =
+pub const FINALIZERS: [&str; 5] =
     [CLAIM_AS_SOURCE, CLAIM_CLONED, SNAPSHOT_AS_SOURCE, SNAPSHOT_BOUND, CONTENT_BOUND];
 
 /// Returns the object's finalizers with the given ones added, or `None` if all are present.

@@ -48,7 +48,11 @@ fn progress(view: &SetView<'_, '_>, available: i64, plan: &Plan) -> ConditionSta
     } else if available < view.ordinals.count() {
         reasons::WAITING_FOR_PODS
     } else if let Some(expanding) = plan.waiting_on.iter().find(|w| w.reason == waits::CLAIM_EXPANDING) {
-        return ConditionState::new(true, reasons::GROWING_CLAIMS, expanding.message.clone());
+        return ConditionState::new(
+            true,
+            reasons::GROWING_CLAIMS,
+            expanding.condition_message().unwrap_or_default(),
+        );
     } else {
         return ConditionState::idle(plan);
     };

@@ -9,21 +9,13 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use serde_json::json;
 
 use super::{SetView, reasons, storage};
+use crate::cause::{ExpansionObstacle, ExpansionProgress, RolloutWait};
 use crate::objects::{guarded_patch, is_terminating, name, namespace};
 use crate::plan::{EventType, Plan};
 use crate::volume_binder::expansion::is_expanding;
 use crate::volume_binder::matching::{class_name, requested_storage, volume_of};
 use crate::volume_binder::provisioner;
 use crate::world::{World, object_ref};
-
-/// The progress of expanding a StatefulSet's PVCs.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct ExpansionProgress {
-    /// The number of PVCs that have reached their template's size.
-    pub(super) done: usize,
-    /// The number of existing PVCs.
-    pub(super) total: usize,
-}
 
 /// Expands the next PVC once the previous expansion has finished.
 pub(super) fn do_plan_expansion(view: &SetView<'_, '_>, world: &World, plan: &mut Plan) {
@@ -50,29 +42,30 @@ pub(super) fn do_plan_expansion(view: &SetView<'_, '_>, world: &World, plan: &mu
             progress.done += 1;
         }
     }
-    let summary = format!("{} of {} PVCs are as large as their template", progress.done, progress.total);
     match (in_progress, next) {
         (None, None) => {}
         (Some(claim), _) => {
-            let message = format!("{} is expanding; {summary}", name(&claim.metadata));
-            plan.wait(set, claim, reasons::CLAIM_EXPANDING, message);
+            let cause = RolloutWait::ClaimExpanding { size: None, progress };
+            plan.wait(set, claim, reasons::CLAIM_EXPANDING, cause);
         }
         (None, Some((claim, desired_size))) => match expansion_blocker(world, claim) {
             None => {
-                let message = format!("{} is expanding to {desired_size}; {summary}", name(&claim.metadata));
-                plan.wait(set, claim, reasons::CLAIM_EXPANDING, message);
+                let cause = RolloutWait::ClaimExpanding { size: Some(desired_size), progress };
+                plan.wait(set, claim, reasons::CLAIM_EXPANDING, cause);
                 let patch =
                     json!({"spec": {"resources": {"requests": {"storage": desired_size.to_string()}}}});
                 plan.actions.push(guarded_patch(claim, patch));
                 let event_message = format!("expand PVC {} to {desired_size}", name(&claim.metadata));
                 plan.record(&object_ref(set), EventType::Normal, "GrowingClaim", event_message);
             }
-            Some(cause) => {
-                let message = format!(
-                    "{} cannot be expanded to {desired_size}: {cause}; {summary}",
-                    name(&claim.metadata)
-                );
-                plan.wait(set, set, reasons::CLAIM_CANNOT_EXPAND, message);
+            Some(obstacle) => {
+                let cause = RolloutWait::ClaimCannotExpand {
+                    claim: name(&claim.metadata).to_owned(),
+                    size: desired_size,
+                    obstacle,
+                    progress,
+                };
+                plan.wait(set, set, reasons::CLAIM_CANNOT_EXPAND, cause);
             }
         },
     }
@@ -80,14 +73,13 @@ pub(super) fn do_plan_expansion(view: &SetView<'_, '_>, world: &World, plan: &mu
 
 /// Returns the reason that the PVC cannot be expanded: its StorageClass forbids it (enforced by the
 /// PersistentVolumeClaimResize admission plugin), or its PV was created manually.
-fn expansion_blocker(world: &World, claim: &PersistentVolumeClaim) -> Option<String> {
+fn expansion_blocker(world: &World, claim: &PersistentVolumeClaim) -> Option<ExpansionObstacle> {
     let class = class_name(claim).unwrap_or_default();
     let storage_class = world.storage_classes.get("", class);
     if storage_class.is_none_or(|class| class.allow_volume_expansion != Some(true)) {
-        return Some(format!("its StorageClass {class:?} does not set allowVolumeExpansion: true"));
+        return Some(ExpansionObstacle::StorageClass(class.to_owned()));
     }
     let volume = volume_of(world, claim).filter(|volume| !provisioner::is_provisioned_by_stead(volume))?;
     let is_path = volume.spec.as_ref().is_some_and(|spec| spec.local.is_some() || spec.host_path.is_some());
-    is_path
-        .then(|| format!("volume {} is a manually created local or hostPath volume", name(&volume.metadata)))
+    is_path.then(|| ExpansionObstacle::StaticVolume(name(&volume.metadata).to_owned()))
 }

@@ -27,9 +27,10 @@ pub use identity::{
     revision_label,
 };
 pub use ordinals::{Ordinals, replicas};
-pub(crate) use storage::ordinal_of_claim;
+pub use storage::ordinal_of_claim;
 pub use storage::{claim_name, claim_names, claim_templates};
 
+use crate::cause::{HoldWait, RolloutWait};
 use crate::conditions::requeue_for_deadline;
 use crate::controller_ref::{adopt, release};
 use crate::objects::{annotation, controller_of, is_terminating, name};
@@ -194,11 +195,7 @@ fn plan_set(
     let revisions = revisions::do_plan_revisions(snapshot, &mut plan);
     let view = SetView::new(snapshot, &revisions, now);
     if snapshot.is_terminating {
-        let message =
-            "it is being deleted with its pods; its PVCs are deleted only if the retention policy requires \
-             it"
-            .to_owned();
-        plan.wait(snapshot.set, snapshot.set, reasons::BEING_DELETED, message);
+        plan.wait(snapshot.set, snapshot.set, reasons::BEING_DELETED, HoldWait::DeletingStatefulSet);
     } else {
         scale::do_plan_retention(&view, &mut plan);
         let complete = scale::do_plan_replicas(&view, &mut plan);
@@ -222,9 +219,9 @@ fn plan_set(
 }
 
 /// Records that the StatefulSet has been waiting for a pod since the pod became unready or began terminating.
-fn wait_for_pod(set: &StatefulSet, pod: &Pod, reason: &'static str, message: String, plan: &mut Plan) {
+fn wait_for_pod(set: &StatefulSet, pod: &Pod, reason: &'static str, cause: RolloutWait, plan: &mut Plan) {
     let since = deletion_requested_at(&pod.metadata).or_else(|| unready_since(pod));
-    plan.wait_since(since, set, pod, reason, message);
+    plan.wait_since(since, set, pod, reason, cause);
 }
 
 /// Adopts orphans and releases pods that no longer match (`PodControllerRefManager`). Returns `true` if planning must
@@ -311,11 +308,10 @@ impl<'s, 'w> SetView<'s, 'w> {
         pod.is_available() || first_unhealthy.is_some_and(|first| first.ordinal == pod.ordinal)
     }
 
-    /// Returns the name of the object blocked by the replica at `index`: the next missing pod, or else the StatefulSet.
-    fn waiter_name(&self, index: usize) -> String {
+    /// With OrderedReady, returns the name of the first missing pod after `index`.
+    fn next_missing_pod(&self, index: usize) -> Option<String> {
         let mut after = self.replicas.iter().skip(index + 1);
-        let next = if self.is_ordered() { after.find(|replica| replica.pod.is_none()) } else { None };
-        next.map_or_else(|| format!("statefulset/{}", name(&self.snapshot.set.metadata)), Replica::name)
+        if self.is_ordered() { after.find(|replica| replica.pod.is_none()).map(Replica::name) } else { None }
     }
 
     /// With OrderedReady, reports that a scale-down is waiting for the remaining pods to become available.
@@ -323,12 +319,8 @@ impl<'s, 'w> SetView<'s, 'w> {
         let Some(condemned) = self.condemned.first() else { return };
         let unhealthy = self.replicas.iter().find_map(|r| r.pod.filter(|pod| !pod.is_available()));
         if let Some(pod) = unhealthy {
-            let message = format!(
-                "{} will be deleted once the remaining pod {} is available",
-                condemned.name(),
-                name(&pod.metadata)
-            );
-            wait_for_pod(self.snapshot.set, &pod, reasons::SURVIVOR_UNHEALTHY, message, plan);
+            let cause = RolloutWait::SurvivorUnavailable { pod: condemned.name() };
+            wait_for_pod(self.snapshot.set, &pod, reasons::SURVIVOR_UNHEALTHY, cause, plan);
         }
     }
 

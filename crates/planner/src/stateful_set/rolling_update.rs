@@ -1,12 +1,13 @@
 //! Replaces outdated pods from the highest ordinal down to the partition, within `maxUnavailable` (KEP-961).
 
-use apimachinery::annotations::PAUSED;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::member::Member;
 use super::scale::do_plan_deletion;
 use super::storage::{claim_templates, storage_matches};
 use super::{Replica, SetView, reasons, wait_for_pod};
+use crate::SuggestedFix;
+use crate::cause::{HoldWait, RolloutWait};
 use crate::numbers::{Rounding, scaled_value};
 use crate::plan::Plan;
 use crate::pods::stuck_reason;
@@ -77,10 +78,8 @@ fn wait_for_unavailable_pod(view: &SetView<'_, '_>, blocked: &Replica<'_>, plan:
         .find(|pod| !pod.is_available())
         .or_else(|| view.condemned.iter().find_map(|replica| replica.pod));
     if let Some(pod) = blocker {
-        let name = crate::objects::name(&pod.metadata);
-        let blocker_name = if pod.ordinal == blocked.ordinal { "it" } else { name };
-        let message = format!("{} will be updated once {blocker_name} is available", blocked.name());
-        wait_for_pod(set, &pod, reasons::UPDATE_WAITS_FOR_READY, message, plan);
+        let cause = RolloutWait::UpdateBlocked { pod: blocked.name() };
+        wait_for_pod(set, &pod, reasons::UPDATE_WAITS_FOR_READY, cause, plan);
     }
 }
 
@@ -93,32 +92,24 @@ fn wait_for_user_action(view: &SetView<'_, '_>, plan: &mut Plan) {
     let Some(first) = outdated.clone().next_back() else { return };
     let count = view.ordinals.count();
     if view.is_paused() {
-        let message = format!(
-            "it is paused: {} of {count} pods are outdated; to resume, remove the annotation {PAUSED}",
-            outdated.count()
-        );
-        plan.wait(set, set, reasons::PAUSED, message);
+        let cause = HoldWait::Paused { outdated: outdated.count(), total: count };
+        plan.wait(set, set, reasons::PAUSED, cause);
+        plan.suggest_fix(SuggestedFix::ResumeStatefulSet);
         return;
     }
     if !view.is_rolling_update() {
-        let message = format!(
-            "{} of {count} pods are outdated and are replaced when you delete them (OnDelete), for \
-             instance: delete pod {}",
-            outdated.count(),
-            first.name()
-        );
-        plan.wait(set, set, reasons::ON_DELETE, message);
+        let cause = HoldWait::OnDelete { outdated: outdated.count(), total: count };
+        plan.wait(set, set, reasons::ON_DELETE, cause);
+        plan.suggest_fix(SuggestedFix::ReplacePod(first.name()));
         return;
     }
     let partition = view.partition().unwrap_or(0);
     // The replicas are in ascending order, so stop at the first one that is not below the partition.
     let blocked = outdated.take_while(|r| view.rank(r.ordinal) < partition).count();
     if blocked > 0 {
-        let message = format!(
-            "the partition ({partition}) keeps {blocked} of {count} pods at their revision; lower \
-             spec.updateStrategy.rollingUpdate.partition to update them"
-        );
-        plan.wait(set, set, reasons::PARTITION_HOLDS, message);
+        let cause = HoldWait::Partition { partition, blocked, total: count };
+        plan.wait(set, set, reasons::PARTITION_HOLDS, cause);
+        plan.suggest_fix(SuggestedFix::LowerPartition);
     }
 }
 

@@ -6,6 +6,7 @@ use super::identity::{new_pod, repair_identity, revision_label};
 use super::member::Member;
 use super::storage::{self, BlockingClaim, Retention};
 use super::{Replica, SetView, reasons, wait_for_pod};
+use crate::cause::RolloutWait;
 use crate::objects::{delete, is_terminating, name, namespace};
 use crate::plan::{Action, EventType, Plan};
 use crate::pods::phase;
@@ -34,27 +35,20 @@ fn do_plan_creation(view: &SetView<'_, '_>, replica: &Replica<'_>, plan: &mut Pl
     let set = view.snapshot.set;
     let pod_name = replica.name();
     if let Some(conflicting_pod) = view.snapshot.conflicting_pod(&pod_name) {
-        let message = if is_terminating(&conflicting_pod.metadata) {
-            format!("{pod_name} will be created once the existing pod with that name has terminated")
+        let cause = if is_terminating(&conflicting_pod.metadata) {
+            RolloutWait::NameHeldByTerminatingPod
         } else {
-            format!(
-                "{pod_name} cannot be created: a pod with that name exists and does not belong to the \
-                 StatefulSet; delete it"
-            )
+            RolloutWait::NameHeldByForeignPod
         };
-        plan.wait(set, conflicting_pod, reasons::NAME_HELD_BY_FOREIGN_POD, message);
+        plan.wait(set, conflicting_pod, reasons::NAME_HELD_BY_FOREIGN_POD, cause);
         return false;
     }
     if let Some(blocked) = storage::blocking_claim(set, replica.ordinal, view.snapshot.claims) {
         let (claim, cause) = match blocked {
-            BlockingClaim::Terminating(claim) => (claim, "is being deleted"),
-            BlockingClaim::Stale(claim) => (claim, "is owned by the previous pod"),
+            BlockingClaim::Terminating(claim) => (claim, RolloutWait::OldClaimTerminating { pod: pod_name }),
+            BlockingClaim::Stale(claim) => (claim, RolloutWait::OldClaimStale { pod: pod_name }),
         };
-        let message = format!(
-            "{pod_name} is waiting for the removal of its old PVC {}, which {cause}",
-            name(&claim.metadata)
-        );
-        plan.wait(set, claim, reasons::CLAIM_TERMINATING, message);
+        plan.wait(set, claim, reasons::CLAIM_TERMINATING, cause);
         return false;
     }
     create_missing_claims(view, replica, plan);
@@ -108,9 +102,8 @@ fn do_plan_pod(
 ) -> bool {
     let set = view.snapshot.set;
     if pod.is_terminating {
-        let waiter = view.waiter_name(index);
-        let message = format!("{waiter} is waiting for {} to terminate", replica.name());
-        plan.wait(set, pod.pod, reasons::PREDECESSOR_TERMINATING, message);
+        let cause = RolloutWait::PodTerminating { next: view.next_missing_pod(index) };
+        plan.wait(set, pod.pod, reasons::PREDECESSOR_TERMINATING, cause);
         return false;
     }
     if pod.is_terminal {
@@ -130,20 +123,17 @@ fn do_plan_pod(
     }
     match pod.available_in {
         None => {
-            let message =
-                format!("{} is waiting for {} to be Ready", view.waiter_name(index), replica.name());
-            wait_for_pod(set, pod, reasons::PREDECESSOR_NOT_READY, message, plan);
+            let cause = RolloutWait::PodNotReady { next: view.next_missing_pod(index) };
+            wait_for_pod(set, pod, reasons::PREDECESSOR_NOT_READY, cause, plan);
             false
         }
         Some(remaining) if !remaining.is_zero() => {
             plan.requeue(remaining);
-            let message = format!(
-                "{} is waiting for {} to be Ready for {} s (minReadySeconds)",
-                view.waiter_name(index),
-                replica.name(),
-                view.min_ready_seconds
-            );
-            plan.wait(set, pod.pod, reasons::MIN_READY_SECONDS, message);
+            let cause = RolloutWait::MinReadySeconds {
+                next: view.next_missing_pod(index),
+                seconds: view.min_ready_seconds,
+            };
+            plan.wait(set, pod.pod, reasons::MIN_READY_SECONDS, cause);
             false
         }
         Some(_) => true,
@@ -184,16 +174,10 @@ pub(super) fn do_plan_condemned(view: &SetView<'_, '_>, plan: &mut Plan) {
         let Some(pod) = &replica.pod else { continue };
         if pod.is_terminating {
             let next = view.condemned.get(index + 1).filter(|_| view.is_ordered());
-            let waiter = next.map_or_else(|| format!("statefulset/{}", name(&set.metadata)), Replica::name);
-            let message = format!("{waiter} is waiting for {} to terminate", replica.name());
-            plan.wait(set, pod.pod, reasons::CONDEMNED_TERMINATING, message);
+            let cause = RolloutWait::PodTerminating { next: next.map(Replica::name) };
+            plan.wait(set, pod.pod, reasons::CONDEMNED_TERMINATING, cause);
         } else if view.is_ordered() && !view.can_delete_condemned(pod) {
-            let message = format!(
-                "{} is one of several pods that are not Ready: scale-down continues once it is Ready or you \
-                 delete it",
-                replica.name()
-            );
-            wait_for_pod(set, pod, reasons::CONDEMNED_UNHEALTHY, message, plan);
+            wait_for_pod(set, pod, reasons::CONDEMNED_UNHEALTHY, RolloutWait::CondemnedUnhealthy, plan);
         } else if storage::when_scaled(set) != "Delete" || claim_owners_up_to_date(view, replica, pod) {
             // PVCs that are deleted with the pod must be owned by it first. `do_plan_retention` sets the owner, and the
             // next plan deletes the pod.

@@ -30,7 +30,7 @@ pub fn claim_names(set: &StatefulSet, ordinal: i64) -> impl Iterator<Item = Stri
 }
 
 /// Returns the ordinal in a PVC name, if the name matches one of the StatefulSet's templates.
-pub(crate) fn ordinal_of_claim(set: &StatefulSet, claim: &str) -> Option<i64> {
+pub fn ordinal_of_claim(set: &StatefulSet, claim: &str) -> Option<i64> {
     claim_templates(set).iter().find_map(|template| {
         let pod = claim.strip_prefix(name(&template.metadata))?.strip_prefix('-')?;
         parent_and_ordinal(pod)

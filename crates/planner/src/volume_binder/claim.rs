@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::matching::{best_volume, class_name, is_reserved_for, named_volume, reserved_volume, volume_name};
 use super::source::{self, SourceError};
 use super::{BIND_COMPLETED, BOUND_BY_CONTROLLER, parameters, provisioner, reasons};
+use crate::cause::WaitCause;
 use crate::objects::{annotation, guarded_patch, is_terminating, name, namespace, status_patch};
 use crate::phases::{claim_phase, volume_phase};
 use crate::plan::{EventType, Plan};
@@ -161,7 +162,7 @@ fn unprovisioned_reason(world: &World, claim: &PersistentVolumeClaim) -> BindFai
 /// Reports why the PVC is unbound: always in `waiting_on`, and as a condition and an event when the reason changes.
 fn report_unbound(claim: &PersistentVolumeClaim, failure: BindFailure, plan: &mut Plan) {
     let BindFailure { reason, event_reason, event_type, message } = failure;
-    plan.wait(claim, claim, reason, message.clone());
+    plan.wait(claim, claim, reason, WaitCause::Reported { message: message.clone() });
     let status = claim.status.clone().unwrap_or_default();
     let already_reported = status.conditions.iter().flatten().any(|condition| {
         condition.type_ == VOLUME_BOUND
@@ -254,7 +255,7 @@ fn do_plan_bound(world: &World, claim: &PersistentVolumeClaim, plan: &mut Plan) 
 }
 
 fn mark_lost(claim: &PersistentVolumeClaim, event_reason: &str, message: &str, plan: &mut Plan) {
-    plan.wait(claim, claim, reasons::CLAIM_LOST, message.to_owned());
+    plan.wait(claim, claim, reasons::CLAIM_LOST, WaitCause::Reported { message: message.to_owned() });
     if claim_phase(claim) != Some("Lost") {
         plan.actions.push(status_patch(claim, &json!({"phase": "Lost"})));
         plan.record(&object_ref(claim), EventType::Warning, event_reason, message.to_owned());

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use super::matching::{capacity, class_name, is_bound, requested_storage, volume_of};
 use super::{provisioner, reasons};
+use crate::cause::StorageWait;
 use crate::objects::{guarded_patch, name, status_patch};
 use crate::plan::{Action, EventType, ObjectRef, Plan};
 use crate::world::{World, object_ref};
@@ -104,15 +105,14 @@ pub(super) fn do_plan_wait(world: &World, claim: &PersistentVolumeClaim, plan: &
     let (from, to) = (status_capacity(status).unwrap_or(Quantity::ZERO), requested_storage(claim));
     let is_local = volume_of(world, claim).is_some_and(provisioner::is_provisioned_by_stead);
     let class = class_name(claim).unwrap_or_default();
-    let detail = if !is_local {
-        format!(": no built-in resizer supports StorageClass {class:?}")
+    let cause = if !is_local {
+        StorageWait::NoResizer { from, to, class: class.to_owned() }
     } else if has_condition(status, FILE_SYSTEM_PENDING) {
-        ": the volume has been expanded, and its file system is being resized".to_owned()
+        StorageWait::ResizingFileSystem { from, to }
     } else {
-        String::new()
+        StorageWait::Expanding { from, to }
     };
-    let message = format!("pvc/{} is expanding from {from} to {to}{detail}", name(&claim.metadata));
-    plan.wait(claim, claim, reasons::EXPANDING, message);
+    plan.wait(claim, claim, reasons::EXPANDING, cause);
 }
 
 /// Returns the storage in the PVC's `status.capacity`.

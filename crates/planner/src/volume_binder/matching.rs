@@ -10,12 +10,12 @@ use crate::scheduler::selects;
 use crate::world::World;
 
 /// Returns the PVC's StorageClass name, or `None` if it is empty or unset.
-pub(crate) fn class_name(claim: &PersistentVolumeClaim) -> Option<&str> {
+pub fn class_name(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.spec.as_ref()?.storage_class_name.as_deref().filter(|class| !class.is_empty())
 }
 
 /// Returns the PVC's `spec.volumeName`.
-pub(crate) fn volume_name(claim: &PersistentVolumeClaim) -> Option<&str> {
+pub fn volume_name(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.spec.as_ref()?.volume_name.as_deref().filter(|volume| !volume.is_empty())
 }
 
@@ -37,19 +37,19 @@ pub fn volume_of<'w>(world: &'w World, claim: &PersistentVolumeClaim) -> Option<
 }
 
 /// Returns whether the PVC's binding is complete.
-pub(crate) fn is_bound(claim: &PersistentVolumeClaim) -> bool {
+pub fn is_bound(claim: &PersistentVolumeClaim) -> bool {
     volume_name(claim).is_some() && annotation(&claim.metadata, BIND_COMPLETED).is_some()
 }
 
 /// Returns the PVC's storage request.
-pub(crate) fn requested_storage(claim: &PersistentVolumeClaim) -> Quantity {
+pub fn requested_storage(claim: &PersistentVolumeClaim) -> Quantity {
     let requests = claim.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref());
     let storage = requests.and_then(|requests| requests.get("storage"));
     storage.and_then(|quantity| Quantity::parse(&quantity.0).ok()).unwrap_or(Quantity::ZERO)
 }
 
 /// Returns the PV's storage capacity.
-pub(crate) fn capacity(volume: &PersistentVolume) -> Quantity {
+pub fn capacity(volume: &PersistentVolume) -> Quantity {
     let capacity = volume.spec.as_ref().and_then(|spec| spec.capacity.as_ref()?.get("storage"));
     capacity.and_then(|quantity| Quantity::parse(&quantity.0).ok()).unwrap_or(Quantity::ZERO)
 }
@@ -102,7 +102,7 @@ fn is_free(volume: &PersistentVolume) -> bool {
 
 /// The reason that a PV does not match a PVC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mismatch {
+pub enum Mismatch {
     /// One is a file system and the other a block device.
     VolumeMode,
     /// The PV has a different StorageClass.
@@ -126,7 +126,7 @@ fn mode(mode: &Option<String>) -> &str {
 }
 
 /// Returns the first reason that the PV does not match the PVC, or `node` if given.
-pub(crate) fn mismatch(
+pub fn mismatch(
     volume: &PersistentVolume,
     claim: &PersistentVolumeClaim,
     node: Option<&Node>,
@@ -160,7 +160,7 @@ pub(crate) fn mismatch(
 }
 
 /// Formats the PV's `claimRef`, for example `PVC default/data-db-0`.
-pub(crate) fn describe_claim_ref(volume: &PersistentVolume) -> Option<String> {
+pub fn describe_claim_ref(volume: &PersistentVolume) -> Option<String> {
     let claim = volume.spec.as_ref()?.claim_ref.as_ref()?;
     let text = |part: &Option<String>| part.clone().unwrap_or_default();
     Some(format!("PVC {}/{}", text(&claim.namespace), text(&claim.name)))

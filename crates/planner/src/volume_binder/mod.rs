@@ -8,11 +8,11 @@ pub mod adoption;
 mod claim;
 pub mod expansion;
 pub mod inventory;
-pub(crate) mod matching;
+pub mod matching;
 pub mod parameters;
-pub(crate) mod protection;
+pub mod protection;
 pub mod provisioner;
-pub(crate) mod source;
+pub mod source;
 mod volume;
 
 use jiff::Timestamp;

@@ -5,6 +5,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 
 use super::matching::{is_reserved_for, volume_name};
 use super::reasons;
+use crate::cause::StorageWait;
 use crate::objects::{has_finalizer, is_terminating, name, namespace, remove_finalizer};
 use crate::phases::volume_phase;
 use crate::plan::Plan;
@@ -12,9 +13,9 @@ use crate::pods::{claim_names, is_terminal, node_name};
 use crate::world::World;
 
 /// The finalizer that keeps a PVC while a pod uses it.
-pub(crate) const CLAIM_FINALIZER: &str = "kubernetes.io/pvc-protection";
+pub const CLAIM_FINALIZER: &str = "kubernetes.io/pvc-protection";
 /// The finalizer that keeps a PV while it is bound.
-pub(crate) const VOLUME_FINALIZER: &str = "kubernetes.io/pv-protection";
+pub const VOLUME_FINALIZER: &str = "kubernetes.io/pv-protection";
 
 /// Removes the finalizer of a terminating PVC that no pod uses.
 pub(super) fn do_plan_claim(world: &World, claim: &PersistentVolumeClaim, plan: &mut Plan) {
@@ -24,12 +25,7 @@ pub(super) fn do_plan_claim(world: &World, claim: &PersistentVolumeClaim, plan: 
     match first_consumer(world, namespace(&claim.metadata), name(&claim.metadata)) {
         None => plan.actions.push(remove_finalizer(claim, CLAIM_FINALIZER)),
         Some(pod) => {
-            let message = format!(
-                "pvc/{} will be deleted once pod/{} no longer uses it",
-                name(&claim.metadata),
-                name(&pod.metadata)
-            );
-            plan.wait(claim, pod, reasons::CLAIM_IN_USE, message);
+            plan.wait(claim, pod, reasons::CLAIM_IN_USE, StorageWait::ClaimInUse);
         }
     }
 }
@@ -75,13 +71,7 @@ pub(super) fn do_plan_volume(world: &World, volume: &PersistentVolume, plan: &mu
     let phase = volume_phase(volume);
     match bound {
         Some(claim) => {
-            let message = format!(
-                "persistentvolume/{} will be deleted once PVC {}/{} is deleted",
-                name(&volume.metadata),
-                namespace(&claim.metadata),
-                name(&claim.metadata)
-            );
-            plan.wait(volume, &**claim, reasons::VOLUME_IN_USE, message);
+            plan.wait(volume, &**claim, reasons::VOLUME_IN_USE, StorageWait::VolumeInUse);
         }
         None if phase == Some("Bound") => {}
         None => plan.actions.push(remove_finalizer(volume, VOLUME_FINALIZER)),

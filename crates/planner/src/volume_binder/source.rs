@@ -15,7 +15,7 @@ use apimachinery::quantity::Quantity;
 
 /// The data source of a PVC, in the PVC's namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Source<'c> {
+pub enum Source<'c> {
     /// The name of a VolumeSnapshot to restore.
     Snapshot(&'c str),
     /// The name of a PVC to clone.
@@ -43,7 +43,7 @@ pub(super) struct ResolvedSource<'w> {
 }
 
 /// Returns the PVC's data source, if it has one.
-pub(crate) fn data_source(claim: &PersistentVolumeClaim) -> Option<Source<'_>> {
+pub fn data_source(claim: &PersistentVolumeClaim) -> Option<Source<'_>> {
     let spec = claim.spec.as_ref()?;
     let (group, kind, name) = match (&spec.data_source_ref, &spec.data_source) {
         (Some(source), _) => (&source.api_group, &source.kind, &source.name),
@@ -58,7 +58,7 @@ pub(crate) fn data_source(claim: &PersistentVolumeClaim) -> Option<Source<'_>> {
 }
 
 /// Returns the clones of this PVC that are not populated yet.
-pub(crate) fn pending_clones<'w>(
+pub fn pending_clones<'w>(
     world: &'w World,
     claim: &'w PersistentVolumeClaim,
 ) -> impl Iterator<Item = &'w Arc<PersistentVolumeClaim>> {

@@ -76,7 +76,7 @@ impl Partial {
 }
 
 /// Removes the group from a kind name: `CronTab.stable.example.com` becomes `CronTab`.
-pub(crate) fn strip_group(kind: &str) -> &str {
+pub fn strip_group(kind: &str) -> &str {
     kind.split('.').next().unwrap_or_default()
 }
 

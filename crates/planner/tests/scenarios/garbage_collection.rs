@@ -220,7 +220,7 @@ fn cluster_scoped_object_with_namespaced_owner_is_not_collected() {
     assert!(sim.get("StorageClass", "", "owned").is_some());
     let plan = GarbageCollector.plan(&sim.world, &Key::new("", "StorageClass owned"), sim.now);
     assert_eq!(
-        plan.waiting_on[0].message,
+        explain::wait_message(&plan.waiting_on[0]),
         "storageclass/owned is cluster-scoped and cannot be owned by the namespaced configmap/gone: it will never be collected"
     );
 }

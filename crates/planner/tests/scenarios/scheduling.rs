@@ -332,7 +332,7 @@ fn pod_waits_for_pvc_phase_bound_without_warning() {
     let early = plan("Pending");
     assert_eq!(early.actions, []);
     assert_eq!((early.waiting_on[0].reason, &*early.waiting_on[0].blocker.name), ("VolumeBinding", "data"));
-    assert_eq!(early.waiting_on[0].message, "PVC data has volume pv-1, but is not Bound yet");
+    assert_eq!(explain::wait_message(&early.waiting_on[0]), "PVC data has volume pv-1, but is not Bound yet");
     assert_eq!(reserved(&mut world_with("Pending"), &new_pod(mounting.clone())), None);
     assert!(matches!(plan("Bound").actions[..], [Action::Bind { .. }, Action::RecordEvent { .. }]));
 }

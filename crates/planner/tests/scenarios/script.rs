@@ -181,7 +181,10 @@ fn set(options: &[&str]) -> Value {
 pub(crate) fn format_waits(sim: &Sim, planner: &str) -> String {
     let plans = sim.all_plans().into_iter().filter(|(name, ..)| *name == planner);
     let waiting = plans.flat_map(|(_, _, plan)| plan.waiting_on);
-    waiting.map(|waiting| format!("  {}: {}\n", waiting.reason, waiting.message)).collect()
+    let message = |waiting: &planner::Waiting| {
+        waiting.condition_message().unwrap_or_else(|| explain::wait_message(waiting))
+    };
+    waiting.map(|waiting| format!("  {}: {}\n", waiting.reason, message(&waiting))).collect()
 }
 
 /// Summarizes the stored status, for example `3 pods, 2 ready, 2 available, 1 of r1, 2 of r2`.

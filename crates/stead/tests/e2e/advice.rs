@@ -10,7 +10,7 @@ mod workloads;
 use std::path::Path;
 use std::process::Command;
 
-use planner::explain::Remedy;
+use explain::Remedy;
 
 use crate::harness::Stead;
 

@@ -272,7 +272,7 @@ fn print(session: &Session, format: &Format, survey: &MovePlan, new: &Site) -> R
 mod tests {
     #[test]
     fn why_uses_the_move_annotation() {
-        assert_eq!(planner::explain::MOVE_ANNOTATION, mover::state::ANNOTATION);
+        assert_eq!(explain::MOVE_ANNOTATION, mover::state::ANNOTATION);
     }
 
     #[test]

@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 
 use apimachinery::meta::ObjectExt;
+use explain::RECENT_CRASH_PERIOD;
 use jiff::Timestamp;
-use planner::explain::RECENT_CRASH_PERIOD;
 use serde_json::Value;
 
 use super::excerpt::{TAIL, excerpt};

@@ -5,10 +5,10 @@ mod excerpt;
 mod fetch;
 mod live;
 
+use explain::{Chain, ExplainedObject, Survey, explain, explained_kinds, render_chains, survey};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
 use planner::World;
-use planner::explain::{Chain, ExplainedObject, Survey, explain, explained_kinds, render_chains, survey};
 use planner::servers::Servers;
 use registry::GC_KINDS;
 use serde_json::{Value, json};

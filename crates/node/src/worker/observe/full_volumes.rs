@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
+use node_plan::full_volume::{VOLUME_FULL, reports_no_space, volume_full_message};
 use planner::EventType;
-use planner::explain::{VOLUME_FULL, reports_no_space, volume_full_message};
 use runtime::{ContainerState, ContainerStatus};
 use volumes::FsStats;
 

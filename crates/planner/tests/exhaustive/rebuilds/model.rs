@@ -201,7 +201,7 @@ impl Model for RebuildModel {
         Planned {
             writes: plan.actions.iter().filter_map(write).collect(),
             independent: plan.independent,
-            wait_reasons: plan.waiting_on.iter().map(|waiting| waiting.message.clone()).collect(),
+            wait_reasons: plan.waiting_on.iter().map(explain::wait_message).collect(),
             requeues: plan.requeue_after.is_some(),
         }
     }

@@ -1,6 +1,6 @@
 //! Tests of `why` for PodDisruptionBudgets and blocked evictions.
 
-use planner::explain::survey;
+use explain::survey;
 use serde_json::{Value, json};
 
 use super::{run_steps, sim_after, why};

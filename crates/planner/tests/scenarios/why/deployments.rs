@@ -1,6 +1,6 @@
 //! Tests that `why` follows a Deployment through its ReplicaSets to the blocking pods.
 
-use planner::explain::survey;
+use explain::survey;
 use serde_json::{Value, json};
 
 use super::{parse_events, set_container_status, warning, why, why_with, with_service};

@@ -16,11 +16,9 @@ const REASON_MODULES: &[&str] = &["pub mod reasons {", "pub mod waits {"];
 
 /// Returns the reason constants of those modules, as (file, value) pairs.
 fn defined() -> BTreeSet<(String, String)> {
-    let src = root().join("src");
     let mut reasons = BTreeSet::new();
-    for file in rust_files(&src) {
+    for (source_path, file) in sources() {
         let text = fs::read_to_string(&file).expect("a source file");
-        let source_path = file.strip_prefix(&src).expect("below src").display().to_string();
         for (_, module) in REASON_MODULES.iter().filter_map(|begin| text.split_once(begin)) {
             let module = module.split_once("\n}").expect("its end").0;
             let constants = module.lines().filter_map(|line| line.trim().strip_prefix("pub const "));
@@ -31,6 +29,16 @@ fn defined() -> BTreeSet<(String, String)> {
         }
     }
     reasons
+}
+
+/// Returns the files of the crates that define reasons or advice, as (path relative to `src`, full path) pairs.
+fn sources() -> impl Iterator<Item = (String, PathBuf)> {
+    ["src", "../node-plan/src", "../explain/src"].into_iter().flat_map(|src| {
+        let src = root().join(src);
+        rust_files(&src)
+            .into_iter()
+            .map(move |file| (file.strip_prefix(&src).expect("below src").display().to_string(), file))
+    })
 }
 
 fn rust_files(dir: &Path) -> Vec<PathBuf> {
@@ -84,7 +92,7 @@ fn commands_are_advised_only_through_a_remedy() {
     let verbs = "annotate apply backup create delete describe down edit exec get image label logs node patch rollout \
                  scale set stop taint top up volume why";
     let starts = [": stead", "(stead", "or stead", ": kubectl", "(kubectl"];
-    for file in rust_files(&root().join("src")) {
+    for (_, file) in sources() {
         let text = fs::read_to_string(&file).expect("a source file");
         if ![".fix(", ".advise(", "Fix"].iter().any(|mark| text.contains(mark)) {
             continue;

@@ -1,6 +1,6 @@
 //! Causes that are recognised in a container's last output.
 
-use planner::explain::{VOLUME_FULL, survey, volume_full_message};
+use explain::{VOLUME_FULL, survey, volume_full_message};
 use serde_json::{Value, json};
 
 use super::{set_container_status, set_with, sim_after, timestamp_at, warning, why, why_with};

@@ -18,8 +18,8 @@ mod stored;
 mod survey;
 mod termination;
 
+use explain::explain;
 use k8s_openapi::api::core::v1::Event;
-use planner::explain::explain;
 use serde_json::{Value, json};
 
 use crate::script;

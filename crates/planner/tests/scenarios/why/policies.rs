@@ -68,7 +68,7 @@ fn policy_lists_rules_and_selected_pods() {
 
 #[test]
 fn an_unprogrammed_policy_is_explained_from_events_or_from_the_node_condition() {
-    use planner::network_policy::failures::{CONDITION, NOT_PROGRAMMED, PROGRAMMED};
+    use node_plan::network_policy::failures::{CONDITION, NOT_PROGRAMMED, PROGRAMMED};
     let mut sim = with_policies([("deny", json!({"podSelector": {}, "policyTypes": ["Ingress"]}))]);
     let is_reported =
         |text: String| text.contains("not programmed on node/node-a") && text.contains("no memory");

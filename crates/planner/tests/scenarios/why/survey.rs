@@ -1,6 +1,6 @@
 //! Tests that `why` without a name reports each waiting object once.
 
-use planner::explain::{render_chains, survey};
+use explain::{render_chains, survey};
 use serde_json::json;
 
 use super::{run_steps, sim_after, with_service};

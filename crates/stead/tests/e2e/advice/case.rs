@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
-use planner::explain::Remedy;
+use explain::Remedy;
 use serde_json::{Value, json};
 
 use crate::harness::{IDLE_SCRIPT, Stead, TIMEOUT_SECS, poll, root};

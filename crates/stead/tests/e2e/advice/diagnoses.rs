@@ -1,6 +1,6 @@
 //! Failures whose visible symptom points away from the cause.
 
-use planner::explain::Remedy;
+use explain::Remedy;
 use serde_json::json;
 
 use super::case::{Case, claim, consumer, mounts_data, object, pod_spec, set, volume, with};

@@ -1,6 +1,6 @@
 //! Advice about nodes. A lost machine is a Node object without an agent.
 
-use planner::explain::Remedy;
+use explain::Remedy;
 use serde_json::json;
 
 use super::case::{Case, claim, mounts_data, object, pod, set, volume};

@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 
-use planner::explain::Remedy;
+use explain::Remedy;
 use serde_json::json;
 
 use super::case::{Case, object, pod, set};

@@ -1,6 +1,6 @@
 //! Advice about PVCs, volumes and snapshots.
 
-use planner::explain::Remedy;
+use explain::Remedy;
 use serde_json::json;
 
 use super::case::{Case, claim, consumer, mounts_data, object, pod, set, volume};

@@ -1,6 +1,6 @@
 //! Advice about rollouts, replicas, Jobs and probes.
 
-use planner::explain::Remedy;
+use explain::Remedy;
 use serde_json::json;
 
 use super::case::{Case, object, pod, pod_spec, set};

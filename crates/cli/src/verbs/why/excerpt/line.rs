@@ -1,7 +1,7 @@
 //! Parses and ranks one log line, in plain text, logfmt or JSON.
 
+use explain::{reports_no_space, reports_version_mismatch};
 use jiff::Timestamp;
-use planner::explain::{reports_no_space, reports_version_mismatch};
 use serde_json::{Map, Value};
 
 /// Longer lines are truncated, in characters.

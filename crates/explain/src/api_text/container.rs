@@ -1,0 +1,108 @@
+//! Container start errors, probe failures and kill events.
+
+use jiff::SignedDuration;
+
+/// The reason why a container's command could not be executed.
+pub(crate) enum StartFailure {
+    NotFound,
+    NotExecutable,
+}
+
+/// Classifies the message of a start error.
+pub(crate) fn start_failure(error: &str) -> Option<StartFailure> {
+    if error.contains("executable file not found") || error.contains(": stat /") {
+        Some(StartFailure::NotFound)
+    } else if error.starts_with("exec: ") && error.ends_with(": permission denied") {
+        Some(StartFailure::NotExecutable)
+    } else {
+        None
+    }
+}
+
+/// Returns whether `runAsNonRoot` prevents the container's creation.
+pub(crate) fn violates_run_as_non_root(error: &str) -> bool {
+    error.contains("runAsNonRoot")
+}
+
+/// Splits an error about a feature that the node lacks into the problem and the advice.
+pub(crate) fn unsupported_feature(error: &str) -> Option<(&str, &str)> {
+    error.rsplit_once("; ").filter(|_| contains_any(error, &["cannot enforce ", "which stead cannot mount"]))
+}
+
+/// Parses the delay in `back-off 40s restarting failed …`.
+pub(crate) fn restart_backoff(message: &str) -> Option<SignedDuration> {
+    message.strip_prefix("back-off ")?.split(' ').next()?.parse().ok()
+}
+
+/// The reason why a probe failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ProbeFailure {
+    UnknownPort,
+    Timeout,
+    ConnectionRefused,
+    Other,
+}
+
+/// Classifies a failed probe's output.
+pub(crate) fn probe_failure(output: &str) -> ProbeFailure {
+    let output = output.to_lowercase();
+    if output.contains("no port named") {
+        ProbeFailure::UnknownPort
+    } else if contains_any(&output, &["no answer within", "deadline exceeded", "timed out", "timeout"]) {
+        ProbeFailure::Timeout
+    } else if output.contains("connection refused") {
+        ProbeFailure::ConnectionRefused
+    } else {
+        ProbeFailure::Other
+    }
+}
+
+/// Returns whether an `Unhealthy` event is about this probe type, such as `readiness`.
+pub(crate) fn is_about_probe(message: &str, probe_type: &str) -> bool {
+    message.to_lowercase().starts_with(probe_type)
+}
+
+/// Strips the probe type prefix from a failure message.
+pub(crate) fn probe_output(output: &str) -> &str {
+    let output = output.split_once(": ").map_or(output, |(_, rest)| rest);
+    output.trim_end().trim_end_matches(':')
+}
+
+/// The failure for which a node killed a container.
+pub(crate) enum KillReason {
+    PostStartHook,
+    /// The `startup` or `liveness` probe.
+    Probe(&'static str),
+    Other,
+}
+
+/// Classifies a `Killing` event. Returns `None` unless it reports a failure of this container.
+pub(crate) fn kill_reason(message: &str, container: &str) -> Option<KillReason> {
+    let failed = message.strip_prefix(&format!("Container {container} failed "))?;
+    if failed.starts_with("its postStart hook") {
+        return Some(KillReason::PostStartHook);
+    }
+    let probe_type = ["startup", "liveness"].into_iter().find(|probe_type| failed.starts_with(probe_type));
+    Some(probe_type.map_or(KillReason::Other, KillReason::Probe))
+}
+
+/// Returns the hook's output if a `FailedPostStartHook` event is about this container.
+pub(crate) fn hook_output<'m>(message: &'m str, container: &str) -> Option<&'m str> {
+    message.strip_prefix(&format!("PostStartHook failed: container {container}: "))
+}
+
+fn contains_any(text: &str, phrases: &[&str]) -> bool {
+    phrases.iter().any(|phrase| text.contains(phrase))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn probe_timeouts_of_older_nodes_and_kubelets_are_recognized() {
+        for output in ["timed out after 1 s", "no answer within 1 s", "context deadline exceeded"] {
+            assert_eq!(probe_failure(output), ProbeFailure::Timeout, "{output}");
+        }
+    }
+}

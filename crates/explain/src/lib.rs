@@ -1,0 +1,416 @@
+//! Implements `stead why`: follows the chain of causes from an unhealthy object to one that the user can act on.
+//!
+//! The inputs are the planners' `waiting_on`, the statuses and events from nodes, and missing objects. Planners
+//! report typed causes and fixes, and this crate turns them into sentences and commands. It runs no commands: `cli`
+//! supplies the [`World`] and prints the [`Chain`].
+//!
+//! **Invariant: no I/O, clock or randomness, and nothing is guessed: the chain ends where the evidence ends.**
+
+mod api_text;
+mod budget;
+mod cause;
+mod claim;
+mod container;
+mod crashes;
+mod custom;
+mod data_version;
+mod fix;
+mod full_volume;
+mod governing_service;
+mod grouping;
+mod image;
+mod inter_pod_affinity;
+mod job;
+mod kinds;
+mod lost_replica;
+mod moving;
+mod network_policy;
+mod node;
+mod owner;
+mod pod;
+mod probe;
+mod references;
+mod remedy;
+mod rules;
+mod service;
+mod stateful_set;
+mod step;
+mod stored;
+mod suggested_fix;
+mod survey;
+mod unschedulable;
+mod volume;
+mod wait;
+mod webhook;
+
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Event;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use planner::custom_resources::CLEANUP_FINALIZER;
+use planner::garbage_collector::{FOREGROUND, GarbageCollector, ORPHAN};
+use planner::horizontal_pod_autoscaler::scaled_by;
+use planner::objects::{annotation, is_terminating, name, namespace, uid};
+use planner::plan::{ObjectRef, Plan, Waiting};
+use planner::pods::claim_names;
+use planner::scheduler::SELECTED_NODE;
+use planner::service_cidrs;
+use planner::snapshot;
+use planner::volume_binder::protection::{CLAIM_FINALIZER, VOLUME_FINALIZER};
+use planner::world::{Key, Object, World, strip_group};
+use planner::{PLANNERS, Planner, is_acted_on};
+use serde_json::Value;
+
+pub use cause::{Cause, Chain, render_chains};
+pub use crashes::RECENT_CRASH_PERIOD;
+pub use data_version::reports_version_mismatch;
+pub use fix::Fix;
+pub use moving::MOVE_ANNOTATION;
+pub use node_plan::full_volume::{VOLUME_FULL, reports_no_space, volume_full_message};
+pub use remedy::Remedy;
+pub use survey::{ExplainedObject, Survey, explained_kinds, survey};
+pub use wait::wait_message;
+
+use kinds::canonical_kind;
+
+/// The advice for an object that does not exist.
+const CHECK_NAME: &str = "check the name and the namespace (-n)";
+
+/// Explains the named object. `kind` may be an alias (`StatefulSet`, `statefulset`, `sts`, `statefulsets`). `events`
+/// are the namespace's events (`default` for a cluster-scoped object), in any order. `object` is the full API object,
+/// or null.
+pub fn explain(
+    world: &World,
+    events: &[Event],
+    object: &Value,
+    kind: &str,
+    namespace: &str,
+    name: &str,
+    now: Timestamp,
+) -> Chain {
+    let mut explainer = Explainer { requested_object: object, ..Explainer::new(world, events, now) };
+    match canonical_kind(world, kind) {
+        Some(kind) => {
+            let mut chain = explainer.explain(kind, namespace, name);
+            chain.causes.extend(explainer.recent_crashes(|pod| {
+                pod.metadata.namespace.as_deref() == Some(namespace)
+                    && explainer.includes_pod(kind, name, pod)
+            }));
+            chain
+        }
+        None => Chain {
+            causes: vec![Cause::new(format!("unknown kind {kind}")).fix(Fix::run(
+                Remedy::Inspect,
+                "list the available kinds",
+                "stead api-resources",
+            ))],
+        },
+    }
+}
+
+/// Returns the `-n` flag for a command, or an empty string for the default namespace.
+pub fn namespace_flag(namespace: &str) -> String {
+    if matches!(namespace, "" | "default") { String::new() } else { format!(" -n {namespace}") }
+}
+
+/// Advises creating a small object from an inline manifest.
+fn create_fix(remedy: Remedy, object: &Value, flag: &str) -> Fix {
+    Fix::run(remedy, "create it", format!("echo '{object}' | stead apply -f -{flag}"))
+}
+
+/// Advises editing `object` (`svc db`) by hand.
+fn edit_fix(text: impl Into<String>, object: &str, namespace: &str) -> Fix {
+    Fix::run(Remedy::Edit, text, format!("stead edit {object}{}", namespace_flag(namespace)))
+}
+
+/// Advises listing the pods of a namespace with their labels.
+fn show_pod_labels(text: &str, namespace: &str) -> Fix {
+    Fix::run(Remedy::Inspect, text, format!("stead get pods{} --show-labels", namespace_flag(namespace)))
+}
+
+/// Kind, namespace and name.
+type ObjectId = (String, String, String);
+
+struct Explainer<'w> {
+    world: &'w World,
+    /// The full requested object, or null. For some kinds, `World` caches only metadata.
+    requested_object: &'w Value,
+    events: &'w [Event],
+    now: Timestamp,
+    /// The objects already visited in this chain, to break cycles.
+    visited: BTreeSet<ObjectId>,
+    /// The objects explained by chains that are printed before this one.
+    explained: BTreeSet<ObjectId>,
+    /// The scheduler's plan, computed once because it covers all pods.
+    scheduling: OnceCell<Plan>,
+}
+
+impl<'w> Explainer<'w> {
+    fn new(world: &'w World, events: &'w [Event], now: Timestamp) -> Self {
+        let (visited, explained) = (BTreeSet::new(), BTreeSet::new());
+        Self {
+            world,
+            requested_object: &Value::Null,
+            events,
+            now,
+            visited,
+            explained,
+            scheduling: OnceCell::new(),
+        }
+    }
+
+    /// Returns all causes for one object.
+    fn explain(&mut self, kind: &str, namespace: &str, name: &str) -> Chain {
+        let mut causes = match kind {
+            "StatefulSet" => self.stateful_set(namespace, name),
+            "Pod" => {
+                let mut causes = vec![self.explain_object(kind, namespace, name)];
+                causes.extend(self.unevictable(namespace, name));
+                causes.extend(self.traffic_restrictions(namespace, name));
+                causes.extend(self.pod_rebuild_blockers(namespace, name));
+                let pod = self.world.pods.get(namespace, name);
+                let mounts =
+                    |claim: &str| pod.is_some_and(|pod| claim_names(pod).any(|mounted| mounted == claim));
+                causes
+                    .extend(self.retained_volumes(namespace, |claim| mounts(claim).then(|| name.to_owned())));
+                causes
+            }
+            "Node" => {
+                let mut causes = vec![self.explain_object(kind, namespace, name)];
+                causes.extend(self.stranded_pods(name));
+                causes
+            }
+            kind => vec![self.explain_object(kind, namespace, name)],
+        };
+        causes.extend(scaled_by(self.world, kind, namespace, name).map(Cause::healthy));
+        Chain { causes }
+    }
+
+    /// Returns whether this chain or an earlier one has explained the object.
+    fn has_visited(&self, kind: &str, namespace: &str, name: &str) -> bool {
+        let key = (kind.to_owned(), namespace.to_owned(), name.to_owned());
+        self.visited.contains(&key) || self.explained.contains(&key)
+    }
+
+    /// Explains one object in one line, with its underlying causes.
+    fn explain_object(&mut self, kind: &str, namespace: &str, name: &str) -> Cause {
+        let namespace = if self.world.is_cluster_scoped(kind) { "" } else { namespace };
+        let key = (kind.to_owned(), namespace.to_owned(), name.to_owned());
+        let see_above = || format!("{}/{name}: see above", kind.to_lowercase());
+        if self.explained.contains(&key) {
+            return Cause::already_explained(see_above());
+        }
+        if !self.visited.insert(key) {
+            return Cause::new(see_above());
+        }
+        if let Some(blocked) = self.blocked_deletion(kind, namespace, name) {
+            return blocked;
+        }
+        match kind {
+            "Pod" => self.pod(namespace, name),
+            "PersistentVolumeClaim" => self.claim(namespace, name),
+            "Service" => self.service(namespace, name),
+            "PodDisruptionBudget" => self.budget(namespace, name),
+            "NetworkPolicy" => self.network_policy(namespace, name),
+            "Node" => self.node(name),
+            "StatefulSet" => {
+                let mut causes = self.stateful_set(namespace, name);
+                match causes.len() {
+                    1 => causes.remove(0),
+                    _ => Cause::new(format!("statefulset/{name}")).because(causes),
+                }
+            }
+            kind => self.explain_generic(kind, namespace, name),
+        }
+    }
+
+    /// Returns one cause per wait, and recursively explains the object being waited on.
+    fn explain_waits(&mut self, waits: impl IntoIterator<Item = Waiting>) -> Vec<Cause> {
+        let mut explained: BTreeSet<ObjectRef> = BTreeSet::new();
+        let mut causes = Vec::new();
+        for waiting in waits {
+            let cause = Cause::new(self.format_wait(&waiting));
+            let target = &waiting.blocker;
+            let is_self = target.kind == waiting.waiter.kind && target.name == waiting.waiter.name;
+            // Explain each target only once.
+            let is_new = !is_self && explained.insert(target.clone());
+            let blocked = self.blocked_content(&waiting);
+            let underlying = blocked.or_else(|| {
+                is_new.then(|| {
+                    self.explain_object(&self.world.kind_of(target), &target.namespace, &target.name)
+                })
+            });
+            let failed_job =
+                Some(&waiting.waiter).filter(|_| waiting.reason == planner::job::reasons::FAILED);
+            let deleted = failed_job.and_then(|job| self.deleted_pod_of_job(&job.namespace, &job.name));
+            let cause = cause.because(underlying).because(deleted);
+            let unused = waiting.reason == snapshot::reasons::IN_USE && self.has_no_selected_node(target);
+            let cancel = unused.then(|| {
+                let claim = format!("{}{}", target.name, namespace_flag(&target.namespace));
+                Fix::run(
+                    Remedy::CancelRestore,
+                    "let a pod mount that PVC, or delete it",
+                    format!("stead delete pvc {claim}"),
+                )
+            });
+            causes.push(match cancel.or_else(|| suggested_fix::render(self.world, &waiting)) {
+                Some(fix) => cause.fix(fix),
+                None => cause,
+            });
+        }
+        causes
+    }
+
+    /// Returns whether a PVC has no selected node, because no pod that mounts it is scheduled.
+    fn has_no_selected_node(&self, claim: &ObjectRef) -> bool {
+        let claim = self.world.claims.get(&claim.namespace, &claim.name);
+        claim.is_some_and(|claim| annotation(&claim.metadata, SELECTED_NODE).is_none())
+    }
+
+    /// Formats a wait with the waiting object's name and the duration.
+    fn format_wait(&self, waiting: &Waiting) -> String {
+        let text = wait::sentence(waiting).standalone(&waiting.waiter);
+        let started = waiting.since.filter(|since| self.now.duration_since(*since).as_secs() > 0);
+        let since = started.map_or(String::new(), |since| format!(" (waiting for {})", self.age(since)));
+        format!("{text}{since}")
+    }
+
+    /// Explains any other kind from its planners' next step, its waits or, failing those, its status summary. A new
+    /// kind needs no change here.
+    fn explain_generic(&mut self, kind: &str, namespace: &str, name: &str) -> Cause {
+        let display_name = format!("{}/{name}", kind.to_lowercase());
+        let Some(object) = self.world.find(kind, namespace, name) else {
+            return Cause::new(format!("{display_name} does not exist")).fix(CHECK_NAME);
+        };
+        let mut causes = Vec::new();
+        let (version, _) = object.kind();
+        let planners = || PLANNERS.iter().filter(|planner| planner.acts_on().contains(&object.kind()));
+        // Skip namespace-wide and cluster-wide plans, whose actions are not steps for this object.
+        for planner in planners().filter(|_| !namespace.is_empty()) {
+            let plan = planner.plan(self.world, &Key::new(namespace, name), self.now);
+            causes.extend(self.next_step(kind, namespace, name, &plan));
+        }
+        causes.extend(self.explain_waits(self.waits_of(&object)));
+        let blocked = external_finalizers(kind, object.metadata());
+        causes.extend(
+            blocked.map(|blocked| Cause::new(format!("{display_name} is being deleted")).because([blocked])),
+        );
+        match causes.len() {
+            0 if !is_acted_on(version, kind) => self.stored_only(kind, namespace, name),
+            0 => self.describe_policy(kind, &display_name).unwrap_or_else(|| {
+                let summary =
+                    planners().find_map(|planner| planner.status_summary(self.world, &object, self.now));
+                let summary = summary.unwrap_or_else(|| "exists and is not waiting for anything".to_owned());
+                Cause::healthy(format!("{display_name} {summary}"))
+            }),
+            1 => causes.remove(0),
+            _ => Cause::new(format!("{display_name} is waiting")).because(causes),
+        }
+    }
+
+    /// Returns the waits that any planner reports for the object.
+    fn waits_of(&self, object: &Object) -> Vec<Waiting> {
+        let reference = object.reference();
+        let mut waits: Vec<Waiting> = Vec::new();
+        for planner in PLANNERS {
+            let plans = planner
+                .keys(self.world, object)
+                .into_iter()
+                .map(|key| planner.plan(self.world, &key, self.now));
+            for waiting in plans.flat_map(|plan| plan.waiting_on) {
+                if waiting.waiter == reference && !waits.contains(&waiting) {
+                    waits.push(waiting);
+                }
+            }
+        }
+        waits
+    }
+
+    /// Returns the garbage collector's plan for an object.
+    fn gc_plan(&self, kind: &str, namespace: &str, name: &str) -> Plan {
+        GarbageCollector.plan(self.world, &Key::new(namespace, &format!("{kind} {name}")), self.now)
+    }
+
+    /// Returns the object's latest event with one of `reasons`, or its latest Warning if `reasons` is empty.
+    fn latest_event(&self, kind: &str, namespace: &str, name: &str, reasons: &[&str]) -> Option<&'w Event> {
+        self.latest_event_matching(kind, namespace, name, reasons, |_| true)
+    }
+
+    /// Returns the object's latest event that matches both `reasons` and `predicate`.
+    fn latest_event_matching(
+        &self,
+        kind: &str,
+        namespace: &str,
+        name: &str,
+        reasons: &[&str],
+        predicate: impl Fn(&Event) -> bool,
+    ) -> Option<&'w Event> {
+        let current = self.world.find(kind, namespace, name);
+        let is_about = |event: &&Event| {
+            let object = &event.involved_object;
+            // Ignore events of an earlier object with the same name.
+            let uid_matches = match (object.uid.as_deref(), &current) {
+                (Some(event_uid), Some(current)) if !event_uid.is_empty() => {
+                    event_uid == uid(current.metadata())
+                }
+                _ => true,
+            };
+            object.kind.as_deref() == Some(strip_group(kind))
+                && object.name.as_deref() == Some(name)
+                && object.namespace.as_deref().unwrap_or_default() == namespace
+                && uid_matches
+        };
+        let has_reason = |event: &&Event| match reasons {
+            [] => event.type_.as_deref() == Some("Warning"),
+            reasons => event.reason.as_deref().is_some_and(|reason| reasons.contains(&reason)),
+        };
+        let events = self.events.iter().filter(is_about).filter(has_reason);
+        events.filter(|event| predicate(event)).max_by_key(|event| last_observed(event))
+    }
+
+    /// Formats the time elapsed since `then`.
+    fn age(&self, then: Timestamp) -> String {
+        match apimachinery::time::human_age(then, self.now) {
+            age if age == "0s" => "less than a second".to_owned(),
+            age => age,
+        }
+    }
+}
+
+/// Returns an event's message.
+fn message(event: &Event) -> &str {
+    event.message.as_deref().unwrap_or_default()
+}
+
+/// Returns when an event last occurred.
+fn last_observed(event: &Event) -> Option<Timestamp> {
+    let series = event.series.as_ref().and_then(|series| series.last_observed_time.as_ref());
+    let last = series.map(|time| time.0).or(event.last_timestamp.as_ref().map(|time| time.0));
+    let observed = last.or(event.event_time.as_ref().map(|time| time.0));
+    observed.or(event.metadata.creation_timestamp.as_ref().map(|time| time.0))
+}
+
+/// The finalizers that stead's own controllers remove.
+const BUILTIN_FINALIZERS: &[&str] =
+    &[FOREGROUND, ORPHAN, CLAIM_FINALIZER, VOLUME_FINALIZER, CLEANUP_FINALIZER, service_cidrs::FINALIZER];
+
+/// Returns a cause if finalizers of external controllers block the object's deletion.
+fn external_finalizers(kind: &str, meta: &ObjectMeta) -> Option<Cause> {
+    let is_builtin = |finalizer: &str| {
+        BUILTIN_FINALIZERS.contains(&finalizer) || snapshot::FINALIZERS.contains(&finalizer)
+    };
+    let others = meta.finalizers.iter().flatten().filter(|finalizer| !is_builtin(finalizer));
+    let others: Vec<&str> = others.map(String::as_str).filter(|_| is_terminating(meta)).collect();
+    (!others.is_empty()).then(|| {
+        let object = format!("{} {}", kind.to_lowercase(), fix::shell_quote(name(meta)));
+        let text = "their controllers must remove them; if those no longer exist, edit metadata.finalizers \
+                    (this deletes the object and any data that goes with it)";
+        Cause::new(format!("deletion is blocked by finalizers: {}", others.join(", "))).fix(edit_fix(
+            text,
+            &object,
+            namespace(meta),
+        ))
+    })
+}

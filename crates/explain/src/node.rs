@@ -1,0 +1,274 @@
+//! Explains nodes that are not Ready or not schedulable.
+
+use k8s_openapi::api::core::v1::{Node, NodeCondition};
+use planner::fencing::{self, LEASE_NAMESPACE};
+use planner::node_lifecycle::is_condition_taint;
+use planner::nodes::{
+    self, FIREWALL_CONDITION, OUT_OF_SERVICE, OVERLAY_CONDITION, ROUTING_CONDITION, pods_on,
+};
+use planner::objects::{self, is_terminating};
+use planner::servers::Servers;
+
+use super::api_text::network::{is_about_peer, split_advice};
+use super::{Cause, Explainer, Fix, Remedy};
+
+/// The node conditions that indicate a problem when `True`.
+const NEGATIVE_CONDITIONS: &[&str] = &[
+    "MemoryPressure",
+    "DiskPressure",
+    "PIDPressure",
+    "NetworkUnavailable",
+    FIREWALL_CONDITION,
+    ROUTING_CONDITION,
+    OVERLAY_CONDITION,
+];
+
+/// The command that restarts a running stead with its local node enabled. Pods keep running.
+pub(super) const RESTART_COMMAND: &str = "stead stop && stead up --detach --no-node=false";
+
+impl Explainer<'_> {
+    pub(super) fn node(&self, name: &str) -> Cause {
+        let Some(node) = self.world.nodes.get("", name) else {
+            if self.world.is_hidden("Node") {
+                return Cause::new(format!(
+                    "the state of node/{name} is unknown: you do not have permission to read nodes"
+                ));
+            }
+            return Cause::new(format!("node/{name} is not registered")).fix(Fix::run(
+                Remedy::StartNode,
+                "if that is this host, restore its node name",
+                format!("{RESTART_COMMAND} --node-name {name}"),
+            ));
+        };
+        let conditions = node.status.as_ref().and_then(|s| s.conditions.as_deref()).unwrap_or_default();
+        let mut causes = Vec::new();
+        match conditions.iter().find(|condition| condition.type_ == "Ready") {
+            None => causes.push(Cause::new("its status is not known yet")),
+            Some(ready) if ready.status != "True" => {
+                let reason = ready.reason.as_deref().unwrap_or("NotReady");
+                let since = ready.last_transition_time.as_ref();
+                let since = since.map_or(String::new(), |since| format!(" for {}", self.age(since.0)));
+                let cause = Cause::new(format!("it has not been Ready{since} ({reason})"))
+                    .output(ready.message.as_deref().unwrap_or_default());
+                causes.push(cause.fix(if has_joined(node) {
+                    Fix::from("restart stead on that node").then(self.remove_node_fix(node))
+                } else if is_stead(node) {
+                    Fix::run(Remedy::StartNode, "restart stead with its node enabled", RESTART_COMMAND)
+                } else {
+                    "check that its kubelet is running".into()
+                }));
+                causes.extend(self.fencing_status(name, ready));
+            }
+            Some(_) => {}
+        }
+        for active in conditions
+            .iter()
+            .filter(|c| NEGATIVE_CONDITIONS.contains(&c.type_.as_str()) && c.status == "True")
+        {
+            let detail = active.message.as_deref().unwrap_or_default();
+            if [FIREWALL_CONDITION, ROUTING_CONDITION, OVERLAY_CONDITION].contains(&active.type_.as_str()) {
+                causes.extend(detail.lines().map(connectivity_cause));
+                continue;
+            }
+            let cause = Cause::new(format!("it has the condition {}", active.type_)).output(detail);
+            causes.push(match pressure_fix(&active.type_) {
+                Some(fix) => cause.fix(fix),
+                None => cause,
+            });
+        }
+        if node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true) {
+            causes.push(
+                Cause::new("it is cordoned: it takes no new pods (spec.unschedulable)").fix(uncordon(name)),
+            );
+        }
+        causes.extend(super::network_policy::unprogrammed_on(node));
+        causes.extend(self.lagging_server(name));
+        causes.extend(self.peer_connectivity_problems(name));
+        causes.extend(eviction_taints(node, name));
+        let pods = format_pod_count(pods_on(self.world, name).count());
+        if causes.is_empty() {
+            let server = self.server_role(node).map_or_else(String::new, |detail| format!("; {detail}"));
+            return Cause::healthy(format!("node/{name} is Ready and has {pods}{server}"));
+        }
+        Cause::new(format!("node/{name} has {pods} and needs attention")).because(causes)
+    }
+
+    /// Returns the next step towards removing an unreachable node. `node remove` fails while the node has pods.
+    fn remove_node_fix(&self, node: &Node) -> Fix {
+        let name = objects::name(&node.metadata);
+        if pods_on(self.world, name).next().is_none() {
+            let command = format!("stead node remove {name} --leave-volumes");
+            return Fix::run(Remedy::RemoveNode, "or remove it permanently", command);
+        }
+        // The explanation of a terminating pod has the same advice.
+        let is_advised = pods_on(self.world, name).any(|pod| is_terminating(&pod.metadata));
+        if is_advised || nodes::is_out_of_service(node) { Fix::default() } else { out_of_service(name) }
+    }
+
+    fn servers(&self) -> Option<Servers> {
+        Servers::from_nodes(self.world.nodes.iter().map(|node| &**node))
+    }
+
+    /// Explains a server that appears healthy only because other etcd members serve its requests.
+    fn lagging_server(&self, name: &str) -> Option<Cause> {
+        let servers = self.servers().filter(|servers| servers.lagging.contains(name))?;
+        let cause =
+            Cause::new(format!("this server does not count toward the quorum now ({})", servers.summary()));
+        Some(cause.fix(
+            "wait before you stop another server; if this persists, check stead's log on that node for etcd \
+             errors",
+        ))
+    }
+
+    /// Describes the node's control plane role and the cluster's failure tolerance.
+    fn server_role(&self, node: &Node) -> Option<String> {
+        let servers = self.servers()?;
+        let name = objects::name(&node.metadata);
+        servers.ready.get(name)?;
+        let role = match &servers.leader {
+            Some(leader) if leader == name => "it is the leader".to_owned(),
+            Some(leader) => format!("it is a standby server for {leader}"),
+            None => "it is a server".to_owned(),
+        };
+        Some(format!("{role} ({})", servers.summary()))
+    }
+
+    /// Explains when the pods of an unreachable, self-fencing node fail over.
+    fn fencing_status(&self, name: &str, ready: &NodeCondition) -> Option<Cause> {
+        let lease = self.world.leases.get(LEASE_NAMESPACE, name)?;
+        let fence_after = fencing::fence_timeout(lease)?;
+        let explanation =
+            format!("it stops them itself after {} s out of contact (--fence-after)", fence_after.as_secs());
+        if fencing::is_fenced(lease) {
+            return Some(Cause::new(format!(
+                "its pods are considered stopped and may run elsewhere: {explanation}"
+            )));
+        }
+        // The node had already been out of contact for `fence_after` when it became NotReady.
+        let silent_for =
+            ready.last_transition_time.as_ref().map(|since| fence_after + self.now.duration_since(since.0));
+        let remaining = silent_for.map_or(0, |silent_for| {
+            (fencing::failover_timeout(fence_after) - silent_for).as_secs().max(0) + 1
+        });
+        Some(Cause::new(format!(
+            "its pods are considered stopped in {remaining} s unless it reconnects: {explanation}"
+        )))
+    }
+
+    /// Returns the problems that other nodes report in reaching this node's pods.
+    fn peer_connectivity_problems(&self, name: &str) -> Vec<Cause> {
+        let mut causes = Vec::new();
+        for other in self.world.nodes.iter().filter(|node| node.metadata.name.as_deref() != Some(name)) {
+            let condition =
+                nodes::condition(other, OVERLAY_CONDITION).filter(|condition| condition.status == "True");
+            let lines =
+                condition.and_then(|condition| condition.message.as_deref()).unwrap_or_default().lines();
+            let lines = lines.filter(|line| is_about_peer(line, name)).map(connectivity_cause);
+            let summary =
+                format!("pods on node/{} cannot reach pods on this node", objects::name(&other.metadata));
+            causes.extend(lines.map(|line| Cause::new(&*summary).because(vec![line])));
+        }
+        causes
+    }
+
+    /// Reports pods that are stuck terminating because the node cannot confirm that they stopped.
+    pub(super) fn stranded_pods(&self, name: &str) -> Option<Cause> {
+        let node = self.world.nodes.get("", name)?;
+        if nodes::is_ready(node) || nodes::is_out_of_service(node) {
+            return None;
+        }
+        let stranded = pods_on(self.world, name).filter(|pod| is_terminating(&pod.metadata)).count();
+        (stranded > 0).then(|| {
+            let text = format!(
+                "node/{name} cannot confirm that its containers have stopped: {} stuck terminating",
+                format_pod_count(stranded)
+            );
+            Cause::new(text).fix(out_of_service(name))
+        })
+    }
+}
+
+/// Returns whether the node joined the cluster from another host.
+fn has_joined(node: &Node) -> bool {
+    node.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(nodes::JOINED))
+}
+
+/// Converts a `problem: advice` line of a network condition to a cause.
+fn connectivity_cause(line: &str) -> Cause {
+    match split_advice(line) {
+        Some((detail, fix)) => Cause::new(detail).fix(fix),
+        None => Cause::new(line),
+    }
+}
+
+/// Returns whether the node runs stead. A node without `nodeInfo` is assumed to.
+fn is_stead(node: &Node) -> bool {
+    let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
+    info.is_none_or(|info| info.container_runtime_version.starts_with("stead://"))
+}
+
+/// Returns the advice for memory or disk pressure. The node accepts pods again a few minutes after it ends.
+fn pressure_fix(condition: &str) -> Option<Fix> {
+    let fix = match condition {
+        "MemoryPressure" => {
+            Fix::run(Remedy::Inspect, "stop or limit the pods that use the most memory", "stead top pods -A")
+        }
+        "DiskPressure" => {
+            Fix::run(Remedy::Inspect, "on that node, see which volumes use the disk", "stead volume ls")
+                .then(Fix::run(Remedy::PruneImages, "or remove images there", "stead image prune --all"))
+        }
+        _ => return None,
+    };
+    Some(fix.then("the node takes new pods again five minutes after the pressure ends"))
+}
+
+/// Formats a pod count.
+fn format_pod_count(pods: usize) -> String {
+    if pods == 1 { "1 pod".to_owned() } else { format!("{pods} pods") }
+}
+
+/// Explains the `NoExecute` taints that do not come from node conditions.
+fn eviction_taints(node: &Node, name: &str) -> impl Iterator<Item = Cause> {
+    // Last first, so that removing one taint does not shift the index in the next command.
+    let all = nodes::taints(node).iter().enumerate().rev();
+    all.filter(|(_, taint)| taint.effect == "NoExecute" && !is_condition_taint(taint)).map(
+        move |(index, taint)| {
+            let key = &taint.key;
+            let path = format!("/spec/taints/{index}");
+            let patch = format!(
+                r#"[{{"op":"test","path":"{path}/key","value":"{key}"}},{{"op":"remove","path":"{path}"}}]"#
+            );
+            let command = format!("stead patch node {name} --type=json -p '{patch}'");
+            if key == OUT_OF_SERVICE {
+                let text = if nodes::is_ready(node) {
+                    format!("it was declared powered off ({key}), but it reports that it is running")
+                } else {
+                    format!("it was declared powered off ({key}): its pods are considered stopped")
+                };
+                let fix = match nodes::is_declared_off(taint) {
+                    true => "power on the node and start stead: it then accepts pods again".into(),
+                    false => Fix::run(
+                        Remedy::RemoveTaint,
+                        "remove the taint before the node runs pods again",
+                        command,
+                    ),
+                };
+                return Cause::new(text).fix(fix);
+            }
+            Cause::new(format!("it has the taint {key}:NoExecute: pods that do not tolerate it are deleted"))
+                .fix(Fix::run(Remedy::RemoveTaint, "remove the taint", command))
+        },
+    )
+}
+
+/// Advises declaring the node powered off so that its pods can fail over.
+pub(super) fn out_of_service(name: &str) -> Fix {
+    let text = format!("if you are sure that node {name} is powered off, force-delete all its pods");
+    Fix::run(Remedy::NodeOff, text, format!("stead node off {name}"))
+}
+
+/// Advises uncordoning the node.
+pub(super) fn uncordon(name: &str) -> Fix {
+    let command = format!(r#"stead patch node {name} -p '{{"spec":{{"unschedulable":false}}}}'"#);
+    Fix::run(Remedy::Uncordon, "uncordon it", command)
+}

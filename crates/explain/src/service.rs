@@ -1,0 +1,159 @@
+//! Explains Services that have no pods or no Ready pods.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{Pod, Service};
+use node_plan::service_proxy::{self, reasons};
+use planner::objects::{is_terminating, name, namespace};
+use planner::pods::{is_ready, is_terminal};
+use planner::stateful_set::replicas;
+
+use super::api_text::network::is_taken_by_process;
+use super::{CHECK_NAME, Cause, Explainer, Fix, Remedy, edit_fix, show_pod_labels};
+
+impl Explainer<'_> {
+    pub(super) fn service(&mut self, ns: &str, service_name: &str) -> Cause {
+        let backends = self.service_backends(ns, service_name);
+        let service = self.world.services.get(ns, service_name);
+        match service.and_then(|service| proxy_problem(service)) {
+            Some(problem) if backends.is_healthy() => problem,
+            Some(problem) => problem.because([backends]),
+            None => backends,
+        }
+    }
+
+    /// Explains which pods a Service selects and whether they are Ready.
+    fn service_backends(&mut self, ns: &str, service_name: &str) -> Cause {
+        let Some(service) = self.world.services.get(ns, service_name) else {
+            return Cause::new(format!("service/{service_name} does not exist in namespace {ns}"))
+                .fix(CHECK_NAME);
+        };
+        let selector = service.spec.as_ref().and_then(|spec| spec.selector.clone()).unwrap_or_default();
+        if selector.is_empty() {
+            return Cause::healthy(format!(
+                "service/{service_name} has no selector: its endpoints are managed manually"
+            ));
+        }
+        let pods: Vec<&Pod> = self
+            .world
+            .pods
+            .in_namespace(ns)
+            .map(|pod| &**pod)
+            .filter(|pod| {
+                let labels = pod.metadata.labels.as_ref();
+                !is_terminal(pod)
+                    && selector.iter().all(|(key, value)| labels.and_then(|l| l.get(key)) == Some(value))
+            })
+            .collect();
+        if pods.is_empty()
+            && let Some(set) = self.selected_stateful_set(ns, &selector)
+        {
+            return self.service_without_pods(ns, service_name, &set);
+        }
+        if pods.is_empty() {
+            let terms: Vec<String> = selector.iter().map(|(key, value)| format!("{key}={value}")).collect();
+            return Cause::new(format!("service/{service_name} selects no pod ({})", terms.join(",")))
+                .fix(show_pod_labels("compare spec.selector with the labels", ns));
+        }
+        let is_serving = |pod: &&&Pod| is_ready(pod) && !is_terminating(&pod.metadata);
+        let ready = pods.iter().filter(is_serving).count();
+        let text = format!("service/{service_name} has {ready} of {} pods ready", pods.len());
+        let port_problems = unresolved_ports(service, &pods);
+        let unready: Vec<String> =
+            pods.iter().filter(|pod| !is_serving(pod)).map(|pod| name(&pod.metadata).to_owned()).collect();
+        let backends: Vec<Cause> = unready.iter().map(|pod| self.explain_object("Pod", ns, pod)).collect();
+        let cause = if port_problems.is_empty() && backends.is_empty() {
+            Cause::healthy(text)
+        } else {
+            Cause::new(text)
+        };
+        cause.because(port_problems).because(backends)
+    }
+
+    /// Returns the name of the StatefulSet whose pod template matches the selector.
+    fn selected_stateful_set(&self, ns: &str, selector: &BTreeMap<String, String>) -> Option<String> {
+        let matches = |set: &StatefulSet| {
+            let meta = set.spec.as_ref().and_then(|spec| spec.template.metadata.as_ref());
+            let labels = meta.and_then(|meta| meta.labels.as_ref());
+            selector.iter().all(|(key, value)| labels.and_then(|labels| labels.get(key)) == Some(value))
+        };
+        let mut sets = self.world.stateful_sets.in_namespace(ns);
+        sets.find(|set| matches(set)).map(|set| name(&set.metadata).to_owned())
+    }
+
+    /// Explains a Service whose StatefulSet is scaled to zero or has no pods yet.
+    fn service_without_pods(&mut self, ns: &str, service_name: &str, set: &str) -> Cause {
+        let text = format!("service/{service_name} has no pods: statefulset/{set}, whose pods it selects, ");
+        let desired = self.world.stateful_sets.get(ns, set).map_or(0, |set| replicas(set));
+        if desired == 0 {
+            return Cause::healthy(text + "has spec.replicas: 0");
+        }
+        let backends = self.explain_object("StatefulSet", ns, set);
+        Cause::new(text + "has none yet").because([backends])
+    }
+}
+
+/// Returns the problem that keeps the Service from being exposed on the host's ports, if any.
+fn proxy_problem(service: &Service) -> Option<Cause> {
+    let problem = service_proxy::ports_error(service)?;
+    let name = name(&service.metadata);
+    if problem.reason == reasons::TOO_LARGE {
+        let text = format!("service/{name} is not programmed: {}", service_proxy::error_cause(problem));
+        return Some(Cause::new(text).fix("split spec.ports or spec.externalIPs across several Services"));
+    }
+    let spec = service.spec.as_ref();
+    let symptom = match spec.and_then(|spec| spec.type_.as_deref()) {
+        Some("LoadBalancer") => "has no load balancer address",
+        _ => "is unreachable on some of its node ports",
+    };
+    let field = match spec.and_then(|spec| spec.type_.as_deref()) {
+        Some("LoadBalancer") => "port",
+        _ => "nodePort",
+    };
+    let fix = match problem.reason.as_str() {
+        reasons::ADDRESS_NOT_HERE => Fix::run(
+            Remedy::Inspect,
+            "remove spec.loadBalancerIP, or set it to one of the host's addresses",
+            "ip -4 addr",
+        ),
+        _ => port_conflict_fix(
+            &problem.message,
+            edit_fix(
+                format!("choose another spec.ports[].{field} for the service"),
+                &format!("svc {name}"),
+                namespace(&service.metadata),
+            ),
+        ),
+    };
+    Some(Cause::new(format!("service/{name} {symptom}: {}", service_proxy::error_cause(problem))).fix(fix))
+}
+
+/// Returns advice for a host port conflict. Suggests `ss` only if a process owns the port, because host tools do not
+/// show the ports of Services and pods.
+pub(super) fn port_conflict_fix(error: &str, base_fix: Fix) -> Fix {
+    if is_taken_by_process(error) {
+        base_fix.then(Fix::run(Remedy::Inspect, "or find and stop the process that has it", "ss -ltnup"))
+    } else {
+        base_fix
+    }
+}
+
+/// Reports the named target ports that no selected pod has.
+fn unresolved_ports(service: &Service, pods: &[&Pod]) -> Vec<Cause> {
+    let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
+    let missing =
+        ports.filter(|port| pods.iter().all(|pod| planner::endpoint_slice::find_port(pod, port).is_none()));
+    missing
+        .map(|port| {
+            let port_name = match port.target_port.as_ref() {
+                Some(k8s_openapi::apimachinery::pkg::util::intstr::IntOrString::String(port_name)) => {
+                    port_name.as_str()
+                }
+                _ => "",
+            };
+            Cause::new(format!("no container has a port named {port_name}"))
+                .fix("name one of the containers' ports in the service's targetPort, or give its number")
+        })
+        .collect()
+}

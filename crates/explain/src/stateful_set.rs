@@ -1,0 +1,165 @@
+//! Explains StatefulSets from their planner's waits.
+
+use apimachinery::annotations::RESERVE_ORDINALS;
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::Pod;
+use planner::Planner;
+use planner::history::revision_template;
+use planner::objects::{controller_of, is_namespace_terminating, is_terminating, name, namespace, uid};
+use planner::plan::Waiting;
+use planner::pods::{availability_summary, container_statuses, is_running_and_ready, stuck_reason};
+use planner::stateful_set::{
+    Ordinals, StatefulSetPlanner, ordinal_of_claim, pod_name, pod_revision, reasons, replicas, revision_label,
+};
+use planner::world::Key;
+use serde_json::json;
+
+use super::moving::move_progress;
+use super::{
+    CHECK_NAME, Cause, Explainer, Fix, Remedy, container, external_finalizers, namespace_flag, suggested_fix,
+};
+
+impl Explainer<'_> {
+    pub(super) fn stateful_set(&mut self, namespace: &str, name: &str) -> Vec<Cause> {
+        let world = self.world;
+        let Some(set) = world.stateful_sets.get(namespace, name) else {
+            let text = format!("statefulset/{name} does not exist in namespace {namespace}");
+            return vec![Cause::new(text).fix(CHECK_NAME)];
+        };
+        self.visited.insert(("StatefulSet".to_owned(), namespace.to_owned(), name.to_owned()));
+        let plan = StatefulSetPlanner.plan(self.world, &Key::new(namespace, name), self.now);
+        let mut causes: Vec<Cause> =
+            self.next_step("StatefulSet", namespace, name, &plan).into_iter().collect();
+        let gc_plan = self.gc_plan("StatefulSet", namespace, name);
+        causes.extend(self.blocked_deletion("StatefulSet", namespace, name));
+        causes.extend(self.rebuild_blockers(namespace, name, None));
+        causes.extend(self.waits_of_set(set, plan.waiting_on));
+        causes.extend(self.explain_waits(gc_plan.waiting_on));
+        match move_progress(set) {
+            Some(progress) => causes.push(progress),
+            None if causes.is_empty() => causes.push(healthy_summary(set)),
+            None => {}
+        }
+        causes.extend(self.terminating_claims_of_set(set));
+        let pod_of = |claim: &str| ordinal_of_claim(set, claim).map(|ordinal| pod_name(set, ordinal));
+        causes.extend(self.retained_volumes(namespace, pod_of));
+        if !is_terminating(&set.metadata) {
+            causes.extend(self.governing_service_problem(set));
+        }
+        causes
+    }
+
+    /// Explains the planner's waits, adding rollback advice for a stuck rollout.
+    fn waits_of_set(&mut self, set: &StatefulSet, waits: Vec<Waiting>) -> Vec<Cause> {
+        let ns = namespace(&set.metadata);
+        let mut causes = Vec::new();
+        let mut others = Vec::new();
+        for waiting in waits {
+            match waiting.reason {
+                reasons::NAME_HELD_BY_FOREIGN_POD => {
+                    let pod = self.foreign_pod(set, &waiting.blocker.namespace, &waiting.blocker.name);
+                    causes.push(Cause::new(self.format_wait(&waiting)).because([pod]));
+                }
+                reasons::BEING_DELETED => {
+                    let namespace = is_namespace_terminating(self.world, ns)
+                        .then(|| Cause::new(format!("its namespace {ns} is being deleted")));
+                    let cause = Cause::new(self.format_wait(&waiting)).because(namespace);
+                    causes.push(cause.because(external_finalizers("sts", &set.metadata)));
+                }
+                _ => others.push(waiting),
+            }
+        }
+        let rollback =
+            others.iter().enumerate().find_map(|(index, w)| Some((index, self.rollback_fix(set, w)?)));
+        let mut others = self.explain_waits(others);
+        if let Some((index, advice)) = rollback {
+            others[index].fix = Some(advice);
+        }
+        causes.extend(others);
+        causes
+    }
+
+    /// Explains the terminating PVCs of healthy pods, which are deleted when those pods stop.
+    fn terminating_claims_of_set(&mut self, set: &StatefulSet) -> Vec<Cause> {
+        let ns = namespace(&set.metadata);
+        let pods = self.world.pods.in_namespace(ns).filter(|pod| {
+            let is_owned = controller_of(&pod.metadata).is_some_and(|owner| owner.uid == uid(&set.metadata));
+            is_owned && is_running_and_ready(pod) && !self.has_visited("Pod", ns, name(&pod.metadata))
+        });
+        let pods: Vec<_> = pods.collect();
+        pods.into_iter().flat_map(|pod| self.terminating_claims(pod)).collect()
+    }
+
+    /// Returns whether `revision` also uses an image that the pod cannot pull.
+    fn revision_has_failing_image(&self, pod: &Pod, revision: &str) -> bool {
+        let before = self.world.controller_revisions.get(namespace(&pod.metadata), revision);
+        let template = before.map(|before| revision_template(before)).unwrap_or_default();
+        let before = template
+            .spec
+            .iter()
+            .flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers));
+        let before: Vec<_> = before.map(|container| (&container.name, container.image.as_deref())).collect();
+        let failing = container_statuses(pod).filter(|status| {
+            let waiting = status.state.as_ref().and_then(|state| state.waiting.as_ref()?.reason.as_deref());
+            waiting.is_some_and(|reason| reason.contains("Image"))
+        });
+        let mut failing = failing.filter_map(|status| container::find(pod, &status.name));
+        failing.any(|container| before.contains(&(&container.name, container.image.as_deref())))
+    }
+
+    /// Returns advice for a rollout whose pods are stuck.
+    fn rollback_fix(&self, set: &StatefulSet, waiting: &Waiting) -> Option<Fix> {
+        let status = set.status.as_ref()?;
+        let (current, update) = (status.current_revision.as_deref()?, status.update_revision.as_deref()?);
+        let target = Some(&waiting.blocker).filter(|target| target.kind == "Pod")?;
+        let pod = self.world.pods.get(&target.namespace, &target.name)?;
+        let flag = namespace_flag(namespace(&set.metadata));
+        if pod_revision(pod) == revision_label(update) {
+            stuck_reason(pod, self.now)
+                .filter(|_| current != update && !self.revision_has_failing_image(pod, current))?;
+            let command = format!("stead rollout undo sts/{}{flag}", name(&set.metadata));
+            return Some(Fix::run(Remedy::UndoRollout, "or roll back", command));
+        }
+        // The pod has an abandoned revision, but other replicas still wait for it because they may need it.
+        let is_replaced = pod_revision(pod) != revision_label(current) && !is_terminating(&pod.metadata);
+        is_replaced.then(|| suggested_fix::replace_pod("or recreate it from the newest template", pod))
+    }
+}
+
+/// Returns the summary of a healthy StatefulSet.
+fn healthy_summary(set: &StatefulSet) -> Cause {
+    let available = set.status.as_ref().and_then(|status| status.available_replicas).unwrap_or(0);
+    let desired = replicas(set);
+    let pods = availability_summary(desired, available.into());
+    Cause::healthy(format!("statefulset/{} is healthy: {pods}", name(&set.metadata)))
+}
+
+/// Advises taking one ordinal out of the reservation. The replica count grows with it: otherwise the set would delete
+/// its highest replica in exchange, and under `whenScaled: Delete` that replica's data.
+pub(super) fn restore_ordinal(set: &StatefulSet, ordinal: i64) -> Option<Fix> {
+    let before = Ordinals::for_set(set);
+    let mut ranges = Vec::new();
+    for range in before.reserved().to_string().split(',') {
+        let (first, last) = range.split_once('-').unwrap_or((range, range));
+        let (first, last): (i64, i64) = (first.parse().ok()?, last.parse().ok()?);
+        let parts = [(first, last.min(ordinal - 1)), (first.max(ordinal + 1), last)];
+        ranges.extend(
+            parts.iter().filter(|(first, last)| first <= last).map(|(first, last)| {
+                if first == last { first.to_string() } else { format!("{first}-{last}") }
+            }),
+        );
+    }
+    let reserved = ranges.join(",");
+    let mut after = set.clone();
+    after.metadata.annotations.get_or_insert_default().insert(RESERVE_ORDINALS.to_owned(), reserved.clone());
+    let replicas = Ordinals::for_set(&after).replicas_for(ordinal)?.max(before.count() + 1);
+    let reserved = Some(reserved).filter(|reserved| !reserved.is_empty());
+    let patch =
+        json!({"metadata": {"annotations": {RESERVE_ORDINALS: reserved}}, "spec": {"replicas": replicas}});
+    let command = format!(
+        "stead patch sts {}{} -p '{patch}'",
+        name(&set.metadata),
+        namespace_flag(namespace(&set.metadata))
+    );
+    Some(Fix::run(Remedy::RestoreOrdinal, "to create it", command))
+}

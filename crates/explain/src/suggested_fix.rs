@@ -1,0 +1,94 @@
+//! Renders the planners' typed fixes as advice and commands.
+
+use k8s_openapi::api::core::v1::Pod;
+use planner::objects::{name, namespace};
+use planner::pods::spec;
+use planner::{ObjectRef, SuggestedFix, Waiting, World};
+
+use super::{Fix, Remedy, edit_fix, namespace_flag};
+
+/// Returns the advice for a wait, if its planner suggests a fix.
+pub(super) fn render(world: &World, waiting: &Waiting) -> Option<Fix> {
+    let ObjectRef { kind, namespace, name, .. } = &waiting.waiter;
+    let (kind, flag) = (kind.to_lowercase(), namespace_flag(namespace));
+    let edit_hpa = |text: &str| edit_fix(text, &format!("hpa {name}"), namespace);
+    let resume = |kind: &str| {
+        Fix::run(Remedy::ResumeRollout, "to resume", format!("stead rollout resume {kind}/{name}{flag}"))
+    };
+    Some(match waiting.fix.as_ref()? {
+        SuggestedFix::ResumeStatefulSet => resume("sts"),
+        SuggestedFix::ResumeDeployment => resume("deploy"),
+        SuggestedFix::LowerPartition => {
+            let patch = r#"{"spec":{"updateStrategy":{"rollingUpdate":{"partition":0}}}}"#;
+            let command = format!("stead patch sts {name}{flag} -p '{patch}'");
+            Fix::run(Remedy::LowerPartition, "to update them, too", command)
+        }
+        SuggestedFix::ReplacePod(pod) => {
+            replace_pod("to update the next one", world.pods.get(namespace, pod)?)
+        }
+        SuggestedFix::RenameDefinition => {
+            "use different names, or delete the other CRD (this deletes all its objects)".into()
+        }
+        SuggestedFix::Unsuspend => Fix::run(
+            Remedy::Unsuspend,
+            "resume it",
+            format!(r#"stead patch {kind} {name}{flag} -p '{{"spec":{{"suspend":false}}}}'"#),
+        ),
+        SuggestedFix::RecreateJob => {
+            "fix the cause, then delete and recreate the job: a finished job does not run again".into()
+        }
+        SuggestedFix::DeleteConflictingClaim => Fix::run(
+            Remedy::DeleteConflictingClaim,
+            "rename the pod or its volume, or delete that PVC",
+            format!("stead delete pvc {}{flag}", waiting.blocker.name),
+        ),
+        SuggestedFix::CheckApiServices => Fix::run(
+            Remedy::Inspect,
+            "check why it does not respond, or delete its APIService",
+            "stead get apiservices",
+        ),
+        SuggestedFix::StartEmpty { pod, volumes, claims } => start_empty(pod, volumes, claims, &flag),
+        SuggestedFix::ScaleUp(target) => Fix::run(
+            Remedy::Scale,
+            "to resume autoscaling, scale it up",
+            format!("stead scale {}/{}{flag} --replicas=1", target.kind.to_lowercase(), target.name),
+        ),
+        SuggestedFix::CorrectScaleTarget => edit_hpa("create it, or name another in spec.scaleTargetRef"),
+        SuggestedFix::DeleteAutoscaler => Fix::run(
+            Remedy::DeleteAutoscaler,
+            "delete one of the two",
+            format!("stead delete hpa {name}{flag}"),
+        ),
+        SuggestedFix::InstallMetricsAdapter => edit_hpa(
+            "stead itself measures cpu and memory: install a server for this metric, such as \
+             prometheus-adapter or KEDA, or use one of type Resource",
+        ),
+        SuggestedFix::SetRequests { resource } => Fix::from(format!(
+            "set resources.requests.{resource} for each container in the pod template, or give the metric a \
+             target of type AverageValue"
+        )),
+    })
+}
+
+/// Advises deleting a pod that its controller recreates, with a warning about volumes that do not outlive it.
+pub(super) fn replace_pod(text: &str, pod: &Pod) -> Fix {
+    let volumes = spec(pod).into_iter().flat_map(|spec| spec.volumes.iter().flatten());
+    let temporary = volumes.filter(|volume| volume.empty_dir.is_some() || volume.ephemeral.is_some());
+    let names: Vec<&str> = temporary.map(|volume| volume.name.as_str()).collect();
+    let text = match names.as_slice() {
+        [] => text.to_owned(),
+        names => format!("{text} (this deletes the data in its temporary volumes {})", names.join(", ")),
+    };
+    let command =
+        format!("stead delete pod {}{}", name(&pod.metadata), namespace_flag(namespace(&pod.metadata)));
+    Fix::run(Remedy::ReplacePod, text, command)
+}
+
+fn start_empty(pod: &str, volumes: &[String], claims: &[String], flag: &str) -> Fix {
+    let patch = r#"{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}"#;
+    let retain = volumes.iter().map(|volume| format!("stead patch pv {volume} -p '{patch}'"));
+    let delete = format!("stead delete pvc {}{flag}", claims.join(" "));
+    let commands: Vec<String> = retain.chain([delete]).collect();
+    let text = format!("restart that node, or start {pod} with empty volumes and retain the old data");
+    Fix::run(Remedy::StartEmpty, text, commands.join(" && "))
+}

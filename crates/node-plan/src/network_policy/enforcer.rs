@@ -1,0 +1,202 @@
+//! Incrementally computes each pod's rules from all NetworkPolicies.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Pod;
+use planner::objects::{name, uid};
+use planner::pods::{address, is_terminal, long_running_containers, node_name};
+use planner::world::{Change, Key, Object, World};
+
+use super::compact::Aliases;
+use super::policy::protocol;
+use super::{Direction, DirectionRules, PodRules, Policy, is_selectable};
+
+/// The changes that the enforcer has yet to process.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PendingChanges {
+    /// Whether any policy changed, which may affect every pod.
+    policies: bool,
+    /// The namespaces whose labels changed, which may affect their pods' groups.
+    namespaces: BTreeSet<String>,
+    pods: BTreeSet<Key>,
+}
+
+impl PendingChanges {
+    /// Returns a change set that recomputes everything.
+    pub fn all() -> Self {
+        Self { policies: true, ..Self::default() }
+    }
+
+    /// Records a change for the enforcer on node `local_node`. Returns whether it may affect any rules.
+    pub fn record(&mut self, change: &Change, local_node: &str) -> bool {
+        let Some(object) = change.new.as_ref().or(change.old.as_ref()) else { return false };
+        let (old, new) =
+            (change.old.as_ref().map(Object::metadata), change.new.as_ref().map(Object::metadata));
+        let is_same = old.zip(new).is_some_and(|(old, new)| uid(old) == uid(new) && old.labels == new.labels);
+        match object {
+            Object::NetworkPolicy(_) => self.policies = true,
+            Object::Namespace(namespace) if !is_same => {
+                self.namespaces.insert(name(&namespace.metadata).to_owned());
+            }
+            Object::Pod(pod) if !is_same || remote_ip_changed(change, local_node) => {
+                self.record_pod(Key::from_meta(&pod.metadata))
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    /// Records that a pod may have been replaced or relabelled.
+    pub fn record_pod(&mut self, pod: Key) {
+        self.pods.insert(pod);
+    }
+}
+
+/// Returns the pod's IP if it runs on a node other than `local_node`.
+fn remote_pod_ip(pod: &Pod, local_node: &str) -> Option<Ipv4Addr> {
+    let is_remote = node_name(pod).is_some_and(|node| node != local_node) && !local_node.is_empty();
+    // A finished pod's IP may have been reassigned.
+    address(pod).filter(|_| is_remote && !is_terminal(pod))?.parse().ok()
+}
+
+fn remote_ip_changed(change: &Change, local_node: &str) -> bool {
+    let ip_of = |object: &Option<Object>| match object {
+        Some(Object::Pod(pod)) => remote_pod_ip(pod, local_node),
+        _ => None,
+    };
+    ip_of(&change.old) != ip_of(&change.new)
+}
+
+/// Tracks the last computed rules of all pods.
+#[derive(Debug, Default)]
+pub struct Enforcer {
+    /// The local node's name. If it is empty, all pods are local.
+    node: String,
+    policies: BTreeMap<Key, Policy>,
+    aliases: Aliases,
+    /// The combined rules for each set of policies, which many pods share.
+    rule_cache: HashMap<(Direction, Vec<Key>), Arc<DirectionRules>>,
+    /// The UID and rules of each pod whose rules are not empty.
+    pods: BTreeMap<Key, (String, PodRules)>,
+}
+
+impl Enforcer {
+    /// Creates an enforcer for the named node.
+    pub fn for_node(node: &str) -> Self {
+        Self { node: node.to_owned(), ..Self::default() }
+    }
+
+    /// Processes the changes and returns the changed rules by pod UID. `None` means that the pod was deleted.
+    pub fn update(&mut self, world: &World, changed: PendingChanges) -> BTreeMap<String, Option<PodRules>> {
+        let mut pods = changed.pods;
+        let namespace_pods =
+            changed.namespaces.iter().flat_map(|namespace| world.pods.in_namespace(namespace));
+        pods.extend(namespace_pods.map(|pod| Key::from_meta(&pod.metadata)));
+        if changed.policies {
+            self.load_policies(world);
+            pods.extend(self.pods.keys().cloned());
+            if !self.policies.is_empty() {
+                pods.extend(world.pods.iter().map(|pod| Key::from_meta(&pod.metadata)));
+            }
+        }
+        let mut changes = BTreeMap::new();
+        for key in pods {
+            let pod = world.pods.get(&key.namespace, &key.name).cloned();
+            let new =
+                pod.as_ref().map(|pod| (uid(&pod.metadata).to_owned(), self.rules_of(world, &key, pod)));
+            let old = self.pods.remove(&key);
+            if new == old {
+                self.pods.extend(old.map(|old| (key, old)));
+                continue;
+            }
+            let (old, new_uid) = (old.map(|(uid, _)| uid), new.as_ref().map(|(uid, _)| uid));
+            changes.extend(old.clone().filter(|uid| Some(uid) != new_uid).map(|uid| (uid, None)));
+            let Some((uid, rules)) = new else { continue };
+            let is_empty = rules == PodRules::default();
+            if !is_empty || old.as_ref() == Some(&uid) {
+                changes.insert(uid.clone(), Some(rules.clone()));
+            }
+            if !is_empty {
+                self.pods.insert(key, (uid, rules));
+            }
+        }
+        changes
+    }
+
+    /// Returns whether no policy isolates the pod.
+    pub fn is_unrestricted(&self, pod: &Key) -> bool {
+        self.pods.get(pod).is_none_or(|(_, rules)| rules.ingress.is_none() && rules.egress.is_none())
+    }
+
+    fn load_policies(&mut self, world: &World) {
+        self.rule_cache.clear();
+        self.policies.clear();
+        self.aliases = Aliases::default();
+        for object in world.network_policies.iter() {
+            let (key, mut policy) = (Key::from_meta(&object.metadata), Policy::parse(object));
+            let version = object.metadata.resource_version.as_deref().unwrap_or_default();
+            self.aliases.compact(&mut policy, &format!("{}/{}@{version}", key.namespace, key.name));
+            self.policies.insert(key, policy);
+        }
+    }
+
+    fn rules_of(&mut self, world: &World, key: &Key, pod: &Pod) -> PodRules {
+        if !is_selectable(pod) {
+            return PodRules::default();
+        }
+        let groups = self.aliases.groups.iter();
+        let groups = groups.filter(|(_, selectors)| selectors.iter().any(|group| group.contains(world, pod)));
+        let groups = groups.map(|(name, _)| Arc::clone(name)).collect();
+        let membership = PodRules { groups, ports: self.ports_of(pod), ..PodRules::default() };
+        if !self.node.is_empty() && node_name(pod).is_some_and(|node| node != self.node) {
+            let remote_ip = remote_pod_ip(pod, &self.node).filter(|_| membership != PodRules::default());
+            return if remote_ip.is_some() {
+                PodRules { remote_ip, ..membership }
+            } else {
+                PodRules::default()
+            };
+        }
+        PodRules {
+            ingress: self.direction_rules(key, pod, Direction::Ingress),
+            egress: self.direction_rules(key, pod, Direction::Egress),
+            ..membership
+        }
+    }
+
+    fn ports_of(&self, pod: &Pod) -> BTreeSet<(String, &'static str, u16)> {
+        if self.aliases.ports.is_empty() {
+            return BTreeSet::new();
+        }
+        let ports = long_running_containers(pod).flat_map(|container| container.ports.iter().flatten());
+        let named = ports.filter_map(|port| {
+            let aliases = self.aliases.ports.get(port.name.as_ref()?)?;
+            let number = u16::try_from(port.container_port).ok()?;
+            let protocol = protocol(port.protocol.as_deref())?;
+            Some(aliases.iter().map(move |alias| (alias.clone(), protocol, number)))
+        });
+        named.flatten().collect()
+    }
+
+    /// Returns the combined rules of the policies that select the pod, or `None` if there are none.
+    fn direction_rules(&mut self, key: &Key, pod: &Pod, direction: Direction) -> Option<Arc<DirectionRules>> {
+        let candidates = self.policies.range(Key::new(&key.namespace, "")..);
+        let matching = candidates
+            .take_while(|(policy, _)| policy.namespace == key.namespace)
+            .filter(|(_, policy)| policy.rules(direction).is_some() && policy.selects(pod));
+        let names: Vec<Key> = matching.map(|(policy, _)| policy.clone()).collect();
+        if names.is_empty() {
+            return None;
+        }
+        let policies = &self.policies;
+        let combined = self.rule_cache.entry((direction, names)).or_insert_with_key(|(_, names)| {
+            let rules = names.iter().filter_map(|name| policies.get(name)?.rules(direction));
+            Arc::new(DirectionRules {
+                policies: names.iter().cloned().map(Arc::new).collect(),
+                rules: rules.flatten().cloned().collect(),
+            })
+        });
+        Some(Arc::clone(combined))
+    }
+}

@@ -1,0 +1,117 @@
+//! Compiles NetworkPolicies into per-pod rules for the kernel, which identifies pods by IP address.
+//!
+//! A node passes changes ([`PendingChanges`]) to its [`Enforcer`], which returns the pods whose rules changed. Policies
+//! are additive: a selected pod may receive or send only what one of its policies allows in that direction. Other pods
+//! are unrestricted.
+//!
+//! Rules refer to groups of pods instead of addresses, and membership is stored per pod, so a new pod or IP changes
+//! only that pod's entry. As in most Kubernetes network plugins, `hostNetwork` pods are treated as their node: they are
+//! in no group and no policy selects them.
+
+mod compact;
+mod describe;
+mod enforcer;
+pub mod failures;
+mod policy;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+pub use describe::{describe_rule, join_list};
+pub use enforcer::{Enforcer, PendingChanges};
+pub use policy::{Policy, is_selectable};
+
+use planner::world::Key;
+
+/// The direction of a connection, relative to the selected pod.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Direction {
+    /// To the pod.
+    Ingress,
+    /// From the pod.
+    Egress,
+}
+
+/// A pod's ingress and egress rules, and the properties that other pods' rules match.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PodRules {
+    /// The ingress rules, or `None` if all ingress is allowed.
+    pub ingress: Option<Arc<DirectionRules>>,
+    /// The egress rules, or `None` if all egress is allowed.
+    pub egress: Option<Arc<DirectionRules>>,
+    /// The peer groups that the pod belongs to.
+    pub groups: BTreeSet<Arc<str>>,
+    /// The pod's named ports that policies refer to: name, protocol and number.
+    pub ports: BTreeSet<(String, &'static str, u16)>,
+    /// The pod's IP if it runs on another node. That node enforces its rules; here it is only a peer.
+    pub remote_ip: Option<Ipv4Addr>,
+}
+
+/// The combined rules of a pod's policies for one direction.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DirectionRules {
+    /// The policies that select the pod, including those without rules.
+    pub policies: Vec<Arc<Key>>,
+    /// The allow rules. A connection must match at least one.
+    pub rules: Vec<Rule>,
+}
+
+/// One entry of `ingress` or `egress` of a policy: any of the peers at any of the ports.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rule {
+    /// The policy that contains the rule.
+    pub policy: Arc<Key>,
+    /// The allowed peers. An empty list matches nothing, for example if the rule allows only IPv6.
+    pub peers: Vec<Peer>,
+    /// The allowed destination ports.
+    pub ports: Vec<Port>,
+}
+
+/// The remote end of a connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Peer {
+    /// Any address.
+    Any,
+    /// The pods of a group, by its name.
+    Group(Arc<str>),
+    /// An `ipBlock`, which may include pod IPs.
+    Block {
+        /// The network address and prefix length.
+        range: (Ipv4Addr, u8),
+        /// The excluded ranges.
+        except: Vec<(Ipv4Addr, u8)>,
+    },
+}
+
+/// A destination port on the receiving pod, after any Service translation.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Port {
+    /// All traffic, including protocols without ports.
+    Any,
+    /// An inclusive port range.
+    Range {
+        /// `TCP`, `UDP` or `SCTP`.
+        protocol: &'static str,
+        /// The first port, or 0 for all ports of the protocol.
+        first: u16,
+        /// The last port.
+        last: u16,
+    },
+    /// A named port of the destination pod.
+    Named {
+        /// `TCP`, `UDP` or `SCTP`.
+        protocol: &'static str,
+        /// The port name.
+        name: String,
+    },
+}
+
+impl Rule {
+    /// Returns whether the rule allows all traffic.
+    pub fn allows_all(&self) -> bool {
+        self.peers.contains(&Peer::Any) && self.ports.contains(&Port::Any)
+    }
+}

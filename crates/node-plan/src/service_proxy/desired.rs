@@ -1,0 +1,276 @@
+//! Computes the proxy rules that one Service or pod requests, before conflicts are resolved.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Pod, Service, ServicePort, ServiceSpec};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use planner::endpoint_slice::{HEADLESS_LABEL, slices_of};
+use planner::objects::label;
+use planner::pods::{address, is_terminal, node_name, spec};
+use planner::scheduler::ports_on_host;
+use planner::world::{Key, World, object_ref};
+
+use super::allocation::ConflictKey;
+use super::{
+    FrontendKey, FrontendKind, HealthCheck, HostAddresses, PortError, Rule, load_balancers, port_number,
+    protocol, reasons,
+};
+
+/// The label of Services that are handled by another proxy.
+pub(super) const PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-name";
+
+/// The limit for one Service, where each pair of address and port counts [`FRONTEND_ENTRIES`] plus its endpoints and
+/// source ranges. These multiply, so a small object could otherwise exhaust the node's memory.
+const MAX_ENTRIES: usize = 1 << 19;
+const FRONTEND_ENTRIES: usize = 4;
+
+/// The Service or pod that requests frontends.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Owner {
+    Service(Key),
+    Pod(Key),
+}
+
+/// The precedence among owners that request the same frontend: Services that already have an address, then pod host
+/// ports, then other Services. Older Services come first.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Precedence {
+    tier: u8,
+    created_at: Option<Timestamp>,
+    pub(super) owner: Owner,
+}
+
+/// The rules that one owner requests.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct DesiredRules {
+    pub(super) precedence: Precedence,
+    /// The rules that the owner gets if there are no conflicts, most important first.
+    pub(super) rules: Vec<Rule>,
+    /// The indexes of the rules that need each slot.
+    pub(super) by_slot: BTreeMap<ConflictKey, Vec<usize>>,
+    /// Frontends that are rejected regardless of conflicts.
+    pub(super) rejections: Vec<PortError>,
+    pub(super) health_check: Option<(u16, HealthCheck)>,
+    /// The pods behind the owner's endpoints.
+    pub(super) pods: BTreeSet<Key>,
+}
+
+/// Returns the rules that the owner requests on this node, or `None` if it needs none or no longer exists.
+pub(super) fn desired_rules(
+    world: &World,
+    node: &str,
+    host: &HostAddresses,
+    owner: &Owner,
+) -> Option<DesiredRules> {
+    match owner {
+        Owner::Service(key) => {
+            let service = world.services.get(&key.namespace, &key.name)?;
+            service_rules(world, node, host, service, owner)
+        }
+        Owner::Pod(key) => {
+            let pod = world.pods.get(&key.namespace, &key.name)?;
+            host_port_rules(pod, host, owner).filter(|_| node_name(pod) == Some(node))
+        }
+    }
+}
+
+fn service_rules(
+    world: &World,
+    node: &str,
+    host: &HostAddresses,
+    service: &Service,
+    owner: &Owner,
+) -> Option<DesiredRules> {
+    let spec = service.spec.as_ref()?;
+    if label(&service.metadata, PROXY_NAME_LABEL).is_some() || spec.type_.as_deref() == Some("ExternalName") {
+        return None;
+    }
+    // Parsing fails for `None` (headless) and the empty string (not allocated).
+    let cluster_ip = spec.cluster_ip.as_deref()?.parse().ok()?;
+    let key = Key::from_meta(&service.metadata);
+    // EndpointSlices labeled as headless are used only by DNS (`cmd/kube-proxy`, `noHeadlessEndpoints`).
+    let is_proxied = |slice: &&EndpointSlice| {
+        slice.address_type == "IPv4" && label(&slice.metadata, HEADLESS_LABEL).is_none()
+    };
+    let view =
+        ServiceView { world, node, service, slices: slices_of(world, &key).filter(is_proxied).collect() };
+    let (rules, rejections) = view.rules(spec, cluster_ip, host);
+    let created_at = service.metadata.creation_timestamp.as_ref().map(|created| created.0);
+    let tier = if load_balancers::has_address(service) { 0 } else { 2 };
+    Some(DesiredRules {
+        precedence: Precedence { tier, created_at, owner: owner.clone() },
+        by_slot: by_slot(&rules, host),
+        rules,
+        rejections,
+        health_check: view.health_check(spec),
+        pods: view.pods(),
+    })
+}
+
+/// Returns the `hostPort` rules of a pod that has an IP. A `hostNetwork` pod binds the ports itself and needs none.
+fn host_port_rules(pod: &Pod, host: &HostAddresses, owner: &Owner) -> Option<DesiredRules> {
+    let in_host_network = spec(pod).and_then(|spec| spec.host_network).unwrap_or(false);
+    let ip: Ipv4Addr = address(pod)?.parse().ok()?;
+    if in_host_network || is_terminal(pod) {
+        return None;
+    }
+    let rule = |port: &k8s_openapi::api::core::v1::ContainerPort| {
+        let (number, target) = (port_number(port.host_port)?, port_number(Some(port.container_port))?);
+        let host_ip = port.host_ip.as_deref().filter(|ip| !ip.is_empty());
+        let address = match host_ip.map(str::parse::<Ipv4Addr>) {
+            None => None,
+            Some(Ok(ip)) => Some(ip).filter(|ip| !ip.is_unspecified()),
+            // Skip a `hostIP` such as `::1` or a name, rather than exposing the port on all addresses.
+            Some(Err(_)) => return None,
+        };
+        Some(Rule {
+            frontend: FrontendKey { address, protocol: protocol(port.protocol.as_deref()), port: number },
+            kind: FrontendKind::HostPort,
+            owner: object_ref(pod),
+            endpoints: vec![(ip, target)],
+            drops_when_empty: false,
+            affinity: None,
+            source_ranges: Vec::new(),
+        })
+    };
+    let rules: Vec<Rule> = ports_on_host(pod).filter_map(rule).collect();
+    let precedence = Precedence { tier: 1, created_at: None, owner: owner.clone() };
+    let empty = (Vec::new(), None, BTreeSet::new());
+    let (rejections, health_check, pods) = empty;
+    (!rules.is_empty()).then_some(DesiredRules {
+        precedence,
+        by_slot: by_slot(&rules, host),
+        rules,
+        rejections,
+        health_check,
+        pods,
+    })
+}
+
+fn by_slot(rules: &[Rule], host: &HostAddresses) -> BTreeMap<ConflictKey, Vec<usize>> {
+    let mut slots: BTreeMap<ConflictKey, Vec<usize>> = BTreeMap::new();
+    for (index, rule) in rules.iter().enumerate() {
+        slots.entry(ConflictKey::for_rule(rule, host)).or_default().push(index);
+    }
+    slots
+}
+
+/// A Service and its EndpointSlices.
+pub(super) struct ServiceView<'w> {
+    pub(super) world: &'w World,
+    pub(super) node: &'w str,
+    pub(super) service: &'w Service,
+    pub(super) slices: Vec<&'w EndpointSlice>,
+}
+
+impl ServiceView<'_> {
+    fn rules(
+        &self,
+        spec: &ServiceSpec,
+        cluster_ip: Ipv4Addr,
+        host: &HostAddresses,
+    ) -> (Vec<Rule>, Vec<PortError>) {
+        let (mut rules, mut rejections) = (Vec::new(), Vec::new());
+        let balancer = load_balancers::addresses(self.service, host);
+        let mut entries = 0;
+        for port in spec.ports.iter().flatten() {
+            let Some(number) = port_number(Some(port.port)) else { continue };
+            let mut frontends = vec![(Some(cluster_ip), number, FrontendKind::ClusterIp)];
+            if let Some(node_port) = port_number(port.node_port) {
+                frontends.push((None, node_port, FrontendKind::NodePort));
+            }
+            for ip in spec.external_ips.iter().flatten().filter_map(|ip| ip.parse().ok()) {
+                frontends.push((Some(ip), number, FrontendKind::External));
+            }
+            match &balancer {
+                Ok((purpose, addresses)) => {
+                    frontends.extend(addresses.iter().map(|address| (Some(*address), number, *purpose)));
+                }
+                Err(requested_ip) => rejections.push(PortError {
+                    frontend: FrontendKey {
+                        address: None,
+                        protocol: protocol(port.protocol.as_deref()),
+                        port: number,
+                    },
+                    kind: FrontendKind::Balancer,
+                    owner: object_ref(self.service),
+                    reason: reasons::ADDRESS_NOT_HERE,
+                    message: format!("spec.loadBalancerIP {requested_ip} is not an address of this host"),
+                    fix: "remove spec.loadBalancerIP, or set it to one of the host's addresses (ip -4 addr)",
+                }),
+            }
+            for (address, number, purpose) in frontends {
+                let rule = self.rule(spec, port, address, number, purpose);
+                entries += FRONTEND_ENTRIES + rule.endpoints.len() + rule.source_ranges.len();
+                if entries > MAX_ENTRIES {
+                    return (Vec::new(), vec![too_large(rule)]);
+                }
+                rules.push(rule);
+            }
+        }
+        (rules, rejections)
+    }
+
+    fn rule(
+        &self,
+        spec: &ServiceSpec,
+        port: &ServicePort,
+        address: Option<Ipv4Addr>,
+        number: u16,
+        kind: FrontendKind,
+    ) -> Rule {
+        let policy = if kind == FrontendKind::ClusterIp {
+            &spec.internal_traffic_policy
+        } else {
+            &spec.external_traffic_policy
+        };
+        let local = policy.as_deref() == Some("Local");
+        let endpoints = self.endpoints(port, local);
+        let sticky = spec.session_affinity.as_deref() == Some("ClientIP");
+        let config = spec.session_affinity_config.as_ref().and_then(|config| config.client_ip.as_ref());
+        let seconds = config.and_then(|ip| ip.timeout_seconds).unwrap_or(DEFAULT_AFFINITY_SECONDS);
+        let is_load_balancer = spec.type_.as_deref() == Some("LoadBalancer")
+            && matches!(kind, FrontendKind::Balancer | FrontendKind::External);
+        let ranges = spec.load_balancer_source_ranges.iter().flatten().filter(|_| is_load_balancer);
+        Rule {
+            frontend: FrontendKey { address, protocol: protocol(port.protocol.as_deref()), port: number },
+            kind,
+            owner: object_ref(self.service),
+            drops_when_empty: local && endpoints.is_empty() && !self.endpoints(port, false).is_empty(),
+            endpoints,
+            affinity: sticky.then(|| u32::try_from(seconds).unwrap_or(0)),
+            source_ranges: ranges.filter_map(|range| parse_range(range.trim())).collect(),
+        }
+    }
+
+    /// Returns the pods named in the endpoints' `targetRef`.
+    fn pods(&self) -> BTreeSet<Key> {
+        let endpoints = self.slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
+        let targets = endpoints.filter_map(|endpoint| endpoint.target_ref.as_ref());
+        let pods = targets.filter(|target| target.kind.as_deref() == Some("Pod"));
+        pods.filter_map(|pod| Some(Key::new(pod.namespace.as_deref()?, pod.name.as_deref()?))).collect()
+    }
+}
+
+fn too_large(rule: Rule) -> PortError {
+    PortError {
+        frontend: rule.frontend,
+        kind: rule.kind,
+        owner: rule.owner,
+        reason: reasons::TOO_LARGE,
+        message: format!(
+            "its ports, addresses, endpoints and source ranges multiply to more than {MAX_ENTRIES} entries"
+        ),
+        fix: "split spec.ports or spec.externalIPs across several Services",
+    }
+}
+
+/// Upstream's default session affinity timeout, for Services stored before the field was defaulted.
+const DEFAULT_AFFINITY_SECONDS: i32 = 10_800;
+
+fn parse_range(text: &str) -> Option<(Ipv4Addr, u8)> {
+    let (network, len) = text.split_once('/')?;
+    Some((network.parse().ok()?, len.parse().ok().filter(|len| *len <= 32)?))
+}

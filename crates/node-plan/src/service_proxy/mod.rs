@@ -1,0 +1,175 @@
+//! Computes a node's Service proxy rules, which map an address, protocol and port to endpoints (`pkg/proxy`), and the
+//! load balancers that use the node's address.
+//!
+//! The node passes changes ([`PendingChanges`]), the host's addresses and the ports of other processes to its
+//! [`Proxy`], which recomputes only the affected Services. Endpoints come from EndpointSlices, but a pod known to be
+//! deleted, terminating or unready is excluded before its slice is updated.
+
+mod allocation;
+mod changes;
+mod desired;
+mod endpoints;
+mod health_check;
+mod load_balancers;
+mod proxy;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::net::Ipv4Addr;
+
+pub use changes::PendingChanges;
+pub use health_check::HealthCheck;
+pub use load_balancers::PORTS_ERROR_CONDITION;
+pub use load_balancers::{error_cause, ports_error};
+pub use proxy::{PortReservations, Proxy};
+
+use planner::plan::ObjectRef;
+
+/// Condition and event reasons for a Service that cannot be exposed on a host port.
+pub mod reasons {
+    /// A host process, another Service or a pod uses the port.
+    pub const PORT_TAKEN: &str = "PortTaken";
+    /// `spec.loadBalancerIP` is not an address of the host.
+    pub const ADDRESS_NOT_HERE: &str = "AddressNotHere";
+    /// The Service's ports, addresses and endpoints multiply to more entries than a node programs for one Service.
+    pub const TOO_LARGE: &str = "ServiceTooLarge";
+}
+
+/// The addresses of the host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HostAddresses {
+    /// The advertised address, which load balancers use.
+    pub primary: Ipv4Addr,
+    /// All local addresses.
+    pub all: Vec<Ipv4Addr>,
+    /// The names and advertised addresses of the other nodes that serve load balancers.
+    pub other_nodes: Vec<(String, Ipv4Addr)>,
+}
+
+/// An address, protocol and port that clients connect to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct FrontendKey {
+    /// The address, or `None` for every address of the host.
+    pub address: Option<Ipv4Addr>,
+    /// `TCP`, `UDP` or `SCTP`.
+    pub protocol: &'static str,
+    /// The port's number.
+    pub port: u16,
+}
+
+/// The API field that a frontend comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FrontendKind {
+    /// `spec.clusterIP`.
+    ClusterIp,
+    /// `spec.ports[].nodePort`.
+    NodePort,
+    /// The host's address, for a service of type LoadBalancer.
+    Balancer,
+    /// `spec.externalIPs`, and the addresses of an external load balancer.
+    External,
+    /// A pod's `hostPort`.
+    HostPort,
+}
+
+/// A forwarding rule from a frontend to its endpoints.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rule {
+    /// The frontend that clients connect to.
+    pub frontend: FrontendKey,
+    /// The kind of frontend.
+    pub kind: FrontendKind,
+    /// The Service or pod that owns the rule.
+    pub owner: ObjectRef,
+    /// The endpoint addresses and ports. If empty, connections are rejected.
+    pub endpoints: Vec<(Ipv4Addr, u16)>,
+    /// Whether to drop packets because endpoints exist but the traffic policy excludes them all.
+    pub drops_when_empty: bool,
+    /// The session affinity timeout in seconds.
+    pub affinity: Option<u32>,
+    /// The allowed source ranges. If empty, all sources are allowed.
+    pub source_ranges: Vec<(Ipv4Addr, u8)>,
+}
+
+/// The reason why a Service or pod does not get a frontend.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PortError {
+    /// The requested frontend.
+    pub frontend: FrontendKey,
+    /// The kind of frontend.
+    pub kind: FrontendKind,
+    /// The Service or pod that requested it.
+    pub owner: ObjectRef,
+    /// One of [`reasons`].
+    pub reason: &'static str,
+    /// A description of the conflict.
+    pub message: String,
+    /// The suggested fix.
+    pub fix: &'static str,
+}
+
+/// Formats errors for conditions and events: the causes, then the suggested fixes.
+pub(crate) fn format_errors(errors: &[PortError]) -> String {
+    // The message must fit into a condition, however many ports fail.
+    const MAX_LISTED: usize = 20;
+    let errors = &errors[..errors.len().min(MAX_LISTED)];
+    let list = |parts: &mut dyn Iterator<Item = &str>| {
+        let mut list: Vec<&str> = Vec::new();
+        for part in parts {
+            if !list.contains(&part) {
+                list.push(part);
+            }
+        }
+        list.join("; ")
+    };
+    let causes = list(&mut errors.iter().map(|error| error.message.as_str()));
+    let fixes = list(&mut errors.iter().map(|error| error.fix));
+    if causes.is_empty() { causes } else { format!("{causes}{FIX_SEPARATOR}{fixes}") }
+}
+
+/// The separator between causes and fixes in [`format_errors`].
+const FIX_SEPARATOR: &str = ": ";
+
+/// Returns advice for resolving a port conflict.
+fn conflict_advice(kind: FrontendKind, has_process: bool) -> &'static str {
+    match (kind, has_process) {
+        (FrontendKind::Balancer, false) => {
+            "change spec.ports[].port of one of them, or make one of them a ClusterIP Service"
+        }
+        (FrontendKind::Balancer, true) => {
+            "end that process (ss -ltnup shows it), or change spec.ports[].port of the Service"
+        }
+        (FrontendKind::NodePort, false) => "change spec.ports[].nodePort of the Service",
+        (FrontendKind::NodePort, true) => {
+            "end that process (ss -ltnup shows it), or change spec.ports[].nodePort of the Service"
+        }
+        (FrontendKind::ClusterIp | FrontendKind::External, _) => {
+            "change spec.ports[].port or spec.externalIPs of the Service"
+        }
+        (FrontendKind::HostPort, false) => "change the hostPort of the pod",
+        (FrontendKind::HostPort, true) => {
+            "end that process (ss -ltnup shows it), or change the hostPort of the pod"
+        }
+    }
+}
+
+impl fmt::Display for FrontendKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.port, self.protocol)?;
+        self.address.map_or(Ok(()), |address| write!(f, " of {address}"))
+    }
+}
+
+/// Normalises a protocol name. The default is TCP.
+fn protocol(name: Option<&str>) -> &'static str {
+    match name {
+        Some("UDP") => "UDP",
+        Some("SCTP") => "SCTP",
+        _ => "TCP",
+    }
+}
+
+fn port_number(number: Option<i32>) -> Option<u16> {
+    number.and_then(|number| u16::try_from(number).ok()).filter(|number| *number != 0)
+}
