@@ -2,7 +2,7 @@
 
 #![cfg_attr(fuzzing, no_main)]
 
-use apimachinery::cel::{Env, Program, Scope, Type, Value};
+use cel::{Env, Program, Scope, Type, Value};
 use serde_json::json;
 
 fuzz::target!();

@@ -3,7 +3,7 @@
 #![cfg_attr(fuzzing, no_main)]
 
 use apimachinery::field::Path;
-use apimachinery::structural::{Structural, check_schema};
+use registry::structural::{Structural, check_schema};
 use serde_json::json;
 
 fuzz::target!();

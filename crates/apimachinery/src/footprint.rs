@@ -12,7 +12,7 @@ pub const MAX_DECODED_BYTES: usize = 80 << 20;
 pub(crate) const VALUE_OVERHEAD: usize = 96;
 
 /// Additional bytes per non-empty map, whose first node has room for eleven entries.
-pub(crate) const MAP_OVERHEAD: usize = 512;
+pub const MAP_OVERHEAD: usize = 512;
 
 /// A [`Budget`] is exhausted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

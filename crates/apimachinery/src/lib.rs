@@ -26,11 +26,11 @@
 
 pub mod annotations;
 pub mod apply;
-pub mod cel;
 pub mod duration;
 pub mod field;
 pub mod fields;
 pub mod footprint;
+pub mod formats;
 pub mod hash;
 pub mod inject;
 pub mod interner;
@@ -40,6 +40,7 @@ pub mod meta;
 pub mod names;
 pub mod ordinals;
 pub mod patch;
+pub mod patterns;
 pub mod protobuf;
 pub mod quantity;
 pub mod resource_list;
@@ -48,7 +49,6 @@ pub mod schema;
 pub mod size;
 pub mod spelling;
 pub mod status;
-pub mod structural;
 pub mod sysctl;
 pub mod time;
 pub mod yaml;

@@ -27,6 +27,7 @@ mod print;
 pub mod rbac;
 pub mod reviews;
 mod semantics;
+pub mod structural;
 mod subresource_strategies;
 pub mod tokens;
 mod value;

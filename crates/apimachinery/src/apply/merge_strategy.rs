@@ -6,8 +6,8 @@ use std::sync::OnceLock;
 use serde_json::{Map, Value, json};
 
 use super::path;
+use crate::schema::node::SchemaNode;
 use crate::schema::{ElementType, Field, FieldShape, JsonForm, Schema, Topology, TypeId};
-use crate::structural::{SchemaNode, Structural};
 
 /// Structs that are owned atomically (`+structType=atomic`). OpenAPI sets `x-kubernetes-map-type: atomic` on the type,
 /// which the field table cannot represent.
@@ -63,7 +63,7 @@ pub enum TypeInfo<'a> {
     /// A built-in type.
     BuiltIn(TypeId),
     /// The schema of a custom resource.
-    Custom(&'a Structural),
+    Custom(SchemaNode<'a>),
 }
 
 /// The way server-side apply merges a value.
@@ -106,7 +106,7 @@ impl<'a> MergeStrategy<'a> {
     pub(super) fn for_object(types: TypeInfo<'a>) -> Self {
         match types {
             TypeInfo::BuiltIn(type_id) => Self::for_type(type_id),
-            TypeInfo::Custom(schema) => Self::Fields(Fields::Resource(schema.root())),
+            TypeInfo::Custom(schema) => Self::Fields(Fields::Resource(schema)),
         }
     }
 

@@ -2,8 +2,9 @@
 
 use crate::field::Path;
 
+/// A field path that borrows its parent, so that extending it does not allocate.
 #[derive(Clone, Copy)]
-pub(crate) struct LazyPath<'a> {
+pub struct LazyPath<'a> {
     /// The parent path and last segment; `None` at the root.
     last: Option<(&'a LazyPath<'a>, Segment<'a>)>,
 }
@@ -16,23 +17,28 @@ enum Segment<'a> {
 }
 
 impl<'a> LazyPath<'a> {
-    pub(crate) fn root() -> Self {
+    /// Returns the empty path.
+    pub fn root() -> Self {
         Self { last: None }
     }
 
-    pub(crate) fn field(&'a self, name: &'a str) -> Self {
+    /// Returns the path of a field.
+    pub fn field(&'a self, name: &'a str) -> Self {
         Self { last: Some((self, Segment::Field(name))) }
     }
 
-    pub(crate) fn index(&'a self, index: usize) -> Self {
+    /// Returns the path of a list item.
+    pub fn index(&'a self, index: usize) -> Self {
         Self { last: Some((self, Segment::Index(index))) }
     }
 
-    pub(crate) fn key(&'a self, key: &'a str) -> Self {
+    /// Returns the path of a map entry.
+    pub fn key(&'a self, key: &'a str) -> Self {
         Self { last: Some((self, Segment::Key(key))) }
     }
 
-    pub(crate) fn path(&self) -> Path {
+    /// Converts to an owned path, truncating very long keys.
+    pub fn path(&self) -> Path {
         match self.last {
             None => Path::root(),
             Some((parent, Segment::Field(name))) => parent.path().child(truncated(name)),

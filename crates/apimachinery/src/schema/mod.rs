@@ -7,7 +7,8 @@
 pub(crate) mod base64;
 pub mod check;
 pub mod descriptions;
-pub(crate) mod lazy_path;
+pub mod lazy_path;
+pub mod node;
 pub mod normalize;
 pub mod strict_json;
 mod suggest;

@@ -253,7 +253,7 @@ impl PolicyRequest<'_> {
         let is_subresource = activation.object["kind"] != kind.kind;
         let custom = kind.strategy.custom().filter(|_| !is_subresource);
         let types = match &custom {
-            Some(custom) => TypeInfo::Custom(&custom.schema),
+            Some(custom) => TypeInfo::Custom(custom.schema.root()),
             None => {
                 let string_field = |field: &str| activation.object[field].as_str().unwrap_or_default();
                 let type_id = Schema::builtin().gvk(string_field("apiVersion"), string_field("kind"));

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use apimachinery::cel::{Authorizer, AuthzCheck, Decision};
 use apimachinery::status::Status;
+use cel::{Authorizer, AuthzCheck, Decision};
 use registry::nodes::{self, Graph, NodeDecision};
 use registry::rbac::{Attributes, Policy};
 

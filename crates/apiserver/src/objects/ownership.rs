@@ -129,7 +129,7 @@ pub(crate) fn writer<'a>(
     now: Timestamp,
 ) -> Option<WriteContext<'a>> {
     let types = match custom {
-        Some(custom) => TypeInfo::Custom(&custom.schema),
+        Some(custom) => TypeInfo::Custom(custom.schema.root()),
         None => TypeInfo::BuiltIn(Schema::builtin().gvk(api_version, target.kind.kind)?),
     };
     let subresource = target.subresource.map(route::path_segment).unwrap_or_default();

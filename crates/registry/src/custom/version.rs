@@ -3,7 +3,6 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use apimachinery::interner::intern;
-use apimachinery::structural::Structural;
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -11,6 +10,7 @@ use super::columns::{self, PrinterColumn};
 use super::conversion::ConversionWebhook;
 use crate::kind::Scale;
 use crate::print;
+use crate::structural::Structural;
 use crate::value::{boolean, items, number, text};
 
 /// One served version of a custom kind.

@@ -2,8 +2,8 @@
 
 use std::sync::LazyLock;
 
-use apimachinery::cel::{AUTHORIZER, Authorizer, AuthzCheck, Env, Opaque, Scope, Type, Value as Cel};
 use apimachinery::schema::Schema;
+use cel::{AUTHORIZER, Authorizer, AuthzCheck, Env, Opaque, Scope, Type, Value as Cel};
 use serde_json::Value;
 
 /// The inputs of policy expressions and webhook `matchConditions`. Absent values are null; the request is always set.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use apimachinery::cel::{Program, Type};
 use apimachinery::field::{FieldError, Path};
+use cel::{Program, Type};
 use serde_json::Value;
 
 use super::activation::env;
@@ -75,7 +75,7 @@ pub(crate) fn check_policy(errors: &mut Errors, policy: &Value) {
     }
 }
 
-fn check_validations(errors: &mut Errors, path: &Path, spec: &Value, env: &apimachinery::cel::Env) {
+fn check_validations(errors: &mut Errors, path: &Path, spec: &Value, env: &cel::Env) {
     if spec["mutations"].is_null()
         && items(&spec["validations"]).is_empty()
         && items(&spec["auditAnnotations"]).is_empty()

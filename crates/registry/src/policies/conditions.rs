@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use apimachinery::cel::{BUDGET, Env, Program, Type};
 use apimachinery::field::{FieldError, Path};
 use apimachinery::names;
+use cel::{BUDGET, Env, Program, Type};
 use serde_json::Value;
 
 use super::activation::{Activation, env};

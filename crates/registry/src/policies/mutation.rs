@@ -1,9 +1,9 @@
 //! Applies the mutations of a MutatingAdmissionPolicy (upstream: `policy/mutating/patch`).
 
 use apimachinery::apply::{self, TypeInfo};
-use apimachinery::cel::{Env, Program, Scope, Type};
 use apimachinery::patch::json;
 use apimachinery::schema::{Schema, check};
+use cel::{Env, Program, Scope, Type};
 use serde_json::Value;
 
 use super::conditions::{compile, evaluation_error};

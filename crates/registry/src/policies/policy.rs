@@ -1,8 +1,8 @@
 //! A policy with compiled expressions (upstream: `policy/validating/validator.go`).
 
 use apimachinery::apply::TypeInfo;
-use apimachinery::cel::{BUDGET, Env, Program, Scope, Type, Value as Cel};
 use apimachinery::meta::ObjectExt;
+use cel::{BUDGET, Env, Program, Scope, Type, Value as Cel};
 use serde_json::Value;
 
 use super::activation::{Activation, env};
@@ -178,7 +178,7 @@ impl Policy {
 /// The type of `variables`.
 pub(super) fn variables_type(types: &[(String, Type)]) -> Type {
     let fields = types.iter().cloned().collect();
-    let object = apimachinery::cel::ObjectType { name: "kubernetes.variables".to_owned(), fields };
+    let object = cel::ObjectType { name: "kubernetes.variables".to_owned(), fields };
     Type::Object(std::sync::Arc::new(object))
 }
 

@@ -1,6 +1,6 @@
 use apimachinery::apply::TypeInfo;
-use apimachinery::cel::{Authorizer, AuthzCheck, Decision};
 use apimachinery::schema::Schema;
+use cel::{Authorizer, AuthzCheck, Decision};
 use serde_json::json;
 
 use super::*;

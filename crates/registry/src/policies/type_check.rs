@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use apimachinery::cel::{Program, Type};
 use apimachinery::schema::Schema;
-use apimachinery::structural::object_type;
+use cel::{Program, Type};
 use serde_json::{Value, json};
 
 use super::activation::env;
 use super::policy::variables_type;
 use crate::lookup;
+use crate::structural::object_type;
 use crate::value::{boolean, items, text};
 
 /// The maximum number of kinds to check.

@@ -1,10 +1,10 @@
 //! Tests schema-driven field ownership in custom resources.
 
 use super::*;
-use crate::structural::Structural;
+use crate::schema::node::SchemaNode;
 
-fn schema() -> Structural {
-    Structural::new(&json!({"type": "object", "properties": {"spec": {"type": "object", "properties": {
+fn schema() -> Value {
+    json!({"type": "object", "properties": {"spec": {"type": "object", "properties": {
         "ports": {"type": "array", "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["port", "protocol"],
             "items": {"type": "object", "required": ["port"], "properties": {
                 "port": {"type": "integer"}, "protocol": {"type": "string", "default": "TCP"}, "name": {"type": "string"}}}},
@@ -13,11 +13,11 @@ fn schema() -> Structural {
         "one": {"type": "object", "x-kubernetes-map-type": "atomic", "properties": {"a": {"type": "string"}}},
         "labels": {"type": "object", "additionalProperties": {"type": "string"}},
         "free": {"type": "object", "x-kubernetes-preserve-unknown-fields": true},
-    }}}}))
+    }}}})
 }
 
 fn apply_spec(
-    schema: &Structural,
+    schema: &Value,
     live: Option<&Value>,
     manager: &str,
     spec: &Value,
@@ -27,7 +27,7 @@ fn apply_spec(
         manager,
         subresource: "",
         api_version: "example.com/v1",
-        types: TypeInfo::Custom(schema),
+        types: TypeInfo::Custom(SchemaNode(schema)),
         now,
     };
     let config =

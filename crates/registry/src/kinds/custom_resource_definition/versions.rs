@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use apimachinery::field::{FieldError, Path};
 use apimachinery::names::dns1035_label;
-use apimachinery::structural;
 use serde_json::Value;
 
 use crate::check::{self, ErrorList, Errors};
+use crate::structural;
 use crate::value::{boolean, is_empty, items, text};
 
 const COLUMN_TYPES: [&str; 5] = ["boolean", "date", "integer", "number", "string"];
