@@ -5,10 +5,10 @@ mod email;
 mod time;
 mod uri;
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::Ipv6Addr;
 
-use crate::names;
 use crate::patterns::matches;
+use crate::{cidr, names};
 
 pub use time::{parse_date, parse_duration};
 pub use uri::Url;
@@ -53,7 +53,7 @@ pub fn has_format(format: &str, text: &str) -> bool {
     match &*format.replace('-', "") {
         "bsonobjectid" => text.len() == 24 && is_hex(text),
         "byte" => text.len().is_multiple_of(4) && matches("^[[:alnum:]+/]+={0,2}$", text),
-        "cidr" => is_cidr(text),
+        "cidr" => cidr::parse_sloppy(text).is_some(),
         "creditcard" => is_credit_card(text),
         "date" => parse_date(text).is_some(),
         "datetime" => time::is_date_time(text),
@@ -61,7 +61,7 @@ pub fn has_format(format: &str, text: &str) -> bool {
         "email" => email::is_email(text),
         "hexcolor" => matches("^#?([[:xdigit:]]{3}){1,2}$", text),
         "hostname" => is_host(text),
-        "ipv4" => text.contains('.') && parse_padded_ip(text).is_some(),
+        "ipv4" => text.contains('.') && cidr::parse_ip_sloppy(text).is_some(),
         "ipv6" => text.parse::<Ipv6Addr>().is_ok(),
         "isbn" => is_isbn10(text) || is_isbn13(text),
         "isbn10" => is_isbn10(text),
@@ -82,26 +82,6 @@ pub fn has_format(format: &str, text: &str) -> bool {
 
 fn is_hex(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_hexdigit())
-}
-
-/// Parses an IP address whose numbers may have leading zeros (upstream: `ParseIPSloppy`).
-fn parse_padded_ip(text: &str) -> Option<IpAddr> {
-    let parts = text.split_inclusive(['.', ':']).map(|mut part| {
-        while matches!(part.as_bytes(), [b'0', next, ..] if next.is_ascii_hexdigit()) {
-            part = &part[1..];
-        }
-        part
-    });
-    parts.collect::<String>().parse().ok()
-}
-
-fn is_cidr(text: &str) -> bool {
-    let Some((address, bits)) = text.split_once('/').filter(|(_, bits)| !bits.starts_with('+')) else {
-        return false;
-    };
-    parse_padded_ip(address)
-        .zip(bits.parse::<u8>().ok())
-        .is_some_and(|(address, bits)| bits <= if address.is_ipv4() { 32 } else { 128 })
 }
 
 /// kube-openapi allows Unicode letters and symbols. A name without dots may have a hyphen only in second place, and

@@ -26,6 +26,7 @@
 
 pub mod annotations;
 pub mod apply;
+pub mod cidr;
 pub mod duration;
 pub mod field;
 pub mod fields;

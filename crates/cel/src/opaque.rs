@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use apimachinery::cidr::IpNet;
 use apimachinery::formats::Url;
 
 use super::quantity::CelQuantity;
@@ -14,7 +15,7 @@ pub enum Opaque<'a> {
     /// `ip('10.0.0.1')`
     Ip(IpAddr),
     /// `cidr('10.0.0.0/8')`
-    Cidr(IpAddr, u8),
+    Cidr(IpNet),
     /// `url('https://example.com')`
     Url(Arc<Url>),
     /// `quantity('1Gi')`
@@ -165,7 +166,7 @@ impl PartialEq for Opaque<'_> {
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Ip(left), Self::Ip(right)) => left == right,
-            (Self::Cidr(left, bits), Self::Cidr(right, other_bits)) => left == right && bits == other_bits,
+            (Self::Cidr(left), Self::Cidr(right)) => left == right,
             (Self::Url(left), Self::Url(right)) => left == right,
             (Self::Quantity(left), Self::Quantity(right)) => left.compare(**right).is_eq(),
             (Self::Semver(left), Self::Semver(right)) => left.cmp_precedence(right).is_eq(),

@@ -4,12 +4,11 @@ use std::fmt;
 use std::net::Ipv4Addr;
 use std::str::FromStr;
 
+use apimachinery::cidr::{Ipv4Net, parse_v4};
+
 /// An IPv4 pod CIDR: a network address and a prefix length in bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Ipv4Cidr {
-    network: Ipv4Addr,
-    prefix_len: u8,
-}
+pub struct Ipv4Cidr(Ipv4Net);
 
 /// An invalid or unusable CIDR.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -46,34 +45,33 @@ impl Ipv4Cidr {
     /// Fails if `network` has host bits set or the prefix is not between /8 and /30.
     pub fn new(network: Ipv4Addr, prefix_len: u8) -> Result<Ipv4Cidr, CidrError> {
         let text = || format!("{network}/{prefix_len}");
-        if !(8..=30).contains(&prefix_len) {
-            return Err(CidrError::Size { text: text() });
-        }
-        let first = Ipv4Addr::from_bits(network.to_bits() & mask(prefix_len));
+        let net = Ipv4Net::new(network, prefix_len).ok().filter(|_| (8..=30).contains(&prefix_len));
+        let net = net.ok_or_else(|| CidrError::Size { text: text() })?;
+        let first = net.network();
         if first != network {
             return Err(CidrError::HostBits { text: text(), network: first, prefix_len });
         }
-        Ok(Ipv4Cidr { network, prefix_len })
+        Ok(Ipv4Cidr(net))
     }
 
     /// Returns the network address, which is never assigned.
     pub fn network(self) -> Ipv4Addr {
-        self.network
+        self.0.network()
     }
 
     /// The length of the prefix, in bits.
     pub fn prefix_len(self) -> u8 {
-        self.prefix_len
+        self.0.prefix_len()
     }
 
     /// The prefix as a mask.
     pub fn netmask(self) -> Ipv4Addr {
-        Ipv4Addr::from_bits(mask(self.prefix_len))
+        self.0.netmask()
     }
 
     /// Returns the bridge's address, which is the first assignable one.
     pub fn gateway(self) -> Ipv4Addr {
-        Ipv4Addr::from_bits(self.network.to_bits() + 1)
+        Ipv4Addr::from_bits(self.0.network().to_bits() + 1)
     }
 
     /// Returns the lowest address that a pod can have.
@@ -83,49 +81,37 @@ impl Ipv4Cidr {
 
     /// The last address.
     pub fn broadcast(self) -> Ipv4Addr {
-        Ipv4Addr::from_bits(self.network.to_bits() | !mask(self.prefix_len))
+        self.0.broadcast()
     }
 
     /// Whether the address is within the range.
     pub fn contains(self, ip: Ipv4Addr) -> bool {
-        ip.to_bits() & mask(self.prefix_len) == self.network.to_bits()
+        self.0.contains(&ip)
     }
 
     /// Whether the two ranges share an address.
     pub fn overlaps(self, network: Ipv4Addr, prefix_len: u8) -> bool {
-        let shorter = mask(prefix_len.min(self.prefix_len));
-        network.to_bits() & shorter == self.network.to_bits() & shorter
+        self.contains(network) || Ipv4Net::new(network, prefix_len).is_ok_and(|other| other.contains(&self.0))
     }
 
     /// Returns the number of pod addresses: all except the network, gateway and broadcast addresses.
     pub fn capacity(self) -> u32 {
-        (1u32 << (32 - self.prefix_len)) - 3
+        (1u32 << (32 - self.0.prefix_len())) - 3
     }
-}
-
-/// The mask of a prefix, 0 to 32 bits long.
-fn mask(prefix_len: u8) -> u32 {
-    u32::MAX.checked_shl(32 - u32::from(prefix_len)).unwrap_or(0)
 }
 
 impl FromStr for Ipv4Cidr {
     type Err = CidrError;
 
     fn from_str(text: &str) -> Result<Ipv4Cidr, CidrError> {
-        let malformed = || CidrError::Malformed { text: text.into() };
-        let (ip, prefix_len) = text.split_once('/').ok_or_else(malformed)?;
-        let ip: Ipv4Addr = ip.parse().map_err(|_| malformed())?;
-        let prefix_len: u8 = prefix_len.parse().map_err(|_| malformed())?;
-        if prefix_len > 32 {
-            return Err(malformed());
-        }
-        Ipv4Cidr::new(ip, prefix_len)
+        let net = parse_v4(text).ok_or_else(|| CidrError::Malformed { text: text.into() })?;
+        Ipv4Cidr::new(net.addr(), net.prefix_len())
     }
 }
 
 impl fmt::Display for Ipv4Cidr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.network, self.prefix_len)
+        write!(f, "{}", self.0)
     }
 }
 

@@ -4,6 +4,7 @@ mod flow_control;
 
 use std::net::Ipv4Addr;
 
+use apimachinery::cidr;
 use serde_json::{Value, json};
 
 use crate::kinds::priority_class;
@@ -233,6 +234,6 @@ fn endpoints(namespace: &str, service: &str, addresses: &[Ipv4Addr], ports: &Val
 /// Returns the cluster IP of the `kubernetes` Service, such as `10.43.0.1` for `10.43.0.0/16`, or `None` for an invalid
 /// CIDR.
 pub fn first_address(cidr: &str) -> Option<String> {
-    let network: Ipv4Addr = cidr.split('/').next()?.parse().ok()?;
+    let network = cidr::parse_v4(cidr)?.addr();
     Some(Ipv4Addr::from_bits(network.to_bits() + 1).to_string())
 }

@@ -181,7 +181,7 @@ pub(crate) fn stringify(value: &Value<'_>) -> Option<std::string::String> {
         Duration(span) => format!("{}s", span.as_secs_f64()),
         Value::Type(name) => Arc::clone(name).to_string(),
         Value::Opaque(Opaque::Ip(address)) => address.to_string(),
-        Value::Opaque(Opaque::Cidr(address, bits)) => format!("{address}/{bits}"),
+        Value::Opaque(Opaque::Cidr(net)) => net.to_string(),
         Value::Opaque(Opaque::Quantity(quantity)) => quantity.exact.to_string(),
         Value::Opaque(Opaque::Url(url)) => url.normalized.clone(),
         _ => return None,

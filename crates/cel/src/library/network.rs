@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use apimachinery::cidr::{self, IpNet};
 use apimachinery::formats::Url;
 
 use super::{Declaration, EvalResult, no_overload};
@@ -37,44 +38,30 @@ pub(super) const FUNCTIONS: &[Declaration] = &[
         Ok(Bool(!is_broadcast && !is_other && !is_link_local(address)))
     }),
     ("cidr(string): cidr", |args, meter| {
-        let (address, bits) = parse_arg(args, 0, meter, parse_cidr)?;
-        Ok(Value::Opaque(Opaque::Cidr(address, bits)))
+        Ok(Value::Opaque(Opaque::Cidr(parse_arg(args, 0, meter, parse_cidr)?)))
     }),
     ("isCIDR(string): bool", |args, meter| {
         Ok(Bool(parse_arg(args, 0, meter, |text| Ok(parse_cidr(text).is_ok()))?))
     }),
     ("(cidr).containsIP(string): bool", |args, meter| {
         let address = parse_arg(args, 1, meter, parse_ip)?;
-        Ok(Bool(cidr_contains(receiver_cidr(args)?, (address, bit_length(address)))))
+        Ok(Bool(receiver_cidr(args)?.contains(&address)))
     }),
     ("(cidr).containsIP(ip): bool", |args, _| match args {
-        [_, Value::Opaque(Opaque::Ip(address))] => {
-            Ok(Bool(cidr_contains(receiver_cidr(args)?, (*address, bit_length(*address)))))
-        }
+        [_, Value::Opaque(Opaque::Ip(address))] => Ok(Bool(receiver_cidr(args)?.contains(address))),
         _ => no_overload(),
     }),
     ("(cidr).containsCIDR(string): bool", |args, meter| {
         let other = parse_arg(args, 1, meter, parse_cidr)?;
-        Ok(Bool(cidr_contains(receiver_cidr(args)?, other)))
+        Ok(Bool(receiver_cidr(args)?.contains(&other)))
     }),
     ("(cidr).containsCIDR(cidr): bool", |args, _| match args {
-        [_, Value::Opaque(Opaque::Cidr(address, bits))] => {
-            Ok(Bool(cidr_contains(receiver_cidr(args)?, (*address, *bits))))
-        }
+        [_, Value::Opaque(Opaque::Cidr(net))] => Ok(Bool(receiver_cidr(args)?.contains(net))),
         _ => no_overload(),
     }),
-    ("(cidr).ip(): ip", |args, _| Ok(ip(receiver_cidr(args)?.0))),
-    ("(cidr).prefixLength(): int", |args, _| Ok(Int(receiver_cidr(args)?.1.into()))),
-    ("(cidr).masked(): cidr", |args, _| {
-        let (address, bits) = receiver_cidr(args)?;
-        let masked = match address {
-            IpAddr::V4(_) => {
-                IpAddr::V4(u32::try_from(masked(address, bits) >> 96).unwrap_or_default().into())
-            }
-            IpAddr::V6(_) => IpAddr::V6(masked(address, bits).into()),
-        };
-        Ok(Value::Opaque(Opaque::Cidr(masked, bits)))
-    }),
+    ("(cidr).ip(): ip", |args, _| Ok(ip(receiver_cidr(args)?.addr()))),
+    ("(cidr).prefixLength(): int", |args, _| Ok(Int(receiver_cidr(args)?.prefix_len().into()))),
+    ("(cidr).masked(): cidr", |args, _| Ok(Value::Opaque(Opaque::Cidr(receiver_cidr(args)?.trunc())))),
     ("url(string): url", |args, meter| {
         Ok(Value::Opaque(Opaque::Url(Arc::new(parse_arg(args, 0, meter, url)?))))
     }),
@@ -121,9 +108,9 @@ fn receiver_ip(args: &[Value<'_>]) -> Result<IpAddr, EvalError> {
     }
 }
 
-fn receiver_cidr(args: &[Value<'_>]) -> Result<(IpAddr, u8), EvalError> {
+fn receiver_cidr(args: &[Value<'_>]) -> Result<IpNet, EvalError> {
     match args.first() {
-        Some(Value::Opaque(Opaque::Cidr(address, bits))) => Ok((*address, *bits)),
+        Some(Value::Opaque(Opaque::Cidr(net))) => Ok(*net),
         _ => Err(EvalError::new("no such overload")),
     }
 }
@@ -140,33 +127,10 @@ fn parse_ip(text: &str) -> Result<IpAddr, std::string::String> {
     }
 }
 
-fn parse_cidr(text: &str) -> Result<(IpAddr, u8), std::string::String> {
+fn parse_cidr(text: &str) -> Result<IpNet, std::string::String> {
     let error =
         || format!("network address parse error during conversion from string: {text:?} is not a valid CIDR");
-    let (ip_text, bits) = text.split_once('/').ok_or_else(error)?;
-    let is_canonical = bits == "0" || !bits.starts_with(['0', '+']);
-    let bits: u8 = bits.parse().ok().filter(|_| is_canonical).ok_or_else(error)?;
-    let address = parse_ip(ip_text).map_err(|_| error())?;
-    if bits > bit_length(address) { Err(error()) } else { Ok((address, bits)) }
-}
-
-fn bit_length(address: IpAddr) -> u8 {
-    if address.is_ipv4() { 32 } else { 128 }
-}
-
-/// Returns the leading `bits` bits of an address. IPv4 addresses occupy the high 32 bits.
-fn masked(address: IpAddr, bits: u8) -> u128 {
-    let raw = match address {
-        IpAddr::V4(address) => u128::from(u32::from(address)) << 96,
-        IpAddr::V6(address) => address.into(),
-    };
-    if bits == 0 { 0 } else { raw & (u128::MAX << (128 - u32::from(bits))) }
-}
-
-fn cidr_contains(outer: (IpAddr, u8), inner: (IpAddr, u8)) -> bool {
-    outer.0.is_ipv4() == inner.0.is_ipv4()
-        && outer.1 <= inner.1
-        && masked(outer.0, outer.1) == masked(inner.0, outer.1)
+    cidr::parse_strict(text).ok_or_else(error)
 }
 
 fn is_link_local(address: IpAddr) -> bool {

@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use apimachinery::cidr;
 use apimachinery::labels::Selector;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::{IPBlock, NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
@@ -144,10 +145,7 @@ fn parse_peer(peer: &NetworkPolicyPeer, ns: &str, groups: &mut Vec<Arc<PeerGroup
 }
 
 fn parse_cidr(text: &str) -> Option<(Ipv4Addr, u8)> {
-    let (network, len) = text.split_once('/')?;
-    let (network, len): (Ipv4Addr, u8) = (network.parse().ok()?, len.parse().ok().filter(|len| *len <= 32)?);
-    let mask = u32::MAX.checked_shl(32 - u32::from(len)).unwrap_or(0);
-    Some((Ipv4Addr::from_bits(network.to_bits() & mask), len))
+    cidr::parse_v4(text).map(|net| (net.network(), net.prefix_len()))
 }
 
 fn parse_port(port: &NetworkPolicyPort) -> Option<Port> {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
+use apimachinery::cidr;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -271,6 +272,5 @@ fn too_large(rule: Rule) -> PortError {
 const DEFAULT_AFFINITY_SECONDS: i32 = 10_800;
 
 fn parse_range(text: &str) -> Option<(Ipv4Addr, u8)> {
-    let (network, len) = text.split_once('/')?;
-    Some((network.parse().ok()?, len.parse().ok().filter(|len| *len <= 32)?))
+    cidr::parse_v4(text).map(|net| (net.addr(), net.prefix_len()))
 }

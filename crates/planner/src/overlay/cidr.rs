@@ -3,6 +3,8 @@
 use std::fmt;
 use std::net::Ipv4Addr;
 
+use apimachinery::cidr::{Ipv4Net, parse_v4};
+
 /// An IPv4 CIDR block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ipv4Cidr {
@@ -15,14 +17,12 @@ pub struct Ipv4Cidr {
 impl Ipv4Cidr {
     /// Returns the block with this prefix length that contains `ip`.
     pub(crate) fn containing(ip: Ipv4Addr, prefix_len: u8) -> Self {
-        Self { network: Ipv4Addr::from_bits(ip.to_bits() & mask(prefix_len)), prefix_len }
+        Self { network: Ipv4Net::new(ip, prefix_len).map_or(ip, |net| net.network()), prefix_len }
     }
 
     /// Parses a CIDR such as `10.42.0.0/16`. Returns `None` for IPv6 or invalid input.
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        let (ip, len) = text.split_once('/')?;
-        let len = len.parse().ok().filter(|len| *len <= 32)?;
-        Some(Self::containing(ip.parse().ok()?, len))
+        parse_v4(text).map(|net| Self { network: net.network(), prefix_len: net.prefix_len() })
     }
 
     /// Returns whether the two blocks share an address.
@@ -35,10 +35,6 @@ impl Ipv4Cidr {
     pub(crate) fn contains(self, ip: Ipv4Addr) -> bool {
         Self::containing(ip, self.prefix_len) == self
     }
-}
-
-fn mask(len: u8) -> u32 {
-    u32::MAX.checked_shl(32 - u32::from(len)).unwrap_or(0)
 }
 
 impl fmt::Display for Ipv4Cidr {

@@ -1,7 +1,6 @@
 //! Validates NetworkPolicies (upstream: `ValidateNetworkPolicySpec`).
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-
+use apimachinery::cidr::{self, IpNet};
 use apimachinery::field::{FieldError, Path};
 use serde_json::Value;
 
@@ -97,14 +96,14 @@ fn check_block(errors: &mut Errors, path: &Path, block: &Value) {
     for (i, except) in items(&block["except"]).iter().enumerate() {
         let field_path = path.child("except").index(i);
         let Some(excluded) = parse_cidr(errors, &field_path, text(except)) else { continue };
-        if range.prefix_len >= excluded.prefix_len || range.masked(excluded.ip) != range.masked(range.ip) {
+        if range.prefix_len() >= excluded.prefix_len() || !range.contains(&excluded) {
             errors.add(FieldError::invalid(&field_path, except.clone(), "must be a strict subset of `cidr`"));
         }
     }
 }
 
-fn parse_cidr(errors: &mut Errors, path: &Path, text: &str) -> Option<Cidr> {
-    let range = Cidr::parse_cidr(text);
+fn parse_cidr(errors: &mut Errors, path: &Path, text: &str) -> Option<IpNet> {
+    let range = parse_lenient(text);
     if range.is_none() {
         let detail = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)";
         errors.add(FieldError::invalid(path, text, detail));
@@ -114,7 +113,7 @@ fn parse_cidr(errors: &mut Errors, path: &Path, text: &str) -> Option<Cidr> {
 
 /// Checks that a CIDR is valid and unambiguous.
 pub(super) fn check_strict_cidr(errors: &mut Errors, path: &Path, text: &str) {
-    if let Some(detail) = parse_cidr(errors, path, text).and_then(|range| range.ambiguity(text)) {
+    if let Some(detail) = parse_cidr(errors, path, text).and_then(|_| cidr::ambiguity(text)) {
         errors.add(FieldError::invalid(path, text, detail));
     }
 }
@@ -124,7 +123,7 @@ pub(super) fn check_strict_cidr(errors: &mut Errors, path: &Path, text: &str) {
 pub(super) fn check_new_cidrs(errors: &mut Errors, new: &Value, old: &Value) {
     let existing: Vec<&str> = cidrs(old).into_iter().map(|(_, range)| range).collect();
     for (path, range) in cidrs(new).into_iter().filter(|(_, range)| !existing.contains(range)) {
-        if let Some(detail) = Cidr::parse_cidr(range).and_then(|parsed| parsed.ambiguity(range)) {
+        if let Some(detail) = parse_lenient(range).and_then(|_| cidr::ambiguity(range)) {
             errors.add(FieldError::invalid(&path, range, detail));
         }
     }
@@ -147,52 +146,7 @@ fn cidrs(policy: &Value) -> Vec<(Path, &str)> {
     collected
 }
 
-/// A CIDR parsed leniently as in Go, allowing leading zeros.
-struct Cidr {
-    ip: IpAddr,
-    prefix_len: u8,
-}
-
-impl Cidr {
-    fn parse_cidr(text: &str) -> Option<Self> {
-        let (ip, len) = text.split_once('/')?;
-        let number =
-            |digits: &str| digits.bytes().all(|digit| digit.is_ascii_digit()).then(|| digits.parse().ok())?;
-        let ip = if ip.contains(':') {
-            IpAddr::V6(ip.parse().ok()?)
-        } else {
-            let octets: Option<Vec<u8>> = ip.split('.').map(number).collect();
-            IpAddr::V4(<[u8; 4]>::try_from(octets?).ok()?.into())
-        };
-        let max_len = if ip.is_ipv4() { 32 } else { 128 };
-        Some(Self { ip, prefix_len: number(len).filter(|len| *len <= max_len)? })
-    }
-
-    /// Masks `ip` to this prefix length.
-    fn masked(&self, ip: IpAddr) -> IpAddr {
-        match ip {
-            IpAddr::V4(ip) => {
-                let mask = u32::MAX.checked_shl(32_u32.saturating_sub(self.prefix_len.into())).unwrap_or(0);
-                Ipv4Addr::from_bits(ip.to_bits() & mask).into()
-            }
-            IpAddr::V6(ip) => {
-                let mask = u128::MAX.checked_shl(128 - u32::from(self.prefix_len)).unwrap_or(0);
-                Ipv6Addr::from_bits(ip.to_bits() & mask).into()
-            }
-        }
-    }
-
-    /// Returns the reason other parsers could interpret the text differently, if any.
-    fn ambiguity(&self, text: &str) -> Option<&'static str> {
-        let (ip, len) = text.split_once('/')?;
-        let has_zeros = ip.parse::<IpAddr>().is_err() || (len.len() > 1 && len.starts_with('0'));
-        let is_mapped = matches!(self.ip, IpAddr::V6(ip) if ip.to_ipv4_mapped().is_some());
-        if has_zeros {
-            Some("must not have leading 0s in IP or prefix length")
-        } else if is_mapped {
-            Some("must not have an IPv4-mapped IPv6 address")
-        } else {
-            (self.masked(self.ip) != self.ip).then_some("must not have bits set beyond the prefix length")
-        }
-    }
+/// Parses a CIDR, allowing leading zeros in an IPv4 address and in the prefix length.
+fn parse_lenient(text: &str) -> Option<IpNet> {
+    cidr::parse_sloppy(text).filter(|net| net.addr().is_ipv4() || cidr::parse(text).is_some())
 }

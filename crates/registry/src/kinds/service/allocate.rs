@@ -12,6 +12,7 @@ mod tests;
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
+use apimachinery::cidr;
 use apimachinery::field::{FieldError, Path};
 use apimachinery::hash::fnv1a_32;
 use apimachinery::meta::ObjectExt;
@@ -238,11 +239,8 @@ struct ServiceRange {
 
 impl ServiceRange {
     fn parse(cidr: &str) -> Option<Self> {
-        let (address, bits) = cidr.split_once('/')?;
-        let address = u32::from(address.parse::<Ipv4Addr>().ok()?);
-        let bits: u32 = bits.parse().ok().filter(|bits| (8..=30).contains(bits))?;
-        let size = 1u32 << (32 - bits);
-        Some(Self { first: address & !(size - 1), size })
+        let net = cidr::parse_v4(cidr).filter(|net| (8..=30).contains(&net.prefix_len()))?;
+        Some(Self { first: net.network().to_bits(), size: net.hostmask().to_bits() + 1 })
     }
 
     /// Returns whether the address is in the range and is neither the network nor the broadcast address.

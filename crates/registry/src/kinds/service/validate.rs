@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
+use apimachinery::cidr;
 use apimachinery::field::{FieldError, Path};
 use apimachinery::names;
 use serde_json::{Map, Value, json};
@@ -211,10 +212,7 @@ fn validate_health_check_port(errors: &mut Errors, path: &Path, spec: &Value) {
 fn validate_source_ranges(errors: &mut Errors, path: &Path, spec: &Value) {
     for (i, range) in items(&spec["loadBalancerSourceRanges"]).iter().enumerate() {
         let range = text(range);
-        let parts = range.trim().split_once('/');
-        let length = parts.and_then(|(ip, len)| Some((ip.parse::<IpAddr>().ok()?, len.parse::<u8>().ok()?)));
-        let is_valid = length.is_some_and(|(ip, len)| len <= if ip.is_ipv4() { 32 } else { 128 });
-        if !is_valid {
+        if cidr::parse(range.trim()).is_none() {
             let detail = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)";
             errors.add(FieldError::invalid(&path.child("loadBalancerSourceRanges").index(i), range, detail));
         }
