@@ -128,7 +128,7 @@ impl Repository {
                 // Credentials are never sent to a redirect target.
                 let host = response.url().authority().to_owned();
                 return Err(Fault::Refused(format!(
-                    "{host}, where it sends for the data, answers HTTP status {status}"
+                    "{host}, to which it redirects, returned HTTP status {status}"
                 )));
             }
             let challenges = if is_answered || !is_own {

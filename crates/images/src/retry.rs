@@ -76,10 +76,10 @@ fn parse_retry_after(text: &str, now: Timestamp) -> Option<Duration> {
 /// Describes the last response of a busy server.
 async fn busy(response: Response, requested: Option<Duration>, server: &str) -> Fault {
     let status = response.status();
-    let delay = requested.map(|delay| format!(", and asks for a pause of {} s", delay.as_secs()));
+    let delay = requested.map(|delay| format!(", and requests a delay of {} s", delay.as_secs()));
     let output = single_line(&message(response).await);
     let output = if output.is_empty() { output } else { format!(" ({output})") };
-    Fault::Busy(format!("{server} answers HTTP status {status}{output}{}", delay.unwrap_or_default()))
+    Fault::Busy(format!("{server} returned HTTP status {status}{output}{}", delay.unwrap_or_default()))
 }
 
 #[cfg(test)]

@@ -242,6 +242,6 @@ mod tests {
         let mount = VolumeMount { sub_path_expr: Some("$(V)/$(V)".to_owned()), ..VolumeMount::default() };
         let error = |length| resolve_sub_path(&mount, &[("V".to_owned(), "x".repeat(length))]).unwrap_err();
         assert!(error(0).ends_with("missing value for \"V\""));
-        assert!(error(2048).contains("limit of 4096 bytes"));
+        assert!(error(2048).contains("limit of 4Ki"));
     }
 }

@@ -72,7 +72,7 @@ pub(crate) fn run(down: &Down, data_dir: &Path) -> Result<()> {
         return Ok(());
     }
     if let Err(error) = runtime.block_on(state::remove_external(&instance)) {
-        eprintln!("stead: cannot delete the state in etcd: {error:#}");
+        eprintln!("stead: cannot delete the state in etcd, so it remains there: {error:#}");
     }
     let others = instance.purge()?;
     if others.is_empty() {

@@ -116,9 +116,9 @@ fn main() -> ExitCode {
 fn build_info() -> cli::Build {
     let is_unoptimised = cfg!(debug_assertions) || matches!(env!("STEAD_OPT_LEVEL"), "0" | "1");
     let (name, description) = match option_env!("STEAD_BUILD") {
-        Some("shipped") => ("shipped", "release build with link-time and profile-guided optimisation"),
+        Some("shipped") => ("shipped", "static release build with link-time optimisation"),
         _ if is_unoptimised => ("first-look", "evaluation build: compiles quickly, runs slower"),
-        _ => ("optimised", "optimised, but without link-time and profile-guided optimisation"),
+        _ => ("optimised", "optimised, but without link-time optimisation"),
     };
     cli::Build { name, meaning: description }
 }

@@ -220,7 +220,7 @@ async fn redirect_targets_get_no_credentials() {
     assert_eq!(
         pull_error(&registry, valid_auth()).await,
         format!(
-            "HOST refused: {}, where it sends for the data, returned HTTP status 401 Unauthorized",
+            "HOST refused: {}, to which it redirects, returned HTTP status 401 Unauthorized",
             challenger.host
         )
     );

@@ -43,7 +43,7 @@ impl Remove {
         };
         if node.annotation(JOINED).is_none() {
             return Err(Error::plain(format!(
-                "node {name} cannot be removed because it did not join this cluster: its own server manages \
+                "node {name} cannot be removed because it was not added with stead join: its own server manages \
                  it"
             )));
         }

@@ -86,13 +86,13 @@ fn reports_missing_registry_credentials() {
 fn reports_registry_rate_limit() {
     let mut sim = sim_after("set replicas=1");
     let error = pull_backoff_message(
-        "is busy: its token server auth.docker.io returned HTTP status 429 Too Many Requests, and asks for a pause of \
+        "is busy: its token server auth.docker.io returned HTTP status 429 Too Many Requests, and requests a delay of \
          3600 s; check back later, or give credentials: many registries allow more pulls with them",
     );
     insta::assert_snapshot!(explain_waiting(&mut sim, "ImagePullBackOff", &error), @r#"
     pod/web-0 is not Ready
     └ container web has no image (ImagePullBackOff)
-        cannot pull docker.io/library/web:1: docker.io is busy: its token server auth.docker.io returned HTTP status 429 Too Many Requests, and asks for a pause of 3600 s
+        cannot pull docker.io/library/web:1: docker.io is busy: its token server auth.docker.io returned HTTP status 429 Too Many Requests, and requests a delay of 3600 s
       → wait: the pull is retried; if this happens often, give credentials (spec.imagePullSecrets), with which many registries allow more pulls, or start stead with a mirror (--registry-mirror HOST=URL)
     "#);
 }
