@@ -283,11 +283,15 @@ impl Inner {
     async fn tear_down(self: &Arc<Self>, sandbox: &Sandbox) -> Result<(), Error> {
         let hierarchies = self.ensure_loaded().await?.clone();
         let (tree, dir, record) = (hierarchies.clone(), sandbox.dir.clone(), sandbox.record.clone());
+        // A cleanup that failed on a full disk is retried, and must not write exit records during the removal.
+        let mut cleaned_up = sandbox.cleaned_up.lock().await;
         blocking(move || {
             cleanup::kill_processes(&tree, &record)?;
             remove_sandbox_state(&tree, &dir, &record)
         })
         .await?;
+        *cleaned_up = true;
+        drop(cleaned_up);
         self.sandboxes.lock().await.remove(sandbox.id());
         self.remove_shared_cgroups(hierarchies).await
     }

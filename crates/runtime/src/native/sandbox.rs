@@ -36,8 +36,8 @@ pub(super) struct Sandbox {
     connected: tokio::sync::Mutex<bool>,
     /// The shim's process; `None` once its exit is verified.
     shim: Mutex<Option<Process>>,
-    /// Locked during cleanup after the shim's exit; true once that is complete.
-    cleaned_up: tokio::sync::Mutex<bool>,
+    /// Locked during cleanup after the shim's exit, and during removal; true once either is complete.
+    pub(super) cleaned_up: tokio::sync::Mutex<bool>,
     containers: Mutex<BTreeMap<String, ContainerRecord>>,
     events: broadcast::Sender<RuntimeEvent>,
 }
