@@ -4,15 +4,14 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt;
+use backoff::Backoff;
 use serde_json::Value;
 
 use crate::api::{AS_JSON, AS_TABLE, Api, Url, Watch};
 use crate::error::Error;
 
-/// The initial backoff after a failed list or watch. Doubles up to [`MAX_BACKOFF`].
-const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
-/// The maximum backoff between retries.
-const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// The backoff after a failed list or watch.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
 /// An update that [`follow`] passes to its callback.
 pub(crate) enum WatchUpdateRef<'a> {
@@ -60,13 +59,13 @@ pub(crate) async fn follow_with_retry(
     url: &Url,
     mut on_update: impl AsyncFnMut(Result<WatchUpdate, Error>) -> ControlFlow<()>,
 ) {
-    let mut backoff = INITIAL_BACKOFF;
+    let mut backoff = BACKOFF;
     loop {
         let mut watcher = ListWatcher::new(api, url, false);
         let error = loop {
             match watcher.next().await {
                 Ok(update) => {
-                    backoff = INITIAL_BACKOFF;
+                    backoff.reset();
                     if on_update(Ok(update)).await.is_break() {
                         return;
                     }
@@ -78,8 +77,7 @@ pub(crate) async fn follow_with_retry(
         if on_update(Err(error)).await.is_break() || is_permanent {
             return;
         }
-        tokio::time::sleep(backoff).await;
-        backoff = (backoff * 2).min(MAX_BACKOFF);
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGua
 use std::time::Duration;
 
 use apimachinery::inject::Clock;
+use backoff::Backoff;
 use futures::AsyncBufReadExt;
 use http::Request;
 use http::header::ACCEPT;
@@ -33,10 +34,8 @@ use crate::head::Head;
 use crate::paths::collection_path;
 use crate::referenced::{self, PodReference, ReferencedObjects};
 
-/// The backoff after a failed list or watch; it doubles up to [`MAX_BACKOFF`].
-const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
-/// The maximum backoff. A watch that lasts this long resets the backoff.
-const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// The backoff after a failed list or watch. A watch that lasts as long as the maximum delay resets it.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(5));
 /// The `timeoutSeconds` of a watch.
 const WATCH_SECONDS: u32 = 290;
 /// The `Accept` headers for full objects and for lists of them.
@@ -213,7 +212,7 @@ impl Informers {
     }
 
     pub(crate) async fn follow(&self, kind: WatchedKind) {
-        let mut backoff = Backoff::default();
+        let mut backoff = BACKOFF;
         let mut first = true;
         loop {
             match Box::pin(self.list(&kind)).await {
@@ -240,7 +239,7 @@ impl Informers {
                     }
                 }
             }
-            backoff.take().await;
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 
@@ -314,13 +313,13 @@ impl Informers {
             let (from, began) = (last_revision, Instant::now());
             let result = self.watch(kind, &mut last_revision).await;
             // Back off if the server keeps closing watches immediately.
-            let good = last_revision > from || began.elapsed() >= MAX_BACKOFF;
+            let good = last_revision > from || began.elapsed() >= BACKOFF.max_delay();
             if good {
                 backoff.reset();
             }
             match result {
                 Ok(()) if good => {}
-                Ok(()) => backoff.take().await,
+                Ok(()) => tokio::time::sleep(backoff.next_delay()).await,
                 Err(error) => return error,
             }
         }
@@ -472,26 +471,6 @@ fn is_permanent(code: u16) -> bool {
 /// Decodes an object. Call it without holding the world's lock.
 fn read<'a>(kind: KindName, head: &Head<'a>, object: &'a RawValue) -> Result<Object, serde_json::Error> {
     Object::read(kind, &*head.without_managed_fields(object))
-}
-
-/// An exponential backoff.
-struct Backoff(Duration);
-
-impl Default for Backoff {
-    fn default() -> Self {
-        Self(INITIAL_BACKOFF)
-    }
-}
-
-impl Backoff {
-    async fn take(&mut self) {
-        tokio::time::sleep(self.0).await;
-        self.0 = (self.0 * 2).min(MAX_BACKOFF);
-    }
-
-    fn reset(&mut self) {
-        *self = Self::default();
-    }
 }
 
 fn log_undecodable(kind: KindName, error: &serde_json::Error) {

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use apimachinery::inject::Clock;
+use backoff::Backoff;
 use client::{Clients, ExecuteError, Executor, Informers, Recorder};
 use futures::FutureExt;
 use jiff::SignedDuration;
@@ -24,7 +25,7 @@ use crate::rate_limit::StatusLimiter;
 /// The number of concurrent workers per planner.
 const WORKERS: usize = 8;
 /// The backoff after a failed plan; it doubles with each failure.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), MAX_BACKOFF);
 /// The maximum backoff after a failed plan.
 pub const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// A few conflicts are normal, because the cache lags. This many in a row indicate another problem, such as a foreign
@@ -201,6 +202,6 @@ impl Controller {
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         let count = failures.entry(key.clone()).or_default();
         *count = count.saturating_add(1);
-        (*count, INITIAL_BACKOFF.saturating_mul(1 << (*count - 1).min(20)).min(MAX_BACKOFF))
+        (*count, BACKOFF.delay(*count - 1))
     }
 }

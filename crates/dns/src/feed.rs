@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
+use backoff::Backoff;
 use futures::{StreamExt, pin_mut};
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::api::discovery::v1 as discovery;
@@ -14,11 +15,8 @@ use tokio::sync::oneshot;
 
 use crate::zone::{Endpoint, Key, Port, Service, Slice, Target, Zone};
 
-/// The backoff after an API error; it doubles with each consecutive failure.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
-
-/// The maximum backoff.
-const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// The backoff after an API error.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
 
 /// The label that names an EndpointSlice's Service (KEP-752).
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
@@ -51,7 +49,7 @@ trait Source: Resource + Clone + Debug + DeserializeOwned {
 
 async fn follow_kind<K: Source>(api: Api<K>, listed: oneshot::Sender<()>, zone: &SharedZone) {
     let mut listed = Some(listed);
-    let mut backoff = INITIAL_BACKOFF;
+    let mut backoff = BACKOFF;
     loop {
         match list(&api, zone).await {
             Ok(version) => {
@@ -64,13 +62,8 @@ async fn follow_kind<K: Source>(api: Api<K>, listed: oneshot::Sender<()>, zone: 
             }
             Err(error) => tracing::debug!(%error, "a list failed; trying again"),
         }
-        pause(&mut backoff).await;
+        tokio::time::sleep(backoff.next_delay()).await;
     }
-}
-
-async fn pause(backoff: &mut Duration) {
-    tokio::time::sleep(*backoff).await;
-    *backoff = (*backoff * 2).min(MAX_BACKOFF);
 }
 
 /// Replaces all objects of the kind, and returns the list's resourceVersion.
@@ -95,7 +88,7 @@ async fn watch<K: Source>(
     api: &Api<K>,
     mut version: String,
     zone: &SharedZone,
-    backoff: &mut Duration,
+    backoff: &mut Backoff,
 ) -> kube::Error {
     loop {
         let started = Instant::now();
@@ -104,10 +97,10 @@ async fn watch<K: Source>(
             return error;
         }
         // Back off if the server keeps closing watches immediately.
-        if had_events || started.elapsed() >= MAX_BACKOFF {
-            *backoff = INITIAL_BACKOFF;
+        if had_events || started.elapsed() >= BACKOFF.max_delay() {
+            backoff.reset();
         } else {
-            pause(backoff).await;
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 }

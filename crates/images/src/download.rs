@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use apimachinery::size::format_bytes;
+use backoff::Backoff;
 use bytes::{Buf, Bytes};
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -15,8 +16,8 @@ use crate::repository::Repository;
 const MAX_INTERRUPTIONS: u32 = 100;
 /// The maximum number of consecutive attempts without progress.
 const MAX_ATTEMPTS_WITHOUT_PROGRESS: u32 = 4;
-/// The backoff after an attempt without progress; it doubles each time.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
+/// The backoff after an attempt without progress.
+const BACKOFF: Backoff = Backoff::uncapped(Duration::from_millis(250));
 
 /// The body of one blob response.
 pub(crate) struct BlobStream {
@@ -100,7 +101,7 @@ impl<'a> Download<'a> {
         }
         tracing::debug!(digest = self.blob.digest.as_str(), arrived = self.received, %fault, "download interrupted, resuming");
         if self.attempts_without_progress > 1 {
-            tokio::time::sleep(INITIAL_BACKOFF * (1 << (self.attempts_without_progress - 2))).await;
+            tokio::time::sleep(BACKOFF.delay(self.attempts_without_progress - 2)).await;
         }
         Ok(())
     }

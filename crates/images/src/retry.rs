@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use backoff::Backoff;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;
 use reqwest::header::RETRY_AFTER;
@@ -14,8 +15,8 @@ use crate::response::{message, proxy_fault, single_line, transport_fault};
 pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of attempts.
 const MAX_TRIES: u32 = 5;
-/// The backoff without a `Retry-After`; it doubles each time.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
+/// The backoff for responses without a `Retry-After`.
+const BACKOFF: Backoff = Backoff::uncapped(Duration::from_millis(250));
 
 /// Sends a request, retrying retryable statuses until `retry_budget` is used up.
 ///
@@ -44,7 +45,7 @@ pub(crate) async fn send(
             return Ok(response);
         }
         let requested = retry_after(&response, Timestamp::now());
-        let delay = requested.unwrap_or(INITIAL_BACKOFF * (1 << (tries - 1).min(8)));
+        let delay = requested.unwrap_or(BACKOFF.delay(tries - 1));
         if tries >= MAX_TRIES || delay > left {
             return Err(busy(response, requested, server).await);
         }

@@ -7,7 +7,9 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
+use backoff::Backoff;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use planner::Key;
@@ -16,10 +18,8 @@ use tokio::sync::Notify;
 
 use crate::worker::Handle;
 
-/// The delay before the second rejection of a name. It doubles with each consecutive rejection.
-const INITIAL_BACKOFF: SignedDuration = SignedDuration::from_millis(50);
-/// The maximum delay before a rejection.
-const MAX_BACKOFF: SignedDuration = SignedDuration::from_secs(10);
+/// The backoff between consecutive rejections of a name.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(10));
 /// The age at which a rejection no longer counts towards the backoff.
 const REJECTION_TTL: SignedDuration = SignedDuration::from_mins(1);
 /// The maximum number of rejected names to track.
@@ -186,8 +186,7 @@ impl State {
     /// Returns the time until a name can be rejected again.
     fn remaining_backoff(&self, key: &Key, now: Timestamp) -> SignedDuration {
         let Some(history) = self.rejections.get(key) else { return SignedDuration::ZERO };
-        let doubled = INITIAL_BACKOFF.saturating_mul(1 << (history.consecutive.max(1) - 1).min(10));
-        doubled.min(MAX_BACKOFF) - now.duration_since(history.last).abs()
+        BACKOFF.signed_delay(history.consecutive.saturating_sub(1)) - now.duration_since(history.last).abs()
     }
 
     fn record_rejection(&mut self, key: &Key, now: Timestamp) {
@@ -279,7 +278,7 @@ mod tests {
         assert!(fixture.is_rejected(&handle("second", "new")), "at once: that was long ago");
         assert_eq!(
             fixture.decide(&handle("second", "newer")),
-            Verdict::RetryAfter(INITIAL_BACKOFF),
+            Verdict::RetryAfter(BACKOFF.signed_delay(0)),
             "it begins anew"
         );
     }
@@ -322,6 +321,6 @@ mod tests {
         let fixture = Fixture::new();
         fixture.admission.admit_running(&handle("first", "1"));
         assert!(fixture.is_rejected(&replica("web-a")));
-        assert_eq!(fixture.decide(&replica("web-b")), Verdict::RetryAfter(INITIAL_BACKOFF));
+        assert_eq!(fixture.decide(&replica("web-b")), Verdict::RetryAfter(BACKOFF.signed_delay(0)));
     }
 }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use apimachinery::time::format_seconds;
+use backoff::Backoff;
 use client::send_json;
 use http::Method;
 use jiff::Timestamp;
@@ -20,9 +21,8 @@ use tokio::time::sleep;
 
 use crate::host::{Host, lock, now};
 
-/// The backoff after a kernel or API error. It doubles up to [`MAX_BACKOFF`].
-const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// The backoff after a kernel or API error.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
 
 /// The interval for polling WireGuard's handshake times, for which there are no notifications.
 const HANDSHAKE_POLL_INTERVAL: Duration = Duration::from_mins(1);
@@ -61,11 +61,11 @@ pub(crate) async fn run(host: Arc<Host>) {
     });
     let mut reconciler =
         Reconciler { host, applied: None, status: OverlayStatus::default(), configured_at: None };
-    let mut backoff = INITIAL_BACKOFF;
+    let mut backoff = BACKOFF;
     loop {
         match reconciler.reconcile().await {
             Ok(()) => {
-                backoff = INITIAL_BACKOFF;
+                backoff.reset();
                 reconciler.wait_for_change().await;
             }
             Err(error) => {
@@ -73,9 +73,8 @@ pub(crate) async fn run(host: Arc<Host>) {
                 reconciler.report_problems(vec![error]);
                 tokio::select! {
                     () = reconciler.wait_for_change() => {}
-                    () = sleep(backoff) => {}
+                    () = sleep(backoff.next_delay()) => {}
                 }
-                backoff = (backoff * 2).min(MAX_BACKOFF);
             }
         }
     }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use backoff::Backoff;
 use network::{
     AllowRule, DirectionRules, NamedPort, NetworkError, Peer, PodRules, Policy, PolicyErrors, Port, Protocol,
 };
@@ -19,9 +20,8 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::host::{Host, lock};
 
-/// The backoff after a kernel error. It doubles up to [`MAX_BACKOFF`].
-const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(10);
+/// The backoff after a kernel error.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 
 /// The policies of one node.
 pub(crate) struct Policies {
@@ -64,7 +64,7 @@ pub(crate) async fn start(host: &Host) {
 pub(crate) async fn run(host: Arc<Host>) {
     let mut errors = host.network.policy_errors();
     let mut reported = PolicyErrors::new();
-    let (mut backoff, mut retry_at) = (INITIAL_BACKOFF, None);
+    let (mut backoff, mut retry_at) = (BACKOFF, None);
     loop {
         // Changes are applied during the backoff too: a failed policy must not delay others.
         let is_retry = tokio::select! {
@@ -85,10 +85,9 @@ pub(crate) async fn run(host: Arc<Host>) {
             reported = current;
         }
         if result.is_ok() && reported.is_empty() {
-            (backoff, retry_at) = (INITIAL_BACKOFF, None);
+            (backoff, retry_at) = (BACKOFF, None);
         } else if is_retry || retry_at.is_none() {
-            retry_at = Some(Instant::now() + backoff);
-            backoff = (backoff * 2).min(MAX_BACKOFF);
+            retry_at = Some(Instant::now() + backoff.next_delay());
         }
     }
 }

@@ -14,6 +14,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use backoff::Backoff;
 use k8s_openapi::api::core::v1::{Container, Probe};
 use node_plan::pod_actions::{ProbeFailure, ProbeState};
 use tokio::sync::Notify;
@@ -176,7 +177,7 @@ impl Worker {
         tokio::time::sleep_until(begin).await;
 
         let (mut successes, mut failures, mut warned) = (0, 0, None);
-        let mut retry = INITIAL_BACKOFF;
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, period);
         // Startup and liveness failures do not count during the first period.
         let mut counted_at = (self.probe_type != ProbeType::Readiness).then_some(begin);
         loop {
@@ -224,8 +225,12 @@ impl Worker {
                 && self.probe_type != ProbeType::Liveness
                 && !self.is_passing()
                 && successes == 0;
-            let delay = if waiting { retry.min(period) } else { period };
-            retry = if waiting { retry.saturating_mul(2) } else { INITIAL_BACKOFF };
+            let delay = if waiting {
+                backoff.next_delay()
+            } else {
+                backoff.reset();
+                period
+            };
             tokio::time::sleep(delay).await;
         }
     }

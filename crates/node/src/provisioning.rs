@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime};
 
 use apimachinery::quantity::Quantity;
 use apimachinery::size::format_bytes;
+use backoff::Backoff;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use planner::snapshot::types::VolumeSnapshotContent;
 use planner::snapshot::work::{self, SnapshotStep, SnapshotWork};
@@ -28,9 +29,8 @@ use crate::host::{Host, lock, now};
 use copies::Copies;
 use writers::{PodWriters, QuiesceState};
 
-/// The backoff after a failure. It doubles up to [`MAX_BACKOFF`].
-const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
-const MAX_BACKOFF: Duration = Duration::from_secs(10);
+/// The backoff after a failure.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
 /// The time for which deleted volumes stay in the trash.
 pub const TRASH_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 /// The interval between checks for expired trash.
@@ -65,7 +65,7 @@ pub(crate) async fn run(host: Arc<Host>) {
 }
 
 async fn provision(host: &Arc<Host>, changed: &Notify) {
-    let mut backoff = INITIAL_BACKOFF;
+    let mut backoff = BACKOFF;
     let mut copies = Copies::new();
     let mut reporter = FailureReporter::default();
     // Run the `after-snapshot` hooks of interrupted copies before starting new ones.
@@ -97,8 +97,12 @@ async fn provision(host: &Arc<Host>, changed: &Notify) {
             reporter.report(host, &object, result);
         }
         // Retry on a timer, because there is no notification when disk space is freed.
-        let retry_delay = if failed { backoff } else { Duration::MAX };
-        backoff = if failed { (backoff * 2).min(MAX_BACKOFF) } else { INITIAL_BACKOFF };
+        let retry_delay = if failed {
+            backoff.next_delay()
+        } else {
+            backoff.reset();
+            Duration::MAX
+        };
         let retry = copies.next_retry(started);
         tokio::select! {
             () = changed.notified() => {}

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use backoff::Backoff;
 use network::{Frontend, Network, NetworkError, Protocol, RuleWatch, ServiceRule};
 use node_plan::service_proxy::{
     FrontendKey, FrontendKind, HostAddresses, PendingChanges, PortError, Proxy, Rule,
@@ -24,9 +25,8 @@ use crate::async_fd;
 use crate::health_checks::HealthChecks;
 use crate::host::{Host, now};
 
-/// The backoff after a kernel or API error. It doubles up to [`MAX_BACKOFF`].
-const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(10);
+/// The backoff after a kernel or API error.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 /// The interval for retrying a port that is in use. There is no notification when it becomes free.
 const PORT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The time that stopping a container waits for its pod to stop receiving new connections. This normally takes a
@@ -99,7 +99,7 @@ pub(crate) async fn run(host: Arc<Host>) {
         is_synced: false,
         health_checks: HealthChecks::default(),
         unbound_ports: BTreeSet::new(),
-        backoff: INITIAL_BACKOFF,
+        backoff: BACKOFF,
     };
     loop {
         let retry = proxy_loop.sync().await;
@@ -132,7 +132,7 @@ struct ProxyLoop {
     /// The health check ports that were in use at the last attempt.
     unbound_ports: BTreeSet<u16>,
     /// The delay before the next attempt if this one fails.
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 impl ProxyLoop {
@@ -156,15 +156,13 @@ impl ProxyLoop {
         let written = self.report_status(&failures).await;
         match programmed.map_err(|error| error.to_string()).and(written) {
             Ok(()) => {
-                self.backoff = INITIAL_BACKOFF;
+                self.backoff.reset();
                 let retries = self.proxy.has_port_conflicts() || !self.unbound_ports.is_empty();
                 retries.then_some(PORT_RETRY_INTERVAL)
             }
             Err(error) => {
                 tracing::warn!("cannot sync Service rules: {error}");
-                let backoff = self.backoff;
-                self.backoff = (backoff * 2).min(MAX_BACKOFF);
-                Some(backoff)
+                Some(self.backoff.next_delay())
             }
         }
     }
@@ -268,7 +266,7 @@ struct FirewallChanges {
     /// The time at which to deliver the pending change.
     due: Option<Instant>,
     last: Option<Instant>,
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 impl FirewallChanges {
@@ -279,7 +277,7 @@ impl FirewallChanges {
             Ok::<_, String>((watch, fd.map_err(|error| error.to_string())?))
         };
         let watch = open().inspect_err(|error| tracing::warn!("cannot watch for firewall changes: {error}"));
-        Self { watch: watch.ok(), due: None, last: None, backoff: Duration::ZERO }
+        Self { watch: watch.ok(), due: None, last: None, backoff: BACKOFF.with_immediate_retry() }
     }
 
     /// Waits for an external change that affects the rules. Backs off on repeated changes, to avoid fighting a program
@@ -290,13 +288,11 @@ impl FirewallChanges {
             None => {
                 self.read().await;
                 let now = Instant::now();
-                let is_recent = self.last.is_some_and(|last| now.duration_since(last) < MAX_BACKOFF);
-                self.backoff = if is_recent {
-                    (self.backoff * 2).clamp(INITIAL_BACKOFF, MAX_BACKOFF)
-                } else {
-                    Duration::ZERO
-                };
-                *self.due.insert(now + self.backoff)
+                let is_recent = self.last.is_some_and(|last| now.duration_since(last) < BACKOFF.max_delay());
+                if !is_recent {
+                    self.backoff.reset();
+                }
+                *self.due.insert(now + self.backoff.next_delay())
             }
         };
         sleep_until(due).await;

@@ -21,6 +21,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use backoff::Backoff;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -47,10 +48,8 @@ pub(crate) use waiting_events::{statuses, waiting_state};
 
 /// The minimum delay before retrying a token refresh that is due.
 const MIN_TOKEN_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The backoff after a failed step. It doubles with each consecutive failure.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
-/// The maximum backoff after a failed step.
-const MAX_BACKOFF: Duration = Duration::from_secs(10);
+/// The backoff after a failed step.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 
 /// The state of the pod's sandbox, as the worker recovered or created it.
 #[derive(Clone, Debug)]
@@ -180,7 +179,7 @@ pub(crate) async fn run(host: Arc<Host>, handle: Arc<Handle>, recovered: Option<
         worker.recover(pid).await;
         worker.resume_post_start().await;
     }
-    let mut failures: u32 = 0;
+    let mut backoff = BACKOFF;
     let mut clock_steps = worker.host.informers.clock_steps();
     loop {
         let outcome = worker.step().await;
@@ -194,15 +193,14 @@ pub(crate) async fn run(host: Arc<Host>, handle: Arc<Handle>, recovered: Option<
             }
             Ok(Step::Retired) => return WorkerExit::Retired,
             Ok(Step::Wait(delay)) => {
-                failures = 0;
+                backoff.reset();
                 delay
             }
             Err(error) => {
-                failures += 1;
                 if let StepError::Failed(message) = error {
                     tracing::warn!(pod = %worker.handle.key.name, "{message}");
                 }
-                Some(INITIAL_BACKOFF.saturating_mul(1 << (failures - 1).min(10)).min(MAX_BACKOFF))
+                Some(backoff.next_delay())
             }
         };
         tokio::select! {

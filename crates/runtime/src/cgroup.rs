@@ -19,6 +19,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use backoff::Backoff;
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +28,7 @@ const PER_POD_CONTROLLERS: [&str; 7] = ["cpu", "cpuacct", "cpuset", "devices", "
 
 /// The number of attempts to remove a cgroup that the kernel still counts a dead process in.
 const MAX_REMOVE_ATTEMPTS: u32 = 11;
+const REMOVE_BACKOFF: Backoff = Backoff::uncapped(Duration::from_millis(1));
 
 /// One mounted v1 hierarchy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -294,7 +296,7 @@ fn remove_tree(dir: &Path) -> io::Result<()> {
             Ok(()) => return Ok(()),
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(e) if e.raw_os_error() == Some(libc::EBUSY) && attempt + 1 < MAX_REMOVE_ATTEMPTS => {
-                std::thread::sleep(Duration::from_millis(1 << attempt));
+                std::thread::sleep(REMOVE_BACKOFF.delay(attempt));
             }
             Err(e) => return Err(path_error(dir, &e)),
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use backoff::Backoff;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
 use node_plan::pod_actions::{
@@ -22,11 +23,10 @@ use crate::sim::lock;
 
 /// The address of every node.
 const HOST_IP: &str = "192.0.2.1";
-/// The initial backoff after a failed step. Doubles up to [`MAX_BACKOFF`].
-const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(10);
-/// The initial backoff after a failed pull. Doubles up to five minutes.
-const INITIAL_PULL_BACKOFF: SignedDuration = SignedDuration::from_secs(10);
+/// The backoff after a failed step.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
+/// The backoff after a failed pull.
+const PULL_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(320));
 
 /// The kubelet's worker for one pod.
 pub(crate) struct Worker {
@@ -60,19 +60,15 @@ struct ImagePull {
 
 /// Syncs a pod until it is deleted.
 pub(crate) async fn run(kubelet: &Kubelet, worker: &Worker) {
-    let mut failures = 0_u32;
+    let mut backoff = BACKOFF;
     loop {
         let delay = match worker.step(kubelet).await {
             Ok(Some(delay)) => {
-                failures = 0;
+                backoff.reset();
                 delay
             }
             Ok(None) => return,
-            Err(()) => {
-                let delay = INITIAL_BACKOFF.saturating_mul(1 << failures.min(10)).min(MAX_BACKOFF);
-                failures += 1;
-                delay
-            }
+            Err(()) => backoff.next_delay(),
         };
         // An early wake-up is harmless: each iteration observes the full state.
         let _ = timeout(delay, worker.wake.notified()).await;
@@ -326,7 +322,7 @@ impl State {
                 hosts.add_image(&kubelet.node, name);
                 return ImageState::Present;
             }
-            let delay = INITIAL_PULL_BACKOFF * (1 << image.attempts.min(5));
+            let delay = PULL_BACKOFF.signed_delay(image.attempts);
             image.attempts += 1;
             image.retry_at = Some(now + delay);
         }

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::future::Future;
 use std::time::Duration;
 
+use backoff::Backoff;
 use bytes::Bytes;
 use http::header::{CONNECTION, HeaderValue, UPGRADE};
 use http::{Method, Request, Response, StatusCode, Uri};
@@ -15,9 +16,9 @@ use tokio::time::Instant;
 use crate::serve::{Handler, serve};
 use crate::{PATH, PROTOCOL};
 
-/// The initial reconnect backoff, followed by the maximum.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(10);
+/// The backoff between connection attempts.
+const BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(100), Duration::from_secs(10)).with_immediate_retry();
 /// A connection that lasted this long resets the backoff.
 const BACKOFF_RESET_PERIOD: Duration = Duration::from_secs(5);
 /// The timeout for the server's response.
@@ -34,7 +35,7 @@ where
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     E: Display,
 {
-    let (mut backoff, mut last_error) = (Duration::ZERO, String::new());
+    let (mut backoff, mut last_error) = (BACKOFF, String::new());
     loop {
         let started = Instant::now();
         let outcome = match connect(&mut send).await {
@@ -53,10 +54,9 @@ where
             last_error = reason;
         }
         if started.elapsed() >= BACKOFF_RESET_PERIOD {
-            backoff = Duration::ZERO;
+            backoff.reset();
         }
-        tokio::time::sleep(backoff).await;
-        backoff = (backoff * 2).clamp(INITIAL_BACKOFF, MAX_BACKOFF);
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 

@@ -4,6 +4,9 @@
 //! s, doubling up to 5 minutes, and reset after 10 minutes of running (`pkg/kubelet` `MaxCrashLoopBackOff`,
 //! `backOffPeriod`).
 
+use std::time::Duration;
+
+use backoff::Backoff;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, Pod, PodSpec};
 
@@ -46,16 +49,13 @@ pub fn restart_message_suffix(pod: &Pod, container: &Container) -> &'static str 
     if runs_once && rules.next().is_none() { "" } else { ", will be restarted" }
 }
 
-const INITIAL_BACKOFF: SignedDuration = SignedDuration::from_secs(10);
-const MAX_BACKOFF: SignedDuration = SignedDuration::from_mins(5);
+/// The backoff between restarts of a container.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_mins(5)).with_immediate_retry();
 const BACKOFF_RESET_PERIOD: SignedDuration = SignedDuration::from_mins(10);
 
 /// Returns the delay before consecutive restart number `step`: none for the first, then 10 s, 20 s, 40 s, …, 5 min.
 pub fn backoff_delay(step: u32) -> SignedDuration {
-    match step {
-        0 => SignedDuration::ZERO,
-        n => INITIAL_BACKOFF.saturating_mul(1 << (n - 1).min(10)).min(MAX_BACKOFF),
-    }
+    BACKOFF.signed_delay(step)
 }
 
 /// A scheduled restart.

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backoff::Backoff;
 use planner::ObjectRef;
 use planner::volume_binder::provisioner::VolumeAction;
 use tokio::sync::mpsc;
@@ -16,10 +17,8 @@ use crate::host::Host;
 
 /// The number of concurrent copies, which share one disk.
 const MAX_CONCURRENT_COPIES: usize = 2;
-/// The backoff after a failure. It doubles up to [`MAX_BACKOFF`], which is long because a failing copy can be
-/// expensive.
-const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
-const MAX_BACKOFF: Duration = Duration::from_secs(300);
+/// The backoff after a failure. Its maximum is long because a failing copy can be expensive.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
 
 /// The object and outcome of a finished copy.
 pub(super) type CopyResult = (ObjectRef, Result<(), Failure>);
@@ -28,7 +27,7 @@ pub(super) type CopyResult = (ObjectRef, Result<(), Failure>);
 pub(super) struct Copies {
     running: HashMap<ObjectRef, CancellationToken>,
     /// The retry time and current backoff of each failed copy.
-    failed: HashMap<ObjectRef, (Instant, Duration)>,
+    failed: HashMap<ObjectRef, (Instant, Backoff)>,
     result_sender: mpsc::Sender<CopyResult>,
     results: mpsc::Receiver<CopyResult>,
 }
@@ -91,9 +90,8 @@ impl Copies {
         if result.is_ok() {
             self.failed.remove(&object);
         } else {
-            let previous = self.failed.get(&object).map(|(_, backoff)| *backoff);
-            let backoff = previous.map_or(INITIAL_BACKOFF, |backoff| (backoff * 2).min(MAX_BACKOFF));
-            self.failed.insert(object.clone(), (Instant::now() + backoff, backoff));
+            let mut backoff = self.failed.remove(&object).map_or(BACKOFF, |(_, backoff)| backoff);
+            self.failed.insert(object.clone(), (Instant::now() + backoff.next_delay(), backoff));
         }
         (object, result)
     }

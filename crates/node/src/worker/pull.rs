@@ -1,10 +1,10 @@
 //! Decides which images to pull, and pulls them (`pkg/kubelet/images/image_manager.go`).
 
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use backoff::Backoff;
 use images::{Image, Progress, PullError, PullOptions, PullSecret, Reference};
-use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use node_plan::pod_actions::{ImageState, Record};
 use planner::EventType;
@@ -16,9 +16,8 @@ use crate::host::now;
 use crate::pull_secrets;
 use crate::required_images::{self, ImageConsumer, RequiredImage};
 
-/// The backoff after a failed pull. It doubles up to [`MAX_BACKOFF`] (upstream's image back-off).
-const INITIAL_BACKOFF: SignedDuration = SignedDuration::from_secs(10);
-const MAX_BACKOFF: SignedDuration = SignedDuration::from_mins(5);
+/// The backoff after a failed pull (upstream's image back-off).
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_mins(5));
 
 impl Worker {
     /// Decides whether each image volume, and each container that is not running, needs a pull. The decision is made
@@ -233,7 +232,7 @@ impl Worker {
     ) -> ImageState {
         let mut state = lock(&self.state);
         let tries = state.failed_pulls.entry(consumer.clone()).or_default();
-        let backoff = INITIAL_BACKOFF.saturating_mul(1 << (*tries).min(10)).min(MAX_BACKOFF);
+        let backoff = BACKOFF.signed_delay(*tries);
         *tries += 1;
         // The first failure reports the error, and later ones report the backoff.
         let (reason, message, retry_at) = match (error, *tries) {

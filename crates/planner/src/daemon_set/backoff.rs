@@ -2,6 +2,9 @@
 //!
 //! The state is stored on the pods, so it survives a restart of stead.
 
+use std::time::Duration;
+
+use backoff::Backoff;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 
@@ -14,6 +17,7 @@ use crate::pods::phase;
 pub(super) const FAILED_BEFORE: &str = "stead.dev/failed-before";
 
 const MAX_BACKOFF: SignedDuration = SignedDuration::from_mins(15);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), MAX_BACKOFF.unsigned_abs());
 
 /// Returns the number of consecutive failures, including `pod`, and the remaining backoff for its replacement.
 pub(super) fn next_backoff(
@@ -32,6 +36,6 @@ pub(super) fn next_backoff(
     if prior_failures == 0 || age > MAX_BACKOFF * 2 {
         return (1, SignedDuration::ZERO);
     }
-    let backoff = SignedDuration::from_secs(1_i64 << (prior_failures - 1).min(10)).min(MAX_BACKOFF);
+    let backoff = BACKOFF.signed_delay(prior_failures - 1);
     (prior_failures.saturating_add(1), (backoff - age).max(SignedDuration::ZERO))
 }

@@ -3,6 +3,9 @@
 //! The state is stored on the pods, so it survives a restart of stead. A deleted pod has not crashed, and is replaced
 //! immediately.
 
+use std::time::Duration;
+
+use backoff::Backoff;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 
@@ -11,8 +14,8 @@ use super::{JobView, is_tracked};
 use crate::objects::{annotation, is_terminating};
 use crate::pods::{condition, phase};
 
-const INITIAL_BACKOFF: SignedDuration = SignedDuration::from_secs(10);
-const MAX_BACKOFF: SignedDuration = SignedDuration::from_secs(600);
+/// The backoff after a failed pod.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(600));
 
 /// The pod annotations with the number of earlier failures of the same index.
 const FAILURE_COUNT_ANNOTATION: &str = "batch.kubernetes.io/job-index-failure-count";
@@ -81,8 +84,7 @@ pub(super) fn remaining_for_index(view: &JobView<'_>, failed: &Pod) -> SignedDur
 }
 
 fn remaining_after(view: &JobView<'_>, failures: usize, last: Timestamp) -> SignedDuration {
-    let exponent = u32::try_from(failures.saturating_sub(1)).unwrap_or(u32::MAX).min(10);
-    let backoff = (INITIAL_BACKOFF * (1 << exponent)).min(MAX_BACKOFF);
+    let backoff = BACKOFF.signed_delay(u32::try_from(failures.saturating_sub(1)).unwrap_or(u32::MAX));
     (backoff - view.now.duration_since(last)).max(SignedDuration::ZERO)
 }
 

@@ -5,6 +5,8 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use backoff::Backoff;
+
 use super::{Hierarchies, path_error};
 
 impl Hierarchies {
@@ -28,15 +30,14 @@ impl Hierarchies {
     /// Fails after `timeout`, for example if a process is blocked on disk I/O.
     pub(crate) fn wait_frozen(&self, path: &str, timeout: Duration) -> io::Result<()> {
         let deadline = Instant::now() + timeout;
-        let mut backoff = Duration::from_micros(100);
+        let mut backoff = Backoff::new(Duration::from_micros(100), Duration::from_millis(10));
         while !self.is_frozen(path)? {
             if Instant::now() >= deadline {
                 let message = format!("its processes did not freeze within {} s", timeout.as_secs());
                 return Err(io::Error::new(io::ErrorKind::TimedOut, message));
             }
             // Poll, because only v2 has a notification.
-            std::thread::sleep(backoff);
-            backoff = (backoff * 2).min(Duration::from_millis(10));
+            std::thread::sleep(backoff.next_delay());
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use backoff::Backoff;
 use bytes::Bytes;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -17,9 +18,8 @@ pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for one member's response before the next is tried.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
-/// The initial backoff after all members have failed. Doubles up to [`MAX_BACKOFF`].
-const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
-const MAX_BACKOFF: Duration = Duration::from_millis(500);
+/// The backoff after all members have failed.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 
 /// The members' endpoints and the connection to the active one.
 pub(super) struct Client {
@@ -68,8 +68,7 @@ impl Client {
 
     /// Sends several requests in order to the same member, with retries. Returns the last response.
     pub(super) async fn call_sequence(&self, requests: &[(&str, &Message)]) -> Result<Response, RpcError> {
-        let (deadline, mut backoff, mut was_retried) =
-            (Instant::now() + CALL_TIMEOUT, INITIAL_BACKOFF, false);
+        let (deadline, mut backoff, mut was_retried) = (Instant::now() + CALL_TIMEOUT, BACKOFF, false);
         for attempt in 1.. {
             let (index, failure) = match self.connection().await {
                 Ok((index, connection)) => {
@@ -85,12 +84,11 @@ impl Client {
                 Err(failed) => failed,
             };
             self.fail_over_from(index).await;
-            if Instant::now() + backoff > deadline {
+            if Instant::now() + backoff.peek() > deadline {
                 return Err(failure);
             }
             if attempt % self.endpoints.current().len() == 0 {
-                sleep(backoff).await;
-                backoff = (backoff * 2).min(MAX_BACKOFF);
+                sleep(backoff.next_delay()).await;
             }
         }
         unreachable!("the last attempt returns")

@@ -5,6 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt;
+use backoff::Backoff;
 use mover::claims::Claim;
 use mover::copier::Outcome;
 use mover::copier::wire::{DATA, END, ERROR, FrameDecoder, PROGRESS};
@@ -23,7 +24,8 @@ use crate::remote;
 const BUFFER_SIZE: usize = 1 << 20;
 /// The number of attempts for a copy whose connection breaks.
 const MAX_ATTEMPTS: u32 = 6;
-const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
+/// The backoff between those attempts.
+const BACKOFF: Backoff = Backoff::uncapped(Duration::from_millis(500));
 /// The only container of a copying pod.
 const CONTAINER: &str = "copier";
 
@@ -219,13 +221,14 @@ pub(super) struct Volume<'p> {
 impl Volume<'_> {
     /// Returns an index of the destination's files, with a hash of every block.
     pub(super) async fn index(&self) -> Result<tokio::fs::File, Error> {
-        let mut backoff = INITIAL_BACKOFF;
+        let mut backoff = BACKOFF;
         for _ in 1..MAX_ATTEMPTS {
             match self.index_once().await {
-                Err(Error::Unreachable(_) | Error::NotRunning { .. }) => tokio::time::sleep(backoff).await,
+                Err(Error::Unreachable(_) | Error::NotRunning { .. }) => {
+                    tokio::time::sleep(backoff.next_delay()).await;
+                }
                 result => return result,
             }
-            backoff *= 2;
         }
         self.index_once().await
     }
@@ -245,7 +248,7 @@ impl Volume<'_> {
         index: Option<tokio::fs::File>,
         progress: &Progress,
     ) -> Result<(u64, Outcome), Error> {
-        let (mut index, mut backoff) = (index, INITIAL_BACKOFF);
+        let (mut index, mut backoff) = (index, BACKOFF);
         for _ in 1..MAX_ATTEMPTS {
             let index_file = match index.take() {
                 Some(index) => index,
@@ -254,11 +257,10 @@ impl Volume<'_> {
             match self.copy_once(index_file, progress).await {
                 Err(Error::Unreachable(cause) | Error::NotRunning { cause, .. }) => {
                     self.source.site.session.eprintln(format!("{}: {cause}; retrying", self.claim.name))?;
-                    tokio::time::sleep(backoff).await;
+                    tokio::time::sleep(backoff.next_delay()).await;
                 }
                 result => return result,
             }
-            backoff *= 2;
         }
         let index = self.index().await?;
         self.copy_once(index, progress).await
