@@ -190,7 +190,7 @@ pub fn access_review_status(decision: &Decision) -> Value {
     if !decision.reason.is_empty() {
         status["reason"] = decision.reason.as_str().into();
     }
-    if let (false, Some(error)) = (decision.allowed, decision.reason.strip_prefix("RBAC: ")) {
+    if let Some(error) = decision.evaluation_error.as_deref() {
         status["evaluationError"] = error.into();
     }
     status

@@ -123,17 +123,19 @@ impl Authorizer {
         attributes: &Attributes<'_>,
     ) -> Result<Decision, Status> {
         if user.is_master() {
-            return Ok(Decision { allowed: true, reason: String::new() });
+            return Ok(Decision::allow(String::new()));
         }
         let mut detail = String::new();
         if let Some(node) = nodes::node_identity(user.subject()) {
             match self.node_opinion(node, attributes).await? {
-                NodeDecision::Allow => return Ok(Decision { allowed: true, reason: String::new() }),
+                NodeDecision::Allow => return Ok(Decision::allow(String::new())),
                 NodeDecision::NoOpinion(reason) => detail = reason,
             }
         }
         let mut decision = self.policy().await?.decide(user.subject(), attributes);
         if !decision.allowed && !detail.is_empty() {
+            // For a node, RBAC errors are reported only as part of the combined reason.
+            decision.evaluation_error = None;
             let reasons = [detail, decision.reason];
             decision.reason =
                 reasons.into_iter().filter(|reason| !reason.is_empty()).collect::<Vec<_>>().join("\n");

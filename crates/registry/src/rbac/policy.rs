@@ -16,6 +16,15 @@ pub struct Decision {
     pub allowed: bool,
     /// The binding that allows the request, or the resolution errors if none does. May be empty.
     pub reason: String,
+    /// The errors from resolving roles, if the request is denied.
+    pub evaluation_error: Option<String>,
+}
+
+impl Decision {
+    /// Returns a decision that allows the request.
+    pub fn allow(reason: String) -> Self {
+        Self { allowed: true, reason, evaluation_error: None }
+    }
 }
 
 /// The rules that apply to a user in one scope.
@@ -88,7 +97,7 @@ impl Policy {
     /// Authorizes a user's request.
     pub fn decide(&self, identity: Subject<'_>, attributes: &Attributes<'_>) -> Decision {
         if identity.is_master() {
-            return Decision { allowed: true, reason: String::new() };
+            return Decision::allow(String::new());
         }
         let mut errors = Vec::new();
         for (key, binding, subject_text) in self.bindings_of(identity, attributes.namespace) {
@@ -98,12 +107,14 @@ impl Policy {
             };
             if rules.iter().any(|rule| rule.allows(attributes)) {
                 let reason = format!("RBAC: allowed by {}", binding.describe(key, subject_text));
-                return Decision { allowed: true, reason };
+                return Decision::allow(reason);
             }
         }
+        let evaluation_error = aggregate(&errors);
         Decision {
             allowed: false,
-            reason: aggregate(&errors).map_or(String::new(), |error| format!("RBAC: {error}")),
+            reason: evaluation_error.as_ref().map_or(String::new(), |error| format!("RBAC: {error}")),
+            evaluation_error,
         }
     }
 
