@@ -38,9 +38,9 @@ pub(super) const NO_CHECKER: [Edit; 3] = [
     ),
     Edit {
         package: "simulator",
-        file: "judged.rs",
+        file: "checked_planners.rs",
         find: "if !sim.options.unchecked {",
-        replacement: "if !sim.options.unchecked && !is_sets {",
+        replacement: "if !sim.options.unchecked && !is_stateful_set {",
     },
 ];
 
@@ -56,8 +56,8 @@ pub(super) const BREAKAGES: &[Breakage] = &[
             ),
             edit(
                 "stateful_set/scale.rs",
-                "view.snapshot.foreign_holder(&pod_name) {",
-                "view.snapshot.foreign_holder(&pod_name).filter(|pod| !is_terminating(&pod.metadata)) {",
+                "view.snapshot.conflicting_pod(&pod_name) {",
+                "view.snapshot.conflicting_pod(&pod_name).filter(|pod| !is_terminating(&pod.metadata)) {",
             ),
         ],
     },
@@ -97,13 +97,13 @@ pub(super) const BREAKAGES: &[Breakage] = &[
         description: "a pod reuses a PVC that is owned by its deleted predecessor",
         edits: &[edit(
             "stateful_set/storage.rs",
-            "stale.then_some(Blocked::Stale(claim))",
+            "stale.then_some(BlockingClaim::Stale(claim))",
             "{ let _ = stale; None }",
         )],
     },
     Breakage {
         description: "PVCs keep their pod owner after a scale-up",
-        edits: &[edit("stateful_set/storage.rs", "None => owners.len() == held.len(),", "None => true,")],
+        edits: &[edit("stateful_set/storage.rs", "None => owners.len() == current_owners.len(),", "None => true,")],
     },
     Breakage {
         description: "a scale-down does not wait for the remaining replicas",
@@ -117,8 +117,8 @@ pub(super) const BREAKAGES: &[Breakage] = &[
         description: "a bad rollout does not heal: pods that are stuck are left alone",
         edits: &[edit(
             "stateful_set/rolling_update.rs",
-            "!view.is_ordered() || stuck(pod, view.now).is_some()",
-            "!view.is_ordered() || (stuck(pod, view.now).is_some() && crate::pods::is_terminal(pod))",
+            "!view.is_ordered() || stuck_reason(pod, view.now).is_some()",
+            "!view.is_ordered() || (stuck_reason(pod, view.now).is_some() && crate::pods::is_terminal(pod))",
         )],
     },
     Breakage {
@@ -126,13 +126,13 @@ pub(super) const BREAKAGES: &[Breakage] = &[
         edits: &[
             edit(
                 "stateful_set/scale.rs",
-                "            plan.requeue(rest);\n            let cause",
+                "            plan.requeue(remaining);\n            let cause",
                 "            let cause",
             ),
             edit(
                 "stateful_set/mod.rs",
-                "rests.filter(SignedDuration::is_positive).for_each(|rest| plan.requeue(rest));",
-                "let _ = rests.filter(SignedDuration::is_positive).for_each(drop::<SignedDuration>);",
+                "delays.filter(SignedDuration::is_positive).for_each(|delay| plan.requeue(delay));",
+                "let _ = delays.filter(SignedDuration::is_positive).for_each(drop::<SignedDuration>);",
             ),
         ],
     },
@@ -140,8 +140,8 @@ pub(super) const BREAKAGES: &[Breakage] = &[
         description: "a Job replaces a pod that has succeeded but is not counted yet",
         edits: &[edit(
             "job/counts.rs",
-            "new.iter().filter(has_succeeded).count())",
-            "new.iter().filter(has_succeeded).take(0).count())",
+            "new.iter().filter(has_succeeded).count()",
+            "new.iter().filter(has_succeeded).take(0).count()",
         )],
     },
     Breakage {
@@ -149,15 +149,15 @@ pub(super) const BREAKAGES: &[Breakage] = &[
         edits: &[edit(
             "job/pods.rs",
             "if view.is_suspended() {",
-            "if view.is_suspended() && view.is_going {",
+            "if view.is_suspended() && view.is_deleting {",
         )],
     },
     Breakage {
         description: "a job does not wait for the end of deleted pods that it should wait for",
         edits: &[edit(
             "job/pods.rs",
-            "let leaving = if view.waits_for_ends() { view.terminating().count() } else { 0 };",
-            "let leaving = 0;",
+            "let terminating = if view.replaces_only_failed() { view.terminating().count() } else { 0 };",
+            "let terminating = 0;",
         )],
     },
 ];
