@@ -10,6 +10,13 @@
 //!
 //! Routing is hand-written because CRDs add and remove routes at run time, and JWTs because they use one algorithm and
 //! `jsonwebtoken` does not support ring.
+//!
+//! # Design choices
+//!
+//! - Requests are queued fairly by user and connection before their body is read (`connections::fairness`).
+//!   In-process clients bypass the queue. A watch has no buffer, only a position in the store's history.
+//! - The authorizer catches up with the store before each decision, so a binding applies to the next request.
+//! - OpenAPI documents are generated on request and cached for five minutes.
 
 mod admission;
 mod aggregation;

@@ -4,6 +4,12 @@
 //! `node_plan::pod_actions`, writes the status and performs the actions. This crate does not schedule pods or manage
 //! StatefulSets. **Invariant: a pod name is reused only after the runtime has confirmed that the previous pod's
 //! processes have exited, and PVC data is never deleted with a pod.**
+//!
+//! # Design choices
+//!
+//! - A probe is retried within milliseconds until its first success; failures are counted per period, as upstream.
+//! - A container gets its stop signal only after its pod has stopped receiving new connections (`services`).
+//! - A controller replaces a rejected pod immediately, so repeated rejections are delayed, from 50 ms to 10 s.
 
 mod admission;
 mod async_fd;

@@ -24,6 +24,13 @@
 //! assert_eq!(plan.actions.iter().filter_map(made).collect::<Vec<_>>(), ["ControllerRevision", "Pod"]);
 //! # Ok::<(), serde_json::Error>(())
 //! ```
+//!
+//! # Design choices
+//!
+//! - A pod is created with its node if one fits, its PVCs are bound and no other pod is pending
+//!   (`scheduler::reserve`), which saves a commit. The capacity stays reserved until the pod is in the cache.
+//! - Fields that controllers read on every reconcile, and each node's allocated resources, are updated when an object
+//!   changes (`world::CachedFields`, `world::Aggregate`). Planning a thousand replicas then reads no pod.
 
 mod actors;
 pub mod cause;

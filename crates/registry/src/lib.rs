@@ -8,6 +8,13 @@
 //! assert_eq!(sts.resource(), "statefulsets.apps");
 //! assert_eq!(registry::key(sts, "default", "postgres"), "/apps/statefulsets/default/postgres");
 //! ```
+//!
+//! # Design choices
+//!
+//! - A status that only holds counters is flushed later, because its controller recomputes it after a crash
+//!   (`Strategy::is_status_recomputable`). One that records a fact, such as the current revision, is durable.
+//! - Pod deletions by controllers are also flushed later (`Kind::deferred_status_sync`). A commit includes all
+//!   earlier writes, so a replacement is never durable without the deletion.
 
 pub mod admission;
 pub mod aggregation;

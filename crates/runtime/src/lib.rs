@@ -6,6 +6,12 @@
 //!
 //! The native backend is hand-written because it starts containers faster than `libcontainer`, at the cost of not
 //! receiving that project's security fixes.
+//!
+//! # Design choices
+//!
+//! - Containers inherit the shim's network, IPC and UTS namespaces. A pause process exists only for a shared PID
+//!   namespace.
+//! - Each exec has a subreaper in the container, because the shim cannot adopt orphans from another PID namespace.
 
 mod binary_pages;
 mod cgroup;

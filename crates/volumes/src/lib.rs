@@ -24,6 +24,13 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! # Design choices
+//!
+//! - Snapshots freeze the pods' cgroups, not the file system, which a directory volume shares with the store. The
+//!   shims thaw the pods when stead disconnects.
+//! - Commands move directories themselves and create objects through the API. `undelete` therefore works while stead
+//!   is stopped, and an interrupted one leaves a volume to adopt.
 
 mod copy;
 mod empty_dir;

@@ -103,7 +103,11 @@ pub(super) const BREAKAGES: &[Breakage] = &[
     },
     Breakage {
         description: "PVCs keep their pod owner after a scale-up",
-        edits: &[edit("stateful_set/storage.rs", "None => owners.len() == current_owners.len(),", "None => true,")],
+        edits: &[edit(
+            "stateful_set/storage.rs",
+            "None => owners.len() == current_owners.len(),",
+            "None => true,",
+        )],
     },
     Breakage {
         description: "a scale-down does not wait for the remaining replicas",

@@ -1,4 +1,4 @@
-//! Checks that crates depend only on lower layers. Tests may also use the same layer.
+//! Checks that crates depend only on lower layers. Tests may also use the same layer, and any pure crate.
 
 use super::Finding;
 use super::purity::FORBIDDEN_CRATES;
@@ -18,11 +18,15 @@ pub(crate) fn check(repository: &Repository) -> Vec<Finding> {
             let is_violation = if dependency.is_workspace_member() {
                 let dependency_layer = repository.layers.get(&dependency.name);
                 dependency_layer.is_some_and(|dependency_layer| {
-                    if dependency.is_dev() { dependency_layer > layer } else { dependency_layer >= layer }
+                    if dependency.is_dev() {
+                        dependency_layer > layer.max(&Layer::HIGHEST_PURE)
+                    } else {
+                        dependency_layer >= layer
+                    }
                 })
             } else {
                 let impure = FORBIDDEN_CRATES.contains(&dependency.name.as_str());
-                *layer <= Layer::F(1) && impure && !dependency.is_dev()
+                *layer <= Layer::HIGHEST_PURE && impure && !dependency.is_dev()
             };
             if is_violation {
                 let message = match dependency.is_workspace_member() {
@@ -47,12 +51,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_tests_may_use_a_higher_pure_crate() {
+        let crates =
+            Repository::with_crates(&[("a", "L1", &["dev c"]), ("b", "L1", &["c"]), ("c", "L3", &[])]);
+        assert_eq!(formatted(&check(&crates)), ["b: depends on c, which is not in a lower layer"]);
+    }
+
+    #[test]
     fn dependencies_point_to_lower_layers() {
         let repository = Repository::with_crates(&[
-            ("words", "F0", &[]),
-            ("planner", "F1", &["words", "their serde"]),
-            ("node", "F3", &["planner", "dev dns"]),
-            ("dns", "F3", &["node", "their tokio"]),
+            ("words", "L0", &[]),
+            ("planner", "L3", &["words", "their serde"]),
+            ("node", "L5", &["planner", "dev dns"]),
+            ("dns", "L5", &["node", "their tokio"]),
             ("xtask", "T", &[]),
         ]);
         assert_eq!(formatted(&check(&repository)), ["dns: depends on node, which is not in a lower layer"]);
@@ -60,20 +71,20 @@ mod tests {
 
     #[test]
     fn tests_may_use_neighbours_but_nothing_above() {
-        let repository = Repository::with_crates(&[("a", "F1", &["dev b"]), ("b", "F2", &[])]);
+        let repository = Repository::with_crates(&[("a", "L3", &["dev b"]), ("b", "L4", &[])]);
         assert_eq!(formatted(&check(&repository)), ["a: depends on b, which is not in a lower layer"]);
     }
 
     #[test]
     fn pure_crates_do_not_depend_on_runtimes_save_in_tests() {
-        let repository = Repository::with_crates(&[("a", "F1", &["their tokio", "dev their tempfile"])]);
+        let repository = Repository::with_crates(&[("a", "L3", &["their tokio", "dev their tempfile"])]);
         assert_eq!(formatted(&check(&repository)), ["a: is pure and does not depend on tokio"]);
     }
 
     #[test]
     fn the_map_and_the_workspace_agree() {
         let mut repository = Repository::with_crates(&[("a", "none", &[])]);
-        repository.layers.insert("b".to_owned(), Layer::T);
+        repository.layers.insert("b".to_owned(), Layer::Tool);
         assert_eq!(
             formatted(&check(&repository)),
             [

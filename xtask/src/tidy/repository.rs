@@ -67,17 +67,20 @@ impl Dependency {
 /// A dependency layer. Crates depend only on lower layers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Layer {
-    /// F0 to F5.
-    F(u32),
+    /// A layer of the product: L0, L1 and so on.
+    Product(u32),
     /// Development tools, on which no crate depends.
-    T,
+    Tool,
 }
 
 impl Layer {
+    /// The highest layer whose crates perform no I/O.
+    pub(crate) const HIGHEST_PURE: Self = Self::Product(3);
+
     fn parse(text: &str) -> Option<Self> {
         match text {
-            "T" => Some(Self::T),
-            _ => text.strip_prefix('F')?.parse().ok().map(Self::F),
+            "T" => Some(Self::Tool),
+            _ => text.strip_prefix('L')?.parse().ok().map(Self::Product),
         }
     }
 }
@@ -103,7 +106,7 @@ impl Repository {
     /// Returns whether a file is source code of a pure crate.
     pub(crate) fn is_pure(&self, path: &str) -> bool {
         let name = path.strip_prefix("crates/").and_then(|rest| rest.split_once("/src/"));
-        name.is_some_and(|(name, _)| self.layers.get(name).is_some_and(|layer| *layer <= Layer::F(1)))
+        name.is_some_and(|(name, _)| self.layers.get(name).is_some_and(|layer| *layer <= Layer::HIGHEST_PURE))
     }
 }
 
@@ -156,7 +159,7 @@ fn packages() -> Result<Vec<Package>> {
     Ok(metadata.packages.into_iter().filter(is_external).collect())
 }
 
-/// The cells of a table's row: `| F0 | `apimachinery` | … |`.
+/// The cells of a table's row: `| L0 | `apimachinery` | … |`.
 pub(crate) fn cells(line: &str) -> Vec<&str> {
     let inner = line.trim().strip_prefix('|').and_then(|line| line.strip_suffix('|'));
     inner.map(|inner| inner.split('|').map(str::trim).collect()).unwrap_or_default()
@@ -193,7 +196,7 @@ fn workspace_dependencies(manifest: &str) -> BTreeSet<String> {
 
 #[cfg(test)]
 impl Repository {
-    /// Builds a repository from crates with their layers and dependencies: `("a", "F1", &["b", "dev c", "their d"])`.
+    /// Builds a repository from crates with their layers and dependencies: `("a", "L3", &["b", "dev c", "their d"])`.
     pub(crate) fn with_crates(crates: &[(&str, &str, &[&str])]) -> Self {
         let mut repository = Self::default();
         for (name, layer, dependencies) in crates {
@@ -220,7 +223,7 @@ mod tests {
 # Architecture
 | floor | crate | what it is |
 |---|---|---|
-| F0 | `words` | none |
+| L0 | `words` | none |
 | T | `xtask` | tools |
 
 ## Dependencies
@@ -237,14 +240,17 @@ mod tests {
 
     #[test]
     fn floors_and_reasons_are_read_from_the_tables() {
-        let floors = layers(ARCHITECTURE);
-        assert_eq!(floors, BTreeMap::from([("words".into(), Layer::F(0)), ("xtask".into(), Layer::T)]));
+        let parsed_layers = layers(ARCHITECTURE);
+        assert_eq!(
+            parsed_layers,
+            BTreeMap::from([("words".into(), Layer::Product(0)), ("xtask".into(), Layer::Tool)])
+        );
         assert_eq!(reasons(ARCHITECTURE), BTreeSet::from(["serde".to_owned()]));
     }
 
     #[test]
     fn only_sources_of_the_lowest_layers_are_pure() {
-        let repository = Repository::with_crates(&[("a", "F0", &[]), ("b", "F2", &[])]);
+        let repository = Repository::with_crates(&[("a", "L0", &[]), ("b", "L4", &[])]);
         assert!(repository.is_pure("crates/a/src/deep/er.rs"));
         assert!(!repository.is_pure("crates/a/tests/t.rs"));
         assert!(!repository.is_pure("crates/b/src/lib.rs"));
