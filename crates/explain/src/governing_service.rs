@@ -35,7 +35,7 @@ impl Explainer<'_> {
         if is_external(service) {
             let reason = format!("service/{service_name} is of type ExternalName and has no endpoints");
             return Some(unresolvable(reason).fix(
-                "recreate the StatefulSet with spec.serviceName set to a headless Service that selects its \
+                "create a new StatefulSet with spec.serviceName set to a headless Service that selects its \
                  pods",
             ));
         }

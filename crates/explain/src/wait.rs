@@ -77,28 +77,28 @@ fn job(wait: &JobWait, blocker: &str) -> Sentence {
 }
 
 fn deletion(wait: &DeletionWait, waiting: &Waiting) -> Sentence {
-    let (owner, object) = (display_name(&waiting.waiter), display_name(&waiting.blocker));
+    let object = display_name(&waiting.blocker);
     let blocker = &waiting.blocker.name;
     match wait {
         DeletionWait::Dependents { count: 1 } => {
-            Clause(format!("deletion of {owner} is blocked until its dependent {object} is deleted"))
+            Predicate(format!("cannot be deleted until its dependent {object} is deleted"))
         }
-        DeletionWait::Dependents { count } => Clause(format!(
-            "deletion of {owner} is blocked until its {count} dependents are deleted, including \
+        DeletionWait::Dependents { count } => Predicate(format!(
+            "cannot be deleted until its {count} dependents are deleted, including \
              {object}"
         )),
         DeletionWait::CustomResources { count: 1 } => {
-            Clause(format!("deletion of {owner} is blocked until its custom resource {object} is deleted"))
+            Predicate(format!("cannot be deleted until its custom resource {object} is deleted"))
         }
-        DeletionWait::CustomResources { count } => Clause(format!(
-            "deletion of {owner} is blocked until its {count} custom resources are deleted, \
+        DeletionWait::CustomResources { count } => Predicate(format!(
+            "cannot be deleted until its {count} custom resources are deleted, \
              including {object}"
         )),
         DeletionWait::NamespaceContent { count: 1 } => {
-            Clause(format!("deletion of {owner} is blocked until {object} is deleted"))
+            Predicate(format!("cannot be deleted until {object} is deleted"))
         }
-        DeletionWait::NamespaceContent { count } => Clause(format!(
-            "deletion of {owner} is blocked until its {count} objects are deleted, including \
+        DeletionWait::NamespaceContent { count } => Predicate(format!(
+            "cannot be deleted until its {count} objects are deleted, including \
              {object}"
         )),
         DeletionWait::NamespaceGracePeriod { seconds } => Named(format!(
@@ -145,7 +145,7 @@ fn storage(wait: &StorageWait, waiting: &Waiting) -> Sentence {
             Predicate(format!("failed on the last attempt and will be retried: {error}"))
         }
         StorageWait::SnapshotInUse => Predicate(format!("will be deleted once pvc/{blocker} is populated")),
-        StorageWait::SnapshotDeleting => Predicate("is waiting for its data to be deleted".to_owned()),
+        StorageWait::SnapshotDeleting => Predicate("will be deleted once its data is removed".to_owned()),
         StorageWait::ContentInUse => {
             Predicate(format!("will be deleted once volumesnapshot {namespace}/{blocker} is deleted"))
         }

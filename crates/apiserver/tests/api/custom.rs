@@ -367,7 +367,7 @@ async fn crd_for_builtin_kind_returns_warning() {
     snapshots["spec"]["group"] = group.into();
     snapshots["spec"]["names"] = json!({"plural": "volumesnapshots", "kind": "VolumeSnapshot"});
     let reply = api.post(DEFINITIONS, &snapshots).await;
-    assert!(reply.warnings[0].contains("stead has VolumeSnapshot itself"), "{:?}", reply.warnings);
+    assert!(reply.warnings[0].contains("VolumeSnapshot is built into stead"), "{:?}", reply.warnings);
     reply.expect(201);
     let served = api.get(&format!("/apis/{group}/v1")).await.expect(200);
     assert_eq!(served["resources"][0]["verbs"].as_array().map(Vec::len), Some(8));

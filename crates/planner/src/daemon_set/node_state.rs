@@ -102,7 +102,7 @@ pub(super) fn explain_no_eligible_node(view: &DaemonSetView<'_>) -> String {
     };
     let others = match nodes.count() {
         0 => String::new(),
-        count => format!(", and {count} more are also ineligible"),
+        count => format!(", and {count} more cannot run it either"),
     };
     format!("{} {reason}{others}", name(&node.metadata))
 }

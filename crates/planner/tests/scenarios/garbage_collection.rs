@@ -133,8 +133,8 @@ fn kinds_that_no_planner_acts_on_own_others_and_are_owned() {
     sim.settle();
     let cause = super::why::why(&sim, "podtemplate/a");
     insta::assert_snapshot!(cause, @r"
-    podtemplate/a: deletion of podtemplate/a is blocked until its dependent configmap/of-a is deleted
-    └ configmap/of-a: deletion of configmap/of-a is blocked until its dependent podtemplate/of-of-a is deleted
+    podtemplate/a cannot be deleted until its dependent configmap/of-a is deleted
+    └ configmap/of-a cannot be deleted until its dependent podtemplate/of-of-a is deleted
       └ podtemplate/of-of-a is being deleted
         └ deletion is blocked by finalizers: example.com/slow
           → their controllers must remove them; if those no longer exist, edit metadata.finalizers (this deletes the object and any data that goes with it): stead edit podtemplate of-of-a

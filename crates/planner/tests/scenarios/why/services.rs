@@ -56,7 +56,7 @@ fn external_name_service_warns_about_dns() {
     statefulset/web is healthy: its pod is available
     statefulset/web: names like web-0.web do not resolve
     └ service/web is of type ExternalName and has no endpoints
-    → recreate the StatefulSet with spec.serviceName set to a headless Service that selects its pods
+    → create a new StatefulSet with spec.serviceName set to a headless Service that selects its pods
     "#);
 }
 

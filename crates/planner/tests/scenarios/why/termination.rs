@@ -165,7 +165,7 @@ fn foreground_deletion_waits_for_pods() {
     let sim = sim_after("set replicas=1\n ready web-0\n delete-set foregroundDeletion");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
     statefulset/web is being deleted with its pods; its PVCs are deleted only if the retention policy requires it
-    statefulset/web: deletion of statefulset/web is blocked until its dependent pod/web-0 is deleted
+    statefulset/web cannot be deleted until its dependent pod/web-0 is deleted
     └ pod/web-0 is terminating; it was deleted without a grace period less than a second ago
     "#);
 }
@@ -208,7 +208,7 @@ fn namespace_deletion_waits_for_contents() {
     sim.tick(5);
     sim.settle();
     insta::assert_snapshot!(why(&sim, "ns/default"), @r#"
-    namespace/default: deletion of namespace/default is blocked until pod/web-0 is deleted (waiting for 5s)
+    namespace/default cannot be deleted until pod/web-0 is deleted (waiting for 5s)
     └ pod/web-0 is terminating; it was deleted without a grace period less than a second ago
     "#);
     let mut sim = sim_after("set replicas=1\n ready web-0");
