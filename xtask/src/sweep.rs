@@ -104,11 +104,11 @@ fn processes_of(run: &Path) -> Vec<i32> {
     let marker = format!("{TEST_ROOT}={}", run.display());
     let pids = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-    let says_so = |pid: &i32| {
+    let has_marker = |pid: &i32| {
         let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
         environment.split(|byte| *byte == 0).any(|variable| variable == marker.as_bytes())
     };
-    pids.filter(says_so).collect()
+    pids.filter(has_marker).collect()
 }
 
 fn command_line(pid: i32) -> String {

@@ -180,8 +180,8 @@ impl Selection {
     ///
     /// Fails if a kind has no names, no selector and no `all`.
     pub(crate) fn require_names(&self, filters: &Filters, all: bool) -> Result<(), Error> {
-        let says_which = all || !filters.selector.is_empty() || !filters.field_selector.is_empty();
-        if says_which || self.queries.iter().all(|query| query.name.is_some()) {
+        let has_selector = all || !filters.selector.is_empty() || !filters.field_selector.is_empty();
+        if has_selector || self.queries.iter().all(|query| query.name.is_some()) {
             return Ok(());
         }
         Err(Error::plain(

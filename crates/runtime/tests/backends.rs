@@ -48,9 +48,9 @@ macro_rules! contract {
 }
 
 contract!(
-    a_sandbox_is_listed_as_it_was_asked_for,
+    sandbox_is_listed_with_its_config,
     verbs_may_be_repeated,
-    what_is_not_there_is_not_found,
+    missing_object_is_not_found,
     a_container_goes_from_created_to_running_to_exited,
     a_container_that_ends_by_itself_keeps_its_code,
     an_exited_container_can_neither_start_nor_exec,
@@ -58,7 +58,7 @@ contract!(
     a_command_that_does_not_exist_is_the_commands_fault,
     exec_returns_the_commands_code,
     a_stopped_sandbox_has_no_process_and_its_containers_have_ended,
-    a_change_is_heard,
+    change_notifies_subscribers,
 );
 
 const FOREVER: &str = "while true; do sleep 1000; done";
@@ -74,7 +74,7 @@ async fn running(host: &TestHost, runtime: &dyn Runtime, script: &str) {
     runtime.start_container("a-uid", "c.0").await.unwrap();
 }
 
-async fn a_sandbox_is_listed_as_it_was_asked_for(host: &TestHost, runtime: &dyn Runtime) {
+async fn sandbox_is_listed_with_its_config(host: &TestHost, runtime: &dyn Runtime) {
     assert!(runtime.list_pod_sandboxes().await.unwrap().is_empty());
     let created = runtime.run_pod_sandbox(host.sandbox("a")).await.unwrap();
     assert!(created.pid.is_some());
@@ -108,7 +108,7 @@ async fn verbs_may_be_repeated(host: &TestHost, runtime: &dyn Runtime) {
     assert!(runtime.list_pod_sandboxes().await.unwrap().is_empty());
 }
 
-async fn what_is_not_there_is_not_found(host: &TestHost, runtime: &dyn Runtime) {
+async fn missing_object_is_not_found(host: &TestHost, runtime: &dyn Runtime) {
     let missing = runtime.containers("nothing").await.unwrap_err();
     assert_eq!(missing.to_string(), "sandbox nothing not found");
     runtime.run_pod_sandbox(host.sandbox("a")).await.unwrap();
@@ -191,7 +191,7 @@ async fn a_stopped_sandbox_has_no_process_and_its_containers_have_ended(
     assert!(runtime.run_pod_sandbox(host.sandbox("a")).await.is_err(), "it must be removed first");
 }
 
-async fn a_change_is_heard(host: &TestHost, runtime: &dyn Runtime) {
+async fn change_notifies_subscribers(host: &TestHost, runtime: &dyn Runtime) {
     running(host, runtime, FOREVER).await;
     let mut events = runtime.events();
     runtime.signal_container("a-uid", "c.0", libc::SIGKILL).await.unwrap();

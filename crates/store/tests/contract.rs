@@ -55,18 +55,18 @@ macro_rules! contract {
 }
 
 contract!(
-    create_update_delete_check_what_they_expect,
+    writes_check_preconditions,
     revisions_count_the_writes,
     deleting_nothing_is_a_conflict,
     listing_is_by_key_and_in_pages,
     listing_keeps_to_its_prefix,
     pages_of_one_revision_do_not_see_later_writes,
-    watch_yields_what_happened_since_and_what_happens,
-    watch_tells_the_value_before,
+    watch_yields_history_then_new_events,
+    watch_includes_previous_value,
     watch_keeps_to_its_prefix,
     watch_from_any_revision_has_no_gap_and_no_double,
-    what_is_acknowledged_is_ready_in_watches,
-    what_is_acknowledged_is_ready_for_a_task_that_has_done_much,
+    acknowledged_write_is_visible_to_watches,
+    acknowledged_write_is_visible_to_a_busy_task,
     quiet_watch_sleeps,
     future_revisions_are_refused,
     forgotten_revisions_are_refused,
@@ -121,7 +121,7 @@ async fn next_event(watch: &mut Watch) -> Arc<Event> {
     watch.next().await.expect("the watch goes on").unwrap()
 }
 
-async fn create_update_delete_check_what_they_expect(store: Handle) {
+async fn writes_check_preconditions(store: Handle) {
     let first = create(&store, "/pods/a", "1").await;
     let stored = store.get("/pods/a").await.unwrap().0.unwrap();
     assert_eq!((&stored.value[..], stored.revision), (&b"1"[..], first));
@@ -211,7 +211,7 @@ async fn pages_of_one_revision_do_not_see_later_writes(store: Handle) {
     assert_eq!(keys(&store, "/p/").await, ["/p/b", "/p/bb", "/p/c"]);
 }
 
-async fn watch_yields_what_happened_since_and_what_happens(store: Handle) {
+async fn watch_yields_history_then_new_events(store: Handle) {
     let first = create(&store, "/p/a", "1").await;
     let second = update(&store, "/p/a", "2", first).await;
     let mut watch = store.watch("/p/", first).unwrap();
@@ -221,7 +221,7 @@ async fn watch_yields_what_happened_since_and_what_happens(store: Handle) {
     assert_eq!(next_event(&mut watch).await.revision, third);
 }
 
-async fn watch_tells_the_value_before(store: Handle) {
+async fn watch_includes_previous_value(store: Handle) {
     let mut watch = store.watch("/p/", store.revision()).unwrap();
     let first = create(&store, "/p/a", "1").await;
     let second = update(&store, "/p/a", "2", first).await;
@@ -281,7 +281,7 @@ async fn watch_from_any_revision_has_no_gap_and_no_double(store: Handle) {
     }
 }
 
-async fn what_is_acknowledged_is_ready_in_watches(store: Handle) {
+async fn acknowledged_write_is_visible_to_watches(store: Handle) {
     let mut watch = store.watch("/p/", store.revision()).unwrap();
     for key in ["/q/a", "/p/a", "/q/b", "/p/b", "/q/c"] {
         let written = create(&store, key, "").await;
@@ -293,7 +293,7 @@ async fn what_is_acknowledged_is_ready_in_watches(store: Handle) {
 
 /// Authorization relies on the events that a watch has ready, so readiness must not depend on tokio's cooperative
 /// budget.
-async fn what_is_acknowledged_is_ready_for_a_task_that_has_done_much(store: Handle) {
+async fn acknowledged_write_is_visible_to_a_busy_task(store: Handle) {
     let mut watch = store.watch("/p/", store.revision()).unwrap();
     assert!(watch.next().now_or_never().is_none());
     let written = create(&store, "/p/a", "").await;

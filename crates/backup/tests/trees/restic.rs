@@ -43,7 +43,7 @@ fn restic_checks_and_restores_what_is_stored() {
 }
 
 #[test]
-fn what_restic_stored_is_read_and_not_stored_again() {
+fn restic_data_is_readable_and_deduplicated() {
     for version in ["1", "2"] {
         let world = TestEnv::new();
         let tree = tree(&world);

@@ -1,7 +1,7 @@
 use super::harness::Stead;
 
 #[tokio::test]
-async fn roles_are_made_from_flags_and_asked_about() {
+async fn create_role_and_can_i_work() {
     let stead = Stead::start().await;
     let made = stead.run(&["create", "role", "r", "--verb=get,list", "--resource=pods,pods/log,sts"]).await;
     assert_eq!(made.out, "role.rbac.authorization.k8s.io/r created\n", "{}", made.err);
@@ -31,7 +31,7 @@ async fn roles_are_made_from_flags_and_asked_about() {
 }
 
 #[tokio::test]
-async fn one_learns_who_one_is_and_gets_tokens() {
+async fn whoami_and_create_token_work() {
     let stead = Stead::start().await;
     let admin = stead.run(&["auth", "whoami"]).await.out;
     let rows: Vec<Vec<&str>> = admin.lines().map(|line| line.split("   ").map(str::trim).collect()).collect();

@@ -17,11 +17,11 @@ pub(super) fn steps(object: &Value) -> Vec<Step> {
     let subject = display_name(text(&object["kind"]), object.name());
     let mut collector = StepCollector { subject, steps: Vec::new() };
     let created = StepTime::read(&object["metadata"]["creationTimestamp"]);
-    let as_what = match object["revision"].as_i64() {
+    let revision_suffix = match object["revision"].as_i64() {
         Some(revision) => format!("created as revision {revision}"),
         None => "created".to_owned(),
     };
-    collector.push(created, Rank::Created, as_what);
+    collector.push(created, Rank::Created, revision_suffix);
     for condition in matching_conditions(object, |kind| kind == "PodScheduled") {
         collector.condition(object, condition, created);
     }

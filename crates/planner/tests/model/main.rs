@@ -56,7 +56,7 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn the_planner_does_what_the_reference_says(case in generate::case()) {
+    fn planner_matches_reference_model(case in generate::case()) {
         let effects = plan_effects(&plan(&case));
         prop_assert_eq!(&effects.next, &case.next_actions());
         for ((_, ordinal), owner) in &effects.claim_owners {
@@ -65,7 +65,7 @@ proptest! {
     }
 
     #[test]
-    fn left_alone_it_comes_to_rest_and_says_what_it_waits_for(case in generate::case()) {
+    fn converges_or_reports_a_cause(case in generate::case()) {
         let mut case = case;
         let mut steps = 0;
         let final_plan = loop {
@@ -92,7 +92,7 @@ proptest! {
     }
 
     #[test]
-    fn the_status_counts_what_is_there_and_is_written_once(case in generate::case()) {
+    fn status_is_accurate_and_written_once(case in generate::case()) {
         let first = plan(&case);
         prop_assume!(case.next_actions().adopted_or_released.is_empty());
         let status = written_status(&first);

@@ -196,7 +196,7 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn what_is_placed_breaks_no_constraint_and_whoever_waits_fits_nowhere(case in case(1)) {
+    fn scheduled_pods_meet_constraints_and_pending_pods_fit_nowhere(case in case(1)) {
         let (mut world, mut placed) = (case.world(), case.preassigned());
         loop {
             let plan = Scheduler.plan(&world, &Key::new("", ""), Timestamp::UNIX_EPOCH);
@@ -223,7 +223,7 @@ proptest! {
     /// With only resource requests and anti-affinity, preemption is minimal: every victim has lower priority, and the
     /// preemptor fits only if all victims are removed.
     #[test]
-    fn no_pod_goes_in_vain(mut case in case(4)) {
+    fn no_pod_is_preempted_unnecessarily(mut case in case(4)) {
         for pod in &mut case.pods {
             if !matches!(pod.constraint, Constraint::AntiAffinity(..)) {
                 pod.constraint = Constraint::Unconstrained;

@@ -165,11 +165,11 @@ async fn evict(session: &Session, pods: Vec<Value>) -> Result<(), Error> {
         let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction",
             "metadata": {"name": pod.name(), "namespace": pod.namespace()},
             "deleteOptions": {"preconditions": {"uid": pod.uid()}}});
-        let mut is_told = false;
+        let mut is_reported = false;
         loop {
             match session.api.create(&url, &eviction).await {
                 Err(Error::Server(refusal)) if refusal.code == 429 => {
-                    if !std::mem::replace(&mut is_told, true) {
+                    if !std::mem::replace(&mut is_reported, true) {
                         session.eprintln(format!("pod {pod_name} waits: {}", refusal.message))?;
                     }
                     tokio::time::sleep(EVICTION_RETRY_INTERVAL).await;

@@ -5,7 +5,7 @@ import { PassThrough } from 'node:stream';
 import * as k8s from '@kubernetes/client-node';
 
 const namespace = process.argv[2];
-const PATIENCE = 60_000;
+const TIMEOUT = 60_000;
 
 const config = new k8s.KubeConfig();
 config.loadFromDefault();
@@ -39,7 +39,7 @@ const set = (name, replicas) => ({
 function until(what, path, list, isSo) {
     const informer = k8s.makeInformer(config, path, list);
     return new Promise((resolve, reject) => {
-        const late = setTimeout(() => reject(new Error(`not in time: ${what}`)), PATIENCE);
+        const late = setTimeout(() => reject(new Error(`not in time: ${what}`)), TIMEOUT);
         const look = (kind) => (object) => {
             if (isSo(kind, object)) {
                 clearTimeout(late);
@@ -126,7 +126,7 @@ await new Promise((listening) => server.listen(0, '127.0.0.1', listening));
 const page = await new Promise((resolve, reject) => {
     const socket = createConnection(server.address().port, '127.0.0.1');
     let text = '';
-    socket.setTimeout(PATIENCE, () => reject(new Error('nothing came through the forwarded port')));
+    socket.setTimeout(TIMEOUT, () => reject(new Error('nothing came through the forwarded port')));
     socket.on('data', (piece) => { text += piece; if (text.endsWith('db-0\n')) { socket.destroy(); resolve(text); } });
     socket.on('error', reject);
     socket.write('GET / HTTP/1.0\r\n\r\n');

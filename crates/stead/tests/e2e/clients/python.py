@@ -9,7 +9,7 @@ from kubernetes.stream import portforward, stream
 from kubernetes.utils import create_from_dict
 
 NAMESPACE = sys.argv[1]
-PATIENCE = 60
+TIMEOUT = 60
 
 config.load_kube_config()
 core, apps, version = client.CoreV1Api(), client.AppsV1Api(), client.VersionApi()
@@ -48,10 +48,10 @@ def is_ready(pod):
 
 def until(what, call, is_so, **query):
     """Watches until the objects of a list are as they should be."""
-    for event in watch.Watch().stream(call, NAMESPACE, timeout_seconds=PATIENCE, **query):
+    for event in watch.Watch().stream(call, NAMESPACE, timeout_seconds=TIMEOUT, **query):
         if is_so(event["type"], event["object"]):
             return event["object"]
-    sys.exit(f"not within {PATIENCE} s: {what}")
+    sys.exit(f"not within {TIMEOUT} s: {what}")
 
 
 def refused(call, *args, **options):
@@ -99,9 +99,9 @@ print("exec", run("hostname").strip())
 script = "read line; echo got $line; read end; exit 3"
 session = run("sh", "-c", script, stdin=True, _preload_content=False)
 session.write_stdin("a line\n")
-print("exec", session.readline_stdout(timeout=PATIENCE))
+print("exec", session.readline_stdout(timeout=TIMEOUT))
 session.write_stdin("end\n")
-session.run_forever(timeout=PATIENCE)
+session.run_forever(timeout=TIMEOUT)
 print("exit", session.returncode)
 
 forward = portforward(core.connect_get_namespaced_pod_portforward, "db-1", NAMESPACE, ports="8080")
