@@ -313,7 +313,7 @@ fn unlock_key(storage: &Storage, password: &str) -> Result<Option<Key>, StorageE
             Ok(Some(key)) => return Ok(Some(key)),
             Ok(None) => {}
             Err(FormatError(reason)) => {
-                damaged = Some(FormatError(format!("key file {id} cannot be used: {reason}")))
+                damaged = Some(FormatError(format!("key file {id} cannot be used: {reason}")));
             }
         }
     }

@@ -266,7 +266,7 @@ impl Write for ListenerOutput {
         self.frames.feed(chunk, |kind, contents| {
             match kind {
                 DATA => {
-                    port_sender.send(u16::from_be_bytes([contents[0], contents[1]])).expect("somebody waits")
+                    port_sender.send(u16::from_be_bytes([contents[0], contents[1]])).expect("somebody waits");
                 }
                 other => *end = other,
             }

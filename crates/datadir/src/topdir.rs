@@ -22,7 +22,7 @@ pub fn mark_top_dirs(dir: &Path) -> std::io::Result<()> {
         let marked =
             ioctl_getflags(&handle).and_then(|flags| ioctl_setflags(&handle, flags | IFlags::TOPDIR));
         marked.unwrap_or_else(|error| {
-            tracing::debug!("cannot set the top directory flag on {}: {error}", path.display())
+            tracing::debug!("cannot set the top directory flag on {}: {error}", path.display());
         });
     }
     Ok(())

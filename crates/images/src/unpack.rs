@@ -278,7 +278,7 @@ impl Unpacker<'_> {
                 self.pending_bytes += path.as_os_str().len() + 2 * size_of::<(PathBuf, Timespec)>();
             }
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
-                self.write_file(entry, resolved)?
+                self.write_file(entry, resolved)?;
             }
             EntryType::Symlink => {
                 let target = entry.link_name_bytes().ok_or_else(|| io::Error::other("link has no target"))?;
@@ -291,7 +291,7 @@ impl Unpacker<'_> {
                 return Ok(resolved.create_hard_link(&self.tree.resolve_entry(&target, false)?)?);
             }
             EntryType::Char | EntryType::Block | EntryType::Fifo => {
-                create_special_file(entry, kind, resolved)?
+                create_special_file(entry, kind, resolved)?;
             }
             _ => return Err(EntryError::Kind),
         }

@@ -85,7 +85,9 @@ async fn serve(listener: TcpListener, statuses: watch::Receiver<HealthStatus>) {
         }
         match listener.accept().await {
             Ok((stream, _)) => {
-                drop(connections.spawn(timeout(REQUEST_TIMEOUT, handle_connection(stream, statuses.clone()))))
+                drop(
+                    connections.spawn(timeout(REQUEST_TIMEOUT, handle_connection(stream, statuses.clone()))),
+                );
             }
             Err(error) => {
                 tracing::warn!("cannot accept a health check connection: {error}");

@@ -63,7 +63,7 @@ impl HostNetwork {
     fn update_addresses(&self) {
         match network::interface_addresses() {
             Ok(all) => {
-                *lock(&self.published) = lock(&self.tracker).update(&all, network::default_route_address())
+                *lock(&self.published) = lock(&self.tracker).update(&all, network::default_route_address());
             }
             Err(error) => tracing::warn!("cannot list the host's addresses: {error}"),
         }

@@ -266,13 +266,13 @@ impl FieldWriter {
                 length_delimited(out, tag, &bytes);
             }
             ElementType::Bool => {
-                write_number(out, tag, value.as_bool().ok_or_else(|| self.invalid_value())?.into())
+                write_number(out, tag, value.as_bool().ok_or_else(|| self.invalid_value())?.into());
             }
             ElementType::Int32 | ElementType::Int64 => {
-                write_number(out, tag, to_unsigned(self.integer(value)?))
+                write_number(out, tag, to_unsigned(self.integer(value)?));
             }
             ElementType::Double => {
-                write_fixed64(out, tag, value.as_f64().ok_or_else(|| self.invalid_value())?)
+                write_fixed64(out, tag, value.as_f64().ok_or_else(|| self.invalid_value())?);
             }
             ElementType::Type(type_id) => {
                 return write_nested(out, tag, |out| self.write_typed(out, value, type_id));

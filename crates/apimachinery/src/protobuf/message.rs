@@ -117,7 +117,7 @@ impl Decoder {
                 _ => *decoded = FieldValue::Message(Cow::Borrowed(bytes)),
             },
             (FieldShape::One(item), wire) => {
-                *decoded = FieldValue::Scalar(scalar(item, wire).ok_or_else(wire_type_error)?)
+                *decoded = FieldValue::Scalar(scalar(item, wire).ok_or_else(wire_type_error)?);
             }
             (
                 FieldShape::List(item @ (ElementType::Bool | ElementType::Int32 | ElementType::Int64)),

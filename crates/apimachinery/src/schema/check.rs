@@ -190,10 +190,10 @@ impl Checker {
         match (self.schema.json_form(type_id), value) {
             (_, Value::Object(_)) => self.check_element(value, schema, path),
             (JsonForm::SchemaOrList, Value::Array(_)) => {
-                self.check_shape(value, FieldShape::List(schema), path)
+                self.check_shape(value, FieldShape::List(schema), path);
             }
             (JsonForm::SchemaOrStrings, Value::Array(_)) => {
-                self.check_shape(value, FieldShape::List(ElementType::String), path)
+                self.check_shape(value, FieldShape::List(ElementType::String), path);
             }
             (JsonForm::SchemaOrBool, Value::Bool(_)) => {}
             (JsonForm::SchemaOrBool, _) => self.report(path, value, "must be a schema, true or false"),

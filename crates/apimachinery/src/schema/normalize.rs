@@ -67,7 +67,7 @@ fn normalize_typed(schema: &Schema, value: &mut Value, type_id: TypeId) {
             }
         }
         JsonForm::SchemaOrStrings if value.is_object() => {
-            normalize_element(schema, value, schema.inner_schema_type(type_id))
+            normalize_element(schema, value, schema.inner_schema_type(type_id));
         }
         JsonForm::Quantity => {
             if let Ok(quantity) = Quantity::from_value(value) {
@@ -143,10 +143,10 @@ fn normalize_shape(schema: &Schema, value: &mut Value, shape: FieldShape) {
     match (shape, value) {
         (FieldShape::One(_), value) => normalize_element(schema, value, element),
         (FieldShape::List(_), Value::Array(values)) => {
-            values.iter_mut().for_each(|v| normalize_element(schema, v, element))
+            values.iter_mut().for_each(|v| normalize_element(schema, v, element));
         }
         (FieldShape::Map(_), Value::Object(values)) => {
-            values.values_mut().for_each(|v| normalize_element(schema, v, element))
+            values.values_mut().for_each(|v| normalize_element(schema, v, element));
         }
         _ => {}
     }

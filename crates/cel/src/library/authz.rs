@@ -16,7 +16,7 @@ pub(super) const FUNCTIONS: &[Declaration] = &[
     }),
     ("(authorizer).group(string): group", |args, meter| {
         with_attribute(args, meter, |request, group| {
-            (request.stage, request.group) = (CheckStage::Group, group)
+            (request.stage, request.group) = (CheckStage::Group, group);
         })
     }),
     ("(authorizer).serviceAccount(string, string): authorizer", |args, meter| match args {

@@ -73,7 +73,7 @@ pub(crate) fn describe(subject: &Subject, show_events: bool, now: Timestamp) -> 
         (Some("v1"), Some("ConfigMap")) => simple_kinds::config_map(&mut lines, object),
         (Some("v1"), Some("Secret")) => simple_kinds::secret(&mut lines, object),
         (Some("scheduling.k8s.io/v1"), Some("PriorityClass")) => {
-            simple_kinds::priority_class(&mut lines, object)
+            simple_kinds::priority_class(&mut lines, object);
         }
         (Some("v1"), Some("Namespace")) => {
             simple_kinds::namespace(&mut lines, object);

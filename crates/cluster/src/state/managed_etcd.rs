@@ -93,7 +93,7 @@ impl ManagedEtcd {
                 &args,
                 |start_result| drop(started.send(start_result)),
                 cli::console::warn,
-            )
+            );
         };
         let supervisor = std::thread::Builder::new().name("etcd-keeper".into()).spawn(task)?;
         first_start.recv().context("the etcd supervisor thread exited")?.context("cannot start etcd")?;

@@ -103,7 +103,7 @@ impl SharedStore {
             let member =
                 connection.local_member.as_ref().and_then(|local_member| local_member.initial_member_id);
             StoreRecord::update(instance, |record| {
-                record.shared = Some(EtcdMembership { member, ..EtcdMembership::default() })
+                record.shared = Some(EtcdMembership { member, ..EtcdMembership::default() });
             })?;
         }
         connection.start_member_reconciler()?;

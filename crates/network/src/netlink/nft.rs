@@ -563,7 +563,7 @@ impl NotificationFilter {
     pub(crate) fn read(&self, socket: &mut Socket) -> Result<bool, Errno> {
         let mut is_relevant = false;
         socket.read_notifications(|notification| {
-            is_relevant |= !self.own_ports.contains(&notification.port) && self.is_relevant(&notification)
+            is_relevant |= !self.own_ports.contains(&notification.port) && self.is_relevant(&notification);
         })?;
         Ok(is_relevant)
     }

@@ -144,7 +144,7 @@ impl Socket {
         mut on_message: impl FnMut(Notification<'_>),
     ) -> Result<(), Errno> {
         self.receive(|response| {
-            on_message(Notification { kind: response.kind, port: response.port, body: response.body })
+            on_message(Notification { kind: response.kind, port: response.port, body: response.body });
         })
     }
 

@@ -41,7 +41,7 @@ impl PendingChanges {
                 self.namespaces.insert(name(&namespace.metadata).to_owned());
             }
             Object::Pod(pod) if !is_same || remote_ip_changed(change, local_node) => {
-                self.record_pod(Key::from_meta(&pod.metadata))
+                self.record_pod(Key::from_meta(&pod.metadata));
             }
             _ => return false,
         }

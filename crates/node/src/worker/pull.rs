@@ -123,7 +123,7 @@ impl Worker {
     ) {
         match consumer {
             ImageConsumer::Container(name) => {
-                self.host.container_event(pod, name, event_type, reason, message)
+                self.host.container_event(pod, name, event_type, reason, message);
             }
             ImageConsumer::Volume(_) => self.host.event(pod, event_type, reason, message),
         }
@@ -132,7 +132,7 @@ impl Worker {
     async fn fetch(&self, consumer: &ImageConsumer, name: &str) -> ImageState {
         let pod = self.handle.pod();
         let record_event = |event_type, reason, message: &str| {
-            self.record_image_event(&pod, consumer, event_type, reason, message)
+            self.record_image_event(&pod, consumer, event_type, reason, message);
         };
         record_event(EventType::Normal, "Pulling", &format!("Pulling image \"{name}\""));
         let started = Instant::now();

@@ -115,7 +115,7 @@ impl Worker {
             return self.launch(pod, id, config).await;
         }
         let record_event = |reason, stage| {
-            self.host.event(pod, EventType::Normal, reason, &resize_message(stage, pod, None))
+            self.host.event(pod, EventType::Normal, reason, &resize_message(stage, pod, None));
         };
         record_event(STARTED, "started");
         let (runtime, sandbox) = (&self.host.runtime, &self.handle.uid);

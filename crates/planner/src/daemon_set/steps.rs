@@ -78,7 +78,7 @@ pub(super) fn do_plan_nodes<'w>(view: &DaemonSetView<'w>, revision: &Revision<'_
                 steps.delete.extend(state.pods.iter().filter(|pod| may_delete(state, pod)));
             }
             Eligibility::ShouldRun | Eligibility::KeepExisting => {
-                do_plan_node(view, revision, (*node, state), &mut steps, plan)
+                do_plan_node(view, revision, (*node, state), &mut steps, plan);
             }
         }
     }

@@ -174,7 +174,7 @@ impl<'w> Rollout<'w> {
                 None => plan.actions.push(Action::Create(to_value(&member.desired))),
                 Some(current) if *current == member.desired => continue,
                 Some(current) => {
-                    plan.actions.push(guarded_patch(current, merge_patch(current, &member.desired)))
+                    plan.actions.push(guarded_patch(current, merge_patch(current, &member.desired)));
                 }
             }
             let after = member.replicas();

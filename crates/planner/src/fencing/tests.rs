@@ -104,7 +104,7 @@ impl Simulation {
             }
             // The node counts from the time of its request, on its own clock.
             Event::Granted(requested_at) => {
-                self.run_deadline = self.run_deadline.max(requested_at + FENCE_TIMEOUT / self.rates[0])
+                self.run_deadline = self.run_deadline.max(requested_at + FENCE_TIMEOUT / self.rates[0]);
             }
             Event::Observe(lease) => {
                 self.observations.observe_lease(&lease, self.elapsed(now));

@@ -158,7 +158,7 @@ fn reconcile_once(
                     replan = true;
                 }
                 Action::SaveAutoscalerState { subject, state } => {
-                    world.autoscaling.set(&subject, state.as_ref())
+                    world.autoscaling.set(&subject, state.as_ref());
                 }
                 Action::Scale { replicas: desired, .. } => replicas = desired,
                 _ => {}

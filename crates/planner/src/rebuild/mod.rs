@@ -103,7 +103,7 @@ impl Planner for Rebuild {
             do_plan_rebuild(world, set, &stranded, &mut plan);
         } else {
             stranded.iter().for_each(|(ordinal, affected)| {
-                wait_for_quorum(set, *ordinal, affected, &availability, &mut plan)
+                wait_for_quorum(set, *ordinal, affected, &availability, &mut plan);
             });
             availability.next_available_in.into_iter().for_each(|remaining| plan.requeue(remaining));
         }
@@ -197,7 +197,7 @@ impl ReplicaAvailability {
                 Some(remaining) if remaining.is_zero() => availability.available += 1,
                 Some(remaining) => {
                     availability.next_available_in =
-                        Some(availability.next_available_in.map_or(remaining, |next| next.min(remaining)))
+                        Some(availability.next_available_in.map_or(remaining, |next| next.min(remaining)));
                 }
                 None => {}
             }

@@ -71,7 +71,7 @@ impl<'w> InterPodAffinity<'w> {
             for (other_terms, per_node) in index.by_affinity() {
                 for term in other_terms.anti_affinity.iter().filter(|term| term.matches_pod(world, pod)) {
                     per_node.iter().for_each(|(node, pods)| {
-                        add_count(&mut existing_anti_affinity_counts, world, node, term, *pods)
+                        add_count(&mut existing_anti_affinity_counts, world, node, term, *pods);
                     });
                 }
             }

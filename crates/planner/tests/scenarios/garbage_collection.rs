@@ -127,7 +127,7 @@ fn kinds_that_no_planner_acts_on_own_others_and_are_owned() {
     sim.create_object(pod_template("of-of-a", json!([config_map_ref])));
     sim.settle();
     sim.edit("PodTemplate", "of-of-a", |current| {
-        current["metadata"]["finalizers"] = json!(["example.com/slow"])
+        current["metadata"]["finalizers"] = json!(["example.com/slow"]);
     });
     sim.remove("PodTemplate", "a", &["foregroundDeletion"]);
     sim.settle();

@@ -126,10 +126,10 @@ impl Case {
         match pod_constraint {
             Constraint::Unconstrained => {}
             Constraint::Affinity(key, app) => {
-                pod["spec"]["affinity"]["podAffinity"][REQUIRED] = term(key, app)
+                pod["spec"]["affinity"]["podAffinity"][REQUIRED] = term(key, app);
             }
             Constraint::AntiAffinity(key, app) => {
-                pod["spec"]["affinity"]["podAntiAffinity"][REQUIRED] = term(key, app)
+                pod["spec"]["affinity"]["podAntiAffinity"][REQUIRED] = term(key, app);
             }
             Constraint::Spread { key, skew, domains } => {
                 pod["spec"]["topologySpreadConstraints"] = json!([{"topologyKey": key, "maxSkew": skew,

@@ -71,16 +71,16 @@ impl Policies {
         let key = |phase| (phase, name.to_owned());
         match plural {
             VALIDATING => {
-                insert_or_remove(&mut self.policies, key(AdmissionPhase::Validate), object, Policy::parse)
+                insert_or_remove(&mut self.policies, key(AdmissionPhase::Validate), object, Policy::parse);
             }
             MUTATING => {
-                insert_or_remove(&mut self.policies, key(AdmissionPhase::Mutate), object, Policy::parse)
+                insert_or_remove(&mut self.policies, key(AdmissionPhase::Mutate), object, Policy::parse);
             }
             VALIDATING_BINDINGS => {
-                insert_or_remove(&mut self.bindings, key(AdmissionPhase::Validate), object, Binding::parse)
+                insert_or_remove(&mut self.bindings, key(AdmissionPhase::Validate), object, Binding::parse);
             }
             MUTATING_BINDINGS => {
-                insert_or_remove(&mut self.bindings, key(AdmissionPhase::Mutate), object, Binding::parse)
+                insert_or_remove(&mut self.bindings, key(AdmissionPhase::Mutate), object, Binding::parse);
             }
             _ => {}
         }

@@ -141,7 +141,7 @@ impl Policy {
                 Ok(true) => {}
                 Ok(false) => denials.push(validation.denial(&mut scope, &mut budget)),
                 Err(error) => {
-                    denials.extend(on_failure(evaluation_error(&validation.expression, &error.to_string())))
+                    denials.extend(on_failure(evaluation_error(&validation.expression, &error.to_string())));
                 }
             }
         }

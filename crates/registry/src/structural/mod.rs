@@ -161,7 +161,7 @@ fn drop_descriptions(schema: &mut Value) {
             ("properties", Value::Object(properties)) => properties.values_mut().for_each(drop_descriptions),
             ("items" | "additionalProperties" | "not", inner) => drop_descriptions(inner),
             ("allOf" | "anyOf" | "oneOf", Value::Array(schemas)) => {
-                schemas.iter_mut().for_each(drop_descriptions)
+                schemas.iter_mut().for_each(drop_descriptions);
             }
             _ => {}
         }

@@ -147,7 +147,7 @@ impl ResponseStream {
                 Some(Ok(frame)) => match frame.into_data() {
                     Ok(data) => self.buffer.extend_from_slice(&data),
                     Err(frame) => {
-                        RpcError::check_trailers(frame.trailers_ref().unwrap_or(&HeaderMap::new()))?
+                        RpcError::check_trailers(frame.trailers_ref().unwrap_or(&HeaderMap::new()))?;
                     }
                 },
                 Some(Err(error)) => return Err(RpcError::unavailable(error)),

@@ -64,7 +64,7 @@ impl<'a> FileCopier<'a> {
             match ioctl_ficlone(to, from) {
                 Ok(()) => return Ok(()),
                 Err(Errno::OPNOTSUPP | Errno::XDEV | Errno::NOTTY | Errno::NOSYS) => {
-                    self.use_reflinks = false
+                    self.use_reflinks = false;
                 }
                 // This file cannot be cloned, for example a nodatacow file on btrfs.
                 Err(Errno::INVAL | Errno::TXTBSY) => {}

@@ -112,7 +112,7 @@ fn decode_item(resource: &str, value: &Versioned) -> Option<QuotaItem> {
             tracing::warn!(
                 key = &*value.key,
                 "cannot decode the object, so it is not counted against quotas: {error}"
-            )
+            );
         })
         .ok()
 }

@@ -182,7 +182,7 @@ impl Site {
                 }
                 WatchUpdateRef::Change("DELETED", pod) => _ = remaining.remove(pod.uid()),
                 WatchUpdateRef::Change(_, pod) if predicate(pod) => {
-                    _ = remaining.insert(pod.uid().to_owned())
+                    _ = remaining.insert(pod.uid().to_owned());
                 }
                 WatchUpdateRef::Change(..) => {}
             }

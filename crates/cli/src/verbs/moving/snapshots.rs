@@ -47,7 +47,7 @@ impl Migration<'_> {
                     .println(format!("{transferred} copied in {time} while {} runs", self.source.set))?;
             }
             Err(error) => {
-                self.session.eprintln(format!("{error}: data is copied once the set has stopped"))?
+                self.session.eprintln(format!("{error}: data is copied once the set has stopped"))?;
             }
         }
         self.source.remove_copiers().await?;

@@ -111,7 +111,7 @@ impl FakeNode {
                 self.put(("v1", "Pod"), object, &mut changed);
             }
             Step::DeleteService(service_index) => {
-                self.remove(("v1", "Service"), &format!("s{service_index}"), &mut changed)
+                self.remove(("v1", "Service"), &format!("s{service_index}"), &mut changed);
             }
             Step::DeleteSlice(service_index) => {
                 self.remove(

@@ -215,7 +215,7 @@ fn add_claim_progress(state: &State, ordinal: usize, events: &mut Vec<Event>) {
         }
         Claim::Pending(_) => events.push(Event::Provisioned(ordinal)),
         Claim::Terminating if !state.pods[ordinal].protects_claim() => {
-            events.push(Event::ClaimRemoved(ordinal))
+            events.push(Event::ClaimRemoved(ordinal));
         }
         Claim::Absent | Claim::Bound(_) | Claim::Terminating => {}
     }

@@ -169,7 +169,7 @@ fn check_selectable(errors: &mut Errors, path: &Path, version: &Value) {
                 reject(
                     "must point to a field of type string, boolean or integer. Enum string fields and strings with formats are \
                  allowed.",
-                )
+                );
             }
             Some(_) if !seen.insert(value) => errors.add(FieldError::duplicate(&location, value)),
             Some(_) => {}

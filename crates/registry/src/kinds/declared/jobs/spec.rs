@@ -74,7 +74,7 @@ pub(super) fn check_spec(errors: &mut Errors, path: &Path, spec: &Value) {
         (path.child("spec").child("restartPolicy"), &spec["template"]["spec"]["restartPolicy"]);
     match text(policy) {
         "" | "Always" => {
-            errors.add(FieldError::required(&field_path, "valid values: \"OnFailure\", \"Never\""))
+            errors.add(FieldError::required(&field_path, "valid values: \"OnFailure\", \"Never\""));
         }
         "OnFailure" if !spec["podFailurePolicy"].is_null() => {
             let detail = "only \"Never\" is supported when podFailurePolicy is specified";
