@@ -1,15 +1,17 @@
 //! httpGet for probes, which check the status (`pkg/probe/http`), and for hooks, which accept any response.
 
 use std::collections::HashMap;
+use std::net::Ipv6Addr;
 
 use bytes::Bytes;
 use http::header::{ACCEPT, CONNECTION, HOST, LOCATION, USER_AGENT};
-use http::{Request, Response, StatusCode, Uri};
+use http::{Request, Response, StatusCode};
 use http_body_util::Empty;
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::HTTPGetAction;
 use tokio::io::{AsyncRead, AsyncWrite};
+use url::{Position, Url};
 
 use super::Target;
 use super::attempt::{AbortOnDrop, connect, port};
@@ -105,7 +107,7 @@ impl ProbeUrl {
         sender.send_request(request).await.map_err(probe_error)
     }
 
-    /// Returns the redirect target, if it is on the same host.
+    /// Resolves the `Location` of a redirect against this URL. Returns `None` unless it is on the same host.
     fn redirect_target<B>(
         &self,
         response: &Response<B>,
@@ -113,12 +115,17 @@ impl ProbeUrl {
         target: &Target,
     ) -> Option<Self> {
         let location = response.headers().get(LOCATION).filter(|_| response.status().is_redirection())?;
-        let location: Uri = location.to_str().ok()?.parse().ok()?;
-        let path = location.path_and_query().map_or("/", |path| path.as_str()).to_owned();
-        let Some(host) = location.host() else { return Some(Self { path, ..*self }) };
-        let is_https = location.scheme_str() == Some("https");
-        let port = location.port_u16().unwrap_or(if is_https { 443 } else { 80 });
-        (host == self::host(action, target)).then_some(Self { is_https, port, path })
+        let location = location.to_str().ok().filter(|location| !location.is_empty())?;
+        let scheme = if self.is_https { "https" } else { "http" };
+        let host = host(action, target);
+        let host = if host.parse::<Ipv6Addr>().is_ok() { format!("[{host}]") } else { host };
+        let base = Url::parse(&format!("{scheme}://{host}:{}{}", self.port, self.path)).ok()?;
+        let next = base.join(location).ok().filter(|next| next.host() == base.host())?;
+        Some(Self {
+            is_https: next.scheme() == "https",
+            port: next.port_or_known_default()?,
+            path: next[Position::BeforePath..Position::AfterQuery].to_owned(),
+        })
     }
 }
 
@@ -172,12 +179,18 @@ mod tests {
         let url = |is_https, port, path: &str| ProbeUrl { is_https, port, path: path.to_owned() };
         let next = |status: u16, location: &str| {
             let response = Response::builder().status(status).header(LOCATION, location).body(()).unwrap();
-            url(false, 8080, "/").redirect_target(&response, &action, &target)
+            url(false, 8080, "/app/health").redirect_target(&response, &action, &target)
         };
         assert_eq!(next(302, "/login?to=x"), Some(url(false, 8080, "/login?to=x")));
         assert_eq!(next(301, "https://10.42.0.7/up"), Some(url(true, 443, "/up")));
         assert_eq!(next(301, "http://10.42.0.7:81/up"), Some(url(false, 81, "/up")));
         assert_eq!(next(302, "http://elsewhere.example/"), None);
+        assert_eq!(next(302, "ready"), Some(url(false, 8080, "/app/ready")));
+        assert_eq!(next(302, "../up#top"), Some(url(false, 8080, "/up")));
+        assert_eq!(next(302, "?full=1"), Some(url(false, 8080, "/app/health?full=1")));
+        assert_eq!(next(302, "//10.42.0.7:81/up"), Some(url(false, 81, "/up")));
+        assert_eq!(next(302, "//elsewhere.example/"), None);
+        assert_eq!(next(302, ""), None);
         assert_eq!(next(200, "/up"), None);
     }
 }
