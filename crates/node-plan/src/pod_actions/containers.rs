@@ -166,7 +166,7 @@ fn plan_container(snapshot: &Snapshot<'_>, container: &Container, now: Timestamp
         RecordState::Created => plan_discard(record, plan),
         RecordState::Running { .. } if has_image_changed(snapshot, container, record) => {
             if !snapshot.is_killing(record) {
-                let message = "definition changed, will be restarted".to_owned();
+                let message = "definition changed, will be restarted";
                 let grace = snapshot.spec().termination_grace_period_seconds.unwrap_or(30);
                 plan.actions.push(kill(record, grace, message));
             }
@@ -202,11 +202,12 @@ fn plan_probe_failure(snapshot: &Snapshot<'_>, container: &Container, record: &R
     let grace = probe_grace.or(snapshot.spec().termination_grace_period_seconds).unwrap_or(30);
     let ProbeFailure { probe, message: error } = failure;
     let restart_suffix = restart_message_suffix(snapshot.pod, container);
-    plan.actions.push(kill(record, grace, format!("failed {probe} probe{restart_suffix}: {error}")));
+    plan.actions.push(kill(record, grace, &format!("failed {probe} probe{restart_suffix}: {error}")));
 }
 
 /// Returns an action that kills one container without waiting for others.
-pub(super) fn kill(record: &Record, grace: i64, message: String) -> PodAction {
+pub(super) fn kill(record: &Record, grace: i64, cause: &str) -> PodAction {
+    let message = format!("Container {} {cause}", record.id.name);
     PodAction::KillContainer { id: record.id.clone(), grace, message, after: Vec::new() }
 }
 

@@ -112,7 +112,7 @@ fn resize(snapshot: &Snapshot<'_>, container: &Container, record: &Record) -> Po
         return PodAction::ResizeContainer { id: record.id.clone() };
     }
     let grace = snapshot.spec().termination_grace_period_seconds.unwrap_or(30);
-    kill(record, grace, "resize requires restart".to_owned())
+    kill(record, grace, "resize requires restart")
 }
 
 /// Updates the `PodResizePending` and `PodResizeInProgress` conditions.

@@ -70,7 +70,7 @@ pub(super) fn plan_stop(snapshot: &Snapshot<'_>, now: Timestamp, plan: &mut PodP
     for run in alive(snapshot).filter(|run| !snapshot.is_killing(run)) {
         plan.actions.push(match run.state {
             RecordState::Created => PodAction::RemoveContainer { id: run.id.clone() },
-            _ => kill(run, 0, "is stopped by a RestartAllContainers rule, will be restarted".to_owned()),
+            _ => kill(run, 0, "is stopped by a RestartAllContainers rule, will be restarted"),
         });
     }
     if let Some(restart) = backoff(snapshot, now) {

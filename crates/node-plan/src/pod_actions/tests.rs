@@ -331,14 +331,14 @@ fn failed_liveness_probe_kills_container() {
     let mut pod = Pod::single_container().with_running("db", 0);
     pod.probes.failed = Some(ProbeFailure { probe: "liveness", message: "it hangs".to_owned() });
     insta::assert_snapshot!(pod.summary(), @r#"
-    do KillContainer { id: ContainerId { name: "db", attempt: 0 }, grace: 30, message: "failed liveness probe, will be restarted: it hangs", after: [] }
+    do KillContainer { id: ContainerId { name: "db", attempt: 0 }, grace: 30, message: "Container db failed liveness probe, will be restarted: it hangs", after: [] }
     Running ready=true
     db: running ready=true restarts=0
     "#);
     pod.pod.spec.as_mut().unwrap().restart_policy = Some("Never".to_owned());
     let plan = pod.plan();
     let [PodAction::KillContainer { message, .. }] = &plan.actions[..] else { panic!("{plan:?}") };
-    assert_eq!(message, "failed liveness probe: it hangs");
+    assert_eq!(message, "Container db failed liveness probe: it hangs");
 }
 
 #[test]

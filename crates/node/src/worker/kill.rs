@@ -39,12 +39,7 @@ impl Worker {
             prober.stop_liveness();
         }
         let pod = self.handle.pod();
-        let message = if message.starts_with("Stopping") {
-            message.to_owned()
-        } else {
-            format!("Container {} {message}", id.name)
-        };
-        self.host.container_event(&pod, &id.name, EventType::Normal, "Killing", &message);
+        self.host.container_event(&pod, &id.name, EventType::Normal, "Killing", message);
         let (this, id, after) = (Arc::clone(self), id.clone(), after.to_owned());
         self.host.work.spawn_until_stop(async move {
             this.stop(&pod, &id, &after, Deadline(changes)).await;

@@ -93,7 +93,7 @@ impl Worker {
                     this.kill(
                         &id,
                         grace.unwrap_or(30),
-                        &format!("failed its postStart hook{consequence}"),
+                        &format!("Container {} failed its postStart hook{consequence}", id.name),
                         &[],
                     );
                 }

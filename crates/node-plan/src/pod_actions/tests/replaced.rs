@@ -10,7 +10,7 @@ fn image_change_restarts_container_immediately() {
     assert_eq!(pod.plan().actions, []);
     pod.pod.spec.as_mut().unwrap().containers[0].image = Some("postgres:18".to_owned());
     insta::assert_snapshot!(pod.summary(), @r#"
-    do KillContainer { id: ContainerId { name: "db", attempt: 0 }, grace: 30, message: "definition changed, will be restarted", after: [] }
+    do KillContainer { id: ContainerId { name: "db", attempt: 0 }, grace: 30, message: "Container db definition changed, will be restarted", after: [] }
     Running ready=true
     db: running ready=true restarts=0
     "#);

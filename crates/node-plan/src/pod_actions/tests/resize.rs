@@ -93,7 +93,7 @@ fn restart_container_resize_policy_restarts_without_backoff() {
     assert!(matches!(&pod.plan().actions[..], [PodAction::ResizeContainer { .. }]), "that is of memory");
     let mut pod = resized("2", "1", policy("cpu"));
     assert!(matches!(&pod.plan().actions[..], [PodAction::KillContainer { grace: 30, message, .. }]
-        if message == "resize requires restart"));
+        if message == "Container db resize requires restart"));
     pod = pod.with_exited("db", 1, 143);
     pod.records[1].resources = pod.records[0].resources.clone();
     pod.records[1].backoff_step = 3;
