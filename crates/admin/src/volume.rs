@@ -17,7 +17,6 @@ use cli::outln;
 use datadir::Instance;
 use k8s_openapi::api::core::v1::PersistentVolume;
 pub(crate) use objects::ClusterView;
-pub(crate) use output::format_bytes;
 use planner::volume_binder::adoption::OrphanedVolume;
 pub(crate) use snapshots::create_and_wait;
 use volumes::{Backing, VolumeSpec, Volumes};

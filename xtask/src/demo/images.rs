@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn images_are_matched_by_last_path_component() {
-        let line = "docker.io/library/postgres:14    0123456789ab   90.1 MB";
+        let line = "docker.io/library/postgres:14    0123456789ab   85.9Mi";
         assert!(is_named(line, "postgres:14"));
         assert!(!is_named(line, "gres:14"));
         assert!(!is_named("NAME   ID   SIZE", "postgres:14"));

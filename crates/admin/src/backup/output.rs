@@ -2,11 +2,11 @@
 
 use std::fmt::Write;
 
+use apimachinery::size::format_bytes;
 use backup::Backup;
 use serde_json::{Value, json};
 
 use super::gaps::{self, Gap, Kind};
-use crate::volume::format_bytes;
 
 /// The output format for backups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

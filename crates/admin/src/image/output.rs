@@ -2,11 +2,9 @@
 
 use std::fmt::Write;
 
+use apimachinery::size::format_bytes;
 use images::Image;
 use serde_json::{Value, json};
-
-/// Bytes per megabyte, as Docker and ctr count them.
-const MEGABYTE: f64 = 1e6;
 
 /// The output format for images.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -48,7 +46,7 @@ fn table(images: &[Image]) -> String {
     let named = images.iter().flat_map(|image| image.names.iter().map(move |name| (name.as_str(), image)));
     let rows: Vec<[String; 3]> = named
         .map(|(name, image)| {
-            let size = format!("{:.1} MB", image.size as f64 / MEGABYTE);
+            let size = format_bytes(image.size);
             [name.to_owned(), short_id(&image.id).to_owned(), size]
         })
         .collect();
@@ -87,7 +85,7 @@ mod tests {
         let columns: Vec<Vec<usize>> = output
             .lines()
             .map(|line| {
-                ["ID", "abab", "cdcd", "SIZE", "2.3", "61.0"].iter().filter_map(|w| line.find(w)).collect()
+                ["ID", "abab", "cdcd", "SIZE", "2.2Mi", "58.2Mi"].iter().filter_map(|w| line.find(w)).collect()
             })
             .collect();
         assert_eq!(columns.len(), 4);

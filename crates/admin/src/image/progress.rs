@@ -3,6 +3,7 @@
 use std::io::{IsTerminal, Write};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use apimachinery::size::format_bytes;
 use images::Progress;
 
 /// The width of the progress bar in characters.
@@ -44,13 +45,16 @@ impl ProgressLine {
 
 fn text(progress: Progress) -> String {
     let Progress { layers, layers_done, bytes, bytes_done } = progress;
-    let megabytes = |bytes: u64| bytes / 1_000_000;
     if layers == 0 {
-        return format!("reading: {} MB", megabytes(bytes_done));
+        return format!("reading: {}", format_bytes(bytes_done));
     }
     let mark = |at: u64| if bytes > 0 && bytes_done * BAR_WIDTH >= bytes * at { '#' } else { ' ' };
     let bar: String = (1..=BAR_WIDTH).map(mark).collect();
-    format!("[{bar}] {} of {} MB, {layers_done} of {layers} layers", megabytes(bytes_done), megabytes(bytes))
+    format!(
+        "[{bar}] {} of {}, {layers_done} of {layers} layers",
+        format_bytes(bytes_done),
+        format_bytes(bytes)
+    )
 }
 
 #[cfg(test)]
@@ -58,10 +62,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn progress_reads_as_layers_and_megabytes() {
+    fn progress_reads_as_layers_and_sizes() {
         let progress = Progress { layers: 5, layers_done: 2, bytes: 120_300_000, bytes_done: 34_900_000 };
-        assert_eq!(text(progress), "[########                      ] 34 of 120 MB, 2 of 5 layers");
-        assert_eq!(text(Progress { bytes_done: 34_900_000, ..Progress::default() }), "reading: 34 MB");
+        assert_eq!(text(progress), "[########                      ] 33.3Mi of 114.7Mi, 2 of 5 layers");
+        assert_eq!(text(Progress { bytes_done: 34_900_000, ..Progress::default() }), "reading: 33.3Mi");
         assert!(
             text(Progress { layers: 1, ..Progress::default() }).starts_with("[   "),
             "nothing is known yet"

@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::time::{Duration, SystemTime};
 
 use anyhow::Result;
-use apimachinery::quantity::Quantity;
+use apimachinery::size::format_bytes;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use planner::World;
 use planner::volume_binder::inventory::{self, VolumeUse};
@@ -241,22 +241,6 @@ fn advice(rows: &[Row]) -> String {
     if out.is_empty() { out } else { format!("\n{out}") }
 }
 
-/// Formats bytes like a Kubernetes quantity, with at most one decimal.
-pub(crate) fn format_bytes(bytes: u64) -> String {
-    let mut suffixes = ["", "Ki", "Mi", "Gi", "Ti", "Pi"].iter();
-    let mut scaled = bytes as f64;
-    let mut suffix = suffixes.next();
-    while scaled >= 1024.0
-        && let Some(larger) = suffixes.next()
-    {
-        scaled /= 1024.0;
-        suffix = Some(larger);
-    }
-    let exact = Quantity::from_bytes(i64::try_from(bytes).unwrap_or(i64::MAX)).to_string();
-    let rounded = format!("{scaled:.1}{}", suffix.unwrap_or(&""));
-    if exact.len() <= rounded.len() { exact } else { rounded }
-}
-
 /// Formats the time that a deleted volume has left in the trash.
 pub(super) fn trash_time_left(since: SystemTime, now: SystemTime) -> String {
     let remaining = node::TRASH_TTL.saturating_sub(now.duration_since(since).unwrap_or(Duration::ZERO));
@@ -360,14 +344,5 @@ mod tests {
             ("pvc-lost", "Missing"),
         ];
         assert_eq!(states, expected);
-    }
-
-    #[test]
-    fn sizes_are_formatted_compactly() {
-        for (bytes, expected) in
-            [(0, "0"), (512, "512"), (1024, "1Ki"), (1536, "1536"), (1_500_000, "1.4Mi"), (10 << 30, "10Gi")]
-        {
-            assert_eq!(format_bytes(bytes), expected);
-        }
     }
 }

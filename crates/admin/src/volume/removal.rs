@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use anyhow::{Result, bail};
+use apimachinery::size::format_bytes;
 use cli::outln;
 use datadir::Instance;
 use k8s_openapi::api::core::v1::PersistentVolume;
@@ -18,7 +19,7 @@ use planner::volume_binder::inventory;
 use volumes::{Backing, TrashedVolume, Volumes};
 
 use super::objects::ClusterView;
-use super::output::{format_bytes, trash_time_left};
+use super::output::trash_time_left;
 use super::require_running;
 
 /// Options for deleting volumes.
