@@ -11,9 +11,9 @@ pub const MAX: i64 = i32::MAX as i64;
 /// Ordinals that a StatefulSet must not use.
 ///
 /// ```
-/// use apimachinery::ordinals::Reserved;
+/// use apimachinery::ordinals::ReservedOrdinals;
 ///
-/// let reserved = Reserved::parse("1, 4-6")?;
+/// let reserved = ReservedOrdinals::parse("1, 4-6")?;
 /// assert_eq!(reserved.free_from(0).take(4).collect::<Vec<_>>(), [0, 2, 3, 7]);
 /// assert_eq!(reserved.rank(0, 3), Some(2));
 /// # Ok::<(), apimachinery::ordinals::ParseError>(())

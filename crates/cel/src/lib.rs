@@ -5,7 +5,7 @@
 //! **Invariant: an evaluation ends within its budget**, for any expression and input: every step, character and item
 //! is charged before it is processed.
 //!
-//! The interpreter is hand-written because the `cel` crate on crates.io has neither the schema types nor the cost
+//! The interpreter is hand-written because the published `cel` crate has neither the schema types nor the cost
 //! limits that Kubernetes needs.
 //!
 //! ```

@@ -158,9 +158,8 @@ mod tests {
         object
     }
 
-    #[test]
-    fn dependencies_are_found_by_reference_and_selector() {
-        let set = json!({"metadata": {"name": "db"}, "spec": {"serviceName": "db-pods", "template": {
+    fn stateful_set() -> Value {
+        json!({"metadata": {"name": "db"}, "spec": {"serviceName": "db-pods", "template": {
         "metadata": {"labels": {"app": "db", "tier": "x"}},
         "spec": {
             "serviceAccountName": "db",
@@ -168,7 +167,12 @@ mod tests {
                 "envFrom": [{"configMapRef": {"name": "env"}}]}],
             "volumes": [{"configMap": {"name": "conf"}}, {"secret": {"secretName": "tls"}},
                 {"projected": {"sources": [{"secret": {"name": "part"}}, {"configMap": {"name": "kube-root-ca.crt"}}]}}],
-        }}}});
+        }}}})
+    }
+
+    #[test]
+    fn dependencies_are_found_by_reference_and_selector() {
+        let set = stateful_set();
         let app = json!({"app": "db"});
         let objects = [
             named("ServiceAccount", "db", json!({"imagePullSecrets": [{"name": "pull"}]})),

@@ -135,8 +135,7 @@ fn set_up_all(
         let content_digest = digest(&source);
         let (path, read_only) = match source {
             Source::EmptyDir { size_limit, .. } => {
-                let path = dir.join(&name);
-                let medium = medium(pod, &name)?;
+                let (path, medium) = (dir.join(&name), medium(pod, &name)?);
                 volumes::set_up_empty_dir(&path, &EmptyDir { medium, size_limit }).map_err(disk_error)?;
                 chown_if_unused(&path).map_err(disk_error)?;
                 (path, false)
@@ -149,8 +148,7 @@ fn set_up_all(
                 (path, true)
             }
             Source::Image { image } => {
-                let image = Some(image);
-                mounts.insert(name, PodMount { read_only: true, image, ..PodMount::default() });
+                mounts.insert(name, PodMount { read_only: true, image: Some(image), ..PodMount::default() });
                 continue;
             }
             // fsGroup is never applied to a hostPath, even through a PVC.

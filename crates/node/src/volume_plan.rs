@@ -4,8 +4,9 @@ use std::path::PathBuf;
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{
-    ConfigMapVolumeSource, DownwardAPIVolumeFile, HostPathVolumeSource, KeyToPath, PersistentVolume,
-    PersistentVolumeClaim, Pod, SecretVolumeSource, ServiceAccountTokenProjection, Volume, VolumeProjection,
+    ConfigMapVolumeSource, DownwardAPIVolumeFile, EmptyDirVolumeSource, HostPathVolumeSource, KeyToPath,
+    PersistentVolume, PersistentVolumeClaim, Pod, SecretVolumeSource, ServiceAccountTokenProjection, Volume,
+    VolumeProjection,
 };
 use planner::volume_binder::provisioner::is_provisioned_by_stead;
 use planner::{World, claim_phase, ephemeral_volume};
@@ -74,6 +75,14 @@ fn memory_size_limit(pod: &Pod, requested_limit: Option<u64>, context: DownwardC
     requested_limit.into_iter().chain(caps.filter(|bytes| *bytes > 0)).min()
 }
 
+/// Returns the source of an emptyDir volume, with its effective size limit.
+fn empty_dir_source(pod: &Pod, empty: &EmptyDirVolumeSource, context: DownwardContext<'_>) -> Source {
+    let memory = empty.medium.as_deref() == Some("Memory");
+    let requested_limit = resources::bytes(empty.size_limit.as_ref());
+    let size_limit = if memory { memory_size_limit(pod, requested_limit, context) } else { requested_limit };
+    Source::EmptyDir { memory, size_limit }
+}
+
 /// Resolves the source of `volume`. If `in_use`, the pod's containers already mount it, so a terminating PVC is still
 /// accepted.
 pub(crate) fn source(
@@ -87,11 +96,7 @@ pub(crate) fn source(
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let not_ready = |reason: String| VolumeNotReady { volume: volume.name.clone(), reason };
     if let Some(empty) = &volume.empty_dir {
-        let memory = empty.medium.as_deref() == Some("Memory");
-        let requested_limit = resources::bytes(empty.size_limit.as_ref());
-        let size_limit =
-            if memory { memory_size_limit(pod, requested_limit, context) } else { requested_limit };
-        return Ok(Source::EmptyDir { memory, size_limit });
+        return Ok(empty_dir_source(pod, empty, context));
     }
     if let Some(host) = &volume.host_path {
         return Ok(host_path(host, false));

@@ -4,7 +4,7 @@
 //! never stores or serves objects. **Invariant: a kind is one file and one line in that table.**
 //!
 //! ```
-//! let sts = registry::by_word("sts").expect("a built-in kind");
+//! let sts = registry::by_name("sts").expect("a built-in kind");
 //! assert_eq!(sts.resource(), "statefulsets.apps");
 //! assert_eq!(registry::key(sts, "default", "postgres"), "/apps/statefulsets/default/postgres");
 //! ```

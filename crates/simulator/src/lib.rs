@@ -6,11 +6,11 @@
 //! on its random seed**, so a failure can be replayed with a full trace.
 //!
 //! ```
-//! use simulator::{Extent, simulate};
+//! use simulator::{RunLength, simulate};
 //!
-//! let outcome = simulate(7, Extent::Brief);
+//! let outcome = simulate(7, RunLength::Brief);
 //! assert!(outcome.failure.is_none(), "{outcome}");
-//! assert_eq!(outcome.trace_hash, simulate(7, Extent::Brief).trace_hash);
+//! assert_eq!(outcome.trace_hash, simulate(7, RunLength::Brief).trace_hash);
 //! ```
 
 mod chaos;

@@ -165,6 +165,42 @@ pub fn ready_since(status: &PodStatus) -> Option<Timestamp> {
     ready.last_transition_time.as_ref().map(|t| t.0)
 }
 
+/// Returns the status of a container of which the runtime has no record.
+fn status_without_record(snapshot: &Snapshot<'_>, container: &Container, init: bool) -> ContainerStatus {
+    let name = container.name.as_str();
+    let reported = snapshot.reported_status(name);
+    let is_terminated =
+        |reported: &&ContainerStatus| reported.state.as_ref().is_some_and(|s| s.terminated.is_some());
+    if let Some(last) = reported.filter(is_terminated).filter(|_| snapshot.is_terminal()) {
+        return last.clone();
+    }
+    // Records are lost with their sandbox, so keep the status last reported to the API.
+    let is_lost = snapshot.is_lost() || snapshot.finished_in_lost_sandbox(container);
+    let is_finished = is_lost || snapshot.is_terminating() || snapshot.is_terminal();
+    let (state, last) = match reported.filter(|_| is_finished) {
+        Some(reported) => {
+            let state = reported.state.clone().unwrap_or_default();
+            let state =
+                if is_lost && state.running.is_some() { unknown_termination(reported) } else { state };
+            (state, reported.last_state.clone())
+        }
+        None => {
+            (waiting(&waiting_reason(snapshot, container, init)), reported.and_then(last_termination_state))
+        }
+    };
+    ContainerStatus {
+        name: name.to_owned(),
+        image: container.image.clone().unwrap_or_default(),
+        state: Some(state),
+        last_state: Some(last.unwrap_or_default()),
+        started: Some(false),
+        restart_count: reported.map_or(0, |t| t.restart_count),
+        container_id: reported.and_then(|t| t.container_id.clone()),
+        image_id: reported.map(|t| t.image_id.clone()).unwrap_or_default(),
+        ..ContainerStatus::default()
+    }
+}
+
 fn container_status(
     snapshot: &Snapshot<'_>,
     container: &Container,
@@ -172,39 +208,8 @@ fn container_status(
     now: Timestamp,
 ) -> ContainerStatus {
     let name = container.name.as_str();
-    let reported = snapshot.reported_status(name);
     let Some(record) = snapshot.latest(name) else {
-        let is_terminated =
-            |reported: &&ContainerStatus| reported.state.as_ref().is_some_and(|s| s.terminated.is_some());
-        if let Some(last) = reported.filter(is_terminated).filter(|_| snapshot.is_terminal()) {
-            return last.clone();
-        }
-        // Records are lost with their sandbox, so keep the status last reported to the API.
-        let is_lost = snapshot.is_lost() || snapshot.finished_in_lost_sandbox(container);
-        let is_finished = is_lost || snapshot.is_terminating() || snapshot.is_terminal();
-        let (state, last) = match reported.filter(|_| is_finished) {
-            Some(reported) => {
-                let state = reported.state.clone().unwrap_or_default();
-                let state =
-                    if is_lost && state.running.is_some() { unknown_termination(reported) } else { state };
-                (state, reported.last_state.clone())
-            }
-            None => (
-                waiting(&waiting_reason(snapshot, container, init)),
-                reported.and_then(last_termination_state),
-            ),
-        };
-        return ContainerStatus {
-            name: name.to_owned(),
-            image: container.image.clone().unwrap_or_default(),
-            state: Some(state),
-            last_state: Some(last.unwrap_or_default()),
-            started: Some(false),
-            restart_count: reported.map_or(0, |t| t.restart_count),
-            container_id: reported.and_then(|t| t.container_id.clone()),
-            image_id: reported.map(|t| t.image_id.clone()).unwrap_or_default(),
-            ..ContainerStatus::default()
-        };
+        return status_without_record(snapshot, container, init);
     };
     if let Some(reported) = status_during_replacement(snapshot, container) {
         return reported.clone();

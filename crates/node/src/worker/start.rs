@@ -129,6 +129,15 @@ impl Worker {
         self.handle.runtime_changed();
     }
 
+    /// Returns the running container whose PID namespace an ephemeral container joins.
+    fn pid_target(&self, pod: &Pod, id: &ContainerId) -> Option<String> {
+        target_container(pod, &id.name).and_then(|target| {
+            let records = self.handle.records.borrow();
+            let running = |r: &&Record| r.id.name == target && matches!(r.state, RecordState::Running { .. });
+            records.iter().find(running).map(|r| runtime_id(&r.id))
+        })
+    }
+
     fn configure(
         &self,
         pod: &Pod,
@@ -166,11 +175,7 @@ impl Worker {
         let path = container.termination_message_path.as_deref().unwrap_or("/dev/termination-log");
         let (source, destination) = (message_file.clone(), PathBuf::from(path));
         all_mounts.push(Mount { source, destination, ..Mount::default() });
-        let pid_target = target_container(pod, &id.name).and_then(|target| {
-            let records = self.handle.records.borrow();
-            let running = |r: &&Record| r.id.name == target && matches!(r.state, RecordState::Running { .. });
-            records.iter().find(running).map(|r| runtime_id(&r.id))
-        });
+        let pid_target = self.pid_target(pod, id);
         let mut security = security::security(pod, container, user)?;
         if let Some(file) = security::localhost_profile(pod, container) {
             security.seccomp_profile = Some(self.host.seccomp_profile(file)?);

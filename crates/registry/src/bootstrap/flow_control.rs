@@ -55,6 +55,18 @@ fn object(kind: &str, name: &str, spec: &Value) -> Value {
         "metadata": {"name": name, "annotations": {AUTOUPDATE: "true"}}, "spec": spec})
 }
 
+/// Returns the rules that match node heartbeats.
+fn heartbeat_rules() -> Value {
+    json!([
+        resources(&["*"], "", &["nodes", "nodes/status"], true),
+        resources(&["*"], "coordination.k8s.io", &["leases"], false)
+    ])
+}
+
+fn resource_rule(subjects: Value, rules: Value) -> Value {
+    Value::from_iter([("subjects", subjects), ("resourceRules", rules)])
+}
+
 /// The FlowSchemas, by their precedence.
 fn schemas() -> Vec<Value> {
     let all_users = || groups(&["system:unauthenticated", "system:authenticated"]);
@@ -65,12 +77,8 @@ fn schemas() -> Vec<Value> {
     let elections = ["get", "create", "update"];
     let leases = resources(&elections, "coordination.k8s.io", &["leases"], false);
     let endpoints = |plurals: &[&str]| resources(&elections, "", plurals, false);
-    let node_rules = json!([
-        resources(&["*"], "", &["nodes", "nodes/status"], true),
-        resources(&["*"], "coordination.k8s.io", &["leases"], false)
-    ]);
+    let node_rules = heartbeat_rules();
     let probes = json!([{"verbs": ["get"], "nonResourceURLs": ["/healthz", "/readyz", "/livez"]}]);
-    let resource_rule = |subjects: Value, rules: Value| json!({"subjects": subjects, "resourceRules": rules});
     let (by_user, by_namespace) = (Some("ByUser"), Some("ByNamespace"));
     [
         ("exempt", "exempt", 1, None, match_all_rule(&groups(&["system:masters"]))),

@@ -78,12 +78,9 @@ pub(super) async fn run(
     let shared_store = SharedStore::connect(instance, candidate.clone()).await?;
     let shared_store = Arc::new(shared_store.context("the state is in a local file")?);
     let _ = components.shared_store.set(Arc::clone(&shared_store));
-    let router = ConnectionRouter::new(
-        &name,
-        shared_store.leader(),
-        &instance.kubeconfig(),
-        components.clients.stop.clone(),
-    );
+    let clients = &components.clients;
+    let router =
+        ConnectionRouter::new(&name, shared_store.leader(), &instance.kubeconfig(), clients.stop.clone());
     components.server.spawn(router.clone().listen(listener, components.server.stop.clone()));
 
     let services = instance.service_cidr()?.unwrap_or(settings.service_cidr);
@@ -107,7 +104,7 @@ pub(super) async fn run(
     });
 
     let discovery = StoreDiscovery::new(instance, candidate, &admin.file, shared_store.tracker());
-    components.clients.spawn_until_stop(discovery.run());
+    clients.spawn_until_stop(discovery.run());
 
     let membership = Membership::open_on_server(instance, local_address).await?;
     membership.reissue_if_expired(&admin.pki)?;
@@ -120,15 +117,9 @@ pub(super) async fn run(
             LocalApi { address, clients: admin.clients(&membership).await?, serving: router.serving() };
         worker::start(effective, instance, components, &membership, Some(local_api)).await?;
         let client = join::reloading_client(&admin.file, &membership.servers).await?;
-        components.clients.spawn_until_stop(keys::follow(instance.clone(), name.clone(), client.clone()));
+        clients.spawn_until_stop(keys::follow(instance.clone(), name.clone(), client.clone()));
         effective.save(instance)?;
-        catch_up::start(
-            Arc::clone(&shared_store),
-            (client, name.clone()),
-            &components.clients,
-            up.in_background,
-        )
-        .await;
+        catch_up::start(Arc::clone(&shared_store), (client, name.clone()), clients, up.in_background).await;
         run_until_removed(up, components, &admin, &membership, &router).await;
         Ok::<_, anyhow::Error>(ExitAction::Removed { at_start: false })
     };
