@@ -41,7 +41,7 @@ pub(crate) struct Args {
     rebuild: bool,
 }
 
-/// Builds what is missing or out of date, and prints the archives.
+/// Builds missing and outdated images, and prints the paths of the archives.
 pub(crate) fn run(args: &Args) -> Result<()> {
     if args.rebuild && args.out.exists() {
         fs::remove_dir_all(&args.out).with_context(|| format!("cannot clear {}", args.out.display()))?;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use nix::fcntl::{Flock, FlockArg};
 
-/// The stead of a data directory.
+/// A stead instance, identified by its data directory.
 #[derive(Debug)]
 pub(crate) struct Instance {
     /// The data directory, absolute.
@@ -16,7 +16,7 @@ pub(crate) struct Instance {
 }
 
 impl Instance {
-    /// The instance whose data is, or was, in a folder.
+    /// Returns the instance for a data directory, which may have been deleted.
     pub(crate) fn at(dir: &Path) -> Result<Self> {
         let absolute =
             || -> Option<PathBuf> { Some(dir.parent()?.canonicalize().ok()?.join(dir.file_name()?)) };
@@ -26,7 +26,7 @@ impl Instance {
         Ok(Self { dir, id })
     }
 
-    /// Whether a folder looks like a data directory.
+    /// Whether a directory looks like a data directory.
     pub(crate) fn is_data_dir(dir: &Path) -> bool {
         dir.join("lock").is_file() && (dir.join("state.redb").exists() || dir.join("pki").exists())
     }
@@ -97,7 +97,7 @@ pub(crate) fn mounts_below<'a>(mountinfo: &'a str, dir: &'a Path) -> impl Iterat
     below.map(|(mount, _)| mount)
 }
 
-/// The loop devices whose files are in a folder, or were when they were deleted.
+/// The loop devices whose files are in a directory, or were when they were deleted.
 fn loops_below(dir: &Path) -> impl Iterator<Item = String> {
     let disks = fs::read_dir("/sys/block").into_iter().flatten().flatten();
     disks.filter_map(move |disk| {

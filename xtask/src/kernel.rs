@@ -55,7 +55,7 @@ mv "$1/initrd.new" "$1/initrd"
 ///
 /// Fails if the package exists but cannot be fetched.
 pub(crate) fn ensure(tools: &Path) -> Result<()> {
-    // apt-cache knows what the last `apt-get update` has found.
+    // apt-cache reads the package lists from the last `apt-get update`.
     setup::ensure(&[])?;
     let depends = shell::output(setup::apt("apt-cache").args(["depends", "--important", PACKAGE]));
     let depends = depends.unwrap_or_default();

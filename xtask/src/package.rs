@@ -130,7 +130,7 @@ impl Release {
             shell::output(git.env("TZ", "UTC").current_dir(root()))
         };
         let sources = env!("CARGO_PKG_VERSION");
-        // Sources may come without their history.
+        // The source tree may have no Git history.
         let time = git("%ct").ok().and_then(|time| time.trim().parse().ok());
         let version = match (&args.version, git("%cd")) {
             (Some(version), _) => version.clone(),

@@ -73,7 +73,7 @@ fn install(ui: &Path) -> Result<()> {
     fs::write(ui.join(INSTALLED), lock).context("cannot write into ui/node_modules")
 }
 
-/// Names and contents of a folder's files.
+/// Names and contents of a directory's files.
 fn files(dir: &Path) -> Result<BTreeMap<String, Vec<u8>>> {
     let entries = fs::read_dir(dir).with_context(|| format!("cannot list {}", dir.display()))?;
     let file = |entry: std::io::Result<fs::DirEntry>| {

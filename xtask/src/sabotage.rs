@@ -112,7 +112,7 @@ impl Caught {
     }
 }
 
-/// A copy of the tree that may be broken.
+/// A copy of the source tree for injecting bugs.
 struct Tree {
     root: PathBuf,
     /// The original target directory, shared to reuse dependencies.
@@ -136,7 +136,7 @@ impl Tree {
         self.root.join("crates").join(edit.package).join("src").join(edit.file)
     }
 
-    /// The file's text with the edit made.
+    /// Returns the file's text with the edit applied.
     fn changed(&self, edit: &Edit) -> Result<String> {
         let path = self.path(edit);
         let text = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
@@ -150,7 +150,7 @@ impl Tree {
         Ok(text.replace(edit.find, edit.replacement))
     }
 
-    /// Makes the edits, does the work, and takes the edits back.
+    /// Applies the edits, runs `work` and reverts the edits.
     fn with_edits<T>(&self, edits: &[&Edit], work: impl FnOnce() -> Result<T>) -> Result<T> {
         let mut before = Vec::new();
         for edit in edits {

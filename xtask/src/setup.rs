@@ -70,7 +70,7 @@ pub(crate) const MKFS_EXT4: Requirement =
 pub(crate) const MKFS_XFS: Requirement =
     Requirement { program: "mkfs.xfs", packages: &["xfsprogs"], purpose: "tests create volumes with XFS" };
 
-/// For the page, and the JavaScript client.
+/// For the web UI and the JavaScript client.
 pub(crate) const NODE: Requirement = Requirement {
     program: "node",
     packages: &["nodejs"],
@@ -123,7 +123,7 @@ pub(crate) fn ensure(needs: &[Requirement]) -> Result<()> {
     install(&missing)
 }
 
-/// Installs the C compiler, if it is missing; else apt is not asked.
+/// Installs the C compiler if it is missing, and otherwise does not run apt.
 ///
 /// # Errors
 ///
@@ -174,7 +174,8 @@ fn together_or_each(
     if failed.is_empty() { Ok(()) } else { bail!("{}", failed.join("\n")) }
 }
 
-/// Unpacks a package into a folder without installing it, so that no service of it is started; returns the folder.
+/// Unpacks a package into a directory without installing it, so that no service of it is started; returns the
+/// directory.
 pub(crate) fn unpack(package: &str, purpose: &str, tools: &Path) -> Result<PathBuf> {
     let dir = tools.join(package);
     if dir.is_dir() {

@@ -41,7 +41,7 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
 
 #[derive(Default)]
 struct State {
-    /// The programs that run now: each leads a process group.
+    /// The running child processes. Each is a process group leader.
     running: Vec<Pid>,
     interrupted: Option<Signal>,
 }

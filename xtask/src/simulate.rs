@@ -1,4 +1,4 @@
-//! Whole clusters from seeds, with faults: builds the simulator with optimisations and all assertions, and runs it.
+//! Simulates clusters with seeded faults: builds the simulator with optimisations and all assertions, and runs it.
 
 use anyhow::Result;
 

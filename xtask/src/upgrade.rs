@@ -31,7 +31,7 @@ pub(crate) struct Args {
 ///
 /// # Errors
 ///
-/// When a write fails, a pod is touched, or the two do not understand each other.
+/// When a write fails, a pod is touched, or the releases are incompatible.
 pub(crate) fn run(args: &Args) -> Result<()> {
     setup::require_root("cargo xtask upgrade")?;
     setup::ensure_to_build(&[MMDEBSTRAP, BUSYBOX, IPROUTE2])?;

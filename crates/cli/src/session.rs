@@ -89,7 +89,7 @@ impl Session {
         }
     }
 
-    /// A session with the same server and user, in another namespace where one is named.
+    /// Returns a session with the same server and user, in `namespace` if one is given.
     pub(crate) fn with_namespace(&self, namespace: Option<String>, out: Out, err: Out) -> Self {
         let is_explicit = self.namespace_is_explicit || namespace.is_some();
         let namespace = namespace.unwrap_or_else(|| self.namespace.clone());

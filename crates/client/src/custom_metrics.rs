@@ -102,7 +102,7 @@ impl Executor {
     }
 }
 
-/// A selector as a part of a query.
+/// Formats a label selector for a query string.
 fn query(selector: Option<&LabelSelector>) -> Result<String, String> {
     let Some(selector) = selector else { return Ok(String::new()) };
     let selector = serde_json::to_value(selector).map_err(|error| error.to_string())?;

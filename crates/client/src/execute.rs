@@ -1,4 +1,4 @@
-//! Carries out the actions of a plan through the API.
+//! Executes the actions of a plan through the API.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ const MAX_CONCURRENT_WRITES: usize = 32;
 /// The reason why an action failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ExecuteError {
-    /// The API refused, or could not be reached.
+    /// The API server rejected the request or was unreachable.
     #[error("{verb} {object}: {}", error_message(source))]
     Api {
         /// The verb.
@@ -82,7 +82,7 @@ impl ExecuteError {
         }
     }
 
-    /// Whether the object is not there (any more).
+    /// Returns whether the object was not found.
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Api { source: kube::Error::Api(status), .. } if status.code == 404)
     }
@@ -191,10 +191,11 @@ impl Executor {
         }
     }
 
-    /// Carries out one action.
+    /// Executes one action.
     ///
     /// # Errors
-    /// When the API refuses it.
+    ///
+    /// Fails if the API server rejects the request.
     pub async fn execute_action(&self, action: &Action) -> Result<(), ExecuteError> {
         match action {
             Action::Create(object) => self.create(object).await.map(drop),
@@ -366,11 +367,10 @@ impl Executor {
         }
     }
 
-    /// Applies a JSON merge patch to an object's status. The patch carries `metadata.uid`, so that it never
-    /// lands on a successor of the same name.
+    /// Applies a JSON merge patch to an object's status. The patch carries `metadata.uid`, so that it never applies to
+    /// a recreated object with the same name.
     ///
-    /// # Errors
-    /// When the API refuses it.
+    /// # Errors Fails if the API server rejects the request.
     pub async fn patch_status(&self, target: &ObjectRef, patch: &Value) -> Result<(), ExecuteError> {
         let path = self.path(target, Part::Status);
         self.send("update the status of", target, Method::PATCH, path, patch).await

@@ -45,7 +45,7 @@ impl<'a> Head<'a> {
         })
     }
 
-    /// The kind, when worlds can hold it.
+    /// Returns the kind, if it is one of the built-in kinds that can be cached.
     pub(crate) fn known_kind(&self) -> Option<KindName> {
         let mut kinds = GC_KINDS.iter().map(|kind| kind.name);
         kinds.find(|(version, kind)| *version == self.api_version && *kind == self.kind)

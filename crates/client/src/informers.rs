@@ -143,7 +143,7 @@ impl Informers {
         self.listeners.write().unwrap_or_else(PoisonError::into_inner).push(Box::new(listener));
     }
 
-    /// The world as of now. Do not hold it across an await.
+    /// Locks the cache for reading. Do not hold the guard across an await.
     pub fn world(&self) -> RwLockReadGuard<'_, World> {
         self.world.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -340,7 +340,7 @@ impl Informers {
             if !line.ends_with(b"\n") {
                 return Ok(());
             }
-            // Events are read in two steps, for which their type must come first: upstream's servers write it so.
+            // Events are parsed in two steps, which requires `type` to be the first field, as upstream serializes it.
             match serde_json::from_slice::<WatchEvent<&RawValue>>(&line).map_err(kube::Error::SerdeError)? {
                 WatchEvent::Added(object) | WatchEvent::Modified(object) => {
                     let head = Head::parse(object);

@@ -186,7 +186,7 @@ impl Writer {
         (kind, entry)
     }
 
-    /// Writes the first count that is due.
+    /// Writes the oldest pending event count.
     async fn flush_count(&mut self) {
         let Some((_, id)) = self.pending.pop_front() else { return };
         if let Some(entry) = self.cache.get_mut(&id).and_then(|cached| cached.pending.take()) {
@@ -277,7 +277,7 @@ fn collection(about: &ObjectRef) -> String {
 fn event_name(about: &str, unique: u64) -> String {
     let suffix = format!("{unique:016x}");
     let remaining = MAX_NAME_LENGTH - suffix.len() - 1;
-    // Names are ASCII. What is left must begin with a letter or digit, too.
+    // Names are ASCII. The truncated name must also begin with a letter or digit.
     let about = about.get(about.len().saturating_sub(remaining)..).unwrap_or_default();
     let about = about.trim_start_matches(|c: char| !c.is_ascii_alphanumeric());
     if about.is_empty() { suffix } else { format!("{about}.{suffix}") }

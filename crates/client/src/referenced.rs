@@ -13,10 +13,10 @@ use tokio::task::{AbortHandle, JoinSet};
 use crate::informers::{Informers, WatchedKind};
 use crate::paths::collection_path;
 
-/// The kinds whose objects are followed one by one.
+/// The kinds whose objects are watched individually.
 const KINDS: [KindName; 2] = [("v1", "ConfigMap"), ("v1", "Secret")];
 
-/// An object that a pod names: its kind, one of `ConfigMap` and `Secret`, and its name in the pod's namespace.
+/// The kind (`ConfigMap` or `Secret`) and name of an object that a pod references in its namespace.
 pub type PodReference = (&'static str, String);
 
 /// Tracks the objects that a node's pods reference.

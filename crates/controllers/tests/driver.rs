@@ -1,4 +1,4 @@
-//! The driver over a made-up API, on a paused clock.
+//! Tests the driver with a fake API server and a paused clock.
 
 use std::convert::Infallible;
 use std::future::pending;

@@ -49,8 +49,8 @@ pub const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 /// The configuration of the DNS server.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Addresses for UDP and TCP. Port 0 picks a free one. Prefer single addresses to unspecified ones: an
-    /// answer must come from the address that was asked.
+    /// Addresses for UDP and TCP. Port 0 picks a free one. Prefer single addresses to unspecified ones: a response must
+    /// come from the address that was queried.
     pub listen: Vec<SocketAddr>,
     /// The cluster's domain, for instance `cluster.local`.
     pub cluster_domain: String,
@@ -58,7 +58,7 @@ pub struct Config {
     pub upstreams: Upstreams,
 }
 
-/// The resolvers for names that are not the cluster's.
+/// The upstream resolvers for names outside the cluster domain.
 #[derive(Clone, Debug)]
 pub enum Upstreams {
     /// The `nameserver` lines of a file as described in resolv.conf(5). Read again whenever it changes.
@@ -70,7 +70,7 @@ pub enum Upstreams {
 /// An error of the DNS server.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The cluster's domain is not a domain.
+    /// The cluster domain is invalid.
     #[error("cluster domain {domain:?} is not a domain name ({reason})")]
     Domain {
         /// The configured value.
@@ -91,7 +91,7 @@ pub enum Error {
     Socket(std::io::Error),
 }
 
-/// A DNS server that has its sockets. Clients may send queries from now on; [`Dns::run`] answers them.
+/// A DNS server with bound sockets. Clients may send queries from now on; [`Dns::run`] answers them.
 pub struct Dns {
     server: Server,
     zone: Arc<RwLock<Zone>>,

@@ -153,7 +153,7 @@ impl Shared {
 async fn serve_udp(socket: UdpSocket, shared: Arc<Shared>) -> io::Result<()> {
     let socket = Arc::new(socket);
     let mut buffer = vec![0; MAX_QUERY];
-    // At most MAX_FORWARDED of these wait: the others have their answer at once.
+    // At most MAX_FORWARDED queries are pending: all others get an immediate response.
     let mut waiting = JoinSet::new();
     loop {
         while waiting.try_join_next().is_some() {}

@@ -91,7 +91,7 @@ impl Upstream {
     }
 }
 
-/// The `nameserver` lines of a resolv.conf(5). Addresses with a zone (`fe80::1%eth0`) are passed over.
+/// The `nameserver` lines of a resolv.conf(5). Addresses with a zone (`fe80::1%eth0`) are skipped.
 fn parse(text: &str) -> Vec<SocketAddr> {
     let addresses = text.lines().filter_map(|line| {
         let mut words = line.split_whitespace();
@@ -100,7 +100,7 @@ fn parse(text: &str) -> Vec<SocketAddr> {
     addresses.map(|address| SocketAddr::new(address, 53)).collect()
 }
 
-/// Whether asking another resolver cannot help.
+/// Returns whether the response is final, so that no other resolver needs to be queried.
 fn is_final(answer: &[u8]) -> bool {
     let code = answer.get(3).map_or(0, |flags| flags & 0x0f);
     ![ResponseCode::ServFail, ResponseCode::Refused, ResponseCode::NotImp].iter().any(|bad| code == bad.low())
@@ -113,8 +113,8 @@ async fn exchange(server: SocketAddr, query: &[u8], transport: Transport) -> std
     }
 }
 
-/// A socket of its own for each query: its random port, and that the system takes answers from the server
-/// only, are the protection against forged ones (RFC 5452).
+/// Each query uses a new connected socket. The random port and the kernel's source address check protect against forged
+/// responses (RFC 5452).
 async fn exchange_udp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
     let any: IpAddr =
         if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };

@@ -33,11 +33,11 @@ pub(crate) enum Step {
     Reply(Vec<u8>),
     /// Forward the query unchanged to the host's resolvers.
     Forward,
-    /// Ask the host's resolvers for the rest of an answer, then [`Unfinished::finish`] it.
+    /// Query the host's resolvers for the rest of an answer, then [`Unfinished::finish`] it.
     Complete(Box<Unfinished>),
 }
 
-/// An answer that ends in an alias for a name that is not the cluster's.
+/// A response that ends in a CNAME for a name outside the cluster domain.
 #[derive(Debug)]
 pub(crate) struct Unfinished {
     response: Message,

@@ -88,7 +88,7 @@ pub struct Zone {
     complete: bool,
 }
 
-/// A Service and its slices, which may come and go in any order.
+/// A Service and its EndpointSlices, which may be created and deleted in any order.
 #[derive(Debug, Default)]
 struct Entry {
     service: Option<Service>,

@@ -317,7 +317,7 @@ async fn alias_of_an_outside_name_is_answered_in_full() {
     assert_eq!(dns.addresses(mirror).await, ["www.example.com.", "192.0.2.1"]);
     dns.stop().await;
 
-    // A truncated answer is asked for again over TCP.
+    // A truncated answer is requested again over TCP.
     let dns = Running::start(&database(), vec![resolver(ResponseCode::NoError, true).await]).await;
     assert_eq!(dns.addresses(mirror).await, ["www.example.com.", "192.0.2.2"]);
     assert!(dns.udp("www.example.com.", RecordType::A).await.metadata.truncation);

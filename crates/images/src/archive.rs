@@ -35,11 +35,11 @@ pub(crate) enum OpenError {
     Truncated,
 }
 
-/// An archive (tar; plain, gzip or zstd) or a folder.
+/// An archive (tar; plain, gzip or zstd) or a directory.
 pub(crate) enum Archive {
     /// A tar file that is read in place, so large blobs are not copied.
     Tar { file: File, members: Members },
-    /// A folder with the same files.
+    /// A directory with the same files.
     Directory(PathBuf),
 }
 
@@ -75,12 +75,12 @@ impl Archive {
         Ok(Self::Tar { file, members })
     }
 
-    /// Whether its end is missing.
+    /// Returns whether the archive is truncated.
     pub(crate) fn is_truncated(&self) -> bool {
         matches!(self, Self::Tar { members, .. } if members.is_truncated)
     }
 
-    /// Whether it has files at all.
+    /// Returns whether this is a tar archive with at least one file.
     pub(crate) fn has_files(&self) -> bool {
         matches!(self, Self::Tar { members, .. } if !members.files.is_empty())
     }

@@ -57,8 +57,8 @@ pub(crate) fn attributes(header: &tar::Header, records: &[pax::Record<'_>]) -> i
     Ok(attributes)
 }
 
-/// File capabilities, ACLs, and what has no meaning to the kernel. Never overlayfs' own marks: a layer that sets these
-/// could uncover what lies below.
+/// Allows file capabilities, ACLs and `user.*` attributes. Rejects overlayfs attributes, with which a layer could
+/// expose hidden files of lower layers.
 fn may_be_set(xattr: &[u8]) -> bool {
     matches!(xattr, b"security.capability" | b"system.posix_acl_access" | b"system.posix_acl_default")
         || (xattr.starts_with(b"user.") && !xattr.starts_with(b"user.overlay."))

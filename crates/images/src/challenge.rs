@@ -30,7 +30,7 @@ fn parse(field: &str) -> Vec<Challenge> {
             return all;
         }
         let after = after.trim_start();
-        // A word with a value belongs to the challenge before it; one without begins the next.
+        // `key=value` is a parameter of the current challenge; a bare token starts the next challenge.
         let Some(value) = after.strip_prefix('=') else {
             all.push(Challenge { scheme: word.to_lowercase(), parameters: Vec::new() });
             rest = after;
@@ -50,7 +50,7 @@ fn token(text: &str) -> (&str, &str) {
 
 fn token_or_quoted(text: &str) -> (String, &str) {
     let Some(quoted) = text.strip_prefix('"') else {
-        // Some servers forget the quotes around an address.
+        // Some servers omit the quotes around a URL.
         let end = text.find([',', ' ', '\t']).unwrap_or(text.len());
         return (text[..end].to_owned(), &text[end..]);
     };

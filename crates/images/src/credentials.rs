@@ -14,7 +14,7 @@ use crate::Reference;
 /// The names of Docker Hub in credential files.
 const DOCKER_HUB: [&str; 3] = ["docker.io", "index.docker.io", "registry-1.docker.io"];
 
-/// Some tools leave the padding out, which kubelet takes, too.
+/// Some tools omit the padding, which the kubelet also accepts.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
@@ -38,7 +38,7 @@ pub enum Auth {
         /// The token.
         token: String,
     },
-    /// A token that the registry itself takes: docker's `registrytoken`.
+    /// A token that the registry accepts directly: docker's `registrytoken`.
     Token {
         /// The token.
         token: String,

@@ -61,7 +61,7 @@ impl fmt::Display for Digest {
     }
 }
 
-/// Hashes and counts what is read through it, and fails when that is more than a limit.
+/// A reader that hashes and counts bytes, and fails when they exceed a limit.
 pub(crate) struct HashingReader<R> {
     inner: R,
     hash: Sha256,

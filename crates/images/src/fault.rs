@@ -74,7 +74,7 @@ pub enum PullError {
 }
 
 impl PullError {
-    /// Kubernetes' reason for a container that waits for it (`pkg/kubelet/images/types.go`).
+    /// Returns the container's waiting reason for this error (`pkg/kubelet/images/types.go`).
     pub fn reason(&self) -> &'static str {
         match self {
             Self::InvalidName(_) => "InvalidImageName",

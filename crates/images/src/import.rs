@@ -102,7 +102,7 @@ pub enum ImportError {
 
 /// The source of an import.
 pub enum Source<'a> {
-    /// An archive or a folder.
+    /// An archive or a directory.
     Path(&'a Path),
     /// An archive that is open, perhaps a pipe, and its name for messages: `standard input`.
     Open(File, &'a str),
@@ -153,8 +153,8 @@ impl From<ManifestError> for Fault {
 }
 
 impl ImageStore {
-    /// Imports all images of an OCI layout or a `docker save` archive: a folder, or tar, plain or compressed by
-    /// gzip or zstd. With `names`, its one image gets these instead of its own. Blocks.
+    /// Imports all images of an OCI layout or a `docker save` archive: a directory, or tar, plain or compressed by gzip
+    /// or zstd. With `names`, its one image gets these instead of its own. Blocks.
     pub fn import(&self, path: &Path, names: &[String]) -> Result<Vec<Image>, ImportError> {
         self.import_from(Source::Path(path), names, &|_| {})
     }
@@ -380,7 +380,7 @@ fn docker(archive: &Archive) -> Result<Vec<Candidate>, Fault> {
     images.into_iter().map(image).collect()
 }
 
-/// docker's older archives hold no manifest; the store wants one. It describes the layers uncompressed.
+/// docker's older archives hold no manifest; the store requires one. It describes the layers uncompressed.
 fn synthesize_manifest(archive: &Archive, config: &[u8], layers: &[Layer]) -> Result<Vec<u8>, Fault> {
     let descriptor = |media_type: &str, digest: Digest, size: u64| Descriptor {
         media_type: media_type.to_owned(),

@@ -16,7 +16,7 @@ use crate::unpack::{LIMITS, UnpackError, unpack};
 
 /// The number of attempts to create a scratch directory, which a starting process can remove before it is locked.
 const MAX_SCRATCH_TRIES: usize = 8;
-/// The most bytes after the end of a layer's archive. GNU tar pads to 10 KiB.
+/// The maximum number of bytes after the end of a layer's archive. GNU tar pads to 10 KiB.
 const MAX_PADDING: u64 = 16 << 20;
 
 /// An error while storing a layer.
@@ -24,7 +24,7 @@ const MAX_PADDING: u64 = 16 << 20;
 pub(crate) enum LayerError {
     #[error(transparent)]
     Unpack(#[from] UnpackError),
-    /// The bytes are not those that the manifest or the configuration promised.
+    /// The content does not match the manifest or the configuration.
     #[error("the {what} of layer {expected} is wrong: it is {actual}")]
     Mismatch { what: &'static str, expected: String, actual: String },
     #[error("cannot store layer {layer}: {cause}")]
@@ -189,7 +189,7 @@ impl Layers {
             let path = tempfile::Builder::new().prefix("").tempdir_in(&self.tmp)?.keep();
             let lock = File::open(&path)?;
             flock(&lock, FlockOperation::LockExclusive)?;
-            // Another process that was starting may have taken it for a leftover before it was locked.
+            // Another process may have deleted the directory during its startup cleanup, before it was locked.
             if path.is_dir() {
                 return Ok(Scratch { path, _lock: lock });
             }
@@ -197,8 +197,8 @@ impl Layers {
         Err(io::Error::other(format!("another process keeps removing files in {}", self.tmp.display())))
     }
 
-    /// Removes what a crash has left in `tmp/`. Directories that another process works on are locked, and left
-    /// alone; files are made only under the store's lock, which the caller holds.
+    /// Removes files left in `tmp/` by a crash. Directories in use by another process are locked and skipped. Files are
+    /// only created under the store's lock, which the caller holds.
     pub(crate) fn remove_leftovers(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.tmp)? {
             let path = entry?.path();

@@ -66,7 +66,7 @@ pub use user::{UserError, UserIds, resolve_user};
 /// An image that is complete on the disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Image {
-    /// The digest of its configuration, `sha256:…`: what docker and CRI call the image's id.
+    /// The digest of the configuration, `sha256:…`: the image ID in Docker and CRI.
     pub id: String,
     /// The digest of the manifest, or of the index that it was chosen from, as written after `@` in a reference.
     pub digest: String,

@@ -12,13 +12,13 @@ use crate::ImageConfig;
 use crate::digest::Digest;
 use crate::platform::Platform;
 
-/// The biggest manifest, index or configuration that is read, in bytes. Registries allow 4 MiB.
+/// The maximum size of a manifest, index or configuration, in bytes. Registries allow 4 MiB.
 pub(crate) const MAX_DOCUMENT: u64 = 8 << 20;
-/// The most layers of one image; overlayfs takes 500 lower directories, docker builds at most 127.
+/// The maximum number of layers per image. overlayfs allows 500 lower directories; Docker builds at most 127.
 pub(crate) const MAX_LAYERS: usize = 256;
-/// The most indexes between a name and its manifest.
+/// The maximum number of indexes between a name and its manifest.
 pub(crate) const MAX_NESTING: usize = 8;
-/// The most JSON values in one document. A parsed value takes many times the bytes of its text.
+/// The maximum number of JSON values in one document. A parsed value takes many times the bytes of its text.
 const MAX_VALUES: usize = 100_000;
 
 /// The accepted manifest media types.

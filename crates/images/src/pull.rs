@@ -25,7 +25,7 @@ use crate::registry::{Endpoint, Mirror, endpoints};
 use crate::repository::Repository;
 use crate::store::{ImageStore, StoreError};
 
-/// Layers of one image that are downloaded at the same time; docker's number is three.
+/// The number of concurrent layer downloads per image. Docker's default is three.
 const MAX_PARALLEL_LAYERS: usize = 3;
 /// The number of chunks buffered between download and unpacking; each has tens of kilobytes.
 const MAX_WAITING_CHUNKS: usize = 32;

@@ -1,4 +1,4 @@
-//! Names of images, as docker writes and completes them.
+//! Parses and normalizes image references as Docker does.
 //!
 //! The grammar is that of github.com/distribution/reference (`reference.go`, `normalize.go`).
 
@@ -30,12 +30,12 @@ pub struct ReferenceError {
 }
 
 impl Reference {
-    /// Parses a name and completes it: `postgres` is `docker.io/library/postgres:latest`.
+    /// Parses and normalizes a reference: `postgres` is `docker.io/library/postgres:latest`.
     pub fn parse(name: &str) -> Result<Self, ReferenceError> {
         parse(name).map_err(|cause| ReferenceError { name: name.to_owned(), cause })
     }
 
-    /// The registry as the name has it: `docker.io`, `localhost:5000`.
+    /// The registry part of the reference: `docker.io`, `localhost:5000`.
     pub fn registry(&self) -> &str {
         &self.registry
     }
@@ -119,7 +119,7 @@ fn parse(name: &str) -> Result<Reference, &'static str> {
     Ok(Reference { registry, repository, tag, digest })
 }
 
-/// Upstream's `splitDockerDomain`: only what looks like a host is one.
+/// Upstream's `splitDockerDomain`: the first component is the registry only if it looks like a host name.
 fn split_registry(path: &str) -> (String, String) {
     let (mut registry, mut repository) = match path.split_once('/') {
         Some((host, rest))

@@ -18,7 +18,7 @@ pub(crate) struct Target {
     /// The index that the manifest was chosen from, which is the registry's digest for the reference.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) index: Option<Digest>,
-    /// It came from an archive and not from a registry.
+    /// Whether the image was imported from an archive instead of pulled.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) imported: bool,
 }

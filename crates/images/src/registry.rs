@@ -69,10 +69,10 @@ impl FromStr for Mirror {
 pub(crate) struct Endpoint {
     /// The name for messages, as the user wrote it.
     pub(crate) display_name: String,
-    /// Host and port, as its certificates are filed.
+    /// The host and port, used to look up the registry's certificates.
     pub(crate) authority: String,
     pub(crate) plain_http: bool,
-    /// Put before the repository.
+    /// The prefix of the repository path.
     pub(crate) prefix: String,
     pub(crate) auth: Auth,
     /// The directory with per-registry certificates.
@@ -88,7 +88,7 @@ impl Endpoint {
     }
 }
 
-/// The mirrors of a name's registry in their order, then the registry. Only that gets the credentials for the image.
+/// Returns the registry's mirrors in order, then the registry. Only the registry receives the image's credentials.
 pub(crate) fn endpoints(name: &Reference, options: &PullOptions) -> Vec<Endpoint> {
     let mirrors =
         options.mirrors.iter().filter(|mirror| mirror.host == name.registry()).map(|mirror| Endpoint {
@@ -115,7 +115,7 @@ pub(crate) fn endpoints(name: &Reference, options: &PullOptions) -> Vec<Endpoint
     mirrors.chain([own]).collect()
 }
 
-/// As docker and containerd have it: a registry on this machine needs no TLS, unless it has certificates.
+/// As in Docker and containerd, a loopback registry needs no TLS unless certificates are configured for it.
 fn is_loopback(authority: &str) -> bool {
     let host = match authority.strip_prefix('[') {
         Some(rest) => rest.split(']').next().unwrap_or_default(),

@@ -12,7 +12,7 @@ use std::path::{Component, Path, PathBuf};
 
 use apimachinery::size::format_bytes;
 
-/// As many symbolic links as Linux follows in one path.
+/// The maximum number of symbolic links to follow in one path, as in Linux.
 pub(crate) const MAX_LINKS: usize = 40;
 
 /// The entry at a path in the merged layers.

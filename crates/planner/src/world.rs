@@ -187,7 +187,7 @@ macro_rules! world {
             pub heartbeats: Heartbeats,
             /// The state of each autoscaler, updated by the plan executor.
             pub autoscaling: AutoscalerStates,
-            /// Quota usage. Recomputed on demand unless the informers maintain it ([`World::count`]).
+            /// Quota usage. Recomputed on demand unless the informers maintain it ([`World::track_quota_usage`]).
             pub(crate) accounts: QuotaTrackers,
             /// The admission webhook configurations, loaded only for `stead why`.
             pub webhooks: Webhooks,

@@ -233,7 +233,7 @@ enum ExitAction {
     },
 }
 
-/// Runs stead until a signal comes or the start fails.
+/// Runs stead until it receives a signal or fails to start.
 async fn serve(
     up: &Up,
     effective: &EffectiveSettings,

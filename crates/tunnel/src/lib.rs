@@ -7,7 +7,7 @@
 //!
 //! The two ends may run different releases. The protocol evolves through optional fields (`#[serde(default)]`), which
 //! older peers ignore, and new request types, which they reject with a message. Anything that must not be ignored needs
-//! a new request type. The tests of `ask` pin the first release's wire format.
+//! a new request type. The tests of `protocol` pin the first release's wire format.
 //!
 //! Authorization is left to the server. **Invariant: every wait for the peer ends after a named timeout or on a
 //! disconnect.**

@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 
 use super::conda::{self, Conda};
 
-/// `recipe.yaml` and its folder.
+/// `recipe.yaml` and its directory.
 #[derive(Clone, Debug)]
 pub(crate) struct Recipe {
     /// The directory's name, which is also the last component of the repository.

@@ -25,14 +25,14 @@ pub(super) struct Packages {
     pub(super) archive: PathBuf,
 }
 
-/// Tries the Debian package on this machine's release.
+/// Tests the Debian package on the host's release.
 pub(super) fn on_host_release(packages: &Packages, scratch: &Path) -> Result<()> {
     prepare()?;
     try_debian(packages, &images::layer("redis", &images_dir())?, scratch)
 }
 
-/// Tries the Debian package on every release, the archive where there is no library at all, and whether systemd starts
-/// stead with the machine.
+/// Tests the Debian package on every release, the archive on a system without libraries, and startup at boot with
+/// systemd.
 pub(super) fn everywhere(packages: &Packages, scratch: &Path) -> Result<()> {
     prepare()?;
     for suite in SUITES {
@@ -97,7 +97,7 @@ fn run(system: &Path, script: &[&str]) -> Result<()> {
     shell::run(&mut command).with_context(|| format!("packaging/trial/{name} failed"))
 }
 
-/// The essential packages of a release of Debian and some others, as a tar archive; made once.
+/// Returns a cached tar archive of a Debian release with its essential packages and `others`.
 fn debian(suite: &str, others: &[&str]) -> Result<PathBuf> {
     let roots = root().join("target/package/roots");
     fs::create_dir_all(&roots).with_context(|| format!("cannot create {}", roots.display()))?;

@@ -17,10 +17,10 @@ const PICTURE: &str = "docs/ui.webp";
 const SETS: &str = "ui/test/browser/picture.yaml";
 /// The size limit, which keeps the README quick to load.
 const MAX_BYTES: u64 = 200_000;
-/// The images that the sets run.
+/// The images that the StatefulSets run.
 const IMAGES: [&str; 3] = ["postgres:17.10", "redis:7", "busybox"];
 
-/// Starts a stead of its own, brings up the sets, and takes the picture.
+/// Starts a temporary instance, deploys the StatefulSets and takes the screenshot.
 pub(super) fn generate(program: Option<&Path>) -> Result<()> {
     setup::require_root("cargo xtask page --picture")?;
     setup::ensure_to_build(&[MMDEBSTRAP])?;

@@ -72,7 +72,7 @@ fn definition(definition: &Value) -> anyhow::Result<Definition> {
     Ok(Definition { properties, kinds, description })
 }
 
-/// `io.k8s.api.core.v1.PodSpec` is `core.v1.PodSpec`; what does not come from the main API has a letter in front.
+/// Shortens `io.k8s.api.core.v1.PodSpec` to `core.v1.PodSpec`. Types outside the main API get a one-letter prefix.
 fn short_name(name: &str) -> String {
     const PREFIXES: [(&str, &str); 5] = [
         ("io.k8s.kube-aggregator.pkg.apis.", "a:"),

@@ -14,7 +14,7 @@ const CRATE_VERSION: &str = "0.9.0";
 pub(super) struct Sources {
     /// OpenAPI definitions, a JSON file.
     pub(super) definitions: PathBuf,
-    /// The `src` folder of `k8s-pb`.
+    /// The `src` directory of `k8s-pb`.
     pub(super) k8s_pb: PathBuf,
 }
 

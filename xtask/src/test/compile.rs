@@ -1,4 +1,4 @@
-//! Compiling the tests: by cargo in one go, with clippy as the compiler.
+//! Compiles the tests in one cargo invocation, with clippy as the compiler.
 
 use std::collections::HashSet;
 use std::io::{self, BufRead, BufReader};
@@ -25,7 +25,7 @@ pub(super) const NICE: &str = "10";
 pub(super) struct TestBinary {
     /// The crate root, relative to the workspace: `crates/store/src/lib.rs`.
     pub(super) source: String,
-    /// Its package's folder, in which cargo would run it.
+    /// Its package's directory, in which cargo would run it.
     pub(super) dir: PathBuf,
     pub(super) path: PathBuf,
 }
@@ -41,7 +41,7 @@ impl TestBinary {
         CPU_BOUND_SOURCES.iter().any(|dir| self.source.starts_with(dir))
     }
 
-    /// Runs it in its package's folder, as cargo would.
+    /// Runs it in its package's directory, as cargo would.
     pub(super) fn command(&self) -> Command {
         let mut command = Command::new(&self.path);
         command.current_dir(&self.dir);

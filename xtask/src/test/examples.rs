@@ -1,4 +1,4 @@
-//! `cargo xtask examples`: the applications of `examples/`, run for real; a line for each.
+//! `cargo xtask examples`: deploys the applications in `examples/` and prints one result line for each.
 
 use std::collections::BTreeSet;
 use std::time::Instant;

@@ -8,7 +8,7 @@ use super::repository::{Dependency, Repository};
 const REASONS: &str = "ARCHITECTURE.md";
 const TABLE: &str = "Cargo.toml";
 
-/// Dependencies without a reason, reasons without a dependency, versions that no crate uses.
+/// Reports undocumented dependencies, stale entries in ARCHITECTURE.md, and unused workspace dependencies.
 pub(crate) fn check(repository: &Repository) -> Vec<Finding> {
     let all = || repository.crates.iter().flat_map(|member| &member.dependencies);
     let used: BTreeSet<&str> = all().map(|dependency| dependency.name.as_str()).collect();

@@ -177,7 +177,7 @@ fn layers(architecture: &str) -> BTreeMap<String, Layer> {
     architecture.lines().filter_map(row).collect()
 }
 
-/// The first cells of the table under `## Dependencies` that has anything in the second.
+/// Returns the names in the `## Dependencies` table whose second column is not empty.
 fn reasons(architecture: &str) -> BTreeSet<String> {
     let section = architecture.lines().skip_while(|line| *line != "## Dependencies").skip(1);
     let section = section.take_while(|line| !line.starts_with("## "));

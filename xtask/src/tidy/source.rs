@@ -44,7 +44,7 @@ impl Source {
         let mut trees = stream.into_iter().peekable();
         while let Some(tree) = trees.next() {
             if is_doc_comment(&tree, lines) {
-                // `#`, `!` perhaps, and `[doc = "…"]`.
+                // Skip `#`, an optional `!`, and `[doc = "…"]`.
                 while trees.next_if(|tree| !matches!(tree, TokenTree::Group(_))).is_some() {}
                 trees.next();
                 continue;

@@ -1,4 +1,4 @@
-//! Restic's own program reads and checks what is stored here, and the other way round.
+//! Checks that restic can read and verify stead's repositories, and vice versa.
 
 use std::fs;
 use std::path::PathBuf;

@@ -37,8 +37,8 @@ impl Connection {
     /// Returns `--data-dir`; else the kubeconfig's own directory or the default one, if it belongs to the kubeconfig's
     /// cluster; else, without a kubeconfig, the default one.
     ///
-    /// # Errors
-    /// When the kubeconfig is unusable or selects another cluster. The message says where to run the command.
+    /// # Errors When the kubeconfig is unusable or selects another cluster. The message explains where to run the
+    /// command.
     pub fn local_target(&self, same_ca: SameCa) -> Result<LocalTarget> {
         let target = |data_dir, namespace: Option<String>| LocalTarget {
             data_dir,

@@ -230,7 +230,7 @@ async fn watches_are_streamed() {
     .await;
 }
 
-/// Reads until a line holds this.
+/// Reads until a line contains `expected`.
 async fn read_until(response: &mut BufReader<TcpStream>, expected: &str) -> String {
     loop {
         let mut line = String::new();

@@ -111,7 +111,7 @@ impl TimelineScope {
 
     fn has_pod(&self, name: &str) -> bool {
         let parent = name.rsplit_once('-').map_or("", |(parent, _)| parent);
-        // A Deployment's pods have the name of a ReplicaSet between its own and theirs.
+        // A Deployment's pods are named after their ReplicaSet.
         let is_own = match &*self.kind {
             "StatefulSet" => parent_and_ordinal(name).is_some(),
             _ => self.creates_pods,

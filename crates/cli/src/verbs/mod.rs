@@ -121,9 +121,7 @@ pub enum Command {
     Completion(completion::Completion),
 }
 
-/// Runs a command.
-///
-/// A session that could not be opened matters only to commands that need one.
+/// Runs a command. A failure to open the session only affects commands that need one.
 pub(crate) async fn run(command: Command, session: Result<Session, Error>) -> Result<(), Error> {
     let (command, session) = match (command, session) {
         (Command::Version(verb), session) => return verb.run(session).await,

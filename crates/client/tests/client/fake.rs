@@ -44,7 +44,7 @@ pub(crate) struct Watch(mpsc::UnboundedSender<Result<http_body::Frame<Bytes>, In
 
 impl Watch {
     pub(crate) fn send(&self, kind: &str, object: &Value) {
-        // The type first, as every server writes it.
+        // API servers serialize `type` first.
         let line = format!("{{\"type\":\"{kind}\",\"object\":{object}}}\n");
         self.0.unbounded_send(Ok(http_body::Frame::data(line.into()))).expect("somebody watches");
     }

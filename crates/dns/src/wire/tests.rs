@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::zone::{Endpoint, Key, Service, Slice, Target};
 
-/// `many` has so many endpoints, `mirror` is an alias for a name outside.
+/// Returns a zone in which `many` has `endpoints` endpoints and `mirror` is an alias for an external name.
 fn zone(endpoints: u8) -> Zone {
     let mut zone = Zone::new("cluster.local").unwrap();
     let key = |name: &str| Key { namespace: "default".into(), name: name.into() };
@@ -58,7 +58,7 @@ fn reply_echoes_question_and_sets_flags() {
 fn udp_response_is_truncated_to_client_limit() {
     let (plain, length) = reply(&query(MANY), Transport::Udp, 200);
     assert!(plain.metadata.truncation && length <= 512);
-    // As many are there as fit: one takes 16 bytes, with its name compressed.
+    // The response has as many records as fit: each is 16 bytes with name compression.
     assert!(length + 16 >= 512, "{length}");
 
     let (large, length) = reply(&with_edns(query(MANY), 4096), Transport::Udp, 200);

@@ -39,7 +39,7 @@ pub struct Answer {
 enum Lookup {
     /// There is no such name, and none below it.
     NoSuchName,
-    /// The name exists, and has these records of the type asked for.
+    /// The name exists, and has these records of the requested type.
     Records(Vec<RData>),
     Alias(Name),
 }

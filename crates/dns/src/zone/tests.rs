@@ -27,8 +27,7 @@ fn cluster_ip(address: &str) -> Target {
     Target::ClusterIps(vec![address.parse().unwrap()])
 }
 
-/// A database with three replicas, of which the last is not ready; a web server behind a cluster address; and
-/// the odd ones.
+/// A database with three replicas, of which the last is not ready; a web server behind a ClusterIP; and edge cases.
 fn zone() -> Zone {
     let mut zone = Zone::new("cluster.local").unwrap();
     let postgres = [port("postgres", "tcp", 5432), port("", "tcp", 9187)];

@@ -18,12 +18,13 @@ struct Proxy {
     host: String,
     /// Bytes that came from the registry.
     passed: Arc<AtomicUsize>,
-    /// The ranges that were asked for.
+    /// The requested byte ranges.
     ranges: Arc<Mutex<Vec<String>>>,
 }
 
 impl Proxy {
-    /// Each connection breaks after [`BYTES_PER_CONNECTION`] bytes; with `dead` it takes none once one has broken.
+    /// Each connection breaks after [`BYTES_PER_CONNECTION`] bytes; with `dead`, no further connections are accepted
+    /// after that.
     async fn to(registry: &Registry, dead: bool) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let host = listener.local_addr().unwrap().to_string();

@@ -1,5 +1,5 @@
-//! Images made up here, imported and pulled for real. Needs root: layers have owners, devices and marks that
-//! only root may set. Pulls go to Debian's docker-registry on loopback.
+//! Imports and pulls generated images. Needs root to set the layers' owners, devices and extended attributes. Pulls use
+//! Debian's docker-registry on loopback.
 
 mod access;
 mod import;

@@ -1,7 +1,7 @@
 //! Finds pod traffic that iptables-legacy drops.
 //!
-//! stead adds its own rules to nftables firewalls (`passage`). A legacy table can only be replaced as a whole, which
-//! would race with the programs that manage it, so stead reports the rules to add instead.
+//! stead adds its own rules to nftables firewalls (`host_firewall`). A legacy table can only be replaced as a whole,
+//! which would race with the programs that manage it, so stead reports the rules to add instead.
 
 use std::io;
 use std::net::Ipv4Addr;

@@ -1,7 +1,7 @@
 //! End-to-end tests with the real binary, containers and clients. Each test starts its own stead with a separate data
 //! directory, port, address ranges and node name, and cleans up afterwards. The tests in `stateful_sets`,
-//! `deployments`, `access`, `clients`, `garbage`, `kubectl`, `page`, `streams`, `surroundings` and `ui` share one
-//! instance, with a namespace each.
+//! `deployments`, `access`, `clients`, `garbage_collection`, `kubectl`, `browser`, `streams`, `pod_environment` and
+//! `ui` share one instance, with a namespace each.
 //!
 //! `cargo xtask test` builds the test images and passes their directory in `STEAD_IMAGES`.
 

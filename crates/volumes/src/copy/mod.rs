@@ -59,7 +59,7 @@ pub trait Writers {
     ///
     /// Returns a message if they cannot be frozen.
     fn freeze(&self) -> Result<(), String>;
-    /// Thaws the writers. Always called after `hold`, even if that or the copy failed.
+    /// Thaws the writers. Always called after `freeze`, even if that or the copy failed.
     ///
     /// # Errors
     ///

@@ -26,7 +26,7 @@ const BUFFER_SIZE: usize = 1 << 20;
 const MAX_ATTEMPTS: u32 = 6;
 /// The backoff between those attempts.
 const BACKOFF: Backoff = Backoff::uncapped(Duration::from_millis(500));
-/// The only container of a copying pod.
+/// The only container of a copier pod.
 const CONTAINER: &str = "copier";
 
 /// A pod that mounts volumes and runs the copier.
@@ -68,7 +68,7 @@ impl<'p> Copier<'p> {
         }
     }
 
-    /// Runs one job of the copier on the volume of a claim.
+    /// Runs one copier job on a PVC's volume.
     async fn run(
         &self,
         job: &str,

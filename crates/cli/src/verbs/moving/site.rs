@@ -51,7 +51,7 @@ impl Site {
         Ok(Self { session, cluster, set: set.to_owned() })
     }
 
-    /// Whether the server is a stead.
+    /// Returns whether the API server is stead.
     pub(super) async fn is_stead(&self) -> Result<bool, Error> {
         let version = self.session.api.get(&Url::new("/version")).await?;
         Ok(version["gitVersion"].as_str().unwrap_or_default().contains("+stead"))

@@ -33,7 +33,7 @@ pub(super) struct Migration<'a> {
     pub(super) source: &'a Site,
     pub(super) destination: &'a Site,
     pub(super) survey: &'a MovePlan,
-    /// The image of the copying pods.
+    /// The image of the copier pods.
     pub(super) image: &'a str,
     /// The unique ID of this command invocation.
     pub(super) run_id: String,
@@ -125,7 +125,7 @@ impl Migration<'_> {
         self.start(Precondition::OwnedBy(&self.run_id), Some(started).filter(|_| is_running)).await
     }
 
-    /// Removes all copying pods of this set.
+    /// Deletes all copier pods of this StatefulSet.
     pub(super) async fn remove_copiers(&self) -> Result<(), Error> {
         future::try_join(self.source.remove_copiers(), self.destination.remove_copiers()).await.map(drop)
     }
@@ -362,7 +362,7 @@ impl Migration<'_> {
         self.session.println(format!("statefulset/{set} runs in {}{downtime}", self.destination.describe()))
     }
 
-    /// Waits until the new set is ready and the copying pods are gone.
+    /// Waits until the new StatefulSet is ready and the copier pods are deleted.
     pub(super) async fn settle(&self) -> Result<(), Error> {
         future::try_join(self.remove_copiers(), self.destination.wait_until_ready()).await.map(drop)
     }

@@ -147,7 +147,7 @@ fn default_source_address() -> Option<IpAddr> {
     Some(socket.local_addr().ok()?.ip()).filter(|address| !address.is_unspecified())
 }
 
-/// The SHA-256 of a certificate, as `openssl x509 -fingerprint -sha256` has it, without colons.
+/// The SHA-256 of a certificate, as `openssl x509 -fingerprint -sha256` prints it, without colons.
 fn certificate_hash(pem: &str) -> Result<String, Error> {
     let lines = pem.lines().skip_while(|line| !line.starts_with("-----BEGIN CERTIFICATE")).skip(1);
     let body: String = lines.take_while(|line| !line.starts_with("-----END")).map(str::trim).collect();

@@ -8,8 +8,8 @@ use tokio::process::Command;
 /// The environment variables that indicate a desktop session.
 const DISPLAYS: [&str; 2] = ["WAYLAND_DISPLAY", "DISPLAY"];
 
-/// Opens the page in `$BROWSER`, or what the desktop prefers. Without a desktop, or a browser, nothing happens: the
-/// address was printed.
+/// Opens the URL in `$BROWSER` or the desktop's default browser. Does nothing without a desktop or a browser, since the
+/// URL was already printed.
 pub(super) fn open(page: &str) {
     let named = |name: &str| env::var(name).ok().filter(|value| !value.is_empty());
     if !DISPLAYS.iter().any(|display| named(display).is_some()) {

@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode};
 
 use super::response::{Content, buffered};
 
-/// Names and contents, as `build.rs` has found them.
+/// The names and contents of the web UI's assets, embedded by `build.rs`.
 const FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/page.rs"));
 /// The page itself.
 pub(super) const INDEX: &str = "index.html";

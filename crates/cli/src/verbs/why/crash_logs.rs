@@ -17,10 +17,8 @@ const SEARCHED_LINES: usize = 500;
 /// The exit code after SIGKILL, whose cause is outside the program.
 const KILLED: i32 = 137;
 
-/// Puts an excerpt of the log into the statuses of containers that have failed without a termination message.
-/// A log that cannot be read is no loss.
-///
-/// Pods of `namespace`, or all, are looked at; those of `target` first.
+/// Adds a log excerpt to the status of each container that failed without a termination message. Unreadable logs are
+/// skipped. Covers the pods of `namespace`, or of all namespaces, starting with those of `target`.
 pub(super) async fn add(session: &Session, namespace: Option<&str>, target: &Value, pods: &mut [Value]) {
     let Ok(resource) = session.resource("pods").await else { return };
     // The target's pods come first, because the number of logs is limited.

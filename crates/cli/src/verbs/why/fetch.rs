@@ -181,7 +181,7 @@ async fn kinds(
         let scope = readable_scope(session, namespace, *kind).await?;
         let is_partial = CLUSTER_WIDE_KINDS.contains(&kind.1) && scope.is_some();
         match api.find(&Resource::from(known).collection(scope)).await {
-            // A cluster without a snapshot controller does not know snapshots.
+            // A cluster without a snapshot controller does not serve the snapshot API.
             Ok(list) => Ok((*kind, is_partial, Some(list.map_or_else(Vec::new, items)))),
             Err(error) if may_be_hidden(*kind, &error) => Ok((*kind, is_partial, None)),
             Err(error) => Err(error),

@@ -37,8 +37,8 @@ impl Bounds {
     }
 }
 
-/// Replays the log and asserts that the number of non-terminating pods never exceeds `most`, and that no deletion
-/// leaves fewer than `least` Ready pods.
+/// Replays the log and asserts that the number of non-terminating pods never exceeds `max_pods`, and that no deletion
+/// leaves fewer than `min_ready_pods` Ready pods.
 fn assert_within(sim: &Sim, bounds: &Bounds, before: &PodSnapshot) {
     let mut alive = before.alive.clone();
     let mut ready = before.ready.clone();

@@ -51,7 +51,7 @@ fn pattern_docs_match_command_output() {
     }
 }
 
-/// Returns the link targets that match `pattern` in the table of a folder's README, in order.
+/// Returns the link targets that match `pattern` in the table of a directory's README, in order.
 pub(super) fn linked(dir: &Path, pattern: &str) -> Vec<String> {
     let index = fs::read_to_string(dir.join("README.md")).expect("an index");
     let link = Regex::new(&format!(r"(?m)^\| \[.*?\]\(({pattern})\)")).expect("a pattern");

@@ -48,7 +48,7 @@ fn untested_commands(readme: &str) -> Vec<String> {
     let command =
         Regex::new(&format!(r"(?i)^({programs}|{statements}) |^[\w.]+\(.*\)$")).expect("a valid pattern");
     let (commands, mut mentions) = parse(readme);
-    // The folders `examples/NAME` and `images/NAME` define the valid arguments of these tasks.
+    // The directories `examples/NAME` and `images/NAME` define the valid arguments of these tasks.
     let is_task = |span: &str| {
         let args = span.trim_end_matches(" --online").strip_prefix("cargo xtask ");
         args.is_some_and(|args| example("..").join(args.replace(' ', "/")).is_dir())
