@@ -60,7 +60,7 @@ pub enum PodAction {
         id: ContainerId,
         /// The grace period in seconds.
         grace: i64,
-        /// The cause, for the event message.
+        /// The message of the `Killing` event.
         message: String,
         /// The containers that must have ended before it gets SIGTERM. Its preStop hook does not wait for them.
         after: Vec<String>,
