@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use apimachinery::size::format_bytes;
 use backoff::Backoff;
 use bytes::{Buf, Bytes};
 use futures::StreamExt;
@@ -77,11 +76,7 @@ impl<'a> Download<'a> {
     }
 
     fn too_short(&self) -> Fault {
-        Fault::Unreachable(format!(
-            "it sent {} of {}",
-            format_bytes(self.received),
-            format_bytes(self.blob.size)
-        ))
+        Fault::Unreachable(format!("it sent {} of {} bytes", self.received, self.blob.size))
     }
 
     /// Prepares to resume after a fault, unless it is permanent or the retries are used up.
