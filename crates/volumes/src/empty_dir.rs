@@ -57,13 +57,13 @@ pub(crate) fn create_world_writable_dir(path: &Path) -> Result<(), VolumeError> 
             .recursive(true)
             .mode(0o700)
             .create(parent)
-            .map_err(VolumeError::io("make", parent))?;
+            .map_err(VolumeError::io("create", parent))?;
     }
     match DirBuilder::new().mode(0o700).create(path) {
         Ok(()) => {}
         // Keep the mode, which fsGroup or the pod may have changed.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(()),
-        Err(error) => return Err(VolumeError::io("make", path)(error)),
+        Err(error) => return Err(VolumeError::io("create", path)(error)),
     }
     std::fs::set_permissions(path, Permissions::from_mode(0o777))
         .map_err(VolumeError::io("set the mode of", path))

@@ -15,7 +15,7 @@ pub(crate) fn ensure_dir(path: &Path, mode: u32) -> Result<bool, VolumeError> {
     match DirBuilder::new().mode(mode).create(path) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
-        Err(error) => Err(VolumeError::io("make", path)(error)),
+        Err(error) => Err(VolumeError::io("create", path)(error)),
     }
 }
 
@@ -31,7 +31,7 @@ pub(crate) fn ensure_data_dir(dir: &Path) -> Result<PathBuf, VolumeError> {
         let new = dir.join("data.new");
         ensure_dir(&new, 0o700)?;
         set_mode(&new, 0o777)?;
-        fs::rename(&new, &data).map_err(VolumeError::io("make", &data))?;
+        fs::rename(&new, &data).map_err(VolumeError::io("create", &data))?;
         sync(dir)?;
     }
     Ok(data)

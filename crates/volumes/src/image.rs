@@ -45,7 +45,7 @@ impl Volumes {
         // Truncate any file left by an interrupted attempt, which also frees its space.
         let mut options = OpenOptions::new();
         let options = options.create(true).truncate(true).read(true).write(true).mode(0o600);
-        let file = options.open(&temporary).map_err(io("make"))?;
+        let file = options.open(&temporary).map_err(io("create"))?;
         self.check_space(&spec.name, bytes)?;
         self.allocate(&spec.name, &file, &temporary, 0, bytes)?;
         match spec.fs_type {
@@ -230,7 +230,7 @@ impl Volumes {
             Ok(()) => return Ok(()),
             Err(errno) => errno,
         };
-        file.set_len(from).map_err(VolumeError::io("cut", path))?;
+        file.set_len(from).map_err(VolumeError::io("truncate", path))?;
         Err(match errno {
             Errno::NOSPC => self.no_space_error(name, bytes)?,
             Errno::OPNOTSUPP => VolumeError::PreallocationUnsupported { path: self.dir.clone() },

@@ -52,7 +52,7 @@ impl Volumes {
     ///
     /// Fails if the directory cannot be created or its mode cannot be set.
     pub fn open(dir: &Path) -> Result<Volumes, VolumeError> {
-        DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(VolumeError::io("make", dir))?;
+        DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(VolumeError::io("create", dir))?;
         set_mode(dir, 0o700)?;
         let dir = dir.canonicalize().map_err(VolumeError::io("resolve", dir))?;
         let volumes = Volumes { dir, attach_lock: Arc::default() };

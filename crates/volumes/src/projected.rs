@@ -168,7 +168,7 @@ fn new_timestamp_dir(volume: &Path) -> Result<PathBuf, VolumeError> {
                 return Ok(path);
             }
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-            Err(error) => return Err(VolumeError::io("make", &path)(error)),
+            Err(error) => return Err(VolumeError::io("create", &path)(error)),
         }
     }
 }
@@ -190,7 +190,7 @@ fn write_payload(
     for (path, file) in files {
         let path = new_dir.join(path);
         if let Some(parent) = path.parent() {
-            fs::create_dir_all(parent).map_err(VolumeError::io("make", parent))?;
+            fs::create_dir_all(parent).map_err(VolumeError::io("create", parent))?;
         }
         fs::write(&path, &file.bytes).map_err(VolumeError::io("write", &path))?;
         set_mode(&path, file.mode & 0o777)?;
@@ -204,7 +204,7 @@ fn write_payload(
     let name = new_dir.file_name().unwrap_or_default();
     let link = volume.join(DATA_NEW);
     remove_file(&link)?;
-    symlink(name, &link).map_err(VolumeError::io("make", &link))?;
+    symlink(name, &link).map_err(VolumeError::io("create", &link))?;
     fs::rename(&link, volume.join(DATA)).map_err(VolumeError::io("replace", &volume.join(DATA)))
 }
 
@@ -214,7 +214,7 @@ fn create_visible_links(volume: &Path, files: &Files<'_>) -> Result<(), VolumeEr
         let link = volume.join(name);
         let target = Path::new(DATA).join(name);
         if read_link(&link)?.as_deref() != Some(&target) {
-            symlink(&target, &link).map_err(VolumeError::io("make", &link))?;
+            symlink(&target, &link).map_err(VolumeError::io("create", &link))?;
         }
     }
     Ok(())

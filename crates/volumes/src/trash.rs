@@ -105,7 +105,7 @@ impl Volumes {
         match rename_no_replace(&trashed.dir, &directory) {
             Ok(()) => {}
             Err(Errno::EXIST) => return Err(VolumeError::NameTaken { name: name.to_owned() }),
-            Err(errno) => return Err(VolumeError::io("take out of the trash", &trashed.dir)(errno)),
+            Err(errno) => return Err(VolumeError::io("restore", &trashed.dir)(errno)),
         }
         sync(&self.dir)?;
         sync(&self.trash_dir())

@@ -394,7 +394,7 @@ impl CopyJob<'_> {
             let result = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&to);
             let result =
                 result.and_then(|file| file.set_len(self.spec.capacity_bytes.next_multiple_of(4096)));
-            result.map_err(VolumeError::io("make", &to))?;
+            result.map_err(VolumeError::io("create", &to))?;
         } else {
             self.volumes.create_image(self.staging, self.spec)?;
         }
