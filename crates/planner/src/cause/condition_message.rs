@@ -53,7 +53,7 @@ impl Waiting {
                 format!("{text}; to resume, remove the annotation {PAUSED}")
             }
             Some(SuggestedFix::ResumeDeployment) => {
-                format!("{text}; to resume, set spec.paused to false (stead rollout resume)")
+                format!("{text}; to resume, set spec.paused to false")
             }
             Some(SuggestedFix::LowerPartition) => {
                 format!("{text}; lower spec.updateStrategy.rollingUpdate.partition to update them")

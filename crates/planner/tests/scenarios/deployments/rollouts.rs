@@ -251,10 +251,10 @@ fn paused_rollout_only_scales_proportionally() {
     ";
     insta::assert_snapshot!(run_script(script), @r"
     > pause
-      Paused: it is paused; to resume, set spec.paused to false (stead rollout resume)
+      Paused: it is paused; to resume, set spec.paused to false
     = 6 pods, 4 updated, 4 available; Progressing Unknown DeploymentPaused
     > image web:3
-      Paused: it is paused; to resume, set spec.paused to false (stead rollout resume)
+      Paused: it is paused; to resume, set spec.paused to false
     = 6 pods, 0 updated, 4 available; Progressing Unknown DeploymentPaused
     > replicas 8
     create pod/web-r1-9
@@ -263,7 +263,7 @@ fn paused_rollout_only_scales_proportionally() {
     create pod/web-r2-12
     ! Scaled up replica set web-r1 from 2 to 3
     ! Scaled up replica set web-r2 from 4 to 7
-      Paused: it is paused; to resume, set spec.paused to false (stead rollout resume)
+      Paused: it is paused; to resume, set spec.paused to false
     = 10 pods, 0 updated, 4 available, not enough; Progressing Unknown DeploymentPaused
     > resume
     create replicaset/web-r3
