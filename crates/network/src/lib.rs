@@ -21,7 +21,7 @@
 //!     shares_service_cidr: false,
 //!     instance: "3f9c2a".into(),
 //!     mtu: None,
-//!     notes: "/run/stead/sysctls".into(),
+//!     sysctl_state_file: "/run/stead/sysctls".into(),
 //!     host_ports: vec![(Protocol::Udp, 53), (Protocol::Tcp, 53), (Protocol::Tcp, 6443)],
 //! })?;
 //! let pod = PodRef { uid: "1b4e28ba".into(), namespace: "default".into(), name: "db-0".into() };

@@ -85,7 +85,10 @@ mod tests {
         let columns: Vec<Vec<usize>> = output
             .lines()
             .map(|line| {
-                ["ID", "abab", "cdcd", "SIZE", "2.2Mi", "58.2Mi"].iter().filter_map(|w| line.find(w)).collect()
+                ["ID", "abab", "cdcd", "SIZE", "2.2Mi", "58.2Mi"]
+                    .iter()
+                    .filter_map(|w| line.find(w))
+                    .collect()
             })
             .collect();
         assert_eq!(columns.len(), 4);

@@ -159,8 +159,8 @@ async fn busy_token_server_is_retried_with_bounded_delay() {
     .await;
     assert_eq!(
         pull_error(&registry, Auth::Anonymous).await,
-        "HOST is busy: its token server HOST returned HTTP status 429 Too Many Requests (Too many of you), and asks for \
-         a pause of 3600 s; check back later, or give credentials: many registries allow more pulls with them"
+        "HOST is busy: its token server HOST returned HTTP status 429 Too Many Requests (Too many of you), and requests \
+         a delay of 3600 s; check back later, or give credentials: many registries allow more pulls with them"
     );
     assert_eq!(registry.requests("GET /token").len(), 1, "nobody waits that long");
     let registry = MockRegistry::start(|_| MockResponse::new(503, "").with_header("retry-after", "0")).await;
@@ -174,7 +174,7 @@ async fn busy_token_server_is_retried_with_bounded_delay() {
 #[tokio::test]
 async fn error_names_failing_token_server() {
     for (status, body, expected) in [
-        (500, "oops", "answers HTTP status 500 Internal Server Error oops"),
+        (500, "oops", "returned HTTP status 500 Internal Server Error oops"),
         (200, "{}", "returned no token"),
         (200, "<html>", "returned no token"),
     ] {
