@@ -122,7 +122,7 @@ mod tests {
         assert_eq!(warnings_for(Some(false), None).await, [""; 0]);
         assert_eq!(warnings_for(Some(true), Some(false)).await, [waiting]);
         assert_eq!(warnings_for(Some(true), Some(true)).await, [waiting, timed_out]);
-        assert_eq!(warnings_for(None, None).await, [timed_out], "nobody says how it is");
+        assert_eq!(warnings_for(None, None).await, [timed_out], "no health is reported");
     }
 
     #[tokio::test]

@@ -331,6 +331,6 @@ mod tests {
         let mut reading = Box::pin(client.read_to_end(&mut response));
         assert!(timeout(RETRY_DELAY, &mut reading).await.is_err(), "it waits");
         stop.cancel();
-        timeout(Duration::from_secs(1), reading).await.expect("nobody waits any more").unwrap();
+        timeout(Duration::from_secs(1), reading).await.expect("nothing is waiting now").unwrap();
     }
 }

@@ -45,7 +45,7 @@ impl DirPair {
 /// Runs a job and returns its data and outcome, or its error.
 fn run_job(job: &str, root: &Path, input: &[u8]) -> Result<(Vec<u8>, Outcome), String> {
     let (mut output, mut data, mut end) = (Vec::new(), Vec::new(), Err("no end".to_owned()));
-    execute_job(job, root, input, &mut output).expect("somebody reads");
+    execute_job(job, root, input, &mut output).expect("a live reader");
     // Feed the output in chunks, as a network would.
     let mut frames = FrameDecoder::default();
     for chunk in output.chunks(1000) {
@@ -244,7 +244,7 @@ fn copiers_check_connectivity() {
     let (port_sender, port) = std::sync::mpsc::channel();
     let listener = std::thread::spawn(move || {
         let mut output = ListenerOutput { frames: FrameDecoder::default(), port_sender, end: 0 };
-        execute_job("listen", Path::new("-"), io::empty(), &mut output).expect("somebody reads");
+        execute_job("listen", Path::new("-"), io::empty(), &mut output).expect("a live reader");
         output.end
     });
     let address = format!("127.0.0.1:{}", port.recv().expect("a port"));
@@ -266,7 +266,7 @@ impl Write for ListenerOutput {
         self.frames.feed(chunk, |kind, contents| {
             match kind {
                 DATA => {
-                    port_sender.send(u16::from_be_bytes([contents[0], contents[1]])).expect("somebody waits");
+                    port_sender.send(u16::from_be_bytes([contents[0], contents[1]])).expect("a live waiter");
                 }
                 other => *end = other,
             }

@@ -261,7 +261,7 @@ impl Server {
                 self.link().dial(([10, 0, 0, 1], size).into(), false).await.expect("a connection");
             tokio::io::copy(&mut connection, &mut tokio::io::sink()).await.expect("all of it")
         };
-        let count = timeout(TIMEOUT, reading).await.expect("others keep nobody waiting");
+        let count = timeout(TIMEOUT, reading).await.expect("other clients do not block");
         assert_eq!(count, u64::from(size) << 10);
     }
 }

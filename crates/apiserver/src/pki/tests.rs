@@ -160,7 +160,7 @@ fn certificates_stay_valid_after_clock_correction() {
         let (ca, admin) = (pki.ca_pem(), pki.certificates().admin.certificate_pem.clone());
         assert!(can_authenticate(&pki, &ca, &admin, then), "{wrong}");
         let now = manual_clock.set("2027-02-03T00:00:00Z");
-        assert!(!pki.renew_if_needed().expect("read"), "nothing has to be made anew");
+        assert!(!pki.renew_if_needed().expect("read"), "nothing needs renewal");
         assert!(can_authenticate(&pki, &ca, &admin, now), "{wrong}");
     }
 }

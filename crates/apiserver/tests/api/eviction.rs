@@ -115,7 +115,7 @@ async fn exhausted_pdb_returns_429_with_cause() {
     let api = with_pod().await;
     with_budget(&api, "db", &json!({"status": {"currentHealthy": 2, "disruptionsAllowed": 0}})).await;
     let response = raw_eviction(&api).await;
-    assert!(!response.headers().contains_key(RETRY_AFTER), "nobody knows when");
+    assert!(!response.headers().contains_key(RETRY_AFTER), "the time is unknown");
     let error = evict(&api, json!({})).await.expect(429);
     assert_eq!(error["reason"], "TooManyRequests");
     assert_eq!(error["message"], "Cannot evict pod as it would violate the pod's disruption budget.");

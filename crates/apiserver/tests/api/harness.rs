@@ -394,7 +394,7 @@ async fn serve_websocket_echo(connection: tokio::io::DuplexStream) {
     let mut socket =
         tokio_tungstenite::accept_hdr_async(connection, on_handshake).await.expect("a WebSocket");
     while let Some(Ok(Message::Text(received))) = socket.next().await {
-        socket.send(Message::text(format!("{path} {received}"))).await.expect("somebody listens");
+        socket.send(Message::text(format!("{path} {received}"))).await.expect("a live receiver");
     }
 }
 

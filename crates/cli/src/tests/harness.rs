@@ -58,7 +58,7 @@ pub(super) struct Buffer {
 
 impl Write for Buffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.bytes.lock().expect("nobody panicked").extend_from_slice(bytes);
+        self.bytes.lock().expect("no thread panicked").extend_from_slice(bytes);
         self.written.notify_one();
         Ok(bytes.len())
     }
@@ -70,7 +70,7 @@ impl Write for Buffer {
 
 impl Buffer {
     fn text(&self) -> String {
-        String::from_utf8_lossy(&self.bytes.lock().expect("nobody panicked")).into_owned()
+        String::from_utf8_lossy(&self.bytes.lock().expect("no thread panicked")).into_owned()
     }
 
     /// Waits until this text is written, and returns all output so far.

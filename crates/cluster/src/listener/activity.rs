@@ -122,7 +122,7 @@ mod tests {
         let forwarding = async {
             tokio::select! {
                 biased;
-                _ = copy_bidirectional(&mut downstream, &mut upstream) => panic!("nobody ends"),
+                _ = copy_bidirectional(&mut downstream, &mut upstream) => panic!("the connection closed"),
                 () = tracker.wait_until_drained(&stop) => {}
             }
         };

@@ -18,5 +18,5 @@ fn token_file_is_refreshed_before_expiry() {
     let first = read_until(&path, |_| true);
     assert_eq!(first.split('.').count(), 3, "a token: {first}");
     assert_eq!(read_until(&path, |token| token != first).split('.').count(), 3);
-    assert_eq!(fixture.containers(&uid), ["main.0"], "nobody has to start again for that");
+    assert_eq!(fixture.containers(&uid), ["main.0"], "no restart is needed");
 }

@@ -121,7 +121,7 @@ mod tests {
         assert_eq!(diagnose(&binary, libc::ENOEXEC), None);
         let mut foreign = binary[..64].to_vec();
         foreign[18..20].copy_from_slice(&22_u16.to_le_bytes());
-        assert_eq!(diagnose(&foreign, libc::ENOEXEC), None, "a machine that nobody has heard of");
+        assert_eq!(diagnose(&foreign, libc::ENOEXEC), None, "an unknown architecture");
         foreign[18..20].copy_from_slice(&40_u16.to_le_bytes());
         assert!(
             diagnose(&foreign, libc::ENOEXEC)

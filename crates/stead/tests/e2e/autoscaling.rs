@@ -39,7 +39,7 @@ fn hpa_scales_up_under_load_and_down_in_order_when_idle() {
             |pod: &&Pod| pod.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Running"));
         pods.values().filter(is_running).count() == 3
     });
-    let recorded = fixture.watch_until("it is told", |events: &Objects<Event>| {
+    let recorded = fixture.watch_until("the event is recorded", |events: &Objects<Event>| {
         events.values().any(|event| event.reason.as_deref() == Some("SuccessfulRescale"))
     });
     let rescale_event = recorded.values().find(|event| event.reason.as_deref() == Some("SuccessfulRescale"));

@@ -156,7 +156,7 @@ fn stalling_proxy(registry: &str) -> (String, mpsc::Sender<()>) {
                         break;
                     }
                     if forwarded > STALL_AFTER_BYTES && !has_stalled.swap(true, Ordering::Relaxed) {
-                        let _ = gate.lock().expect("nobody panicked").recv();
+                        let _ = gate.lock().expect("no thread panicked").recv();
                         break;
                     }
                 }

@@ -93,7 +93,7 @@ fn pod_security_standard_is_enforced() {
     fixture.create::<DaemonSet>(json!({"metadata": {"name": "agent"},
         "spec": {"selector": {"matchLabels": {"app": "agent"}}, "template": template}}));
     for (kind, name) in [("job", "job"), ("ds", "agent")] {
-        fixture.watch_until("the refusal is told", |events: &Objects<Event>| {
+        fixture.watch_until("the rejection is reported", |events: &Objects<Event>| {
             let mut related =
                 events.values().filter(|event| event.involved_object.name.as_deref() == Some(name));
             related.any(|event| event.reason.as_deref() == Some("FailedCreate"))

@@ -82,7 +82,7 @@ fn logs_follow_delivers_each_line_once_across_restarts() {
     let mut received = 0;
     let mut read_past = |number: usize| {
         while received <= number {
-            assert_eq!(follower.line(), received.to_string(), "no line is lost or told twice");
+            assert_eq!(follower.line(), received.to_string(), "no line is lost or repeated");
             received += 1;
         }
         received
@@ -227,7 +227,7 @@ fn a_pod_whose_shim_stays_frozen_is_started_again_and_never_runs_twice() {
     stead.wait("jsonpath={.status.containerStatuses[0].restartCount}=1", "pod/beating");
     stead.wait("condition=Ready", "pod/beating");
     drop(replaced);
-    freezing.join().expect("nobody panicked");
+    freezing.join().expect("no thread panicked");
     assert_eq!(container_status(&stead, "beating", "lastState.terminated.exitCode"), "137");
     let read = || {
         wait_for_write(&out.join("beats"));

@@ -90,7 +90,7 @@ async fn stalled_watcher_is_disconnected_without_blocking_others() {
             response_body.frame().await.expect("an event").expect("unbroken").into_data().expect("data");
         lines += chunk.iter().filter(|byte| **byte == b'\n').count();
     }
-    assert!(start.elapsed() < WATCH_WRITE_TIMEOUT, "writers and other watchers waited for nobody");
+    assert!(start.elapsed() < WATCH_WRITE_TIMEOUT, "writers and other watchers were not blocked");
     assert!(connection.has_watches());
     served.await.expect("no panic").expect_err("cut off");
     assert!(!connection.has_watches(), "its place is free");
@@ -148,7 +148,7 @@ async fn stalled_http2_stream_closes_connection_without_blocking_others() {
     read_lines(&mut sibling, 100).await;
     let sent = stuck.send_request(get(&format!("{CONFIG_MAPS}/m1"))).await.expect("answered");
     assert_eq!(sent.status(), 200, "nor does another request on the same connection wait");
-    assert!(start.elapsed() < WATCH_WRITE_TIMEOUT, "nobody waited for the stream that is not read");
+    assert!(start.elapsed() < WATCH_WRITE_TIMEOUT, "the unread stream blocked nothing");
     assert!(connection.has_watches());
     served.await.expect("no panic");
     assert!(

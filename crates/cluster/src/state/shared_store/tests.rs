@@ -105,7 +105,7 @@ async fn three_servers_tolerate_one_failure() {
     let store_b = b.join(&first).await;
     wait_for_members(&store_a, "Ab").await;
     store_b.tracker.stop().await;
-    let is_behind = timeout(TIMEOUT, store_b.is_behind()).await.expect("nobody waits for one without a vote");
+    let is_behind = timeout(TIMEOUT, store_b.is_behind()).await.expect("a learner blocks nothing");
     assert!(!is_behind.unwrap(), "it is not missed");
     drop(store_b);
     let store_b = b.connect().await;
@@ -117,7 +117,10 @@ async fn three_servers_tolerate_one_failure() {
     // The other members serve a server whose own member is down.
     store_c.tracker.stop().await;
     wait_for_members(&store_c, "ABC").await;
-    assert!(timeout(TIMEOUT, store_c.is_behind()).await.expect("it is told").unwrap(), "its vote is missing");
+    assert!(
+        timeout(TIMEOUT, store_c.is_behind()).await.expect("the event is recorded").unwrap(),
+        "its vote is missing"
+    );
     drop(store_c);
     let store_c = c.connect().await;
     timeout(TIMEOUT, async { while store_c.is_behind().await.unwrap() {} }).await.expect("it is back");

@@ -75,7 +75,7 @@ fn writes_survive_leader_loss_and_wiped_member_rejoins() {
     stead.run("delete pvc data-etcd-2 --wait=false");
     stead.replace_pod("etcd-2");
     until("etcd-2 is a member again", || members(stead) == ["etcd-0", "etcd-1", "etcd-2"]);
-    assert_ne!(id(stead, "etcd-2"), old_id, "it joined as somebody new");
+    assert_ne!(id(stead, "etcd-2"), old_id, "it joined as a new member");
     let last = writer.finish();
     // A serializable read uses only this member's own data.
     let copy = stead.run("exec etcd-2 -- etcdctl get w --prefix --keys-only --consistency=s");
@@ -104,7 +104,7 @@ fn cluster_scales_up_and_recovers_from_quorum_loss() {
     until("writes are refused", || writer.failed_attempts() > failed_writes);
     stead.run(&format!("patch node {node} -p '{{\"spec\":{{\"unschedulable\":false}}}}'"));
     example.wait_for_rollout("etcd");
-    assert_ne!(id(stead, "etcd-2"), old_id, "it joined as somebody new");
+    assert_ne!(id(stead, "etcd-2"), old_id, "it joined as a new member");
     writer.wait_for_ack_after(writer.wait_for_ack_after(0));
     let last = writer.finish();
     assert_no_lost_writes(last, &stored_keys(stead, "etcd-0"));

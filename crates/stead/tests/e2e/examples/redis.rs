@@ -11,7 +11,7 @@ fn replaced_primary_keeps_all_writes_and_replicas_reconnect() {
     writer.wait_for_ack_after(100);
     stead.replace_pod("redis-0");
     writer.wait_for_ack_after(writer.wait_for_ack_after(0));
-    assert_ne!(writer.failed_attempts(), 0, "nobody takes writes while the primary is away");
+    assert_ne!(writer.failed_attempts(), 0, "writes fail while the primary is down");
     let last = writer.finish();
     let written = |server: &str| -> u64 {
         let count = stead.shell(server, "redis-cli scard written");

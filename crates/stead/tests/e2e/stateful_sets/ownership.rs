@@ -48,7 +48,7 @@ fn orphans_are_adopted_as_they_are() {
     let timeline = fixture.timeline();
     fixture.run("delete sts db --cascade=orphan");
     let orphans = fixture
-        .watch_until("nobody owns them", |all: &Objects<Pod>| all.values().all(|p| owner(p).is_none()));
+        .watch_until("they have no owner", |all: &Objects<Pod>| all.values().all(|p| owner(p).is_none()));
     assert_eq!(orphans.len(), 2);
     let next: StatefulSet = fixture.create(db);
     assert_ne!(next.metadata.uid, previous.metadata.uid);

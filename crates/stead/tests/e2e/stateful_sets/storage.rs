@@ -96,7 +96,7 @@ fn retention_policy_ignores_pvc_with_another_controller() {
         "uid": other.metadata.uid});
     fixture.patch::<Claim>("data-db-1", &json!({"metadata": {"ownerReferences": [owner]}}));
     fixture.run("delete pod db-1");
-    fixture.watch_until("it is told", |all: &Objects<Event>| {
+    fixture.watch_until("the event is recorded", |all: &Objects<Event>| {
         all.values().any(|event| event.reason.as_deref() == Some("ConflictingController"))
     });
     wait_complete(&fixture, "db");

@@ -32,7 +32,7 @@ fn assert_rollout_recovers(namespace: &str, policy: &str, bad: &Value, reasons: 
     let set = wait_complete(&fixture, "db");
     assert_eq!(condition_status(&set, "Stalled").unwrap().0, "False");
     let created: Vec<String> = timeline.take().into_iter().filter(|event| event.starts_with('+')).collect();
-    assert_eq!(created, ["+db-2", "+db-1", "+db-0"], "nobody deleted a pod");
+    assert_eq!(created, ["+db-2", "+db-1", "+db-0"], "no pod was deleted");
     assert!(pods(&fixture).values().all(|pod| version_of(pod) == "good"));
 }
 

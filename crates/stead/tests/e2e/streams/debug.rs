@@ -44,7 +44,7 @@ fn an_ephemeral_container_joins_a_running_pod() {
     let final_pod = fixture
         .watch_object_until("p", "it has ended, and stays so", |pod: &Pod| state(pod).terminated.is_some());
     assert_eq!(state(&final_pod).terminated.expect("ended").exit_code, 0);
-    assert!(is_ready(&final_pod), "nobody waits for it");
+    assert!(is_ready(&final_pod), "it blocks nothing");
     assert_eq!(
         fixture.stead("logs p -c look"),
         "marked\nheard me\n",

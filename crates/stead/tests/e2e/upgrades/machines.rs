@@ -149,7 +149,7 @@ fn containers(server: &Stead) -> BTreeMap<&'static str, String> {
 fn leader(server: &Stead) -> String {
     let nodes: Value = serde_json::from_str(&server.run("get nodes -o json")).expect("JSON");
     let is_leader = |node: &&Value| !node["metadata"]["annotations"]["stead.dev/leader"].is_null();
-    let leader = nodes["items"].as_array().into_iter().flatten().find(is_leader).expect("somebody leads");
+    let leader = nodes["items"].as_array().into_iter().flatten().find(is_leader).expect("there is a leader");
     leader["metadata"]["name"].as_str().expect("a name").to_owned()
 }
 
