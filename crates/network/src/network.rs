@@ -1,5 +1,7 @@
 //! The pod network of one instance: setup, and a veth pair for each pod.
 
+mod identifiers;
+
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::File;
 use std::io;
@@ -11,6 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use rustix::io::Errno;
 use tokio::sync::watch;
 
+use self::identifiers::{instance_tag, ip_of, mac};
 use crate::cidr::Ipv4Cidr;
 use crate::diagnosis::Diagnosis;
 use crate::error::{NetworkError, Obstacle};
@@ -581,33 +584,13 @@ fn remove_from(
     host::disable_forwarding(route, sysctl_state_file)
 }
 
-/// Returns the first six characters of the instance ID, which is all that fits into interface names.
-fn instance_tag(instance: &str) -> Result<String, NetworkError> {
-    match instance.get(..6) {
-        Some(tag) if tag.bytes().all(|byte| byte.is_ascii_alphanumeric()) => Ok(tag.to_owned()),
-        _ => Err(NetworkError::Instance { instance: instance.to_owned() }),
-    }
-}
-
 /// Locally administered prefixes for the two ends of a link, and the bridge.
 const POD_MAC: [u8; 2] = [0x0a, 0x58];
 const HOST_MAC: [u8; 2] = [0x0e, 0x58];
 
-/// Derives a MAC address from an IP address. ARP caches then stay valid when the IP is reused, and udev sees no random
-/// MAC to replace.
-fn mac(prefix: [u8; 2], ip: Ipv4Addr) -> Mac {
-    let [a, b, c, d] = ip.octets();
-    [prefix[0], prefix[1], a, b, c, d]
-}
-
 /// The bridge's hardware address.
 pub(crate) fn gateway_mac(cidr: Ipv4Cidr) -> Mac {
     mac(POD_MAC, cidr.gateway())
-}
-
-fn ip_of(mac: Mac) -> Option<Ipv4Addr> {
-    let [first, second, a, b, c, d] = mac;
-    ([first, second] == POD_MAC).then(|| Ipv4Addr::new(a, b, c, d))
 }
 
 #[cfg(test)]
