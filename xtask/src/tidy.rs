@@ -1,5 +1,5 @@
 //! `cargo xtask tidy`: checks the repository's conventions. The tables of layers and dependencies are read from
-//! ARCHITECTURE.md, which keeps them accurate.
+//! the docs, which keeps them accurate.
 //!
 //! Rules work on Rust tokens, so comments and strings are not mistaken for code.
 

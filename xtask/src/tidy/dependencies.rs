@@ -1,14 +1,14 @@
-//! Checks that ARCHITECTURE.md lists exactly the dependencies in use, each with its purpose.
+//! Checks that CONTRIBUTING.md lists exactly the dependencies in use, each with its purpose.
 
 use std::collections::BTreeSet;
 
 use super::Finding;
 use super::repository::{Dependency, Repository};
 
-const REASONS: &str = "ARCHITECTURE.md";
+const REASONS: &str = "CONTRIBUTING.md";
 const TABLE: &str = "Cargo.toml";
 
-/// Reports undocumented dependencies, stale entries in ARCHITECTURE.md, and unused workspace dependencies.
+/// Reports undocumented dependencies, stale entries in CONTRIBUTING.md, and unused workspace dependencies.
 pub(crate) fn check(repository: &Repository) -> Vec<Finding> {
     let all = || repository.crates.iter().flat_map(|member| &member.dependencies);
     let used: BTreeSet<&str> = all().map(|dependency| dependency.name.as_str()).collect();
@@ -44,8 +44,8 @@ mod tests {
         assert_eq!(
             formatted(&check(&repository)),
             [
-                "ARCHITECTURE.md: no line under Dependencies says why insta is used",
-                "ARCHITECTURE.md: says why rand is used, but no crate uses it",
+                "CONTRIBUTING.md: no line under Dependencies says why insta is used",
+                "CONTRIBUTING.md: says why rand is used, but no crate uses it",
                 "Cargo.toml: has a version of tar, but no crate uses it",
             ]
         );

@@ -27,7 +27,7 @@ pub(crate) struct Repository {
     pub(crate) crates: Vec<Crate>,
     /// The layer of each crate, from ARCHITECTURE.md.
     pub(crate) layers: BTreeMap<String, Layer>,
-    /// Dependencies with a reason, by ARCHITECTURE.md.
+    /// Dependencies with a reason, from CONTRIBUTING.md.
     pub(crate) reasons: BTreeSet<String>,
     /// The names in the workspace's table of dependencies.
     pub(crate) workspace_dependencies: BTreeSet<String>,
@@ -88,6 +88,8 @@ impl Layer {
 impl Repository {
     /// Loads the repository at `root`.
     pub(crate) fn read(root: &Path) -> Result<Self> {
+        let contributing =
+            fs::read_to_string(root.join("CONTRIBUTING.md")).context("cannot read CONTRIBUTING.md")?;
         let architecture =
             fs::read_to_string(root.join("ARCHITECTURE.md")).context("cannot read ARCHITECTURE.md")?;
         let manifest = fs::read_to_string(root.join("Cargo.toml")).context("cannot read Cargo.toml")?;
@@ -96,7 +98,7 @@ impl Repository {
             files: files(root)?,
             crates: crates()?,
             layers: layers(&architecture),
-            reasons: reasons(&architecture),
+            reasons: reasons(&contributing),
             workspace_dependencies: workspace_dependencies(&manifest),
             packages: packages()?,
             allowed: Allowed::parse(&deny),
@@ -178,8 +180,8 @@ fn layers(architecture: &str) -> BTreeMap<String, Layer> {
 }
 
 /// Returns the names in the `## Dependencies` table whose second column is not empty.
-fn reasons(architecture: &str) -> BTreeSet<String> {
-    let section = architecture.lines().skip_while(|line| *line != "## Dependencies").skip(1);
+fn reasons(page: &str) -> BTreeSet<String> {
+    let section = page.lines().skip_while(|line| *line != "## Dependencies").skip(1);
     let section = section.take_while(|line| !line.starts_with("## "));
     let row = |line: &str| match cells(line)[..] {
         [name, reason] if !reason.is_empty() => in_backticks(name).map(str::to_owned),
