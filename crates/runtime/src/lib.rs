@@ -344,9 +344,9 @@ pub struct AttachSession {
     pub exited: BoxFuture<'static, ()>,
 }
 
-/// A guard for a frozen sandbox. The processes resume when it is dropped or its owning process dies.
+/// A guard for a frozen sandbox. The processes resume when it is dropped or its owning process dies or hangs.
 pub struct FreezeGuard {
-    /// Resolves if the sandbox is thawed early because it is being stopped.
+    /// Resolves if the sandbox is thawed early, because it is being stopped or the owning process hung.
     pub thawed: BoxFuture<'static, ()>,
 }
 
@@ -446,6 +446,11 @@ pub trait Runtime: Send + Sync + 'static {
 
     /// Freezes all processes of a sandbox. Returns once they are frozen.
     async fn freeze_pod_sandbox(&self, sandbox: &str) -> Result<FreezeGuard, Error>;
+    /// Returns whether a sandbox was frozen at any time since `since`.
+    async fn was_frozen_since(&self, sandbox: &str, since: std::time::Instant) -> bool {
+        let _ = (sandbox, since);
+        false
+    }
 
     /// Returns the writable layer directories by container ID (CRI's `writable_layer`). Empty for backends without disk
     /// state.

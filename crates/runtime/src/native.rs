@@ -521,6 +521,10 @@ impl Runtime for NativeRuntime {
         self.inner.connected(sandbox).await?.freeze().await
     }
 
+    async fn was_frozen_since(&self, sandbox: &str, since: std::time::Instant) -> bool {
+        self.inner.sandbox(sandbox).await.is_ok_and(|sandbox| sandbox.was_frozen_since(since))
+    }
+
     async fn writable_layers(&self, sandbox: &str) -> Result<BTreeMap<String, PathBuf>, Error> {
         Ok(self.inner.connected(sandbox).await?.writable_layers())
     }

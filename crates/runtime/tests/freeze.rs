@@ -1,7 +1,9 @@
 //! Tests for freezing and thawing pods.
 
 use std::fs;
+use std::time::{Duration, Instant};
 
+use futures::FutureExt;
 use runtime::Runtime;
 
 use crate::common::{TestHost, wait_exit, wait_until};
@@ -61,4 +63,23 @@ async fn frozen_pod_thaws_on_daemon_exit_and_on_stop() {
     frozen.thawed.await;
     wait_exit(&*second, "a-uid", "c.0").await;
     second.remove_pod_sandbox("a-uid").await.unwrap();
+}
+
+#[tokio::test]
+async fn shim_thaws_the_pod_of_a_hung_daemon() {
+    let host = TestHost::new();
+    let runtime = host.daemon();
+    start_counter(&host, &runtime).await;
+    let started = Instant::now();
+    assert!(!runtime.was_frozen_since("a-uid", started).await);
+    let frozen = runtime.freeze_pod_sandbox("a-uid").await.unwrap();
+    let before = counter(&host);
+    // Blocking the only thread stops the renewals, but leaves the connection open.
+    while counter(&host) == before {
+        assert!(started.elapsed() < Duration::from_secs(60), "the pod is still frozen");
+        std::thread::park_timeout(Duration::from_millis(50));
+    }
+    assert!(frozen.thawed.now_or_never().is_some(), "the guard must report the thaw immediately");
+    assert!(runtime.was_frozen_since("a-uid", started).await);
+    runtime.remove_pod_sandbox("a-uid").await.unwrap();
 }

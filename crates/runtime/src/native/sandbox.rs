@@ -40,6 +40,7 @@ pub(super) struct Sandbox {
     pub(super) cleaned_up: tokio::sync::Mutex<bool>,
     containers: Mutex<BTreeMap<String, ContainerRecord>>,
     events: broadcast::Sender<RuntimeEvent>,
+    freezes: Arc<Mutex<freeze::Freezes>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -80,6 +81,7 @@ impl Sandbox {
             cleaned_up: tokio::sync::Mutex::new(false),
             containers: Mutex::new(BTreeMap::new()),
             events,
+            freezes: Arc::default(),
         }
     }
 

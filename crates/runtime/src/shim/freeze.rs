@@ -1,16 +1,19 @@
 //! Keeps the pod frozen while any connection requests it.
 
-use super::protocol::{Reply, ShimError};
+use super::protocol::{FREEZE_LEASE, Reply, ShimError};
 use super::server::Shim;
+use super::sys;
 
 impl Shim {
-    /// Starts freezing the containers. They stay frozen until the connection closes.
+    /// Starts freezing the containers, or renews the connection's lease.
     pub(super) fn freeze(&mut self, connection_id: u64) -> Result<(), ShimError> {
         if self.stopping.is_some() {
             return Err(ShimError::system("freezing the pod", "it is being stopped"));
         }
-        self.frozen_by.push(connection_id);
-        let frozen = self.hierarchies.freeze(&self.record.pod_cgroup(), true);
+        let frozen = sys::timer(FREEZE_LEASE).and_then(|timer| {
+            self.frozen_by.insert(connection_id, timer);
+            self.hierarchies.freeze(&self.record.pod_cgroup(), true)
+        });
         if let Err(error) = frozen {
             self.thaw(connection_id);
             return Err(ShimError::system("freezing the pod", error));
@@ -24,18 +27,21 @@ impl Shim {
 
     /// Releases a connection's freeze, and thaws the pod if it was the last.
     pub(super) fn thaw(&mut self, connection_id: u64) {
-        let before = self.frozen_by.len();
-        self.frozen_by.retain(|holder| *holder != connection_id);
-        if before > 0 && self.frozen_by.is_empty() {
+        if self.frozen_by.remove(&connection_id).is_some() && self.frozen_by.is_empty() {
             let _ = self.hierarchies.freeze(&self.record.pod_cgroup(), false);
         }
     }
 
     /// Thaws the pod so that its containers can exit, and notifies the connections that froze it.
     pub(super) fn thaw_all(&mut self) {
-        for connection_id in self.frozen_by.clone() {
-            self.reply(connection_id, &Reply::Done);
-            self.thaw(connection_id);
+        while let Some(connection_id) = self.frozen_by.keys().next().copied() {
+            self.revoke_freeze(connection_id);
         }
+    }
+
+    /// Notifies and closes a connection, then releases its freeze.
+    pub(super) fn revoke_freeze(&mut self, connection_id: u64) {
+        self.reply(connection_id, &Reply::Done);
+        self.thaw(connection_id);
     }
 }

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -17,6 +18,9 @@ use crate::{ContainerState, Error};
 /// The protocol version. A new request type needs a new version and a directory in `tests/protocol`; a new field with a
 /// default does not.
 pub(crate) const PROTOCOL: u32 = 2;
+
+/// The time after which a shim thaws its pod if the daemon does not renew the freeze.
+pub(crate) const FREEZE_LEASE: Duration = Duration::from_secs(8);
 
 /// The longest message, in bytes.
 pub(crate) const MESSAGE_LIMIT: usize = 4 << 20;
@@ -92,8 +96,9 @@ pub(crate) enum Request {
         /// Whether the stdin, stdout and stderr descriptors are sent with this message, in that order.
         stdio: [bool; STDIO],
     },
-    /// Freeze all containers until the connection closes. The shim replies `Frozen` once freezing has started, and
-    /// `Done` if it thaws them early.
+    /// Freeze all containers until the connection closes or [`FREEZE_LEASE`] expires. Repeating the request on the
+    /// connection renews the lease; older shims accept that, but have no lease. The shim replies `Frozen` once freezing
+    /// has started, and `Done` if it thaws them early.
     Freeze,
     /// Return the state of all containers.
     State,

@@ -49,8 +49,8 @@ pub(super) struct Shim {
     pub(super) subscribers: Vec<u64>,
     pub(super) attachments: Vec<Attachment>,
     pub(super) taps: Taps,
-    /// The connections that keep the pod frozen.
-    pub(super) frozen_by: Vec<u64>,
+    /// The connections that keep the pod frozen, each with the timer of its lease.
+    pub(super) frozen_by: BTreeMap<u64, OwnedFd>,
     /// Set during shutdown: the connections waiting for all containers to exit.
     pub(super) stopping: Option<Vec<u64>>,
     early_exits: EarlyExits,
@@ -76,6 +76,7 @@ enum Event {
     KillTimer,
     Taps,
     Fence,
+    FreezeExpired(u64),
     Idle,
 }
 
@@ -99,7 +100,7 @@ impl Shim {
             subscribers: Vec::new(),
             attachments: Vec::new(),
             taps: Taps::default(),
-            frozen_by: Vec::new(),
+            frozen_by: BTreeMap::new(),
             stopping: None,
             early_exits: EarlyExits::default(),
             pause: None,
@@ -137,6 +138,7 @@ impl Shim {
         }
         watched.extend(self.fence_timer.iter().map(|timer| (timer.as_fd(), Event::Fence)));
         watched.extend(self.kill_timer.iter().map(|timer| (timer.as_fd(), Event::KillTimer)));
+        watched.extend(self.frozen_by.iter().map(|(id, timer)| (timer.as_fd(), Event::FreezeExpired(*id))));
         for (id, connection) in &self.connections {
             watched.push((connection.fd(), Event::Connection(*id)));
         }
@@ -201,6 +203,7 @@ impl Shim {
             Event::KillTimer => self.kill_abandoned_execs(),
             Event::Taps => self.taps.flush(),
             Event::Fence => self.enforce_fence_deadline(),
+            Event::FreezeExpired(id) => self.revoke_freeze(id),
             Event::Idle => {
                 self.was_busy = false;
                 crate::release_binary_pages();
