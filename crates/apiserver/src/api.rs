@@ -147,6 +147,11 @@ impl ApiServer {
         self.inner.metrics.set_source(source);
     }
 
+    /// Returns a handle that opens streams to the services of nodes.
+    pub fn node_services(&self) -> Arc<dyn tunnel::service::NodeServices> {
+        self.inner.nodes.clone()
+    }
+
     pub(crate) fn metrics(&self) -> &Metrics {
         &self.inner.metrics
     }

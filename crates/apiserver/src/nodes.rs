@@ -1,13 +1,15 @@
 //! Routes pod streams and metrics requests to the in-process node or to a connected one.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use serde_json::Value;
 use tunnel::Tunnels;
+use tunnel::service::{NodeServices, ServiceStream};
 
 use crate::metrics::{Metrics, MetricsSource, UsageSample};
 use crate::node_streams::NodeStreams;
@@ -111,5 +113,26 @@ impl Nodes {
             Some(tunnel) => Some(tunnel),
             None => self.metrics.source().filter(|_| self.local.serves_node(node)).cloned(),
         }
+    }
+}
+
+impl NodeServices for Nodes {
+    fn open<'a>(&'a self, node: &'a str, service: &'a str) -> BoxFuture<'a, io::Result<ServiceStream>> {
+        Box::pin(async move {
+            let streams = self
+                .node(node)
+                .map_err(|status| io::Error::new(io::ErrorKind::NotConnected, status.message))?;
+            streams.open_service(service).await.map_err(|error| match error.kind() {
+                kind @ io::ErrorKind::Unsupported => io::Error::new(
+                    kind,
+                    format!("node {node} runs an older release of stead that lacks this feature: upgrade it"),
+                ),
+                _ => error,
+            })
+        })
+    }
+
+    fn is_local(&self, node: &str) -> bool {
+        self.tunnels.find(node).is_none() && self.local.serves_node(node)
     }
 }

@@ -1,4 +1,4 @@
-//! The requests that an API server makes of nodes ([`node_streams`], [`metrics`]), and their transport to remote nodes.
+//! The requests that an API server makes of nodes ([`node_streams`], [`metrics`], [`service`]), and their transport.
 //!
 //! A node may be limited to outbound connections, so it connects: it sends a request to [`PATH`] with its certificate,
 //! which is upgraded to HTTP/2 with the roles reversed. Each log, exec and pod connection is one stream, so a slow
@@ -14,6 +14,7 @@
 
 pub mod chunks;
 mod frames;
+pub mod freeze;
 mod limits;
 mod link;
 pub mod metrics;
@@ -21,6 +22,7 @@ pub mod node_streams;
 mod protocol;
 mod reconnect;
 mod serve;
+pub mod service;
 mod session;
 mod tunnels;
 

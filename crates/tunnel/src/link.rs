@@ -23,6 +23,7 @@ use crate::node_streams::{
     ContainerRef, ExecOptions, ExecSession, LogOptions, LogStream, NodeStreams, PodConnection, StreamOptions,
 };
 use crate::protocol::{RemoteError, SESSION_HEADER, TunnelRequest};
+use crate::service::ServiceStream;
 use crate::session;
 
 /// A node that is connected.
@@ -210,6 +211,14 @@ impl NodeStreams for Link {
     fn dial(&self, address: SocketAddr, with_tls: bool) -> BoxFuture<'_, io::Result<PodConnection>> {
         Box::pin(async move {
             Ok(session::connection(self.open_session(&TunnelRequest::Dial { address, with_tls }).await?))
+        })
+    }
+
+    fn open_service<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<ServiceStream>> {
+        Box::pin(async move {
+            Ok(session::connection(
+                self.open_session(&TunnelRequest::Service { name: name.to_owned() }).await?,
+            ))
         })
     }
 }

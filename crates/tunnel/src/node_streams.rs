@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 
+use crate::service::ServiceStream;
+
 /// A container of a pod on a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerRef {
@@ -168,6 +170,12 @@ pub trait NodeStreams: Send + Sync + 'static {
     fn dial(&self, address: SocketAddr, with_tls: bool) -> BoxFuture<'_, io::Result<PodConnection>> {
         let _ = with_tls;
         Box::pin(err(io::Error::other(format!("{address} is not reachable from here"))))
+    }
+
+    /// Opens a stream to one of the node's services. Fails with `Unsupported` if there is no such service.
+    fn open_service<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<ServiceStream>> {
+        let _ = name;
+        Box::pin(err(io::ErrorKind::Unsupported.into()))
     }
 }
 

@@ -46,6 +46,9 @@ pub(crate) enum TunnelRequest {
         node: String,
         with_disk: bool,
     },
+    Service {
+        name: String,
+    },
 }
 
 /// Reports that a command has started, and which streams it has.
@@ -95,7 +98,8 @@ impl From<&io::Error> for RemoteError {
             io::ErrorKind::TimedOut => Cause::TimedOut,
             _ => Cause::Other,
         };
-        Self { code: 500, message: error.to_string(), kind }
+        let code = if error.kind() == io::ErrorKind::Unsupported { 501 } else { 500 };
+        Self { code, message: error.to_string(), kind }
     }
 }
 
@@ -118,6 +122,7 @@ impl From<RemoteError> for io::Error {
             Cause::Refused => io::ErrorKind::ConnectionRefused,
             Cause::Unreachable => io::ErrorKind::HostUnreachable,
             Cause::TimedOut => io::ErrorKind::TimedOut,
+            Cause::Other if remote_error.code == 501 => io::ErrorKind::Unsupported,
             Cause::Other => io::ErrorKind::Other,
         };
         Self::new(kind, remote_error.message)

@@ -143,6 +143,9 @@ async fn handle_request(
         TunnelRequest::Dial { address, with_tls } => {
             relay_connection(node.streams.dial(address, with_tls), (reader, disconnected), writer).await
         }
+        TunnelRequest::Service { name } => {
+            relay_connection(node.streams.open_service(&name), (reader, disconnected), writer).await
+        }
         TunnelRequest::Cancel { session } => return sessions.cancel(session),
         TunnelRequest::Metrics => respond(writer, node.metrics.text().await.as_bytes()).await,
         TunnelRequest::NodeUsage => respond_json(writer, &node.metrics.nodes().await).await,

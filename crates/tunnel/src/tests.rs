@@ -430,3 +430,10 @@ async fn node_reconnects_with_exponential_backoff() {
     assert_eq!(delays[..5], [0, 100, 200, 400, 800]);
     assert_eq!(delays.last(), Some(&10_000));
 }
+
+#[tokio::test]
+async fn unknown_service_is_reported_as_unsupported() {
+    let server = Server::new().await;
+    let error = server.link().open_service("unknown").await.err().expect("an error");
+    assert_eq!(error.kind(), io::ErrorKind::Unsupported);
+}
