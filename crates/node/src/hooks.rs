@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{Container, LifecycleHandler};
@@ -31,6 +31,11 @@ pub(crate) trait ExecInContainer: Send + Sync {
 
     /// Whether the container has not ended.
     async fn is_running(&self) -> bool;
+
+    /// Whether the container was frozen at any time since `since`.
+    async fn was_frozen_since(&self, _since: Instant) -> bool {
+        false
+    }
 }
 
 /// Runs commands through the runtime.
@@ -62,6 +67,10 @@ impl ExecInContainer for RuntimeExec {
         // Background processes may keep the pipe open indefinitely, so read only the data that is already buffered.
         output.read_rest();
         Ok(Output { exit_code, text: String::from_utf8_lossy(&output.captured).into_owned() })
+    }
+
+    async fn was_frozen_since(&self, since: Instant) -> bool {
+        self.runtime.was_frozen_since(&self.sandbox, since).await
     }
 
     async fn is_running(&self) -> bool {

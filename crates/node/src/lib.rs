@@ -22,6 +22,7 @@ mod env_file;
 mod etc_files;
 mod exec;
 mod fence;
+mod freeze;
 mod health_checks;
 mod hooks;
 mod host;

@@ -181,7 +181,7 @@ impl Worker {
         // Startup and liveness failures do not count during the first period.
         let mut counted_at = (self.probe_type != ProbeType::Readiness).then_some(begin);
         loop {
-            let outcome = attempt::attempt(&self.probe, &self.ports, &self.target, timeout).await;
+            let outcome = self.attempt(timeout).await;
             let was_passing = self.is_passing();
             match outcome {
                 Ok(warning) => {
@@ -232,6 +232,18 @@ impl Worker {
                 period
             };
             tokio::time::sleep(delay).await;
+        }
+    }
+
+    /// Probes once. A failure while the pod was frozen for a snapshot or backup is discarded, and the probe repeated.
+    async fn attempt(&self, timeout: Duration) -> Result<Option<String>, String> {
+        loop {
+            let started_at = Instant::now();
+            let outcome = attempt::attempt(&self.probe, &self.ports, &self.target, timeout).await;
+            if outcome.is_ok() || !self.target.exec.was_frozen_since(started_at.into_std()).await {
+                return outcome;
+            }
+            tokio::time::sleep_until(started_at + timeout).await;
         }
     }
 

@@ -25,9 +25,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use volumes::{FsType, SnapshotSource, VolumeSpec};
 
+use crate::freeze::{self, Freezer};
 use crate::host::{Host, lock, now};
 use copies::Copies;
-use writers::{PodWriters, QuiesceState};
+use writers::PodWriters;
 
 /// The backoff after a failure.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
@@ -69,7 +70,7 @@ async fn provision(host: &Arc<Host>, changed: &Notify) {
     let mut copies = Copies::new();
     let mut reporter = FailureReporter::default();
     // Run the `after-snapshot` hooks of interrupted copies before starting new ones.
-    let (resuming, mut has_resumed) = (writers::resume_interrupted(host), false);
+    let (resuming, mut has_resumed) = (freeze::resume_interrupted(host), false);
     tokio::pin!(resuming);
     loop {
         let actions = {
@@ -320,9 +321,10 @@ fn writers_to(
         let claim = state.and_then(|volume| volume.spec.as_ref()?.claim_ref.clone());
         claim.and_then(|claim| Some((claim.namespace?, claim.name?)))
     };
-    let state = Mutex::new(QuiesceState::default());
-    let (host, handle) = (Arc::clone(host), tokio::runtime::Handle::current());
-    PodWriters { host, handle, claim, event_target: object.clone(), cancellation, state }
+    let (namespace, claim) = claim.unzip();
+    let freezer = Freezer::new(Arc::clone(host), namespace.unwrap_or_default(), claim.into_iter().collect());
+    let handle = tokio::runtime::Handle::current();
+    PodWriters { freezer: Mutex::new(freezer), handle, event_target: object.clone(), cancellation }
 }
 
 /// Creates, finds or deletes a snapshot's data, and records the result on its object.

@@ -47,6 +47,7 @@ pub mod endpoint_slice;
 pub mod ephemeral_volume;
 pub mod fencing;
 pub mod garbage_collector;
+pub mod group;
 pub mod heartbeats;
 pub mod history;
 pub mod horizontal_pod_autoscaler;

@@ -1,0 +1,92 @@
+//! The node's side of the barrier in [`tunnel::freeze`].
+
+use std::io;
+use std::sync::Arc;
+
+use planner::group::MAX_FREEZE_ANNOTATION;
+use tokio::io::AsyncReadExt;
+use tunnel::freeze::{FreezeErrorKind, Request, Response, Step};
+use tunnel::service::{ServiceStream, receive, send};
+
+use super::Freezer;
+use crate::Node;
+
+impl Node {
+    /// Starts to freeze and thaw pods as the leader requests on `stream`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the leader's request cannot be read.
+    pub async fn serve_freeze(self, mut stream: ServiceStream) -> io::Result<()> {
+        let request: Request = receive(&mut stream).await?;
+        let host = Arc::clone(&self.host);
+        self.host.work.spawn(async move {
+            let mut freezer =
+                Freezer::new(Arc::clone(&host), request.namespace.clone(), request.claims.clone());
+            let response = tokio::select! {
+                biased;
+                () = host.work.stopped() => {
+                    Err((FreezeErrorKind::Unreachable, format!("node {} is shutting down", host.config.name)))
+                }
+                response = run_steps(&mut freezer, &request, &mut stream) => response,
+            };
+            if response.is_ok() {
+                freezer.finish(None).await;
+                let _ = send(&mut stream, &response).await;
+            } else {
+                // Do not wait for the hooks, because other nodes stay frozen until the leader has the error.
+                let _ = tokio::join!(freezer.finish(None), send(&mut stream, &response));
+            }
+        });
+        Ok(())
+    }
+}
+
+/// Runs the steps before [`Step::Finish`].
+async fn run_steps(freezer: &mut Freezer, request: &Request, stream: &mut ServiceStream) -> Response {
+    while_connected(stream, freezer.lock_hooks()).await?;
+    advance_to(stream, Step::Prepare).await?;
+    let prepared = while_connected(stream, freezer.run_before_hooks()).await?;
+    prepared.map_err(|message| (FreezeErrorKind::Hook, message))?;
+    advance_to(stream, Step::Freeze).await?;
+    let interrupted = |message| (FreezeErrorKind::Interrupted, message);
+    let frozen = async {
+        while_connected(stream, freezer.freeze(&request.peers)).await?.map_err(interrupted)?;
+        advance_to(stream, Step::Thaw).await?;
+        freezer.thaw().await.map_err(interrupted)
+    };
+    tokio::time::timeout(request.limit, frozen).await.map_err(|_| {
+        let message = format!(
+            "the pods were thawed at their limit of {} s, before all changes were copied: try again under less \
+             load, or raise the limit with the pod annotation {MAX_FREEZE_ANNOTATION}",
+            request.limit.as_secs()
+        );
+        (FreezeErrorKind::Expired, message)
+    })??;
+    advance_to(stream, Step::Finish).await
+}
+
+/// Confirms the previous step, and waits until the leader requests the next.
+async fn advance_to(stream: &mut ServiceStream, next: Step) -> Response {
+    send(stream, &Response::Ok(())).await.map_err(|_| cancelled())?;
+    match receive::<Step>(stream).await {
+        Ok(step) if step == next => Ok(()),
+        _ => Err(cancelled()),
+    }
+}
+
+/// Runs `work` unless the stream ends first. The leader sends nothing while it waits for a response.
+async fn while_connected<T>(
+    stream: &mut ServiceStream,
+    work: impl Future<Output = T>,
+) -> Result<T, (FreezeErrorKind, String)> {
+    tokio::select! {
+        biased;
+        output = work => Ok(output),
+        _ = stream.read_u8() => Err(cancelled()),
+    }
+}
+
+fn cancelled() -> (FreezeErrorKind, String) {
+    (FreezeErrorKind::Interrupted, "the leader cancelled the freeze".to_owned())
+}
