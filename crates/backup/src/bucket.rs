@@ -29,7 +29,7 @@ pub(crate) fn open(builder: AmazonS3Builder, name: &str) -> object_store::Result
     let retry =
         RetryConfig { max_retries: MAX_RETRIES, retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() };
     let builder = builder.with_bucket_name(name).with_retry(retry).with_http_connector(Connector);
-    // Google Cloud Storage has no bulk delete, and this crate never deletes many files.
+    // Google Cloud Storage has no bulk delete.
     builder.with_disable_bulk_delete(true).build()
 }
 

@@ -46,10 +46,18 @@ pub enum Error {
         /// The requested backup name.
         name: String,
     },
-    /// Another process holds an exclusive lock to delete data.
+    /// No backup qualifies as the default.
+    #[error("{location} has no complete backup of a whole cluster: name the backup to use, such as {latest}")]
+    NoneComplete {
+        /// The repository.
+        location: String,
+        /// The ID of the latest backup.
+        latest: String,
+    },
+    /// Another process holds a conflicting lock.
     #[error(
-        "the backups in {location} are locked by {holder}, which is deleting old data: try again when it \
-         has finished, or run `restic unlock` if it was killed"
+        "the backups in {location} are locked by {holder}: try again when it has finished, or run `restic \
+         unlock` if it was killed"
     )]
     Locked {
         /// The repository.

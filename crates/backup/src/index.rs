@@ -6,8 +6,9 @@ use bytes::Bytes;
 
 use crate::format::FormatError;
 use crate::format::id::Id;
-use crate::format::index::{IndexFile, Pack};
-use crate::format::pack::{self, Blob, Kind};
+use crate::format::index::Pack;
+use crate::format::pack::{Blob, Kind};
+use crate::inventory::Inventory;
 use crate::storage::{self, EncryptedFiles, StorageError};
 
 /// The location of a blob.
@@ -30,8 +31,7 @@ pub(crate) struct Index {
 impl Index {
     /// Loads the repository's index files.
     pub(crate) fn read(files: &EncryptedFiles) -> Result<Self, StorageError> {
-        let index_files = files.read_all::<IndexFile>(storage::Kind::Index)?;
-        Self::from_packs(index_files.iter().flat_map(|(_, file)| &file.packs))
+        Self::from_packs(Inventory::read_complete(files)?.into_readable_packs().iter())
     }
 
     fn from_packs<'p>(packs: impl Iterator<Item = &'p Pack>) -> Result<Self, StorageError> {
@@ -49,36 +49,9 @@ impl Index {
         Ok(index)
     }
 
-    /// Loads the index and reconciles it with the existing packs. Blobs in lost packs are dropped so that they are
-    /// stored again, and packs left by an interrupted backup are reused.
+    /// Loads the index for a backup, without lost or damaged blobs. See [`Inventory::repair`].
     pub(crate) fn repair(files: &EncryptedFiles) -> Result<Self, StorageError> {
-        // Read the index before listing packs, because packs are written before their index.
-        let index_files = files.read_all::<IndexFile>(storage::Kind::Index)?;
-        let mut unindexed: HashMap<Id, u64> = files.storage.list(storage::Kind::Pack)?.into_iter().collect();
-        let lengths = unindexed.clone();
-        let exists = |pack: &Pack| lengths.get(&pack.id).is_some_and(|length| *length >= pack.length());
-        let mut packs = Vec::new();
-        for (id, mut file) in index_files {
-            for pack in &file.packs {
-                unindexed.remove(&pack.id);
-            }
-            let indexed_count = file.packs.len();
-            file.packs.retain(exists);
-            if file.packs.len() < indexed_count {
-                // Write before removing, so that the surviving packs are always indexed.
-                files.write(storage::Kind::Index, &file)?;
-                files.storage.remove(storage::Kind::Index, &id)?;
-            }
-            packs.extend(file.packs);
-        }
-        let recovered = unindexed
-            .into_iter()
-            .filter_map(|(id, length)| read_unindexed_pack(files, id, length).transpose());
-        let recovered = IndexFile { packs: recovered.collect::<Result<_, _>>()? };
-        if !recovered.packs.is_empty() {
-            files.write(storage::Kind::Index, &recovered)?;
-        }
-        Self::from_packs(packs.iter().chain(&recovered.packs))
+        Self::from_packs(Inventory::repair(files)?.into_intact_packs().iter())
     }
 
     /// Returns the types and IDs of all indexed blobs.
@@ -108,26 +81,5 @@ impl Index {
             return Err(FormatError(format!("blob {id} does not match its checksum")).into());
         }
         Ok(plain.into())
-    }
-}
-
-/// Reads the blob list of an unindexed pack. Returns `None` if the pack is corrupt or missing.
-fn read_unindexed_pack(files: &EncryptedFiles, id: Id, length: u64) -> Result<Option<Pack>, StorageError> {
-    let read_tail = |bytes: u64| match length.checked_sub(bytes) {
-        Some(offset) => files.storage.read_range(storage::Kind::Pack, &id, offset, bytes).map(Some),
-        None => Ok(None),
-    };
-    let trailer =
-        read_tail(4).and_then(|trailer| match trailer.as_ref().and_then(|trailer| trailer.last_chunk()) {
-            Some(trailer) => read_tail(pack::trailer_length(*trailer)),
-            None => Ok(None),
-        });
-    match trailer {
-        Ok(trailer) => {
-            let blobs = trailer.and_then(|trailer| pack::parse_trailer(&trailer, length, &files.key).ok());
-            Ok(blobs.map(|blobs| Pack { id, blobs }))
-        }
-        Err(StorageError::Missing(_)) => Ok(None),
-        Err(error) => Err(error),
     }
 }

@@ -8,7 +8,7 @@
 //!
 //! **Invariant: an unreadable or corrupt file is an error and is never skipped.**
 //!
-//! The format is hand-written, and tested against restic, because `rustic_core` declares its API unstable.
+//! The format is hand-written, and tested against restic. `maintenance` explains why `rustic_core` is not used.
 //!
 //! ```
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -26,20 +26,28 @@
 //! ```
 
 mod attributes;
+mod backend;
 mod bucket;
 mod error;
+pub mod folder;
 mod format;
 mod index;
+mod inventory;
+mod keys;
 mod location;
 mod lock;
+mod origin;
 mod packer;
 mod repository;
 mod repository_location;
 mod restore;
 mod source;
 mod storage;
+mod store;
 
 pub use error::Error;
+pub use lock::Lock;
+pub use origin::Origin;
 pub use repository::{Backup, Repository};
 pub use repository_location::RepositoryLocation;
 pub use restore::Contents;

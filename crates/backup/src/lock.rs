@@ -1,14 +1,14 @@
-//! Repository locks, which stop restic's `prune` from deleting data that no snapshot references yet.
+//! restic's repository locks, which stop a prune from deleting data that no snapshot references yet.
 //!
-//! A lock file is replaced every few minutes, so the lock of a killed process can be recognized by its age.
+//! A lock file is replaced every few minutes, so the lock of a killed process can be recognized by its age. A holder
+//! calls [`Lock::check`] before each step that depends on the lock, so removing a live lock only makes its holder fail.
 
-use std::fmt;
-use std::fs;
+use std::collections::{BTreeSet, HashSet};
 use std::path::Path;
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::thread::JoinHandle;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use std::{fmt, fs};
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -19,124 +19,204 @@ use crate::storage::{EncryptedFiles, Kind, StorageError};
 /// The refresh interval of a lock and the age at which it is stale. Both match restic.
 const REFRESH_INTERVAL: Duration = Duration::from_mins(5);
 const STALE_TIMEOUT: SignedDuration = SignedDuration::from_mins(30);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The number of times that the locks are listed again because one was replaced while they were read.
+const MAX_LISTINGS: usize = 16;
 
-/// The contents of a lock file, identifying its holder.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Holder {
+/// The tokens of the locks that this process holds.
+static HELD: Mutex<BTreeSet<Id>> = Mutex::new(BTreeSet::new());
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Shared,
+    Exclusive,
+}
+
+/// The contents of a lock file, identifying its holder. restic ignores the last three fields.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Holder {
     time: Timestamp,
     /// Whether the lock excludes all other users of the repository.
-    #[serde(default)]
     exclusive: bool,
-    #[serde(default)]
     hostname: String,
-    #[serde(default)]
     username: String,
-    #[serde(default)]
     pid: u32,
+    /// The boot and the namespace in which `pid` is valid. Hostnames are not unique.
+    pid_namespace: Option<String>,
+    /// The cluster that the holder led.
+    cluster: Option<String>,
+    /// Identifies the lock across refreshes.
+    token: Option<Id>,
 }
 
 impl Holder {
-    fn current_process() -> Self {
+    fn current_process(mode: Mode, cluster: Option<String>) -> Self {
+        let kernel = |name| {
+            fs::read_to_string(format!("/proc/sys/kernel/{name}")).unwrap_or_default().trim().to_owned()
+        };
+        let namespace = fs::read_link("/proc/self/ns/pid").unwrap_or_default();
         Self {
             time: Timestamp::now(),
-            exclusive: false,
-            hostname: hostname(),
+            exclusive: mode == Mode::Exclusive,
+            hostname: kernel("hostname"),
             username: "stead".to_owned(),
             pid: std::process::id(),
+            pid_namespace: Some(format!("{} {}", kernel("random/boot_id"), namespace.display())),
+            cluster,
+            token: Some(Id(rand::random())),
         }
     }
 
-    fn is_stale(&self) -> bool {
-        let age = Timestamp::now().duration_since(self.time);
-        let is_local = !self.hostname.is_empty() && self.hostname == hostname();
-        age > STALE_TIMEOUT || is_local && !Path::new("/proc").join(self.pid.to_string()).exists()
+    /// Returns whether this lock can be ignored by `own`, a lock of the current process.
+    fn is_stale(&self, own: &Self) -> bool {
+        if self.token.is_some_and(|token| locked(&HELD).contains(&token)) {
+            return false;
+        }
+        let is_local = match &self.pid_namespace {
+            Some(_) => self.pid_namespace == own.pid_namespace,
+            None => !self.hostname.is_empty() && self.hostname == own.hostname,
+        };
+        Timestamp::now().duration_since(self.time) > STALE_TIMEOUT
+            || own.cluster.is_some() && self.cluster == own.cluster
+            || is_local && (self.pid == own.pid || !Path::new("/proc").join(self.pid.to_string()).exists())
     }
 }
 
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "process {} on {}", self.pid, self.hostname)
+        let activity = if self.exclusive { "deleting old data" } else { "reading or writing a backup" };
+        write!(f, "process {} on {}, which is {activity}", self.pid, self.hostname)
     }
 }
 
-fn hostname() -> String {
-    fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A shared repository lock, released on drop.
+/// A repository lock. Dropping it blocks until it is released, for a few seconds at most.
 #[derive(Debug)]
-pub(crate) struct Lock {
+pub struct Lock {
+    file: Arc<LockFile>,
+    stop: Sender<()>,
+    released: Mutex<Receiver<()>>,
+}
+
+#[derive(Debug)]
+struct LockFile {
     files: EncryptedFiles,
-    /// The ID of the current lock file.
-    id: Arc<Mutex<Id>>,
-    refresher: Option<(Sender<()>, JoinHandle<()>)>,
+    holder: Holder,
+    /// The ID and the time of the current file.
+    current: Mutex<(Id, Timestamp)>,
 }
 
 impl Lock {
-    /// Acquires a shared lock, or returns the holder of a conflicting exclusive lock.
-    pub(crate) fn acquire(files: &EncryptedFiles) -> Result<Result<Self, Holder>, StorageError> {
-        if let Some(holder) = exclusive(files)? {
-            return Ok(Err(holder));
+    /// Acquires a lock, or describes the holder of a conflicting one.
+    pub(crate) fn acquire(
+        files: &EncryptedFiles,
+        mode: Mode,
+        cluster: Option<String>,
+    ) -> Result<Result<Self, String>, StorageError> {
+        let holder = Holder::current_process(mode, cluster);
+        let mut seen = HashSet::new();
+        if let Some(other) = find_conflict(files, &holder, &mut seen)? {
+            return Ok(Err(other));
         }
-        let id = Arc::new(Mutex::new(files.write(Kind::Lock, &Holder::current_process())?));
-        let (stop_tx, stop_rx) = channel();
-        let (refreshed, thread_files) = (Arc::clone(&id), files.clone());
-        let refresher = std::thread::spawn(move || {
-            while stop_rx.recv_timeout(REFRESH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                // Errors are ignored here: the backup checks at the end whether the lock still exists.
-                let _ = refresh(&thread_files, &refreshed);
+        locked(&HELD).extend(holder.token);
+        let id = files.write(Kind::Lock, &holder).inspect_err(|_| forget(&holder))?;
+        let file =
+            Arc::new(LockFile { files: files.clone(), current: Mutex::new((id, holder.time)), holder });
+        let (stop, stopped) = channel();
+        let (release, released) = channel::<()>();
+        let refreshed = Arc::clone(&file);
+        std::thread::spawn(move || {
+            while stopped.recv_timeout(REFRESH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                // `check` fails once the lock has expired.
+                let _ = refreshed.refresh();
             }
+            // A lock that cannot be removed becomes stale.
+            let _ = refreshed.files.storage.remove(Kind::Lock, &locked(&refreshed.current).0);
+            drop(release);
         });
-        let lock = Self { files: files.clone(), id, refresher: Some((stop_tx, refresher)) };
+        let lock = Self { file, stop, released: Mutex::new(released) };
+        seen.insert(id);
         // Check again, so that at least one of two concurrent lockers sees the other.
-        Ok(exclusive(files)?.map_or(Ok(lock), Err))
+        Ok(find_conflict(files, &lock.file.holder, &mut seen)?.map_or(Ok(lock), Err))
     }
 
-    /// Returns whether the lock has been held without interruption.
-    pub(crate) fn is_held(&self) -> Result<bool, StorageError> {
-        let id = self.id.lock().unwrap_or_else(PoisonError::into_inner);
-        Ok(self.files.storage.list(Kind::Lock)?.iter().any(|(other, _)| *other == *id))
+    /// Fails unless the lock has been held without interruption.
+    pub(crate) fn check(&self) -> Result<(), StorageError> {
+        self.file.check().map(drop)
     }
 }
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        if let Some((stop_tx, refresher)) = self.refresher.take() {
-            drop(stop_tx);
-            let _ = refresher.join();
-        }
-        // A lock that cannot be removed eventually becomes stale.
-        let _ =
-            self.files.storage.remove(Kind::Lock, &self.id.lock().unwrap_or_else(PoisonError::into_inner));
+        // The refreshing thread removes the file, so that a lock can be dropped in an async task.
+        let _ = self.stop.send(());
+        let _ = locked(&self.released).recv_timeout(RELEASE_TIMEOUT);
+        forget(&self.file.holder);
     }
 }
 
-/// Replaces the lock file with a new one.
-fn refresh(files: &EncryptedFiles, id: &Mutex<Id>) -> Result<(), StorageError> {
-    let mut id = id.lock().unwrap_or_else(PoisonError::into_inner);
-    if !files.storage.list(Kind::Lock)?.iter().any(|(other, _)| *other == *id) {
-        // Another process removed the lock and gained access; recreating it would hide that.
-        return Ok(());
-    }
-    let old = std::mem::replace(&mut *id, files.write(Kind::Lock, &Holder::current_process())?);
-    files.storage.remove(Kind::Lock, &old)
+fn forget(holder: &Holder) {
+    locked(&HELD).retain(|token| Some(*token) != holder.token);
 }
 
-/// Returns the holder of an exclusive lock, if any, and removes stale locks.
-fn exclusive(files: &EncryptedFiles) -> Result<Option<Holder>, StorageError> {
-    for (id, length) in files.storage.list(Kind::Lock)? {
-        // Some stores leave an empty file after an interrupted write.
-        if length == 0 {
-            continue;
-        }
-        match files.read::<Holder>(Kind::Lock, &id) {
-            Ok(holder) if holder.is_stale() => files.storage.remove(Kind::Lock, &id)?,
-            Ok(holder) if holder.exclusive => return Ok(Some(holder)),
-            Ok(_) | Err(StorageError::Missing(_)) => {}
-            Err(error) => return Err(error),
+impl LockFile {
+    fn check(&self) -> Result<MutexGuard<'_, (Id, Timestamp)>, StorageError> {
+        let current = locked(&self.current);
+        self.check_file(*current).map(|()| current)
+    }
+
+    fn check_file(&self, (id, time): (Id, Timestamp)) -> Result<(), StorageError> {
+        match self.files.storage.read(Kind::Lock, &id) {
+            // Others ignore an expired lock even if the bucket does not let them remove it.
+            Ok(_) if Timestamp::now().duration_since(time) < STALE_TIMEOUT => Ok(()),
+            Ok(_) | Err(StorageError::Missing(_)) => Err(StorageError::LockLost),
+            Err(error) => Err(error),
         }
     }
-    Ok(None)
+
+    /// Replaces the file with a new one, unless the lock was lost: another process may have gained access since.
+    fn refresh(&self) -> Result<(), StorageError> {
+        let mut current = self.check()?;
+        let time = Timestamp::now();
+        let mut spare = (self.files.write(Kind::Lock, &Holder { time, ..self.holder.clone() })?, time);
+        if self.check_file(*current).is_ok() {
+            std::mem::swap(&mut *current, &mut spare);
+        }
+        self.files.storage.remove(Kind::Lock, &spare.0)
+    }
+}
+
+/// Describes the holder of a lock that conflicts with `own`, and removes stale locks. Files in `seen` are skipped.
+fn find_conflict(
+    files: &EncryptedFiles,
+    own: &Holder,
+    seen: &mut HashSet<Id>,
+) -> Result<Option<String>, StorageError> {
+    for _ in 0..MAX_LISTINGS {
+        let mut is_complete = true;
+        for (id, length) in files.storage.list(Kind::Lock)? {
+            // Some stores leave an empty file after an interrupted write.
+            if length == 0 || !seen.insert(id) {
+                continue;
+            }
+            match files.read::<Holder>(Kind::Lock, &id) {
+                Ok(other) if other.is_stale(own) => _ = files.storage.try_remove(Kind::Lock, &id)?,
+                Ok(other) if other.exclusive || own.exclusive => return Ok(Some(other.to_string())),
+                Ok(_) => {}
+                // If the lock was refreshed, its new file is not in this listing.
+                Err(StorageError::Missing(_)) => is_complete = false,
+                Err(error) => return Err(error),
+            }
+        }
+        if is_complete {
+            return Ok(None);
+        }
+    }
+    Ok(Some("other processes".to_owned()))
 }
 
 #[cfg(test)]
@@ -148,19 +228,27 @@ mod tests {
         files.storage.list(Kind::Lock).unwrap().into_iter().map(|(id, _)| id).collect()
     }
 
+    fn acquire(files: &EncryptedFiles, mode: Mode) -> Result<Lock, String> {
+        Lock::acquire(files, mode, Some("ours".to_owned())).unwrap()
+    }
+
     #[test]
     fn lock_is_refreshed_and_released() {
         let fixture = Fixture::new();
         let files = fixture.files();
-        let lock = Lock::acquire(&files).unwrap().unwrap();
+        let lock = acquire(&files, Mode::Shared).unwrap();
         let first = locks(&files);
-        refresh(&files, &lock.id).unwrap();
-        assert!(locks(&files) != first && locks(&files).len() == 1 && lock.is_held().unwrap());
+        lock.file.refresh().unwrap();
+        assert!(locks(&files) != first && locks(&files).len() == 1 && lock.check().is_ok());
+        assert!(acquire(&files, Mode::Shared).is_ok() && acquire(&files, Mode::Exclusive).is_err());
         files.storage.remove(Kind::Lock, &locks(&files)[0]).unwrap();
-        refresh(&files, &lock.id).unwrap();
-        assert!(!lock.is_held().unwrap(), "somebody was let in");
-        drop(lock);
-        drop(Lock::acquire(&files).unwrap().unwrap());
+        assert!(lock.file.refresh().is_err());
+        assert!(matches!(lock.check(), Err(StorageError::LockLost)));
+
+        let expired = acquire(&files, Mode::Exclusive).unwrap();
+        locked(&expired.file.current).1 -= STALE_TIMEOUT;
+        assert!(matches!(expired.check(), Err(StorageError::LockLost)));
+        drop(expired);
         assert!(locks(&files).is_empty());
     }
 
@@ -168,18 +256,23 @@ mod tests {
     fn exclusive_lock_blocks_until_stale() {
         let fixture = Fixture::new();
         let files = fixture.files();
-        let exclusive_holder =
-            Holder { exclusive: true, hostname: "elsewhere".to_owned(), ..Holder::current_process() };
-        let id = files.write(Kind::Lock, &exclusive_holder).unwrap();
-        let error = Lock::acquire(&files).unwrap().unwrap_err().to_string();
-        assert!(error.ends_with(" on elsewhere") && locks(&files) == [id], "{error}");
-        files.storage.remove(Kind::Lock, &id).unwrap();
-        let expired = Holder { time: Timestamp::now() - SignedDuration::from_mins(31), ..exclusive_holder };
-        let dead = Holder { pid: u32::MAX, hostname: hostname(), ..expired.clone() };
-        for stale in [expired, Holder { time: Timestamp::now(), ..dead }] {
-            files.write(Kind::Lock, &stale).unwrap();
-            drop(Lock::acquire(&files).unwrap().unwrap());
-            assert!(locks(&files).is_empty());
+        let dead = Holder { pid: u32::MAX, ..Holder::current_process(Mode::Exclusive, None) };
+        let remote = Holder { pid_namespace: Some("other".to_owned()), ..dead.clone() };
+        let restic = Holder { pid_namespace: None, token: None, ..dead.clone() };
+        for (holder, is_stale) in [
+            (Holder { pid: 1, ..dead.clone() }, false),
+            (dead, true),
+            (Holder { hostname: "elsewhere".to_owned(), ..restic.clone() }, false),
+            (restic, true),
+            (Holder { cluster: Some("theirs".to_owned()), ..remote.clone() }, false),
+            (Holder { cluster: Some("ours".to_owned()), ..remote.clone() }, true),
+            (Holder { time: Timestamp::now() - SignedDuration::from_mins(31), ..remote }, true),
+        ] {
+            let id = files.write(Kind::Lock, &holder).unwrap();
+            let conflict = acquire(&files, Mode::Shared).err();
+            let expected = if is_stale { (None, vec![]) } else { (Some(holder.to_string()), vec![id]) };
+            assert_eq!((conflict, locks(&files)), expected, "{holder:?}");
+            files.storage.remove(Kind::Lock, &id).unwrap();
         }
     }
 }

@@ -1,6 +1,7 @@
-//! Opens repositories, and stores and lists their backups.
+//! Opens repositories, and commits and lists their backups.
 
 use std::fmt;
+use std::sync::Arc;
 
 use blocks::chunker::Chunker;
 use jiff::{SignedDuration, Timestamp};
@@ -11,12 +12,10 @@ use crate::format::config::Config;
 use crate::format::id::Id;
 use crate::format::key::{Key, KeyFile};
 use crate::format::snapshot::{Snapshot, Summary};
-use crate::index::Index;
-use crate::lock::{Holder, Lock};
-use crate::packer;
+use crate::keys;
+use crate::lock::{Lock, Mode};
 use crate::repository_location::RepositoryLocation;
 use crate::restore::Contents;
-use crate::source::{Part, Reader};
 use crate::storage::{EncryptedFiles, Kind, NO_ID, Storage, StorageError};
 
 /// Earlier versions gave incomplete backups this tag. Now a snapshot is written only on completion.
@@ -44,14 +43,27 @@ pub struct Backup {
     /// Its restic tags.
     pub tags: Vec<String>,
     /// The full snapshot ID.
-    snapshot: Id,
-    tree: Id,
+    pub(crate) snapshot: Id,
+    pub(crate) tree: Id,
+}
+
+/// A backup whose data is stored.
+pub(crate) struct NewBackup {
+    pub(crate) started_at: Timestamp,
+    pub(crate) host: String,
+    pub(crate) description: String,
+    pub(crate) tags: Vec<String>,
+    pub(crate) tree: Id,
+    pub(crate) summary: Summary,
 }
 
 /// An open repository.
+#[derive(Clone)]
 pub struct Repository {
-    files: EncryptedFiles,
-    chunker: Chunker,
+    pub(crate) files: EncryptedFiles,
+    pub(crate) chunker: Arc<Chunker>,
+    /// See [`Repository::owned_by`].
+    cluster: Option<String>,
     /// See [`Repository::own_only`].
     marker: Option<&'static str>,
 }
@@ -83,7 +95,7 @@ impl Repository {
         }
         let storage = Storage(location.clone());
         let failed = Error::repository(&location.display_name);
-        let key = unlock_key(&storage, password).map_err(&failed)?;
+        let key = keys::unlock(&storage, password).map_err(&failed)?;
         let key = key.ok_or_else(|| Error::Password { location: location.display_name.clone() })?;
         Self::with_key(storage, key).map_err(failed)
     }
@@ -121,7 +133,7 @@ impl Repository {
         let mut files = EncryptedFiles { storage, key, compresses: false };
         let config: Config = files.read(Kind::Config, &NO_ID)?;
         files.compresses = config.compresses()?;
-        Ok(Self { chunker: config.chunker()?, files, marker: None })
+        Ok(Self { chunker: Arc::new(config.chunker()?), files, cluster: None, marker: None })
     }
 
     /// Hides the snapshots of other programs from [`Repository::list`] and [`Repository::find`]. `marker` is a file in
@@ -132,87 +144,73 @@ impl Repository {
         Self { marker: Some(marker), ..self }
     }
 
+    /// Declares this process the leader of a cluster. It then removes the locks of that cluster's former leaders without
+    /// waiting for them to expire.
+    #[must_use]
+    pub fn owned_by(self, cluster: &str) -> Self {
+        Self { cluster: Some(cluster.to_owned()), ..self }
+    }
+
     /// Returns the location as the user specified it.
     pub fn location(&self) -> &str {
         &self.files.storage.0.display_name
     }
 
-    fn map_error(&self) -> impl Fn(StorageError) -> Error {
+    pub(crate) fn map_error(&self) -> impl Fn(StorageError) -> Error {
         Error::repository(self.location())
     }
 
-    /// Atomically stores a backup of `parts`. All data is read, but only new blobs are uploaded.
+    /// Takes a shared lock, which keeps stead and restic from pruning.
     ///
     /// # Errors
     ///
-    /// Fails if a part cannot be obtained or read, or the repository cannot be written.
-    pub fn store<P>(&self, host: &str, description: &str, parts: P) -> Result<Backup, Error>
-    where
-        P: IntoIterator<Item = Result<Part, Error>>,
-    {
-        self.store_tagged(host, description, Vec::new(), parts)
+    /// Fails with [`Error::Locked`] during a prune, or if the repository cannot be written.
+    pub fn lock(&self) -> Result<Lock, Error> {
+        self.acquire(Mode::Shared)
     }
 
-    /// Like [`Repository::store`], with restic tags.
+    /// Like [`Repository::lock`], but returns `None` if the lock cannot be written, so that read-only and full
+    /// repositories can be read.
     ///
     /// # Errors
     ///
-    /// As [`Repository::store`].
-    pub fn store_tagged<P>(
-        &self,
-        host: &str,
-        description: &str,
-        tags: Vec<String>,
-        parts: P,
-    ) -> Result<Backup, Error>
-    where
-        P: IntoIterator<Item = Result<Part, Error>>,
-    {
-        let time = Timestamp::now();
-        let locked = |holder: Holder| Error::Locked {
-            location: self.location().to_owned(),
-            holder: holder.to_string(),
-        };
-        let lock = Lock::acquire(&self.files).map_err(self.map_error())?.map_err(locked)?;
-        let index = Index::repair(&self.files).map_err(self.map_error())?;
-        let ((tree, totals), added) = packer::pack(&self.files, index.into_blob_ids(), |blobs| {
-            let mut reader = Reader::new(blobs, &self.chunker);
-            for part in parts {
-                reader.add(part?)?;
-            }
-            reader.finish()
-        })?;
-        if !lock.is_held().map_err(self.map_error())? {
-            let reason = "another process removed this backup's lock and may have deleted its data: run the backup \
-                 again";
-            return Err(self.map_error()(FormatError(reason.to_owned()).into()));
+    /// Fails with [`Error::Locked`] during a prune.
+    pub fn lock_for_reading(&self) -> Result<Option<Lock>, Error> {
+        match self.lock() {
+            Err(error @ Error::Locked { .. }) => Err(error),
+            outcome => Ok(outcome.ok()),
         }
-        let summary = Summary {
-            backup_start: time,
-            backup_end: Timestamp::now(),
-            files_new: totals.files,
-            dirs_new: totals.dirs,
-            data_blobs: added.data_blobs,
-            tree_blobs: added.tree_blobs,
-            data_added: added.bytes,
-            data_added_packed: added.packed_bytes,
-            total_files_processed: totals.files,
-            total_bytes_processed: totals.bytes,
-            ..Summary::default()
-        };
+    }
+
+    pub(crate) fn acquire(&self, mode: Mode) -> Result<Lock, Error> {
+        let outcome = Lock::acquire(&self.files, mode, self.cluster.clone()).map_err(self.map_error())?;
+        outcome.map_err(|holder| Error::Locked { location: self.location().to_owned(), holder })
+    }
+
+    /// Completes a backup whose blobs were all stored or found while `lock` was held.
+    pub(crate) fn commit(&self, lock: &Lock, backup: NewBackup) -> Result<Backup, Error> {
         let snapshot = Snapshot {
-            time,
+            time: backup.started_at,
             program_version: concat!("stead ", env!("CARGO_PKG_VERSION")).to_owned(),
-            tree,
+            tree: backup.tree,
             paths: vec!["/".to_owned()],
-            hostname: host.to_owned(),
+            hostname: backup.host,
             username: "root".to_owned(),
-            tags,
-            summary: Some(summary),
-            description: Some(description.to_owned()),
+            tags: backup.tags,
+            summary: Some(backup.summary),
+            description: Some(backup.description),
         };
+        self.remove_abandoned(&snapshot.hostname)?;
+        lock.check().map_err(self.map_error())?;
         let id = self.files.write(Kind::Snapshot, &snapshot).map_err(self.map_error())?;
-        self.remove_abandoned(host)?;
+        // This process may have been paused for a whole prune since the first check.
+        if let Err(lost @ StorageError::LockLost) = lock.check() {
+            self.files
+                .storage
+                .remove(Kind::Snapshot, &id)
+                .and(Err::<(), _>(lost))
+                .map_err(self.map_error())?;
+        }
         Ok(backup_from_snapshot((id, snapshot)))
     }
 
@@ -221,14 +219,14 @@ impl Repository {
     fn remove_abandoned(&self, host: &str) -> Result<(), Error> {
         for (id, snapshot) in self.snapshots()? {
             if is_unfinished(&snapshot) && is_abandoned(&snapshot, host) {
-                self.files.storage.remove(Kind::Snapshot, &id).map_err(self.map_error())?;
+                self.files.storage.try_remove(Kind::Snapshot, &id).map_err(self.map_error())?;
             }
         }
         Ok(())
     }
 
     /// Returns all snapshots, including unfinished ones.
-    fn snapshots(&self) -> Result<Vec<(Id, Snapshot)>, Error> {
+    pub(crate) fn snapshots(&self) -> Result<Vec<(Id, Snapshot)>, Error> {
         self.files.read_all(Kind::Snapshot).map_err(self.map_error())
     }
 
@@ -267,7 +265,7 @@ impl Repository {
         Ok(!matches!(contents.find(name.as_ref()), Ok(None)))
     }
 
-    /// Returns the backup with the given ID prefix, or the latest one for `None`.
+    /// Returns the backup with the given ID prefix, or for `None` the latest complete backup of a whole cluster.
     ///
     /// # Errors
     ///
@@ -279,45 +277,18 @@ impl Repository {
             if backups.len() > 1 {
                 return Err(self.unknown_backup(id_prefix));
             }
+        } else if let Some(latest) = backups.last().map(|backup| backup.id.clone()) {
+            backups.retain(|backup| backup.is_complete() && backup.origin().namespace.is_none());
+            return backups
+                .pop()
+                .ok_or_else(|| Error::NoneComplete { location: self.location().to_owned(), latest });
         }
         backups.pop().ok_or_else(|| self.unknown_backup(id_prefix.unwrap_or("latest")))
-    }
-
-    /// Opens a backup for reading.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the repository cannot be read.
-    pub fn contents(&self, backup: &Backup) -> Result<Contents, Error> {
-        Ok(Contents {
-            index: Index::read(&self.files).map_err(self.map_error())?,
-            files: self.files.clone(),
-            tree: backup.tree,
-            backup: backup.id.clone(),
-            location: self.location().to_owned(),
-        })
     }
 
     fn unknown_backup(&self, id_prefix: &str) -> Error {
         Error::Unknown { location: self.location().to_owned(), name: id_prefix.to_owned() }
     }
-}
-
-/// Returns the master key, or `None` if the password opens no key file.
-fn unlock_key(storage: &Storage, password: &str) -> Result<Option<Key>, StorageError> {
-    let mut damaged = None;
-    for (id, _) in storage.list(Kind::Key)? {
-        let bytes = storage.read(Kind::Key, &id)?;
-        let file = serde_json::from_slice::<KeyFile>(&bytes);
-        match file.map_err(|error| FormatError(error.to_string())).and_then(|file| file.open(password)) {
-            Ok(Some(key)) => return Ok(Some(key)),
-            Ok(None) => {}
-            Err(FormatError(reason)) => {
-                damaged = Some(FormatError(format!("key file {id} cannot be used: {reason}")));
-            }
-        }
-    }
-    damaged.map_or(Ok(None), |damage| Err(damage.into()))
 }
 
 fn is_unfinished(snapshot: &Snapshot) -> bool {
@@ -331,10 +302,14 @@ fn is_abandoned(snapshot: &Snapshot, host: &str) -> bool {
     snapshot.hostname == host && Timestamp::now().duration_since(stored_at) > UNFINISHED_TTL
 }
 
+pub(crate) fn short_id(snapshot: &Id) -> String {
+    snapshot.to_string()[..SHORT_ID_LEN].to_owned()
+}
+
 fn backup_from_snapshot((id, snapshot): (Id, Snapshot)) -> Backup {
     let summary = snapshot.summary.unwrap_or_default();
     Backup {
-        id: id.to_string()[..SHORT_ID_LEN].to_owned(),
+        id: short_id(&id),
         started_at: snapshot.time,
         host: snapshot.hostname,
         description: snapshot.description.unwrap_or_default(),
@@ -351,6 +326,7 @@ pub(crate) mod tests {
     use tokio::runtime::Runtime;
 
     use super::*;
+    use crate::Part;
 
     /// A temporary repository, deleted on drop.
     pub(crate) struct Fixture {

@@ -1,11 +1,11 @@
-//! Stores a repository's files in an object store, using restic's layout.
+//! Blocking access to a repository's files, raw or with the master key.
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt};
+use futures::StreamExt;
+use object_store::PutPayload;
 use object_store::path::Path;
-use object_store::{ObjectStoreExt, PutPayload};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use crate::format::id::Id;
 use crate::format::key::Key;
@@ -16,7 +16,8 @@ use crate::repository_location::RepositoryLocation;
 const MAX_CONCURRENT_READS: usize = 16;
 
 /// The type of a repository file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub(crate) enum Kind {
     Config,
     Key,
@@ -26,15 +27,50 @@ pub(crate) enum Kind {
     Pack,
 }
 
+impl Kind {
+    /// Returns the directory with the files of this kind, or the config file.
+    pub(crate) fn root(self) -> Path {
+        Path::from(match self {
+            Self::Config => "config",
+            Self::Key => "keys",
+            Self::Lock => "locks",
+            Self::Snapshot => "snapshots",
+            Self::Index => "index",
+            Self::Pack => "data",
+        })
+    }
+
+    pub(crate) fn path(self, id: &Id) -> Path {
+        let name = id.to_string();
+        match self {
+            Self::Config => self.root(),
+            Self::Pack => self.root().join(&name[..2]).join(&*name),
+            _ => self.root().join(&*name),
+        }
+    }
+}
+
+/// Formats an error without the prefix "Generic … error".
+pub(crate) fn describe(error: &object_store::Error) -> String {
+    match error {
+        object_store::Error::Generic { source, .. } => source.to_string(),
+        other => other.to_string(),
+    }
+}
+
 /// An error from accessing a repository file.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StorageError {
     #[error("{0} is missing")]
     Missing(Path),
-    #[error("cannot {operation} {path}: {cause}")]
+    #[error("cannot {operation} {path}: {}", describe(.cause))]
     Store { operation: &'static str, path: Path, cause: object_store::Error },
     #[error("{path} cannot be used: {cause}")]
     Damaged { path: Path, cause: FormatError },
+    #[error("another process removed this operation's lock and may have deleted its data: run it again")]
+    LockLost,
+    #[error("the operation was cancelled")]
+    Cancelled,
     #[error("{0}")]
     Other(#[from] FormatError),
 }
@@ -53,58 +89,27 @@ impl StorageError {
 pub(crate) struct Storage(pub(crate) RepositoryLocation);
 
 impl Storage {
-    fn dir(&self, kind: Kind) -> Path {
-        let prefix = self.0.prefix.clone();
-        match kind {
-            Kind::Config => prefix,
-            Kind::Key => prefix.join("keys"),
-            Kind::Lock => prefix.join("locks"),
-            Kind::Snapshot => prefix.join("snapshots"),
-            Kind::Index => prefix.join("index"),
-            Kind::Pack => prefix.join("data"),
-        }
-    }
-
-    fn path(&self, kind: Kind, id: &Id) -> Path {
-        let name = id.to_string();
-        match kind {
-            Kind::Config => self.dir(kind).join("config"),
-            Kind::Pack => self.dir(kind).join(&name[..2]).join(&*name),
-            _ => self.dir(kind).join(&*name),
-        }
-    }
-
-    fn block_on<T>(&self, request: impl Future<Output = object_store::Result<T>>) -> object_store::Result<T> {
-        self.0.runtime.block_on(request)
+    fn block_on<T>(
+        &self,
+        operation: &'static str,
+        path: &Path,
+        request: impl Future<Output = object_store::Result<T>>,
+    ) -> Result<T, StorageError> {
+        self.0.runtime.block_on(request).map_err(StorageError::store(operation, path))
     }
 
     /// Whether there is a repository.
     pub(crate) fn has_config(&self) -> Result<bool, StorageError> {
-        let path = self.path(Kind::Config, &NO_ID);
-        match self.block_on(self.0.store.head(&path)).map_err(StorageError::store("read", &path)) {
-            Ok(_) => Ok(true),
-            Err(StorageError::Missing(_)) => Ok(false),
-            Err(error) => Err(error),
-        }
+        Ok(!self.block_on("read", &Kind::Config.root(), self.0.backend.list(Kind::Config))?.is_empty())
     }
 
     /// All files of a kind, with their lengths.
     pub(crate) fn list(&self, kind: Kind) -> Result<Vec<(Id, u64)>, StorageError> {
-        let dir = self.dir(kind);
-        let objects = self.block_on(self.0.store.list(Some(&dir)).try_collect::<Vec<_>>());
-        let objects = objects.map_err(StorageError::store("list", &dir))?;
-        // Files whose names are not IDs are incomplete or belong to another program.
-        let parse_id = |name: &str| name.parse::<Id>().ok();
-        Ok(objects
-            .iter()
-            .filter_map(|file| Some((parse_id(file.location.filename()?)?, file.size)))
-            .collect())
+        self.block_on("list", &kind.root(), self.0.backend.list(kind))
     }
 
     pub(crate) fn read(&self, kind: Kind, id: &Id) -> Result<Bytes, StorageError> {
-        let path = self.path(kind, id);
-        let read = self.block_on(async { self.0.store.get(&path).await?.bytes().await });
-        read.map_err(StorageError::store("read", &path))
+        self.block_on("read", &kind.path(id), self.0.backend.read(kind, *id, None))
     }
 
     pub(crate) fn read_range(
@@ -114,23 +119,32 @@ impl Storage {
         offset: u64,
         length: u64,
     ) -> Result<Bytes, StorageError> {
-        let path = self.path(kind, id);
-        let read = self.block_on(self.0.store.get_range(&path, offset..offset.saturating_add(length)));
-        read.map_err(StorageError::store("read", &path))
+        let range = offset..offset.saturating_add(length);
+        self.block_on("read", &kind.path(id), self.0.backend.read(kind, *id, Some(range)))
     }
 
     pub(crate) fn write(&self, kind: Kind, id: &Id, content: PutPayload) -> Result<(), StorageError> {
-        let path = self.path(kind, id);
-        self.block_on(self.0.store.put(&path, content)).map(drop).map_err(StorageError::store("write", &path))
+        self.block_on("write", &kind.path(id), self.0.backend.write(kind, *id, content))
     }
 
     pub(crate) fn remove(&self, kind: Kind, id: &Id) -> Result<(), StorageError> {
-        let path = self.path(kind, id);
-        match self.block_on(self.0.store.delete(&path)).map_err(StorageError::store("remove", &path)) {
+        match self.block_on("remove", &kind.path(id), self.0.backend.remove(kind, *id)) {
             // Already removed by another process. Some stores report success in that case too.
             Ok(()) | Err(StorageError::Missing(_)) => Ok(()),
             Err(error) => Err(error),
         }
+    }
+
+    /// Removes a file. Returns `false` if the bucket forbids that, as it does during a retention period.
+    pub(crate) fn try_remove(&self, kind: Kind, id: &Id) -> Result<bool, StorageError> {
+        match self.remove(kind, id) {
+            Err(StorageError::Store { cause: object_store::Error::PermissionDenied { .. }, .. }) => Ok(false),
+            outcome => outcome.map(|()| true),
+        }
+    }
+
+    pub(crate) fn remove_partial_packs(&self) -> Result<(), StorageError> {
+        self.block_on("clean", &Kind::Pack.root(), self.0.backend.remove_partial_packs())
     }
 }
 
@@ -154,22 +168,21 @@ impl EncryptedFiles {
 
     fn decode<T: DeserializeOwned>(&self, kind: Kind, id: &Id, bytes: &[u8]) -> Result<T, StorageError> {
         let value = self.key.decrypt(bytes).and_then(|plain| format::decode_file(&plain));
-        value.map_err(|cause| StorageError::Damaged { path: self.storage.path(kind, id), cause })
+        // The MAC does not cover the name, so the storage could substitute another file of the repository.
+        let value = value.and_then(|value| match kind == Kind::Config || Id::digest(bytes) == *id {
+            true => Ok(value),
+            false => Err(FormatError("its content does not match its name".to_owned())),
+        });
+        value.map_err(|cause| StorageError::Damaged { path: kind.path(id), cause })
     }
 
     /// Reads and parses all files of a type, skipping those that are removed concurrently.
     pub(crate) fn read_all<T: DeserializeOwned>(&self, kind: Kind) -> Result<Vec<(Id, T)>, StorageError> {
         let ids = self.storage.list(kind)?.into_iter().map(|(id, _)| id);
-        let store = &self.storage.0.store;
-        let read = |id| {
-            let path = self.storage.path(kind, &id);
-            async move {
-                let bytes = match store.get(&path).await {
-                    Ok(found) => found.bytes().await,
-                    Err(error) => Err(error),
-                };
-                (id, bytes.map_err(StorageError::store("read", &path)))
-            }
+        let backend = &self.storage.0.backend;
+        let read = |id| async move {
+            let bytes = backend.read(kind, id, None).await;
+            (id, bytes.map_err(StorageError::store("read", &kind.path(&id))))
         };
         let read = futures::stream::iter(ids).map(read).buffered(MAX_CONCURRENT_READS);
         let mut values = Vec::new();

@@ -3,8 +3,6 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
-use object_store::path::Path;
-
 use super::*;
 use crate::{Content, Part, Repository, RepositoryLocation};
 
@@ -121,16 +119,15 @@ fn works_with_required_checksum_and_no_bulk_delete() {
         }
     });
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let builder = AmazonS3Builder::new().with_endpoint(format!("http://{address}")).with_allow_http(true);
-    let builder = builder.with_access_key_id("somebody").with_secret_access_key("swordfish");
-    let store = Arc::new(open(builder, "bucket").unwrap());
-    let display_name = "s3://bucket/of/one".to_owned();
-    let location = RepositoryLocation {
-        store,
-        prefix: Path::from("of/one"),
-        runtime: runtime.handle().clone(),
-        display_name,
-    };
+    let endpoint = format!("http://{address}");
+    let settings = [
+        ("AWS_ENDPOINT_URL", &*endpoint),
+        ("AWS_ACCESS_KEY_ID", "somebody"),
+        ("AWS_SECRET_ACCESS_KEY", "swordfish"),
+    ];
+    let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    let location =
+        RepositoryLocation::with_settings("s3://bucket/of/one", &settings, runtime.handle()).unwrap();
     let repository = Repository::create(&location, "secret").unwrap();
     let part = Part { path: "/a".into(), content: Content::Bytes(vec![7; 3 << 20]), hold: None };
     repository.store("node", "", [Ok(part)]).unwrap();

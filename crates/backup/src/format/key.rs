@@ -99,13 +99,13 @@ impl KeyFile {
         let [encrypt, k, r] = [&bytes[..32], &bytes[32..48], &bytes[48..]].map(<[u8]>::to_vec);
         let master = serde_json::to_vec(&MasterKey { mac: Mac { k, r }, encrypt });
         let master = master.map_err(|error| FormatError(error.to_string()))?;
-        let params = scrypt::Params::RECOMMENDED;
         let mut file = Self {
             created: Some(Timestamp::now()),
             kdf: "scrypt".to_owned(),
-            n: 1 << params.log_n(),
-            r: params.r(),
-            p: params.p(),
+            // OWASP's recommendation for 32 MiB of memory.
+            n: 1 << 15,
+            r: 8,
+            p: 3,
             salt: rand::random::<[u8; 64]>().to_vec(),
             data: Vec::new(),
         };

@@ -1,0 +1,103 @@
+//! The operations on a repository's files, and their implementation for buckets and local folders.
+
+use std::ops::Range;
+use std::path::PathBuf;
+use std::{fmt, fs};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::TryStreamExt;
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt, PutPayload, Result};
+
+use crate::format::id::Id;
+use crate::storage::{Kind, NO_ID};
+
+/// Stores the files of one repository. Writes are atomic and durable.
+#[async_trait]
+pub(crate) trait Backend: fmt::Debug + Send + Sync {
+    /// Returns all files of a kind, with their lengths.
+    async fn list(&self, kind: Kind) -> Result<Vec<(Id, u64)>>;
+    async fn read(&self, kind: Kind, id: Id, range: Option<Range<u64>>) -> Result<Bytes>;
+    async fn write(&self, kind: Kind, id: Id, content: PutPayload) -> Result<()>;
+    async fn remove(&self, kind: Kind, id: Id) -> Result<()>;
+    /// Removes the temporary files of killed writers. The caller holds an exclusive lock.
+    async fn remove_partial_packs(&self) -> Result<()>;
+}
+
+/// restic's layout in an object store.
+#[derive(Debug)]
+pub(crate) struct Objects {
+    store: Box<dyn ObjectStore>,
+    /// The prefix of all object names.
+    prefix: Path,
+    folder: Option<PathBuf>,
+}
+
+impl Objects {
+    pub(crate) fn bucket(store: impl ObjectStore, prefix: Path) -> Self {
+        Self { store: Box::new(store), prefix, folder: None }
+    }
+
+    pub(crate) fn folder(path: &std::path::Path) -> Result<Self> {
+        // Acknowledged writes must survive a power failure.
+        let store = Box::new(LocalFileSystem::new_with_prefix(path)?.with_fsync(true));
+        Ok(Self { store, prefix: Path::default(), folder: Some(path.to_owned()) })
+    }
+
+    fn prefixed(&self, path: &Path) -> Path {
+        self.prefix.parts().chain(path.parts()).collect()
+    }
+}
+
+#[async_trait]
+impl Backend for Objects {
+    async fn list(&self, kind: Kind) -> Result<Vec<(Id, u64)>> {
+        let root = self.prefixed(&kind.root());
+        if kind == Kind::Config {
+            return match self.store.head(&root).await {
+                Err(object_store::Error::NotFound { .. }) => Ok(Vec::new()),
+                file => Ok(vec![(NO_ID, file?.size)]),
+            };
+        }
+        let files: Vec<_> = self.store.list(Some(&root)).try_collect().await?;
+        // Files whose names are not IDs are incomplete or belong to another program.
+        Ok(files
+            .iter()
+            .filter_map(|file| Some((file.location.filename()?.parse().ok()?, file.size)))
+            .collect())
+    }
+
+    async fn read(&self, kind: Kind, id: Id, range: Option<Range<u64>>) -> Result<Bytes> {
+        let path = self.prefixed(&kind.path(&id));
+        match range {
+            Some(range) => self.store.get_range(&path, range).await,
+            None => self.store.get(&path).await?.bytes().await,
+        }
+    }
+
+    async fn write(&self, kind: Kind, id: Id, content: PutPayload) -> Result<()> {
+        self.store.put(&self.prefixed(&kind.path(&id)), content).await.map(drop)
+    }
+
+    async fn remove(&self, kind: Kind, id: Id) -> Result<()> {
+        self.store.delete(&self.prefixed(&kind.path(&id))).await
+    }
+
+    async fn remove_partial_packs(&self) -> Result<()> {
+        let Some(data) = self.folder.as_ref().map(|folder| folder.join("data")) else { return Ok(()) };
+        let remove = move || {
+            let entries = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten();
+            for file in entries(data).flat_map(|dir| entries(dir.path())) {
+                // `LocalFileSystem` stages a write in `NAME#N`, and omits such files from listings.
+                let name = file.file_name();
+                if name.to_string_lossy().split_once('#').is_some_and(|(id, _)| id.parse::<Id>().is_ok()) {
+                    // A leftover only wastes space.
+                    let _ = fs::remove_file(file.path());
+                }
+            }
+        };
+        Ok(tokio::task::spawn_blocking(remove).await?)
+    }
+}

@@ -1,0 +1,62 @@
+//! The restic tags that record where a backup comes from and what it lacks.
+
+use crate::repository::Backup;
+
+/// The origin of a backup. Backups of earlier releases have none of these fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Origin {
+    /// The ID of the cluster, which is the uid of its `kube-system` namespace.
+    pub cluster: Option<String>,
+    /// The namespace to which the backup is limited, or `None` for the whole cluster.
+    pub namespace: Option<String>,
+    /// `NAMESPACE/NAME` of the schedule that created the backup.
+    pub schedule: Option<String>,
+    /// The uid of the Backup object.
+    pub uid: Option<String>,
+}
+
+impl Origin {
+    /// Returns the tags that record this origin.
+    pub fn tags(&self) -> Vec<String> {
+        let Self { cluster, namespace, schedule, uid } = self;
+        let fields = [("cluster", cluster), ("namespace", namespace), ("schedule", schedule), ("uid", uid)];
+        fields.into_iter().filter_map(|(key, value)| Some(format!("{key}={}", value.as_ref()?))).collect()
+    }
+}
+
+impl Backup {
+    /// Returns the origin that the tags record.
+    pub fn origin(&self) -> Origin {
+        let value = |key| self.tag_values(key).pop().map(str::to_owned);
+        Origin {
+            cluster: value("cluster"),
+            namespace: value("namespace"),
+            schedule: value("schedule"),
+            uid: value("uid"),
+        }
+    }
+
+    /// Returns the full snapshot ID.
+    pub fn full_id(&self) -> String {
+        self.snapshot.to_string()
+    }
+
+    /// Returns the names of the volumes whose absence makes the backup partial.
+    pub fn missing(&self) -> Vec<&str> {
+        self.tag_values("missing-data")
+    }
+
+    /// Returns the names of the volumes that were omitted on purpose.
+    pub fn skipped(&self) -> Vec<&str> {
+        self.tag_values("skipped-data")
+    }
+
+    /// Returns whether no volume is missing.
+    pub fn is_complete(&self) -> bool {
+        self.missing().is_empty()
+    }
+
+    fn tag_values(&self, key: &str) -> Vec<&str> {
+        self.tags.iter().filter_map(|tag| tag.strip_prefix(key)?.strip_prefix('=')).collect()
+    }
+}
