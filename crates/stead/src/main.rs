@@ -6,6 +6,7 @@ mod down;
 mod join;
 mod metrics;
 mod node_link;
+mod node_services;
 mod notify;
 #[cfg(target_env = "gnu")]
 mod nss;

@@ -17,6 +17,7 @@ use node::{ContainerName, Exec, LogQuery, Node, Streams};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tunnel::Handler;
+use tunnel::service::ServiceStream;
 
 use crate::metrics::NodeMetrics;
 
@@ -135,6 +136,12 @@ impl NodeStreams for NodeLink {
             let connection = node.port_forward(&container_name(pod), port).await;
             Ok(Box::pin(connection.map_err(|error| io::Error::other(error.to_string()))?) as PodConnection)
         })
+    }
+
+    fn open_service<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<ServiceStream>> {
+        Box::pin(
+            async move { crate::node_services::open(self.get().ok_or(io::ErrorKind::NotConnected)?, name) },
+        )
     }
 
     fn dial(&self, address: SocketAddr, with_tls: bool) -> BoxFuture<'_, io::Result<PodConnection>> {

@@ -1,0 +1,32 @@
+//! The services that a node offers to the leader.
+
+use std::io;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use node::Node;
+use tunnel::service::ServiceStream;
+
+/// The buffer size of a stream in each direction.
+const BUFFER_SIZE: usize = 256 << 10;
+
+/// Returns the future that serves one stream, or `None` for an unknown service.
+fn handler(node: Node, service: &str, stream: ServiceStream) -> Option<BoxFuture<'static, io::Result<()>>> {
+    Some(match service {
+        tunnel::freeze::SERVICE => node.serve_freeze(stream).boxed(),
+        _ => return None,
+    })
+}
+
+/// Starts a session of a service and returns the leader's end of its stream.
+pub(crate) fn open(node: Node, service: &str) -> io::Result<ServiceStream> {
+    let (leader_end, node_end) = tokio::io::duplex(BUFFER_SIZE);
+    let serving = handler(node, service, Box::pin(node_end)).ok_or(io::ErrorKind::Unsupported)?;
+    let service = service.to_owned();
+    tokio::spawn(async move {
+        if let Err(error) = serving.await {
+            tracing::debug!(service, %error, "a stream from the leader ended early");
+        }
+    });
+    Ok(Box::pin(leader_end))
+}
