@@ -36,6 +36,7 @@ mod inventory;
 mod keys;
 mod location;
 mod lock;
+mod maintenance;
 mod origin;
 mod packer;
 mod repository;
@@ -47,6 +48,7 @@ mod store;
 
 pub use error::Error;
 pub use lock::Lock;
+pub use maintenance::{Observer, Pruned, Share, Verified};
 pub use origin::Origin;
 pub use repository::{Backup, Repository};
 pub use repository_location::RepositoryLocation;

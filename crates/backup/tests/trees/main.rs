@@ -1,6 +1,7 @@
 //! Tests that a backup is either restored exactly or fails.
 
 mod fixture;
+mod folder;
 mod restic;
 
 use std::collections::BTreeMap;

@@ -1,10 +1,12 @@
 //! Checks that restic can read and verify stead's repositories, and vice versa.
 
 use std::fs;
+use std::io::Write;
+use std::ops::ControlFlow;
 use std::path::PathBuf;
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 
-use backup::{Content, Part, Repository};
+use backup::{Content, Error, Part, Repository};
 
 use super::{TestEnv, describe_tree, fixture, part, random_bytes};
 
@@ -15,7 +17,7 @@ fn restic(world: &TestEnv, args: &[&str]) -> Output {
     command.env("RESTIC_PASSWORD", "secret").output().expect("restic: apt-get install restic")
 }
 
-fn works(world: &TestEnv, args: &[&str]) {
+pub(super) fn works(world: &TestEnv, args: &[&str]) {
     let output = restic(world, args);
     assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
 }
@@ -96,4 +98,28 @@ fn restic_removes_nothing_while_a_backup_is_made() {
     repository.store("node", "", parts).unwrap();
     works(&world, &["forget", "--keep-last", "1", "--prune"]);
     assert_eq!(repository.list().unwrap().len(), 1);
+}
+
+#[test]
+fn prune_honours_the_locks_and_keeps_the_data_of_restic() {
+    let world = TestEnv::new();
+    let repository = Repository::create(&world.location(), "secret").unwrap().own_only("/marker");
+    repository.store("node", "", [part("/marker", &world.tree(&[("file", b"1")]))]).unwrap();
+    let mut writer = Command::new("restic");
+    writer.args(["backup", "--stdin", "--quiet", "--no-cache", "--repo"]).arg(world.path("repository"));
+    let mut writer = writer.env("RESTIC_PASSWORD", "secret").stdin(Stdio::piped()).spawn().unwrap();
+    // This exceeds the pipe's capacity, so it returns only once restic has its lock and reads.
+    writer.stdin.as_mut().unwrap().write_all(&random_bytes(2 << 20, 4)).unwrap();
+    let refused = repository.prune(Ok, false, &|_, _| ControlFlow::Continue(()));
+    assert!(writer.wait().unwrap().success());
+    assert!(matches!(refused, Err(Error::Locked { .. })), "{refused:?}");
+
+    let all = |backups| {
+        let refusal = restic(&world, &["backup", "--stdin"]);
+        assert!(String::from_utf8_lossy(&refusal.stderr).contains("locked exclusively"), "{refusal:?}");
+        Ok::<_, Error>(backups)
+    };
+    assert_eq!(repository.prune(all, false, &|_, _| ControlFlow::Continue(())).unwrap().removed.len(), 1);
+    assert!(restic(&world, &["dump", "latest", "/stdin"]).stdout == random_bytes(2 << 20, 4));
+    works(&world, &["check", "--read-data"]);
 }
