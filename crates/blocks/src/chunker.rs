@@ -2,19 +2,24 @@
 //! chunk and leaves the later ones intact.
 
 /// The minimum chunk size, except for the last chunk of a file.
-const MIN_CHUNK_BYTES: usize = 512 << 10;
+pub const MIN_CHUNK_BYTES: usize = 512 << 10;
 /// The maximum chunk size.
 pub const MAX_CHUNK_BYTES: usize = 8 << 20;
 /// A chunk ends where these fingerprint bits are zero, about once per MiB.
 const MASK: u64 = (1 << 20) - 1;
 /// The size of the rolling hash window, in bytes.
 const WINDOW: usize = 64;
+/// Boundaries are searched for in stripes, each divided into lanes.
+const LANES: usize = 4;
+const LANE_BYTES: usize = 4 << 10;
+const STRIPE_BYTES: usize = LANES * LANE_BYTES;
 /// The degree of generated polynomials. It is prime, which simplifies the irreducibility test.
 const DEGREE: u32 = 53;
 
 /// Finds chunk boundaries.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Chunker {
+    polynomial: u64,
     /// The contribution of each byte value to the fingerprint when it leaves the window.
     out_table: [u64; 256],
     /// The lookup table that reduces the fingerprint modulo the polynomial after a byte is appended.
@@ -35,29 +40,60 @@ impl Chunker {
             *out_table = (1..WINDOW).fold(byte, |hash, _| reduce(hash << 8, polynomial));
             *mod_table = reduce(byte << degree, polynomial) | byte << degree;
         }
-        Some(Self { out_table, mod_table, shift: degree - 8 })
+        Some(Self { polynomial, out_table, mod_table, shift: degree - 8 })
     }
 
-    /// Returns the length of the first chunk in `bytes`, or `None` if more input is needed.
-    pub fn next_chunk_len(&self, bytes: &[u8], is_eof: bool) -> Option<usize> {
+    /// Returns the polynomial that the chunker was created with.
+    pub fn polynomial(&self) -> u64 {
+        self.polynomial
+    }
+
+    /// Returns the length of the first chunk in `bytes`, or `None` if more input is needed. `searched` is the length of
+    /// a prefix for which an earlier call returned `None`.
+    pub fn next_chunk_len(&self, bytes: &[u8], searched: usize, is_eof: bool) -> Option<usize> {
         let end = bytes.len().min(MAX_CHUNK_BYTES);
-        if end > MIN_CHUNK_BYTES {
-            let first = &bytes[MIN_CHUNK_BYTES - WINDOW..MIN_CHUNK_BYTES];
-            let mut hash = first.iter().fold(0, |hash, byte| self.slide(hash, *byte));
-            let outgoing = &bytes[MIN_CHUNK_BYTES - WINDOW..end - WINDOW];
-            for (offset, (old, new)) in
-                (MIN_CHUNK_BYTES..).zip(outgoing.iter().zip(&bytes[MIN_CHUNK_BYTES..end]))
+        let mut start = searched.max(MIN_CHUNK_BYTES);
+        while start < end {
+            let stripe = &bytes[start - WINDOW..end.min(start + STRIPE_BYTES)];
+            if stripe.first_chunk().is_none_or(|whole| self.has_boundary(whole))
+                && let Some(offset) = self.first_boundary(stripe)
             {
-                if hash & MASK == 0 {
-                    return Some(offset);
-                }
-                hash = self.slide(hash ^ self.out_table[usize::from(*old)], *new);
+                return Some(start + offset);
             }
-            if hash & MASK == 0 {
-                return Some(end);
-            }
+            start += STRIPE_BYTES;
         }
         (end == MAX_CHUNK_BYTES || is_eof && end > 0).then_some(end)
+    }
+
+    /// Searches the lanes of a stripe in lockstep. Each step of a single fingerprint waits for a table lookup, so
+    /// several cost little more than one.
+    fn has_boundary(&self, stripe: &[u8; WINDOW + STRIPE_BYTES]) -> bool {
+        let mut hashes: [u64; LANES] =
+            std::array::from_fn(|lane| self.first_window(&stripe[lane * LANE_BYTES..]));
+        for offset in 0..LANE_BYTES {
+            for (lane, hash) in hashes.iter_mut().enumerate() {
+                if *hash & MASK == 0 {
+                    return true;
+                }
+                let at = lane * LANE_BYTES + offset;
+                *hash = self.slide(*hash ^ self.out_table[usize::from(stripe[at])], stripe[at + WINDOW]);
+            }
+        }
+        false
+    }
+
+    /// Returns the first boundary, counted from the end of the first window.
+    fn first_boundary(&self, stripe: &[u8]) -> Option<usize> {
+        let mut hash = self.first_window(stripe);
+        stripe.iter().zip(&stripe[WINDOW..]).position(|(old, new)| {
+            let is_boundary = hash & MASK == 0;
+            hash = self.slide(hash ^ self.out_table[usize::from(*old)], *new);
+            is_boundary
+        })
+    }
+
+    fn first_window(&self, bytes: &[u8]) -> u64 {
+        bytes[..WINDOW].iter().fold(0, |hash, byte| self.slide(hash, *byte))
     }
 
     fn slide(&self, hash: u64, byte: u8) -> u64 {
@@ -133,7 +169,7 @@ mod tests {
         let bytes: Vec<u8> = std::iter::repeat_with(next).take(12 << 20).collect();
         let ends = |mut rest: &[u8]| {
             let mut remaining = Vec::new();
-            while let Some(length) = chunker.next_chunk_len(rest, true) {
+            while let Some(length) = chunker.next_chunk_len(rest, 0, true) {
                 assert!(length <= MAX_CHUNK_BYTES && (length >= MIN_CHUNK_BYTES || length == rest.len()));
                 rest = &rest[length..];
                 remaining.push(rest.len());
@@ -142,8 +178,11 @@ mod tests {
         };
         let (whole, shifted) = (ends(&bytes), ends(&bytes[100_000..]));
         assert!(whole.len() > 4 && whole.ends_with(&shifted[shifted.len() - 3..]), "{whole:?} {shifted:?}");
-        assert_eq!(chunker.next_chunk_len(&bytes[..MIN_CHUNK_BYTES + 1], false), None, "more is to come");
-        assert_eq!((chunker.next_chunk_len(b"", true), chunker.next_chunk_len(b"ab", true)), (None, Some(2)));
-        assert_eq!(chunker.next_chunk_len(&vec![1; 9 << 20], false), Some(MAX_CHUNK_BYTES));
+        assert_eq!(chunker.next_chunk_len(&bytes[..MIN_CHUNK_BYTES + 1], 0, false), None, "more is to come");
+        assert_eq!(
+            (chunker.next_chunk_len(b"", 0, true), chunker.next_chunk_len(b"ab", 0, true)),
+            (None, Some(2))
+        );
+        assert_eq!(chunker.next_chunk_len(&vec![1; 9 << 20], 0, false), Some(MAX_CHUNK_BYTES));
     }
 }

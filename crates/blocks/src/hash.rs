@@ -1,4 +1,4 @@
-//! Unkeyed BLAKE2b (RFC 7693): as strong as SHA-2, and fast on CPUs without SHA instructions.
+//! Block hashes. Unkeyed BLAKE2b (RFC 7693) is as strong as SHA-2, and fast on CPUs without SHA instructions.
 
 use blake2b_simd::many::{HashManyJob, hash_many};
 use blake2b_simd::{BLOCKBYTES, Params};
@@ -9,6 +9,13 @@ pub type Hash = [u8; 16];
 /// Returns the hash of `data`.
 pub fn hash(data: &[u8]) -> Hash {
     to_array(&params().hash(data))
+}
+
+/// Returns the XXH3 of `data`. It runs at the speed of memory, but is not cryptographic: use it only to compare two
+/// versions of the same block.
+#[inline(never)]
+pub fn fingerprint(seed: u64, data: &[u8]) -> u64 {
+    twox_hash::XxHash3_64::oneshot_with_seed(seed, data)
 }
 
 /// Hashes a file block. If it splits evenly into four parts, returns the hash of their hashes.

@@ -15,7 +15,21 @@ pub mod chunker;
 pub mod hash;
 pub mod lz4;
 
+static ZEROS: [u8; 4096] = [0; 4096];
+
 /// Returns whether all bytes are zero.
 pub fn is_zero(bytes: &[u8]) -> bool {
-    bytes.iter().all(|byte| *byte == 0)
+    bytes.chunks(ZEROS.len()).all(|chunk| chunk == &ZEROS[..chunk.len()])
+}
+
+/// Sets all bytes to zero.
+#[inline(never)]
+pub fn clear(bytes: &mut [u8]) {
+    bytes.fill(0);
+}
+
+/// Appends `count` zeros.
+#[inline(never)]
+pub fn extend_zeroed(bytes: &mut Vec<u8>, count: usize) {
+    bytes.resize(bytes.len() + count, 0);
 }

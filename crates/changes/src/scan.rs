@@ -1,0 +1,291 @@
+//! Lists a tree that containers write to. No step follows a symbolic link or crosses a mount, so a writer cannot
+//! redirect the scan.
+
+use std::collections::BTreeMap;
+use std::ffi::{CStr, OsStr};
+use std::fs::{self, File};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+
+use rustix::fs::{
+    AtFlags, Dir, FileType, Mode, OFlags, ResolveFlags, SeekFrom, Stat, fstat, openat2, readlinkat, seek,
+    statat,
+};
+use rustix::io::Errno;
+
+use crate::file::{self, OpenFile, Xattrs};
+use crate::version::{self, FileKey, Version};
+use crate::{Error, for_each, threads};
+
+const MAX_SCAN_THREADS: usize = 8;
+
+/// An open directory tree, single file or block device. A block device is listed as a regular file.
+#[derive(Debug)]
+pub struct Root {
+    pub(crate) path: PathBuf,
+    pub(crate) file: File,
+    metadata: fs::Metadata,
+    pub(crate) has_reliable_versions: bool,
+}
+
+/// A directory entry.
+#[derive(Debug)]
+pub struct Entry {
+    /// The name, which is empty for the root.
+    pub name: Box<OsStr>,
+    /// The file's identity.
+    pub key: FileKey,
+    /// The size and times.
+    pub version: Version,
+    /// `st_mode`.
+    pub mode: u32,
+    /// The owner.
+    pub uid: u32,
+    /// The group.
+    pub gid: u32,
+    /// The number of hard links.
+    pub links: u64,
+    /// Set for everything but regular files.
+    pub details: Option<Box<Details>>,
+}
+
+impl Entry {
+    /// Returns the file type.
+    pub fn file_type(&self) -> FileType {
+        FileType::from_raw_mode(self.mode)
+    }
+}
+
+/// The content of an entry that is not a regular file.
+#[derive(Debug, Default)]
+pub struct Details {
+    /// The target of a symbolic link.
+    pub target: Vec<u8>,
+    /// The number of a device.
+    pub device: u64,
+    /// The extended attributes.
+    pub xattrs: Xattrs,
+}
+
+/// The result of a scan.
+#[derive(Debug)]
+pub struct Listing {
+    /// The root itself.
+    pub root: Entry,
+    /// The entries of each directory, by its path relative to the root.
+    pub dirs: BTreeMap<PathBuf, Vec<Entry>>,
+}
+
+/// A regular file in a listing.
+#[derive(Clone, Copy, Debug)]
+pub struct ListedFile<'a> {
+    /// Its directory, relative to the root.
+    pub dir: &'a Path,
+    /// Its entry.
+    pub entry: &'a Entry,
+}
+
+impl Listing {
+    /// Returns the regular files. A file with hard links appears once per name.
+    pub fn files(&self) -> impl Iterator<Item = ListedFile<'_>> {
+        let nested = self
+            .dirs
+            .iter()
+            .flat_map(|(dir, entries)| entries.iter().map(move |entry| ListedFile { dir, entry }));
+        let root = ListedFile { dir: Path::new(""), entry: &self.root };
+        nested.chain([root]).filter(|file| file.entry.details.is_none())
+    }
+}
+
+impl Root {
+    /// Opens a trusted path.
+    ///
+    /// # Errors
+    ///
+    /// Fails if it is missing or has another type.
+    pub fn open(path: &Path) -> Result<Self, Error> {
+        let kind = fs::metadata(path).map_err(Error::read(path))?.file_type();
+        if !(kind.is_dir() || kind.is_file() || kind.is_block_device()) {
+            return Err(Error::read(path)(Errno::NOTDIR));
+        }
+        let file = File::open(path).map_err(Error::read(path))?;
+        let metadata = file.metadata().map_err(Error::read(path))?;
+        let has_reliable_versions = !kind.is_block_device() && version::has_reliable_versions(&file);
+        Ok(Self { path: path.to_owned(), file, metadata, has_reliable_versions })
+    }
+
+    /// Returns whether the root is a directory.
+    pub fn is_dir(&self) -> bool {
+        self.metadata.is_dir()
+    }
+
+    /// Lists the tree. If it `is_live`, entries that disappear in the meantime are left out.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an entry cannot be read, or the root is no longer at its path.
+    pub fn scan(&self, is_live: bool) -> Result<Listing, Error> {
+        let root = self.root_entry().map_err(Error::read(&self.path))?;
+        let mut dirs = BTreeMap::new();
+        let mut level = Vec::from_iter(self.is_dir().then(PathBuf::new));
+        while !level.is_empty() {
+            let (sender, listed) = mpsc::channel();
+            for_each(threads(MAX_SCAN_THREADS), level.drain(..), |dir| {
+                match self.list(&dir, is_live).map_err(|errno| self.error(&dir, errno)) {
+                    Err(Error::Replaced(_)) if is_live => {}
+                    entries => drop(sender.send((dir, entries?))),
+                }
+                Ok::<_, Error>(())
+            })?;
+            for (dir, entries) in listed.try_iter() {
+                let subdirs = entries.iter().filter(|entry| entry.file_type() == FileType::Directory);
+                level.extend(subdirs.map(|entry| dir.join(&*entry.name)));
+                dirs.insert(dir, entries);
+            }
+        }
+        // A tree that is being deleted would otherwise pass for a smaller one.
+        match fs::metadata(&self.path) {
+            Ok(now) if (now.dev(), now.ino()) == (self.metadata.dev(), self.metadata.ino()) => {
+                Ok(Listing { root, dirs })
+            }
+            _ => Err(Error::Replaced(self.path.clone())),
+        }
+    }
+
+    fn root_entry(&self) -> Result<Entry, Errno> {
+        let mut entry = self.entry(OsStr::new(""), &fstat(&self.file)?);
+        if self.is_dir() {
+            entry.details =
+                Some(Box::new(Details { xattrs: file::xattrs(&self.file)?, ..Details::default() }));
+        } else {
+            entry.mode = FileType::RegularFile.as_raw_mode() | (entry.mode & 0o7777);
+            entry.version.size = seek(&self.file, SeekFrom::End(0))?;
+        }
+        Ok(entry)
+    }
+
+    fn list(&self, path: &Path, is_live: bool) -> Result<Vec<Entry>, Errno> {
+        let dir = self.open_beneath(&Path::new(".").join(path), OFlags::RDONLY | OFlags::DIRECTORY)?;
+        let mut entries = Vec::new();
+        for name in Dir::read_from(&dir)? {
+            let name = name?;
+            if matches!(name.file_name().to_bytes(), b"." | b"..") {
+                continue;
+            }
+            match self.read_entry(&dir, name.file_name()) {
+                Err(Errno::NOENT | Errno::INVAL | Errno::STALE) if is_live => {}
+                entry => entries.push(entry?),
+            }
+        }
+        entries.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+        entries.shrink_to_fit();
+        Ok(entries)
+    }
+
+    fn read_entry(&self, dir: &OwnedFd, name: &CStr) -> Result<Entry, Errno> {
+        let stat = statat(dir, name, AtFlags::SYMLINK_NOFOLLOW)?;
+        let mut entry = self.entry(OsStr::from_bytes(name.to_bytes()), &stat);
+        let target = match entry.file_type() {
+            FileType::RegularFile => return Ok(entry),
+            FileType::Symlink => readlinkat(dir, name, Vec::new())?.into_bytes(),
+            _ => Vec::new(),
+        };
+        let xattrs = file::xattrs_at(&fd_path(dir).join(&*entry.name))?;
+        entry.details = Some(Box::new(Details { target, device: stat.st_rdev, xattrs }));
+        Ok(entry)
+    }
+
+    #[allow(clippy::useless_conversion, reason = "st_nlink has 32 bits on arm64")]
+    fn entry(&self, name: &OsStr, stat: &Stat) -> Entry {
+        Entry {
+            name: name.into(),
+            key: FileKey { device: stat.st_dev ^ self.metadata.dev(), inode: stat.st_ino },
+            version: Version::from_stat(stat),
+            mode: stat.st_mode,
+            uid: stat.st_uid,
+            gid: stat.st_gid,
+            links: stat.st_nlink.into(),
+            details: None,
+        }
+    }
+
+    /// Opens a listed file.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Replaced`] if its name no longer refers to it.
+    pub fn open_file(&self, listed: ListedFile<'_>) -> Result<OpenFile, Error> {
+        let size = listed.entry.version.size;
+        if !self.is_dir() {
+            let file = self.file.try_clone().map_err(Error::read(&self.path))?;
+            return Ok(OpenFile { file, size, path: self.path.clone() });
+        }
+        let path = listed.dir.join(&*listed.entry.name);
+        let open = || {
+            // Check the type first: opening a device that has replaced the file could have side effects.
+            let handle = self.open_beneath(&path, OFlags::PATH)?;
+            let found = self.entry(OsStr::new(""), &fstat(&handle)?);
+            if found.key != listed.entry.key || found.file_type() != FileType::RegularFile {
+                return Err(Errno::STALE);
+            }
+            rustix::fs::open(
+                fd_path(&handle),
+                OFlags::RDONLY | OFlags::NOATIME | OFlags::CLOEXEC,
+                Mode::empty(),
+            )
+        };
+        let file = open().map_err(|errno| self.error(&path, errno))?.into();
+        Ok(OpenFile { file, size, path: self.path.join(path) })
+    }
+
+    fn open_beneath(&self, path: &Path, flags: OFlags) -> Result<OwnedFd, Errno> {
+        let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_XDEV | ResolveFlags::NO_SYMLINKS;
+        openat2(&self.file, path, flags | OFlags::CLOEXEC, Mode::empty(), resolve)
+    }
+
+    fn error(&self, path: &Path, errno: Errno) -> Error {
+        let path = self.path.join(path);
+        match errno {
+            Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::STALE => Error::Replaced(path),
+            Errno::XDEV => Error::Mounted(path),
+            _ => Error::Read { path, reason: errno.into() },
+        }
+    }
+}
+
+fn fd_path(fd: &OwnedFd) -> PathBuf {
+    format!("/proc/self/fd/{}", fd.as_raw_fd()).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn entries_replaced_after_the_scan_are_not_opened() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name);
+        fs::create_dir_all(path("tree/sub")).unwrap();
+        for name in ["tree/sub/file", "tree/link", "tree/fifo"] {
+            fs::write(path(name), "1").unwrap();
+        }
+        let root = Root::open(&path("tree")).unwrap();
+        let listing = root.scan(true).unwrap();
+        assert_eq!(listing.files().filter(|file| root.open_file(*file).is_ok()).count(), 3);
+        for name in ["sub", "link"] {
+            fs::rename(path("tree").join(name), path(name)).unwrap();
+            symlink(path(name), path("tree").join(name)).unwrap();
+        }
+        fs::remove_file(path("tree/fifo")).unwrap();
+        rustix::fs::mkfifoat(rustix::fs::CWD, path("tree/fifo"), Mode::RUSR).unwrap();
+        assert!(listing.files().all(|file| matches!(root.open_file(file), Err(Error::Replaced(_)))));
+        assert_eq!(root.scan(false).unwrap().files().count(), 0);
+        fs::rename(path("tree"), path("trash")).unwrap();
+        assert!(matches!(root.scan(false), Err(Error::Replaced(_))));
+    }
+}

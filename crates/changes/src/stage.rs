@@ -1,0 +1,117 @@
+//! Temporary storage for changed blocks: memory at first, then a file without a name, which a crash cannot leak.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use rustix::fs::{fstatvfs, ioctl_ficlone};
+use rustix::io::Errno;
+
+use crate::{Error, OpenFile};
+
+/// This much is kept in memory, so that a quiet volume can be copied from a full disk.
+const MAX_MEMORY_BYTES: u64 = 16 << 20;
+/// The number of bytes written between checks of the free space.
+const SPACE_CHECK_BYTES: u64 = 1 << 20;
+
+/// Holds compressed blocks until it is dropped.
+#[derive(Debug)]
+pub struct Stage {
+    dir: PathBuf,
+    headroom: u64,
+    memory_bytes: AtomicU64,
+    file_bytes: AtomicU64,
+    file: OnceLock<File>,
+}
+
+/// The location of a staged block.
+#[derive(Debug)]
+pub(crate) enum Slot {
+    Memory(Box<[u8]>),
+    File { offset: u64, length: usize },
+}
+
+impl Stage {
+    /// Creates an empty stage that leaves `headroom` bytes free in `dir`.
+    pub fn new(dir: &Path, headroom: u64) -> Self {
+        Self {
+            dir: dir.to_owned(),
+            headroom,
+            memory_bytes: 0.into(),
+            file_bytes: 0.into(),
+            file: OnceLock::new(),
+        }
+    }
+
+    /// Returns a point-in-time copy that shares the file's blocks, if the file system supports that.
+    pub fn reflink(&self, source: &OpenFile) -> Option<OpenFile> {
+        let file = tempfile::tempfile_in(&self.dir).ok()?;
+        // While the copy exists, the writer needs new space for each block that it overwrites.
+        self.check_space(&file, source.size).ok()?;
+        ioctl_ficlone(&file, &source.file).ok()?;
+        Some(OpenFile { file, path: source.path.clone(), size: source.size })
+    }
+
+    /// Stores a block, in the space of its `previous` version if it fits.
+    pub(crate) fn write(&self, block: &[u8], previous: Option<&Slot>) -> Result<Slot, Error> {
+        let mut bytes = Vec::new();
+        blocks::lz4::compress(block, &mut bytes);
+        let length = bytes.len() as u64;
+        if let Some(Slot::Memory(old)) = previous {
+            self.memory_bytes.fetch_sub(old.len() as u64, Relaxed);
+        }
+        if self.memory_bytes.load(Relaxed) < MAX_MEMORY_BYTES {
+            self.memory_bytes.fetch_add(length, Relaxed);
+            return Ok(Slot::Memory(bytes.as_slice().into()));
+        }
+        let offset = match previous {
+            Some(Slot::File { offset, length }) if *length >= bytes.len() => *offset,
+            _ => self.file_bytes.fetch_add(length, Relaxed),
+        };
+        let write = || {
+            if offset.next_multiple_of(SPACE_CHECK_BYTES) < offset + length {
+                self.check_space(self.file()?, SPACE_CHECK_BYTES)?;
+            }
+            self.file()?.write_all_at(&bytes, offset)
+        };
+        write().map_err(|reason| self.error(reason))?;
+        Ok(Slot::File { offset, length: bytes.len() })
+    }
+
+    /// Returns a block of `size` bytes.
+    pub(crate) fn read(&self, slot: &Slot, size: usize) -> Result<Vec<u8>, Error> {
+        let block = match slot {
+            Slot::Memory(bytes) => blocks::lz4::decompress(bytes, size),
+            Slot::File { offset, length } => {
+                let mut bytes = vec![0; *length];
+                let read = self.file().and_then(|file| file.read_exact_at(&mut bytes, *offset));
+                read.map_err(|reason| self.error(reason))?;
+                blocks::lz4::decompress(&bytes, size)
+            }
+        };
+        block.map_err(|reason| self.error(io::Error::other(reason)))
+    }
+
+    fn file(&self) -> io::Result<&File> {
+        match self.file.get() {
+            Some(file) => Ok(file),
+            None => tempfile::tempfile_in(&self.dir).map(|file| self.file.get_or_init(|| file)),
+        }
+    }
+
+    fn check_space(&self, file: &File, bytes: u64) -> io::Result<()> {
+        let stat = fstatvfs(file)?;
+        if stat.f_bavail * stat.f_frsize < self.headroom.saturating_add(bytes) {
+            return Err(Errno::NOSPC.into());
+        }
+        Ok(())
+    }
+
+    fn error(&self, reason: io::Error) -> Error {
+        Error::Stage { dir: self.dir.clone(), reason }
+    }
+}
