@@ -108,6 +108,21 @@ impl Volumes {
         Ok(device.map_err(VolumeError::io("attach a loop device to", &image))?.path)
     }
 
+    /// Flushes the writes to a block volume's device to its image. Does nothing for other volumes.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an I/O error.
+    pub fn flush_device(&self, name: &str) -> Result<(), VolumeError> {
+        let dir = self.volume_dir(name)?;
+        if !record::read(&dir).is_some_and(|spec| spec.is_device()) {
+            return Ok(());
+        }
+        let image = dir.join(IMAGE);
+        let device = LoopDevice::find(&image).map_err(VolumeError::io("find the block device of", &image))?;
+        device.map_or(Ok(()), |device| sync(&device.path))
+    }
+
     /// Syncs the file system in an image. Unmounting also syncs it, but does not report write errors.
     pub(crate) fn sync_image(&self, dir: &Path) -> Result<(), VolumeError> {
         let mount = dir.join(MOUNT);
@@ -239,7 +254,11 @@ impl Volumes {
     }
 
     /// Returns the number of bytes reserved for the host.
-    pub(crate) fn headroom(&self) -> Result<u64, VolumeError> {
+    ///
+    /// # Errors
+    ///
+    /// Fails if statvfs fails.
+    pub fn headroom(&self) -> Result<u64, VolumeError> {
         Ok((self.space()?.total / 20).min(MAX_HEADROOM))
     }
 

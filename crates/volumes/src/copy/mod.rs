@@ -1,5 +1,4 @@
 //! Creates a volume from the contents of another: a snapshot, a restored snapshot or a clone. All three use this copy.
-//! To read a volume consistently, for example for a backup, take a snapshot and read that.
 //!
 //! The copy is crash-consistent: the writers are frozen for its final phase ([`Writers`]). The file system itself is
 //! not frozen, because directory volumes share it with stead. With reflinks (XFS, btrfs) the freeze lasts milliseconds.
@@ -14,6 +13,7 @@
 
 mod attributes;
 mod contents;
+mod populate;
 mod tree;
 
 use std::cell::Cell;
@@ -214,7 +214,10 @@ impl Volumes {
         if !staging_root.exists() {
             return Ok(());
         }
-        entries(&staging_root)?.iter().try_for_each(|name| self.remove_copy(name))
+        entries(&staging_root)?.iter().try_for_each(|name| match File::open(staging_root.join(name)) {
+            Ok(dir) if matches!(dir.try_lock(), Err(fs::TryLockError::WouldBlock)) => Ok(()),
+            _locked => self.remove_copy(name),
+        })
     }
 
     fn remove_copy(&self, name: &str) -> Result<(), VolumeError> {
@@ -332,15 +335,10 @@ impl CopyJob<'_> {
 
     /// Flushes writes from the image's device or file system to the image file.
     fn flush(&self) -> Result<(), VolumeError> {
-        let open = |path: &Path| File::open(path).map_err(VolumeError::io("open", path));
         if self.source_spec.fs_type.is_some() {
             return sync_file_system(&self.source.join(MOUNT));
         }
-        let image = self.source.join(IMAGE);
-        match LoopDevice::find(&image).map_err(VolumeError::io("find the block device of", &image))? {
-            Some(device) => open(&device.path)?.sync_all().map_err(VolumeError::io("sync", &device.path)),
-            None => Ok(()),
-        }
+        self.volumes.flush_device(self.source_name)
     }
 
     /// Mounts the point-in-time image read-only and returns its data path.
