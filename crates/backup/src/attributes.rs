@@ -1,26 +1,21 @@
 //! File metadata as stored in the repository: type, owner, mode, times, extended attributes (including ACLs and
 //! capabilities) and hard links.
 
-use std::ffi::{CStr, CString, OsStr};
+use std::ffi::{CString, OsStr};
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, lchown};
+use std::os::unix::fs::{PermissionsExt, lchown};
 use std::path::Path;
 
+use changes::{Entry, Time, Xattrs};
 use jiff::Timestamp;
 use rustix::fs::{
-    AtFlags, CWD, FileType, Mode, Timespec, Timestamps, XattrFlags, lgetxattr, llistxattr, lsetxattr,
-    mknodat, utimensat,
+    AtFlags, CWD, FileType, Mode, Timespec, Timestamps, XattrFlags, lsetxattr, mknodat, utimensat,
 };
-use rustix::io::Errno;
 
 use crate::format::tree::{Attribute, Kind, Node};
 
-/// The kernel's size limit for an xattr value and for the name list (`XATTR_SIZE_MAX`, `XATTR_LIST_MAX`).
-const MAX_XATTR_BYTES: usize = 64 << 10;
-/// Not backed up, because the host assigns these labels by path.
-const SELINUX_XATTR: &CStr = c"security.selinux";
 /// Maps the setuid, setgid and sticky bits of `st_mode` to their positions in the format (Go's `io/fs`).
 const SPECIAL_MODE_BITS: [(u32, u32); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
 const DIR: u32 = 1 << 31;
@@ -30,39 +25,41 @@ const FIFO: u32 = 1 << 25;
 const SOCKET: u32 = 1 << 24;
 const CHAR_DEVICE: u32 = 1 << 21;
 
-/// Reads the metadata of `path` into a node called `name`. Values that differ between copies of a file (inode, ctime)
-/// are omitted, so that unchanged directories are deduplicated.
-pub(crate) fn read(path: &Path, name: &OsStr) -> io::Result<Node> {
-    let metadata = fs::symlink_metadata(path)?;
-    let kind = metadata.file_type();
-    let (kind, type_bits) = match () {
-        () if kind.is_dir() => (Kind::Dir, DIR),
-        () if kind.is_symlink() => (Kind::Symlink, SYMLINK),
-        () if kind.is_fifo() => (Kind::Fifo, FIFO),
-        () if kind.is_socket() => (Kind::Socket, SOCKET),
-        () if kind.is_block_device() => (Kind::Dev, DEVICE),
-        () if kind.is_char_device() => (Kind::Chardev, DEVICE | CHAR_DEVICE),
-        () => (Kind::File, 0),
+/// Converts an entry to a node, without its content and its identity.
+pub(crate) fn to_node(entry: &Entry) -> io::Result<Node> {
+    let (kind, type_bits) = match entry.file_type() {
+        FileType::RegularFile => (Kind::File, 0),
+        FileType::Directory => (Kind::Dir, DIR),
+        FileType::Symlink => (Kind::Symlink, SYMLINK),
+        FileType::Fifo => (Kind::Fifo, FIFO),
+        FileType::Socket => (Kind::Socket, SOCKET),
+        FileType::BlockDevice => (Kind::Dev, DEVICE),
+        FileType::CharacterDevice => (Kind::Chardev, DEVICE | CHAR_DEVICE),
+        FileType::Unknown => return Err(io::Error::other("its file type is unknown")),
     };
-    let mut node = Node::new(name, kind);
-    match kind {
-        Kind::Symlink => node.set_target(fs::read_link(path)?.as_os_str().as_bytes()),
-        Kind::Dev | Kind::Chardev => node.device = Some(metadata.rdev()),
-        _ => {}
+    let mut node = Node::new(&entry.name, kind);
+    if let Some(details) = &entry.details {
+        match kind {
+            Kind::Symlink => node.set_target(&details.target),
+            Kind::Dev | Kind::Chardev => node.device = Some(details.device),
+            _ => {}
+        }
+        node.extended_attributes = from_xattrs(&details.xattrs)?;
     }
-    node.mode = Some(type_bits | to_stored(metadata.mode()));
-    node.mtime =
-        i32::try_from(metadata.mtime_nsec()).ok().and_then(|n| Timestamp::new(metadata.mtime(), n).ok());
+    node.mode = Some(type_bits | to_stored(entry.mode));
+    node.mtime = timestamp(entry.version.mtime);
     node.atime = node.mtime;
-    (node.uid, node.gid) = (Some(metadata.uid()), Some(metadata.gid()));
+    (node.uid, node.gid) = (Some(entry.uid), Some(entry.gid));
     if !node.is_dir() {
-        node.links = metadata.nlink();
+        node.links = entry.links;
     }
-    if node.links > 1 {
-        (node.inode, node.device_id) = (metadata.ino(), metadata.dev());
-    }
-    node.extended_attributes = read_xattrs(path)?;
     Ok(node)
+}
+
+/// Converts a time, unless it is outside the years 0 to 9999, which restic cannot parse.
+pub(crate) fn timestamp(time: Time) -> Option<Timestamp> {
+    const YEAR_ZERO: Time = -62_167_219_200 * 1_000_000_000;
+    Timestamp::from_nanosecond(time).ok().filter(|_| time >= YEAR_ZERO)
 }
 
 /// Creates a symlink, device, FIFO or socket.
@@ -114,28 +111,12 @@ fn from_stored(mode: u32) -> u32 {
     )
 }
 
-/// The extended attributes, by name.
-fn read_xattrs(path: &Path) -> io::Result<Vec<Attribute>> {
-    let mut names = vec![0; MAX_XATTR_BYTES];
-    match llistxattr(path, &mut names[..]) {
-        Ok(length) => names.truncate(length),
-        // The file system does not support extended attributes.
-        Err(Errno::OPNOTSUPP) => return Ok(Vec::new()),
-        Err(errno) => return Err(errno.into()),
-    }
-    let names = names.split_inclusive(|byte| *byte == 0).filter_map(|n| CStr::from_bytes_with_nul(n).ok());
-    let mut names: Vec<&CStr> = names.filter(|name| *name != SELINUX_XATTR).collect();
-    names.sort_unstable();
-    let mut value = vec![0; if names.is_empty() { 0 } else { MAX_XATTR_BYTES }];
-    let mut attributes = Vec::new();
-    for name in names {
-        let length = lgetxattr(path, name, &mut value[..])?;
-        let Some(name) = OsStr::from_bytes(name.to_bytes()).to_str() else {
-            return Err(io::Error::other("an extended attribute name is not valid UTF-8"));
-        };
-        attributes.push(Attribute { name: name.to_owned(), value: value[..length].to_vec() });
-    }
-    Ok(attributes)
+pub(crate) fn from_xattrs(xattrs: &Xattrs) -> io::Result<Vec<Attribute>> {
+    let attributes = xattrs.iter().map(|(name, value)| match name.to_str() {
+        Ok(name) => Ok(Attribute { name: name.to_owned(), value: value.clone() }),
+        Err(_) => Err(io::Error::other("an extended attribute name is not valid UTF-8")),
+    });
+    attributes.collect()
 }
 
 #[cfg(test)]
@@ -151,7 +132,8 @@ mod tests {
         let (source, target) = (NamedTempFile::new().unwrap(), NamedTempFile::new().unwrap());
         let mtime = UNIX_EPOCH - Duration::from_millis(1250);
         source.as_file().set_modified(mtime).unwrap();
-        write(target.path(), &read(source.path(), OsStr::new("file")).unwrap()).unwrap();
+        let listing = changes::Root::open(source.path()).unwrap().scan(false).unwrap();
+        write(target.path(), &to_node(&listing.root).unwrap()).unwrap();
         assert_eq!(target.as_file().metadata().unwrap().modified().unwrap(), mtime);
     }
 }

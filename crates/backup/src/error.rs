@@ -2,7 +2,6 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use crate::storage::StorageError;
 
@@ -98,32 +97,32 @@ pub enum Error {
     /// The data to back up could not be obtained.
     #[error("{0}")]
     Source(String),
+    /// A file tree cannot be read.
+    #[error(transparent)]
+    Changes(#[from] changes::Error),
+    /// A node, or the connection to it, has failed. The repository is still usable.
+    #[error("{0}")]
+    Node(String),
+    /// The operation was cancelled.
+    #[error("the operation was cancelled")]
+    Cancelled,
 }
 
 impl Error {
+    /// Creates an [`Error::Node`].
+    pub fn node(reason: impl std::fmt::Display) -> Self {
+        Self::Node(format!("{reason}"))
+    }
+
+    pub(crate) fn unexpected_message() -> Self {
+        Self::node("received an unexpected message: run the same release of stead on all nodes")
+    }
+
     pub(crate) fn file(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |reason| Self::File { operation, path: path.to_owned(), reason }
     }
 
     pub(crate) fn repository(location: &str) -> impl Fn(StorageError) -> Self {
         move |error| Self::Repository { location: location.to_owned(), reason: error.to_string() }
-    }
-}
-
-/// The first error reported by any worker thread.
-#[derive(Debug, Default)]
-pub(crate) struct FirstError(Mutex<Option<Error>>);
-
-impl FirstError {
-    pub(crate) fn record(&self, error: Error) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
-    }
-
-    pub(crate) fn is_set(&self) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_some()
-    }
-
-    pub(crate) fn take(&self) -> Result<(), Error> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take().map_or(Ok(()), Err)
     }
 }

@@ -1,12 +1,14 @@
 //! The in-memory index that maps each blob to its location in a pack.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use bytes::Bytes;
 
 use crate::format::FormatError;
+use crate::format::blob::Encoded;
 use crate::format::id::Id;
 use crate::format::index::Pack;
+use crate::format::key::OVERHEAD;
 use crate::format::pack::{Blob, Kind};
 use crate::inventory::Inventory;
 use crate::storage::{self, EncryptedFiles, StorageError};
@@ -31,32 +33,49 @@ pub(crate) struct Index {
 impl Index {
     /// Loads the repository's index files.
     pub(crate) fn read(files: &EncryptedFiles) -> Result<Self, StorageError> {
-        Self::from_packs(Inventory::read_complete(files)?.into_readable_packs().iter())
+        Self::from_packs(Inventory::read_complete(files)?.into_readable_packs())
     }
 
-    fn from_packs<'p>(packs: impl Iterator<Item = &'p Pack>) -> Result<Self, StorageError> {
+    fn from_packs(packs: Vec<Pack>) -> Result<Self, StorageError> {
         let mut index = Self::default();
-        for entry in packs {
-            let pack = u32::try_from(index.packs.len())
-                .map_err(|_| FormatError("it has too many packs".to_owned()))?;
-            index.packs.push(entry.id);
-            for Blob { id, kind, offset, length, uncompressed_length } in entry.blobs.iter().copied() {
-                index
-                    .locations
-                    .insert((kind, id), BlobLocation { pack, offset, length, uncompressed_length });
-            }
-        }
+        index.locations.reserve(packs.iter().map(|pack| pack.blobs.len()).sum());
+        packs.into_iter().try_for_each(|pack| index.insert(&pack))?;
         Ok(index)
     }
 
     /// Loads the index for a backup, without lost or damaged blobs. See [`Inventory::repair`].
     pub(crate) fn repair(files: &EncryptedFiles) -> Result<Self, StorageError> {
-        Self::from_packs(Inventory::repair(files)?.into_intact_packs().iter())
+        Self::from_packs(Inventory::repair(files)?.into_intact_packs())
     }
 
-    /// Returns the types and IDs of all indexed blobs.
-    pub(crate) fn into_blob_ids(self) -> HashSet<(Kind, Id)> {
-        self.locations.into_keys().collect()
+    pub(crate) fn insert(&mut self, entry: &Pack) -> Result<(), StorageError> {
+        let pack =
+            u32::try_from(self.packs.len()).map_err(|_| FormatError("it has too many packs".to_owned()))?;
+        self.packs.push(entry.id);
+        for Blob { id, kind, offset, length, uncompressed_length } in entry.blobs.iter().copied() {
+            self.locations.insert((kind, id), BlobLocation { pack, offset, length, uncompressed_length });
+        }
+        Ok(())
+    }
+
+    pub(crate) fn remove(&mut self, kind: Kind, id: &Id) {
+        self.locations.remove(&(kind, *id));
+    }
+
+    pub(crate) fn contains(&self, kind: Kind, id: &Id) -> bool {
+        self.locations.contains_key(&(kind, *id))
+    }
+
+    pub(crate) fn locate(&self, kind: Kind, id: &Id) -> Result<PackedBlob, StorageError> {
+        let BlobLocation { pack, offset, length, uncompressed_length } =
+            *self.locations.get(&(kind, *id)).ok_or_else(|| FormatError(format!("blob {id} is missing")))?;
+        Ok(PackedBlob {
+            id: *id,
+            pack: self.packs[pack as usize],
+            offset: offset.into(),
+            length: length.into(),
+            uncompressed_length,
+        })
     }
 
     /// Reads, decrypts and verifies a blob.
@@ -66,20 +85,48 @@ impl Index {
         kind: Kind,
         id: &Id,
     ) -> Result<Bytes, StorageError> {
-        let location =
-            self.locations.get(&(kind, *id)).ok_or_else(|| FormatError(format!("blob {id} is missing")))?;
-        let pack = &self.packs[location.pack as usize];
-        let (offset, length) = (location.offset.into(), location.length.into());
-        let ciphertext = files.storage.read_range(storage::Kind::Pack, pack, offset, length)?;
-        let mut plain = files.key.decrypt(&ciphertext)?;
-        if let Some(length) = location.uncompressed_length {
-            let decompressed = zstd::bulk::decompress(&plain, length as usize);
-            plain = decompressed
-                .map_err(|error| FormatError(format!("blob {id} cannot be decompressed: {error}")))?;
-        }
-        if Id::digest(&plain) != *id {
-            return Err(FormatError(format!("blob {id} does not match its checksum")).into());
-        }
-        Ok(plain.into())
+        Ok(self.locate(kind, id)?.read(files)?.decode(id)?)
+    }
+}
+
+/// A blob and its range in a pack.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PackedBlob {
+    pub(crate) id: Id,
+    pub(crate) pack: Id,
+    pub(crate) offset: u64,
+    pub(crate) length: u64,
+    uncompressed_length: Option<u32>,
+}
+
+impl PackedBlob {
+    pub(crate) fn end(&self) -> u64 {
+        self.offset + self.length
+    }
+
+    /// Returns the length of the content.
+    pub(crate) fn size(&self) -> u64 {
+        self.uncompressed_length.map_or(self.length.saturating_sub(OVERHEAD as u64), u64::from)
+    }
+
+    /// Reads and decrypts the blob.
+    pub(crate) fn read(&self, files: &EncryptedFiles) -> Result<Encoded, StorageError> {
+        let bytes = files.storage.read_range(storage::Kind::Pack, &self.pack, self.offset, self.length)?;
+        self.decrypt(files, &bytes, self.offset)
+    }
+
+    /// Decrypts the blob from the part of its pack that begins at `start`.
+    pub(crate) fn decrypt(
+        &self,
+        files: &EncryptedFiles,
+        part: &[u8],
+        start: u64,
+    ) -> Result<Encoded, StorageError> {
+        let ciphertext = part.get((self.offset - start) as usize..(self.end() - start) as usize);
+        let ciphertext = ciphertext.ok_or_else(|| FormatError(format!("pack {} is truncated", self.pack)))?;
+        Ok(Encoded {
+            bytes: files.key.decrypt(ciphertext)?.into(),
+            uncompressed_length: self.uncompressed_length,
+        })
     }
 }

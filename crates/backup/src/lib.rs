@@ -2,9 +2,9 @@
 //!
 //! A [`Repository`] holds [`Backup`]s, each a complete tree, with shared data deduplicated. It uses restic's format, so
 //! the data can be read without stead. `format` implements that without I/O, `storage` accesses files through
-//! `object_store`, and `packer` runs the compression and encryption threads. `source` reads files and `restore` writes
-//! them back with all their metadata. The crate is independent of Kubernetes. All calls block, so do not make them from
-//! an async task.
+//! `object_store`, and `packer` encrypts and uploads. `capture` reads files, `restore` writes them back with all their
+//! metadata, and [`remote`] runs both on the node that has the volume. The crate is independent of Kubernetes. All
+//! calls block, so do not make them from an async task.
 //!
 //! **Invariant: an unreadable or corrupt file is an error and is never skipped.**
 //!
@@ -28,6 +28,7 @@
 mod attributes;
 mod backend;
 mod bucket;
+mod capture;
 mod error;
 pub mod folder;
 mod format;
@@ -39,18 +40,41 @@ mod lock;
 mod maintenance;
 mod origin;
 mod packer;
+mod parent;
+pub mod remote;
 mod repository;
 mod repository_location;
 mod restore;
-mod source;
 mod storage;
 mod store;
+mod transfer;
+mod tree_reader;
+mod writer;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use error::Error;
 pub use lock::Lock;
 pub use maintenance::{Observer, Pruned, Share, Verified};
 pub use origin::Origin;
+pub use remote::Source;
 pub use repository::{Backup, Repository};
 pub use repository_location::RepositoryLocation;
 pub use restore::Contents;
-pub use source::{Content, Part};
+pub use store::Part;
+pub use transfer::{Progress, Transfer};
+pub use writer::{Content, Writer};
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Yields the results of `next` up to its first `None` or error.
+fn until_error<T>(
+    mut next: impl FnMut() -> Result<Option<T>, Error>,
+) -> impl Iterator<Item = Result<T, Error>> {
+    let mut has_failed = false;
+    std::iter::from_fn(
+        move || if has_failed { None } else { next().inspect_err(|_| has_failed = true).transpose() },
+    )
+}

@@ -1,14 +1,25 @@
 //! Stores file trees as backups, and opens them for reading.
 
-use jiff::Timestamp;
+use std::any::Any;
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use crate::error::Error;
-use crate::format::snapshot::Summary;
 use crate::index::Index;
-use crate::packer;
-use crate::repository::{Backup, NewBackup, Repository};
+use crate::repository::{Backup, Repository};
 use crate::restore::Contents;
-use crate::source::{Part, Reader};
+use crate::transfer::Transfer;
+use crate::writer::Content;
+
+/// A file or directory tree to back up.
+pub struct Part {
+    /// The absolute path within the backup. Parent directories are implied.
+    pub path: PathBuf,
+    /// The source of the data.
+    pub content: Content,
+    /// A guard that is dropped after this part is read and before the next is requested.
+    pub hold: Option<Arc<dyn Any + Send + Sync>>,
+}
 
 impl Repository {
     /// Atomically stores a backup of `parts`. All data is read, but only new blobs are uploaded.
@@ -38,31 +49,12 @@ impl Repository {
     where
         P: IntoIterator<Item = Result<Part, Error>>,
     {
-        let time = Timestamp::now();
-        let lock = self.lock()?;
-        let index = Index::repair(&self.files).map_err(self.map_error())?;
-        let ((tree, totals), added) = packer::pack(&self.files, index.into_blob_ids(), |blobs| {
-            let mut reader = Reader::new(blobs, &self.chunker);
-            for part in parts {
-                reader.add(part?)?;
-            }
-            reader.finish()
-        })?;
-        let summary = Summary {
-            backup_start: time,
-            backup_end: Timestamp::now(),
-            files_new: totals.files,
-            dirs_new: totals.dirs,
-            data_blobs: added.data_blobs,
-            tree_blobs: added.tree_blobs,
-            data_added: added.bytes,
-            data_added_packed: added.packed_bytes,
-            total_files_processed: totals.files,
-            total_bytes_processed: totals.bytes,
-            ..Summary::default()
-        };
-        let (host, description) = (host.to_owned(), description.to_owned());
-        self.commit(&lock, NewBackup { started_at: time, host, description, tags, tree, summary })
+        let writer = self.begin(&[], Transfer::default())?;
+        for part in parts {
+            let part = part?;
+            writer.add(&part.path, part.content)?;
+        }
+        writer.commit(host, description, tags)
     }
 
     /// Opens a backup for reading.

@@ -13,6 +13,7 @@
 
 mod admission;
 mod async_fd;
+mod backup_data;
 mod claims;
 mod container_config;
 mod cpu_shares;

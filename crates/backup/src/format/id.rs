@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
+use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-use sha2::{Digest, Sha256};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Id(pub(crate) [u8; 32]);
@@ -13,7 +13,20 @@ pub(crate) struct Id(pub(crate) [u8; 32]);
 impl Id {
     /// Computes the ID of `bytes`.
     pub(crate) fn digest(bytes: &[u8]) -> Self {
-        Self(Sha256::digest(bytes).into())
+        Self::digest_all(&[bytes])
+    }
+
+    /// Computes the ID of concatenated parts. ring has SIMD code for CPUs without SHA instructions, unlike `sha2`.
+    pub(crate) fn digest_all(parts: &[impl AsRef<[u8]>]) -> Self {
+        let (mut context, mut id) = (Context::new(&SHA256), [0; 32]);
+        parts.iter().for_each(|part| context.update(part.as_ref()));
+        id.copy_from_slice(context.finish().as_ref());
+        Self(id)
+    }
+
+    /// Returns the first bytes as a number.
+    pub(crate) fn prefix(&self) -> u64 {
+        self.0[..6].iter().fold(0, |number, byte| (number << 8) | u64::from(*byte))
     }
 }
 

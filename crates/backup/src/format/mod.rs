@@ -2,6 +2,7 @@
 //!
 //! New repositories use version 2. Existing version 1 repositories, which have no compression, can be read and written.
 
+pub(crate) mod blob;
 pub(crate) mod config;
 pub(crate) mod id;
 pub(crate) mod index;

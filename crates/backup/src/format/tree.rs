@@ -43,6 +43,9 @@ pub(crate) struct Node {
     pub(crate) mtime: Option<Timestamp>,
     #[serde(default, skip_serializing_if = "Option::is_none", with = "time")]
     pub(crate) atime: Option<Timestamp>,
+    /// Set only if any later change to the file is sure to have changed it.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "time")]
+    pub(crate) ctime: Option<Timestamp>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) uid: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -112,6 +115,7 @@ impl Node {
             mode: None,
             mtime: None,
             atime: None,
+            ctime: None,
             uid: None,
             gid: None,
             inode: 0,
@@ -127,6 +131,10 @@ impl Node {
     /// Returns the unescaped name, which is never empty for a node returned by [`read`].
     pub(crate) fn name(&self) -> OsString {
         name::unquote(&self.name).unwrap_or_default()
+    }
+
+    pub(crate) fn set_name(&mut self, name: &OsStr) {
+        self.name = name::quote(name);
     }
 
     pub(crate) fn is_dir(&self) -> bool {
@@ -150,19 +158,33 @@ impl Node {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 struct Tree {
     #[serde(deserialize_with = "nullable")]
     nodes: Vec<Node>,
 }
 
-/// Serializes directory entries as a tree blob.
-pub(crate) fn write(mut nodes: Vec<Node>) -> Result<Vec<u8>, FormatError> {
-    nodes.sort_by_cached_key(Node::name);
-    let mut json = serde_json::to_vec(&Tree { nodes }).map_err(|error| FormatError(error.to_string()))?;
-    // restic ends its trees with a newline.
-    json.push(b'\n');
-    Ok(json)
+/// Serializes a tree blob one entry at a time.
+pub(crate) struct TreeBuilder(Vec<u8>);
+
+impl TreeBuilder {
+    pub(crate) fn new() -> Self {
+        Self(br#"{"nodes":["#.to_vec())
+    }
+
+    /// Appends an entry. Entries must be in the order of their names.
+    pub(crate) fn push(&mut self, node: &Node) {
+        if self.0.ends_with(b"}") {
+            self.0.push(b',');
+        }
+        serde_json::to_writer(&mut self.0, node).expect("a node has only strings, numbers and lists");
+    }
+
+    pub(crate) fn finish(mut self) -> Vec<u8> {
+        // restic ends its trees with a newline.
+        self.0.extend(b"]}\n");
+        self.0
+    }
 }
 
 /// Parses a tree blob and validates its file names.
@@ -192,8 +214,10 @@ mod tests {
         assert_eq!((nodes[0].name(), nodes[0].target()), ("l\n".into(), &b"\xff"[..]));
         assert_eq!(nodes[0].mtime.unwrap().as_second(), 1_690_308_104);
         assert_eq!((nodes[1].uid, nodes[1].content.as_ref().unwrap().len()), (Some(1), 1));
-        let reparsed = read(&write(nodes).unwrap()).unwrap();
-        assert_eq!((reparsed[0].name(), reparsed[1].target()), ("f".into(), &b"\xff"[..]), "by name");
+        let mut tree = TreeBuilder::new();
+        nodes.iter().rev().for_each(|node| tree.push(node));
+        let reparsed = read(&tree.finish()).unwrap();
+        assert_eq!((reparsed[0].name(), reparsed[1].target()), ("f".into(), &b"\xff"[..]));
         assert!(read(br#"{"nodes":null}"#).unwrap().is_empty());
         let path_traversal = TREE.replace(r"l\\n", "../x");
         assert!(

@@ -1,0 +1,67 @@
+//! Blobs between compression and encryption, the form in which nodes send and receive them.
+
+use std::cell::RefCell;
+use std::sync::LazyLock;
+
+use blocks::chunker::MIN_CHUNK_BYTES;
+use bytes::Bytes;
+use zstd::bulk::{Compressor, Decompressor};
+
+use super::FormatError;
+use super::id::Id;
+
+/// The ID of the chunks into which every polynomial cuts a run of zeros.
+pub(crate) static ZERO_CHUNK: LazyLock<Id> = LazyLock::new(|| Id::digest(&vec![0; MIN_CHUNK_BYTES]));
+
+thread_local! {
+    static COMPRESSOR: RefCell<Compressor<'static>> = RefCell::default();
+    static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
+}
+
+/// Returns the ID of a blob.
+pub(crate) fn id(plain: &[u8]) -> Id {
+    if plain.len() == MIN_CHUNK_BYTES && blocks::is_zero(plain) { *ZERO_CHUNK } else { Id::digest(plain) }
+}
+
+/// A blob that may be compressed.
+#[derive(Clone, Debug)]
+pub(crate) struct Encoded {
+    pub(crate) bytes: Bytes,
+    /// The original length, if the blob is compressed.
+    pub(crate) uncompressed_length: Option<u32>,
+}
+
+impl Encoded {
+    pub(crate) fn compress(plain: &[u8]) -> Result<Self, FormatError> {
+        let bytes = COMPRESSOR.with_borrow_mut(|compressor| compressor.compress(plain));
+        let bytes = bytes.map_err(|error| FormatError(format!("cannot compress a blob: {error}")))?;
+        Ok(Self { bytes: bytes.into(), uncompressed_length: Some(length(plain.len())?) })
+    }
+
+    /// Returns the original length.
+    pub(crate) fn size(&self) -> u64 {
+        self.uncompressed_length.map_or(self.bytes.len() as u64, u64::from)
+    }
+
+    /// Returns the content, after checking it against its ID.
+    pub(crate) fn decode(&self, expected: &Id) -> Result<Bytes, FormatError> {
+        let plain = match self.uncompressed_length {
+            Some(length) => DECOMPRESSOR
+                .with_borrow_mut(|decompressor| decompressor.decompress(&self.bytes, length as usize))
+                .map_err(|error| FormatError(format!("blob {expected} cannot be decompressed: {error}")))?
+                .into(),
+            None => self.bytes.clone(),
+        };
+        if plain.len() as u64 != self.size() || id(&plain) != *expected {
+            return Err(FormatError(format!("blob {expected} does not match its checksum")));
+        }
+        Ok(plain)
+    }
+}
+
+/// Converts a length to `u32`. Blobs and packs must be smaller than 4Gi.
+pub(crate) fn length(length: usize) -> Result<u32, FormatError> {
+    u32::try_from(length).map_err(|_| {
+        FormatError("a directory has more entries than the format allows (several million)".to_owned())
+    })
+}

@@ -1,0 +1,23 @@
+//! The protocol between the process that has the repository's key and the nodes that have the volumes.
+//!
+//! Each stream carries one operation. The node ([`serve`]) reads and writes files, and chunks, hashes and compresses
+//! their data. The other side ([`Session`]) encrypts and uploads it.
+//!
+//! **Invariant: a node can read or refer to only the blobs that it has sent, or that its volumes had in the parent
+//! backup.**
+
+mod agent;
+mod connection;
+mod message;
+mod restore;
+mod session;
+#[cfg(test)]
+mod tests;
+
+pub use agent::{Fill, NodeStorage, serve};
+pub use connection::Connection;
+pub use message::{ImportedImages, Source};
+pub use session::{CapturedTree, Session};
+
+/// The name of the node's service.
+pub const SERVICE: &str = "backup-data";

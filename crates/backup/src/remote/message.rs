@@ -1,0 +1,112 @@
+//! The messages. New fields must be optional, because nodes of two releases work together.
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::capture::Captured;
+use crate::format::id::Id;
+use crate::format::pack::Kind;
+use crate::parent::ParentBatch;
+use crate::restore::{Entry, Write};
+use crate::transfer::Progress;
+
+/// Data on a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Source {
+    /// A volume or snapshot that stead manages, by name.
+    Volume(String),
+    /// The directory or block device of a `local` PV.
+    Path(PathBuf),
+    /// A blob or layer, relative to the image store.
+    Image(PathBuf),
+}
+
+/// The images of a node that cannot be pulled from a registry.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct ImportedImages {
+    /// Their part of `refs.json`.
+    pub refs: Value,
+    /// Their blobs and layers, relative to the image store.
+    pub paths: Vec<PathBuf>,
+}
+
+/// A message to a node.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub(super) enum Request {
+    ListVolumes,
+    ListImages,
+    /// Starts a capture. Each source has the device ID to record for its files.
+    Capture {
+        polynomial: u64,
+        sources: Vec<(Source, u64)>,
+    },
+    Parent {
+        source: usize,
+        batch: ParentBatch,
+    },
+    /// The node responds with `Stepped`.
+    Step(Step),
+    /// The response to `Fetch`, with the blob as its payload.
+    Blob {
+        uncompressed_length: Option<u32>,
+    },
+    /// Starts the restore of a new volume.
+    Restore {
+        spec: Value,
+    },
+    Create(Box<Entry>),
+    /// The payload has the chunks.
+    Write(Vec<Write>),
+    /// The node responds with `Restored`.
+    Commit,
+}
+
+/// A step of a capture. See [`crate::capture`].
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub(super) enum Step {
+    Live,
+    Frozen { may_postpone: bool },
+    Finish,
+}
+
+/// A message from a node.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub(super) enum Reply {
+    Volumes(Vec<String>),
+    Images(ImportedImages),
+    /// The progress since the last such message, which also shows that the node is alive.
+    Progress(Progress),
+    /// The payload is a compressed blob to store.
+    Blob {
+        kind: Kind,
+        id: Id,
+        uncompressed_length: Option<u32>,
+    },
+    /// Requests a data blob.
+    Fetch(Id),
+    /// The result of a step for each source.
+    Stepped(Vec<Result<Outcome, String>>),
+    /// The data path of the new volume.
+    Restored(PathBuf),
+    Failed(String),
+}
+
+/// The result of a step for one source.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Outcome {
+    /// A live pass found this many changed bytes.
+    Changed(u64),
+    Staged,
+    Postponed,
+    Finished {
+        tree: Box<Captured>,
+        spec: Option<Value>,
+    },
+}

@@ -1,0 +1,169 @@
+//! The leader's side of a capture on one node.
+
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use blocks::chunker::MAX_CHUNK_BYTES;
+use serde_json::Value;
+
+use super::connection::{Connection, MAX_FIELD_BYTES};
+use super::message::{Outcome, Reply, Request, Source, Step};
+use crate::capture::Captured;
+use crate::error::Error;
+use crate::format::blob::Encoded;
+use crate::format::id::Id;
+use crate::format::pack::Kind;
+use crate::format::tree::{self, Node};
+use crate::writer::Writer;
+
+/// A capture of several sources on one node. Call `copy_live` at least once, `copy_frozen` while the writers are
+/// frozen, and `finish`. To discard a freeze, repeat the first two.
+///
+/// Every call fails with [`Error::Node`] if the node or the connection fails, and with another error if the repository
+/// does. A failure of a single source is reported by `finish`.
+pub struct Session {
+    writer: Arc<Writer>,
+    connection: Connection,
+    /// Whether the node runs in this process, so that its blobs need no second check.
+    is_trusted: bool,
+    /// Nodes choose the paths of images, so the parent's blobs at those paths may be another node's.
+    may_fetch: bool,
+    source_count: usize,
+    /// The blobs that the node may read and refer to.
+    accessible: HashSet<(Kind, Id)>,
+}
+
+/// The stored data of a source, which is not part of the backup yet.
+#[derive(Debug)]
+pub struct CapturedTree {
+    tree: Box<Captured>,
+    /// The node's record of the volume.
+    pub spec: Option<Value>,
+}
+
+impl CapturedTree {
+    /// Returns whether the source was a directory, as opposed to a file or a device.
+    pub fn is_dir(&self) -> bool {
+        self.tree.node.is_dir()
+    }
+
+    /// Adds the data to the backup that it was captured for.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the path is taken.
+    pub fn add_to(self, writer: &Writer, path: &Path) -> Result<(), Error> {
+        writer.insert(path, *self.tree)
+    }
+}
+
+impl Session {
+    /// Starts a capture. Each source comes with the path below which earlier backups have its data.
+    pub fn start(
+        writer: Arc<Writer>,
+        connection: Connection,
+        is_trusted: bool,
+        sources: &[(Source, PathBuf)],
+    ) -> Result<Self, Error> {
+        // restic restores files with the same device and inode as hard links, also across volumes.
+        let device_id = |path: &Path| Id::digest(path.as_os_str().as_encoded_bytes()).prefix();
+        let request = Request::Capture {
+            polynomial: writer.repository.chunker.polynomial(),
+            sources: sources.iter().map(|(source, path)| (source.clone(), device_id(path))).collect(),
+        };
+        connection.send(&request, &[])?;
+        let mut accessible = HashSet::new();
+        for (source, (_, path)) in sources.iter().enumerate() {
+            writer.parents.walk(&writer.packer, path, device_id(path), |batch| {
+                accessible.extend(batch.blobs());
+                connection.queue(&Request::Parent { source, batch }, &[])
+            })?;
+        }
+        let may_fetch = !sources.iter().any(|(source, _)| matches!(source, Source::Image(_)));
+        Ok(Self { writer, connection, is_trusted, may_fetch, source_count: sources.len(), accessible })
+    }
+
+    /// Copies the changes while the writers run. Returns their size in bytes.
+    pub fn copy_live(&mut self) -> Result<u64, Error> {
+        let changed = |outcome| if let Ok(Outcome::Changed(bytes)) = outcome { bytes } else { 0 };
+        Ok(self.step(Step::Live)?.into_iter().map(changed).fold(0, u64::saturating_add))
+    }
+
+    /// Stages the last changes. If it `may_postpone`, returns `false` when another live pass would shorten the freeze.
+    pub fn copy_frozen(&mut self, may_postpone: bool) -> Result<bool, Error> {
+        let outcomes = self.step(Step::Frozen { may_postpone })?;
+        Ok(!outcomes.iter().any(|outcome| matches!(outcome, Ok(Outcome::Postponed))))
+    }
+
+    /// Stores the staged changes. Returns the data of each source, or the reason why it could not be read.
+    pub fn finish(&mut self) -> Result<Vec<Result<CapturedTree, String>>, Error> {
+        let results = self.step(Step::Finish)?.into_iter().map(|outcome| match outcome {
+            Ok(Outcome::Finished { tree, spec })
+                if matches!(tree.node.kind, tree::Kind::Dir | tree::Kind::File)
+                    && self.is_complete(&tree.node) =>
+            {
+                Ok(Ok(CapturedTree { tree, spec }))
+            }
+            Ok(_) => Err(invalid_tree()),
+            Err(reason) => Ok(Err(reason)),
+        });
+        results.collect()
+    }
+
+    fn step(&mut self, step: Step) -> Result<Vec<Result<Outcome, String>>, Error> {
+        self.connection.send(&Request::Step(step), &[])?;
+        loop {
+            match self.connection.receive_reply()? {
+                (Reply::Progress(progress), _) => self.writer.transfer().progress.add(&progress),
+                (Reply::Blob { kind, id, uncompressed_length }, bytes) => {
+                    let blob = Encoded { bytes, uncompressed_length };
+                    if !self.is_trusted {
+                        self.check(kind, &id, &blob)?;
+                    }
+                    self.writer.packer.add(kind, id, blob)?;
+                    self.accessible.insert((kind, id));
+                }
+                (Reply::Fetch(id), _) if self.may_fetch && self.accessible.contains(&(Kind::Data, id)) => {
+                    let Encoded { bytes, uncompressed_length } = self.writer.packer.read(&id)?;
+                    self.connection.send(&Request::Blob { uncompressed_length }, &bytes)?;
+                }
+                (Reply::Fetch(_), _) => {
+                    return Err(Error::node("the node requested data that is not in its volumes"));
+                }
+                (Reply::Stepped(outcomes), _) if outcomes.len() == self.source_count => return Ok(outcomes),
+                _ => return Err(Error::unexpected_message()),
+            }
+        }
+    }
+
+    /// Checks a blob. Through deduplication, one with a wrong ID would damage the volumes of other nodes.
+    fn check(&self, kind: Kind, id: &Id, blob: &Encoded) -> Result<(), Error> {
+        let limit = if kind == Kind::Data { MAX_CHUNK_BYTES as u64 } else { MAX_FIELD_BYTES.into() };
+        if !(1..=limit).contains(&blob.size()) {
+            return Err(Error::node("a chunk or a directory listing exceeds the size limit"));
+        }
+        let plain = blob.decode(id).map_err(Error::node)?;
+        if kind == Kind::Tree {
+            let nodes = tree::read(&plain).map_err(Error::node)?;
+            if !(nodes.iter().map(Node::name).is_sorted_by(|a, b| a < b)
+                && nodes.iter().all(|node| self.is_complete(node)))
+            {
+                return Err(invalid_tree());
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether an entry has the references that its type needs, and only to accessible blobs.
+    fn is_complete(&self, node: &Node) -> bool {
+        node.subtree.is_some() == node.is_dir()
+            && node.content.is_some() == (node.kind == tree::Kind::File)
+            && node.subtree.is_none_or(|id| self.accessible.contains(&(Kind::Tree, id)))
+            && node.content.iter().flatten().all(|id| self.accessible.contains(&(Kind::Data, *id)))
+    }
+}
+
+fn invalid_tree() -> Error {
+    Error::node("the node sent an invalid directory listing")
+}

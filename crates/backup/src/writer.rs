@@ -1,0 +1,172 @@
+//! Assembles one backup from local files and from the trees that nodes capture.
+
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::path::{Component, Path, PathBuf};
+use std::sync::Mutex;
+
+use jiff::Timestamp;
+
+use crate::capture::{BlobStore, Capture, Captured, Pipeline, Totals};
+use crate::error::Error;
+use crate::format::id::Id;
+use crate::format::pack;
+use crate::format::snapshot::Summary;
+use crate::format::tree::{Kind, Node, TreeBuilder};
+use crate::index::Index;
+use crate::lock::Lock;
+use crate::locked;
+use crate::packer::Packer;
+use crate::parent::Parents;
+use crate::repository::{Backup, NewBackup, Repository};
+use crate::transfer::Transfer;
+
+/// Data on this host that does not change while it is read.
+#[derive(Clone, Debug)]
+pub enum Content {
+    /// A file with these bytes.
+    Bytes(Vec<u8>),
+    /// The file or directory tree at this host path.
+    Disk(PathBuf),
+}
+
+/// A backup in progress, which holds a repository lock. If it is dropped, the next backup reuses its uploads.
+pub struct Writer {
+    pub(crate) repository: Repository,
+    pub(crate) packer: Packer,
+    pub(crate) parents: Parents,
+    started_at: Timestamp,
+    root: Mutex<Directory>,
+    lock: Lock,
+}
+
+/// A directory that is only implied by the paths in a backup.
+type Directory = BTreeMap<OsString, Child>;
+
+enum Child {
+    Implied(Directory),
+    Stored(Box<Captured>),
+}
+
+impl Repository {
+    /// Starts a backup. Nodes skip the files that are unchanged since the first of `parents` that has their volume.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the repository is locked or cannot be read.
+    pub fn begin(&self, parents: &[Backup], transfer: Transfer) -> Result<Writer, Error> {
+        let (started_at, lock) = (Timestamp::now(), self.lock()?);
+        let index = Index::repair(&self.files).map_err(Error::repository(self.location()))?;
+        Ok(Writer {
+            repository: self.clone(),
+            packer: Packer::new(self.files.clone(), index, transfer),
+            parents: Parents::new(parents),
+            started_at,
+            root: Mutex::default(),
+            lock,
+        })
+    }
+}
+
+impl Writer {
+    /// Returns the transfer that the backup was started with.
+    pub fn transfer(&self) -> &Transfer {
+        &self.packer.transfer
+    }
+
+    /// Stores `content` at an absolute path in the backup. Parent directories are implied.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the content cannot be read, the path is taken, or the repository cannot be written.
+    pub fn add(&self, path: &Path, content: Content) -> Result<(), Error> {
+        let pipeline = Pipeline {
+            blobs: &self.packer,
+            chunker: &self.repository.chunker,
+            progress: &self.transfer().progress,
+            checkpoint: &|| self.transfer().check_cancelled(),
+        };
+        let captured = match content {
+            Content::Disk(source) => Capture::store_unused(&source, &pipeline)?,
+            Content::Bytes(bytes) => {
+                let mut node = Node::new(OsStr::new(""), Kind::File);
+                (node.mode, node.links, node.size) = (Some(0o600), 1, bytes.len() as u64);
+                pipeline.progress.add_total(node.size);
+                let chunks = pipeline.store(0..node.size, 1, |segment, offset| {
+                    segment.copy_from_slice(&bytes[offset as usize..][..segment.len()]);
+                    Ok(())
+                })?;
+                node.content = Some(chunks.iter().map(|chunk| chunk.id).collect());
+                Captured { totals: Totals { files: 1, dirs: 0, bytes: node.size }, node }
+            }
+        };
+        self.insert(path, captured)
+    }
+
+    pub(crate) fn insert(&self, path: &Path, mut captured: Captured) -> Result<(), Error> {
+        let taken = || Error::Source(format!("the backup already has {}", path.display()));
+        let mut names =
+            path.components().filter(|part| matches!(part, Component::Normal(_))).map(Component::as_os_str);
+        let name = names.next_back().ok_or_else(taken)?;
+        let mut root = locked(&self.root);
+        let mut dir = &mut *root;
+        for parent in names {
+            match dir.entry(parent.to_owned()).or_insert(Child::Implied(Directory::new())) {
+                Child::Implied(child) => dir = child,
+                Child::Stored(_) => return Err(taken()),
+            }
+        }
+        if dir.contains_key(name) {
+            return Err(taken());
+        }
+        captured.node.set_name(name);
+        dir.insert(name.to_owned(), Child::Stored(Box::new(captured)));
+        Ok(())
+    }
+
+    /// Completes the backup, which does not exist until then.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the repository cannot be written or the lock was lost.
+    pub fn commit(&self, host: &str, description: &str, tags: Vec<String>) -> Result<Backup, Error> {
+        let mut totals = Totals::default();
+        let tree = self.store_directory(&locked(&self.root), &mut totals)?;
+        let added = self.packer.finish()?;
+        self.transfer().check_cancelled()?;
+        let summary = Summary {
+            backup_start: self.started_at,
+            backup_end: Timestamp::now(),
+            files_new: totals.files,
+            dirs_new: totals.dirs,
+            total_files_processed: totals.files,
+            total_bytes_processed: totals.bytes,
+            ..added
+        };
+        let (host, description) = (host.to_owned(), description.to_owned());
+        self.repository.commit(
+            &self.lock,
+            NewBackup { started_at: self.started_at, host, description, tags, tree, summary },
+        )
+    }
+
+    fn store_directory(&self, dir: &Directory, totals: &mut Totals) -> Result<Id, Error> {
+        let mut tree = TreeBuilder::new();
+        for (name, child) in dir {
+            match child {
+                Child::Implied(dir) => {
+                    let mut node = Node::new(name, Kind::Dir);
+                    (node.mode, node.subtree) = (Some(0o755), Some(self.store_directory(dir, totals)?));
+                    tree.push(&node);
+                }
+                Child::Stored(captured) => {
+                    tree.push(&captured.node);
+                    totals.files = totals.files.saturating_add(captured.totals.files);
+                    totals.dirs = totals.dirs.saturating_add(captured.totals.dirs);
+                    totals.bytes = totals.bytes.saturating_add(captured.totals.bytes);
+                }
+            }
+        }
+        self.packer.put(pack::Kind::Tree, &tree.finish())
+    }
+}

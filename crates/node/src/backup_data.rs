@@ -1,0 +1,92 @@
+//! Gives the leader's backups and restores access to this node's volumes and images.
+
+mod throttle;
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+use backup::Error;
+use backup::remote::{self, Connection, Fill, ImportedImages, NodeStorage, Source};
+use serde_json::Value;
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+use tunnel::service::ServiceStream;
+use volumes::{Backing, VolumeSpec};
+
+use crate::Node;
+use crate::host::{Host, lock};
+use throttle::Throttle;
+
+impl Node {
+    /// Serves a stream of [`remote::SERVICE`].
+    ///
+    /// # Errors
+    ///
+    /// Fails only after a panic. Other failures are reported over the stream.
+    pub async fn serve_backup_data(self, stream: ServiceStream) -> io::Result<()> {
+        let (handle, cancel) = (Handle::current(), CancellationToken::new());
+        let connection = Connection::new(stream, &handle, &cancel);
+        let _cancel_on_drop = cancel.drop_guard();
+        let storage = Storage { host: Arc::clone(&self.host), handle, throttle: Mutex::new(Throttle::new()) };
+        tokio::select! {
+            served = tokio::task::spawn_blocking(move || remote::serve(&connection, &storage)) => Ok(served?),
+            () = self.host.work.stopped() => Ok(()),
+        }
+    }
+}
+
+struct Storage {
+    host: Arc<Host>,
+    handle: Handle,
+    throttle: Mutex<Throttle>,
+}
+
+impl NodeStorage for Storage {
+    fn list_volumes(&self) -> Result<Vec<String>, Error> {
+        Ok(self.host.volumes.list().map_err(Error::node)?.into_iter().map(|volume| volume.name).collect())
+    }
+
+    fn list_images(&self) -> Result<ImportedImages, Error> {
+        let (refs, paths) = self.host.images.imported().map_err(Error::node)?;
+        Ok(ImportedImages { refs: serde_json::from_slice(&refs).map_err(Error::node)?, paths })
+    }
+
+    fn locate(&self, source: &Source) -> Result<(PathBuf, Option<Value>), Error> {
+        Ok(match source {
+            Source::Volume(name) => {
+                let spec =
+                    self.host.volumes.describe(name).ok().and_then(|spec| serde_json::to_value(spec).ok());
+                (self.host.volumes.data_path(name).map_err(Error::node)?, spec)
+            }
+            Source::Path(path) => (path.clone(), None),
+            Source::Image(path) => (self.host.images.dir().join(path), None),
+        })
+    }
+
+    fn flush(&self, source: &Source) -> Result<(), Error> {
+        match source {
+            Source::Volume(name) => self.host.volumes.flush_device(name).map_err(Error::node),
+            Source::Path(_) | Source::Image(_) => Ok(()),
+        }
+    }
+
+    fn staging_dir(&self) -> Result<(PathBuf, u64), Error> {
+        Ok((self.host.config.volumes_dir.clone(), self.host.volumes.headroom().map_err(Error::node)?))
+    }
+
+    fn throttle(&self) {
+        // The lock is held while sleeping, which pauses the other threads too.
+        lock(&self.throttle).wait(|| self.handle.block_on(throttle::pod_cpu_time(&*self.host.runtime)));
+    }
+
+    fn create_volume(&self, spec: Value, fill: Fill<'_>) -> Result<PathBuf, Error> {
+        let spec: VolumeSpec = serde_json::from_value(spec).map_err(Error::node)?;
+        let created = self.host.volumes.populate::<Box<dyn std::error::Error>>(&spec, |path| {
+            // An image is allocated beforehand, and may be filled completely.
+            let headroom = if spec.backing == Backing::Image { 0 } else { self.host.volumes.headroom()? };
+            Ok(fill(path, headroom)?)
+        });
+        created.map_err(Error::node)
+    }
+}
