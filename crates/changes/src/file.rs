@@ -87,7 +87,8 @@ fn read_xattrs(
     get: impl Fn(&CStr, &mut [u8]) -> Result<usize, Errno>,
 ) -> Result<Xattrs, Errno> {
     let mut xattrs = Vec::new();
-    if matches!(list(&mut []), Ok(0) | Err(Errno::OPNOTSUPP)) {
+    // Most files have none, and need no large buffers.
+    if matches!(list(&mut [0]), Ok(0) | Err(Errno::OPNOTSUPP)) {
         return Ok(xattrs);
     }
     let (mut names, mut value) = (vec![0; MAX_XATTR_BYTES], vec![0; MAX_XATTR_BYTES]);
