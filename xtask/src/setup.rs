@@ -63,6 +63,13 @@ pub(crate) const NFTABLES: Requirement = Requirement {
     purpose: "tests list the firewall's rules and load them again with nft",
 };
 
+/// For tests that delay packets between hosts.
+pub(crate) const WIREFILTER: Requirement = Requirement {
+    program: "wirefilter",
+    packages: &["vde-switch", "vde-wirefilter"],
+    purpose: "tests delay packets between hosts with it",
+};
+
 /// For tests of volumes with a file system of their own.
 pub(crate) const MKFS_EXT4: Requirement =
     Requirement { program: "mkfs.ext4", packages: &["e2fsprogs"], purpose: "tests create volumes with ext4" };

@@ -18,6 +18,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::setup::{
     self, BUSYBOX, IPROUTE2, IPTABLES, MKFS_EXT4, MKFS_XFS, MMDEBSTRAP, NFTABLES, NODE, NPM, SYSCTL,
+    WIREFILTER,
 };
 use crate::shell::{self, Runner};
 use crate::sweep::{self, TEST_ROOT};
@@ -121,7 +122,7 @@ fn check_docs(runner: &Runner, report: &mut Report, paths: &RunPaths) {
 
 /// Installs all of Debian's packages that tests need.
 pub(crate) fn install() -> Result<()> {
-    let system = [MMDEBSTRAP, BUSYBOX, IPROUTE2, NFTABLES, IPTABLES, SYSCTL, MKFS_EXT4, MKFS_XFS];
+    let system = [MMDEBSTRAP, BUSYBOX, IPROUTE2, NFTABLES, IPTABLES, SYSCTL, MKFS_EXT4, MKFS_XFS, WIREFILTER];
     let needs = system
         .into_iter()
         .chain([clients::PYTHON, NODE, NPM, page::CHROMIUM, setup::SHELLCHECK])

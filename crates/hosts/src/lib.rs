@@ -3,12 +3,16 @@
 //! Each host has its own address, hostname and `/run/stead`, and runs the real binary. **Invariant: nothing touches the
 //! machine's own network, and nothing outlives the creating process**, however it exits.
 
+mod delay;
+
 use std::io::{self, BufRead, BufReader};
 use std::ops::{Deref, Index};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
+
+pub use delay::LinkDelay;
 
 /// The setup script of a host. It detaches other tests' mounts, which this mount namespace would otherwise pin. A mount
 /// whose directory is removed meanwhile disappears by itself.

@@ -1,18 +1,24 @@
 //! `cargo xtask chaos`: injects faults while the example applications serve writes.
 
+use std::path::PathBuf;
+
 use anyhow::{Context, Result};
 
 use super::RunPaths;
 use super::compile;
 use super::suites::TestEnv;
-use crate::setup::{self, BUSYBOX, IPROUTE2, MKFS_EXT4, MMDEBSTRAP, NFTABLES};
+use crate::setup::{self, BUSYBOX, IPROUTE2, MKFS_EXT4, MMDEBSTRAP, NFTABLES, WIREFILTER};
 use crate::shell::Runner;
 use crate::{images, sweep};
 
 /// The chaos test. The end-to-end suite runs a short version of it.
 const TEST: &str = "chaos::no_acknowledged_write_is_lost_and_every_set_recovers_when_everything_breaks";
 /// The tests over several machines: WireGuard and a power cut in QEMU, and random faults.
-const TESTS_OF_MACHINES: [&str; 3] = ["chaos::encrypted::", "chaos::machines::", "chaos::power::"];
+const TESTS_OF_MACHINES: [&str; 4] = [HISTORY, "chaos::encrypted::", "chaos::machines::", "chaos::power::"];
+/// The test that checks the API of three servers for linearizability.
+const HISTORY: &str = "chaos::history::";
+/// The environment variable with the binary that the history test runs.
+const PROGRAM: &str = "STEAD_CHAOS_PROGRAM";
 /// The environment variable with the number of nodes.
 const MACHINES: &str = "STEAD_CHAOS_MACHINES";
 /// The environment variable with the duration, in seconds.
@@ -32,6 +38,12 @@ pub(crate) struct Args {
     /// Inject node failures instead, with this many nodes in network namespaces
     #[arg(long, value_parser = clap::value_parser!(u8).range(3..=20))]
     machines: Option<u8>,
+    /// Run only the linearizability check, which always has three servers
+    #[arg(long, requires = "machines")]
+    history_only: bool,
+    /// Binary for the linearizability check, such as a release build (default: the test build)
+    #[arg(long, value_name = "FILE", requires = "machines")]
+    program: Option<PathBuf>,
 }
 
 /// Runs it, and prints each fault as it happens.
@@ -41,13 +53,23 @@ pub(crate) struct Args {
 /// When a write is lost, or something does not recover.
 pub(crate) fn run(args: &Args) -> Result<()> {
     setup::require_root("cargo xtask chaos")?;
-    setup::ensure_to_build(&[MMDEBSTRAP, BUSYBOX, IPROUTE2, NFTABLES, MKFS_EXT4])?;
+    setup::ensure_to_build(&[MMDEBSTRAP, BUSYBOX, IPROUTE2, NFTABLES, MKFS_EXT4, WIREFILTER])?;
     let (runner, places) = (Runner::new()?, RunPaths::new()?);
     let tests = compile::end_to_end(&runner)?;
     images::ensure(&["mirrored-coreos-etcd", "postgres", "redis", "busybox"], &places.images)?;
     let seed = args.seed.unwrap_or_else(|| u64::from(std::process::id()));
     let mut command = tests.command();
-    let filters: &[&str] = if args.machines.is_some() { &TESTS_OF_MACHINES } else { &[TEST] };
+    let filters: &[&str] = match args.machines {
+        Some(_) if args.history_only => &[HISTORY],
+        Some(_) => &TESTS_OF_MACHINES,
+        None => &[TEST],
+    };
+    if let Some(program) = &args.program {
+        command.env(
+            PROGRAM,
+            program.canonicalize().with_context(|| format!("cannot find {}", program.display()))?,
+        );
+    }
     command.args(filters).args(["--nocapture", "--test-threads=1"]);
     command.envs(args.machines.map(|machines| (MACHINES, machines.to_string())));
     command.env(SECONDS, (args.minutes * 60).to_string()).env(SEED, seed.to_string());

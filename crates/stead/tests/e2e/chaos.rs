@@ -5,6 +5,7 @@
 
 mod encrypted;
 mod faults;
+mod history;
 mod machines;
 mod power;
 

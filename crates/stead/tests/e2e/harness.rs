@@ -2,6 +2,7 @@
 
 pub(crate) mod command;
 mod disk;
+mod faults;
 mod hosts;
 pub(crate) mod images;
 mod poll;
@@ -16,6 +17,7 @@ mod vm;
 mod wall_clock;
 
 pub(crate) use disk::Disk;
+pub(crate) use faults::{CpuLimit, PacketLoss, Suspended};
 pub(crate) use hosts::{Host, Hosts};
 pub(crate) use poll::{poll, poll_for, throttle, until, within};
 pub(crate) use power::{kill_daemon_and_pods, sandbox_records};

@@ -6,11 +6,8 @@ use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
-
 use crate::browser::run_browser_scenario;
-use crate::harness::{Host, Hosts, Stead, command, etcd_of, poll_for, within};
+use crate::harness::{Host, Hosts, Stead, Suspended, command, etcd_of, poll, poll_for, within};
 use crate::store_migration::with_concurrent_writes;
 
 /// A StatefulSet pinned to node `d`.
@@ -51,17 +48,28 @@ fn wait_until_fault_tolerant(server: &Stead) {
     stdout.expect("three servers have three votes");
 }
 
+/// Starts servers on the first three hosts, and waits until one can be lost.
+pub(crate) fn start_three(hosts: &Hosts, images: &[&str], flags: &[&str]) -> [Stead; 3] {
+    let a = hosts.up(0, images, &[&["--links=vxlan", "--store=etcd"], flags].concat());
+    let line = format!("{} --control-plane", a.run("node token").trim_end());
+    let [b, c] = [1, 2].map(|host| hosts.join(host, &line, images, flags));
+    healthy_leader(&a);
+    [a, b, c]
+}
+
+/// Waits until all three servers are healthy, and returns the leader's host.
+pub(crate) fn healthy_leader(server: &Stead) -> usize {
+    poll(|| {
+        let output = server.try_run("store show");
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let leads = |name| stdout.contains(&format!("{name} leads the servers a, b, c: 3 of 3 are healthy, and one can"));
+        ["a", "b", "c"].into_iter().position(leads).ok_or_else(|| format!("{output:?}"))
+    })
+}
+
 /// Suspends the etcd of `b` temporarily. The server stays Ready and serves requests, but does not count as healthy.
 fn hang_etcd(hosts: &Hosts, b: &Stead, c: &Stead) {
-    /// A stopped process that is resumed on drop.
-    struct StoppedProcess(Pid);
-    impl Drop for StoppedProcess {
-        fn drop(&mut self) {
-            let _ = kill(self.0, Signal::SIGCONT);
-        }
-    }
-    let etcd = StoppedProcess(etcd_of(&b.dir().join("etcd")));
-    kill(etcd.0, Signal::SIGSTOP).expect("a signal");
+    let etcd = Suspended::new(etcd_of(&b.dir().join("etcd")));
     let behind = ": 2 of 3 are healthy, and none can be lost; the etcd of b is behind\n";
     let reports_lag = || c.try_run("store show").stdout.ends_with(behind.as_bytes());
     within(FAILOVER_TIMEOUT * 4, "the others tell of its etcd", reports_lag);

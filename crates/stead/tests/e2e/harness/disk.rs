@@ -12,7 +12,12 @@ pub(crate) struct Disk(tempfile::TempDir);
 impl Disk {
     /// A disk of a size like `384m`.
     pub(crate) fn new(size: &str) -> Self {
-        let dir = tempfile::tempdir().expect("a folder");
+        Self::new_in(&std::env::temp_dir(), size)
+    }
+
+    /// Like `new`, with the mount point in `parent`.
+    pub(crate) fn new_in(parent: &Path, size: &str) -> Self {
+        let dir = tempfile::tempdir_in(parent).expect("a folder");
         let options = std::ffi::CString::new(format!("size={size}")).expect("a text");
         mount("tmpfs", dir.path(), "tmpfs", MountFlags::empty(), Some(options.as_c_str())).expect("a mount");
         Self(dir)

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use nix::sched::{CloneFlags, setns};
 
-use super::Stead;
 use super::stead::root;
+use super::{Disk, Stead};
 
 /// The number of `Hosts` created in this process, used for unique directory names.
 static HOST_GROUP_COUNT: AtomicU32 = AtomicU32::new(0);
@@ -26,6 +26,13 @@ impl Host {
     /// Returns the data directory of this host's stead.
     pub(super) fn data_dir(&self) -> PathBuf {
         self.dir.join(self.name())
+    }
+
+    /// Makes the data directory a symlink to `disk`.
+    pub(crate) fn store_data_on(&self, disk: &Disk) {
+        let dir = disk.path().join("data");
+        std::fs::create_dir(&dir).expect("a directory");
+        std::os::unix::fs::symlink(dir, self.data_dir()).expect("a symlink");
     }
 
     /// Returns the path of the installed stead binary.
@@ -66,6 +73,8 @@ impl Deref for Host {
 
 impl Drop for Host {
     fn drop(&mut self) {
+        // The symlink of `store_data_on`, if any.
+        let _ = std::fs::remove_file(self.data_dir());
         // This succeeds only for the last host. Anything else left in the directory has already been reported.
         let _ = std::fs::remove_dir(&self.dir);
     }

@@ -12,7 +12,11 @@ pub(crate) fn shim_of(uid: &str) -> Option<Pid> {
 /// Returns the etcd process with this data directory.
 pub(crate) fn etcd_of(data: &Path) -> Pid {
     let flag = format!("--data-dir={}", data.canonicalize().expect("a folder").display());
-    find_process(|args| args[0] == "etcd" && args.contains(&flag.as_str())).expect("it runs")
+    // A crashed etcd is restarted after a delay.
+    super::poll(|| {
+        find_process(|args| args[0] == "etcd" && args.contains(&flag.as_str()))
+            .ok_or_else(|| format!("no etcd runs with {flag}"))
+    })
 }
 
 /// Finds a process by its command-line arguments.

@@ -46,6 +46,12 @@ impl WallClock {
         stead.up();
     }
 
+    /// Returns whether the daemon has loaded the clock, which a statically linked one cannot.
+    pub(crate) fn is_attached(stead: &Stead) -> bool {
+        std::fs::read_to_string(format!("/proc/{}/maps", stead.pid()))
+            .is_ok_and(|maps| maps.contains(LIBRARY))
+    }
+
     /// Steps the clock forward, or backward if `seconds` is negative.
     pub(crate) fn step(&self, seconds: i64) {
         let offset = self.offset.fetch_add(seconds, Ordering::Relaxed) + seconds;
