@@ -17,7 +17,7 @@ pub(crate) trait CachedBackend: Send + Sync + 'static {
         true
     }
 
-    /// Waits until reads are current again.
+    /// Waits until a preceding read is known to have been current.
     fn wait_until_fresh(&self) -> BoxFuture<'_, Result<(), Error>> {
         future::ready(Ok(())).boxed()
     }
@@ -33,12 +33,7 @@ pub(crate) trait CachedBackend: Send + Sync + 'static {
 
 impl<S: CachedBackend> Store for S {
     fn get(&self, key: &str) -> BoxFuture<'_, Result<(Option<Versioned>, Revision), Error>> {
-        let result = self.shared().get(key);
-        if self.is_fresh() {
-            return future::ready(Ok(result)).boxed();
-        }
-        let key = key.to_owned();
-        read_fresh(self, move |shared| Ok(shared.get(&key))).boxed()
+        confirmed(self, Ok(self.shared().get(key)))
     }
 
     fn list(
@@ -48,12 +43,7 @@ impl<S: CachedBackend> Store for S {
         limit: usize,
         revision: Option<Revision>,
     ) -> BoxFuture<'_, Result<Page, Error>> {
-        let result = self.shared().list(prefix, after, limit, revision);
-        if self.is_fresh() {
-            return future::ready(result).boxed();
-        }
-        let (prefix, after) = (prefix.to_owned(), after.map(str::to_owned));
-        read_fresh(self, move |shared| shared.list(&prefix, after.as_deref(), limit, revision)).boxed()
+        confirmed(self, self.shared().list(prefix, after, limit, revision))
     }
 
     fn write(&self, write: Write) -> BoxFuture<'_, Result<Revision, Error>> {
@@ -73,16 +63,13 @@ impl<S: CachedBackend> Store for S {
     }
 }
 
-/// Repeats a read until its result is known to be current.
-async fn read_fresh<S: CachedBackend, T>(
-    store: &S,
-    read: impl Fn(&WatchCache) -> Result<T, Error>,
-) -> Result<T, Error> {
-    loop {
-        store.wait_until_fresh().await?;
-        let result = read(store.shared());
-        if store.is_fresh() {
-            return result;
-        }
+/// Returns the result of a read once it is known to have been current.
+fn confirmed<T: Send + 'static>(
+    store: &impl CachedBackend,
+    result: Result<T, Error>,
+) -> BoxFuture<'_, Result<T, Error>> {
+    if store.is_fresh() {
+        return future::ready(result).boxed();
     }
+    store.wait_until_fresh().map(|fresh| fresh.and(result)).boxed()
 }

@@ -31,17 +31,21 @@ use tokio::task::JoinHandle;
 use self::client::{Client, Response};
 use self::compaction::Compactor;
 use self::election::LeaderLease;
-pub use self::election::{Candidate, Election, Membership, Term};
+pub use self::election::{Candidate, ELECTION_TIMEOUT, Election, Membership, Term};
 pub use self::endpoint::{Endpoint, Endpoints, TlsFiles};
 use self::feed::{EtcdMapping, Reflector};
 use self::grpc::{Code, RpcError};
 pub use self::members::{Member, Members, MembersError};
 use self::messages::{TXN, Txn, TxnResponse};
 use self::ownership::{KeyLayout, Ownership};
+use self::wire::Message;
 use crate::cached::CachedBackend;
 use crate::mvcc::{self, Core};
 use crate::watch::WatchCache;
 use crate::{Error, Expect, Revision, Write};
+
+/// The number of times that a pending write is sent again because heartbeats have failed over.
+const MAX_RESENDS: usize = 2;
 
 /// The options for connecting to etcd and identifying a state in it.
 #[derive(Clone, Debug)]
@@ -122,6 +126,8 @@ pub struct Etcd {
     /// The leadership term, if several servers share the state.
     term: Option<LeaderLease>,
     ownership_lost: Arc<OwnershipLost>,
+    /// Notified when heartbeats have failed over, so pending requests may never complete.
+    rerouted: Arc<Notify>,
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -169,7 +175,7 @@ impl Etcd {
     async fn open_inner(options: &EtcdOptions, term: Option<&Term>) -> Result<Self, OpenEtcdError> {
         let (client, keys) = prepare(options)?;
         if let Some(term) = term {
-            client.prefer_member_of(term.client()).await;
+            client.select_member(&term.member()).await;
         }
         let (existing, mod_revision, _) = ownership::fetch(&client, &keys).await?;
         let owner = match existing {
@@ -255,10 +261,18 @@ impl Etcd {
         let feed = Arc::new(Reflector::new(shared.clone(), mapping.clone()));
         let (compactor, lost) =
             (Arc::new(Compactor::new(client.clone())), Arc::new(OwnershipLost::default()));
+        let rerouted = Arc::new(Notify::new());
         let watch_task = {
+            let rerouted = rerouted.clone();
             let (feed, client, lost, shared) = (feed.clone(), client.clone(), lost.clone(), shared.clone());
             async move {
-                feed.run(&client, fence).await;
+                loop {
+                    tokio::select! {
+                        biased;
+                        () = feed.run(&client, fence) => break,
+                        () = rerouted.notified() => {}
+                    }
+                }
                 lost.set();
                 shared.close();
             }
@@ -267,7 +281,8 @@ impl Etcd {
             let (compactor, shared, mapping) = (compactor.clone(), shared.clone(), mapping.clone());
             async move { compactor.run(|| mapping.to_etcd_revision(shared.revision())).await }
         };
-        let tasks = vec![tokio::spawn(watch_task), tokio::spawn(compaction_task)];
+        let mut tasks = vec![tokio::spawn(watch_task), tokio::spawn(compaction_task)];
+        tasks.extend(term.clone().map(|term| tokio::spawn(term.steer(client.clone(), rerouted.clone()))));
         Ok(Self {
             shared,
             client,
@@ -278,6 +293,7 @@ impl Etcd {
             fence,
             term,
             ownership_lost: lost,
+            rerouted,
             tasks,
         })
     }
@@ -310,6 +326,19 @@ impl Etcd {
         }
     }
 
+    /// Sends a transaction, and repeats it without waiting for its timeout if heartbeats fail over.
+    async fn commit(&self, txn: &Message) -> Result<Response, RpcError> {
+        let mut resends = 0;
+        let response = loop {
+            tokio::select! {
+                biased;
+                response = self.client.call(TXN, txn) => break response?,
+                () = self.rerouted.notified(), if resends < MAX_RESENDS => resends += 1,
+            }
+        };
+        Ok(Response { was_retried: response.was_retried || resends > 0, ..response })
+    }
+
     async fn write_inner(&self, write: Write) -> Result<Revision, Error> {
         let (existing, start_revision) = self.shared.get(&write.key);
         let expected = match write.expect {
@@ -328,7 +357,7 @@ impl Etcd {
             None => txn.delete(&key, ""),
         };
         let txn = txn.or_read(&key).or_read(&keys.owner_key).message();
-        let mut response = self.client.call(TXN, &txn).await;
+        let mut response = self.commit(&txn).await;
         if response.as_ref().is_err_and(is_full)
             && self.compactor.reclaim_space(self.mapping.to_etcd_revision(start_revision)).await
         {
@@ -435,7 +464,7 @@ impl CachedBackend for Etcd {
     }
 
     fn wait_until_fresh(&self) -> BoxFuture<'_, Result<(), Error>> {
-        async { if let Some(term) = &self.term { term.wait_until_valid().await } else { Ok(()) } }.boxed()
+        async { if let Some(term) = &self.term { term.confirm().await } else { Ok(()) } }.boxed()
     }
 
     fn submit(&self, write: Write) -> BoxFuture<'_, Result<Revision, Error>> {

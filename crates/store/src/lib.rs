@@ -47,7 +47,10 @@ use futures::stream::BoxStream;
 
 pub use embedded::{DEFERRED_SYNC_DELAY, Embedded, OpenError, release_reserve};
 pub use encrypted::{Encrypted, KeyError, Keys, OpenEncryptedError, Rotation};
-pub use etcd::{Candidate, Election, Endpoint, Endpoints, Etcd, EtcdOptions, OpenEtcdError, Term, TlsFiles};
+pub use etcd::{
+    Candidate, ELECTION_TIMEOUT, Election, Endpoint, Endpoints, Etcd, EtcdOptions, OpenEtcdError, Term,
+    TlsFiles,
+};
 pub use etcd::{Member, Members, MembersError, Membership};
 pub use memory::Memory;
 pub use movable::{Movable, copy};

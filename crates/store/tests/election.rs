@@ -11,7 +11,10 @@ use store::{
     Candidate, Durability, Election, Endpoint, Error, Etcd, EtcdOptions, Expect, OpenEtcdError, Store, Term,
     Write,
 };
-use tokio::time::{Instant, timeout};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use server::Cluster;
 
@@ -129,4 +132,89 @@ async fn leader_survives_etcd_leader_failover() {
         assert!(Etcd::exists(&revived).await.unwrap(), "it is back");
     }
     assert!(term.ended().now_or_never().is_none());
+}
+
+/// Returns an endpoint that forwards to `member`, and delays its responses by the current value of `delay`.
+fn slow_proxy(member: &Endpoint, delay: watch::Receiver<Duration>) -> Endpoint {
+    let Endpoint::Unix(member) = member.clone() else { panic!("not a socket") };
+    let socket = member.with_file_name("proxy");
+    let listener = UnixListener::bind(&socket).unwrap();
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            let Ok(server) = UnixStream::connect(&member).await else { continue };
+            let ((mut requests, mut to_client), (mut responses, mut to_server)) =
+                (client.into_split(), server.into_split());
+            let ((queue, mut queued), delay) = (mpsc::unbounded_channel(), delay.clone());
+            tokio::spawn(async move { tokio::io::copy(&mut requests, &mut to_server).await });
+            tokio::spawn(async move {
+                let mut buffer = [0; 4096];
+                while let Ok(length @ 1..) = responses.read(&mut buffer).await {
+                    let _ = queue.send((Instant::now() + *delay.borrow(), buffer[..length].to_vec()));
+                }
+            });
+            tokio::spawn(async move {
+                while let Some((due, bytes)) = queued.recv().await {
+                    sleep_until(due).await;
+                    let _ = to_client.write_all(&bytes).await;
+                }
+            });
+        }
+    });
+    Endpoint::Unix(socket)
+}
+
+#[tokio::test]
+async fn leader_keeps_serving_when_commits_take_longer_than_its_lease() {
+    let (cluster, delay) = (Cluster::single_member(&[]), watch::Sender::new(Duration::ZERO));
+    let options = cluster.options("/stead");
+    let (a, slow) = server(&options, "a", vec![slow_proxy(&cluster.endpoints()[0], delay.subscribe())]).await;
+    let (b, _) = server(&options, "b", cluster.endpoints()).await;
+    let term = acquire_leadership(&a).await;
+    let store = Etcd::open_for(&slow, &term).await.unwrap();
+    let serving = async {
+        let mut expect = Expect::Absent;
+        for millis in [700, 700, 1900] {
+            delay.send_replace(Duration::from_millis(millis));
+            let revision = store.write(put("/a", "1", expect)).await.unwrap();
+            assert_eq!(store.get("/a").await.unwrap().0.unwrap().revision, revision);
+            expect = Expect::Revision(revision);
+        }
+    };
+    tokio::select! {
+        served = timeout(TEST_TIMEOUT * 2, serving) => served.expect("requests complete"),
+        _ = b.campaign() => panic!("the leader changed"),
+    }
+}
+
+#[tokio::test]
+async fn heartbeats_continue_while_the_runtime_is_blocked_but_not_forever() {
+    let cluster = Cluster::single_member(&[]);
+    let options = cluster.options("/stead");
+    let (a, _) = server(&options, "a", cluster.endpoints()).await;
+    let term = acquire_leadership(&a).await;
+    let (blocked_at, endpoints) = (Instant::now(), cluster.endpoints());
+    let takeover = async move { drop(server(&options, "b", endpoints).await.0.campaign().await.unwrap()) };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let rival =
+        std::thread::spawn(move || runtime.block_on(async { timeout(TEST_TIMEOUT * 2, takeover).await }));
+    rival.join().unwrap().expect("a stalled leader is replaced");
+    assert!(blocked_at.elapsed() > 5 * store::ELECTION_TIMEOUT, "{:?}", blocked_at.elapsed());
+    assert!(term.ended().now_or_never().is_some());
+}
+
+#[tokio::test]
+async fn takeover_waits_for_the_configured_timeout_and_backs_off() {
+    let (cluster, configured) = (Cluster::single_member(&[]), Duration::from_secs(3));
+    let options = cluster.options("/stead");
+    let (a, _) = server(&options, "a", cluster.endpoints()).await;
+    let b = server(&options, "b", cluster.endpoints()).await.0.with_timeout(configured);
+    // In the second round, two leaders in a row have been replaced.
+    for minimum in [configured, 2 * configured] {
+        drop(acquire_leadership(&a).await);
+        // A server replaces its own term at once, so the last heartbeat follows this time.
+        let started = Instant::now();
+        drop(acquire_leadership(&a).await);
+        drop(acquire_leadership(&b).await);
+        assert!(started.elapsed() >= minimum, "{:?}", started.elapsed());
+    }
 }

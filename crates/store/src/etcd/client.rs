@@ -1,6 +1,7 @@
 //! An etcd client that fails over between members. A call is retried until [`CALL_TIMEOUT`] expires, which covers an
 //! etcd leader election.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use backoff::Backoff;
@@ -8,7 +9,7 @@ use bytes::Bytes;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::endpoint::{Endpoints, Tls};
+use super::endpoint::{Endpoint, Endpoints, Tls};
 use super::grpc::{Code, Connection, ResponseStream, RpcError};
 use super::wire::Message;
 
@@ -46,10 +47,34 @@ impl Client {
         Self { endpoints, tls, current: Mutex::default() }
     }
 
-    /// Starts with the member that `other` uses, which is known to respond.
-    pub(super) async fn prefer_member_of(&self, other: &Self) {
-        let index = other.current.lock().await.index;
-        self.current.lock().await.index = index;
+    /// Returns a client that uses only `member`.
+    pub(super) fn for_member(&self, member: Endpoint) -> Self {
+        Self::new(vec![member].into(), self.tls.clone())
+    }
+
+    pub(super) fn endpoints(&self) -> Arc<[Endpoint]> {
+        self.endpoints.current()
+    }
+
+    /// Makes `member` the active one. Returns whether that is a change.
+    pub(super) async fn select_member(&self, member: &Endpoint) -> bool {
+        let mut current = self.current.lock().await;
+        let endpoints = self.endpoints.current();
+        let mut indices = (current.index..).take(endpoints.len());
+        let index = indices.find(|index| endpoints[index % endpoints.len()] == *member);
+        let Some(index) = index.filter(|index| *index != current.index) else { return false };
+        *current = ActiveMember { index, connection: None };
+        true
+    }
+
+    /// Sends a small request to the active member, without retries.
+    pub(super) async fn call_once(&self, method: &str, message: &Message) -> Result<Bytes, RpcError> {
+        let (index, connection) = self.connection().await.map_err(|(_, failure)| failure)?;
+        let response = with_timeout(ATTEMPT_TIMEOUT, send_sequence(&connection, &[(method, message)])).await;
+        if response.is_err() {
+            self.fail_over_from(index).await;
+        }
+        response
     }
 
     /// Formats the endpoints for messages.

@@ -12,8 +12,11 @@
 //! An etcd lease would fail over more slowly: it is checked twice a second, and is renewed when etcd's own leader
 //! changes, as happens when a host with both leaders fails.
 
+mod heartbeat;
+mod hedging;
 mod observed;
 mod term;
+mod timeout;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,11 +27,13 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
+use self::hedging::HedgedClient;
+use self::observed::ElectionState;
 pub use self::observed::Membership;
-use self::observed::{ElectionState, Leader};
 pub(super) use self::term::LeaderLease;
 pub use self::term::Term;
-use super::client::{Client, Response};
+use self::timeout::ElectionTimeout;
+use super::client::Client;
 use super::grpc::RpcError;
 use super::messages::{
     RANGE, Range, RangeResponse, TXN, Txn, TxnResponse, WATCH, WatchResponse, watch as watch_message,
@@ -41,13 +46,14 @@ use super::{EtcdOptions, OpenEtcdError, prepare};
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// The time that the leader may serve after the start of a heartbeat.
 const LEASE_TTL: Duration = Duration::from_millis(1800);
-/// The time that candidates wait for a heartbeat. A tenth longer than the lease, to allow for faster clocks.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
+/// The default and minimum time that candidates wait for a heartbeat. A tenth longer than the lease, to allow for
+/// faster clocks.
+pub const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// The final part of the election timeout, counted from when etcd responds. While etcd itself has no leader, our leader
 /// cannot send heartbeats, and this gives it time to resume.
 const GRACE_PERIOD: Duration = Duration::from_millis(700);
-/// The timeout for one etcd member before the next is tried.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The timeout for a request, including its attempts on all members.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay after a failure.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -71,10 +77,11 @@ pub struct Election {
 /// This server's view of the election, and its etcd client.
 struct Elector {
     client: Arc<Client>,
+    hedged: HedgedClient,
     keys: KeyLayout,
     candidate: Candidate,
     observed: watch::Sender<ElectionState>,
-    /// Notified when a transaction reveals a change that the watch has not delivered.
+    /// Notified when a request reveals a change that the watch has not delivered.
     is_behind: Notify,
 }
 
@@ -87,7 +94,9 @@ impl Election {
     pub fn new(options: &EtcdOptions, candidate: Candidate) -> Result<Self, OpenEtcdError> {
         let (client, keys) = prepare(options)?;
         let (observed, _) = watch::channel(ElectionState::default());
-        let server = Arc::new(Elector { client, keys, candidate, observed, is_behind: Notify::new() });
+        let hedged = HedgedClient::new(Arc::clone(&client));
+        let server =
+            Arc::new(Elector { client, hedged, keys, candidate, observed, is_behind: Notify::new() });
         let (leader_tx, leader) = watch::channel(None);
         let (membership_tx, membership) = watch::channel(Membership::default());
         let watcher = Arc::clone(&server);
@@ -96,6 +105,13 @@ impl Election {
             tokio::join!(watcher.watch_loop(), watcher.probe_etcd(), publishing);
         });
         Ok(Self { server, leader, membership, watch_task: watcher })
+    }
+
+    /// Sets the time that this server waits for a heartbeat, which is at least [`ELECTION_TIMEOUT`].
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        self.server.observed.send_modify(|observed| observed.timeout = ElectionTimeout::new(timeout));
+        self
     }
 
     /// Watches the leader, which is `None` while this server knows of none.
@@ -120,7 +136,7 @@ impl Election {
                 _ => snapshot.time_until_takeover(),
             };
             if remaining.is_zero() {
-                match self.server.try_acquire(snapshot.leader.as_ref()).await {
+                match self.server.try_acquire(&snapshot).await {
                     Ok(Some(term)) => return Ok(term),
                     Ok(None) => {}
                     Err(failure) => {
@@ -182,7 +198,7 @@ impl Election {
         let keys = &self.server.keys;
         let txn = Txn::default().expect_value(&keys.leader, term.lease().key_value());
         let txn = txn.put(&keys.moved, redirect).delete(&keys.server(""), &prefix_end(&keys.server("")));
-        let response = self.server.client.call(TXN, &txn.or_read(&keys.moved).message()).await;
+        let response = self.server.client().await.call(TXN, &txn.or_read(&keys.moved).message()).await;
         let result = TxnResponse::read(response.map_err(|failure| self.unreachable(&failure))?.message);
         let fetched = result.read.into_iter().flat_map(|fetched| fetched.items).next();
         // An earlier attempt may have succeeded without its response arriving.
@@ -247,7 +263,7 @@ impl Election {
     }
 
     async fn commit(&self, txn: Txn) -> Result<(), OpenEtcdError> {
-        let changed = self.server.client.call(TXN, &txn.message()).await;
+        let changed = self.server.client().await.call(TXN, &txn.message()).await;
         changed.map(drop).map_err(|failure| self.unreachable(&failure))
     }
 
@@ -263,28 +279,22 @@ impl Drop for Election {
 }
 
 impl Elector {
-    /// Sends a small, urgent request, failing over quickly from a member that hangs.
-    async fn call(&self, method: &str, message: &Message) -> Result<Response, RpcError> {
-        self.with_failover(self.client.call(method, message)).await
+    /// Sends a small, idempotent request, failing over quickly from a member that hangs.
+    async fn call(&self, method: &str, message: &Message) -> Result<Bytes, RpcError> {
+        Ok(self.hedged.call(method, message, CALL_TIMEOUT).await?.response)
     }
 
-    /// Awaits a response, and switches to the next member on timeout.
-    async fn with_failover(
-        &self,
-        response: impl Future<Output = Result<Response, RpcError>>,
-    ) -> Result<Response, RpcError> {
-        if let Ok(response) = timeout(ATTEMPT_TIMEOUT, response).await {
-            return response;
-        }
-        self.client.fail_over().await;
-        Err(RpcError::unavailable("timed out"))
+    /// Returns the client for requests that are not hedged, set to a member that is known to respond.
+    async fn client(&self) -> &Client {
+        self.client.select_member(&self.hedged.preferred()).await;
+        &self.client
     }
 
     /// Reads all election keys and updates the observed state.
     async fn refresh(&self) -> Result<ElectionState, RpcError> {
         let range =
             Range { from: &self.keys.election, end: &prefix_end(&self.keys.election), ..Range::default() };
-        let fetched = RangeResponse::read(self.call(RANGE, &range.message()).await?.message);
+        let fetched = RangeResponse::read(self.call(RANGE, &range.message()).await?);
         let observed_at = Instant::now();
         let mut snapshot =
             ElectionState { is_synced: true, revision: fetched.revision, ..ElectionState::default() };
@@ -298,8 +308,10 @@ impl Elector {
     /// Watches the election keys. Never returns.
     async fn watch_loop(&self) {
         loop {
-            if let Err(failure) = self.watch_once().await {
-                tracing::debug!("cannot watch the leader election: {failure}");
+            tokio::select! {
+                biased;
+                () = self.is_behind.notified() => {}
+                Err(failure) = self.watch_once() => tracing::debug!("cannot watch the leader election: {failure}"),
             }
             sleep(RETRY_DELAY).await;
         }
@@ -326,6 +338,8 @@ impl Elector {
                     while self.refresh().await.is_err() {
                         sleep(RETRY_DELAY).await;
                     }
+                    // The watched member may be the one that hangs.
+                    self.is_behind.notify_one();
                     // A lagging member's response does not update the state, but still shows that etcd is up.
                     self.observed.send_if_modified(|observed| std::mem::take(&mut observed.is_probing_etcd));
                     continue;
@@ -340,17 +354,10 @@ impl Elector {
     async fn watch_once(&self) -> Result<(), RpcError> {
         let from = self.refresh().await?.revision + 1;
         let prefix = &self.keys.election;
-        let mut responses =
-            self.client.open(WATCH, &watch_message(prefix, &prefix_end(prefix), from)).await?;
+        let member = self.hedged.member(&self.hedged.preferred());
+        let mut responses = member.open(WATCH, &watch_message(prefix, &prefix_end(prefix), from)).await?;
         loop {
-            let response = tokio::select! {
-                biased;
-                response = responses.next() => response?,
-                () = self.is_behind.notified() => {
-                    self.client.fail_over().await;
-                    return Err(RpcError::unavailable("the member lags behind the others"));
-                }
-            };
+            let response = responses.next().await?;
             let (batch, observed_at) = (WatchResponse::read(response), Instant::now());
             if let Some(reason) = batch.cancel_reason {
                 return Err(RpcError::unavailable(reason));
@@ -372,11 +379,7 @@ impl Elector {
     async fn announce(&self) -> Result<(), OpenEtcdError> {
         let server = self.keys.server(&self.candidate.name);
         let txn = Txn::default().expect_exists(&server).put(&server, self.candidate.address.as_bytes());
-        match self
-            .call(TXN, &txn.message())
-            .await
-            .map(|response| TxnResponse::read(response.message).succeeded)
-        {
+        match self.call(TXN, &txn.message()).await.map(|response| TxnResponse::read(response).succeeded) {
             Ok(false) => Err(OpenEtcdError::NotAdmitted { name: self.candidate.name.clone() }),
             // After a failure, the next change triggers a retry.
             _ => Ok(()),
@@ -384,19 +387,21 @@ impl Elector {
     }
 
     /// Replaces the observed leader with this server. Returns `None` if the key has changed since.
-    async fn try_acquire(self: &Arc<Self>, previous: Option<&Leader>) -> Result<Option<Term>, RpcError> {
+    async fn try_acquire(self: &Arc<Self>, state: &ElectionState) -> Result<Option<Term>, RpcError> {
         let KeyLayout { leader, .. } = &self.keys;
-        let mod_revision = previous.map_or(0, |leader| leader.revision);
-        // The value is unique per term, because it includes the previous revision.
-        let text = observed::encode_leader(&self.candidate, mod_revision);
+        let mod_revision = state.leader.as_ref().map_or(0, |leader| leader.revision);
+        // The value is unique per term, because it includes the observed revision.
+        let text = observed::encode_leader(&self.candidate, state.revision);
         let txn = Txn::default()
             .expect(leader, mod_revision)
             .expect_exists(&self.keys.server(&self.candidate.name));
         let started = Instant::now();
-        let response = self.call(TXN, &txn.put(leader, text.as_bytes()).message()).await?;
-        if TxnResponse::read(response.message).succeeded {
-            return Ok(Some(Term::begin(Arc::clone(self), text, started)));
+        let txn = txn.put(leader, text.as_bytes()).message();
+        let result = TxnResponse::read(self.call(TXN, &txn).await?);
+        if result.succeeded {
+            return Ok(Some(Term::begin(Arc::clone(self), text, started + LEASE_TTL)));
         }
+        // If another attempt of this request has succeeded, the next campaign replaces that term at once.
         self.is_behind.notify_one();
         self.refresh().await?;
         Ok(None)

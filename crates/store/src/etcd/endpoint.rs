@@ -162,6 +162,7 @@ impl TlsFiles {
 }
 
 /// TLS settings that are read again for each connection, so that renewed files need no restart.
+#[derive(Clone)]
 pub(super) struct Tls {
     files: TlsFiles,
     initial: Arc<ClientConfig>,

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::{Candidate, ELECTION_TIMEOUT, GRACE_PERIOD};
+use super::timeout::ElectionTimeout;
+use super::{Candidate, GRACE_PERIOD};
 use crate::etcd::messages::KeyValue;
 use crate::etcd::ownership::KeyLayout;
 
@@ -19,6 +20,7 @@ pub(super) struct ElectionState {
     /// The revision up to which the state is current.
     pub(super) revision: i64,
     pub(super) leader: Option<Leader>,
+    pub(super) timeout: ElectionTimeout,
     /// Whether a probe of etcd after a missed heartbeat is still unanswered.
     pub(super) is_probing_etcd: bool,
     /// The candidates' addresses, by name.
@@ -50,10 +52,9 @@ pub(super) struct Leader {
 impl ElectionState {
     /// Returns how much longer a candidate must wait for a heartbeat before it may take over.
     pub(super) fn time_until_takeover(&self) -> Duration {
-        let remaining = self
-            .leader
-            .as_ref()
-            .map_or(Duration::ZERO, |leader| ELECTION_TIMEOUT.saturating_sub(leader.observed_at.elapsed()));
+        let remaining = self.leader.as_ref().map_or(Duration::ZERO, |leader| {
+            self.timeout.current().saturating_sub(leader.observed_at.elapsed())
+        });
         if self.is_probing_etcd { remaining.max(GRACE_PERIOD) } else { remaining }
     }
 
@@ -73,7 +74,9 @@ impl ElectionState {
                 revision: entry.revision,
                 observed_at,
             });
-            self.leader = leader.filter(|_| !is_deleted);
+            let leader = leader.filter(|_| !is_deleted);
+            self.update_timeout(leader.as_ref());
+            self.leader = leader;
         } else if *entry.key == *keys.moved {
             self.redirect = (!is_deleted).then(|| entry.value.clone());
         } else if let Some(name) = entry.key.strip_prefix(&keys.server("")) {
@@ -91,6 +94,15 @@ impl ElectionState {
         }
     }
 
+    fn update_timeout(&mut self, next: Option<&Leader>) {
+        let (Some(old), Some(new)) = (&self.leader, next) else { return };
+        if old.candidate.name != new.candidate.name {
+            self.timeout.on_takeover(new.observed_at);
+        } else if old.revision != new.revision {
+            self.timeout.on_heartbeat(new.observed_at);
+        }
+    }
+
     /// Replaces the state with a full read, unless that is older. An unchanged heartbeat keeps its observation time.
     pub(super) fn replace(&mut self, mut fetched: Self) -> bool {
         if self.is_synced && fetched.revision < self.revision {
@@ -99,8 +111,9 @@ impl ElectionState {
         if let (Some(new), Some(old)) = (&mut fetched.leader, &self.leader)
             && new.revision == old.revision
         {
-            let grace_start =
-                Instant::now().checked_sub(ELECTION_TIMEOUT - GRACE_PERIOD).filter(|_| self.is_probing_etcd);
+            let grace_start = Instant::now()
+                .checked_sub(self.timeout.current().saturating_sub(GRACE_PERIOD))
+                .filter(|_| self.is_probing_etcd);
             new.observed_at =
                 grace_start.map_or(old.observed_at, |grace_start| old.observed_at.max(grace_start));
         }
@@ -111,12 +124,13 @@ impl ElectionState {
         } else {
             fetched.membership.revision = fetched.revision;
         }
-        *self = fetched;
+        self.update_timeout(fetched.leader.as_ref());
+        *self = Self { timeout: self.timeout, ..fetched };
         true
     }
 }
 
-/// Encodes the value of the leader key. `after` is the revision that it replaces.
+/// Encodes the value of the leader key. `after` is the last revision that the candidate has observed.
 pub(super) fn encode_leader(candidate: &Candidate, after: i64) -> String {
     format!("name {}\naddress {}\nafter {after}\n", candidate.name, candidate.address)
 }
@@ -164,6 +178,7 @@ pub(super) async fn publish(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ELECTION_TIMEOUT;
 
     #[test]
     fn leader_does_not_expire_while_etcd_is_unresponsive() {

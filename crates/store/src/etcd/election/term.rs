@@ -3,28 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
-use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
-use super::{Elector, HEARTBEAT_INTERVAL, LEASE_TTL, RETRY_DELAY};
+use super::{Elector, heartbeat};
 use crate::Error;
 use crate::etcd::client::Client;
-use crate::etcd::messages::{TXN, Txn, TxnResponse};
+use crate::etcd::endpoint::Endpoint;
+use crate::etcd::messages::{TXN, Txn};
 
-/// The time for which a leader keeps retrying an unreachable etcd, which elects its own new leader within two seconds.
-/// Reads wait meanwhile.
-const RENEW_TIMEOUT: Duration = Duration::from_secs(5);
-/// The delay before an unanswered heartbeat is sent again. etcd silently drops writes during its own leader changes,
-/// such as when a server stops, and waiting for them would use up most of the election timeout.
-const HEDGE_DELAY: Duration = Duration::from_millis(150);
+const RESIGN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The leadership of this server, until it has [ended](Self::ended). Dropping it ends the term, which the others notice
 /// after a few seconds.
 pub struct Term {
     server: Arc<Elector>,
     lease: LeaderLease,
-    heartbeat_task: JoinHandle<()>,
 }
 
 /// The time until which the leader may serve reads.
@@ -34,15 +28,27 @@ pub(in crate::etcd) struct LeaderLease {
     key_value: Arc<str>,
     /// The expiry time, or `None` once the term has ended.
     expiry: Arc<watch::Sender<Option<Instant>>>,
+    route: watch::Sender<Route>,
+}
+
+/// The way that the last heartbeat took to etcd.
+#[derive(Clone)]
+struct Route {
+    member: Endpoint,
+    /// The number of heartbeats whose first attempt was overtaken.
+    failovers: u64,
 }
 
 impl Term {
-    /// Starts a term that was acquired by a write sent at `started`.
-    pub(super) fn begin(server: Arc<Elector>, text: String, started: Instant) -> Self {
-        let (expiry, _) = watch::channel(Some(started + LEASE_TTL));
-        let lease = LeaderLease { key_value: text.into(), expiry: Arc::new(expiry) };
-        let heartbeat_task = tokio::spawn(send_heartbeats(Arc::clone(&server), lease.clone()));
-        Self { server, lease, heartbeat_task }
+    /// Starts a term whose lease is valid until `expiry`.
+    pub(super) fn begin(server: Arc<Elector>, text: String, expiry: Instant) -> Self {
+        let lease = LeaderLease {
+            key_value: text.into(),
+            expiry: Arc::new(watch::Sender::new(Some(expiry))),
+            route: watch::Sender::new(Route { member: server.hedged.preferred(), failovers: 0 }),
+        };
+        heartbeat::spawn(Arc::clone(&server), &lease);
+        Self { server, lease }
     }
 
     /// Completes when another server is, or may be, the leader. This one must then stop serving.
@@ -52,26 +58,25 @@ impl Term {
 
     /// Ends the term, so that another server can take over immediately.
     pub async fn resign(self) {
-        self.heartbeat_task.abort();
         self.lease.end();
         let leader = &self.server.keys.leader;
         let txn = Txn::default().expect_value(leader, self.lease.key_value.as_bytes()).delete(leader, "");
         // If this fails, the others wait for the timeout, as after a crash.
-        let _ = self.server.call(TXN, &txn.message()).await;
+        let _ = self.server.hedged.call(TXN, &txn.message(), RESIGN_TIMEOUT).await;
     }
 
     pub(in crate::etcd) fn lease(&self) -> LeaderLease {
         self.lease.clone()
     }
 
-    pub(in crate::etcd) fn client(&self) -> &Client {
-        &self.server.client
+    /// Returns an etcd member that is known to respond.
+    pub(in crate::etcd) fn member(&self) -> Endpoint {
+        self.server.hedged.preferred()
     }
 }
 
 impl Drop for Term {
     fn drop(&mut self) {
-        self.heartbeat_task.abort();
         self.lease.end();
     }
 }
@@ -86,14 +91,15 @@ impl LeaderLease {
         self.expiry.borrow().is_some_and(|expiry| Instant::now() < expiry)
     }
 
-    /// Waits until the lease is valid again.
+    /// Waits until a heartbeat proves that this server was the leader at the time of this call. With a slow etcd, the
+    /// lease may have expired again by then.
     ///
     /// # Errors
     ///
     /// Fails if the term has ended.
-    pub(in crate::etcd) async fn wait_until_valid(&self) -> Result<(), Error> {
-        let mut expiry = self.expiry.subscribe();
-        let result = expiry.wait_for(|expiry| expiry.is_none_or(|expiry| Instant::now() < expiry)).await;
+    pub(in crate::etcd) async fn confirm(&self) -> Result<(), Error> {
+        let (mut expiry, now) = (self.expiry.subscribe(), Instant::now());
+        let result = expiry.wait_for(|expiry| expiry.is_none_or(|expiry| now < expiry)).await;
         match result.as_deref() {
             Ok(Some(_)) => Ok(()),
             _ => Err(Error::NotLeading),
@@ -104,74 +110,29 @@ impl LeaderLease {
         let _ = self.expiry.subscribe().wait_for(Option::is_none).await;
     }
 
-    /// Extends the lease, unless the term has ended.
-    fn renew(&self, next: Instant) {
+    /// Keeps `client` on the member that accepts heartbeats, which detect a failure long before its own requests time
+    /// out. Notifies `rerouted` when pending requests may have been lost. Never returns.
+    pub(in crate::etcd) async fn steer(self, client: Arc<Client>, rerouted: Arc<Notify>) {
+        let mut route = self.route.subscribe();
+        let mut handled = route.borrow().failovers;
+        while route.changed().await.is_ok() {
+            let Route { member, failovers } = route.borrow_and_update().clone();
+            if client.select_member(&member).await || failovers != handled {
+                rerouted.notify_waiters();
+            }
+            handled = failovers;
+        }
+    }
+
+    /// Extends the lease after a heartbeat through `member`, unless the term has ended.
+    pub(super) fn renew(&self, next: Instant, member: Endpoint, is_failover: bool) {
+        self.route.send_modify(|route| {
+            *route = Route { member, failovers: route.failovers + u64::from(is_failover) }
+        });
         self.expiry.send_if_modified(|expiry| expiry.as_mut().map(|expiry| *expiry = next).is_some());
     }
 
-    fn end(&self) {
+    pub(super) fn end(&self) {
         self.expiry.send_replace(None);
-    }
-}
-
-/// Sends heartbeats until leadership is lost.
-async fn send_heartbeats(server: Arc<Elector>, lease: LeaderLease) {
-    let leader = &server.keys.leader;
-    let txn = Txn::default().expect_value(leader, lease.key_value()).put(leader, lease.key_value()).message();
-    let mut last = Instant::now();
-    loop {
-        sleep(HEARTBEAT_INTERVAL.saturating_sub(last.elapsed())).await;
-        let started = Instant::now();
-        let response = server.with_failover(hedged(|| server.client.call(TXN, &txn))).await;
-        match response.map(|response| TxnResponse::read(response.message).succeeded) {
-            Ok(true) => {
-                last = started;
-                lease.renew(started + LEASE_TTL);
-            }
-            Ok(false) => break,
-            Err(failure) if last.elapsed() > RENEW_TIMEOUT => {
-                tracing::warn!(
-                    "this server is giving up leadership, because it cannot reach etcd: {failure}"
-                );
-                break;
-            }
-            Err(_) => sleep(RETRY_DELAY).await,
-        }
-    }
-    lease.end();
-}
-
-/// Sends a request, repeats it after [`HEDGE_DELAY`], and returns the first response.
-async fn hedged<F: Future>(send: impl Fn() -> F) -> F::Output {
-    let hedge = async {
-        sleep(HEDGE_DELAY).await;
-        send().await
-    };
-    tokio::select! {
-        biased;
-        response = send() => response,
-        response = hedge => response,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::cell::Cell;
-
-    use super::*;
-
-    /// Returns the total latency and the number of requests, given each request's latency in milliseconds.
-    async fn run_hedged(latencies: [u64; 2]) -> (Duration, usize) {
-        let (requests, started) = (Cell::new(0), Instant::now());
-        hedged(|| sleep(Duration::from_millis(latencies[requests.replace(requests.get() + 1)]))).await;
-        (started.elapsed(), requests.get())
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn dropped_heartbeat_is_resent_and_slow_one_still_counts() {
-        let ms = Duration::from_millis;
-        assert_eq!(run_hedged([10, 10]).await, (ms(10), 1));
-        assert_eq!(run_hedged([60_000, 10]).await, (HEDGE_DELAY + ms(10), 2));
-        assert_eq!(run_hedged([400, 400]).await, (ms(400), 2));
     }
 }
