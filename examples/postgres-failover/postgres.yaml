@@ -86,6 +86,21 @@ data:
     #!/bin/sh
     set -eu
     trap 'exit 1' TERM
+    account=/var/run/secrets/kubernetes.io/serviceaccount
+    namespace=https://kubernetes.default.svc/api/v1/namespaces/$PATRONI_KUBERNETES_NAMESPACE
+    endpoints=$namespace/endpoints
+    api() {
+      curl -fsS --max-time 30 --cacert $account/ca.crt -H "Authorization: Bearer $(cat $account/token)" "$@"
+    }
+    # A force-deleted primary loses its token and cannot release its lease, so the other servers do that. Even if it
+    # still runs, it cannot commit once its synchronous standby is promoted
+    while sleep 1; do
+      api "$namespace/pods?watch=true&labelSelector=app=postgres&timeoutSeconds=600" -N --max-time 610 |
+        grep --line-buffered '"type": *"DELETED"' | while read -r event; do
+          printf %s "$event" | python3 /etc/patroni/release.py |
+            api "$endpoints/postgres" -X PATCH -H 'Content-Type: application/json-patch+json' -d @- || true
+        done
+    done > /dev/null 2>&1 &
     # A copy gets pg_control last, and postmaster.opts exists once a server has run here
     if [ ! -e /data/postgres/global/pg_control ] && [ ! -e /data/postgres/postmaster.opts ]; then
       rm -rf /data/postgres
@@ -95,11 +110,6 @@ data:
       sed '/^bootstrap:/,$d' /etc/patroni/patroni.yml > /tmp/patroni.yml
       exec patroni /tmp/patroni.yml
     fi
-    account=/var/run/secrets/kubernetes.io/serviceaccount
-    endpoints=https://kubernetes.default.svc/api/v1/namespaces/$PATRONI_KUBERNETES_NAMESPACE/endpoints
-    api() {
-      curl -fsS --max-time 30 --cacert $account/ca.crt -H "Authorization: Bearer $(cat $account/token)" "$@"
-    }
     # Patroni sets this annotation to "" before initdb, and to the database's ID before clients can write
     config=$(api "$endpoints?fieldSelector=metadata.name=postgres-config")
     if printf %s "$config" | grep -q '"initialize": *""'; then
@@ -109,6 +119,22 @@ data:
         -d '{"metadata": {"annotations": {"initialize": null}}}'
     fi
     exec patroni /etc/patroni/patroni.yml
+  # Converts a pod's watch event to a patch that releases the lease only if that pod holds it
+  release.py: |
+    import json, sys
+    pod = json.load(sys.stdin)["object"]["metadata"]
+    print(json.dumps([
+        {"op": "test", "path": "/subsets/0/addresses/0/targetRef/uid", "value": pod["uid"]},
+        {"op": "test", "path": "/metadata/annotations/leader", "value": pod["name"]},
+        {"op": "remove", "path": "/metadata/annotations/leader"},
+    ]))
+  # Commits need a standby, which needs its replication slot. Patroni would create that a cycle after the promotion
+  pre-promote.sh: |
+    #!/bin/sh
+    for server in 0 1 2; do
+      [ "postgres-$server" = "$(uname -n)" ] ||
+        psql -h /tmp -U postgres -qtc "select pg_create_physical_replication_slot('postgres_$server', true)" || true
+    done
   patroni.yml: |
     scope: postgres
     kubernetes:
@@ -123,6 +149,7 @@ data:
       data_dir: /data/postgres
       bin_dir: /usr/lib/postgresql/15/bin
       pgpass: /tmp/pgpass
+      pre_promote: sh /etc/patroni/pre-promote.sh
       basebackup: [verbose, checkpoint: fast]
       # Clone the primary again if a replica's data cannot be reused
       remove_data_directory_on_rewind_failure: true
