@@ -41,6 +41,9 @@
 # Stop this node's pods after this long without contact with the API server, so they can fail over. An example:
 #fence-after: 30s
 
+# Time without heartbeats after which another server replaces the leader.
+#election-timeout: 2s
+
 # Evict pods when free memory or disk space falls below these thresholds. "" disables eviction.
 #eviction-hard: memory.available<100Mi,nodefs.available<500Mi,nodefs.inodesFree<5%
 

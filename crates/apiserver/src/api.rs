@@ -15,7 +15,7 @@ use crate::authn::{Authenticator, TokenKey};
 use crate::authz::Authorizer;
 use crate::blocking::BlockingExecutor;
 use crate::connections::client_limit::ClientLimit;
-use crate::connections::fairness::{FairQueue, RequestPermit};
+use crate::connections::fairness::{FairQueue, RequestPermit, is_lease_renewal};
 use crate::endpoints::origin::Origin;
 use crate::joining::servers::HaState;
 use crate::metrics::{Metrics, MetricsSource};
@@ -25,6 +25,7 @@ use crate::objects::reader::Reader;
 use crate::objects::storage::Storage;
 use crate::openapi;
 use crate::outbound::Outbound;
+use crate::user::UserInfo;
 use crate::writer::Writer;
 
 /// The maximum number of concurrent watches across all clients. Each costs a history cursor and its connection's
@@ -74,6 +75,8 @@ struct Inner {
     aggregator: Aggregator,
     shutdown: CancellationToken,
     queue: FairQueue,
+    /// The queue for the nodes' Lease renewals, which must not wait behind other requests.
+    lease_queue: FairQueue,
     watches: ClientLimit,
     ha_state: HaState,
     connections: AtomicU64,
@@ -132,6 +135,7 @@ impl ApiServer {
             aggregator,
             shutdown: CancellationToken::new(),
             queue: FairQueue::new(),
+            lease_queue: FairQueue::new(),
             watches: ClientLimit::new(MAX_WATCHES),
             ha_state: HaState::default(),
             connections: AtomicU64::new(0),
@@ -237,17 +241,29 @@ impl ApiServer {
     /// Waits for a permit from the fair queue. In-process requests need none.
     pub(crate) async fn acquire_permit(
         &self,
-        user: &str,
+        user: &UserInfo,
+        path: &str,
         origin: &Origin,
         has_yielded: bool,
     ) -> Result<Option<RequestPermit>, Status> {
         let Origin::Connection(connection) = origin else { return Ok(None) };
-        let permit = self.inner.queue.permit(user, connection.id).await?;
+        if is_lease_renewal(user, path) {
+            return self.inner.lease_queue.permit(&user.name, connection.id).await.map(Some);
+        }
+        let permit = self.inner.queue.permit(&user.name, connection.id).await?;
         // Handlers rarely yield, so let other tasks run here unless this one has just yielded.
         if !has_yielded {
             tokio::task::yield_now().await;
         }
         Ok(Some(permit))
+    }
+
+    /// Returns whether a node's agent responds. Waits for as long as its tunnel hangs.
+    pub async fn ping_node(&self, name: &str) -> bool {
+        match self.nodes().tunnels().find(name) {
+            Some(tunnel) => tunnel.ping().await,
+            None => self.nodes().node(name).is_ok(),
+        }
     }
 
     pub(crate) fn token_key(&self) -> &TokenKey {

@@ -117,7 +117,7 @@ impl ApiService {
                 Route::Health => Ok(None),
                 // The duration of a proxied request depends on the backend (upstream: `longRunningRequestCheck`).
                 _ if is_proxied(&route) => Ok(None),
-                _ => api.acquire_permit(&user.name, &origin, has_yielded).await,
+                _ => api.acquire_permit(&user, parts.uri.path(), &origin, has_yielded).await,
             };
             let permit = match acquired {
                 Ok(permit) => permit,

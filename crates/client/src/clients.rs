@@ -4,15 +4,20 @@ use std::sync::Arc;
 
 use kube::Client;
 
+use crate::Witnesses;
+
 /// A factory of clients by user name. In-process, each component has its own user, so that RBAC applies and errors name
 /// it. Against a remote server, all components use the kubeconfig's identity. Cheap to clone.
 #[derive(Clone)]
-pub struct Clients(Arc<dyn Fn(&str) -> Client + Send + Sync>);
+pub struct Clients {
+    factory: Arc<dyn Fn(&str) -> Client + Send + Sync>,
+    witnesses: Option<Witnesses>,
+}
 
 impl Clients {
     /// Uses `factory` to create each user's client.
     pub fn new(factory: impl Fn(&str) -> Client + Send + Sync + 'static) -> Self {
-        Self(Arc::new(factory))
+        Self { factory: Arc::new(factory), witnesses: None }
     }
 
     /// Uses the same client for every user.
@@ -22,6 +27,17 @@ impl Clients {
 
     /// The client of one user.
     pub fn for_user(&self, user: &str) -> Client {
-        (self.0)(user)
+        (self.factory)(user)
+    }
+
+    /// Adds the client for the servers' fencing witnesses.
+    #[must_use]
+    pub fn with_witnesses(self, witnesses: Witnesses) -> Self {
+        Self { witnesses: Some(witnesses), ..self }
+    }
+
+    /// Returns the client for fencing witnesses. A standalone server has none.
+    pub fn witnesses(&self) -> Option<Witnesses> {
+        self.witnesses.clone()
     }
 }

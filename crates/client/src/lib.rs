@@ -20,6 +20,7 @@ mod recorder;
 mod referenced;
 mod request;
 mod reservation;
+mod witnesses;
 
 pub use clients::Clients;
 pub use execute::{ExecuteError, Executor};
@@ -28,3 +29,4 @@ pub use paths::{Part, collection_path, object_path};
 pub use recorder::Recorder;
 pub use referenced::PodReference;
 pub use request::send_json;
+pub use witnesses::Witnesses;

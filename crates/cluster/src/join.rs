@@ -17,7 +17,7 @@ mod tests;
 
 pub use self::bootstrap::bootstrap_node;
 pub use self::connector::{
-    Servers, enable_keepalive, impersonate, is_retriable, local_first_client, reloading_client,
+    Servers, enable_keepalive, impersonate, is_retriable, local_first_client, reloading_client, witnesses,
 };
 pub use self::join_config::JoinConfig;
 pub use self::membership::Membership;

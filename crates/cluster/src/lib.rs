@@ -15,6 +15,7 @@ pub mod keys;
 pub mod listener;
 pub mod lost_keys;
 pub mod settings;
+pub mod silent_nodes;
 pub mod state;
 pub mod store_discovery;
 pub mod tasks;

@@ -4,13 +4,14 @@
 
 mod activity;
 mod forward;
+mod relay;
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use apiserver::Incoming;
+use apiserver::{Incoming, Witness};
 use store::Candidate;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
@@ -18,10 +19,13 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
-use self::forward::Upstream;
+use self::forward::{Upstream, is_closed};
+use self::relay::Relays;
 
 /// The maximum time that a client waits while there is no leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
+/// The wait for a client's first byte, after which it is taken for a client of the API.
+const PREAMBLE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The delay after the leader refused a connection. It may just have stopped.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The time that a stopping server holds clients for the next leader, counted from the end of its own term.
@@ -40,6 +44,8 @@ type ConnectionSender = mpsc::Sender<(TcpStream, SocketAddr)>;
 #[derive(Clone)]
 pub struct ConnectionRouter {
     name: Arc<str>,
+    relays: Arc<Relays>,
+    witness: Arc<OnceLock<Witness>>,
     leader: watch::Receiver<Option<Candidate>>,
     local_api: Arc<watch::Sender<Option<ConnectionSender>>>,
     serving: Arc<watch::Sender<bool>>,
@@ -68,6 +74,8 @@ impl ConnectionRouter {
     ) -> Self {
         Self {
             name: name.into(),
+            relays: Arc::new(Relays::new(Vec::new)),
+            witness: Arc::default(),
             leader,
             local_api: Arc::new(watch::Sender::new(None)),
             serving: Arc::new(watch::Sender::new(false)),
@@ -80,6 +88,17 @@ impl ConnectionRouter {
     /// Returns a guard to hold for as long as this server may be the leader.
     pub fn candidacy(&self) -> DropGuard {
         self.withdrawn.clone().drop_guard()
+    }
+
+    /// Relays through the other servers, whose API addresses `others` returns, while the leader is unreachable.
+    #[must_use]
+    pub fn with_relays(self, others: impl Fn() -> Vec<String> + Send + Sync + 'static) -> Self {
+        Self { relays: Arc::new(Relays::new(others)), ..self }
+    }
+
+    /// Starts serving as a fencing witness.
+    pub fn set_witness(&self, witness: Witness) {
+        let _ = self.witness.set(witness);
     }
 
     /// Routes new connections to this process and returns their queue.
@@ -148,7 +167,10 @@ impl ConnectionRouter {
         let spawn_handler = |(stream, peer), permit: OwnedSemaphorePermit| {
             let (router, stop) = (self.clone(), stop.clone());
             tasks.spawn(async move {
-                router.handle_connection((stream, peer), &stop).await;
+                match router.witness_for(&stream).await {
+                    Some(witness) => drop(stop.run_until_cancelled(witness.serve(stream)).await),
+                    None => router.handle_connection((stream, peer), &stop).await,
+                }
                 drop(permit);
             });
         };
@@ -172,6 +194,13 @@ impl ConnectionRouter {
         }
         tasks.close();
         tasks.wait().await;
+    }
+
+    /// Returns this server's witness if the connection is for it.
+    async fn witness_for(&self, stream: &TcpStream) -> Option<&Witness> {
+        let (witness, mut first) = (self.witness.get()?, [0]);
+        timeout(PREAMBLE_TIMEOUT, stream.peek(&mut first)).await.ok()?.ok()?;
+        (first == [Witness::PREAMBLE]).then_some(witness)
     }
 
     /// Hands a connection to the leader, waiting for an election if necessary.
@@ -222,10 +251,12 @@ impl ConnectionRouter {
                     let opened = tokio::select! {
                         biased;
                         () = &mut changed => continue,
-                        opened = Upstream::open(&stream, address.clone()) => opened,
+                        opened = self.relays.open(&stream, &address) => opened,
                     };
-                    if let Ok(upstream) = opened {
-                        return Some((stream, upstream, address));
+                    match opened {
+                        Ok(upstream) => return Some((stream, upstream, address)),
+                        Err(_) if is_closed(&stream) => return None,
+                        Err(_) => {}
                     }
                 }
                 Destination::NoLeader => {}

@@ -92,20 +92,30 @@ pub struct Settings {
     /// elsewhere
     #[arg(long, value_name = "TIME", value_parser = fence_after)]
     pub fence_after: Option<Duration>,
+    /// Time without heartbeats after which another server replaces the leader; use the same on all servers
+    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = election_timeout)]
+    pub election_timeout: Duration,
 }
 
 /// Parses `--fence-after`. The minimum spans a few lease renewals, so that a brief outage does not stop pods.
 fn fence_after(text: &str) -> Result<Duration, &'static str> {
-    let hint = "write a time of 10s or more, like 30s or 2m";
+    parse_time(text).filter(|time| time.as_secs() >= 10).ok_or("write a time of 10s or more, like 30s or 2m")
+}
+
+fn election_timeout(text: &str) -> Result<Duration, &'static str> {
+    let allowed = store::ELECTION_TIMEOUT..=Duration::from_mins(1);
+    parse_time(text).filter(|time| allowed.contains(time)).ok_or("write a time from 2s to 1m, like 5s")
+}
+
+fn parse_time(text: &str) -> Option<Duration> {
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
     let seconds = match unit {
         "s" => 1,
         "m" => 60,
         "h" => 3600,
-        _ => return Err(hint),
+        _ => return None,
     };
-    let time = number.parse::<u32>().ok().and_then(|number| number.checked_mul(seconds)).ok_or(hint)?;
-    if time < 10 { Err(hint) } else { Ok(Duration::from_secs(time.into())) }
+    Some(Duration::from_secs(number.parse::<u32>().ok()?.checked_mul(seconds)?.into()))
 }
 
 fn parse_address(text: &str) -> Result<SocketAddr, &'static str> {

@@ -84,7 +84,7 @@ pub async fn run(
     if let Some(planner) = planners.iter().copied().find(|planner| planner.name() == Fencing.name()) {
         let executor =
             Executor::new(clients.for_user(planner.user()), Arc::clone(&informers), recorder(planner));
-        tasks.spawn(fencing::run(informers, executor, clock));
+        tasks.spawn(fencing::run(informers, executor, clients.witnesses(), clock));
     }
     shutdown.await;
     tasks.shutdown().await;

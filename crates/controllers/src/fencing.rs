@@ -5,22 +5,47 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use apimachinery::inject::Clock;
-use client::{Executor, Informers};
+use client::{Executor, Informers, Witnesses};
+use futures::StreamExt;
+use futures::future::join_all;
 use jiff::SignedDuration;
-use planner::Plan;
-use planner::fencing::LeaseObservations;
+use planner::fencing::{ExpiredLease, LeaseObservations};
+use planner::{Action, Plan};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// The delay after a conflicting update. The renewal that caused it arrives soon.
+/// The timeout for the witnesses' responses.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// The delay after a conflicting update, or an expiry that the witnesses did not confirm.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 fn lock(silences: &Mutex<LeaseObservations>) -> MutexGuard<'_, LeaseObservations> {
     silences.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Returns the lease's mark if enough witnesses confirm that its node is out of contact.
+async fn confirm(
+    lease: ExpiredLease,
+    witnesses: Option<&Witnesses>,
+    informers: &Informers,
+) -> Option<Action> {
+    let ExpiredLease { node, policy, mark } = lease;
+    let mut responses = witnesses
+        .map(|witnesses| witnesses.query(&informers.world(), &policy.witnesses, &node, QUERY_TIMEOUT));
+    let mut reports = Vec::new();
+    while !policy.is_confirmed(&reports) {
+        reports.push(responses.as_mut()?.next().await?);
+    }
+    Some(mark)
+}
+
 /// Runs until the future is dropped. It is idle if no node uses self-fencing.
-pub(crate) async fn run(informers: Arc<Informers>, executor: Executor, clock: Clock) {
+pub(crate) async fn run(
+    informers: Arc<Informers>,
+    executor: Executor,
+    witnesses: Option<Witnesses>,
+    clock: Clock,
+) {
     let started = Instant::now();
     // Use the monotonic clock.
     let elapsed = move || SignedDuration::try_from(started.elapsed()).unwrap_or(SignedDuration::MAX);
@@ -36,9 +61,11 @@ pub(crate) async fn run(informers: Arc<Informers>, executor: Executor, clock: Cl
         lock(&silences).observe_lease(lease, elapsed());
     }
     loop {
-        let (actions, next) = lock(&silences).due(elapsed(), clock.now());
+        let (expired, next) = lock(&silences).due(elapsed(), clock.now());
         let mut wait = next.map(|next| (next - elapsed()).max(SignedDuration::ZERO).unsigned_abs());
-        if !actions.is_empty() {
+        if !expired.is_empty() {
+            let marks = expired.into_iter().map(|lease| confirm(lease, witnesses.as_ref(), &informers));
+            let actions = join_all(marks).await.into_iter().flatten().collect();
             let plan = Plan { actions, independent: true, ..Plan::default() };
             if let Err(error) = executor.execute(&plan).await {
                 tracing::debug!("cannot mark an unreachable node as fenced: {error}");

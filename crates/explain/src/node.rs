@@ -59,6 +59,12 @@ impl Explainer<'_> {
                 }));
                 causes.extend(self.fencing_status(name, ready));
             }
+            Some(_) if nodes::is_silent(node) => causes.push(
+                Cause::new(
+                    "it does not respond, so Services do not use its pods, which may still be running",
+                )
+                .fix("check its power and network, and that stead runs there"),
+            ),
             Some(_) => {}
         }
         for active in conditions
@@ -136,7 +142,8 @@ impl Explainer<'_> {
     /// Explains when the pods of an unreachable, self-fencing node fail over.
     fn fencing_status(&self, name: &str, ready: &NodeCondition) -> Option<Cause> {
         let lease = self.world.leases.get(LEASE_NAMESPACE, name)?;
-        let fence_after = fencing::fence_timeout(lease)?;
+        let policy = fencing::fence_policy(lease)?;
+        let fence_after = policy.timeout;
         let explanation =
             format!("it stops them itself after {} s out of contact (--fence-after)", fence_after.as_secs());
         if fencing::is_fenced(lease) {
@@ -147,6 +154,13 @@ impl Explainer<'_> {
         // The node had already been out of contact for `fence_after` when it became NotReady.
         let silent_for =
             ready.last_transition_time.as_ref().map(|since| fence_after + self.now.duration_since(since.0));
+        if !policy.witnesses.is_empty() && silent_for > Some(fencing::failover_timeout(fence_after)) {
+            return Some(Cause::new(format!(
+                "its pods are considered stopped once {} of the servers {} confirm that it is out of contact: {explanation}",
+                policy.required_reports(),
+                Vec::from_iter(policy.witnesses).join(", ")
+            )));
+        }
         let remaining = silent_for.map_or(0, |silent_for| {
             (fencing::failover_timeout(fence_after) - silent_for).as_secs().max(0) + 1
         });

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use node_plan::service_proxy::{self, reasons};
+use planner::nodes::silent_node_of;
 use planner::objects::{is_terminating, name, namespace};
-use planner::pods::{is_ready, is_terminal};
+use planner::pods::is_terminal;
 use planner::stateful_set::replicas;
 
 use super::api_text::network::is_taken_by_process;
@@ -56,13 +57,19 @@ impl Explainer<'_> {
             return Cause::new(format!("service/{service_name} selects no pod ({})", terms.join(",")))
                 .fix(show_pod_labels("compare spec.selector with the labels", ns));
         }
-        let is_serving = |pod: &&&Pod| is_ready(pod) && !is_terminating(&pod.metadata);
+        let is_serving = |pod: &&&Pod| {
+            planner::endpoint_slice::is_serving(self.world, pod) && !is_terminating(&pod.metadata)
+        };
         let ready = pods.iter().filter(is_serving).count();
         let text = format!("service/{service_name} has {ready} of {} pods ready", pods.len());
         let port_problems = unresolved_ports(service, &pods);
-        let unready: Vec<String> =
-            pods.iter().filter(|pod| !is_serving(pod)).map(|pod| name(&pod.metadata).to_owned()).collect();
-        let backends: Vec<Cause> = unready.iter().map(|pod| self.explain_object("Pod", ns, pod)).collect();
+        let mut backends = Vec::new();
+        for pod in pods.iter().filter(|pod| !is_serving(pod)) {
+            backends.push(match silent_node_of(self.world, pod) {
+                Some(node) => self.explain_object("Node", "", node),
+                None => self.explain_object("Pod", ns, name(&pod.metadata)),
+            });
+        }
         let cause = if port_problems.is_empty() && backends.is_empty() {
             Cause::healthy(text)
         } else {

@@ -1,17 +1,22 @@
 //! Self-fencing (`--fence-after`): a node that loses contact with the API stops its pods, so that they can run
 //! elsewhere. [`planner::fencing`] defines the guarantee, and [`runtime::fence`] stops the pods.
 
+pub(crate) mod witnesses;
+
 use std::collections::HashSet;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use client::send_json;
+use client::{Witnesses, send_json};
 use http::Method;
+use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 use node_plan::node_pressure::Eviction;
-use planner::fencing::{FENCE_AFTER, FENCED_ANNOTATION, LEASE_NAMESPACE};
+use planner::fencing::{FENCE_AFTER, FENCED_ANNOTATION, FenceDeadline, FencePolicy, LEASE_NAMESPACE};
+use planner::nodes::SERVER;
+use planner::objects::{annotation, name};
 use runtime::fence;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
@@ -30,6 +35,10 @@ pub(crate) struct Fence {
     /// The deadline file that the shims read.
     file: PathBuf,
     timeout: Option<Duration>,
+    deadline: Mutex<FenceDeadline>,
+    witnesses: Option<Witnesses>,
+    /// Held during a lease renewal.
+    pub(crate) renewal: tokio::sync::Mutex<()>,
     /// Whether all pods would stop by the deadline, so that the lease can advertise fencing.
     is_armed: AtomicBool,
     /// Whether the control plane has declared the node fenced and released its pods.
@@ -47,8 +56,8 @@ struct FencedPods {
 }
 
 impl Fence {
-    pub(crate) fn new(file: PathBuf, timeout: Option<Duration>) -> Self {
-        Self { file, timeout, ..Self::default() }
+    pub(crate) fn new(file: PathBuf, timeout: Option<Duration>, witnesses: Option<Witnesses>) -> Self {
+        Self { file, timeout, witnesses, ..Self::default() }
     }
 
     /// Returns a lease renewal interval that tolerates one or two failed renewals.
@@ -56,10 +65,16 @@ impl Fence {
         self.timeout.map_or(default_interval, |timeout| default_interval.min(timeout / 4))
     }
 
-    /// Returns the fencing annotation for the lease; null while any pod could outlive the deadline.
-    pub(crate) fn lease_annotation(&self) -> Value {
-        let armed_timeout = self.timeout.filter(|_| self.is_armed.load(Ordering::Acquire));
-        armed_timeout.map_or(Value::Null, |timeout| timeout.as_secs().to_string().into())
+    /// Writes the deadline for the shims. Returns whether that succeeded.
+    fn write(&self, deadline: &FenceDeadline) -> bool {
+        let written = fence::write(&self.file, deadline.at().unsigned_abs());
+        if let Err(error) = &written {
+            tracing::error!(
+                "cannot write {}, so pods will be stopped at the fence deadline: {error}",
+                self.file.display()
+            );
+        }
+        written.is_ok()
     }
 
     /// Returns whether the node was declared fenced and some of its pods have not terminated yet.
@@ -83,6 +98,26 @@ pub(crate) fn eviction(host: &Host) -> Eviction {
     Eviction { message, is_disruption: true }
 }
 
+fn signed(duration: Duration) -> SignedDuration {
+    duration.try_into().unwrap_or(SignedDuration::MAX)
+}
+
+/// Returns the policy for the next lease renewal to declare; `None` while any pod could outlive the deadline.
+pub(crate) fn begin_renewal(host: &Host) -> Option<FencePolicy> {
+    let fence = &host.fence;
+    let policy = fence.timeout.filter(|_| fence.is_armed.load(Ordering::Acquire)).map(|timeout| {
+        let world = host.informers.world();
+        let servers = world.nodes.iter().map(|node| &node.metadata);
+        let servers = servers.filter(|node| fence.witnesses.is_some() && annotation(node, SERVER).is_some());
+        FencePolicy {
+            timeout: signed(timeout),
+            witnesses: servers.map(|node| name(node).to_owned()).collect(),
+        }
+    });
+    lock(&fence.deadline).on_renewing(policy.as_ref());
+    policy
+}
+
 /// Handles a successful renewal of `lease`. `sent` is the time since boot at which the request was sent.
 pub(crate) async fn on_lease_renewed(host: &Host, sent: Duration, lease: &Value) {
     let fence = &host.fence;
@@ -95,13 +130,13 @@ pub(crate) async fn on_lease_renewed(host: &Host, sent: Duration, lease: &Value)
         return;
     }
     let Some(timeout) = fence.timeout else { return disarm(host).await };
-    if let Err(error) = fence::write(&fence.file, sent + timeout) {
-        return tracing::error!(
-            "cannot write {}, so pods will be stopped at the fence deadline: {error}",
-            fence.file.display()
-        );
-    }
-    if fence.is_armed.load(Ordering::Acquire) {
+    let is_written = {
+        let policy = lease["metadata"]["annotations"][FENCE_AFTER].as_str().and_then(FencePolicy::parse);
+        let mut deadline = lock(&fence.deadline);
+        deadline.on_renewed(signed(sent + timeout), policy);
+        fence.write(&deadline)
+    };
+    if !is_written || fence.is_armed.load(Ordering::Acquire) {
         return;
     }
     match host.runtime.enforce_fence_deadline().await {
@@ -178,6 +213,8 @@ async fn evict_and_wait(host: &Host, pods: Vec<Arc<Handle>>) {
 /// Clears the fenced mark on the lease, and records the pods bound to this node at that revision. Pods bound later
 /// cannot be running elsewhere.
 async fn clear_fenced_mark(host: &Host) -> Result<(), kube::Error> {
+    // A renewal that saw the mark must not complete after its removal.
+    let _exclusive = host.fence.renewal.lock().await;
     let name = &host.config.name;
     let lease = format!("/apis/coordination.k8s.io/v1/namespaces/{LEASE_NAMESPACE}/leases/{name}");
     let patch = json!({"metadata": {"annotations": {FENCED_ANNOTATION: null, FENCE_AFTER: null}}});

@@ -173,7 +173,11 @@ impl Host {
             host_network: HostNetwork::new(config.host_ip),
             memory: crate::registration::total_memory(),
             cpu_millis: crate::registration::cpu_count() * 1000,
-            fence: Fence::new(config.fence_file.clone(), config.fence_after),
+            fence: Fence::new(
+                config.fence_file.clone(),
+                config.fence_after,
+                dependencies.clients.witnesses(),
+            ),
             admission: Admission::new(config.allowed_unsafe_sysctls.clone()),
             policies: Policies::new(&config.name),
             config,

@@ -29,6 +29,7 @@ mod hooks;
 mod host;
 mod host_network;
 mod inotify;
+mod lease;
 mod logs;
 mod manager;
 mod metrics;
@@ -232,6 +233,8 @@ impl Node {
         tasks.spawn(overlay::run(Arc::clone(&self.host)));
         tasks.spawn(host_network::run(Arc::clone(&self.host), Arc::clone(&self.manager)));
         tasks.spawn(cpu_shares::run(Arc::clone(&self.host)));
+        tasks.spawn(lease::run(Arc::clone(&self.host)));
+        tasks.spawn(fence::witnesses::run(Arc::clone(&self.host)));
         tasks.spawn(fence::run(Arc::clone(&self.host), Arc::clone(&self.manager)));
         tasks
     }

@@ -17,29 +17,23 @@ use network::Ipv4Cidr;
 use node_plan::network_policy::failures;
 use node_plan::node_pressure::Condition;
 use planner::Object;
-use planner::fencing::FENCE_AFTER;
 use planner::nodes::{FIREWALL_CONDITION, OVERLAY_CONDITION, ROUTING_CONDITION, RUNTIME_HANDLER};
 use planner::overlay::{POD_CIDR, TRANSPORT, pod_cidr_of};
-use runtime::fence::uptime;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use crate::host::{Host, now};
 use crate::host_network::{firewall_message, routing_message};
-use crate::{Error, fence};
+use crate::{Error, lease};
 
-/// The API path of the node Leases.
-const LEASES_PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
-/// The lease renewal interval (upstream: a quarter of the lease duration).
-const LEASE_RENEW_INTERVAL: Duration = Duration::from_secs(10);
+/// The interval between checks for changes that have no notification.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval between status updates when nothing has changed (upstream: `nodeStatusReportFrequency`).
 const STATUS_REPORT_INTERVAL: Duration = Duration::from_mins(5);
 /// The delay before retrying a failed registration.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The time to wait for a pod CIDR. A healthy server assigns one within milliseconds.
 const POD_CIDR_TIMEOUT: Duration = Duration::from_secs(20);
-/// The lease duration in seconds.
-const LEASE_SECONDS: u32 = 40;
 /// The maximum number of images in the node status (`nodeStatusMaxImages`).
 const MAX_IMAGES: usize = 50;
 /// The maximum number of names per image (`MaxNamesPerImageInNodeStatus`).
@@ -225,7 +219,7 @@ pub(crate) fn disk_bytes(host: &Host) -> u64 {
     rustix::fs::statvfs(host.data_dir()).map_or(0, |stats| stats.f_blocks * stats.f_frsize)
 }
 
-fn is_not_found(error: &kube::Error) -> bool {
+pub(crate) fn is_not_found(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.code == 404)
 }
 
@@ -285,7 +279,7 @@ pub(crate) async fn register(host: &Host) -> Result<(), kube::Error> {
         Err(error) => return Err(error),
     };
     update_status(host).await?;
-    renew_lease(host, registered["metadata"]["uid"].as_str().map(str::to_owned)).await
+    lease::renew(host, registered["metadata"]["uid"].as_str().map(str::to_owned)).await
 }
 
 /// Updates the node status, and records a `NodeReady` event if it was not Ready.
@@ -301,40 +295,8 @@ pub(crate) async fn update_status(host: &Host) -> Result<(), kube::Error> {
     Ok(())
 }
 
-/// Renews the Lease. `node_uid` is the uid of its owner, if the caller knows it better than the informer.
-async fn renew_lease(host: &Host, node_uid: Option<String>) -> Result<(), kube::Error> {
-    let name = &host.config.name;
-    let sent = uptime().unwrap_or_default();
-    let mut lease = json!({
-        "apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
-        "metadata": {"name": name, "namespace": "kube-node-lease"},
-        "spec": {"holderIdentity": name, "leaseDurationSeconds": LEASE_SECONDS,
-            "renewTime": apimachinery::time::format_micros(now())},
-    });
-    lease["metadata"]["annotations"] = json!({FENCE_AFTER: host.fence.lease_annotation()});
-    let node_uid = node_uid.or_else(|| host.informers.world().nodes.get("", name)?.metadata.uid.clone());
-    if !host.fence.lease_annotation().is_null() {
-        // The Lease proves that a self-fencing node has stopped its pods, so it must outlive a deleted Node.
-        lease["metadata"]["ownerReferences"] = Value::Null;
-    } else if let Some(uid) = node_uid {
-        lease["metadata"]["ownerReferences"] =
-            json!([{"apiVersion": "v1", "kind": "Node", "name": name, "uid": uid}]);
-    }
-    let renewed = match send_json(&host.client, Method::PATCH, &format!("{LEASES_PATH}/{name}"), &lease).await
-    {
-        Err(error) if is_not_found(&error) => {
-            // Fencing is advertised with the next renewal.
-            lease["metadata"]["annotations"] = Value::Null;
-            send_json(&host.client, Method::POST, LEASES_PATH, &lease).await?
-        }
-        cidr_override => cidr_override?,
-    };
-    fence::on_lease_renewed(host, sent, &renewed).await;
-    Ok(())
-}
-
-/// Renews the Lease and periodically updates the node status. Updates it immediately if the Node is deleted or marked
-/// unhealthy, or if its capacity or images change. Never returns.
+/// Periodically updates the node status. Updates it immediately if the Node is deleted or marked unhealthy, or if its
+/// capacity or images change. Never returns.
 pub(crate) async fn heartbeat(host: Arc<Host>) {
     let (status_changed, name) = (Arc::clone(&host.status_changed), host.config.name.clone());
     host.informers.on_change(move |_, change| {
@@ -357,8 +319,7 @@ pub(crate) async fn heartbeat(host: Arc<Host>) {
     let mut reported = Instant::now();
     let mut huge_pages = runtime::huge_page_pools();
     loop {
-        let interval =
-            if registered { host.fence.renewal_interval(LEASE_RENEW_INTERVAL) } else { RETRY_INTERVAL };
+        let interval = if registered { CHECK_INTERVAL } else { RETRY_INTERVAL };
         tokio::select! {
             () = host.status_changed.notified() => registered = false,
             () = tokio::time::sleep(interval) => {}
@@ -367,20 +328,11 @@ pub(crate) async fn heartbeat(host: Arc<Host>) {
         registered &= before == huge_pages;
         // A fenced node must not report Ready until its pods have terminated.
         let is_due = (!registered || reported.elapsed() >= STATUS_REPORT_INTERVAL) && !host.fence.is_fenced();
-        let outcome = if is_due {
-            register(&host).await
-        } else if let Ok(renewed) =
-            timeout(host.fence.renewal_interval(LEASE_RENEW_INTERVAL) * 2, renew_lease(&host, None)).await
-        {
-            renewed
-        } else {
-            // A broken connection can hang for minutes after the network has recovered.
-            tracing::warn!("node {}: the lease renewal timed out", host.config.name);
+        if !is_due {
             continue;
-        };
-        match outcome {
-            Ok(()) if is_due => (registered, reported) = (true, Instant::now()),
-            Ok(()) => {}
+        }
+        match register(&host).await {
+            Ok(()) => (registered, reported) = (true, Instant::now()),
             Err(error) => {
                 tracing::warn!("node {}: {error}", host.config.name);
                 // The Node or the namespace of its Lease was deleted.

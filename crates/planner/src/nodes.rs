@@ -65,6 +65,9 @@ pub const VOTER: &str = "stead.dev/etcd-voter";
 /// The annotation that a server sets on itself while its voting etcd member is lagging.
 pub const ETCD_LAGGING: &str = "stead.dev/etcd-behind";
 
+/// The annotation of a node whose host has stopped responding. Services do not use its pods, which may still be running.
+pub const SILENT: &str = "stead.dev/silent";
+
 /// The well-known role label of control plane nodes.
 pub const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
@@ -128,6 +131,16 @@ pub fn is_ready(node: &Node) -> bool {
 /// Returns whether the Ready condition is False or Unknown. A running agent should then post its status.
 pub fn is_marked_not_ready(node: &Node) -> bool {
     condition(node, "Ready").is_some_and(|ready| ready.status != "True")
+}
+
+/// Returns whether the node has the annotation [`SILENT`].
+pub fn is_silent(node: &Node) -> bool {
+    annotation(&node.metadata, SILENT).is_some()
+}
+
+/// Returns the name of the pod's node if that is [silent](SILENT).
+pub fn silent_node_of<'p>(world: &World, pod: &'p Pod) -> Option<&'p str> {
+    node_name(pod).filter(|node| world.nodes.get("", node).is_some_and(|node| is_silent(node)))
 }
 
 /// Returns the node's taints.

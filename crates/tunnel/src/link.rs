@@ -93,6 +93,12 @@ impl Link {
         &self.node
     }
 
+    /// Returns whether the node responds. Every release responds to an empty request without starting a session.
+    pub async fn ping(&self) -> bool {
+        let (_, body) = frames::body();
+        self.sender.clone().send_request(request(body)).await.is_ok()
+    }
+
     /// Sends a request and waits until the node has started or rejected it.
     async fn open_session(&self, tunnel_request: &TunnelRequest) -> Result<Session, RemoteError> {
         let node = &self.node;

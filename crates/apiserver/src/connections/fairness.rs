@@ -3,7 +3,7 @@
 //!
 //! Users are served round-robin, as are the connections of each user. No user may have more requests in flight than
 //! there are free slots, so stalled requests do not delay a new user. A request whose queue is full is rejected
-//! with 429. In-process requests from controllers bypass the queue.
+//! with 429. In-process requests from controllers bypass the queue, and the nodes' Lease renewals have their own.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
@@ -13,6 +13,7 @@ use apimachinery::status::Status;
 use tokio::sync::oneshot;
 
 use crate::endpoints::respond::with_retry_after;
+use crate::user::UserInfo;
 
 /// The maximum number of in-flight requests (upstream: `--max-requests-inflight` and
 /// `--max-mutating-requests-inflight`).
@@ -270,6 +271,12 @@ impl User {
         }
         None
     }
+}
+
+/// Returns whether a request is from a node for its own Lease.
+pub(crate) fn is_lease_renewal(user: &UserInfo, path: &str) -> bool {
+    let lease = path.strip_prefix("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/");
+    lease.is_some() && lease == registry::nodes::node_identity(user.subject())
 }
 
 /// Returns a 429 status with a retry delay.

@@ -2,12 +2,14 @@
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use apiserver::Witness;
+use client::Witnesses;
 use datadir::Instance;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -20,8 +22,10 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 use proxy::{Route, Stream};
 use rustix::net::sockopt;
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
+use tokio_util::io::InspectReader;
 
 /// The TLS name that all servers share, regardless of address.
 const TLS_SERVER_NAME: &str = "kubernetes.default.svc";
@@ -38,16 +42,20 @@ const TCP_USER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The server addresses, most recently reachable first. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Servers(Arc<Mutex<Vec<String>>>);
+pub struct Servers {
+    addresses: Arc<Mutex<Vec<String>>>,
+    /// The bytes to send before the TLS handshake.
+    preamble: &'static [u8],
+}
 
 impl Servers {
     /// Creates a list from `host:port` addresses.
     pub fn new(addresses: Vec<String>) -> Self {
-        Self(Arc::new(Mutex::new(addresses)))
+        Self { addresses: Arc::new(Mutex::new(addresses)), preamble: &[] }
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Replaces the set of addresses, keeping the order of known ones. Returns whether it changed.
@@ -84,17 +92,40 @@ impl Servers {
                 () = sleep(FALLBACK_DELAY), if has_more => continue,
             };
             match result {
-                Some((Ok(stream), address)) => {
+                Some((Ok(mut stream), address)) => {
+                    stream.write_all(self.preamble).await?;
                     let mut known = self.lock();
                     if let Some(index) = known.iter().position(|known| *known == address) {
                         known[..=index].rotate_right(1);
                     }
-                    return Ok(stream);
+                    let mut unanswered = Unanswered { servers: self.clone(), address: Some(address) };
+                    return Ok(Box::new(InspectReader::new(stream, move |bytes: &[u8]| {
+                        unanswered.on_read(bytes)
+                    })));
                 }
                 Some((Err(error), _)) => failure = error,
                 None => {}
             }
         }
+    }
+}
+
+/// Moves a server to the end of the list if a connection to it ends without any response. The kernel accepts
+/// connections for a server that is suspended or has no leader.
+struct Unanswered {
+    servers: Servers,
+    address: Option<String>,
+}
+
+impl Unanswered {
+    fn on_read(&mut self, bytes: &[u8]) {
+        self.address.take_if(|_| !bytes.is_empty());
+    }
+}
+
+impl Drop for Unanswered {
+    fn drop(&mut self) {
+        self.servers.lock().sort_by_key(|address| Some(address) == self.address.as_ref());
     }
 }
 
@@ -197,6 +228,15 @@ pub async fn local_first_client(instance: &Instance) -> Result<Client> {
     reloading_client(&path, &Servers::new(addresses)).await
 }
 
+/// Returns a client for the servers' fencing witnesses, with the kubeconfig's credentials.
+pub fn witnesses(kubeconfig: PathBuf) -> Witnesses {
+    Witnesses::new(move |address| {
+        let (kubeconfig, server) =
+            (kubeconfig.clone(), Servers { preamble: &[Witness::PREAMBLE], ..Servers::new(vec![address]) });
+        Box::pin(async move { load(&kubeconfig, &server).await.ok() })
+    })
+}
+
 /// Returns a client that impersonates `user`.
 pub fn impersonate(admin: &Client, user: &str) -> Client {
     let (admin, user) = (admin.clone(), HeaderValue::from_str(user).ok());
@@ -233,7 +273,9 @@ mod tests {
             [&closed, &listening].map(|listener| listener.local_addr().unwrap().to_string());
         drop(closed);
         let servers = Servers::new(vec![closed_addr.clone(), listening_addr.clone()]);
-        servers.connect().await.unwrap();
+        drop(servers.connect().await.unwrap());
+        assert_eq!(servers.addresses()[1], listening_addr, "a server that never responds is tried last");
+        let _open = servers.connect().await.unwrap();
         assert_eq!(servers.addresses(), [listening_addr.clone(), closed_addr.clone()]);
         assert!(!servers.update(&[closed_addr, listening_addr.clone()]));
         assert!(servers.update(&["127.0.0.1:1".to_owned(), listening_addr.clone()]));

@@ -8,6 +8,7 @@ use std::time::Duration;
 use apiserver::ApiServer;
 use http::Method;
 use proxy::KeepAlive;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -37,15 +38,26 @@ pub(super) struct Upstream {
     peeked: usize,
 }
 
+/// Returns whether the peer has closed the connection, even if its data is still unread.
+pub(super) fn is_closed(client: &TcpStream) -> bool {
+    poll(&mut [PollFd::new(client, PollFlags::RDHUP)], Some(&Timespec::default()))
+        .is_ok_and(|ready| ready > 0)
+}
+
+/// Connects to another server.
+pub(super) async fn connect(address: &str) -> io::Result<TcpStream> {
+    let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
+    stream.set_nodelay(true)?;
+    enable_keepalive(&stream)?;
+    Ok(stream)
+}
+
 impl Upstream {
-    /// Sends the client's first bytes to `address` and waits for the reply to begin.
+    /// Sends the client's first bytes to the server at `address` and waits for the reply to begin.
     ///
     /// The bytes stay in the client's socket, so after an error or cancellation the client can be handed to another
     /// server. They are a TLS ClientHello, which is safe to send twice.
-    pub(super) async fn open(client: &TcpStream, address: String) -> io::Result<Self> {
-        let mut stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await??;
-        stream.set_nodelay(true)?;
-        enable_keepalive(&stream)?;
+    pub(super) async fn open(client: &TcpStream, mut stream: TcpStream, address: String) -> io::Result<Self> {
         let (mut hello, mut reply, mut peeked) = (vec![0; MAX_HELLO_BYTES], [0], 0);
         while peeked < MAX_HELLO_BYTES {
             let more = async {
@@ -64,6 +76,9 @@ impl Upstream {
             };
             // If the client has gone, `forward` ends at once.
             let Ok(available @ 1..) = available else { break };
+            if is_closed(client) {
+                return Err(io::ErrorKind::ConnectionAborted.into());
+            }
             stream.write_all(&hello[peeked..available]).await?;
             peeked = available;
         }

@@ -71,6 +71,8 @@ pub(super) struct ClusterConfig {
     pub(super) socket: String,
     /// Whether this is the first member, which bootstraps the cluster if there is no data.
     pub(super) is_new: bool,
+    /// The servers' election timeout. etcd's own is half of it, and by default equals etcd's default.
+    pub(super) election_timeout: Duration,
 }
 
 impl ManagedEtcd {
@@ -286,7 +288,10 @@ fn etcd_args(data: &Path, name: &str, peers: Option<&ClusterConfig>) -> Vec<OsSt
         flag("logger", &"zap"),
         flag("log-level", &"error"),
     ];
-    let Some(ClusterConfig { name, peer, client: client_url, tls, cluster, is_new, .. }) = peers else {
+    let Some(ClusterConfig {
+        name, peer, client: client_url, tls, cluster, is_new, election_timeout, ..
+    }) = peers
+    else {
         let peer = "unix://peer:0";
         args.extend([
             flag("name", &"stead"),
@@ -309,6 +314,7 @@ fn etcd_args(data: &Path, name: &str, peers: Option<&ClusterConfig>) -> Vec<OsSt
         flag("initial-cluster-state", if *is_new { &"new" } else { &"existing" }),
         // Prevents a returning member from forcing an election.
         flag("pre-vote", &true),
+        flag("election-timeout", &(election_timeout.as_millis() / 2)),
     ]);
     for (prefix, auth) in [("", "client-cert-auth"), ("peer-", "peer-client-cert-auth")] {
         args.extend([

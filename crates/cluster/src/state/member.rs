@@ -66,6 +66,7 @@ impl LocalMember {
         (name, address): (&str, IpAddr),
         config: &StoreConfig,
         mode: StartMode,
+        election_timeout: Duration,
     ) -> Result<(EtcdOptions, Self)> {
         managed_etcd::check_installed()?;
         if address.is_unspecified() {
@@ -93,7 +94,16 @@ impl LocalMember {
         let [client, peer] = urls(address);
         let cluster = vec![(name.to_owned(), peer.clone())];
         let is_new = known.is_none();
-        let peers = ClusterConfig { name: name.to_owned(), peer, client, tls, cluster, socket, is_new };
+        let peers = ClusterConfig {
+            name: name.to_owned(),
+            peer,
+            client,
+            tls,
+            cluster,
+            socket,
+            is_new,
+            election_timeout,
+        };
         let has_data = known.is_none_or(|shared| shared.member.is_some());
         let etcd = has_data.then(|| ManagedEtcd::start(instance, Some(&peers))).transpose()?;
         let member = MemberState {

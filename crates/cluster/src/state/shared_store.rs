@@ -35,6 +35,7 @@ pub(super) struct StoreConnection {
     pub(super) config: StoreConfig,
     pub(super) options: EtcdOptions,
     pub(super) election: Arc<Election>,
+    pub(super) election_timeout: Duration,
     /// Set only for a managed etcd.
     pub(super) local_member: Option<LocalMember>,
 }
@@ -46,6 +47,7 @@ impl StoreConnection {
         candidate: &Candidate,
         config: StoreConfig,
         mode: StartMode,
+        election_timeout: Duration,
     ) -> Result<Self> {
         let (options, local_member) = match &config.location.backend {
             Backend::Embedded => anyhow::bail!("the state is in a local file"),
@@ -55,18 +57,20 @@ impl StoreConnection {
                     .parse()
                     .with_context(|| format!("{} is not a valid address", candidate.address))?;
                 let identity = (&*candidate.name, address.ip());
-                let (options, local_member) = LocalMember::start(instance, identity, &config, mode).await?;
+                let (options, local_member) =
+                    LocalMember::start(instance, identity, &config, mode, election_timeout).await?;
                 (options, Some(local_member))
             }
             Backend::Etcd(endpoints) => (options(instance, &config, endpoints.clone())?, None),
         };
-        let election = Arc::new(Election::new(&options, candidate.clone())?);
+        let election = Arc::new(Election::new(&options, candidate.clone())?.with_timeout(election_timeout));
         Ok(Self {
             instance: instance.clone(),
             candidate: candidate.clone(),
             config,
             options,
             election,
+            election_timeout,
             local_member,
         })
     }
@@ -83,7 +87,11 @@ impl StoreConnection {
 impl SharedStore {
     /// Connects to the instance's state as one of several servers. The first server admits itself. Returns `None` for
     /// the embedded store, which cannot be shared.
-    pub async fn connect(instance: &Instance, candidate: Candidate) -> Result<Option<Self>> {
+    pub async fn connect(
+        instance: &Instance,
+        candidate: Candidate,
+        election_timeout: Duration,
+    ) -> Result<Option<Self>> {
         let record = StoreRecord::read(instance)?.unwrap_or_default();
         if record.state.location.backend == Backend::Embedded {
             return Ok(None);
@@ -93,6 +101,7 @@ impl SharedStore {
             &candidate,
             record.state.clone(),
             StartMode::from_record(&record),
+            election_timeout,
         )
         .await?;
         if record.shared.is_none() {

@@ -213,7 +213,9 @@ impl StoreTracker {
         let is_initiator = record.remnants.iter().any(|remnant| remnant.name == name);
         let (config, shared) = info.save(instance)?;
         let mode = if is_initiator { StartMode::First } else { StartMode::Known(shared.clone()) };
-        let connection = StoreConnection::connect(instance, &previous.candidate, config, mode).await?;
+        let connection =
+            StoreConnection::connect(instance, &previous.candidate, config, mode, previous.election_timeout)
+                .await?;
         connection.election.admit(&previous.candidate).await?;
         tracing::info!(
             "the state has moved: {}",
@@ -332,8 +334,14 @@ impl State {
             let OpenStore::Etcd { store: previous, term: Some(term), .. } = &*opened else {
                 bail!("this server is not the leader");
             };
-            let connection =
-                StoreConnection::connect(instance, &old.candidate, config, StartMode::First).await?;
+            let connection = StoreConnection::connect(
+                instance,
+                &old.candidate,
+                config,
+                StartMode::First,
+                old.election_timeout,
+            )
+            .await?;
             let destination = Etcd::create_after(&connection.options, from.revision()).await?;
             store::copy(&*from, &destination).await?;
             drop(destination);

@@ -8,6 +8,7 @@ use k8s_openapi::api::discovery::v1::{
 };
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+use crate::nodes::silent_node_of;
 use crate::objects::{is_terminating, name, namespace};
 use crate::pods::{address, is_ready, is_terminal, long_running_containers, node_name, spec};
 use crate::world::World;
@@ -112,8 +113,13 @@ pub(super) fn group_by_ports(world: &World, service: &Service) -> EndpointsByPor
     groups
 }
 
+/// Returns whether the pod is Ready and its node responds.
+pub fn is_serving(world: &World, pod: &Pod) -> bool {
+    is_ready(pod) && silent_node_of(world, pod).is_none()
+}
+
 fn endpoint(world: &World, service: &Service, pod: &Pod) -> Endpoint {
-    let serving = is_ready(pod);
+    let serving = is_serving(world, pod);
     let terminating = is_terminating(&pod.metadata);
     let ready = publishes_not_ready(service) || (serving && !terminating);
     let zone = node_name(pod)

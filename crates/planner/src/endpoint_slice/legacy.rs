@@ -7,11 +7,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
 use super::endpoints::{
-    Port, copied_labels, hostname, pods_of, ports_of, publishes_not_ready, service_name, target_ref,
+    Port, copied_labels, hostname, is_serving, pods_of, ports_of, publishes_not_ready, service_name,
+    target_ref,
 };
 use crate::objects::{guarded_patch, is_terminating, name, namespace};
 use crate::plan::{Action, Plan};
-use crate::pods::{address, is_ready, node_name};
+use crate::pods::{address, node_name};
 use crate::world::{World, to_value};
 
 /// The label that names the controller of an Endpoints object.
@@ -67,7 +68,7 @@ fn endpoints(world: &World, service: &Service) -> Endpoints {
             continue;
         }
         let (ready, not_ready) = groups.entry(ports).or_default();
-        let list = if publish_not_ready || is_ready(pod) { ready } else { not_ready };
+        let list = if publish_not_ready || is_serving(world, pod) { ready } else { not_ready };
         list.push(endpoint_address(pod, service));
     }
     let mut labels = copied_labels(service);

@@ -10,7 +10,7 @@ mod legacy;
 mod mirror;
 mod slices;
 
-pub use endpoints::{find_port, publishes_not_ready};
+pub use endpoints::{find_port, is_serving, publishes_not_ready};
 pub(crate) use index::services_of;
 pub use index::{ServicesByLabel, SlicesByService};
 pub use index::{service_of, slices_of};
@@ -20,7 +20,8 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use serde_json::Value;
 
 use crate::Planner;
-use crate::objects::{controller_of, delete, label, uid};
+use crate::nodes::{is_silent, pods_on};
+use crate::objects::{controller_of, delete, label, name, uid};
 use crate::plan::Plan;
 use crate::world::{Key, KindName, Object, World};
 
@@ -60,6 +61,10 @@ impl Planner for EndpointSlicePlanner {
             Object::Service(service) => vec![Key::from_meta(&service.metadata)],
             // A Service that no longer selects the pod is found through the pod's old version.
             Object::Pod(pod) => index::services_of(world, pod),
+            // A node that responds again is found through its old version.
+            Object::Node(node) if is_silent(node) => {
+                pods_on(world, name(&node.metadata)).flat_map(|pod| index::services_of(world, pod)).collect()
+            }
             Object::EndpointSlice(slice) => service_of(slice).into_iter().collect(),
             Object::Endpoints(endpoints) => vec![Key::from_meta(&endpoints.metadata)],
             _ => Vec::new(),

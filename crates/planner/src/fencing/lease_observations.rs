@@ -8,7 +8,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use serde_json::json;
 
-use super::{FENCED_ANNOTATION, LEASE_NAMESPACE, failover_timeout, fence_timeout, is_fenced};
+use super::{FENCED_ANNOTATION, FencePolicy, LEASE_NAMESPACE, failover_timeout, fence_policy, is_fenced};
 use crate::objects::{guarded_patch, name, namespace};
 use crate::plan::Action;
 use crate::{Change, Object};
@@ -23,7 +23,18 @@ struct Observation {
     lease: Arc<Lease>,
     renewed: Option<MicroTime>,
     observed_at: SignedDuration,
-    timeout: SignedDuration,
+    policy: FencePolicy,
+}
+
+/// A lease that was not renewed in time.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ExpiredLease {
+    /// The node's name.
+    pub node: String,
+    /// The node's policy, whose witnesses must [confirm](FencePolicy::is_confirmed) the expiry first.
+    pub policy: FencePolicy,
+    /// The patch that marks the lease.
+    pub mark: Action,
 }
 
 impl LeaseObservations {
@@ -44,36 +55,40 @@ impl LeaseObservations {
     /// Records a lease observed at `observed_at`. Returns whether it has a deadline to track.
     pub fn observe_lease(&mut self, lease: &Arc<Lease>, observed_at: SignedDuration) -> bool {
         let node = name(&lease.metadata);
-        let Some(fence_after) = fence_timeout(lease).filter(|_| !is_fenced(lease)) else {
+        let Some(policy) = fence_policy(lease).filter(|_| !is_fenced(lease)) else {
             self.0.remove(node);
             return false;
         };
         let renewed = lease.spec.as_ref().and_then(|spec| spec.renew_time.clone());
-        let timeout = failover_timeout(fence_after);
         // Other changes to a lease are not renewals, but the conditional patch needs its latest version.
         let before =
-            self.0.get(node).filter(|previous| previous.renewed == renewed && previous.timeout == timeout);
+            self.0.get(node).filter(|previous| previous.renewed == renewed && previous.policy == policy);
         let observed_at = before.map_or(observed_at, |previous| previous.observed_at);
         self.0
-            .insert(node.to_owned(), Observation { lease: Arc::clone(lease), renewed, observed_at, timeout });
+            .insert(node.to_owned(), Observation { lease: Arc::clone(lease), renewed, observed_at, policy });
         true
     }
 
-    /// Returns the patches that mark expired leases, and the next deadline.
-    pub fn due(&self, elapsed: SignedDuration, now: Timestamp) -> (Vec<Action>, Option<SignedDuration>) {
-        let (mut marks, mut next) = (Vec::new(), None);
-        for observation in self.0.values() {
-            let deadline = observation.observed_at + observation.timeout;
+    /// Returns the expired leases, and the next deadline.
+    pub fn due(
+        &self,
+        elapsed: SignedDuration,
+        now: Timestamp,
+    ) -> (Vec<ExpiredLease>, Option<SignedDuration>) {
+        let (mut expired, mut next) = (Vec::new(), None);
+        for (node, observation) in &self.0 {
+            let deadline = observation.observed_at + failover_timeout(observation.policy.timeout);
             if deadline <= elapsed {
                 let since = apimachinery::time::format_seconds(now);
-                marks.push(guarded_patch(
+                let mark = guarded_patch(
                     &*observation.lease,
                     json!({"metadata": {"annotations": {FENCED_ANNOTATION: since}}}),
-                ));
+                );
+                expired.push(ExpiredLease { node: node.clone(), policy: observation.policy.clone(), mark });
             } else {
                 next = Some(next.map_or(deadline, |next: SignedDuration| next.min(deadline)));
             }
         }
-        (marks, next)
+        (expired, next)
     }
 }

@@ -10,8 +10,11 @@
 //!    stopped, and never restarts a pod that was bound before.
 //! 4. A pod is force-deleted only after the API server confirms that the mark is still present, which proves that the
 //!    pod was bound before its removal.
+//!
+//! With several servers, [`witnesses`] extends steps 1 and 2.
 
 mod lease_observations;
+mod witnesses;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -26,11 +29,12 @@ use crate::pod_gc::fail_and_force_delete;
 use crate::pods::node_name;
 use crate::world::{Key, KindName, Object, World};
 
-pub use lease_observations::LeaseObservations;
+pub use lease_observations::{ExpiredLease, LeaseObservations};
+pub use witnesses::{FenceDeadline, FencePolicy, WitnessReport};
 
 /// The namespace of node leases.
 pub const LEASE_NAMESPACE: &str = "kube-node-lease";
-/// The lease annotation with the number of seconds without a renewal after which the node's pods have stopped.
+/// The lease annotation with the node's [`FencePolicy`].
 pub const FENCE_AFTER: &str = "stead.dev/fence-after";
 /// The lease annotation with the time at which the node was declared fenced.
 pub const FENCED_ANNOTATION: &str = "stead.dev/given-up";
@@ -50,8 +54,12 @@ pub(crate) fn fence_timeout_of(world: &World, node: &str) -> Option<SignedDurati
 
 /// Returns the fence timeout declared in a node's lease.
 pub fn fence_timeout(lease: &Lease) -> Option<SignedDuration> {
-    let seconds = annotation(&lease.metadata, FENCE_AFTER)?.parse::<u32>().ok()?;
-    Some(SignedDuration::from_secs(seconds.into()))
+    Some(fence_policy(lease)?.timeout)
+}
+
+/// Returns the policy declared in a node's lease.
+pub fn fence_policy(lease: &Lease) -> Option<FencePolicy> {
+    FencePolicy::parse(annotation(&lease.metadata, FENCE_AFTER)?)
 }
 
 /// Returns whether the lease's node has been declared fenced.

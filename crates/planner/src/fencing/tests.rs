@@ -6,7 +6,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use serde_json::json;
 
-use super::{FENCE_AFTER, FENCED_ANNOTATION, LEASE_NAMESPACE, LeaseObservations};
+use super::{ExpiredLease, FENCE_AFTER, FENCED_ANNOTATION, LEASE_NAMESPACE, LeaseObservations};
 use crate::plan::Action;
 
 /// The node's fence timeout, in seconds.
@@ -117,7 +117,7 @@ impl Simulation {
             }
             Event::CheckDeadlines => {
                 let (marks, _) = self.observations.due(self.elapsed(now), Timestamp::UNIX_EPOCH);
-                for mark in marks {
+                for ExpiredLease { mark, .. } in marks {
                     let Action::Patch { patch, .. } = mark else { panic!("{mark:?}") };
                     if patch["metadata"]["resourceVersion"] == *self.revision.to_string() {
                         self.fenced_at.get_or_insert(now);

@@ -322,3 +322,21 @@ fn traffic_distribution_sets_topology_hints() {
         json!({"forNodes": [{"name": "node-a"}], "forZones": [{"name": "cellar"}]})
     );
 }
+
+#[test]
+fn endpoints_on_a_silent_node_are_not_ready_and_its_pods_are_untouched() {
+    let mut sim = cluster(headless(), &["web-0"]);
+    sim.ready("web-0");
+    sim.settle();
+    let pod = sim.pod("web-0").cloned();
+    for (annotations, expected, list) in [
+        (json!({planner::nodes::SILENT: "true"}), "web-0 -/-/-", "notReadyAddresses"),
+        (json!({}), "web-0 ready/serving/-", "addresses"),
+    ] {
+        sim.edit("Node", "node-a", |node| node["metadata"]["annotations"] = annotations.clone());
+        sim.settle();
+        assert_eq!(endpoints(&sim), [expected]);
+        assert!(sim.get("Endpoints", "default", "web").expect("Endpoints")["subsets"][0][list].is_array());
+        assert_eq!(sim.pod("web-0"), pod.as_ref());
+    }
+}

@@ -8,9 +8,9 @@ use anyhow::{Context, Result, anyhow, bail};
 use apimachinery::inject::Clock;
 use apiserver::{ApiServer, UserInfo};
 use client::{Clients, Informers};
-use cluster::advertise;
 use cluster::settings::{EffectiveSettings, Settings};
 use cluster::tasks::TaskGroup;
+use cluster::{advertise, join, silent_nodes};
 use datadir::{Instance, topdir};
 use dns::Dns;
 use images::ImageStore;
@@ -66,15 +66,21 @@ pub(super) async fn start(
         context.register_metrics(api, None, node_metrics);
     }
     // Start after the node, so that controllers do not act on pod statuses from before the restart.
-    context.start(node_name, group);
+    context.start(api, node_name, group);
     Ok(())
 }
 
 /// Starts only the controllers, for an API server whose nodes all run as joined nodes.
-pub(super) fn start_controllers_for(api: &ApiServer, host: String, components: &Components) {
-    let context = ControllerContext::for_api(api, &components.clients);
+pub(super) fn start_controllers_for(
+    api: &ApiServer,
+    instance: &Instance,
+    host: String,
+    components: &Components,
+) {
+    let mut context = ControllerContext::for_api(api, &components.clients);
+    context.clients = context.clients.with_witnesses(join::witnesses(instance.kubeconfig()));
     context.register_metrics(api, None, None);
-    context.start(host, &components.clients);
+    context.start(api, host, &components.clients);
 }
 
 /// The dependencies of the controllers.
@@ -108,7 +114,9 @@ impl ControllerContext {
         }));
     }
 
-    fn start(self, host: String, group: &TaskGroup) {
+    fn start(self, api: &ApiServer, host: String, group: &TaskGroup) {
+        let (informers, clients) = (Arc::clone(&self.informers), self.clients.clone());
+        group.spawn_until_stop(silent_nodes::run(api.clone(), informers, clients, host.clone()));
         let stop = group.stop.clone();
         group.spawn(async move {
             let Self { clients, informers, clock, metrics } = self;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow};
 use apimachinery::status::Status;
 use apiserver::pki::Pki;
-use apiserver::{ApiServer, Server};
+use apiserver::{ApiServer, Server, Witness};
 use client::Clients;
 use cluster::admission::{Leader, Peers};
 use cluster::join::{self, Membership};
@@ -75,17 +75,19 @@ pub(super) async fn run(
     let server =
         Server { name: name.clone(), address: advertise::advertise_address(address)?, is_ready: true };
     let candidate = Candidate { name: name.clone(), address: server.address.to_string() };
-    let shared_store = SharedStore::connect(instance, candidate.clone()).await?;
+    let shared_store = SharedStore::connect(instance, candidate.clone(), settings.election_timeout).await?;
     let shared_store = Arc::new(shared_store.context("the state is in a local file")?);
     let _ = components.shared_store.set(Arc::clone(&shared_store));
     let clients = &components.clients;
     let router =
-        ConnectionRouter::new(&name, shared_store.leader(), &instance.kubeconfig(), clients.stop.clone());
+        ConnectionRouter::new(&name, shared_store.leader(), &instance.kubeconfig(), clients.stop.clone())
+            .with_relays(other_servers(instance, &candidate));
     components.server.spawn(router.clone().listen(listener, components.server.stop.clone()));
 
     let services = instance.service_cidr()?.unwrap_or(settings.service_cidr);
     let names = api::server_names(settings.pod_cidr, services, address.ip())?;
     let pki = Arc::new(Pki::load_or_create(&instance.dir.join("pki"), &names)?);
+    router.set_witness(Witness::new(&name, Arc::clone(&pki)));
     let local_address = api::local_address(address);
     let admin = AdminKubeconfig {
         pki: Arc::clone(&pki),
@@ -133,6 +135,12 @@ pub(super) async fn run(
         released.context("this server was removed, but the others still need its etcd: start it again")??;
     }
     Ok(next)
+}
+
+/// Returns a function that reads the saved addresses of all servers but `local`.
+fn other_servers(instance: &Instance, local: &Candidate) -> impl Fn() -> Vec<String> + use<> {
+    let (instance, local) = (instance.clone(), local.address.clone());
+    move || instance.servers().into_iter().flatten().filter(|address| *address != local).collect()
 }
 
 /// Waits until a leader serves the API. Fails if there is none and this server can never lead.
@@ -306,7 +314,7 @@ impl Candidacy {
         let accepted = self.router.start_serving();
         components.server.spawn(async move { server.serve(accepted, &pki, stop.cancelled()).await });
         components.server.spawn_until_stop(async move { keys.run().await });
-        components::start_controllers_for(&api, self.server.name.clone(), components);
+        components::start_controllers_for(&api, &self.instance, self.server.name.clone(), components);
         // Clients are already being served at this point.
         tokio::select! {
             role_change = self.publish_loop(&api, &peers, state) => role_change,

@@ -117,6 +117,8 @@ pub(super) async fn start(
         Some(local_api) => (local_api.clients, local_api.serving),
         None => (Clients::shared(client.clone()), watch::Sender::new(false).subscribe()),
     };
+    let kubeconfig = if instance.is_ha_server() { instance.node_kubeconfig() } else { instance.kubeconfig() };
+    let clients = clients.with_witnesses(join::witnesses(kubeconfig));
     let identity = NodeIdentity { name: &membership.node, host_ip, publishes_service_status };
     let (node, informers) = components::start_member(
         (effective, pods),

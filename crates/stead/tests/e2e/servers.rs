@@ -1,6 +1,7 @@
 //! Tests three servers and one worker: after the loss of any server, the API responds and StatefulSets are reconciled.
 
 mod drain;
+mod outages;
 
 use std::path::Path;
 use std::process::{Child, Stdio};
@@ -62,7 +63,9 @@ pub(crate) fn healthy_leader(server: &Stead) -> usize {
     poll(|| {
         let output = server.try_run("store show");
         let stdout = String::from_utf8_lossy(&output.stdout);
-        let leads = |name| stdout.contains(&format!("{name} leads the servers a, b, c: 3 of 3 are healthy, and one can"));
+        let leads = |name| {
+            stdout.contains(&format!("{name} leads the servers a, b, c: 3 of 3 are healthy, and one can"))
+        };
         ["a", "b", "c"].into_iter().position(leads).ok_or_else(|| format!("{output:?}"))
     })
 }

@@ -29,7 +29,7 @@ impl Server {
     }
 
     async fn connect(&self) -> SharedStore {
-        SharedStore::connect(&self.instance(), self.candidate.clone())
+        SharedStore::connect(&self.instance(), self.candidate.clone(), store::ELECTION_TIMEOUT)
             .await
             .unwrap()
             .expect("a state in etcd")

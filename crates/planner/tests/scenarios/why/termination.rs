@@ -121,6 +121,20 @@ fn reports_deadline_of_self_fencing_node() {
         → if you are sure that node node-a is powered off, force-delete all its pods: stead node off node-a
       └ its pods are considered stopped in 8 s unless it reconnects: it stops them itself after 30 s out of contact (--fence-after)
     ");
+    let mut overdue = sim_after("set replicas=1");
+    overdue.edit("Node", "node-a", |node| {
+        node["status"]["conditions"][0] =
+            json!({"type": "Ready", "status": "Unknown", "lastTransitionTime": timestamp_at(0)});
+    });
+    overdue.tick(15);
+    overdue.edit_in("Lease", LEASE_NAMESPACE, "node-a", |lease| {
+        lease["metadata"]["annotations"] = json!({FENCE_AFTER: "30 a b c"});
+    });
+    let cause = why(&overdue, "node/node-a");
+    assert!(
+        cause.contains("stopped once 2 of the servers a, b, c confirm that it is out of contact"),
+        "{cause}"
+    );
     sim.edit_in("Lease", LEASE_NAMESPACE, "node-a", |lease| {
         lease["metadata"]["annotations"][FENCED_ANNOTATION] = timestamp_at(13).into();
     });

@@ -1,0 +1,72 @@
+//! Requests to servers as fencing witnesses ([`planner::fencing`]). They work without a leader.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{BoxFuture, ready};
+use futures::stream::{BoxStream, FuturesUnordered, StreamExt};
+use http::Method;
+use jiff::SignedDuration;
+use kube::Client;
+use planner::World;
+use planner::fencing::WitnessReport;
+use planner::nodes::SERVER;
+use planner::objects::annotation;
+use serde_json::Value;
+use tokio::time::{Instant, timeout};
+
+use crate::send_json;
+
+type Reports = BoxStream<'static, WitnessReport>;
+type Connect = dyn Fn(String) -> BoxFuture<'static, Option<Client>> + Send + Sync;
+
+/// A client of all witnesses. Cheap to clone.
+#[derive(Clone)]
+pub struct Witnesses(Arc<Connect>);
+
+impl Witnesses {
+    /// Uses `connect` to create a client for the witness at an API address.
+    pub fn new(
+        connect: impl Fn(String) -> BoxFuture<'static, Option<Client>> + Send + Sync + 'static,
+    ) -> Self {
+        Self(Arc::new(connect))
+    }
+
+    /// Records a contact of `node` with the servers `names`. Yields the responses that arrive within `limit`.
+    pub fn contact(&self, world: &World, names: &BTreeSet<String>, node: &str, limit: Duration) -> Reports {
+        self.send(&Method::POST, world, names, node, limit)
+    }
+
+    /// Queries the servers `names` for the last contact of `node`. Yields the responses that arrive within `limit`.
+    pub fn query(&self, world: &World, names: &BTreeSet<String>, node: &str, limit: Duration) -> Reports {
+        self.send(&Method::GET, world, names, node, limit)
+    }
+
+    fn send(
+        &self,
+        method: &Method,
+        world: &World,
+        names: &BTreeSet<String>,
+        node: &str,
+        limit: Duration,
+    ) -> Reports {
+        let started = Instant::now();
+        let addresses =
+            names.iter().filter_map(|name| annotation(&world.nodes.get("", name)?.metadata, SERVER));
+        let requests = addresses.map(|address| {
+            let (client, method, path) =
+                ((self.0)(address.to_owned()), method.clone(), format!("/contacts/{node}"));
+            timeout(limit, async move {
+                let response = send_json(&client.await?, method, &path, &Value::Null).await.ok()?;
+                Some(WitnessReport {
+                    // Another server may have the address by now.
+                    witness: response["witness"].as_str()?.to_owned(),
+                    silence: SignedDuration::from_millis(response["silenceMillis"].as_i64()?),
+                    latency: started.elapsed().try_into().ok()?,
+                })
+            })
+        });
+        requests.collect::<FuturesUnordered<_>>().filter_map(|report| ready(report.ok().flatten())).boxed()
+    }
+}
