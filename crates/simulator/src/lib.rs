@@ -17,6 +17,7 @@ mod chaos;
 mod checked_planners;
 mod convergence;
 mod faults;
+mod fencing;
 mod host;
 mod invariants;
 mod kubelet;
@@ -33,6 +34,7 @@ mod user;
 mod watch;
 mod worker;
 
+pub use fencing::simulate_fencing;
 pub use log::{Failure, Outcome};
 pub use run::{RunLength, simulate, simulate_broken, simulate_verbose};
 pub use sabotage::Sabotage;
