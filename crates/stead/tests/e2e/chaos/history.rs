@@ -59,9 +59,10 @@ fn history_is_linearizable_under_faults() {
     }
     let (records, events) = workload.finish();
     println!(
-        "seed {seed}, {:.0?}, {} leadership terms, {} watch events",
+        "seed {seed}, {:.0?}, {} leadership terms, {} etcd crashes, {} watch events",
         start.elapsed(),
-        cluster.terms(),
+        cluster.count_logged("this server is now the leader"),
+        cluster.count_logged("etcd exited"),
         events.len()
     );
     print_figures(&records, outages);

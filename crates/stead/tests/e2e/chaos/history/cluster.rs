@@ -10,6 +10,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rand::RngExt;
 use rand::rngs::StdRng;
+use serde_json::json;
 
 use crate::harness::{
     CpuLimit, Disk, Host, Hosts, PacketLoss, Stead, Suspended, WallClock, etcd_of, throttle, until,
@@ -106,10 +107,10 @@ impl Cluster {
         healthy_leader(&self.servers[0])
     }
 
-    /// Returns the number of leadership terms so far.
-    pub(super) fn terms(&self) -> usize {
+    /// Returns how often the servers have logged `message`.
+    pub(super) fn count_logged(&self, message: &str) -> usize {
         let log = |server: &Stead| fs::read_to_string(server.dir().with_extension("log")).expect("a log");
-        self.servers.iter().map(|server| log(server).matches("this server is now the leader").count()).sum()
+        self.servers.iter().map(|server| log(server).matches(message).count()).sum()
     }
 
     /// Injects a fault, and reverts it after `length`.
@@ -152,7 +153,12 @@ impl Cluster {
             }
             Fault::FullDisk => {
                 let filler = self.disks[target].fill(0);
+                // etcd preallocates its log, so only the growth of its database needs space.
+                let (server, data) = (&self.servers[others[0]], "x".repeat(900_000));
+                let large = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "large"}, "data": {"x": data}});
+                server.run_with_stdin("create -f -", &large.to_string());
                 throttle(length);
+                server.try_run("delete configmap large");
                 fs::remove_file(filler).expect("the filler exists");
             }
             Fault::LimitCpu => {
