@@ -59,13 +59,7 @@ impl Explainer<'_> {
                 }));
                 causes.extend(self.fencing_status(name, ready));
             }
-            Some(_) if nodes::is_silent(node) => causes.push(
-                Cause::new(
-                    "it does not respond, so Services do not use its pods, which may still be running",
-                )
-                .fix("check its power and network, and that stead runs there"),
-            ),
-            Some(_) => {}
+            Some(_) => causes.extend(silence(node)),
         }
         for active in conditions
             .iter()
@@ -285,4 +279,12 @@ pub(super) fn out_of_service(name: &str) -> Fix {
 pub(super) fn uncordon(name: &str) -> Fix {
     let command = format!(r#"stead patch node {name} -p '{{"spec":{{"unschedulable":false}}}}'"#);
     Fix::run(Remedy::Uncordon, "uncordon it", command)
+}
+
+/// Explains a node that is still Ready although its host has stopped responding.
+fn silence(node: &Node) -> Option<Cause> {
+    nodes::is_silent(node).then(|| {
+        Cause::new("it does not respond, so Services do not use its pods, which may still be running")
+            .fix("check its power and network, and that stead runs there")
+    })
 }

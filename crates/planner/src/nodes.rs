@@ -65,7 +65,7 @@ pub const VOTER: &str = "stead.dev/etcd-voter";
 /// The annotation that a server sets on itself while its voting etcd member is lagging.
 pub const ETCD_LAGGING: &str = "stead.dev/etcd-behind";
 
-/// The annotation of a node whose host has stopped responding. Services do not use its pods, which may still be running.
+/// The annotation of a node whose host has stopped responding. Services do not use its pods, which may still run.
 pub const SILENT: &str = "stead.dev/silent";
 
 /// The well-known role label of control plane nodes.

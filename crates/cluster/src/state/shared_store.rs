@@ -35,7 +35,7 @@ pub(super) struct StoreConnection {
     pub(super) config: StoreConfig,
     pub(super) options: EtcdOptions,
     pub(super) election: Arc<Election>,
-    pub(super) election_timeout: Duration,
+    election_timeout: Duration,
     /// Set only for a managed etcd.
     pub(super) local_member: Option<LocalMember>,
 }
@@ -73,6 +73,11 @@ impl StoreConnection {
             election_timeout,
             local_member,
         })
+    }
+
+    /// Connects the same server to another store.
+    pub(super) async fn connect_to(&self, config: StoreConfig, mode: StartMode) -> Result<Self> {
+        Self::connect(&self.instance, &self.candidate, config, mode, self.election_timeout).await
     }
 
     /// Starts reconciling this server's etcd member, if it has one.

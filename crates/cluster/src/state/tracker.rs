@@ -213,9 +213,7 @@ impl StoreTracker {
         let is_initiator = record.remnants.iter().any(|remnant| remnant.name == name);
         let (config, shared) = info.save(instance)?;
         let mode = if is_initiator { StartMode::First } else { StartMode::Known(shared.clone()) };
-        let connection =
-            StoreConnection::connect(instance, &previous.candidate, config, mode, previous.election_timeout)
-                .await?;
+        let connection = previous.connect_to(config, mode).await?;
         connection.election.admit(&previous.candidate).await?;
         tracing::info!(
             "the state has moved: {}",
@@ -334,14 +332,7 @@ impl State {
             let OpenStore::Etcd { store: previous, term: Some(term), .. } = &*opened else {
                 bail!("this server is not the leader");
             };
-            let connection = StoreConnection::connect(
-                instance,
-                &old.candidate,
-                config,
-                StartMode::First,
-                old.election_timeout,
-            )
-            .await?;
+            let connection = old.connect_to(config, StartMode::First).await?;
             let destination = Etcd::create_after(&connection.options, from.revision()).await?;
             store::copy(&*from, &destination).await?;
             drop(destination);

@@ -79,10 +79,7 @@ pub(super) async fn run(
     let shared_store = Arc::new(shared_store.context("the state is in a local file")?);
     let _ = components.shared_store.set(Arc::clone(&shared_store));
     let clients = &components.clients;
-    let router =
-        ConnectionRouter::new(&name, shared_store.leader(), &instance.kubeconfig(), clients.stop.clone())
-            .with_relays(other_servers(instance, &candidate));
-    components.server.spawn(router.clone().listen(listener, components.server.stop.clone()));
+    let router = start_router(instance, &candidate, &shared_store, listener, components);
 
     let services = instance.service_cidr()?.unwrap_or(settings.service_cidr);
     let names = api::server_names(settings.pod_cidr, services, address.ip())?;
@@ -137,10 +134,20 @@ pub(super) async fn run(
     Ok(next)
 }
 
-/// Returns a function that reads the saved addresses of all servers but `local`.
-fn other_servers(instance: &Instance, local: &Candidate) -> impl Fn() -> Vec<String> + use<> {
-    let (instance, local) = (instance.clone(), local.address.clone());
-    move || instance.servers().into_iter().flatten().filter(|address| *address != local).collect()
+/// Starts routing the connections of `listener` to the leader.
+fn start_router(
+    instance: &Instance,
+    local: &Candidate,
+    store: &SharedStore,
+    listener: tokio::net::TcpListener,
+    components: &Components,
+) -> ConnectionRouter {
+    let (saved, own, stop) = (instance.clone(), local.address.clone(), components.clients.stop.clone());
+    let others = move || saved.servers().into_iter().flatten().filter(|address| *address != own).collect();
+    let router =
+        ConnectionRouter::new(&local.name, store.leader(), &instance.kubeconfig(), stop).with_relays(others);
+    components.server.spawn(router.clone().listen(listener, components.server.stop.clone()));
+    router
 }
 
 /// Waits until a leader serves the API. Fails if there is none and this server can never lead.
