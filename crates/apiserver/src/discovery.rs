@@ -134,7 +134,8 @@ fn groups(kinds: &Catalogue) -> Vec<&'static str> {
     let rank = |group: &str| {
         GROUP_PRIORITIES.iter().position(|known| *known == group).unwrap_or(GROUP_PRIORITIES.len())
     };
-    groups.sort_unstable_by_key(|group| (rank(group), *group));
+    // stead's group is last, so that `backups` means the custom resource of an installed operator.
+    groups.sort_unstable_by_key(|group| (*group == registry::STEAD_GROUP, rank(group), *group));
     groups.dedup();
     groups
 }

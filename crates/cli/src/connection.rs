@@ -85,6 +85,21 @@ impl Connection {
         }
     }
 
+    /// Returns `--namespace`.
+    pub fn namespace(&self) -> Option<&str> {
+        self.namespace.as_deref()
+    }
+
+    /// Returns a client of the selected cluster and the namespace to work in, without sending a request.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the kubeconfig is missing or unusable.
+    pub async fn client(&self) -> anyhow::Result<(kube::Client, String)> {
+        let session = self.open(Out::null(), Out::new(std::io::stderr())).await?;
+        Ok((session.api.client().clone(), session.namespace.clone()))
+    }
+
     /// Returns `--data-dir` or the default data directory.
     pub fn data_dir(&self) -> PathBuf {
         self.data_dir.clone().unwrap_or_else(|| PathBuf::from(DEFAULT_DATA_DIR))

@@ -132,7 +132,10 @@ impl Session {
 
     /// Resolves a name such as `sts` or `statefulsets.apps`, from the built-in table or by discovery.
     pub(crate) async fn resource(&self, word: &str) -> Result<Resource, Error> {
-        if let Some(kind) = registry::by_name(word) {
+        // Operators also define kinds such as Backup, and discovery prefers theirs.
+        let is_unambiguous =
+            |kind: &&registry::Kind| kind.group != registry::STEAD_GROUP || word.contains('.');
+        if let Some(kind) = registry::by_name(word).filter(is_unambiguous) {
             return Ok(Resource::from(kind));
         }
         let all = resource::discover(&self.api).await?;

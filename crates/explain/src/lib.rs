@@ -7,6 +7,7 @@
 //! **Invariant: no I/O, clock or randomness, and nothing is guessed: the chain ends where the evidence ends.**
 
 mod api_text;
+mod backup;
 mod budget;
 mod cause;
 mod claim;
@@ -98,6 +99,9 @@ pub fn explain(
                 pod.metadata.namespace.as_deref() == Some(namespace)
                     && explainer.includes_pod(kind, name, pod)
             }));
+            if kind == "StatefulSet" {
+                chain.causes.extend(explainer.backups_of_set(namespace, name));
+            }
             chain
         }
         None => Chain {

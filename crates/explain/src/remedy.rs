@@ -34,6 +34,8 @@ pub enum Remedy {
     SetImage,
     /// Imports an image archive.
     ImportImage,
+    /// Repeats a backup that failed, is partial or is overdue.
+    CreateBackup,
     /// Returns to the image that can read the data.
     RestoreImage,
     /// Resumes a paused rollout.

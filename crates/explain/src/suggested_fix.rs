@@ -37,6 +37,9 @@ pub(super) fn render(world: &World, waiting: &Waiting) -> Option<Fix> {
         SuggestedFix::RecreateJob => {
             "fix the cause, then delete and recreate the job: a finished job does not run again".into()
         }
+        SuggestedFix::CreateBackup { repository, all_namespaces } => {
+            crate::backup::create_backup(repository, (!all_namespaces).then_some(namespace.as_str()))
+        }
         SuggestedFix::DeleteConflictingClaim => Fix::run(
             Remedy::DeleteConflictingClaim,
             "rename the pod or its volume, or delete that PVC",

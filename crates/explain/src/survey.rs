@@ -41,6 +41,8 @@ pub struct Survey {
     pub waiting: Vec<ExplainedObject>,
     /// Recent crashes of containers that are ready again.
     pub crashes: Vec<Cause>,
+    /// The namespace and the last complete backup of each StatefulSet, if backups are in use.
+    pub backups: Vec<(String, Cause)>,
 }
 
 /// Returns the namespaced kinds that have a planner, without duplicates.
@@ -83,13 +85,22 @@ pub fn survey(
                     .is_some_and(|(owner, ..)| kinds.iter().any(|kind| *kind == owner)))
     });
     let mut survey = Survey { crashes, ..Survey::default() };
+    // The backups of the whole cluster concern every namespace.
+    let covering = namespace.filter(|_| kind.is_none()).map(|namespace| explainer.backup_problems(namespace));
     for kind in kinds {
         let scope = namespace.filter(|_| !world.is_cluster_scoped(kind));
         let mut objects = scope.map_or_else(|| world.objects(), |namespace| world.objects_in(namespace));
         objects.retain(|object| object.kind().1 == kind);
+        let outside =
+            covering.iter().flatten().filter(|(other, key)| *other == kind && Some(&*key.namespace) != scope);
+        objects.extend(outside.filter_map(|(_, key)| world.find(kind, &key.namespace, &key.name)));
         for object in objects {
             survey.checked += 1;
             let reference = object.reference();
+            if kind == "StatefulSet" {
+                let last = explainer.last_backup(&reference.namespace, &reference.name);
+                survey.backups.extend(last.map(|cause| (reference.namespace.clone(), cause)));
+            }
             let key = (kind.to_owned(), reference.namespace.clone(), reference.name.clone());
             if explainer.explained.contains(&key) {
                 continue;

@@ -19,6 +19,7 @@ pub(super) fn sentence(waiting: &Waiting) -> Sentence {
         WaitCause::Rollout(wait) => wait.sentence(blocker),
         WaitCause::Hold(hold) => hold.sentence(),
         WaitCause::Job(wait) => job(wait, blocker),
+        WaitCause::Backup(wait) => crate::backup::sentence(wait),
         WaitCause::Deletion(wait) => deletion(wait, waiting),
         WaitCause::Storage(wait) => storage(wait, waiting),
         WaitCause::Scheduling(wait) => scheduling(wait, blocker),

@@ -33,6 +33,7 @@
 //!   changes (`world::CachedFields`, `world::Aggregate`). Planning a thousand replicas then reads no pod.
 
 mod actors;
+pub mod backup;
 pub mod cause;
 pub mod check;
 pub mod cluster_role_aggregation;
@@ -169,4 +170,6 @@ pub static PLANNERS: &[&dyn Planner] = &[
     &ephemeral_volume::EphemeralVolumes,
     &overlay::NodeIpam,
     &service_cidrs::ServiceCidrs,
+    &backup::BackupSchedulePlanner,
+    &backup::BackupPlanner,
 ];

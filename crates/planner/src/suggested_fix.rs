@@ -15,10 +15,17 @@ pub enum SuggestedFix {
     ReplacePod(String),
     /// Rename the waiting CRD, or delete the blocking one.
     RenameDefinition,
-    /// Clear `spec.suspend` of the waiting Job or CronJob.
+    /// Clear `spec.suspend` of the waiting Job, CronJob or schedule.
     Unsuspend,
     /// Delete and recreate the failed Job.
     RecreateJob,
+    /// Start another backup.
+    CreateBackup {
+        /// The repository; empty for the default.
+        repository: String,
+        /// Whether to back up the whole cluster.
+        all_namespaces: bool,
+    },
     /// Delete the blocking PVC, which occupies an ephemeral volume's name.
     DeleteConflictingClaim,
     /// Repair or unregister an unreachable aggregated API server.

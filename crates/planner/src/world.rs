@@ -30,6 +30,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::{ClusterResourceScope, Metadata, NamespaceResourceScope, Resource};
 use serde_json::Value;
 
+use crate::backup::maintenance::BackupMaintenance;
+use crate::backup::{Backup, BackupRepository, BackupSchedule};
 use crate::custom_resources::CustomResourceDefinition;
 use crate::endpoint_slice::{ServicesByLabel, SlicesByService};
 use crate::heartbeats::Heartbeats;
@@ -290,6 +292,11 @@ impl World {
         self.tables().flat_map(|table| objects(table, table.index().iter())).collect()
     }
 
+    /// Returns the objects of one kind.
+    pub fn objects_of_kind(&self, kind: KindName) -> Vec<Object> {
+        self.table_of(kind).into_iter().flat_map(|table| objects(table, table.index().iter())).collect()
+    }
+
     /// Returns whether a watch event for this revision is already cached, so that decoding can be skipped.
     pub fn skip_known_event(&mut self, kind: KindName, key: &Key, revision: u64) -> bool {
         self.table_of_mut(kind).is_some_and(|table| table.index_mut().skip_known_event(key, revision))
@@ -489,6 +496,10 @@ world! {
     ip_addresses: IPAddress;
     resource_quotas: ResourceQuota;
     runtime_classes: RuntimeClass;
+    backup_repositories: BackupRepository;
+    backup_schedules: BackupSchedule;
+    backups: Backup;
+    backup_maintenances: BackupMaintenance;
 }
 
 /// The pods of a cluster.

@@ -33,6 +33,7 @@ mod secret;
 mod service;
 mod service_account;
 mod stateful_set;
+mod stead;
 mod storage_class;
 mod volume_snapshot;
 mod volume_snapshot_class;
@@ -47,6 +48,7 @@ pub use reviews::REVIEW_KINDS;
 pub use scale::SCALE;
 pub use secret::KIND as SECRET;
 pub use service::{Allocations, KIND as SERVICE};
+pub use stead::STEAD_GROUP;
 
 /// Every built-in kind that stead stores and serves, in discovery order.
 pub static KINDS: &[&Kind] = &[
@@ -111,6 +113,10 @@ pub static KINDS: &[&Kind] = &[
     &declared::devices::RESOURCE_CLAIM,
     &declared::devices::RESOURCE_CLAIM_TEMPLATE,
     &declared::devices::RESOURCE_SLICE,
+    &stead::backup_repository::KIND,
+    &stead::backup_schedule::KIND,
+    &stead::backup::KIND,
+    &stead::backup_maintenance::KIND,
 ];
 
 /// The PodDisruptionBudget kind, used by evictions.

@@ -357,3 +357,19 @@
 - plural: volumesnapshotcontents
   given: {status: {readyToUse: true, restoreSize: 1024}}
   then: {Name: snapcontent-1, ReadyToUse: true, RestoreSize: 1024, DeletionPolicy: Delete, Driver: stead.dev/local, VolumeSnapshotClass: null, VolumeSnapshot: before-upgrade, VolumeSnapshotNamespace: default, Age: <unknown>}
+- plural: backuprepositories
+  given: {metadata: {creationTimestamp: "2026-01-01T11:00:00Z"}, status: {initialized: true, reason: WrongPassword}}
+  then: {Name: nightly, URL: "s3://acme/db", Node: <none>, Status: WrongPassword, Age: 60m}
+- plural: backupschedules
+  given:
+    metadata: {creationTimestamp: "2026-01-01T11:00:00Z"}
+    status: {overdue: true, lastSuccessfulTime: "2026-01-01T11:30:00Z"}
+  then: {Name: nightly, Schedule: "15 3 * * *", Repository: offsite, Status: Overdue, Last Backup: 30m, Age: 60m}
+- plural: backups
+  given:
+    metadata: {creationTimestamp: "2026-01-01T11:00:00Z"}
+    status: {phase: Partial, repository: offsite, id: 4f2a9c1d, size: 20971520}
+  then: {Name: nightly, Status: Partial, Repository: offsite, ID: 4f2a9c1d, Size: 20Mi, Age: 60m}
+- plural: backupmaintenances
+  given: {metadata: {creationTimestamp: "2026-01-01T11:00:00Z"}}
+  then: {Name: nightly, Operation: verify, Repository: offsite, Status: Pending, Age: 60m}

@@ -7,6 +7,8 @@ use std::collections::HashMap;
 use std::io::Read as _;
 
 pub(super) static COMPRESSED: &[u8] = include_bytes!("../../data/descriptions.txt.gz");
+/// The descriptions of `stead.dev/v1`.
+pub(super) static STEAD: &str = include_str!("../../data/stead-descriptions.txt");
 
 /// All descriptions, decompressed: about 700 KB.
 pub struct Descriptions {
@@ -19,7 +21,7 @@ impl Descriptions {
     /// Decompresses and indexes the descriptions.
     pub fn load() -> Self {
         // The data is embedded in the binary, and a test reads all of it.
-        Self::parse(decompress().expect("the packed descriptions can be read"))
+        Self::parse(decompress().expect("the packed descriptions can be read") + STEAD)
     }
 
     /// Parses the data: `type NAME`, then a tab and the type's description, then `field<TAB>text` lines. `\n` escapes a

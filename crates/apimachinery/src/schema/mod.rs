@@ -20,7 +20,8 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 /// The table as text.
-const TABLE: &str = include_str!("../../data/fields.txt");
+const TABLE: &str =
+    concat!(include_str!("../../data/fields.txt"), include_str!("../../data/stead-fields.txt"));
 
 /// The metadata of all built-in types.
 #[derive(Debug)]
@@ -254,8 +255,8 @@ impl Schema {
 
     /// Returns the raw field table and descriptions, so that callers can detect whether output derived from them is
     /// still current.
-    pub fn raw_data() -> [&'static [u8]; 2] {
-        [TABLE.as_bytes(), descriptions::COMPRESSED]
+    pub fn raw_data() -> [&'static [u8]; 3] {
+        [TABLE.as_bytes(), descriptions::COMPRESSED, descriptions::STEAD.as_bytes()]
     }
 
     /// The Kubernetes release that the table describes: `1.36`.
@@ -282,10 +283,10 @@ impl Schema {
     }
 
     /// Returns the protobuf message type of a kind. Upstream has none for custom resources, which include the snapshot
-    /// controller's kinds.
+    /// controller's kinds. stead's own kinds have none either.
     pub fn message_type(&self, api_version: &str, kind: &str) -> Option<TypeId> {
         let key = self.kinds.get(&(api_version, kind) as &(&str, &str)).copied();
-        key.filter(|type_id| !self.type_name(*type_id).starts_with("s:"))
+        key.filter(|type_id| !matches!(self.type_name(*type_id).split_once(':'), Some(("s" | "d", _))))
     }
 
     /// All kinds, sorted.
@@ -315,6 +316,7 @@ impl Schema {
         let name = self.type_name(type_id);
         let (prefix, rest) = match name.split_once(':') {
             Some(("a", rest)) => ("io.k8s.kube-aggregator.pkg.apis.", rest),
+            Some(("d", rest)) => ("dev.stead.", rest),
             Some(("s", rest)) => ("io.k8s.storage.snapshot.", rest),
             Some((_, rest)) => ("io.k8s.apiextensions-apiserver.pkg.apis.", rest),
             None if name.starts_with("meta.") => ("io.k8s.apimachinery.pkg.apis.", name),

@@ -10,7 +10,7 @@
 //!
 //! - types: `s` string, `b` bool, `j` int32, `i` int64, `d` double, `y` bytes, or a type's name; `[]T` a list,
 //!   `{}T` a map from strings. Names begin with `a:` for kube-aggregator's, `x:` for apiextensions', `s:` for
-//!   the snapshot controller's.
+//!   the snapshot controller's, `d:` for those of stead.dev.
 //! - flags: `o` omitempty, `z` omitzero, `p` pointer, `n` inlined (its name is `.`), `w` the one list of a
 //!   wrapper message, `x` not in JSON, `r` required.
 //! - facts: `list=`, `keys=`, `map=` for server-side apply, `patch=`, `merge=` for strategic merge.

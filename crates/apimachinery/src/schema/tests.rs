@@ -25,8 +25,8 @@ fn strict_errors(spec: Value) -> String {
 fn embedded_table_is_complete() {
     let schema = Schema::builtin();
     assert_eq!(schema.release(), "1.36");
-    assert_eq!(schema.types().count(), 799);
-    assert_eq!(schema.kinds().count(), 197);
+    assert_eq!(schema.types().filter(|id| !schema.type_name(*id).starts_with("d:")).count(), 799);
+    assert_eq!(schema.kinds().filter(|kind| kind.api_version != "stead.dev/v1").count(), 197);
     for type_id in schema.types() {
         assert_eq!(schema.type_named(schema.type_name(type_id)), Some(type_id));
     }

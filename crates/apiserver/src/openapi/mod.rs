@@ -75,8 +75,7 @@ pub(crate) fn index(request: &Request, kinds: &Catalogue, aggregated: &Aggregate
 fn document_url(kinds: &Catalogue, path: &str, group: &str, version: &str) -> String {
     static COMMON: OnceLock<String> = OnceLock::new();
     let common = COMMON.get_or_init(|| {
-        let [schema_data, descriptions] = Schema::raw_data();
-        conditional::hash(&[schema_data, descriptions, GENERATOR_SOURCES.concat().as_bytes()].concat())
+        conditional::hash(&[Schema::raw_data().concat(), GENERATOR_SOURCES.concat().into_bytes()].concat())
     });
     let resources = discovery::resources(kinds, group, version).unwrap_or_default();
     let custom = kinds.custom().filter(|kind| kind.group == group && kind.version == version);

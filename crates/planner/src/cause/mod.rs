@@ -3,6 +3,7 @@
 //! A cause does not repeat the waiter or the blocker, which are fields of [`Waiting`](crate::Waiting). Condition
 //! messages are API data that planners write, so their wording is in this crate, in `condition_message.rs`.
 
+mod backup;
 mod condition_message;
 mod workload;
 
@@ -10,6 +11,7 @@ use std::time::Duration;
 
 use apimachinery::quantity::Quantity;
 
+pub use backup::BackupWait;
 pub use condition_message::Sentence;
 pub use workload::{ExpansionObstacle, ExpansionProgress, HoldWait, JobWait, RolloutWait};
 
@@ -22,6 +24,8 @@ pub enum WaitCause {
     Rollout(RolloutWait),
     /// A wait of a Job or CronJob.
     Job(JobWait),
+    /// A wait of a backup, its schedule or its repository.
+    Backup(BackupWait),
     /// A wait that blocks the deletion of an object.
     Deletion(DeletionWait),
     /// A wait of a PVC, PV or snapshot.

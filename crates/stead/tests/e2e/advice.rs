@@ -1,5 +1,6 @@
 //! Runs every kind of command that `stead why` advises through a shell, and checks that it solves the problem.
 
+mod backups;
 mod case;
 mod diagnoses;
 mod nodes;
@@ -44,6 +45,7 @@ cases! {
         workloads::probe => [RunProbe],
     }
     advice_about_storage_works: concurrently {
+        backups::unmounted_repository => [CreateBackup],
         storage::missing_class => [CreateStorageClass],
         storage::full_wal => [AllowExpansion, ExpandClaim],
         storage::terminating_claim => [ReleaseClaim, UndeleteVolume],

@@ -20,6 +20,8 @@ use crate::session::Session;
 /// Kinds that are needed from all namespaces: the scheduler counts every pod on a node, and PVs reference PVCs
 /// anywhere.
 pub(super) const CLUSTER_WIDE_KINDS: &[&str] = &["Pod", "PersistentVolumeClaim"];
+/// Kinds whose objects in kube-system can concern every namespace.
+const BACKUP_KINDS: &[&str] = &["Backup", "BackupSchedule", "BackupMaintenance"];
 /// Nodes are hidden if only some pods are visible, because scheduling cannot be explained then.
 pub(super) const NODE: KindName = ("v1", "Node");
 /// The kind of node heartbeats.
@@ -47,11 +49,12 @@ pub(super) async fn readable_scope<'n>(
     namespace: Option<&'n str>,
     (version, kind): KindName,
 ) -> Result<Option<&'n str>, Error> {
-    let known = registry::by_gvk(version, kind).filter(|_| CLUSTER_WIDE_KINDS.contains(&kind));
+    let known = registry::by_gvk(version, kind)
+        .filter(|_| CLUSTER_WIDE_KINDS.contains(&kind) || BACKUP_KINDS.contains(&kind));
     let (Some(known), Some(_)) = (known, namespace) else { return Ok(namespace) };
     let one = Resource::from(known).collection(None).with("limit", "1");
     match session.api.quiet().get(&one).await {
-        Err(error) if error.is_forbidden() => Ok(namespace),
+        Err(error) if error.is_forbidden() || error.is_not_found() => Ok(namespace),
         response => response.map(|_| None),
     }
 }
@@ -79,7 +82,10 @@ pub(super) async fn fetch(
         let more = kinds(session, namespace, &mut world, |kind| NAMESPACE_DELETION_KINDS.contains(&kind));
         lists.extend(more.await?);
     }
-    let is_other = !World::KINDS.iter().any(|(_, kind)| target["kind"] == *kind);
+    let is_other = !World::KINDS.iter().any(|(version, kind)| {
+        target["kind"] == *kind
+            && (*version != planner::backup::API_VERSION || target["apiVersion"] == *version)
+    });
     if is_emptied || target.is_terminating() || (!target.is_null() && is_other) {
         lists.extend(other_kinds(session, namespace, &mut world).await?);
     }

@@ -124,6 +124,10 @@ impl Why {
         let resource_name = resource.map_or("objects", |resource| &resource.plural);
         let mut text = format_survey(&found, resource_name, namespace, self.all_namespaces);
         let mut data = as_data(&world, &found);
+        for (namespace, last) in &found.backups {
+            let prefix = if self.all_namespaces { format!("namespace {namespace}: ") } else { String::new() };
+            text += &format!("{prefix}{}\n", last.text);
+        }
         if !found.crashes.is_empty() {
             let mut crashes = Chain { causes: found.crashes };
             crashes.map_commands(&|fix| session.flags.add_to(fix));

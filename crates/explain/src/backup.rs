@@ -1,0 +1,86 @@
+//! Explains backups, and adds their state to the explanation of a StatefulSet.
+
+use planner::Planner;
+use planner::backup::{BackupSchedulePlanner, LastBackup};
+use planner::cause::BackupWait;
+use planner::cause::Sentence::{self, Clause, Predicate};
+use planner::world::Key;
+
+use super::fix::shell_quote;
+use super::{Cause, Explainer, Fix, Remedy};
+
+/// Describes a wait, without advice.
+pub(super) fn sentence(wait: &BackupWait) -> Sentence {
+    Predicate(match wait {
+        BackupWait::InProgress { message, .. } if !message.is_empty() => {
+            format!("has not finished: {message}")
+        }
+        BackupWait::InProgress { progress: Some(progress), .. } => format!("is running: {progress}"),
+        BackupWait::InProgress { .. } => "is starting".to_owned(),
+        BackupWait::Failed { error } => format!("failed: {error}"),
+        BackupWait::Partial { missing } => {
+            missing.iter().fold("is partial".to_owned(), |text, gap| format!("{text}; {gap}"))
+        }
+        BackupWait::Overdue { due } => {
+            format!("is overdue: no backup has completed since one was due at {due}")
+        }
+        BackupWait::Suspended { restored_from: None } => "is suspended (spec.suspend)".to_owned(),
+        BackupWait::Suspended { restored_from: Some(backup) } => format!(
+            "is suspended because it was restored from backup {backup}, and the original may still be running"
+        ),
+        BackupWait::LastIncomplete => return Clause("the latest backup did not complete".to_owned()),
+        BackupWait::Repository { error } => return Clause(error.clone()),
+    })
+}
+
+/// Advises a new backup of `namespace`, or of the cluster.
+pub(super) fn create_backup(repository: &str, namespace: Option<&str>) -> Fix {
+    let repository =
+        if repository.is_empty() { String::new() } else { format!(" {}", shell_quote(repository)) };
+    let scope =
+        namespace.map_or_else(|| "--all-namespaces".to_owned(), |namespace| format!("-n {namespace}"));
+    let command = format!("stead backup create{repository} {scope}");
+    Fix::run(Remedy::CreateBackup, "correct the cause, then back up again", command)
+}
+
+impl Explainer<'_> {
+    /// Returns the last complete backup of a StatefulSet. Returns `None` if backups are not in use.
+    pub(super) fn last_backup(&self, namespace: &str, name: &str) -> Option<Cause> {
+        let set = self.world.stateful_sets.get(namespace, name)?;
+        Some(Cause::healthy(match LastBackup::of(&set.metadata) {
+            Some(LastBackup { id, time, repository, .. }) => format!(
+                "statefulset/{name}: the last complete backup is {id} in repository {repository}, {} ago",
+                self.age(time)
+            ),
+            None if self.world.backup_schedules.is_empty() && self.world.backups.is_empty() => return None,
+            None => format!("statefulset/{name} has no complete backup"),
+        }))
+    }
+
+    /// Returns the kinds and keys of the schedules and backups that cover a namespace and need attention.
+    pub(super) fn backup_problems(&self, namespace: &str) -> Vec<(&'static str, Key)> {
+        let world = self.world;
+        let schedules = world.backup_schedules.iter().filter_map(|schedule| {
+            let key = Key::from_meta(&schedule.metadata);
+            let has_problem = (schedule.spec.all_namespaces || key.namespace == namespace)
+                && !BackupSchedulePlanner.plan(world, &key, self.now).waiting_on.is_empty();
+            has_problem.then_some(("BackupSchedule", key))
+        });
+        let backups = world.backups.iter().filter(|backup| {
+            backup.scope().is_none_or(|scope| scope == namespace) && backup.needs_attention(world)
+        });
+        schedules.chain(backups.map(|backup| ("Backup", Key::from_meta(&backup.metadata)))).collect()
+    }
+
+    /// Returns the last complete backup of a StatefulSet, and the problems of the backups that cover it.
+    pub(super) fn backups_of_set(&mut self, namespace: &str, name: &str) -> Vec<Cause> {
+        let Some(last) = self.last_backup(namespace, name) else { return Vec::new() };
+        let mut causes = vec![last];
+        for (kind, key) in self.backup_problems(namespace) {
+            if !self.has_visited(kind, &key.namespace, &key.name) {
+                causes.push(self.explain_object(kind, &key.namespace, &key.name));
+            }
+        }
+        causes
+    }
+}

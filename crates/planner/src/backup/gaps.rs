@@ -1,0 +1,67 @@
+//! The data that the objects of a backup refer to and that the backup does not contain.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// Whether a gap makes a backup partial.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum GapKind {
+    /// The data is excluded, or is of a type that stead never backs up.
+    Skipped,
+    /// A complete backup would contain the data.
+    #[default]
+    #[serde(other)]
+    Missing,
+}
+
+impl GapKind {
+    /// Returns the serialized name.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Missing => "missing",
+            Self::Skipped => "skipped",
+        }
+    }
+}
+
+/// A volume or a snapshot whose data is not in a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Gap {
+    /// `missing`, which makes the backup partial, or `skipped`.
+    pub kind: GapKind,
+    /// `NAMESPACE/NAME` of a PVC, `pv:NAME` or `volumesnapshot:NAMESPACE/NAME`.
+    pub name: String,
+    /// The name of the PV or of the snapshot's data.
+    pub volume: String,
+    /// The node that has the data; empty if unknown.
+    pub node: String,
+    /// The reason why the data is absent.
+    pub reason: String,
+}
+
+impl Gap {
+    /// Returns the restic tag that records this gap.
+    pub fn tag(&self) -> String {
+        format!("{}-data={}", self.kind.as_str(), self.name)
+    }
+}
+
+impl fmt::Display for Gap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (kind, name) = self.name.split_once(':').unwrap_or(("PVC", &self.name));
+        write!(f, "{}: {kind} {name} ({})", self.kind.as_str(), self.reason)
+    }
+}
+
+/// Formats gaps as indented lines, each preceded by a line break.
+pub fn lines(gaps: &[Gap]) -> String {
+    gaps.iter().map(|gap| format!("\n  {gap}")).collect()
+}
+
+/// Returns whether a backup with these gaps is partial.
+pub fn is_partial(gaps: &[Gap]) -> bool {
+    gaps.iter().any(|gap| gap.kind == GapKind::Missing)
+}

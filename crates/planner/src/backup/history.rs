@@ -1,0 +1,161 @@
+//! Reports the state of Backups and repositories, and deletes old Backup objects.
+
+use apimachinery::size::format_bytes;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde::{Deserialize, Serialize};
+
+use super::gaps::GapKind;
+use super::{API_VERSION, Backup, Phase, SCHEDULE_LABEL, USER, reasons};
+use crate::cause::BackupWait;
+use crate::objects::{annotation, delete, is_terminating, label, namespace, uid};
+use crate::world::{Key, KindName, Object, World};
+use crate::{Plan, Planner, SuggestedFix};
+
+/// The annotation of a StatefulSet that holds its [`LastBackup`] as JSON.
+pub const LAST_BACKUP_ANNOTATION: &str = "stead.dev/last-backup";
+/// The number of finished Backup objects that are kept of each schedule, and of those with generated names.
+const HISTORY_LIMIT: usize = 10;
+
+/// The last complete backup of a StatefulSet. It is recorded on the set, because the set's users may be unable to read
+/// the Backups in kube-system.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastBackup {
+    /// The set's uid, which distinguishes it from copies.
+    pub uid: String,
+    /// The ID of the backup.
+    pub id: String,
+    /// The time at which the backup started.
+    pub time: Timestamp,
+    /// The name of the BackupRepository.
+    pub repository: String,
+}
+
+impl LastBackup {
+    /// Reads the record from a StatefulSet's metadata.
+    pub fn of(set: &ObjectMeta) -> Option<Self> {
+        let last: Self = serde_json::from_str(annotation(set, LAST_BACKUP_ANNOTATION)?).ok()?;
+        (last.uid == uid(set)).then_some(last)
+    }
+}
+
+impl Backup {
+    /// Returns the namespace to back up, or `None` for the whole cluster.
+    pub fn scope(&self) -> Option<&str> {
+        let namespace = namespace(&self.metadata);
+        (!self.spec.all_namespaces || namespace != super::SYSTEM_NAMESPACE).then_some(namespace)
+    }
+
+    /// Returns the time at which the backup finished, with any result.
+    pub fn finished_at(&self) -> Option<Timestamp> {
+        self.status.completion_time.as_ref().map(|time| time.0)
+    }
+
+    /// Returns the backups of the same scope and repository that finished later.
+    fn successors<'w>(&'w self, world: &'w World) -> impl Iterator<Item = &'w Self> {
+        let repository = &self.status.repository;
+        world.backups.in_namespace(namespace(&self.metadata)).map(|other| &**other).filter(move |other| {
+            other.scope() == self.scope()
+                && (repository.is_empty() || other.status.repository == *repository)
+                && other.finished_at() > self.finished_at()
+        })
+    }
+
+    /// Returns whether the backup failed or is partial, and no later one has finished.
+    pub fn needs_attention(&self, world: &World) -> bool {
+        matches!(self.status.phase, Phase::Failed | Phase::Partial) && self.successors(world).next().is_none()
+    }
+
+    /// An object that a user named never expires: a GitOps tool would recreate it, and so repeat the backup.
+    fn is_expired(&self, world: &World) -> bool {
+        let schedule = label(&self.metadata, SCHEDULE_LABEL);
+        let series =
+            || self.successors(world).filter(|other| label(&other.metadata, SCHEDULE_LABEL) == schedule);
+        let is_complete = |backup: &Self| backup.status.phase == Phase::Completed;
+        (schedule.is_some() || self.metadata.generate_name.is_some())
+            && series().count() >= HISTORY_LIMIT
+            && (!is_complete(self) || series().any(is_complete))
+    }
+}
+
+/// The planner of Backup and BackupRepository objects.
+pub struct BackupPlanner;
+
+impl Planner for BackupPlanner {
+    fn name(&self) -> &'static str {
+        "backup-controller"
+    }
+
+    fn user(&self) -> &'static str {
+        USER
+    }
+
+    fn acts_on(&self) -> &'static [KindName] {
+        &[(API_VERSION, "Backup"), (API_VERSION, "BackupRepository"), (API_VERSION, "BackupMaintenance")]
+    }
+
+    fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
+        let key = || Key::from_meta(object.metadata());
+        match object {
+            Object::Backup(backup) if backup.status.phase.is_finished() => {
+                let others = world.backups.in_namespace(namespace(&backup.metadata));
+                others.map(|other| Key::from_meta(&other.metadata)).chain([key()]).collect()
+            }
+            Object::Backup(_) | Object::BackupRepository(_) => vec![key()],
+            _ => Vec::new(),
+        }
+    }
+
+    fn plan(&self, world: &World, key: &Key, _now: Timestamp) -> Plan {
+        let mut plan = Plan::default();
+        if let Some(repository) = world.backup_repositories.get(&key.namespace, &key.name)
+            && !repository.status.reason.is_empty()
+        {
+            let cause = BackupWait::Repository { error: repository.status.message.clone() };
+            plan.wait(&**repository, &**repository, reasons::REPOSITORY_UNAVAILABLE, cause);
+        }
+        let Some(backup) = world.backups.get(&key.namespace, &key.name).map(|backup| &**backup) else {
+            return plan;
+        };
+        let status = &backup.status;
+        if !status.phase.is_finished() {
+            let cause = BackupWait::InProgress { progress: status.progress, message: status.message.clone() };
+            plan.wait(backup, backup, reasons::IN_PROGRESS, cause);
+        } else if backup.needs_attention(world) {
+            if status.phase == Phase::Partial {
+                let missing =
+                    status.gaps.iter().filter(|gap| gap.kind == GapKind::Missing).cloned().collect();
+                plan.wait(backup, backup, reasons::PARTIAL, BackupWait::Partial { missing });
+            } else {
+                plan.wait(
+                    backup,
+                    backup,
+                    reasons::FAILED,
+                    BackupWait::Failed { error: status.message.clone() },
+                );
+            }
+            let (repository, all_namespaces) = (status.repository.clone(), backup.spec.all_namespaces);
+            plan.suggest_fix(SuggestedFix::CreateBackup { repository, all_namespaces });
+        } else if backup.is_expired(world) && !is_terminating(&backup.metadata) {
+            plan.actions.push(delete(backup));
+        }
+        plan
+    }
+
+    fn status_summary(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
+        let Object::Backup(backup) = object else { return None };
+        let status = &backup.status;
+        Some(match status.phase {
+            Phase::Completed => {
+                format!(
+                    "is complete and has the ID {}: {}, {}",
+                    status.id,
+                    status.message,
+                    format_bytes(status.size)
+                )
+            }
+            Phase::Partial => "is partial, and a later backup has finished".to_owned(),
+            _ => format!("failed ({}), and a later backup has finished", status.message),
+        })
+    }
+}

@@ -1,0 +1,130 @@
+//! The BackupRepository kind, and the rules for referring to one.
+
+use std::fmt;
+use std::sync::Arc;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde::{Deserialize, Serialize};
+
+use super::{SYSTEM_NAMESPACE, resource};
+use crate::objects::name;
+use crate::world::World;
+
+/// The key of the password in a repository's Secret.
+pub const PASSWORD_KEY: &str = "password";
+
+/// A restic repository in a directory or an S3 bucket. Deleting the object deletes no backups.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupRepository {
+    /// Standard object metadata.
+    pub metadata: ObjectMeta,
+    /// The location and credentials.
+    pub spec: BackupRepositorySpec,
+    /// The result of the last attempt to open the repository.
+    pub status: BackupRepositoryStatus,
+}
+
+/// The location and credentials of a repository.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct BackupRepositorySpec {
+    /// An absolute path, `s3://BUCKET/PREFIX` or `s3:HOST/BUCKET/PREFIX`.
+    pub url: String,
+    /// The node that has the directory. If unset, it is set to the leader on first use.
+    pub node: Option<String>,
+    /// The Secret in kube-system with the key `password` and, for S3, keys named like the `AWS_*` variables.
+    pub secret_name: String,
+    /// Whether to create the repository if it does not exist. It has no effect once the repository has been opened.
+    pub init: bool,
+    /// The namespaces that may use the repository besides kube-system. If empty, all may.
+    pub namespaces: Vec<String>,
+}
+
+/// The observed state of a repository.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct BackupRepositoryStatus {
+    /// The generation that was last checked.
+    pub observed_generation: Option<i64>,
+    /// Whether the repository has ever been opened.
+    pub initialized: bool,
+    /// The cause of the last failure to open it; empty after a success.
+    pub reason: String,
+    /// A description of that failure.
+    pub message: String,
+}
+
+resource!(BackupRepository, ClusterResourceScope, "backuprepositories");
+
+impl BackupRepository {
+    /// Returns whether objects in `namespace` may use the repository.
+    pub fn allows(&self, namespace: &str) -> bool {
+        let allowed = &self.spec.namespaces;
+        namespace == SYSTEM_NAMESPACE || allowed.is_empty() || allowed.iter().any(|other| other == namespace)
+    }
+
+    /// Returns whether `reference` is the repository's name or URL.
+    pub fn matches(&self, reference: &str) -> bool {
+        name(&self.metadata) == reference
+            || self.spec.url.trim_end_matches('/') == reference.trim_end_matches('/')
+    }
+}
+
+/// The reason why a reference selects no repository.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RepositoryError {
+    /// No repository has this name or URL; if it is empty, there is none at all.
+    NotFound(String),
+    /// The repository's `spec.namespaces` lacks this namespace.
+    NotAllowed(String),
+    /// Several repositories, with these names, match.
+    Ambiguous(Vec<String>),
+}
+
+impl fmt::Display for RepositoryError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotFound(reference) if reference.is_empty() => {
+                f.write_str("no BackupRepository is configured")
+            }
+            Self::NotFound(reference) => write!(f, "no BackupRepository has the name or URL {reference:?}"),
+            Self::NotAllowed(namespace) => write!(
+                f,
+                "namespace {namespace} may not use the repository: add it to spec.namespaces of the BackupRepository"
+            ),
+            Self::Ambiguous(names) => {
+                write!(f, "there are several repositories: specify one of {}", names.join(", "))
+            }
+        }
+    }
+}
+
+impl std::error::Error for RepositoryError {}
+
+/// Returns the repository that an object in `namespace` refers to by name or URL. An empty reference selects the only
+/// repository that the namespace may use.
+///
+/// # Errors
+///
+/// Fails unless exactly one repository matches and allows the namespace.
+pub fn resolve_repository<'w>(
+    world: &'w World,
+    namespace: &str,
+    reference: &str,
+) -> Result<&'w Arc<BackupRepository>, RepositoryError> {
+    let all = world.backup_repositories.iter();
+    let mut found: Vec<_> =
+        all.filter(|repository| reference.is_empty() || repository.matches(reference)).collect();
+    if found.is_empty() {
+        return Err(RepositoryError::NotFound(reference.to_owned()));
+    }
+    found.retain(|repository| repository.allows(namespace));
+    match found[..] {
+        [] => Err(RepositoryError::NotAllowed(namespace.to_owned())),
+        [only] => Ok(only),
+        _ => Err(RepositoryError::Ambiguous(
+            found.iter().map(|each| name(&each.metadata).to_owned()).collect(),
+        )),
+    }
+}

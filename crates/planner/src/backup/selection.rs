@@ -1,0 +1,144 @@
+//! Selects the volumes of a backup.
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+
+use super::EXCLUDE_ANNOTATION;
+use super::gaps::{Gap, GapKind};
+use crate::objects::{annotation, is_terminating, label, name, namespace};
+use crate::scheduler::node_of_volume;
+use crate::snapshot::types::VolumeSnapshotContent;
+use crate::snapshot::{MANAGED_BY, work};
+use crate::volume_binder::inventory::{bound_claim, pods_using_claim};
+use crate::volume_binder::provisioner::{PROVISIONER, is_provisioned_by_stead};
+use crate::volume_binder::volume_of;
+use crate::world::{Key, World};
+
+/// A volume or a snapshot to back up.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Source {
+    /// The name for users, as in [`Gap::name`].
+    pub label: String,
+    /// The name of the PV or of the snapshot's data.
+    pub volume: String,
+    /// The node that has the data.
+    pub node: String,
+    /// The bound PVC. Without one, no pod writes to the data.
+    pub claim: Option<Key>,
+    /// The path of a `local` PV that stead did not provision.
+    pub local_path: Option<String>,
+}
+
+impl Source {
+    /// Returns the gap that the absence of this source leaves.
+    pub fn gap(&self, kind: GapKind, reason: impl Into<String>) -> Gap {
+        let Self { label, volume, node, .. } = self.clone();
+        Gap { kind, name: label, volume, node, reason: reason.into() }
+    }
+}
+
+/// Returns each volume in `scope` (a namespace, or the cluster for `None`), or the reason why it cannot be backed up.
+pub fn select(world: &World, scope: Option<&str>) -> Vec<Result<Source, Gap>> {
+    let claims = world.claims.iter();
+    let claims = claims.filter(|claim| scope.is_none_or(|scope| scope == namespace(&claim.metadata)));
+    let mut selected: Vec<_> = claims.filter_map(|claim| claim_source(world, claim)).collect();
+    if scope.is_none() {
+        selected.extend(world.volumes.iter().filter_map(|volume| retained_source(world, volume)));
+        selected.extend(world.snapshot_contents.iter().filter_map(|content| snapshot_source(world, content)));
+    }
+    selected
+}
+
+fn claim_source(world: &World, claim: &PersistentVolumeClaim) -> Option<Result<Source, Gap>> {
+    let key = Key::from_meta(&claim.metadata);
+    let mut source = Source { label: format!("{}/{}", key.namespace, key.name), ..Source::default() };
+    let is_excluded = annotation(&claim.metadata, EXCLUDE_ANNOTATION) == Some("true");
+    let Some(volume) = volume_of(world, claim) else {
+        // A Pending PVC has no data yet.
+        let had_data = matches!(crate::claim_phase(claim), Some("Bound" | "Lost"));
+        return (had_data && !is_excluded).then(|| Err(source.gap(GapKind::Missing, "it has lost its PV")));
+    };
+    let mounted_on = pods_using_claim(world, &key.namespace, &key.name)
+        .find_map(|pod| pod.spec.as_ref()?.node_name.clone());
+    source.node = node_name(world, volume).or(mounted_on).unwrap_or_default();
+    source.volume = name(&volume.metadata).to_owned();
+    source.claim = Some(key);
+    Some(if is_excluded { Err(excluded(&source)) } else { locate(source, volume) })
+}
+
+/// Returns a PV that keeps its data without a PVC.
+fn retained_source(world: &World, volume: &PersistentVolume) -> Option<Result<Source, Gap>> {
+    let (spec, name) = (volume.spec.as_ref()?, name(&volume.metadata));
+    let has_data = is_provisioned_by_stead(volume) || spec.local.is_some() && spec.claim_ref.is_some();
+    let is_retained = spec.persistent_volume_reclaim_policy.as_deref() != Some("Delete");
+    let claim = bound_claim(world, name).and_then(|(namespace, claim)| world.claims.get(&namespace, &claim));
+    if !has_data || !is_retained || claim.is_some_and(|claim| volume_of(world, claim).is_some()) {
+        return None;
+    }
+    let node = node_name(world, volume).unwrap_or_default();
+    Some(locate(
+        Source { label: format!("pv:{name}"), volume: name.to_owned(), node, ..Source::default() },
+        volume,
+    ))
+}
+
+fn snapshot_source(world: &World, content: &VolumeSnapshotContent) -> Option<Result<Source, Gap>> {
+    let is_ready = content.status.as_ref()?.ready_to_use == Some(true) && !is_terminating(&content.metadata);
+    if !is_ready || content.spec.driver != PROVISIONER {
+        return None;
+    }
+    let reference = &content.spec.volume_snapshot_ref;
+    let (namespace, name) = (reference.namespace.as_deref()?, reference.name.as_deref()?);
+    let source = Source {
+        label: format!("volumesnapshot:{namespace}/{name}"),
+        volume: work::handle(content),
+        node: label(&content.metadata, MANAGED_BY)?.to_owned(),
+        ..Source::default()
+    };
+    let is_excluded = world.snapshots.get(namespace, name).is_some_and(|snapshot| {
+        let claim = snapshot.spec.source.persistent_volume_claim_name.as_deref();
+        let claim = claim.and_then(|claim| world.claims.get(namespace, claim));
+        let mut both = claim.map(|claim| &claim.metadata).into_iter().chain([&snapshot.metadata]);
+        both.any(|meta| annotation(meta, EXCLUDE_ANNOTATION) == Some("true"))
+    });
+    Some(if is_excluded { Err(excluded(&source)) } else { Ok(source) })
+}
+
+fn excluded(source: &Source) -> Gap {
+    source.gap(GapKind::Skipped, format!("excluded by the annotation {EXCLUDE_ANNOTATION}"))
+}
+
+/// Completes a source with the location of its PV's data.
+fn locate(mut source: Source, volume: &PersistentVolume) -> Result<Source, Gap> {
+    let spec = volume.spec.as_ref();
+    if annotation(&volume.metadata, EXCLUDE_ANNOTATION) == Some("true") {
+        return Err(excluded(&source));
+    }
+    if !is_provisioned_by_stead(volume) {
+        source.local_path = spec.and_then(|spec| Some(spec.local.as_ref()?.path.clone()));
+        if source.local_path.is_none() {
+            let at = spec
+                .and_then(|spec| Some(format!(" at {}", spec.host_path.as_ref()?.path)))
+                .unwrap_or_default();
+            let reason =
+                format!("stead did not provision its volume {}{at}; back it up separately", source.volume);
+            return Err(source.gap(GapKind::Skipped, reason));
+        }
+    }
+    if source.node.is_empty() {
+        return Err(source.gap(GapKind::Missing, "the node affinity of its PV does not name one node"));
+    }
+    Ok(source)
+}
+
+/// Returns the node that a PV's affinity names by its hostname label, or else the only node.
+fn node_name(world: &World, volume: &PersistentVolume) -> Option<String> {
+    let mut nodes = world.nodes.iter().map(|node| &node.metadata);
+    let found = match node_of_volume(volume) {
+        Some(host) if world.nodes.get("", host).is_some() => host,
+        Some(host) => {
+            nodes.find(|node| label(node, "kubernetes.io/hostname") == Some(host)).map_or(host, name)
+        }
+        None => name(nodes.next().filter(|_| world.nodes.len() == 1)?),
+    };
+    Some(found.to_owned())
+}

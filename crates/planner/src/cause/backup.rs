@@ -1,0 +1,52 @@
+//! The causes that concern backups, their schedules and their repositories.
+
+use jiff::Timestamp;
+
+use super::WaitCause;
+use crate::backup::Progress;
+use crate::backup::gaps::Gap;
+
+/// A wait of a Backup, BackupSchedule or BackupRepository.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BackupWait {
+    /// The backup has not finished.
+    InProgress {
+        /// Its progress, once it transfers data.
+        progress: Option<Progress>,
+        /// Its current obstacle; empty if there is none.
+        message: String,
+    },
+    /// The backup failed.
+    Failed {
+        /// The error message.
+        error: String,
+    },
+    /// The backup lacks volumes.
+    Partial {
+        /// Those volumes.
+        missing: Vec<Gap>,
+    },
+    /// The schedule's latest backup failed or is partial.
+    LastIncomplete,
+    /// No backup has completed since a scheduled time.
+    Overdue {
+        /// The scheduled time.
+        due: Timestamp,
+    },
+    /// The schedule is suspended.
+    Suspended {
+        /// The ID of the backup whose restore suspended it.
+        restored_from: Option<String>,
+    },
+    /// The repository is not configured or cannot be opened.
+    Repository {
+        /// The error message.
+        error: String,
+    },
+}
+
+impl From<BackupWait> for WaitCause {
+    fn from(wait: BackupWait) -> Self {
+        Self::Backup(wait)
+    }
+}

@@ -1,0 +1,49 @@
+//! `stead.dev/v1` BackupMaintenance.
+
+use apimachinery::field::{FieldError, Path};
+use jiff::Timestamp;
+use serde_json::Value;
+
+use super::Rules;
+use crate::check::{ErrorList, Errors};
+use crate::kind::{Column, Kind};
+use crate::print::{self, AGE, NAME, column};
+use crate::value::text;
+
+/// The registry entry for BackupMaintenance.
+pub(crate) static KIND: Kind = super::kind(
+    ["BackupMaintenance", "backupmaintenance", "backupmaintenances"],
+    &Rules { validate, is_spec_immutable: true, columns: COLUMNS, cells },
+);
+
+const COLUMNS: &[Column] = &[
+    NAME,
+    column("Operation", "string", "list, verify or prune."),
+    column("Repository", "string", "The name or URL of the BackupRepository."),
+    column("Status", "string", "The phase of the operation."),
+    AGE,
+];
+
+fn operations(spec: &Value) -> Vec<&'static str> {
+    ["list", "verify", "prune"].into_iter().filter(|operation| !spec[*operation].is_null()).collect()
+}
+
+fn validate(errors: &mut Errors, path: &Path, maintenance: &Value) {
+    if operations(&maintenance["spec"]).len() != 1 {
+        errors.add(FieldError::required(path, "exactly one of list, verify and prune must be set"));
+    }
+    let (prune, path) = (&maintenance["spec"]["prune"], path.child("prune"));
+    super::check_retention(errors, &path.child("retention"), &prune["retention"]);
+    if !prune["cluster"].is_null() {
+        super::require_system_namespace(errors, &path.child("cluster"), maintenance);
+    }
+}
+
+fn cells(maintenance: &Value, _now: Timestamp) -> Vec<Value> {
+    let spec = &maintenance["spec"];
+    vec![
+        operations(spec).concat().into(),
+        print::or_none(text(&spec["repository"])),
+        super::phase(maintenance),
+    ]
+}

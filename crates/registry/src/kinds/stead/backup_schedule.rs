@@ -1,0 +1,54 @@
+//! `stead.dev/v1` BackupSchedule.
+
+use apimachinery::field::{FieldError, Path};
+use jiff::Timestamp;
+use serde_json::Value;
+
+use super::Rules;
+use crate::check::{ErrorList, Errors};
+use crate::kind::{Column, Kind};
+use crate::print::{self, AGE, NAME, column};
+use crate::value::{boolean, text};
+
+/// The registry entry for BackupSchedule.
+pub(crate) static KIND: Kind = super::kind(
+    ["BackupSchedule", "backupschedule", "backupschedules"],
+    &Rules { validate, is_spec_immutable: false, columns: COLUMNS, cells },
+);
+
+/// The name is a label value on the schedule's Backups.
+const MAX_NAME_LEN: usize = 63;
+
+const COLUMNS: &[Column] = &[
+    NAME,
+    column("Schedule", "string", "The times in cron format."),
+    column("Repository", "string", "The name or URL of the BackupRepository."),
+    column("Status", "string", "Active, Suspended or Overdue."),
+    column("Last Backup", "string", "The age of the last complete backup."),
+    AGE,
+];
+
+fn validate(errors: &mut Errors, path: &Path, schedule: &Value) {
+    let spec = &schedule["spec"];
+    if text(&schedule["metadata"]["name"]).len() > MAX_NAME_LEN {
+        errors.add(FieldError::too_long(&Path::new("metadata").child("name"), MAX_NAME_LEN));
+    }
+    super::backup::validate(errors, path, schedule);
+    super::check_schedule(errors, path, spec);
+    super::check_retention(errors, &path.child("retention"), &spec["retention"]);
+}
+
+fn cells(schedule: &Value, now: Timestamp) -> Vec<Value> {
+    let (spec, status) = (&schedule["spec"], &schedule["status"]);
+    let state = match (boolean(&spec["suspend"]), boolean(&status["overdue"])) {
+        (true, _) => "Suspended",
+        (false, true) => "Overdue",
+        (false, false) => "Active",
+    };
+    vec![
+        spec["schedule"].clone(),
+        print::or_none(text(&spec["repository"])),
+        state.into(),
+        super::since(&status["lastSuccessfulTime"], now),
+    ]
+}

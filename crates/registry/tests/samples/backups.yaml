@@ -1,0 +1,4 @@
+apiVersion: stead.dev/v1
+kind: Backup
+metadata: {name: nightly}
+spec: {repository: offsite, bandwidthLimit: 10Mi}
