@@ -66,7 +66,7 @@ pub(super) async fn start(
         context.register_metrics(api, None, node_metrics);
     }
     // Start after the node, so that controllers do not act on pod statuses from before the restart.
-    context.start(api, node_name, group);
+    context.start(api, instance, node_name, group);
     Ok(())
 }
 
@@ -80,7 +80,7 @@ pub(super) fn start_controllers_for(
     let mut context = ControllerContext::for_api(api, &components.clients);
     context.clients = context.clients.with_witnesses(join::witnesses(instance.kubeconfig()));
     context.register_metrics(api, None, None);
-    context.start(api, host, &components.clients);
+    context.start(api, instance, host, &components.clients);
 }
 
 /// The dependencies of the controllers.
@@ -114,7 +114,15 @@ impl ControllerContext {
         }));
     }
 
-    fn start(self, api: &ApiServer, host: String, group: &TaskGroup) {
+    fn start(self, api: &ApiServer, instance: &Instance, host: String, group: &TaskGroup) {
+        let backups = backup_controller::Context::new(
+            self.clients.clone(),
+            Arc::clone(&self.informers),
+            api.node_services(),
+            instance.dir.clone(),
+            host.clone(),
+        );
+        group.spawn(backup_controller::run(backups, group.stop.clone()));
         let (informers, clients) = (Arc::clone(&self.informers), self.clients.clone());
         group.spawn_until_stop(silent_nodes::run(api.clone(), informers, clients, host.clone()));
         let stop = group.stop.clone();

@@ -1,0 +1,94 @@
+//! The dependencies that all operations share.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use apimachinery::inject::Clock;
+use client::{Clients, Executor, Informers, Recorder};
+use jiff::Timestamp;
+use planner::backup::{SYSTEM_NAMESPACE, USER};
+use planner::{EventType, ObjectRef, World};
+use serde_json::{Value, json};
+use tokio::sync::{Mutex, watch};
+use tunnel::service::NodeServices;
+
+/// The leader's access to the API, the nodes and its data directory.
+pub struct Context {
+    /// The controller's own client, which has all permissions.
+    pub client: kube::Client,
+    /// The clients of other users.
+    pub clients: Clients,
+    /// The cache that the planners also use.
+    pub informers: Arc<Informers>,
+    /// Executes actions through `client`.
+    pub executor: Executor,
+    /// Opens streams to nodes.
+    pub nodes: Arc<dyn NodeServices>,
+    /// The leader's data directory.
+    pub data_dir: PathBuf,
+    /// The leader's node name.
+    pub host: String,
+    /// Held while a repository may be created, because two creations would write conflicting keys.
+    pub(crate) initializing: Arc<Mutex<()>>,
+    recorder: Recorder,
+    changed: watch::Sender<()>,
+}
+
+impl Context {
+    /// Creates the context of one term of a leader.
+    pub fn new(
+        clients: Clients,
+        informers: Arc<Informers>,
+        nodes: Arc<dyn NodeServices>,
+        data_dir: PathBuf,
+        host: String,
+    ) -> Arc<Self> {
+        let client = clients.for_user(USER);
+        let recorder = Recorder::new(client.clone(), "backup-controller", &host, Clock::new(Timestamp::now));
+        let executor = Executor::new(client.clone(), Arc::clone(&informers), recorder.clone());
+        let changed = watch::Sender::new(());
+        let sender = changed.clone();
+        // Sending fails at no cost while no operation is waiting.
+        informers.on_change(move |_, _| sender.send(()).unwrap_or_default());
+        let initializing = Arc::default();
+        Arc::new(Self { client, clients, informers, executor, nodes, data_dir, host, initializing, recorder, changed })
+    }
+
+    /// Merges `status` into an object's status. The world has the result on return.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the object with this uid no longer exists, or the API rejects the write.
+    pub async fn patch_status(&self, object: &ObjectRef, status: Value) -> anyhow::Result<()> {
+        let patch = json!({"metadata": {"uid": object.uid}, "status": status});
+        Ok(self.executor.patch_status(object, &patch).await?)
+    }
+
+    /// Returns a receiver that is notified after each change of the world.
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
+    }
+
+    /// Waits until `check` returns a value.
+    pub async fn wait_for<T>(&self, mut check: impl FnMut(&World) -> Option<T>) -> T {
+        let mut changes = self.changes();
+        loop {
+            if let Some(value) = check(&self.informers.world()) {
+                return value;
+            }
+            // The channel stays open, because `self` has a sender.
+            let _ = changes.changed().await;
+        }
+    }
+
+    /// Returns the ID that distinguishes this cluster's backups from others in a repository.
+    pub fn cluster_id(&self) -> String {
+        let system = self.informers.world().namespaces.get("", SYSTEM_NAMESPACE).cloned();
+        system.and_then(|namespace| namespace.metadata.uid.clone()).unwrap_or_default()
+    }
+
+    /// Records an event.
+    pub fn event(&self, object: &ObjectRef, event_type: EventType, reason: &str, message: &str) {
+        self.recorder.record(object, event_type, reason, message);
+    }
+}

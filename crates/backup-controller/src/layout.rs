@@ -1,0 +1,37 @@
+//! The file tree of a backup, which restic can read without stead.
+
+use planner::backup::gaps::Gap;
+use serde::{Deserialize, Serialize};
+
+/// The version of this layout. Other versions are rejected.
+pub const FORMAT_VERSION: u32 = 1;
+/// The file with the [`BackupMetadata`].
+pub const METADATA_PATH: &str = "/about.json";
+/// The imported images, in the layout of `DIR/images`. Only a backup of the whole cluster has them.
+pub const IMAGES_PATH: &str = "/images";
+/// The objects at one revision, one per line.
+pub const OBJECTS_PATH: &str = "/objects.jsonl";
+/// The leader's `DIR/pki`. Only a backup of the whole cluster has it.
+pub const PKI_PATH: &str = "/pki";
+/// The leader's saved flags and CIDRs. Only a backup of the whole cluster has them.
+pub const SETTINGS_PATH: &str = "/settings";
+/// One directory per volume, with [`SPEC_FILE`] and either `data/` or a block device's `image`.
+pub const VOLUMES_PATH: &str = "/volumes";
+/// The file with a volume's `VolumeSpec`.
+pub const SPEC_FILE: &str = "volume.json";
+
+/// Metadata about the origin of a backup.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct BackupMetadata {
+    /// See [`FORMAT_VERSION`].
+    pub format: u32,
+    /// The stead version that created the backup.
+    pub version: String,
+    /// The name of the leader's node; empty if it has none.
+    pub node: String,
+    /// The revision of all objects.
+    pub revision: u64,
+    /// The data that the backup lacks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gaps: Vec<Gap>,
+}

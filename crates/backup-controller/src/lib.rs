@@ -1,0 +1,27 @@
+//! Runs the operations of `stead.dev/v1` in the leader: backups, restores, snapshots of groups and maintenance.
+//!
+//! Each unfinished object has one task (`operations`), which records its progress in the object's status, so that
+//! the next leader can resume it. The decisions are in `planner`, and the repository format is in `backup`.
+//!
+//! **Invariant: a repository's key and credentials never leave this process.** Nodes exchange only their own volumes'
+//! data with it, or store ciphertext.
+
+mod context;
+mod failure;
+pub mod layout;
+mod operations;
+mod repositories;
+
+pub use context::Context;
+pub use failure::Failure;
+pub use operations::run;
+
+/// Runs blocking work on its own thread, and propagates its panic.
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
+        Ok(value) => value,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is shutting down, and drops this task.
+        Err(Err(_)) => std::future::pending().await,
+    }
+}
