@@ -18,7 +18,6 @@ use datadir::Instance;
 use k8s_openapi::api::core::v1::PersistentVolume;
 pub(crate) use objects::ClusterView;
 use planner::volume_binder::adoption::OrphanedVolume;
-pub(crate) use snapshots::create_and_wait;
 use volumes::{Backing, VolumeSpec, Volumes};
 
 /// Flags of `stead volume`.

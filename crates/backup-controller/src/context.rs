@@ -51,7 +51,18 @@ impl Context {
         // Sending fails at no cost while no operation is waiting.
         informers.on_change(move |_, _| sender.send(()).unwrap_or_default());
         let initializing = Arc::default();
-        Arc::new(Self { client, clients, informers, executor, nodes, data_dir, host, initializing, recorder, changed })
+        Arc::new(Self {
+            client,
+            clients,
+            informers,
+            executor,
+            nodes,
+            data_dir,
+            host,
+            initializing,
+            recorder,
+            changed,
+        })
     }
 
     /// Merges `status` into an object's status. The world has the result on return.

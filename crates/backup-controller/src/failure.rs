@@ -38,7 +38,9 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let (reason, advice) = match error {
             Error::InvalidLocation { .. } | Error::NoCredentials { .. } => (Self::MISCONFIGURED, ""),
-            Error::Missing { .. } => (Self::MISSING, ": mount its disk, or add --init if this is to be the first backup there"),
+            Error::Missing { .. } => {
+                (Self::MISSING, ": mount its disk, or add --init if this is to be the first backup there")
+            }
             Error::Password { .. } => (Self::WRONG_PASSWORD, ""),
             Error::Locked { .. } => (Self::LOCKED, ""),
             Error::Repository { .. } => (Self::UNAVAILABLE, ""),

@@ -48,11 +48,15 @@ pub async fn run(cx: Arc<Context>, stop: CancellationToken) {
     stop.run_until_cancelled(cx.informers.synced()).await;
     let (mut tasks, mut running) = (JoinSet::new(), HashMap::<ObjectRef, CancellationToken>::new());
     while !stop.is_cancelled() {
-        running.iter().filter(|(object, _)| find(&cx, object).is_none()).for_each(|(_, cancel)| cancel.cancel());
+        running
+            .iter()
+            .filter(|(object, _)| find(&cx, object).is_none())
+            .for_each(|(_, cancel)| cancel.cancel());
         let objects = own_objects(&cx.informers.world());
         for object in objects {
             let reference = object.reference();
-            if !running.contains_key(&reference) && operation(Arc::clone(&cx), object, stop.clone()).is_some() {
+            if !running.contains_key(&reference) && operation(Arc::clone(&cx), object, stop.clone()).is_some()
+            {
                 let cancel = stop.child_token();
                 running.insert(reference.clone(), cancel.clone());
                 tasks.spawn(supervise(Arc::clone(&cx), reference, cancel));
@@ -80,7 +84,8 @@ fn find(cx: &Context, reference: &ObjectRef) -> Option<Object> {
 
 /// Repeats an object's operation until no work is left, and returns its reference.
 async fn supervise(cx: Arc<Context>, object: ObjectRef, cancel: CancellationToken) -> ObjectRef {
-    let next = || operation(Arc::clone(&cx), find(&cx, &object).filter(|_| !cancel.is_cancelled())?, cancel.clone());
+    let next =
+        || operation(Arc::clone(&cx), find(&cx, &object).filter(|_| !cancel.is_cancelled())?, cancel.clone());
     let mut backoff = BACKOFF;
     while let Some(work) = next() {
         tokio::select! {

@@ -8,7 +8,9 @@ use backup::{Repository, RepositoryLocation, folder};
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
-use planner::backup::{BackupRepository, BackupRepositoryStatus, PASSWORD_KEY, SYSTEM_NAMESPACE, resolve_repository};
+use planner::backup::{
+    BackupRepository, BackupRepositoryStatus, PASSWORD_KEY, SYSTEM_NAMESPACE, resolve_repository,
+};
 use planner::objects::name;
 use planner::world::object_ref;
 use planner::{Action, World};
@@ -28,7 +30,11 @@ pub(crate) fn needs_check(object: &BackupRepository) -> bool {
 }
 
 /// Updates the repository's status. After a failure, returns when another attempt is due.
-pub(crate) async fn check(cx: Arc<Context>, object: Arc<BackupRepository>, cancel: CancellationToken) -> anyhow::Result<()> {
+pub(crate) async fn check(
+    cx: Arc<Context>,
+    object: Arc<BackupRepository>,
+    cancel: CancellationToken,
+) -> anyhow::Result<()> {
     let inputs = |world: &World| {
         let current = world.backup_repositories.get("", name(&object.metadata));
         let secret = world.secrets.get(SYSTEM_NAMESPACE, &object.spec.secret_name);
@@ -37,7 +43,11 @@ pub(crate) async fn check(cx: Arc<Context>, object: Arc<BackupRepository>, cance
     let before = inputs(&cx.informers.world());
     let work = async {
         if cx.open(&object).await.is_err() {
-            let changed = cx.wait_for(|world| (inputs(world) != before).then_some(()));
+            let changed = cx.wait_for(|world| {
+                let current = world.backup_repositories.get("", name(&object.metadata));
+                let is_reset = current.is_some_and(|current| current.status.observed_generation.is_none());
+                (is_reset || inputs(world) != before).then_some(())
+            });
             let _ = tokio::time::timeout(RECHECK_INTERVAL, changed).await;
         }
     };
@@ -59,7 +69,11 @@ impl Context {
         self.open(&*self.find_repository(namespace, reference)?).await
     }
 
-    pub(crate) fn find_repository(&self, namespace: &str, reference: &str) -> Result<Arc<BackupRepository>, Failure> {
+    pub(crate) fn find_repository(
+        &self,
+        namespace: &str,
+        reference: &str,
+    ) -> Result<Arc<BackupRepository>, Failure> {
         let found = resolve_repository(&self.informers.world(), namespace, reference).cloned();
         found.map_err(|error| misconfigured(error.to_string()))
     }
@@ -92,13 +106,16 @@ impl Context {
         let (password, settings) = self.credentials(object).await?;
         let may_create = object.spec.init && !object.status.initialized;
         let guard = if may_create { Some(Arc::clone(&self.initializing).lock_owned().await) } else { None };
-        let remote = object.spec.node.clone().filter(|node| *node != self.host).map(|node| self.connector(node));
+        let remote =
+            object.spec.node.clone().filter(|node| *node != self.host).map(|node| self.connector(node));
         let (url, runtime) = (object.spec.url.clone(), Handle::current());
         let open = move || {
             let _guard = guard;
             let location = match remote {
                 Some(connect) => RepositoryLocation::remote_folder(&url, may_create, connect, &runtime)?,
-                None if may_create && RepositoryLocation::is_folder(&url)? => RepositoryLocation::prepare(&url, &runtime)?,
+                None if may_create && RepositoryLocation::is_folder(&url)? => {
+                    RepositoryLocation::prepare(&url, &runtime)?
+                }
                 None => RepositoryLocation::with_settings(&url, &settings, &runtime)?,
             };
             if may_create && !Repository::exists(&location)? {
@@ -110,13 +127,17 @@ impl Context {
     }
 
     /// Returns the password and the S3 settings. The cache may not have a Secret that was just written.
-    async fn credentials(&self, object: &BackupRepository) -> Result<(String, BTreeMap<String, String>), Failure> {
+    async fn credentials(
+        &self,
+        object: &BackupRepository,
+    ) -> Result<(String, BTreeMap<String, String>), Failure> {
         let secret_name = &object.spec.secret_name;
         let secrets: Api<Secret> = Api::namespaced(self.client.clone(), SYSTEM_NAMESPACE);
         let secret = secrets.get_opt(secret_name).await.map_err(anyhow::Error::from)?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end_matches(['\r', '\n']).to_owned();
         let data = secret.and_then(|secret| secret.data).unwrap_or_default();
-        let mut settings: BTreeMap<_, _> = data.into_iter().map(|(key, value)| (key, text(&value.0))).collect();
+        let mut settings: BTreeMap<_, _> =
+            data.into_iter().map(|(key, value)| (key, text(&value.0))).collect();
         match settings.remove(PASSWORD_KEY).filter(|password| !password.is_empty()) {
             Some(password) => Ok((password, settings)),
             None => Err(misconfigured(format!(
@@ -131,7 +152,8 @@ impl Context {
         let nodes = Arc::clone(&self.nodes);
         Arc::new(move || {
             let (nodes, node) = (Arc::clone(&nodes), node.clone());
-            async move { Ok(Box::new(nodes.open(&node, folder::SERVICE).await?) as Box<dyn folder::Stream>) }.boxed()
+            async move { Ok(Box::new(nodes.open(&node, folder::SERVICE).await?) as Box<dyn folder::Stream>) }
+                .boxed()
         })
     }
 }

@@ -46,7 +46,7 @@ enum Command {
     Image(image::Image),
     /// List, snapshot, copy, expand, delete and restore volumes
     Volume(volume::Volume),
-    /// Back up all objects and this node's volumes, encrypted, to a directory or an S3 bucket, and restore them
+    /// Back up objects and volumes, encrypted, to a directory or an S3 bucket, and restore them
     Backup(backup::Backup),
     /// Rotate the key that encrypts Secrets
     Secrets(secrets::Secrets),
@@ -92,11 +92,7 @@ fn main() -> ExitCode {
         }
         Command::Volume(volume) => target()
             .and_then(|local| with_advice(volume::run(&volume, &local.data_dir, &local.namespace), &local)),
-        Command::Backup(backup) if backup.only_lists() => backup::run(
-            &backup,
-            &target().map_or_else(|_| args.connection.data_dir(), |local| local.data_dir),
-        ),
-        Command::Backup(backup) => target().and_then(|local| backup::run(&backup, &local.data_dir)),
+        Command::Backup(backup) => backup::run(&backup, &args.connection),
         Command::Secrets(secrets) => target().and_then(|local| secrets::run(&secrets, &local.data_dir)),
         Command::Store(store_args) => target().and_then(|local| state::run(&store_args, &local.data_dir)),
         Command::Client(command) => {

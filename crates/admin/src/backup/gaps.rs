@@ -1,74 +1,13 @@
 //! Finds the data that the objects of a backup refer to and that the backup does not contain.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use apimachinery::meta::ObjectExt;
 use planner::snapshot::MANAGED_BY;
 use planner::volume_binder::provisioner::PROVISIONED_BY;
 use registry::bootstrap::PROVISIONER;
-use serde::{Deserialize, Serialize};
+pub(super) use planner::backup::gaps::{Gap, GapKind as Kind, is_partial, lines};
 use serde_json::Value;
-
-/// Whether a gap makes a backup partial.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Kind {
-    /// stead manages the data, so a complete backup would contain it.
-    Missing,
-    /// stead does not manage the data, and never backs it up.
-    Skipped,
-}
-
-impl Kind {
-    pub(super) fn as_str(self) -> &'static str {
-        match self {
-            Self::Missing => "missing",
-            Self::Skipped => "skipped",
-        }
-    }
-
-    /// Returns the names of the gaps of this kind that a backup's tags record.
-    pub(super) fn names_in(self, tags: &[String]) -> Vec<&str> {
-        tags.iter().filter_map(|tag| tag.strip_prefix(self.as_str())?.strip_prefix("-data=")).collect()
-    }
-}
-
-/// A volume or a snapshot whose data is not in a backup.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Gap {
-    pub(super) kind: Kind,
-    /// `NAMESPACE/NAME` of a PVC, `pv:NAME` or `volumesnapshot:NAMESPACE/NAME`.
-    name: String,
-    /// The name of the PV or the VolumeSnapshotContent.
-    pub(super) volume: String,
-    /// The node that has the data; empty if unknown.
-    pub(super) node: String,
-    reason: String,
-}
-
-impl Gap {
-    /// Returns the restic tag that records this gap.
-    pub(super) fn tag(&self) -> String {
-        format!("{}-data={}", self.kind.as_str(), self.name)
-    }
-}
-
-impl fmt::Display for Gap {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (kind, name) = self.name.split_once(':').unwrap_or(("PVC", &self.name));
-        write!(f, "{}: {kind} {name} ({})", self.kind.as_str(), self.reason)
-    }
-}
-
-/// Formats gaps as indented lines, each preceded by a line break.
-pub(super) fn lines(gaps: &[Gap]) -> String {
-    gaps.iter().map(|gap| format!("\n  {gap}")).collect()
-}
-
-pub(super) fn is_partial(gaps: &[Gap]) -> bool {
-    gaps.iter().any(|gap| gap.kind == Kind::Missing)
-}
 
 /// Returns the gaps of a backup that was taken on `node` and contains the volumes `stored`, sorted by name.
 pub(super) fn find(objects: &[Value], node: &str, stored: &BTreeSet<&str>) -> Vec<Gap> {

@@ -6,8 +6,6 @@ use apimachinery::size::format_bytes;
 use backup::Backup;
 use serde_json::{Value, json};
 
-use super::gaps::{self, Gap, Kind};
-
 /// The output format for backups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Format {
@@ -15,19 +13,6 @@ pub(super) enum Format {
     Json,
     /// Names only
     Name,
-}
-
-/// Formats the summary of a completed backup.
-pub(super) fn format_summary(backup: &Backup, gaps: &[Gap]) -> String {
-    format!(
-        "{}backup {} is stored: {}, {} in all, of which {} are new{}",
-        if gaps::is_partial(gaps) { "partial " } else { "" },
-        backup.id,
-        backup.description,
-        format_bytes(backup.size),
-        format_bytes(backup.added_bytes),
-        gaps::lines(gaps)
-    )
 }
 
 /// Formats a list of backups. Each line ends with a newline.
@@ -40,7 +25,7 @@ pub(super) fn format_list(backups: &[Backup], format: Option<Format>) -> String 
                 json!({
                     "id": backup.id, "time": backup.started_at.to_string(), "node": backup.host, "contents": backup.description,
                     "size": backup.size, "added": backup.added_bytes,
-                    "missing": Kind::Missing.names_in(&backup.tags), "skipped": Kind::Skipped.names_in(&backup.tags),
+                    "missing": backup.missing(), "skipped": backup.skipped(),
                 })
             };
             format!("{:#}\n", Value::from(backups.iter().map(value).collect::<Vec<_>>()))
@@ -51,8 +36,7 @@ pub(super) fn format_list(backups: &[Backup], format: Option<Format>) -> String 
 /// Describes what a backup contains and what it lacks.
 fn contents(backup: &Backup) -> String {
     let mut text = backup.description.clone();
-    for (kind, label) in [(Kind::Missing, "partial, missing"), (Kind::Skipped, "skipped")] {
-        let names = kind.names_in(&backup.tags);
+    for (names, label) in [(backup.missing(), "partial, missing"), (backup.skipped(), "skipped")] {
         if !names.is_empty() {
             let _ = write!(text, "; {label}: {}", names.join(", "));
         }

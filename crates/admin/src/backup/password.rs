@@ -17,24 +17,30 @@ const GROUPS: usize = 6;
 /// A password, and where it comes from.
 pub(super) struct Password {
     text: String,
+    is_generated: bool,
     /// The file that stores the password, if it was generated.
     saved_path: Option<PathBuf>,
 }
 
 impl Password {
-    /// Returns the password provided by the user, or else the previously generated one.
-    pub(super) fn find(file: Option<&Path>, data_dir: &Path) -> Result<Option<Self>> {
+    /// Returns the password provided by the user.
+    pub(super) fn provided(file: Option<&Path>) -> Result<Option<Self>> {
         if let Some(file) = file {
             let text = std::fs::read_to_string(file);
             let text = text.with_context(|| format!("cannot read the password in {}", file.display()))?;
             return Self::from_user_input(&text, &file.display().to_string()).map(Some);
         }
-        if let Ok(text) = std::env::var(ENV_VAR) {
-            return Self::from_user_input(&text, ENV_VAR).map(Some);
+        std::env::var(ENV_VAR).ok().map(|text| Self::from_user_input(&text, ENV_VAR)).transpose()
+    }
+
+    /// Returns the password provided by the user, or else the previously generated one.
+    pub(super) fn find(file: Option<&Path>, data_dir: &Path) -> Result<Option<Self>> {
+        if let Some(provided) = Self::provided(file)? {
+            return Ok(Some(provided));
         }
         let saved_path = Instance::backup_password(data_dir);
         match std::fs::read_to_string(&saved_path) {
-            Ok(text) => Ok(Some(Self { text: text.trim().to_owned(), saved_path: Some(saved_path) })),
+            Ok(text) => Ok(Some(Self { text: text.trim().to_owned(), is_generated: true, saved_path: Some(saved_path) })),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error).with_context(|| format!("cannot read {}", saved_path.display())),
         }
@@ -45,19 +51,22 @@ impl Password {
         if text.is_empty() {
             bail!("the password in {source} is empty: backups need one");
         }
-        Ok(Self { text: text.to_owned(), saved_path: None })
+        Ok(Self { text: text.to_owned(), is_generated: false, saved_path: None })
     }
 
-    /// Generates a password and saves it in the data directory.
-    pub(super) fn generate(data_dir: &Path) -> Result<Self> {
+    /// Generates a password, and saves it in the data directory if there is one.
+    pub(super) fn generate(data_dir: Option<&Path>) -> Result<Self> {
         let letter = |_| char::from(ALPHABET[rand::random_range(0..ALPHABET.len())]);
         let groups: Vec<String> = (0..GROUPS).map(|_| (0..4).map(letter).collect()).collect();
-        let (text, path) = (groups.join("-"), Instance::backup_password(data_dir));
+        let text = groups.join("-");
+        let Some(path) = data_dir.map(Instance::backup_password) else {
+            return Ok(Self { text, is_generated: true, saved_path: None });
+        };
         if path.exists() {
             bail!("{} already holds the password of other backups", path.display());
         }
         datadir::files::replace(&path, &format!("{text}\n"), 0o600)?;
-        Ok(Self { text, saved_path: Some(path) })
+        Ok(Self { text, is_generated: true, saved_path: Some(path) })
     }
 
     pub(super) fn text(&self) -> &str {
@@ -67,18 +76,18 @@ impl Password {
     /// Returns the notice to print when a repository is created. Each line ends with a newline.
     pub(super) fn notice(&self, repository: &str) -> String {
         let warning = "the backups cannot be read without it";
-        match &self.saved_path {
-            Some(path) => format!(
-                "backups in {repository} are encrypted with this password:\n\
-                 \n    {}\n\
-                 \nWrite it down, away from this machine: {warning}.\n\
-                 A local copy is stored in {}.\n\
-                 \n",
-                self.text,
-                path.display()
-            ),
-            None => format!("backups in {repository} are encrypted with the password given: {warning}\n"),
+        if !self.is_generated {
+            return format!("backups in {repository} are encrypted with the password given: {warning}\n");
         }
+        let copy = self.saved_path.as_ref().map(|path| format!("A local copy is stored in {}.\n", path.display()));
+        format!(
+            "backups in {repository} are encrypted with this password:\n\
+             \n    {}\n\
+             \nWrite it down, away from this machine: {warning}.\n\
+             {}\n",
+            self.text,
+            copy.unwrap_or_default()
+        )
     }
 }
 
@@ -90,11 +99,11 @@ mod tests {
     fn generated_password_is_saved_and_shown() {
         let dir = tempfile::tempdir().unwrap();
         assert!(Password::find(None, dir.path()).unwrap().is_none());
-        let generated = Password::generate(dir.path()).unwrap();
+        let generated = Password::generate(Some(dir.path())).unwrap();
         assert_eq!(generated.text().len(), 29, "{}", generated.text());
         assert!(generated.notice("/mnt/b").contains(generated.text()));
         assert_eq!(Password::find(None, dir.path()).unwrap().unwrap().text(), generated.text());
-        assert!(Password::generate(dir.path()).is_err(), "a password is never replaced");
+        assert!(Password::generate(Some(dir.path())).is_err(), "a password is never replaced");
         // A provided password takes precedence. The trailing newline that editors add is stripped.
         let file = dir.path().join("mine");
         std::fs::write(&file, "correct horse\n").unwrap();

@@ -1,0 +1,92 @@
+//! The flags that several backup commands share.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use apimachinery::quantity::Quantity;
+use backup::{Repository, RepositoryLocation};
+use backup_controller::layout::OBJECTS_PATH;
+use planner::backup::retention::Retention;
+use tokio::runtime::Runtime;
+
+use super::password::{self, Password};
+
+/// The location and password of a backup repository.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub(super) struct RepositoryArgs {
+    /// Backup repository: a directory, s3://BUCKET/FOLDER, s3:HOST/BUCKET/FOLDER or the name of a BackupRepository
+    /// (default: the configured one)
+    pub(super) repository: Option<String>,
+    /// File containing the repository password (default: `$STEAD_BACKUP_PASSWORD`)
+    #[arg(long, value_name = "FILE")]
+    pub(super) password_file: Option<PathBuf>,
+}
+
+impl RepositoryArgs {
+    /// Opens the repository from this process, without a cluster.
+    pub(super) fn open(&self, runtime: &Runtime, data_dir: &Path) -> Result<Repository> {
+        let text = self
+            .repository
+            .as_deref()
+            .context("specify the repository: a directory or s3://BUCKET/FOLDER")?;
+        let location = RepositoryLocation::parse(text, runtime.handle())?;
+        let password = Password::find(self.password_file.as_deref(), data_dir)?;
+        let password =
+            password.with_context(|| format!("{text} requires a password: {}", password::USAGE_HINT))?;
+        Ok(Repository::open(&location, password.text())?.own_only(OBJECTS_PATH))
+    }
+}
+
+/// The options of a backup, whether manual or scheduled.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct BackupArgs {
+    /// Back up the whole cluster (the default without -n, if you are permitted to)
+    #[arg(short = 'A', long)]
+    pub(super) all_namespaces: bool,
+    /// Maximum upload rate in bytes per second, such as 10Mi
+    #[arg(long, value_name = "RATE", value_parser = parse_rate)]
+    pub(super) bandwidth_limit: Option<String>,
+}
+
+fn parse_rate(text: &str) -> Result<String, &'static str> {
+    Quantity::parse(text)
+        .map(|_| text.to_owned())
+        .map_err(|_| "write bytes per second, such as 500Ki or 10Mi")
+}
+
+/// The backups to keep.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub(super) struct RetentionArgs {
+    /// Keep the last N backups
+    #[arg(long, value_name = "N")]
+    keep_last: Option<u32>,
+    /// Keep the last backup of each of N hours
+    #[arg(long, value_name = "N")]
+    keep_hourly: Option<u32>,
+    /// Keep the last backup of each of N days
+    #[arg(long, value_name = "N")]
+    keep_daily: Option<u32>,
+    /// Keep the last backup of each of N weeks
+    #[arg(long, value_name = "N")]
+    keep_weekly: Option<u32>,
+    /// Keep the last backup of each of N months
+    #[arg(long, value_name = "N")]
+    keep_monthly: Option<u32>,
+    /// Keep the last backup of each of N years
+    #[arg(long, value_name = "N")]
+    keep_yearly: Option<u32>,
+    /// Keep all backups within this time of the newest, such as 48h or 7d
+    #[arg(long, value_name = "DURATION")]
+    keep_within: Option<String>,
+}
+
+impl RetentionArgs {
+    pub(super) fn retention(&self) -> Retention {
+        let Self { keep_last, keep_hourly, keep_daily, keep_weekly, keep_monthly, keep_yearly, keep_within } =
+            self.clone();
+        // Durations in the API have no unit for days.
+        let days = keep_within.as_ref().and_then(|text| text.strip_suffix('d')?.parse::<u32>().ok());
+        let keep_within = days.map(|days| format!("{}h", u64::from(days) * 24)).or(keep_within);
+        Retention { keep_last, keep_hourly, keep_daily, keep_weekly, keep_monthly, keep_yearly, keep_within }
+    }
+}
