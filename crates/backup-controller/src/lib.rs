@@ -6,14 +6,19 @@
 //! **Invariant: a repository's key and credentials never leave this process.** Nodes exchange only their own volumes'
 //! data with it, or store ciphertext.
 
+mod backups;
 mod context;
+mod data;
 mod failure;
+mod freeze;
 pub mod layout;
+mod metrics;
 mod operations;
 mod repositories;
 
 pub use context::Context;
 pub use failure::Failure;
+pub use metrics::encode_metrics;
 pub use operations::run;
 
 /// Runs blocking work on its own thread, and propagates its panic.

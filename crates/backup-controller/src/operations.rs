@@ -29,6 +29,9 @@ fn operation(
     cancel: CancellationToken,
 ) -> Option<BoxFuture<'static, anyhow::Result<()>>> {
     Some(match object {
+        Object::Backup(backup) if !backup.status.phase.is_finished() => {
+            crate::backups::run(cx, backup, cancel).boxed()
+        }
         Object::BackupRepository(repository) if crate::repositories::needs_check(&repository) => {
             crate::repositories::check(cx, repository, cancel).boxed()
         }

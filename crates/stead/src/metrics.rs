@@ -29,8 +29,11 @@ impl MetricsSource for Metrics {
     fn text(&self) -> BoxFuture<'_, String> {
         Box::pin(async move {
             let informers = self.informers.upgrade();
-            let mut text =
-                informers.map_or_else(String::new, |informers| self.controllers.encode(&informers.world()));
+            let mut text = informers.map_or_else(String::new, |informers| {
+                let world = informers.world();
+                self.controllers.encode(&world)
+                    + &backup_controller::encode_metrics(&world, jiff::Timestamp::now())
+            });
             text.extend(self.dns.iter().map(|dns| dns.encode()));
             if let Some(node) = &self.node {
                 text += &node.text().await;

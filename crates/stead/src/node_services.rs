@@ -13,6 +13,8 @@ const BUFFER_SIZE: usize = 256 << 10;
 /// Returns the future that serves one stream, or `None` for an unknown service.
 fn handler(node: Node, service: &str, stream: ServiceStream) -> Option<BoxFuture<'static, io::Result<()>>> {
     Some(match service {
+        backup::folder::SERVICE => backup::folder::serve(stream).boxed(),
+        backup::remote::SERVICE => node.serve_backup_data(stream).boxed(),
         tunnel::freeze::SERVICE => node.serve_freeze(stream).boxed(),
         _ => return None,
     })

@@ -6,9 +6,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 
 use super::gaps::GapKind;
-use super::{API_VERSION, Backup, Phase, SCHEDULE_LABEL, USER, reasons};
+use super::{API_VERSION, Backup, Phase, SCHEDULE_LABEL, USER, reasons, resolve_repository};
 use crate::cause::BackupWait;
-use crate::objects::{annotation, delete, is_terminating, label, namespace, uid};
+use crate::objects::{annotation, delete, is_terminating, label, name, namespace, uid};
 use crate::world::{Key, KindName, Object, World};
 use crate::{Plan, Planner, SuggestedFix};
 
@@ -49,6 +49,21 @@ impl Backup {
     /// Returns the time at which the backup finished, with any result.
     pub fn finished_at(&self) -> Option<Timestamp> {
         self.status.completion_time.as_ref().map(|time| time.0)
+    }
+
+    /// Returns the name of a backup that must finish before this one starts. The backups of one namespace to one
+    /// repository run in turn, but a slow one never delays those of other namespaces.
+    pub fn queued_behind(&self, world: &World) -> Option<String> {
+        let namespace = namespace(&self.metadata);
+        let repository = |backup: &Self| resolve_repository(world, namespace, &backup.spec.repository).ok();
+        let rank = |Self { metadata, status, .. }: &Self| {
+            (status.phase != Phase::Running, metadata.creation_timestamp.clone(), metadata.name.clone())
+        };
+        let mut unfinished =
+            world.backups.in_namespace(namespace).filter(|other| !other.status.phase.is_finished());
+        let earlier =
+            unfinished.find(|other| rank(other) < rank(self) && repository(other) == repository(self))?;
+        Some(name(&earlier.metadata).to_owned())
     }
 
     /// Returns the backups of the same scope and repository that finished later.

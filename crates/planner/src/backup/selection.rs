@@ -1,5 +1,7 @@
 //! Selects the volumes of a backup.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 
 use super::EXCLUDE_ANNOTATION;
@@ -34,6 +36,26 @@ impl Source {
         let Self { label, volume, node, .. } = self.clone();
         Gap { kind, name: label, volume, node, reason: reason.into() }
     }
+
+    /// Combines the outcome of reading the data with the current state of its objects.
+    ///
+    /// # Errors
+    ///
+    /// Returns the gap if the data is unusable. Data that has been deleted since it was selected is only skipped.
+    pub fn check(&self, world: &World, outcome: Result<(), String>) -> Result<(), Gap> {
+        let claim = self.claim.as_ref().and_then(|key| world.claims.get(&key.namespace, &key.name));
+        if claim.is_some_and(|claim| annotation(&claim.metadata, "stead.dev/restoring").is_some()) {
+            return Err(self.gap(GapKind::Missing, "it is being restored"));
+        }
+        let Err(reason) = outcome else { return Ok(()) };
+        let exists =
+            claim.is_some() || select(world, None).iter().flatten().any(|other| other.volume == self.volume);
+        Err(if exists {
+            self.gap(GapKind::Missing, reason)
+        } else {
+            self.gap(GapKind::Skipped, format!("it has been deleted: {reason}"))
+        })
+    }
 }
 
 /// Returns each volume in `scope` (a namespace, or the cluster for `None`), or the reason why it cannot be backed up.
@@ -46,6 +68,43 @@ pub fn select(world: &World, scope: Option<&str>) -> Vec<Result<Source, Gap>> {
         selected.extend(world.snapshot_contents.iter().filter_map(|content| snapshot_source(world, content)));
     }
     selected
+}
+
+/// Returns the volumes that no object in either world refers to. `on_disk` maps the names that nodes reported to nodes.
+pub fn orphans(worlds: [&World; 2], mut on_disk: BTreeMap<&str, &str>) -> Vec<Source> {
+    for world in worlds {
+        let volumes = world.volumes.iter().map(|volume| name(&volume.metadata).to_owned());
+        // A new volume exists on disk before its PV does.
+        let new = world.claims.iter().map(|claim| format!("pvc-{}", crate::objects::uid(&claim.metadata)));
+        for used in
+            volumes.chain(new).chain(world.snapshot_contents.iter().map(|content| work::handle(content)))
+        {
+            on_disk.remove(used.as_str());
+        }
+    }
+    on_disk
+        .retain(|volume, _| volume.starts_with("pvc-") && apimachinery::names::dns1123_label(volume).is_ok());
+    let source = |(volume, node): (&str, &str)| Source {
+        label: format!("volume:{volume}"),
+        volume: volume.to_owned(),
+        node: node.to_owned(),
+        ..Source::default()
+    };
+    on_disk.into_iter().map(source).collect()
+}
+
+/// Splits sources into the groups that are captured at one instant.
+pub fn into_groups(world: &World, mut sources: Vec<Source>) -> Vec<Vec<Source>> {
+    let namespaces: BTreeSet<String> =
+        sources.iter().filter_map(|source| Some(source.claim.clone()?.namespace)).collect();
+    let mut groups: Vec<Vec<Source>> = Vec::new();
+    for group in namespaces.iter().flat_map(|namespace| crate::group::groups(world, namespace)) {
+        let is_member = |key: &Key| key.namespace == group.namespace && group.claims.contains(&key.name);
+        groups.push(sources.extract_if(.., |source| source.claim.as_ref().is_some_and(is_member)).collect());
+    }
+    groups.retain(|group| !group.is_empty());
+    groups.extend(sources.into_iter().map(|source| vec![source]));
+    groups
 }
 
 fn claim_source(world: &World, claim: &PersistentVolumeClaim) -> Option<Result<Source, Gap>> {

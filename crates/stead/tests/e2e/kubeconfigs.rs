@@ -36,7 +36,6 @@ fn local_commands_never_act_on_another_cluster_than_the_kubeconfigs() {
         "volume ls",
         "image ls",
         "image import none.tar",
-        "backup create none",
         "backup restore none",
         "secrets rotate-key",
         "store show",

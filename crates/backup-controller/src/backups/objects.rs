@@ -1,0 +1,140 @@
+//! Lists the objects of a backup at a single revision.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result, bail};
+use apimachinery::meta::ObjectExt;
+use http::Method;
+use kube::Client;
+use planner::{Object, ObjectRef, World};
+use registry::{Catalogue, DEFINITIONS, KINDS, Kind, Scope};
+use serde_json::Value;
+
+/// The API server retains a few thousand changes. If the revision expires, the listing restarts, up to this many
+/// attempts.
+const MAX_ATTEMPTS: usize = 5;
+/// The kinds from which the volumes are selected.
+const SELECTION_KINDS: &[&str] =
+    &["Node", "Pod", "PersistentVolume", "PersistentVolumeClaim", "VolumeSnapshot", "VolumeSnapshotContent"];
+
+/// The objects of a backup. Events and Leases are omitted.
+#[derive(Default)]
+pub(super) struct Objects {
+    /// One line of JSON per object.
+    pub(super) lines: Vec<u8>,
+    pub(super) count: usize,
+    pub(super) revision: u64,
+    /// The objects of the [`SELECTION_KINDS`].
+    pub(super) world: World,
+    rehearsal_namespaces: BTreeSet<String>,
+}
+
+/// Lists the cluster, or a namespace with its PVs and the StorageClasses.
+pub(super) async fn list(client: &Client, scope: Option<&str>) -> Result<Objects> {
+    for _ in 0..MAX_ATTEMPTS {
+        match list_at_one_revision(client, scope).await {
+            Err(kube::Error::Api(status)) if status.code == 410 => {}
+            outcome => return outcome.context("cannot list the objects"),
+        }
+    }
+    bail!("objects change faster than they can be listed: try again when the cluster is less busy")
+}
+
+/// Returns the StatefulSets in [`Objects::lines`].
+pub(super) fn stateful_sets(lines: &[u8]) -> Vec<ObjectRef> {
+    let text = String::from_utf8_lossy(lines);
+    let candidates = text.lines().filter(|line| line.contains(r#""kind":"StatefulSet""#));
+    candidates
+        .filter_map(|line| Some(Object::read(("apps/v1", "StatefulSet"), line).ok()?.reference()))
+        .collect()
+}
+
+async fn list_at_one_revision(client: &Client, scope: Option<&str>) -> kube::Result<Objects> {
+    let (mut objects, mut custom) = (Objects::default(), Catalogue::default());
+    // Namespaces are the first kind, so those of rehearsals are known before their contents.
+    for kind in KINDS.iter().copied().filter(|kind| !kind.ephemeral) {
+        for object in list_kind(client, kind, scope, &mut objects.revision).await? {
+            if (kind.group, kind.plural) == DEFINITIONS {
+                custom.apply(object.name(), Some((&object, objects.revision)));
+            }
+            objects.add_built_in(kind.kind, object, scope).map_err(kube::Error::SerdeError)?;
+        }
+    }
+    let kinds: Vec<&Kind> = custom.definitions().filter_map(|definition| definition.kinds().next()).collect();
+    for kind in kinds {
+        for object in list_kind(client, kind, scope, &mut objects.revision).await? {
+            if objects.includes(object.namespace(), scope) {
+                objects.push(&object);
+            }
+        }
+    }
+    Ok(objects)
+}
+
+impl Objects {
+    fn includes(&self, namespace: &str, scope: Option<&str>) -> bool {
+        scope.map_or_else(|| !self.rehearsal_namespaces.contains(namespace), |scope| scope == namespace)
+    }
+
+    fn push(&mut self, object: &Value) {
+        self.lines.extend_from_slice(format!("{object}\n").as_bytes());
+        self.count += 1;
+    }
+
+    fn add_built_in(&mut self, kind: &str, object: Value, scope: Option<&str>) -> serde_json::Result<()> {
+        let has_label = |label: &str| object["metadata"]["labels"][label].is_string();
+        if kind == "Namespace" && has_label("stead.dev/rehearsal") {
+            self.rehearsal_namespaces.insert(object.name().to_owned());
+        }
+        let is_included = match kind {
+            "Namespace" => self.includes(object.name(), scope),
+            "PersistentVolume" => {
+                self.includes(object["spec"]["claimRef"]["namespace"].as_str().unwrap_or_default(), scope)
+            }
+            "StorageClass" => true,
+            // A schedule keeps dozens of snapshots of each volume.
+            "GroupSnapshot" | "VolumeSnapshot" | "VolumeSnapshotContent" => {
+                scope.is_none()
+                    && !has_label("stead.dev/snapshot-schedule")
+                    && self.includes(object.namespace(), scope)
+            }
+            _ => self.includes(object.namespace(), scope),
+        };
+        if is_included {
+            self.push(&object);
+        }
+        let is_needed = (is_included || kind == "Node") && SELECTION_KINDS.contains(&kind);
+        if let Some(kind) = World::KINDS.iter().find(|known| is_needed && known.1 == kind) {
+            self.world.apply(*kind, object)?;
+        }
+        Ok(())
+    }
+}
+
+/// Lists the objects of a kind at `revision`. If that is 0, lists at the latest revision and stores it there. Custom
+/// resources keep their stored version, so an unavailable conversion webhook does not block a backup.
+async fn list_kind(
+    client: &Client,
+    kind: &Kind,
+    scope: Option<&str>,
+    revision: &mut u64,
+) -> kube::Result<Vec<Value>> {
+    let root = if kind.group.is_empty() { "api" } else { "apis" };
+    let namespace =
+        scope.filter(|_| kind.scope == Scope::Namespaced).map(|namespace| format!("/namespaces/{namespace}"));
+    let mut path = format!(
+        "/{root}/{}{}/{}?asStored=true",
+        kind.api_version(),
+        namespace.unwrap_or_default(),
+        kind.plural
+    );
+    if *revision != 0 {
+        path += &format!("&resourceVersion={revision}&resourceVersionMatch=Exact");
+    }
+    let mut list = client::send_json(client, Method::GET, &path, &Value::Null).await?;
+    if *revision == 0 {
+        let list_revision = list["metadata"]["resourceVersion"].as_str().and_then(|text| text.parse().ok());
+        *revision = list_revision.unwrap_or(0);
+    }
+    Ok(list["items"].as_array_mut().map(std::mem::take).unwrap_or_default())
+}
