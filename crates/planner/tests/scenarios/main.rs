@@ -4,6 +4,7 @@
 #![allow(clippy::needless_pass_by_value)]
 
 mod autoscaling;
+mod backups;
 mod conditions;
 mod convergence;
 mod creation;

@@ -2,7 +2,9 @@
 
 mod bucket;
 mod custom;
+mod faults;
 mod partial;
+mod schedules;
 
 use std::fs;
 use std::io::{Read, Write};
@@ -41,6 +43,24 @@ impl OffsiteStorage {
     fn backup_command(&self, verb: &str, extra_args: &str) -> String {
         let password = self.path("password");
         format!("backup {verb} '{}' --password-file '{}' {extra_args}", self.repository, password.display())
+    }
+
+    /// Runs restic on the repository's files in `dir`. It takes no lock, so that it disturbs no running operation.
+    fn run_restic(&self, dir: &Path, args: &[&str]) -> String {
+        let mut restic = std::process::Command::new("restic");
+        restic
+            .args(["--no-cache", "--no-lock", "-r"])
+            .arg(dir)
+            .arg("-p")
+            .arg(self.path("password"))
+            .args(args);
+        let output = crate::harness::command::run(&mut restic);
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    fn check_with_restic(&self, dir: &Path) {
+        self.run_restic(dir, &["check", "--read-data"]);
     }
 
     fn list(&self, stead: &Stead) -> Vec<Value> {

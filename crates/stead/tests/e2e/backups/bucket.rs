@@ -22,12 +22,17 @@ pub(super) struct Bucket {
 impl Bucket {
     /// Serves a bucket whose objects are stored in `dir`.
     pub(super) fn serve(dir: &Path) -> Self {
+        Self::serve_at(dir, "127.0.0.1:0")
+    }
+
+    /// Like `serve`, on an address of the calling thread's network namespace.
+    pub(super) fn serve_at(dir: &Path, address: &str) -> Self {
         fs::create_dir_all(dir.join("backups")).expect("a bucket");
         let mut service = S3ServiceBuilder::new(FileSystem::new(dir).expect("a server"));
         service.set_auth(SimpleAuth::from_single("somebody", "swordfish"));
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("a runtime");
-        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).expect("a free port");
+        let listener = runtime.block_on(TcpListener::bind(address)).expect("a free port");
         let address = listener.local_addr().expect("a port");
         runtime.spawn(serve(listener, service.build()));
         Self { dir: dir.join("backups"), address, _server: runtime }

@@ -30,11 +30,46 @@ fn start_pod(server: &Stead, name: &str, node: &str) -> String {
     server.field(&format!("pvc/{name}"), ".spec.volumeName")
 }
 
+/// Adds an excluded PVC, and a `local` PV on the worker.
+fn add_excluded_and_local_volumes(server: &Stead, offsite: &OffsiteStorage) {
+    start_pod(server, "cache", "a");
+    server.run("annotate pvc cache stead.dev/exclude-from-backup=true");
+    let dir = offsite.path("ssd");
+    fs::create_dir(&dir).and_then(|()| fs::write(dir.join("row"), "local")).expect("a file");
+    let local = format!(
+        "local: {{path: {dir:?}}}, nodeAffinity: {{required: {{nodeSelectorTerms: [{{matchExpressions: \
+         [{{key: kubernetes.io/hostname, operator: In, values: [b]}}]}}]}}}}"
+    );
+    server.apply(
+        &MANUAL
+            .replace("manual", "ssd")
+            .replace("name: disk", "name: ssd")
+            .replace("hostPath: {path: /mnt/disk}", &local),
+    );
+    server.wait("jsonpath={.status.phase}=Bound", "pvc/ssd");
+}
+
+/// Backs up every kind of volume while the worker is running.
+fn back_up_everything(server: &Stead, worker: &Stead, offsite: &OffsiteStorage) {
+    let error = worker.expect_failure(&offsite.backup_command("create", ""));
+    assert!(error.contains("run the backup on a server"), "{error}");
+    let secret = server.field("backuprepository/backups", ".spec.secretName");
+    assert!(worker.expect_failure(&format!("get secret {secret} -n kube-system")).contains("forbidden"));
+    add_excluded_and_local_volumes(server, offsite);
+    let output = server.run("backup create");
+    assert!(output.contains(" is stored: 7 volumes, "), "{output}");
+    assert!(output.contains("skipped: PVC default/cache (excluded by"), "{output}");
+    assert_eq!(
+        offsite.run_restic(&offsite.path("backups"), &["dump", "latest", "/volumes/ssd/data/row"]),
+        "local"
+    );
+}
+
 #[test]
 fn every_volume_that_a_backup_lacks_is_named() {
     let (offsite, hosts) = (OffsiteStorage::new(), Hosts::new(2));
     let server = hosts.up(0, &["busybox"], &[]);
-    let node = hosts.join(1, &server.run("node token"), &["busybox"], &[]);
+    let mut node = hosts.join(1, &server.run("node token"), &["busybox"], &[]);
     start_pod(&server, "near", "a");
     server.shell("near", "echo precious > /data/row");
     server.apply(MANUAL);
@@ -53,14 +88,15 @@ fn every_volume_that_a_backup_lacks_is_named() {
     server.run(&format!(r#"patch pv {kept} -p '{{"spec":{{"persistentVolumeReclaimPolicy":"Retain"}}}}'"#));
     server.run("delete pod/lost pod/kept pvc/kept");
     server.run("delete pvc going --wait=false");
+    back_up_everything(&server, &node, &offsite);
+    node.stop();
     fs::remove_dir_all(server.dir().join("volumes").join(&lost)).expect("removed");
     let assert_names_all = |output: &str| {
         for line in [
-            "missing: PVC default/far (its data is on node b)",
-            "missing: PVC default/going (it is being deleted",
+            "missing: PVC default/far (its data is on node b",
             "missing: PVC default/lost (the directory of volume",
-            &format!("missing: pv {kept} (its data is on node b)"),
-            "missing: volumesnapshot default/old (its data is on node b)",
+            &format!("missing: pv {kept} (its data is on node b"),
+            "missing: volumesnapshot default/old (its data is on node b",
             SKIPPED,
         ] {
             assert!(output.contains(line), "{line}: {output}");
@@ -68,15 +104,12 @@ fn every_volume_that_a_backup_lacks_is_named() {
         assert!(output.contains("partial") && !output.contains("default/near"), "{output}");
     };
     assert_names_all(&server.expect_failure(&offsite.backup_command("create", "")));
-    assert!(
-        node.expect_failure(&offsite.backup_command("create", "")).contains("run the backup on a server")
-    );
-    assert_eq!(offsite.list(&server).len(), 1);
-
     assert_names_all(&server.run(&offsite.backup_command("create", "--allow-partial")));
     let listed = offsite.list(&server);
     assert_eq!((&listed[0]["missing"], &listed[0]["skipped"]), (&json!([]), &json!(["default/manual"])));
-    assert_eq!(listed[1]["missing"][0], "default/far");
+    assert_eq!(listed[2]["missing"][0], "default/far");
+    let partial = listed[2]["id"].as_str().expect("an ID");
+    offsite.check_with_restic(&offsite.path("backups"));
     let table = server.run(&offsite.backup_command("ls", ""));
     assert!(
         table.contains("partial, missing: default/far, ") && table.contains("skipped: default/manual"),
@@ -89,10 +122,12 @@ fn every_volume_that_a_backup_lacks_is_named() {
     restored.stop_with("down --purge --yes");
     assert!(
         restored
-            .expect_failure(&offsite.backup_command("restore", "--node-name b"))
+            .expect_failure(&offsite.backup_command("restore", "--node-name b --keep-nodes"))
             .contains("b is another node")
     );
-    assert_names_all(&restored.run(&offsite.backup_command("restore", "--node-name a")));
+    assert_names_all(
+        &restored.run(&offsite.backup_command("restore", &format!("{partial} --node-name a --keep-nodes"))),
+    );
     restored.up();
     assert_eq!(restored.field("pod/far", ".status.containerStatuses[0].ready"), "false");
     assert_eq!(restored.field("pvc/lost", ".spec.volumeName"), lost);

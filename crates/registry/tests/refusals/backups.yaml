@@ -1,0 +1,38 @@
+plural: backups
+made:
+- when: {spec: {allNamespaces: true, bandwidthLimit: "10"}}
+  then:
+  - "spec.allNamespaces: Forbidden: may be set only in the namespace kube-system"
+  - "spec.bandwidthLimit: Invalid value: \"10\": must be at least 1k bytes per second, such as 10Mi"
+- when: {metadata: {namespace: kube-system}, spec: {allNamespaces: true}}
+  then: []
+reported:
+- when: {status: {progress: {bytesDone: -1}}}
+  then:
+  - "status.progress.bytesDone: Invalid value: -1: must be greater than or equal to 0"
+---
+plural: backupschedules
+made:
+- when: {spec: {allNamespaces: true, schedule: "0 0 30 2 *", timeZone: Mars, retention: {keepLast: -1, keepWithin: soon}}}
+  then:
+  - "spec.retention.keepLast: Invalid value: -1: must be greater than or equal to 0"
+  - "spec.allNamespaces: Forbidden: may be set only in the namespace kube-system"
+  - "spec.schedule: Invalid value: \"0 0 30 2 *\": matches no date"
+  - "spec.timeZone: Invalid value: \"Mars\": unknown time zone Mars"
+  - "spec.retention.keepWithin: Invalid value: \"soon\": must be a positive duration such as 48h"
+---
+plural: backuprepositories
+made:
+- when: {spec: {url: backups, secretName: null}}
+  then:
+  - "spec.url: Invalid value: \"backups\": must be an absolute path, s3://BUCKET/PREFIX or s3:HOST/BUCKET/PREFIX"
+  - "spec.secretName: Required value"
+- when: {spec: {node: a}}
+  then:
+  - "spec.node: Forbidden: may be set only for a directory"
+---
+plural: backupmaintenances
+made:
+- when: {spec: {verify: null, prune: {cluster: other, retention: {keepLast: 1}}}}
+  then:
+  - "spec.prune.cluster: Forbidden: may be set only in the namespace kube-system"
