@@ -9,6 +9,7 @@ mod descriptions;
 mod facts;
 mod numbers;
 mod openapi;
+mod own_kinds;
 mod packages;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,9 +31,10 @@ const HEADER: &str = "\
 # crates/apimachinery/src/schema/table.rs documents the format.
 ";
 
-/// Regenerates the table and compares it with the committed one.
+/// Rewrites the table of stead's own kinds. Then regenerates upstream's, and compares it with the committed one.
 pub(crate) fn run() -> anyhow::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("xtask is inside the workspace")?;
+    own_kinds::write(root)?;
     let scratch = tempfile::tempdir()?;
     let sources = packages::fetch(scratch.path(), RELEASE)?;
     let facts = Facts::read(&root.join(FACTS))?;
