@@ -42,7 +42,7 @@ use self::wire::Message;
 use crate::cached::CachedBackend;
 use crate::mvcc::{self, Core};
 use crate::watch::WatchCache;
-use crate::{Error, Expect, Revision, Write};
+use crate::{Error, Expect, Page, Revision, Write};
 
 /// The number of times that a pending write is sent again because heartbeats have failed over.
 const MAX_RESENDS: usize = 2;
@@ -228,6 +228,24 @@ impl Etcd {
         let Some(existing) = existing else { return Ok(false) };
         ownership::check_holder(&existing, options)?;
         Ok(!existing.is_filling)
+    }
+
+    /// Reads all values at one revision without taking ownership, so another process may be using the state.
+    ///
+    /// # Errors
+    ///
+    /// See [`Self::open`]. Also fails if there is no state.
+    pub async fn read(options: &EtcdOptions) -> Result<Page, OpenEtcdError> {
+        let (client, keys) = prepare(options)?;
+        let owner = ownership::fetch(&client, &keys).await?.0.ok_or(OpenEtcdError::Damaged)?;
+        ownership::check_holder(&owner, options)?;
+        if owner.is_filling {
+            return Err(OpenEtcdError::Unfinished);
+        }
+        let mapping = EtcdMapping { keys, offset: owner.offset };
+        let read = feed::read_all(&client, &mapping).await;
+        let (items, newest) = read.map_err(|failure| ownership::unreachable(&client, &failure))?;
+        Ok(Page { items, revision: mapping.to_store_revision(newest), remaining: 0 })
     }
 
     /// Deletes a state and all its keys from etcd, if it exists.

@@ -41,6 +41,7 @@ mod watch;
 
 use std::sync::Arc;
 
+use apimachinery::size::format_bytes;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
@@ -169,7 +170,7 @@ pub enum Error {
         newest: Revision,
     },
     /// The value exceeds the store's size limit.
-    #[error("{key} has {bytes} bytes, which exceeds the store's limit")]
+    #[error("{key} has a size of {}, which exceeds the store's limit", format_bytes(*bytes as u64))]
     TooLarge {
         /// The key.
         key: Arc<str>,

@@ -12,6 +12,8 @@ use crate::{Durability, Error, Expect, Page, Revision, Store, Versioned, Watch, 
 
 /// The maximum number of concurrent writes during a copy.
 const MAX_CONCURRENT_WRITES: usize = 128;
+/// The maximum total size of those writes, so that none times out behind the others on a slow link.
+const MAX_CONCURRENT_BYTES: u32 = 512 << 10;
 
 /// A store wrapper whose backend can be replaced at run time.
 pub struct Movable {
@@ -56,8 +58,12 @@ impl Movable {
 /// Fails if either store fails, or a value is too large for the target.
 pub async fn copy(from: &dyn Store, to: &dyn Store) -> Result<usize, Error> {
     let items = from.list("", None, 0, None).await?.items;
-    let writes = items.clone().into_iter().map(|Versioned { key, value, .. }| {
+    let budget = &tokio::sync::Semaphore::new(MAX_CONCURRENT_BYTES as usize);
+    let writes = items.clone().into_iter().map(move |Versioned { key, value, .. }| async move {
+        let bytes = u32::try_from(value.len()).unwrap_or(u32::MAX).min(MAX_CONCURRENT_BYTES);
+        let _permit = budget.acquire_many(bytes).await;
         to.write(Write { key, value: Some(value), expect: Expect::Absent, durability: Durability::Deferred })
+            .await
     });
     let written = stream::iter(writes).buffer_unordered(MAX_CONCURRENT_WRITES);
     written.try_for_each(|_| std::future::ready(Ok(()))).await?;

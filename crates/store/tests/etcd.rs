@@ -14,6 +14,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use store::{
     Durability, Endpoint, Error, Etcd, EtcdOptions, Expect, OpenEtcdError, Revision, Store, TlsFiles, Write,
 };
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{UnixListener, UnixStream};
 use tokio::time::{Instant, timeout};
 
 use server::Cluster;
@@ -213,6 +216,57 @@ async fn oversized_value_is_rejected_immediately() {
         assert_eq!(rejection, Err(Error::TooLarge { key: "/a".into(), bytes }));
     }
     assert!(start.elapsed() < Duration::from_secs(2));
+    let message = Error::TooLarge { key: "/a".into(), bytes: 1_600_000 }.to_string();
+    assert_eq!(message, "/a has a size of 1.5Mi, which exceeds the store's limit");
+}
+
+#[tokio::test]
+async fn space_is_reclaimed_while_a_member_is_down() {
+    let mut cluster = Cluster::start(3, &["--quota-backend-bytes=10000000"]);
+    let options = cluster.options("/stead");
+    let store = Etcd::open(&options).await.unwrap();
+    cluster.kill(0);
+    let mut last_revision = None;
+    for _ in 0..60 {
+        last_revision = Some(store.write(put("/a", vec![b'x'; 256 << 10], last_revision)).await.unwrap());
+    }
+    let (members, endpoints) = (store::Members::new(&options).unwrap(), cluster.endpoints());
+    assert!(!members.is_healthy(&endpoints[0]).await && members.is_healthy(&endpoints[1]).await);
+}
+
+/// Copies bytes at no more than 10 Mbit/s.
+async fn copy_slowly(mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
+    let (mut buffer, mut ticks) = (vec![0; 25_000], tokio::time::interval(Duration::from_millis(20)));
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    while let Ok(length @ 1..) = from.read(&mut buffer).await
+        && to.write_all(&buffer[..length]).await.is_ok()
+    {
+        ticks.tick().await;
+    }
+}
+
+#[tokio::test]
+async fn large_state_is_copied_and_opened_over_a_slow_link() {
+    let cluster = Cluster::single_member(&[]);
+    assert!(!Etcd::exists(&cluster.options("/stead")).await.unwrap());
+    let [link, member] = ["link", "m0-client:0"].map(|name| cluster.dir.path().join(name));
+    let listener = UnixListener::bind(&link).unwrap();
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            let (client, server) =
+                (client.into_split(), UnixStream::connect(&member).await.unwrap().into_split());
+            tokio::spawn(copy_slowly(client.0, server.1));
+            tokio::spawn(copy_slowly(server.0, client.1));
+        }
+    });
+    let options = EtcdOptions { endpoints: vec![Endpoint::Unix(link)].into(), ..cluster.options("/stead") };
+    let source = store::Memory::new();
+    for index in 0..80 {
+        source.write(put(&format!("/{index}"), vec![b'x'; 100_000], None)).await.unwrap();
+    }
+    store::copy(&source, &Etcd::open(&options).await.unwrap()).await.unwrap();
+    let reopened = Etcd::open(&options).await.unwrap();
+    assert_eq!(reopened.list("/", None, 0, None).await.unwrap().items.len(), 80);
 }
 
 /// Generates a CA, and a server and a client certificate signed by it.

@@ -7,17 +7,17 @@ use std::time::Duration;
 use backoff::Backoff;
 use bytes::Bytes;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::endpoint::{Endpoint, Endpoints, Tls};
-use super::grpc::{Code, Connection, ResponseStream, RpcError};
+use super::grpc::{Code, Connection, ResponseStream, RpcError, with_timeout};
 use super::wire::Message;
 
 /// The total timeout of a call, including retries.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for connecting to a member.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The timeout for one member's response before the next is tried.
+/// The time without progress on a response after which the next member is tried.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
 /// The backoff after all members have failed.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
@@ -96,16 +96,14 @@ impl Client {
         let (deadline, mut backoff, mut was_retried) = (Instant::now() + CALL_TIMEOUT, BACKOFF, false);
         for attempt in 1.. {
             let (index, failure) = match self.connection().await {
-                Ok((index, connection)) => {
-                    match with_timeout(ATTEMPT_TIMEOUT, send_sequence(&connection, requests)).await {
-                        Ok(message) => return Ok(Response { message, was_retried }),
-                        Err(failure) if failure.code != Code::Unavailable => return Err(failure),
-                        Err(failure) => {
-                            was_retried = true;
-                            (index, failure)
-                        }
+                Ok((index, connection)) => match send_sequence(&connection, requests).await {
+                    Ok(message) => return Ok(Response { message, was_retried }),
+                    Err(failure) if failure.code != Code::Unavailable => return Err(failure),
+                    Err(failure) => {
+                        was_retried = true;
+                        (index, failure)
                     }
-                }
+                },
                 Err(failed) => failed,
             };
             self.fail_over_from(index).await;
@@ -135,18 +133,34 @@ impl Client {
         opened
     }
 
-    /// Sends a request to every member once, for per-member operations.
+    /// Sends a request to every member once, for per-member operations. Members that are down and learners are
+    /// skipped, but at least one member must succeed.
     pub(super) async fn call_each(
         &self,
         method: &str,
         message: &Message,
         limit: Duration,
     ) -> Result<(), RpcError> {
+        let mut outcome = Err(RpcError::unavailable("there are no members"));
         for endpoint in self.endpoints.current().iter() {
-            let connection = endpoint.connect(self.tls.as_ref()).await.map_err(RpcError::unavailable)?;
-            with_timeout(limit, connection.call(method, message)).await?;
+            match self.call_member(endpoint, method, message, limit).await {
+                Err(failure) if failure.code != Code::Unavailable => return Err(failure),
+                result => outcome = outcome.or(result.map(drop)),
+            }
         }
-        Ok(())
+        outcome
+    }
+
+    /// Sends a request to one member, without retries.
+    pub(super) async fn call_member(
+        &self,
+        endpoint: &Endpoint,
+        method: &str,
+        message: &Message,
+        limit: Duration,
+    ) -> Result<Bytes, RpcError> {
+        let connecting = async { endpoint.connect(self.tls.as_ref()).await.map_err(RpcError::unavailable) };
+        with_timeout(CONNECT_TIMEOUT, connecting).await?.call(method, message, limit).await
     }
 
     /// Switches from the active member to the next.
@@ -182,14 +196,7 @@ impl Client {
 async fn send_sequence(connection: &Connection, requests: &[(&str, &Message)]) -> Result<Bytes, RpcError> {
     let mut response = Bytes::new();
     for (method, message) in requests {
-        response = connection.call(method, message).await?;
+        response = connection.call(method, message, ATTEMPT_TIMEOUT).await?;
     }
     Ok(response)
-}
-
-async fn with_timeout<T>(
-    limit: Duration,
-    response: impl Future<Output = Result<T, RpcError>>,
-) -> Result<T, RpcError> {
-    timeout(limit, response).await.unwrap_or_else(|_| Err(RpcError::unavailable("timed out")))
 }

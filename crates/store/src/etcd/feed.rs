@@ -19,8 +19,11 @@ use crate::mvcc::{self, Core};
 use crate::watch::WatchCache;
 use crate::{Durability, Error, Event, Expect, Revision, Versioned, Write};
 
-/// The number of keys per range request.
-const PAGE_SIZE: i64 = 1000;
+/// The target size of a range response. etcd limits only the number of keys, which is derived from the previous page.
+const PAGE_BYTES: usize = 1 << 20;
+/// The number of keys in the first page, and the maximum in any page.
+const FIRST_PAGE_KEYS: i64 = 64;
+const MAX_PAGE_KEYS: i64 = 1000;
 /// The time that the watch may lag behind a response before it switches to another member.
 const MAX_WATCH_LAG: Duration = Duration::from_secs(1);
 /// The number of member switches before a rejected write returns without the cache having caught up.
@@ -291,9 +294,12 @@ pub(super) async fn read_all(
 ) -> Result<(Vec<Versioned>, i64), RpcError> {
     let (objects, mut revision) = (&mapping.keys.objects, 0);
     let (mut from, end, mut values) = (objects.clone(), prefix_end(objects), Vec::new());
+    let mut limit = FIRST_PAGE_KEYS;
     loop {
-        let range = Range { from: &from, end: &end, limit: PAGE_SIZE, revision };
-        let page = RangeResponse::read(client.call(RANGE, &range.message()).await?.message);
+        let range = Range { from: &from, end: &end, limit, revision };
+        let response = client.call(RANGE, &range.message()).await?.message;
+        limit = next_page_keys(limit, response.len());
+        let page = RangeResponse::read(response);
         if revision == 0 {
             revision = page.revision;
         }
@@ -303,6 +309,24 @@ pub(super) async fn read_all(
         match next {
             Some(next) if page.more => from = next,
             _ => return Ok((values, revision)),
+        }
+    }
+}
+
+/// Returns the number of keys to request after a page of `keys` keys and `bytes` bytes.
+fn next_page_keys(keys: i64, bytes: usize) -> i64 {
+    let fitting = keys.cast_unsigned() * PAGE_BYTES as u64 / bytes.max(1) as u64;
+    fitting.cast_signed().clamp(1, MAX_PAGE_KEYS.min(keys * 2))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pages_shrink_at_once_and_grow_gradually() {
+        for (keys, bytes, next) in [(64, 8 << 20, 8), (1, 3 << 20, 1), (64, 1000, 128), (1000, 0, 1000)] {
+            assert_eq!(next_page_keys(keys, bytes), next);
         }
     }
 }

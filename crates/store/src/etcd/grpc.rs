@@ -6,6 +6,7 @@
 use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures::{StreamExt, future, stream};
@@ -16,6 +17,12 @@ use hyper::client::conn::http2::SendRequest;
 use tokio::task::JoinHandle;
 
 use super::wire::Message;
+
+/// A learner's response to most requests, which another member can serve. Its code changed from `Unavailable` to
+/// `FailedPrecondition`, which other errors share, so only the text identifies it (etcd's `rpctypes/error.go`).
+const LEARNER_REJECTION: &str = "etcdserver: rpc not supported for learner";
+/// The lowest expected upload rate. The progress of an upload is not observable, so its timeout depends on its size.
+const MIN_UPLOAD_BYTES_PER_MS: u64 = 128;
 
 /// The gRPC status code and message of a failed call.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,15 +49,16 @@ impl RpcError {
     /// Converts a call's trailers to a result.
     fn check_trailers(trailers: &HeaderMap) -> Result<(), Self> {
         let text = |name| trailers.get(name).and_then(|value| value.to_str().ok());
+        let reason = text("grpc-message").unwrap_or("the connection has ended");
         let code = match text("grpc-status") {
             Some("0") => return Ok(()),
+            Some("9") if reason == LEARNER_REJECTION => Code::Unavailable,
             Some("3") => Code::InvalidArgument,
             Some("8") => Code::ResourceExhausted,
             // The member's deadline expired, or it is shutting down.
             Some("1" | "4" | "14") | None => Code::Unavailable,
             Some(_) => Code::Other,
         };
-        let reason = text("grpc-message").unwrap_or("the connection has ended");
         Err(Self { code, message: reason.trim_start_matches("etcdserver: ").to_owned() })
     }
 }
@@ -86,14 +94,28 @@ impl Connection {
         Self { sender, origin: origin.into(), _driver: Arc::new(driver) }
     }
 
-    /// Makes a unary call.
-    pub(super) async fn call(&self, method: &str, message: &Message) -> Result<Bytes, RpcError> {
-        let response = self.send(method, Full::new(framed(message)).boxed_unsync()).await?;
-        let (head, body) = response.into_parts();
-        let collected = body.collect().await.map_err(RpcError::unavailable)?;
+    /// Makes a unary call, which fails if no part of the response arrives for `idle_timeout`.
+    pub(super) async fn call(
+        &self,
+        method: &str,
+        message: &Message,
+        idle_timeout: Duration,
+    ) -> Result<Bytes, RpcError> {
+        let request = framed(message);
+        let upload_time = Duration::from_millis(request.len() as u64 / MIN_UPLOAD_BYTES_PER_MS);
+        let response = self.send(method, Full::new(request).boxed_unsync());
+        let (head, mut body) = with_timeout(idle_timeout + upload_time, response).await?.into_parts();
         // A response without a message carries its trailers in the headers.
-        RpcError::check_trailers(collected.trailers().unwrap_or(&head.headers))?;
-        let mut buffer = BytesMut::from(collected.to_bytes());
+        let (mut buffer, mut trailers) = (BytesMut::new(), head.headers);
+        loop {
+            let next = async { body.frame().await.transpose().map_err(RpcError::unavailable) };
+            let Some(frame) = with_timeout(idle_timeout, next).await? else { break };
+            match frame.into_data() {
+                Ok(data) => buffer.extend_from_slice(&data),
+                Err(frame) => trailers = frame.into_trailers().unwrap_or_default(),
+            }
+        }
+        RpcError::check_trailers(&trailers)?;
         take_message(&mut buffer).ok_or_else(|| RpcError::unavailable("the response is truncated"))
     }
 
@@ -157,6 +179,14 @@ impl ResponseStream {
     }
 }
 
+/// Fails with [`Code::Unavailable`] if `response` takes longer than `limit`.
+pub(super) async fn with_timeout<T>(
+    limit: Duration,
+    response: impl Future<Output = Result<T, RpcError>>,
+) -> Result<T, RpcError> {
+    tokio::time::timeout(limit, response).await.unwrap_or_else(|_| Err(RpcError::unavailable("timed out")))
+}
+
 /// Frames a message: the compression flag (off), the length and the payload.
 fn framed(message: &Message) -> Bytes {
     let message = message.as_bytes();
@@ -203,6 +233,9 @@ mod tests {
         let no_leader = [("grpc-status", "14"), ("grpc-message", "etcdserver: no leader")];
         assert_eq!(status(&no_leader), Err((Code::Unavailable, "no leader".to_owned())));
         assert_eq!(status(&[("grpc-status", "5")]).unwrap_err().0, Code::Other);
+        let precondition = |text| status(&[("grpc-status", "9"), ("grpc-message", text)]).unwrap_err().0;
+        assert_eq!(precondition("etcdserver: rpc not supported for learner"), Code::Unavailable);
+        assert_eq!(precondition("etcdserver: too many learner members in cluster"), Code::Other);
         assert_eq!(status(&[]).unwrap_err().0, Code::Unavailable);
     }
 }

@@ -4,14 +4,20 @@
 //! once it has caught up.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::client::Client;
 use super::grpc::RpcError;
-use super::messages::{MEMBER_ADD, MEMBER_LIST, MEMBER_PROMOTE, MEMBER_REMOVE, MEMBER_UPDATE, RANGE, Range};
+use super::messages::{
+    MEMBER_ADD, MEMBER_LIST, MEMBER_PROMOTE, MEMBER_REMOVE, MEMBER_UPDATE, RANGE, Range, STATUS,
+};
 use super::wire::{Fields, Message};
-use super::{EtcdOptions, OpenEtcdError, prepare};
+use super::{Endpoint, EtcdOptions, OpenEtcdError, prepare};
+
+/// The timeout for a member's status.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A member of an etcd cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -78,6 +84,13 @@ impl Members {
         let response = response.map_err(|failure| self.error(&failure))?;
         let members = Fields(response.message).filter(|(field, _)| *field == 2);
         Ok(members.map(|(_, member)| Member::decode(member.bytes())).collect())
+    }
+
+    /// Returns whether the member at `endpoint` responds, has a leader and reports no alarm. Learners support this too.
+    pub async fn is_healthy(&self, endpoint: &Endpoint) -> bool {
+        let status = self.0.call_member(endpoint, STATUS, &Message::default(), STATUS_TIMEOUT).await;
+        // Field 8 is `StatusResponse.errors`.
+        status.is_ok_and(|status| Fields(status).all(|(field, _)| field != 8))
     }
 
     /// Adds a learner with this peer URL. It must be started afterwards.

@@ -12,6 +12,7 @@ pub(super) const TXN: &str = "/etcdserverpb.KV/Txn";
 pub(super) const COMPACT: &str = "/etcdserverpb.KV/Compact";
 pub(super) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 pub(super) const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
+pub(super) const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 pub(super) const MEMBER_ADD: &str = "/etcdserverpb.Cluster/MemberAdd";
 pub(super) const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
 pub(super) const MEMBER_PROMOTE: &str = "/etcdserverpb.Cluster/MemberPromote";
