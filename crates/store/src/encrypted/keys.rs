@@ -4,6 +4,8 @@
 //! values, and all keys can decrypt. A key's name is derived from its bytes, so a wrong key is detected before it is
 //! used.
 
+mod retired;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -266,7 +268,9 @@ fn write<'k>(path: &Path, keys: impl Iterator<Item = &'k Key>) -> Result<(), Key
     // The task that syncs keys from the leader may write concurrently with a rotation.
     static LOCK: Mutex<()> = Mutex::new(());
     let _guard = LOCK.lock().unwrap_or_else(PoisonError::into_inner);
-    atomic_file::write(path, serialize(keys).as_bytes(), 0o600).map_err(|error| io_error(path, &error))
+    let text = serialize(keys);
+    retired::archive(&Keys::parse(path, &text)?)?;
+    atomic_file::write(path, text.as_bytes(), 0o600).map_err(|error| io_error(path, &error))
 }
 
 fn io_error(path: &Path, error: &io::Error) -> KeyError {
