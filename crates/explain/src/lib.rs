@@ -34,6 +34,7 @@ mod references;
 mod remedy;
 mod rules;
 mod service;
+mod state_restore;
 mod stateful_set;
 mod step;
 mod stored;

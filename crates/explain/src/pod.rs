@@ -97,7 +97,7 @@ impl Explainer<'_> {
         if is_terminal(pod) || is_running_and_ready(pod) {
             return None;
         }
-        self.unbound_claims(pod, namespace, name)
+        self.unconfirmed_restore(pod, name).or_else(|| self.unbound_claims(pod, namespace, name))
     }
 
     /// Explains a Ready pod, including any pending resize, port conflict or PVC deletion.

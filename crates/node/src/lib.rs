@@ -51,6 +51,7 @@ mod security;
 mod services;
 mod sessions;
 pub mod shutdown;
+mod state_restore;
 mod sub_path;
 pub mod tls;
 mod tokens;
@@ -232,6 +233,7 @@ impl Node {
         tasks.spawn(policies::run(Arc::clone(&self.host)));
         tasks.spawn(overlay::run(Arc::clone(&self.host)));
         tasks.spawn(host_network::run(Arc::clone(&self.host), Arc::clone(&self.manager)));
+        tasks.spawn(state_restore::run(Arc::clone(&self.host), Arc::clone(&self.manager)));
         tasks.spawn(cpu_shares::run(Arc::clone(&self.host)));
         tasks.spawn(lease::run(Arc::clone(&self.host)));
         tasks.spawn(fence::witnesses::run(Arc::clone(&self.host)));

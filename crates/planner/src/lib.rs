@@ -75,6 +75,7 @@ pub mod scheduler;
 pub mod servers;
 pub mod service_cidrs;
 pub mod snapshot;
+pub mod state_restore;
 pub mod stateful_set;
 mod suggested_fix;
 pub mod taint_eviction;

@@ -132,6 +132,7 @@ impl Worker {
     async fn create_sandbox(&self) -> Result<IpAddr, String> {
         let pod = self.handle.pod();
         check_runtime_class(&self.host.informers.world(), &pod)?;
+        planner::state_restore::check_start(&self.host.informers.world(), &pod)?;
         security::isolation::check_pod(&pod)?;
         let spec = pod.spec.as_ref();
         let sysctls = spec

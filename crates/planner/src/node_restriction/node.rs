@@ -8,6 +8,7 @@ use super::{Denial, Lookup, NodeWrite, check_changes, is_worker, require};
 use crate::nodes::SERVER;
 use crate::objects::{annotation, name};
 use crate::overlay::{ENDPOINT, Ipv4Cidr, POD_CIDR, PUBLIC_KEY, TRANSPORT, internal_ip, pod_cidr_of};
+use crate::state_restore::UNCONFIRMED;
 use crate::volume_binder::provisioner::HOSTNAME_LABEL;
 use crate::world::World;
 
@@ -25,6 +26,8 @@ pub(super) fn admit(write: &NodeWrite<'_>, world: &World) -> Result<(), Denial> 
         return Ok(());
     }
     check_changes(write, &|path| match path {
+        // Setting it would keep all nodes from starting pods.
+        ["metadata", "annotations", UNCONFIRMED] => write.new.annotation(UNCONFIRMED).is_none(),
         ["metadata", "annotations", key] => !key.starts_with(PREFIX) || SELF_REPORTED.contains(key),
         // Local volumes, and so their pods, select their node by this label.
         ["metadata", "labels", HOSTNAME_LABEL] if write.has_joined => {
