@@ -49,6 +49,7 @@ pub use api::{ApiServer, Config};
 pub use authn::{CERTIFICATE_EXPIRED, KeyError, TokenKey};
 pub use connections::bind::{BindError, bind};
 pub use connections::incoming::Incoming;
+pub use connections::unavailable::respond_unavailable;
 pub use connections::witness::Witness;
 pub use endpoints::body::Body;
 pub use joining::servers::{Admission, Server};

@@ -9,13 +9,13 @@ use datadir::Instance;
 use futures::future::BoxFuture;
 use serde_json::Value;
 use store::Candidate;
-use tokio::sync::{Mutex, Notify, watch};
+use tokio::sync::{Mutex, Notify, OnceCell, watch};
 
 use super::advertise;
 use super::keys::{self, KeyCoordinator};
 use crate::join::{self, ServerJoinRequest, ServerJoinResponse};
 use crate::settings::Settings;
-use crate::state::{self, State};
+use crate::state::{self, State, recovery};
 
 /// The endpoint under `/servers/` where a server that was down queries the state's location.
 pub(crate) const STORE_LOCATION: &str = "whereabouts";
@@ -30,6 +30,8 @@ pub struct StandaloneAdmission {
     node: Option<String>,
     listen: SocketAddr,
     restart_requested: Notify,
+    /// Set by the first join request. Enrolling again would fail, because the API server is stopping.
+    enrolled: OnceCell<()>,
 }
 
 impl StandaloneAdmission {
@@ -41,7 +43,13 @@ impl StandaloneAdmission {
         settings: &Settings,
     ) -> Arc<Self> {
         let node = node.filter(|_| !settings.no_node);
-        Arc::new(Self { instance: instance.clone(), node, listen, restart_requested: Notify::new() })
+        Arc::new(Self {
+            instance: instance.clone(),
+            node,
+            listen,
+            restart_requested: Notify::new(),
+            enrolled: OnceCell::new(),
+        })
     }
 
     /// Completes when this server must restart in multi-server mode.
@@ -83,7 +91,7 @@ impl Admission for StandaloneAdmission {
     fn admit<'a>(&'a self, api: &'a ApiServer, _: Value) -> BoxFuture<'a, Result<Value, Status>> {
         Box::pin(async move {
             let local = self.local_server().map_err(Status::bad_request)?;
-            let enrolled = join::enrol(api, &local, &self.instance).await;
+            let enrolled = self.enrolled.get_or_try_init(|| join::enrol(api, &local, &self.instance)).await;
             enrolled.map_err(|error| Status::internal(format!("{error:#}")))?;
             tracing::info!("another server is joining: restarting in multi-server mode");
             self.restart_requested.notify_one();
@@ -91,6 +99,15 @@ impl Admission for StandaloneAdmission {
             let mut status = Status::new(503, "ServiceUnavailable", message);
             status.details = serde_json::json!({"retryAfterSeconds": RETRY_AFTER_SECONDS});
             Err(status)
+        })
+    }
+
+    fn run_task<'a>(&'a self, task: &'a str, _: Value) -> BoxFuture<'a, Result<Value, Status>> {
+        Box::pin(async move {
+            match task {
+                recovery::EPOCH => recovery::epoch_response(&self.instance),
+                _ => Err(Status::no_such_path()),
+            }
         })
     }
 }
@@ -165,6 +182,7 @@ impl Admission for Leader {
             match task {
                 keys::KEYS => self.keys.handle_report(request).await,
                 keys::ROTATION => self.keys.rotate(request).await,
+                recovery::EPOCH => recovery::epoch_response(&self.instance),
                 state::MOVE => {
                     let target = serde_json::from_value(request)
                         .map_err(|error| Status::bad_request(error.to_string()))?;

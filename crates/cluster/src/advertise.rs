@@ -3,6 +3,9 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use anyhow::{Context, Result};
+use http::Method;
+use planner::nodes::SERVER;
+use serde_json::{Value, json};
 
 /// Returns the IP at which other nodes reach a server that listens at `address`, or `None` if they cannot.
 pub fn advertise_ip(address: SocketAddr) -> Option<Ipv4Addr> {
@@ -28,6 +31,21 @@ pub fn advertise_address(address: SocketAddr) -> Result<SocketAddr> {
         )
     })?;
     Ok((ip, address.port()).into())
+}
+
+/// Updates the address on a server's Node, from which the other nodes and the leader's certificate get it.
+///
+/// # Errors
+///
+/// Fails if a request fails.
+pub async fn publish_address(admin: &kube::Client, name: &str, listen: SocketAddr) -> Result<()> {
+    let (path, address) = (format!("/api/v1/nodes/{name}"), advertise_address(listen)?.to_string());
+    let node = client::send_json(admin, Method::GET, &path, &Value::Null).await?;
+    if node["metadata"]["annotations"][SERVER].as_str().is_some_and(|known| known != address) {
+        let patch = json!({"metadata": {"annotations": {SERVER: address}}});
+        client::send_json(admin, Method::PATCH, &path, &patch).await?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ mod certificate;
 mod connector;
 mod join_config;
 mod membership;
+mod relocated;
 mod server;
 #[cfg(test)]
 mod tests;
@@ -21,4 +22,7 @@ pub use self::connector::{
 };
 pub use self::join_config::JoinConfig;
 pub use self::membership::Membership;
+pub(crate) use self::relocated::kubeconfig_address;
+pub use self::relocated::{is_rejoin, switch_server};
+pub(crate) use self::server::rejoin_as_server;
 pub use self::server::{ServerJoinRequest, ServerJoinResponse, become_server, enrol};

@@ -4,6 +4,7 @@
 
 mod activity;
 mod forward;
+mod outage;
 mod relay;
 
 use std::net::SocketAddr;
@@ -55,6 +56,7 @@ pub struct ConnectionRouter {
     withdrawn: CancellationToken,
     /// The admin's kubeconfig.
     kubeconfig: Arc<Path>,
+    outage: Arc<outage::OutageResponder>,
 }
 
 /// The server that currently handles connections.
@@ -82,6 +84,7 @@ impl ConnectionRouter {
             stop,
             withdrawn: CancellationToken::new(),
             kubeconfig: kubeconfig.into(),
+            outage: Arc::default(),
         }
     }
 
@@ -236,7 +239,8 @@ impl ConnectionRouter {
         (mut stream, peer): (TcpStream, SocketAddr),
     ) -> Option<(TcpStream, Upstream, String)> {
         let is_local = stream.local_addr().is_ok_and(|local| local.ip() == peer.ip());
-        loop {
+        let mut outage = std::pin::pin!(self.outage.wait());
+        let message = loop {
             let changed = self.changed();
             tokio::pin!(changed);
             let destination = self.destination();
@@ -252,6 +256,7 @@ impl ConnectionRouter {
                         biased;
                         () = &mut changed => continue,
                         opened = self.relays.open(&stream, &address) => opened,
+                        message = &mut outage => break message,
                     };
                     match opened {
                         Ok(upstream) => return Some((stream, upstream, address)),
@@ -265,8 +270,11 @@ impl ConnectionRouter {
                 () = changed => {}
                 () = sleep(RETRY_DELAY), if retries => {}
                 () = self.stop.cancelled(), if is_local => return None,
+                message = &mut outage => break message,
             }
-        }
+        };
+        self.outage.respond(stream, &message).await;
+        None
     }
 }
 

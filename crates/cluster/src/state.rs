@@ -5,14 +5,17 @@
 //!
 //! Several servers can share a state in etcd ([`shared_store`]) and migrate it together ([`tracker`]).
 
+mod command;
 mod etcd_ca;
 mod flags;
 mod join_info;
 mod managed_etcd;
 mod member;
 mod migration;
+mod outage;
 mod quorum;
 mod record;
+pub mod recovery;
 mod shared_store;
 mod show;
 mod tracker;
@@ -28,12 +31,14 @@ use futures::future::BoxFuture;
 use store::{Embedded, Endpoint, Etcd, EtcdOptions, Movable, Store, Term};
 use tokio::sync::{Mutex, Notify};
 
+pub use self::command::{StoreArgs, run};
 use self::flags::Backend;
 pub use self::flags::{FLAG_NAMES, Flags};
 pub use self::join_info::{StoreJoinInfo, accept};
 use self::managed_etcd::ManagedEtcd;
 pub use self::managed_etcd::{SUBCOMMAND as ETCD, exec_etcd, stop_orphaned_etcd};
-pub use self::migration::{MOVE, StoreArgs, run};
+pub use self::migration::MOVE;
+pub use self::outage::Outage;
 use self::record::{StoreConfig, StoreRecord};
 pub use self::shared_store::SharedStore;
 pub use self::tracker::{MigrationTarget, StoreTracker};
@@ -54,12 +59,13 @@ pub struct State {
 /// An open storage backend, which must be closed.
 enum OpenStore {
     Embedded(Arc<Embedded>),
-    Etcd { store: Arc<Etcd>, term: Option<Term>, _managed: Option<ManagedEtcd> },
+    Etcd { store: Arc<Etcd>, term: Option<Term>, managed: Option<ManagedEtcd> },
 }
 
 impl State {
     /// Opens the state of a single server, creating it if the data directory is new.
     pub async fn open(instance: &Instance, flags: Option<&Flags>) -> Result<Arc<Self>> {
+        recovery::resume(instance).await?;
         let saved = StoreRecord::read(instance)?;
         if saved.as_ref().is_some_and(|saved| saved.shared.is_some()) {
             bail!(
@@ -197,14 +203,14 @@ impl OpenStore {
             Backend::Embedded => Ok(Self::Embedded(Embedded::open(instance.state())?)),
             Backend::Managed | Backend::Etcd(_) => {
                 let (managed, options) = prepare_etcd(instance, config)?;
-                Ok(Self::Etcd { store: Arc::new(Etcd::open(&options).await?), term: None, _managed: managed })
+                Ok(Self::Etcd { store: Arc::new(Etcd::open(&options).await?), term: None, managed })
             }
         }
     }
 
     /// Creates a store and copies everything from `source` into it.
     async fn create_from(instance: &Instance, config: &StoreConfig, source: &dyn Store) -> Result<Self> {
-        let newest = source.revision();
+        let newest = source.revision().max(config.epoch);
         if config.location.backend == Backend::Embedded {
             Embedded::create_after(instance.state(), newest)?;
             let next = Embedded::open(instance.state())?;
@@ -217,7 +223,7 @@ impl OpenStore {
         let next = Etcd::create_after(&options, newest).await?;
         store::copy(source, &next).await?;
         next.complete().await?;
-        Ok(Self::Etcd { store: Arc::new(Etcd::open(&options).await?), term: None, _managed: managed })
+        Ok(Self::Etcd { store: Arc::new(Etcd::open(&options).await?), term: None, managed })
     }
 
     /// For etcd, returns the store and a future that completes when ownership is lost.
@@ -236,11 +242,12 @@ impl OpenStore {
     async fn close(&mut self) -> Result<()> {
         match self {
             Self::Embedded(store) => store.close().await?,
-            Self::Etcd { store, term, .. } => {
+            Self::Etcd { store, term, managed } => {
                 store.close();
                 if let Some(term) = term.take() {
                     term.resign().await;
                 }
+                drop(managed.take());
             }
         }
         Ok(())

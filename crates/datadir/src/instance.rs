@@ -29,9 +29,12 @@ const SETTINGS: &str = "settings.yaml";
 const SUBDIRS: [&str; 6] = ["images", "network", "pki", "pods", "sandboxes", "volumes"];
 /// The data directory of the managed etcd. Exists only while the state is stored there.
 const ETCD: &str = "etcd";
+/// The snapshots of the state.
+const STATE_SNAPSHOTS: &str = "state-snapshots";
 /// Files below the data directory.
-const FILES: [&str; 16] = [
+const FILES: &[&str] = &[
     KEYS,
+    "encryption-keys.retired",
     NODE_KUBECONFIG,
     SERVERS,
     "kubeconfig",
@@ -154,7 +157,9 @@ impl Instance {
         // Remove the lock last, so that an interrupted purge can be found again.
         let files = FILES.iter().filter(|name| **name != LOCK).map(|name| self.dir.join(name));
         let files = files.flat_map(files::with_leftovers);
-        for path in SUBDIRS.iter().chain([&ETCD]).map(|name| self.dir.join(name)).chain(files) {
+        for path in
+            SUBDIRS.iter().chain([&ETCD, &STATE_SNAPSHOTS]).map(|name| self.dir.join(name)).chain(files)
+        {
             volumes::tear_down(&path)?;
         }
         volumes::tear_down(&self.lock_path())?;
@@ -241,9 +246,19 @@ impl Instance {
         [STATE, STORE].iter().any(|name| self.dir.join(name).exists())
     }
 
+    /// Returns the paths of the store file, its journal and its reserve file.
+    pub fn state_files(&self) -> [PathBuf; 3] {
+        [STATE, STATE_JOURNAL, STATE_RESERVE].map(|name| self.dir.join(name))
+    }
+
+    /// Returns the directory with the snapshots of the state.
+    pub fn state_snapshots(&self) -> PathBuf {
+        self.dir.join(STATE_SNAPSHOTS)
+    }
+
     /// Removes the store file, its journal and its reserve file.
     pub fn remove_state(&self) -> Result<()> {
-        for path in [STATE, STATE_JOURNAL, STATE_RESERVE].map(|name| self.dir.join(name)) {
+        for path in self.state_files() {
             match std::fs::remove_file(&path) {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
                     return Err(error).with_context(|| format!("cannot remove {}", path.display()));

@@ -34,18 +34,36 @@ pub(crate) fn run(join: &Join, data_dir: &Path) -> Result<()> {
     }
     let instance = datadir::Instance::find(data_dir);
     let is_server = instance.as_ref().is_ok_and(|instance| instance.is_ha_server());
-    if config.is_none() && !is_server && !instance.is_ok_and(|instance| instance.has_joined()) {
+    if config.is_none() && !is_server && !instance.as_ref().is_ok_and(|instance| instance.has_joined()) {
         bail!(
             "this machine has not joined yet: run `stead node token` on the server, then run the printed \
              command here"
         );
     }
     let mut up = join.up.clone();
-    match (&config, up.server_only_flag()) {
-        (Some(config), None) if join.control_plane => up.listen_towards(config.host())?,
-        (_, Some("listen")) if join.control_plane || is_server => {}
-        (_, Some(flag)) => bail!("--{flag} applies only to the server: omit it here"),
-        _ => {}
+    let has_api = join.control_plane || is_server;
+    if let Some(flag) = up.server_only_flags().find(|flag| *flag != "listen" || !has_api) {
+        bail!("--{flag} applies only to the server: omit it here");
+    }
+    if let Some(config) = &config {
+        if join.control_plane && !up.server_only_flags().any(|flag| flag == "listen") {
+            up.listen_towards(config.host())?;
+        }
+        if let Ok(instance) = &instance {
+            prepare_rejoin(instance, config)?;
+        }
     }
     up::run(&up, config.as_ref(), data_dir)
+}
+
+/// Switches a joined node to the given server, and stops a daemon that still tries the previous addresses.
+fn prepare_rejoin(instance: &datadir::Instance, config: &JoinConfig) -> Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    if !runtime.block_on(cluster::join::is_rejoin(instance, config)) {
+        return Ok(());
+    }
+    if let Some(pid) = crate::stop::terminate(instance)? {
+        eprintln!("stopped the running stead (process {pid}) to rejoin; its pods keep running");
+    }
+    cluster::join::switch_server(instance, config)
 }

@@ -50,7 +50,7 @@ enum Command {
     Backup(backup::Backup),
     /// Rotate the key that encrypts Secrets
     Secrets(secrets::Secrets),
-    /// Show where the state is stored, or migrate it to or from etcd
+    /// Show, migrate, snapshot, restore or reset the cluster state
     Store(state::StoreArgs),
     #[command(flatten)]
     Client(cli::Command),

@@ -4,6 +4,7 @@ mod api;
 mod components;
 mod detach;
 mod memory;
+mod outage;
 mod preflight;
 mod servers;
 mod standalone;
@@ -20,6 +21,7 @@ use cli::outln;
 use cluster::join::{self, JoinConfig};
 use cluster::lost_keys;
 use cluster::settings::{self, EffectiveSettings, Settings};
+use cluster::state::recovery::{self, Control, Pause, Source};
 use cluster::state::{self, SharedStore, State};
 use cluster::tasks::TaskGroup;
 use datadir::{Instance, data_disk, log_rotation};
@@ -75,10 +77,11 @@ impl Up {
         Ok(())
     }
 
-    /// Returns the first given flag that applies only to servers.
-    pub(crate) fn server_only_flag(&self) -> Option<&'static str> {
-        let flag = ["listen", "no-node", "service-cidr"].into_iter().find(|name| self.settings.raw.has(name));
-        flag.or_else(|| (!self.files.is_empty()).then_some("filename"))
+    /// Returns the given flags that apply only to servers.
+    pub(crate) fn server_only_flags(&self) -> impl Iterator<Item = &'static str> {
+        let flags =
+            ["listen", "no-node", "service-cidr"].into_iter().filter(|name| self.settings.raw.has(name));
+        flags.chain((!self.files.is_empty()).then_some("filename"))
     }
 }
 
@@ -226,6 +229,8 @@ enum ExitAction {
     Exit,
     /// Restart in the role that the data directory now records, for example as one of several servers.
     Restart,
+    /// Restart after a command has replaced the store.
+    Pause(Pause),
     /// This server was removed from the cluster, and its local state can be deleted.
     Removed {
         /// Whether it was already removed at startup. The user may have started it to rejoin.
@@ -241,12 +246,13 @@ async fn serve(
     mut join_config: Option<&JoinConfig>,
 ) -> Result<()> {
     let mut signals = ShutdownSignals::listen()?;
-    let mut reloaded = None;
+    let (control, mut reloaded) = (Control::bind(instance), None);
     loop {
         let effective = reloaded.as_ref().unwrap_or(effective);
         let components = Components { is_for_shutdown: up.for_shutdown, ..Components::default() };
         let outcome = tokio::select! {
             outcome = run_components(up, effective, instance, &components, join_config) => outcome,
+            pause = control.serve(|| components.snapshot_source()) => Ok(ExitAction::Pause(pause)),
             () = signals.recv() => Ok(ExitAction::Exit),
             () = components.pods_stopped.cancelled() => Ok(ExitAction::Exit),
         };
@@ -267,6 +273,16 @@ async fn serve(
             Ok(ExitAction::Restart) => {
                 closed?;
                 join_config = None;
+                reloaded = Some(EffectiveSettings::resolve(&up.settings.raw, &instance.dir, &[])?);
+            }
+            Ok(ExitAction::Pause(pause)) => {
+                closed.unwrap_or_else(|error| tracing::warn!("cannot close the store cleanly: {error:#}"));
+                drop(components);
+                join_config = None;
+                tokio::select! {
+                    () = pause.wait() => {}
+                    () = signals.recv() => return Ok(()),
+                }
                 reloaded = Some(EffectiveSettings::resolve(&up.settings.raw, &instance.dir, &[])?);
             }
             Ok(ExitAction::Removed { at_start }) => {
@@ -300,8 +316,9 @@ async fn run_components(
     components: &Components,
     join_config: Option<&JoinConfig>,
 ) -> Result<ExitAction> {
+    recovery::resume(instance).await?;
     let result = if instance.is_ha_server() {
-        servers::run(up, effective, instance, components).await
+        outage::run_server(up, effective, instance, components).await
     } else if join_config.is_some() || instance.has_joined() {
         worker::run(effective, instance, components, (join_config, up.in_background)).await
     } else {
@@ -338,6 +355,11 @@ fn warn_of_firewalls(components: &Components) {
 }
 
 impl Components {
+    fn snapshot_source(&self) -> Option<Source> {
+        let standalone = || self.api.get().map(|(_, state)| Source::Standalone(Arc::clone(state)));
+        self.shared_store.get().cloned().map(Source::Shared).or_else(standalone)
+    }
+
     /// Stops the API's clients, then the API server, and closes the store last.
     async fn shutdown(&self) -> Result<()> {
         self.clients.shutdown().await;

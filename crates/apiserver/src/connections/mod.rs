@@ -7,5 +7,6 @@ pub(crate) mod fairness;
 pub(crate) mod handshakes;
 pub(crate) mod incoming;
 pub(crate) mod serve;
+pub(crate) mod unavailable;
 pub(crate) mod witness;
 pub(crate) mod write_timeout;

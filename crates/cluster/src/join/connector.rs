@@ -173,6 +173,17 @@ pub(crate) fn client(mut config: Config, servers: &Servers) -> Result<Client> {
     connector.set_read_timeout(Some(READ_TIMEOUT));
     connector.set_reset_reader_on_write(true);
     let client = legacy::Client::builder(TokioExecutor::new()).build::<_, Body>(connector);
+    let servers = servers.clone();
+    let client =
+        tower::ServiceExt::<Request<Body>>::map_response(client, move |response: http::Response<_>| {
+            // A server without a quorum responds and closes the connection. Another one may have a quorum.
+            if response.status() == 503 && response.headers().contains_key(http::header::CONNECTION) {
+                let mut known = servers.lock();
+                let first = known.len().min(1);
+                known.rotate_left(first);
+            }
+            response
+        });
     let service = tower::ServiceBuilder::new().layer(config.base_uri_layer()).service(client);
     Ok(Client::new(service, "default"))
 }
@@ -220,9 +231,7 @@ async fn load(kubeconfig: &Path, servers: &Servers) -> Result<Client> {
 /// See [`reloading_client`].
 pub async fn local_first_client(instance: &Instance) -> Result<Client> {
     let path = instance.kubeconfig();
-    let config = Kubeconfig::read_from(&path).with_context(|| format!("cannot read {}", path.display()))?;
-    let url = config.clusters.first().and_then(|named| named.cluster.as_ref()?.server.clone());
-    let local = url.unwrap_or_default().trim_start_matches("https://").trim_end_matches('/').to_owned();
+    let local = super::kubeconfig_address(&path)?;
     let others = instance.servers()?.into_iter().filter(|address| *address != local);
     let addresses = std::iter::once(local.clone()).chain(others).collect();
     reloading_client(&path, &Servers::new(addresses)).await

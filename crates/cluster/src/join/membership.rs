@@ -127,6 +127,11 @@ impl Membership {
         }
     }
 
+    /// Like [`Self::check`], but also fails if no server responds.
+    pub(crate) async fn verify(&self) -> Result<(), kube::Error> {
+        self.get(&format!("/api/v1/nodes/{}", self.node)).await.map(drop)
+    }
+
     /// Returns the service CIDR.
     ///
     /// # Errors

@@ -65,9 +65,12 @@ impl ServerJoinResponse {
             let text = self.pki.get(name).with_context(|| format!("the other server has not sent {name}"))?;
             files::replace(&instance.dir.join("pki").join(name), text, 0o600)?;
         }
-        files::replace(&instance.encryption_keys(), &self.encryption_keys, 0o600)?;
-        let node = std::fs::read_to_string(instance.kubeconfig()).context("this machine has not joined")?;
-        files::replace(&instance.node_kubeconfig(), &node, 0o600)?;
+        store::Keys::replace(&instance.encryption_keys(), &self.encryption_keys)?;
+        if !instance.is_ha_server() {
+            let node =
+                std::fs::read_to_string(instance.kubeconfig()).context("this machine has not joined")?;
+            files::replace(&instance.node_kubeconfig(), &node, 0o600)?;
+        }
         state::accept(instance, &self.state)
     }
 }
@@ -87,10 +90,33 @@ pub async fn become_server(
 ) -> Result<Option<&'static str>> {
     let ca = ca_discovery::fetch_ca(invitation).await?;
     let client = bootstrap::token_client(invitation, &ca)?;
+    request_admission(&client, &invitation.server.to_string(), membership, instance, address).await
+}
+
+/// Makes a former server share the state of the server that `membership` connects to. It has the cluster's keys, so it
+/// needs no token.
+pub(crate) async fn rejoin_as_server(
+    instance: &Instance,
+    membership: &Membership,
+    address: SocketAddr,
+) -> Result<()> {
+    let admin = super::reloading_client(&instance.kubeconfig(), &membership.servers).await?;
+    request_admission(&admin, &membership.servers.addresses().concat(), membership, instance, address)
+        .await
+        .map(drop)
+}
+
+async fn request_admission(
+    client: &Client,
+    server: &str,
+    membership: &Membership,
+    instance: &Instance,
+    address: SocketAddr,
+) -> Result<Option<&'static str>> {
     let request = serde_json::to_value(ServerJoinRequest { name: membership.node.clone(), address })?;
     let started = Instant::now();
     loop {
-        let failure = match client::send_json(&client, Method::POST, "/servers", &request).await {
+        let failure = match client::send_json(client, Method::POST, "/servers", &request).await {
             Ok(response) => {
                 let response: ServerJoinResponse = serde_json::from_value(response)?;
                 return response.save(instance).map(|()| response.state.advice());
@@ -102,16 +128,12 @@ pub async fn become_server(
                 "this token is only for worker nodes: run `stead node token` on a server for another one"
             ),
             kube::Error::Api(status) if status.code == 404 => {
-                bail!(
-                    "{} runs an older stead that does not support multiple servers: upgrade it first",
-                    invitation.server
-                )
+                bail!("{server} runs an older stead that does not support multiple servers: upgrade it first")
             }
             kube::Error::Api(status) if status.code != 503 => return Err(anyhow!("{}", status.message)),
             _ if started.elapsed() > JOIN_TIMEOUT => {
-                return Err(failure).with_context(|| {
-                    format!("timed out joining the control plane at {}", invitation.server)
-                });
+                return Err(failure)
+                    .with_context(|| format!("timed out joining the control plane at {server}"));
             }
             // The server is restarting, or the leader is changing.
             _ => tokio::time::sleep(RETRY_INTERVAL).await,

@@ -54,6 +54,7 @@ pub(super) struct ManagedEtcd {
 struct Process {
     pid: Option<Pid>,
     is_stopping: bool,
+    has_exited: bool,
 }
 
 /// The configuration of a member of a multi-server etcd.
@@ -78,6 +79,20 @@ pub(super) struct ClusterConfig {
 impl ManagedEtcd {
     /// Starts etcd. `peers` is `None` for a standalone etcd.
     pub(super) fn start(instance: &Instance, peers: Option<&ClusterConfig>) -> Result<Self> {
+        Self::start_with(instance, peers, &[])
+    }
+
+    /// Returns whether etcd has exited at least once.
+    pub(super) fn has_exited(&self) -> bool {
+        lock(&self.process).has_exited
+    }
+
+    /// Starts etcd with additional flags.
+    pub(super) fn start_with(
+        instance: &Instance,
+        peers: Option<&ClusterConfig>,
+        flags: &[&str],
+    ) -> Result<Self> {
         check_installed()?;
         let (data, run) = (instance.etcd_data(), instance.run_dir().join("etcd"));
         for dir in [&data, &run] {
@@ -86,7 +101,8 @@ impl ManagedEtcd {
         }
         let name = peers.map_or_else(|| socket_name(STANDALONE_SOCKET), |peers| peers.socket.clone());
         let process = Arc::new(Mutex::new(Process::default()));
-        let (shared, args, dir) = (Arc::clone(&process), etcd_args(&data, &name, peers), run.clone());
+        let (shared, mut args, dir) = (Arc::clone(&process), etcd_args(&data, &name, peers), run.clone());
+        args.extend(flags.iter().map(OsString::from));
         let (started, first_start) = std::sync::mpsc::sync_channel(1);
         let task = move || {
             supervise(
@@ -219,6 +235,7 @@ fn supervise(
             if lock(process).is_stopping {
                 return;
             }
+            lock(process).has_exited = true;
             tracing::error!("etcd exited ({exit_status}): restarting it");
             crashes = if start.elapsed() < RESTART_DELAY { crashes + 1 } else { 0 };
             if crashes == CRASH_LOOP_THRESHOLD {

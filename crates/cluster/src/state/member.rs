@@ -11,9 +11,9 @@ use store::{Election, Endpoint, Endpoints, EtcdOptions, Member, Members};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::etcd_ca::EtcdCa;
+use super::etcd_ca::{EtcdCa, MemberTlsFiles};
 use super::managed_etcd::{self, ClusterConfig, ManagedEtcd};
-use super::record::{EtcdMembership, StoreConfig, StoreRecord};
+use super::record::{EtcdMembership, KnownMember, StoreConfig, StoreRecord};
 
 /// etcd's usual ports: for clients, and for other members.
 const PORTS: [u16; 2] = [2379, 2380];
@@ -57,6 +57,29 @@ impl StartMode {
 /// Returns the client and peer URLs of the member at `address`.
 pub(super) fn urls(address: IpAddr) -> [String; 2] {
     PORTS.map(|port| format!("https://{}", SocketAddr::new(address, port)))
+}
+
+/// Returns the options with which a command connects to the member at `address`.
+pub(super) fn remote_options(
+    instance: &Instance,
+    config: &StoreConfig,
+    address: IpAddr,
+) -> Result<EtcdOptions> {
+    let endpoint = Endpoint::Tcp { host: address.to_string(), port: PORTS[0], is_secure: true };
+    let tls = MemberTlsFiles::for_instance(instance).for_clients();
+    Ok(EtcdOptions { tls, ..super::options(instance, config, vec![endpoint])? })
+}
+
+/// Probes the member at `address`.
+pub(super) async fn is_healthy(instance: &Instance, config: &StoreConfig, address: IpAddr) -> bool {
+    let Ok(options) = remote_options(instance, config, address) else { return false };
+    let Ok(members) = Members::new(&options) else { return false };
+    members.is_healthy(&options.endpoints.current()[0]).await
+}
+
+/// Returns the address in a member's client or peer URL.
+pub(super) fn address_of(url: &str) -> Option<IpAddr> {
+    Some(url.strip_prefix("https://")?.parse::<SocketAddr>().ok()?.ip())
 }
 
 impl LocalMember {
@@ -247,7 +270,11 @@ impl MemberState {
             Some(local_member) if local_member.name.is_empty() => Ok(false),
             Some(local_member) => {
                 if !local_member.peer_urls.contains(peer) {
+                    tracing::info!("this server's address has changed: its etcd member is now at {peer}");
+                    // Withdrawing this request afterwards notifies the other servers, even after a crash.
+                    election.set_join_request(Some(peer)).await?;
                     members.update_peer_url(local_member.id, peer).await?;
+                    return Ok(false);
                 }
                 if election.membership().borrow().join_requests.contains_key(&self.peers.name) {
                     election.set_join_request(None).await?;
@@ -259,21 +286,22 @@ impl MemberState {
 
     /// Updates and saves the endpoints of the other members.
     fn update_endpoints(&self, list: &[Member]) -> Result<()> {
-        let others = list.iter().filter(|member| !member.peer_urls.contains(&self.peers.peer));
-        if others.clone().any(|member| !member.client_urls.iter().all(|url| url.starts_with("https://"))) {
-            // A member that was standalone until now still advertises its Unix socket.
-            return Ok(());
-        }
-        let mut others: Vec<String> = others.flat_map(|member| member.client_urls.clone()).collect();
+        // A peer URL changes before the client URL does, and a member has no name until it has started.
+        let members = list.iter().filter(|member| !member.name.is_empty()).filter_map(|member| {
+            let address = address_of(member.peer_urls.first()?)?;
+            Some(KnownMember { name: member.name.clone(), address, voter: !member.is_learner })
+        });
+        let mut members: Vec<KnownMember> = members.collect();
+        members.sort_by(|one, other| one.name.cmp(&other.name));
+        let others =
+            members.iter().map(|member| urls(member.address)).filter(|[_, peer]| *peer != self.peers.peer);
+        let mut others: Vec<String> = others.map(|[client, _]| client).collect();
         others.sort();
         let endpoints = others.iter().filter_map(|url| url.parse::<Endpoint>().ok());
         let local = managed_etcd::endpoint_at(&self.instance, &self.peers.socket);
         let endpoints: Vec<_> = [local].into_iter().chain(endpoints).collect();
-        if *self.endpoints.current() != *endpoints {
-            self.endpoints.set(endpoints);
-            self.update_record(|shared| shared.other_endpoints = others)?;
-        }
-        Ok(())
+        self.endpoints.set(endpoints);
+        self.update_record(|shared| (shared.other_endpoints, shared.members) = (others, members))
     }
 
     /// Starts etcd as the newly added member. Existing data belongs to a removed member and is deleted.

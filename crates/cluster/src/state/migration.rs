@@ -1,4 +1,4 @@
-//! `stead store`: migrates the state while pods and the API keep running ([`show`](super::show) prints its location).
+//! `stead store move`: migrates the state while pods and the API keep running.
 //!
 //! Writes are blocked during the copy. Then `DIR/store.json` switches atomically to the new store, so after a crash the
 //! next start uses either the old store or the new one.
@@ -8,7 +8,7 @@ use std::io::{Read, Write};
 use std::net::Shutdown;
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -19,9 +19,9 @@ use store::{Etcd, Store};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixListener;
 
-use super::flags::{Backend, EtcdAccess, StoreLocation};
+use super::flags::{Backend, StoreLocation};
 use super::record::{self, StoreConfig, StoreRecord};
-use super::show::{describe_backend, describe_location, show};
+use super::show::{describe_backend, describe_location};
 use super::{MigrationTarget, OpenStore, State, prepare_etcd};
 use crate::join;
 
@@ -31,46 +31,17 @@ const MAX_REQUEST_BYTES: u64 = 64 << 10;
 /// The migration endpoint under `/servers/`.
 pub const MOVE: &str = "move";
 
-/// Flags of `stead store`.
-#[derive(Clone, Debug, clap::Args)]
-pub struct StoreArgs {
-    #[command(subcommand)]
-    verb: StoreCommand,
-}
-
-#[derive(Clone, Debug, clap::Subcommand)]
-enum StoreCommand {
-    /// Migrate the state to a file, a managed etcd or an external etcd, while pods and the API keep running
-    Move(Move),
-    /// Show where the state is stored and which server is the leader
-    Show,
-}
-
-#[derive(Clone, Debug, clap::Args)]
-struct Move {
-    /// embedded (a file in the data directory), etcd (managed by stead), or the URLs of an external etcd
-    #[arg(value_name = "embedded|etcd|URL,…")]
-    to: Backend,
-    #[command(flatten)]
-    access: EtcdAccess,
-}
-
-/// Runs `stead store …`.
-pub fn run(args: &StoreArgs, data_dir: &Path) -> Result<()> {
-    let instance = Instance::find(data_dir)?;
-    let request = match &args.verb {
-        StoreCommand::Show => return show(&instance),
-        StoreCommand::Move(request) => request.access.location(request.to.clone()),
-    };
+/// Runs `stead store move`.
+pub(super) fn run(instance: &Instance, request: StoreLocation) -> Result<()> {
     let message = match instance.lock_holder() {
-        _ if instance.is_ha_server() => request_move_from_leader(&instance, request)?,
-        Some(_) => request_move(&instance, &request)?,
+        _ if instance.is_ha_server() => request_move_from_leader(instance, request)?,
+        Some(_) => request_move(instance, &request)?,
         None => {
             let _lock = instance.lock()?;
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(async {
-                let state = State::open(&instance, None).await?;
-                let message = state.relocate(&instance, request).await;
+                let state = State::open(instance, None).await?;
+                let message = state.relocate(instance, request).await;
                 state.close().await?;
                 message
             })?
@@ -166,7 +137,7 @@ impl State {
         let is_same = is_same_state(instance, &record, &location).await?;
         let target = match is_same {
             true => StoreConfig { location, ..record.state.clone() },
-            false => StoreConfig::new(location),
+            false => record.state.moved_to(location),
         };
         if !is_same {
             // Record the target for cleanup in case the migration is interrupted.

@@ -5,6 +5,7 @@
 //! state is never mistaken for a remnant, whatever addresses that etcd has.
 
 use std::io::ErrorKind;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
@@ -28,7 +29,7 @@ pub(super) struct StoreRecord {
     pub(super) shared: Option<EtcdMembership>,
 }
 
-/// This server's view of the managed etcd's membership. Empty for an external etcd.
+/// This server's view of the managed etcd's membership. An external etcd has no members here.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct EtcdMembership {
     /// The ID of the etcd member that owns the data in `DIR/etcd`.
@@ -38,6 +39,20 @@ pub(super) struct EtcdMembership {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(rename = "others")]
     pub(super) other_endpoints: Vec<String>,
+    /// All members as last listed, for diagnoses without a quorum.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) members: Vec<KnownMember>,
+    /// Whether another server has reset or restored the state. This server must then rejoin before it serves again.
+    #[serde(default, rename = "superseded", skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_superseded: bool,
+}
+
+/// A member of the managed etcd.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct KnownMember {
+    pub(super) name: String,
+    pub(super) address: IpAddr,
+    pub(super) voter: bool,
 }
 
 /// The name and location of a complete or partial copy of the state.
@@ -45,6 +60,9 @@ pub(super) struct EtcdMembership {
 pub(super) struct StoreConfig {
     /// The unique name that identifies the owner of the data in etcd.
     pub(super) name: String,
+    /// The revision at which the state was last reset or restored. A state with a higher epoch supersedes this one.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) epoch: u64,
     #[serde(flatten)]
     pub(super) location: StoreLocation,
 }
@@ -52,8 +70,17 @@ pub(super) struct StoreConfig {
 impl StoreConfig {
     /// Returns the configuration of a new store, with a random name.
     pub(super) fn new(location: StoreLocation) -> Self {
-        Self { name: format!("{:032x}", rand::random::<u128>()), location }
+        Self { name: format!("{:032x}", rand::random::<u128>()), epoch: 0, location }
     }
+
+    /// Returns the configuration of a new store for the same state.
+    pub(super) fn moved_to(&self, location: StoreLocation) -> Self {
+        Self { epoch: self.epoch, ..Self::new(location) }
+    }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// The serialized form of a store location.
@@ -170,6 +197,8 @@ mod tests {
         let shared = Some(EtcdMembership {
             member: Some(u64::MAX),
             other_endpoints: vec!["https://10.0.0.2:2379".into()],
+            members: vec![KnownMember { name: "b".into(), address: [10, 0, 0, 2].into(), voter: true }],
+            is_superseded: true,
         });
         let record =
             StoreRecord { state, remnants: vec![StoreConfig::new(StoreLocation::default())], shared };

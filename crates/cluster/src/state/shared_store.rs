@@ -205,7 +205,7 @@ impl SharedStore {
                     }
                 }
             };
-            let opened = OpenStore::Etcd { store, term: Some(term), _managed: None };
+            let opened = OpenStore::Etcd { store, term: Some(term), managed: None };
             let store = Arc::new(Movable::new(opened.store()));
             let lost = opened.ownership_lost();
             let shared = Some(Arc::clone(&self.tracker));

@@ -323,7 +323,7 @@ impl State {
         let instance = &old.instance;
         validate_target(&old, &target).await?;
         let destination = describe_location(&target.location.backend, instance);
-        let mut config = StoreConfig::new(target.location);
+        let mut config = old.config.moved_to(target.location);
         config.location.tls = target.files.save(instance, &config.name)?;
         // Record the target for cleanup in case the migration is interrupted.
         StoreRecord::update(instance, |record| record.remnants.push(config.clone()))?;
@@ -350,7 +350,7 @@ impl State {
             previous.close();
             next = Some((
                 connection,
-                OpenStore::Etcd { store: Arc::clone(&store), term: Some(next_term), _managed: None },
+                OpenStore::Etcd { store: Arc::clone(&store), term: Some(next_term), managed: None },
             ));
             Ok::<_, anyhow::Error>(store as Arc<dyn Store>)
         });

@@ -15,6 +15,8 @@ use super::{Up, apply_files};
 
 /// The flag that replaces `--detach` for the background process.
 const IN_BACKGROUND: &str = "--in-background";
+/// The prefix of the line with which the background process reports that it needs the user's help to become ready.
+pub(super) const NOT_READY_PREFIX: &str = "not ready: ";
 /// The prefix of the fatal error that `main` prints.
 const ERROR_PREFIX: &str = "stead: ";
 
@@ -46,6 +48,9 @@ pub(super) fn run(up: &Up, effective: &EffectiveSettings, instance: &Instance) -
             break;
         }
         eprint!("{line}");
+    }
+    if let Some(cause) = line.strip_prefix(NOT_READY_PREFIX) {
+        bail!("{}; stead keeps trying in the background", cause.trim_end());
     }
     if line.starts_with("ready") {
         if let Some(summary) = effective.summary() {

@@ -31,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::api::{self, ClusterEndpoints};
 use super::worker::{self, LocalApi};
-use super::{Components, ExitAction, Up, announce_ready, apply_files, components};
+use super::{Components, ExitAction, Up, announce_ready, apply_files, components, outage};
 use crate::node_link::NodeLink;
 
 /// The interval for republishing the leader's data and checking certificates.
@@ -92,6 +92,9 @@ pub(super) async fn run(
         url: format!("https://{local_address}"),
     };
     admin.write()?;
+    outage::report(up, components, &shared_store, &router, &pki);
+    // A new address must also apply to the start after a reset.
+    effective.save(instance)?;
     let ((role_tx, mut role_change), (fatal_tx, mut fatal_rx)) = (mpsc::channel(1), mpsc::channel(1));
     let candidacy =
         Candidacy { instance: instance.clone(), server, services, names, pki, router, role_tx, fatal_tx };
@@ -117,7 +120,7 @@ pub(super) async fn run(
         worker::start(effective, instance, components, &membership, Some(local_api)).await?;
         let client = join::reloading_client(&admin.file, &membership.servers).await?;
         clients.spawn_until_stop(keys::follow(instance.clone(), name.clone(), client.clone()));
-        effective.save(instance)?;
+        advertise::publish_address(&client, &name, address).await?;
         catch_up::start(Arc::clone(&shared_store), (client, name.clone()), clients, up.in_background).await;
         run_until_removed(up, components, &admin, &membership, &router).await;
         Ok::<_, anyhow::Error>(ExitAction::Removed { at_start: false })

@@ -29,13 +29,16 @@ pub(super) async fn run(
     components: &Components,
 ) -> Result<ExitAction> {
     let link = NodeLink::default();
+    // The node and the API server refer to each other, and the process may start them again.
+    let (stop, connected) = (components.server.stop.clone(), link.clone());
+    components.server.spawn(async move {
+        stop.cancelled().await;
+        connected.disconnect();
+    });
     let (state, admission) = start(up, effective, instance, components, &link).await?;
     tokio::select! {
         lost = state.lost() => Err(lost),
-        () = admission.restart_requested() => {
-            link.disconnect();
-            Ok(ExitAction::Restart)
-        }
+        () = admission.restart_requested() => Ok(ExitAction::Restart),
     }
 }
 

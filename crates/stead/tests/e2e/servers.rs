@@ -64,7 +64,8 @@ pub(crate) fn healthy_leader(server: &Stead) -> usize {
         let output = server.try_run("store show");
         let stdout = String::from_utf8_lossy(&output.stdout);
         let leads = |name| {
-            stdout.contains(&format!("{name} leads the servers a, b, c: 3 of 3 are healthy, and one can"))
+            stdout.contains(&format!("{name} (leader)"))
+                && stdout.contains(": 3 of 3 are healthy, and one can")
         };
         ["a", "b", "c"].into_iter().position(leads).ok_or_else(|| format!("{output:?}"))
     })
@@ -156,7 +157,7 @@ fn migrate_store([a, b, c]: [&Stead; 3], host: &Host) {
         assert_eq!(stdout, format!("the state is now in etcd at {endpoint}\n"));
         let stdout = b.run("store show");
         assert!(
-            stdout.starts_with(&format!("the state is in etcd at {endpoint}\na leads the servers a, b, c")),
+            stdout.starts_with(&format!("the state is in etcd at {endpoint}\nservers a (leader), b, c")),
             "{stdout}"
         );
         assert!(b.run("store move etcd").starts_with("the state is now in an etcd managed by stead"));
@@ -193,7 +194,7 @@ fn any_of_three_servers_can_be_lost() {
     wait_until_fault_tolerant(&b);
     let stdout = c.run("store show");
     assert!(
-        stdout.ends_with("\na leads the servers a, b, c: 3 of 3 are healthy, and one can be lost\n"),
+        stdout.ends_with("\nservers a (leader), b, c: 3 of 3 are healthy, and one can be lost\n"),
         "{stdout}"
     );
     let nodes = c.run("get nodes");

@@ -1,0 +1,68 @@
+//! Points a joined node at a new address of its cluster.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use datadir::{Instance, files};
+use http::Request;
+use kube::config::Kubeconfig;
+
+use super::{JoinConfig, Servers, reloading_client};
+use crate::state::recovery;
+
+/// The timeout for the server to respond, which covers an election.
+const TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Returns the `host:port` of the server in a kubeconfig.
+pub(crate) fn kubeconfig_address(path: &Path) -> Result<String> {
+    let config = Kubeconfig::read_from(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let url = config.clusters.first().and_then(|named| named.cluster.as_ref()?.server.clone());
+    Ok(url.unwrap_or_default().trim_start_matches("https://").trim_end_matches('/').to_owned())
+}
+
+fn address(config: &JoinConfig) -> String {
+    config.server.0.authority().map(ToString::to_string).unwrap_or_default()
+}
+
+/// Returns whether this node has already joined, and `config` names a server of the same cluster that it must switch
+/// to. A node that is restarted with its original command line has nothing to switch.
+pub async fn is_rejoin(instance: &Instance, config: &JoinConfig) -> bool {
+    let is_known = instance.servers().is_ok_and(|known| known.contains(&address(config)));
+    let is_running_server = instance.is_ha_server() && instance.lock_holder().is_some();
+    if !(instance.has_joined() || instance.is_ha_server()) || (is_known && !is_running_server) {
+        return false;
+    }
+    let Ok(client) = reloading_client(&instance.kubeconfig(), &Servers::new(vec![address(config)])).await
+    else {
+        return false;
+    };
+    let responds = async {
+        // Any response proves that the server has the cluster's CA. It restarts when a second server joins.
+        while client.send(Request::new(kube::client::Body::empty())).await.is_err() {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, responds).await.is_ok()
+}
+
+/// Makes the server in `config` the first that this node tries. stead must not be running.
+///
+/// # Errors
+///
+/// Fails if the data directory is in use or cannot be written.
+pub fn switch_server(instance: &Instance, config: &JoinConfig) -> Result<()> {
+    let (_lock, address) = (instance.lock()?, address(config));
+    if instance.has_joined() {
+        let path = instance.kubeconfig();
+        let text = std::fs::read_to_string(&path)?.replace(&kubeconfig_address(&path)?, &address);
+        files::replace(&path, &text, 0o600)?;
+    } else if let Ok(ip) = config.host().0.parse() {
+        recovery::add_endpoint(instance, ip)?;
+    }
+    let mut servers = instance.servers()?;
+    servers.retain(|known| *known != address);
+    servers.insert(0, address);
+    instance.save_servers(&servers)
+}

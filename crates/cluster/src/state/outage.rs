@@ -1,0 +1,93 @@
+//! Detects and explains the loss of etcd's quorum.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use datadir::Instance;
+use store::{Etcd, EtcdOptions, OpenEtcdError};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::SharedStore;
+use super::record::{KnownMember, StoreRecord};
+use super::shared_store::StoreConnection;
+
+/// The time without a successful read after which quorum counts as lost. It covers an election and a hung member.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(8);
+const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The reason why this server cannot use the state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outage {
+    /// The cause and the commands that repair it.
+    pub message: String,
+    /// Whether this server's address differs from the one that the others know.
+    pub has_new_address: bool,
+}
+
+/// Returns whether etcd serves a linearizable read.
+pub(super) async fn has_quorum(options: &EtcdOptions) -> bool {
+    !matches!(
+        timeout(QUORUM_TIMEOUT, Etcd::exists(options)).await,
+        Err(_) | Ok(Err(OpenEtcdError::Unreachable { .. }))
+    )
+}
+
+impl SharedStore {
+    /// Logs and publishes outages. Never returns.
+    pub async fn monitor_quorum(&self, outage: &watch::Sender<Option<Outage>>) {
+        loop {
+            let (connection, moved) = self.tracker().watch_active();
+            let latest = tokio::select! {
+                () = moved => continue,
+                is_available = has_quorum(&connection.options) => (!is_available).then(|| diagnose(&connection)),
+            };
+            drop(connection);
+            if *outage.borrow() != latest {
+                match &latest {
+                    Some(outage) => tracing::error!("{}", outage.message),
+                    None => tracing::info!("etcd has a quorum again"),
+                }
+                outage.send_replace(latest.clone());
+            }
+            sleep(if latest.is_some() { CHECK_INTERVAL / 10 } else { CHECK_INTERVAL }).await;
+        }
+    }
+}
+
+fn diagnose(connection: &StoreConnection) -> Outage {
+    let StoreConnection { instance, candidate, .. } = connection;
+    let (Some(_), Ok(address)) = (&connection.local_member, candidate.address.parse::<SocketAddr>()) else {
+        let message = format!(
+            "the external etcd has lost its quorum, or server {} cannot reach it: repair etcd, and stead recovers \
+             automatically",
+            candidate.name
+        );
+        return Outage { message, has_new_address: false };
+    };
+    let shared = StoreRecord::read(instance).ok().flatten().and_then(|record| record.shared);
+    explain(instance, &candidate.name, address.ip(), &shared.unwrap_or_default().members)
+}
+
+fn explain(instance: &Instance, name: &str, address: IpAddr, members: &[KnownMember]) -> Outage {
+    let reset = instance.command("store reset --yes");
+    let moved = members.iter().find(|member| member.name == name && member.address != address);
+    let others: Vec<&str> =
+        members.iter().map(|member| &*member.name).filter(|other| *other != name).collect();
+    let others = if others.is_empty() { String::new() } else { format!(" ({})", others.join(", ")) };
+    let message = match moved {
+        Some(old) => format!(
+            "quorum is lost: the address of server {name} changed from {} to {address}, and it cannot reach the \
+             other servers{others}; if their addresses changed too, choose one server (on {name}, run `{reset}` \
+             and `{}`), then run the printed `stead join` command on every other node, with --control-plane on \
+             servers; all volumes are kept",
+            old.address,
+            instance.command("node token")
+        ),
+        None => format!(
+            "quorum is lost: server {name} cannot reach a majority of etcd's members; start or reconnect the other \
+             servers{others}, or, if they are permanently lost, run `{reset}` on {name}"
+        ),
+    };
+    Outage { message, has_new_address: moved.is_some() }
+}

@@ -1,0 +1,18 @@
+//! Snapshots of the state, `stead store reset` and `stead store restore`.
+//!
+//! Both commands pause the daemon (`control`), read a state (`salvage`, `snapshots`), adapt it (`plan`), and create a
+//! new store from it with this server as the only one (`rebuild`). The new state has a higher epoch, by which the other
+//! servers recognise that they must discard theirs (`rejoin`).
+
+pub(super) mod commands;
+mod control;
+mod plan;
+mod rebuild;
+mod rejoin;
+mod salvage;
+mod snapshots;
+
+pub use self::control::{Control, Pause, Source};
+pub use self::rebuild::resume;
+pub(crate) use self::rejoin::{EPOCH, add_endpoint, epoch_response};
+pub use self::rejoin::{Standing, rejoin_if_superseded, wait_until_superseded};

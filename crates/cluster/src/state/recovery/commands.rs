@@ -1,0 +1,306 @@
+//! `stead store reset`, `restore`, `snapshot` and `snapshots`.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use apimachinery::size::format_bytes;
+use cli::outln;
+use datadir::Instance;
+use futures::future::join_all;
+use jiff::Timestamp;
+use planner::state_restore::REVISION_BUMP;
+use serde_json::json;
+use store::{Keys, OpenEtcdError, Revision};
+use tokio::time::{sleep, timeout};
+
+use super::control::{self, Exclusive};
+use super::plan::{self, Latest};
+use super::rebuild::Rebuild;
+use super::snapshots::{self, Contents, Trigger};
+use super::{rejoin, salvage};
+use crate::join::{self, Membership};
+use crate::state::command::Format;
+use crate::state::flags::Backend;
+use crate::state::record::{StoreConfig, StoreRecord};
+use crate::state::{managed_etcd, member, outage};
+
+/// The timeout for the daemon to serve the new state.
+const READY_TIMEOUT: Duration = Duration::from_mins(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Makes this server the only one, with its copy of the state.
+pub(in crate::state) async fn reset(instance: &Instance, yes: bool) -> Result<()> {
+    let record = server_record(instance).await?;
+    if record.shared.is_none() {
+        outln!("this is already the only server: there is nothing to reset");
+        return Ok(());
+    }
+    check_reset(instance, &record).await?;
+    outln!(
+        "This server becomes the only one. Changes that it had not received from the other servers are lost, and so \
+         are changes that they accept until they reach it again, so power them off if they are only \
+         disconnected. Running pods and all volumes are kept."
+    );
+    confirm("Reset the state?", yes)?;
+    let (exclusive, record) = take_store(instance).await?;
+    let contents = salvage::read(instance, &record).await.with_context(|| {
+        let restore = instance.command("store restore");
+        format!("cannot read this server's state, so reset another server or run `{restore}`")
+    })?;
+    snapshots::save(instance, &contents, Trigger::Replaced, Timestamp::now())?;
+    let config = next_config(&record, contents.revision);
+    let former =
+        replace(instance, exclusive, Rebuild { config, contents, is_previous_damaged: false }).await?;
+    outln!("the state is reset, and this is the only server");
+    for name in former {
+        let off = instance.command(&format!("node off {name}"));
+        outln!(
+            "{name} rejoins when it reaches this server; if it is powered off, release its pods with `{off}`"
+        );
+    }
+    Ok(())
+}
+
+/// Rejects a reset that would split a working cluster.
+async fn check_reset(instance: &Instance, record: &StoreRecord) -> Result<()> {
+    ensure!(
+        record.state.location.backend == Backend::Managed,
+        "the state is in an external etcd, so one server suffices: restore that etcd's quorum with its own tools"
+    );
+    outln!("checking the other servers");
+    let addresses = record.shared.iter().flat_map(|shared| {
+        let others = shared.other_endpoints.iter().filter_map(|url| member::address_of(url));
+        others.chain(shared.members.iter().map(|known| known.address))
+    });
+    let probes =
+        addresses.map(async |address| match member::remote_options(instance, &record.state, address) {
+            // A member reports a leader for a moment after the quorum is lost.
+            Ok(options) => {
+                member::is_healthy(instance, &record.state, address).await
+                    && outage::has_quorum(&options).await
+            }
+            Err(_) => false,
+        });
+    let (quorums, successor) = tokio::join!(join_all(probes), rejoin::find_successor(instance, None));
+    if let Some(successor) = successor {
+        bail!(
+            "the state was already reset on {successor}: this server rejoins it automatically while stead runs"
+        );
+    }
+    ensure!(
+        !quorums.contains(&true),
+        "etcd still has a quorum, so a reset would split the cluster: remove a lost server with `{}` and `{}`",
+        instance.command("node off NAME"),
+        instance.command("node remove NAME")
+    );
+    Ok(())
+}
+
+/// Replaces the state with a snapshot.
+pub(in crate::state) async fn restore(instance: &Instance, name: Option<&str>, yes: bool) -> Result<()> {
+    if server_record(instance).await?.state.location.backend == Backend::Managed {
+        managed_etcd::check_installed()?;
+    }
+    let (path, description) = select(instance, name)?;
+    let mut contents = Contents::load(&path)?;
+    outln!(
+        "All objects except Nodes return to snapshot {description}. Later changes are lost, and pods created since \
+         then are stopped. No volume is deleted, and volumes keep their current data."
+    );
+    confirm("Restore the state?", yes)?;
+    let running = running_servers(instance).await?;
+    let (exclusive, record) = take_store(instance).await?;
+    let keys = instance.encryption_keys();
+    let missing = || format!("{} is missing: copy it from another server or a backup", keys.display());
+    Keys::load(&keys)?.with_context(missing)?.reencrypt(&mut contents.values)?;
+    let current = save_current(instance, &record).await?;
+    let (is_previous_damaged, revision) =
+        (current.is_none(), current.as_ref().map_or(0, |current| current.revision));
+    let latest = match current.filter(|current| plan::is_same_cluster(current, &contents)) {
+        Some(contents) => Latest { contents, is_current: true },
+        None => newest_snapshot(instance, &contents)?,
+    };
+    let config = next_config(&record, revision.max(latest.contents.revision).max(contents.revision));
+    plan::roll_back(&mut contents, &latest, config.epoch);
+    let former = replace(instance, exclusive, Rebuild { config, contents, is_previous_damaged }).await?;
+    if !former.is_empty() && instance.lock_holder().is_some() {
+        outln!("waiting for the other servers ({}) to rejoin", former.join(", "));
+        wait_for_servers(instance, running).await?;
+    }
+    outln!("the state is restored; pods start once every node has confirmed the restore or is declared off");
+    Ok(())
+}
+
+/// Returns the addresses of the servers that serve the API.
+async fn running_servers(instance: &Instance) -> Result<Vec<String>> {
+    let servers = if instance.is_ha_server() { instance.servers()? } else { Vec::new() };
+    let queries = servers
+        .into_iter()
+        .map(async |server| rejoin::query_epoch(instance, server.clone()).await.map(|_| server));
+    Ok(join_all(queries).await.into_iter().flatten().collect())
+}
+
+/// Waits until `servers` serve this server's state. Until then, they accept writes that are discarded.
+async fn wait_for_servers(instance: &Instance, servers: Vec<String>) -> Result<()> {
+    let name = StoreRecord::read(instance)?.unwrap_or_default().state.name;
+    for server in servers {
+        let switched = async {
+            while rejoin::query_epoch(instance, server.clone())
+                .await
+                .is_none_or(|served| served["name"] != name)
+            {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        let switched = timeout(READY_TIMEOUT, switched).await.ok();
+        switched
+            .with_context(|| format!("the state is restored, but {server} has not rejoined: see its log"))?;
+    }
+    Ok(())
+}
+
+/// Returns the path and a description of the requested snapshot.
+fn select(instance: &Instance, name: Option<&str>) -> Result<(PathBuf, String)> {
+    let found = snapshots::list(instance)?
+        .into_iter()
+        .rfind(|snapshot| name.map_or(snapshot.trigger != Trigger::Replaced, |name| snapshot.name == name));
+    let list = instance.command("store snapshots");
+    match (found, name) {
+        (Some(found), _) => Ok((found.path, format!("{}, saved at {}", found.name, found.created))),
+        (None, Some(file)) if Path::new(file).is_file() => Ok((file.into(), file.to_owned())),
+        (None, Some(name)) => bail!("there is no snapshot {name:?} on this server: list them with `{list}`"),
+        (None, None) => {
+            bail!("this server has no scheduled or manual snapshot: name a file, or one from `{list}`")
+        }
+    }
+}
+
+/// Saves and returns the state that is about to be replaced, unless it is damaged.
+async fn save_current(instance: &Instance, record: &StoreRecord) -> Result<Option<Contents>> {
+    let is_external = record.state.location.backend.is_external();
+    match salvage::read(instance, record).await {
+        Ok(current) => {
+            let name = snapshots::save(instance, &current, Trigger::Replaced, Timestamp::now())?;
+            outln!(
+                "saved the current state: `{}` returns to it",
+                instance.command(&format!("store restore {name}"))
+            );
+            Ok(Some(current))
+        }
+        Err(error) if is_external && !matches!(error.downcast_ref(), Some(OpenEtcdError::Damaged)) => {
+            Err(error)
+        }
+        Err(error) => {
+            outln!("warning: cannot read the current state: {error:#}");
+            Ok(None)
+        }
+    }
+}
+
+/// Returns the newest readable snapshot of the same cluster as `restored`.
+fn newest_snapshot(instance: &Instance, restored: &Contents) -> Result<Latest> {
+    outln!(
+        "warning: nodes that joined after the newest snapshot are unknown: run `stead down` there, and join again"
+    );
+    let mut readable =
+        snapshots::list(instance)?.into_iter().rev().flat_map(|snapshot| Contents::load(&snapshot.path));
+    let newest = readable
+        .find(|newest| newest.revision >= restored.revision && plan::is_same_cluster(newest, restored));
+    Ok(Latest { contents: newest.unwrap_or_else(|| restored.clone()), is_current: false })
+}
+
+/// Returns the configuration of a store whose revisions exceed all that clients may have seen.
+fn next_config(record: &StoreRecord, newest: Revision) -> StoreConfig {
+    let epoch = newest.max(record.state.epoch) + REVISION_BUMP;
+    StoreConfig { epoch, ..StoreConfig::new(record.state.location.clone()) }
+}
+
+async fn take_store(instance: &Instance) -> Result<(Exclusive, StoreRecord)> {
+    outln!("reading this server's state");
+    let exclusive = Exclusive::acquire(instance).await?;
+    Ok((exclusive, StoreRecord::read(instance)?.unwrap_or_default()))
+}
+
+/// Replaces the store and waits for the API. Returns the names of the former servers.
+async fn replace(instance: &Instance, exclusive: Exclusive, mut rebuild: Rebuild) -> Result<Vec<String>> {
+    let former = plan::make_only_server(&mut rebuild.contents, &instance.node_name()?.unwrap_or_default());
+    outln!("writing {} objects", rebuild.contents.values.len());
+    rebuild.run(instance).await?;
+    if rebuild.damaged_dir(instance).exists() {
+        outln!("the unreadable store is kept in {}", rebuild.damaged_dir(instance).display());
+    }
+    if !exclusive.release() {
+        outln!("stead is not running: start it with `{}`", instance.command("up"));
+        return Ok(former);
+    }
+    let ready = async {
+        while check_api(instance, &rebuild.config).await.is_none() {
+            instance.lock_holder()?;
+            sleep(POLL_INTERVAL).await;
+        }
+        Some(())
+    };
+    let ready = timeout(READY_TIMEOUT, ready).await.ok().flatten();
+    ready.context("the state was replaced, but stead has not started with it: see its log")?;
+    Ok(former)
+}
+
+/// Checks that the API serves the new state. The other servers may still serve the previous one.
+async fn check_api(instance: &Instance, config: &StoreConfig) -> Option<()> {
+    let served =
+        rejoin::query_epoch(instance, join::kubeconfig_address(&instance.kubeconfig()).ok()?).await?;
+    (served["name"] == config.name).then_some(())
+}
+
+/// Saves a manual snapshot.
+pub(in crate::state) async fn snapshot(instance: &Instance) -> Result<()> {
+    server_record(instance).await?;
+    let name = if instance.lock_holder().is_some() {
+        control::request_snapshot(instance).await?
+    } else {
+        let (_exclusive, record) = take_store(instance).await?;
+        snapshots::save(
+            instance,
+            &salvage::read(instance, &record).await?,
+            Trigger::Manual,
+            Timestamp::now(),
+        )?
+    };
+    outln!("saved snapshot {name}");
+    Ok(())
+}
+
+/// Prints the snapshots.
+pub(in crate::state) fn list(instance: &Instance, output: Option<Format>) -> Result<()> {
+    let snapshots = snapshots::list(instance)?;
+    match (output, snapshots.iter().map(|snapshot| snapshot.name.len()).max()) {
+        (Some(format), _) => format.print(&json!({"items": serde_json::to_value(&snapshots)?}), "items"),
+        (None, None) => outln!("this node has no snapshots of the state"),
+        (None, Some(width)) => {
+            outln!("{:width$}   {:20}   SIZE", "NAME", "CREATED");
+            for snapshot in snapshots {
+                outln!("{:width$}   {}   {}", snapshot.name, snapshot.created, format_bytes(snapshot.bytes));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the store record, or fails on a worker.
+async fn server_record(instance: &Instance) -> Result<StoreRecord> {
+    // A server that has lost its store file differs from a worker only in its kubeconfig.
+    let is_worker = instance.has_joined() && Membership::open(instance).await.is_ok();
+    ensure!(!is_worker, "this is a worker node, which has no copy of the state: run the command on a server");
+    Ok(StoreRecord::read(instance)?.unwrap_or_default())
+}
+
+fn confirm(question: &str, yes: bool) -> Result<()> {
+    if !yes {
+        eprint!("{question} [y/N] ");
+        let mut response = String::new();
+        std::io::stdin().read_line(&mut response)?;
+        ensure!(matches!(response.trim(), "y" | "Y" | "yes"), "nothing was changed: confirm, or pass --yes");
+    }
+    Ok(())
+}

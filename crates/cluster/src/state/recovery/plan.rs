@@ -1,0 +1,172 @@
+//! The changes that a reset or a restore makes to a state. Pure.
+
+use apimachinery::meta::ObjectExt;
+use planner::nodes::{
+    CONTROL_PLANE, ETCD_LAGGING, JOINED, LEADER, LEADER_ROLE, OUT_OF_SERVICE, SERVER, VOTER,
+};
+use planner::state_restore::UNCONFIRMED;
+use serde_json::Value;
+use store::Revision;
+
+use super::snapshots::Contents;
+
+const NODES: &str = "/core/nodes/";
+const VOLUMES: &str = "/core/persistentvolumes/";
+/// An old Lease may declare a fencing timeout that its node no longer enforces. Nodes create new ones.
+const NODE_LEASES: &str = "/coordination.k8s.io/leases/kube-node-lease/";
+/// Resuming a restore of volumes that has since completed would overwrite newer data.
+const VOLUME_RESTORES: &str = "/stead.dev/restores/";
+const RECLAIM_POLICY: &str = "persistentVolumeReclaimPolicy";
+
+/// The most recent state that is known at the time of a restore.
+pub(super) struct Latest {
+    pub(super) contents: Contents,
+    /// Whether it is the store's current state, as opposed to the newest snapshot.
+    pub(super) is_current: bool,
+}
+
+/// Returns whether two states belong to the same cluster. A store that was deleted and created again does not.
+pub(super) fn is_same_cluster(one: &Contents, other: &Contents) -> bool {
+    let uid = |contents| object(contents, "/core/namespaces/kube-system").uid().to_owned();
+    uid(one) == uid(other)
+}
+
+/// Makes `survivor` the only server, and returns the names of the former ones. Their Nodes stay, because their pods may
+/// still run.
+pub(super) fn make_only_server(contents: &mut Contents, survivor: &str) -> Vec<String> {
+    let mut former = Vec::new();
+    edit(contents, NODES, |node| {
+        remove(node, &[LEADER, LEADER_ROLE, VOTER, ETCD_LAGGING]);
+        if node.name() == survivor {
+            remove(node, &[JOINED]);
+        } else if node.annotation(SERVER).is_some() {
+            remove(node, &[SERVER, CONTROL_PLANE]);
+            former.push(node.name().to_owned());
+        }
+    });
+    former
+}
+
+/// Prepares a snapshot to become the state at revision `epoch`.
+pub(super) fn roll_back(snapshot: &mut Contents, latest: &Latest, epoch: Revision) {
+    // Membership does not go back: newer nodes may run pods, and removed ones must not regain access.
+    snapshot
+        .values
+        .retain(|key, _| ![NODES, NODE_LEASES, VOLUME_RESTORES].iter().any(|prefix| key.starts_with(prefix)));
+    let is_kept = |key: &str| key.starts_with(NODES) || latest.is_current && key.starts_with(VOLUME_RESTORES);
+    let kept = latest.contents.values.iter().filter(|(key, _)| is_kept(key));
+    snapshot.values.extend(kept.map(|(key, value)| (key.clone(), value.clone())));
+    edit(snapshot, NODES, |node| {
+        node["metadata"]["annotations"][UNCONFIRMED] = epoch.to_string().into();
+        // A node that was off at the time may have been started since.
+        if !latest.is_current
+            && let Some(Value::Array(taints)) = node.pointer_mut("/spec/taints")
+        {
+            taints.retain(|taint| taint["key"] != OUT_OF_SERVICE);
+        }
+    });
+    // A deletion that was in progress must not be repeated: the volume may have been undeleted since.
+    let original = snapshot.clone();
+    edit(snapshot, VOLUMES, |volume| {
+        let newer = object(&latest.contents, &format!("{VOLUMES}{}", volume.name()));
+        if newer["spec"][RECLAIM_POLICY] == "Retain" || is_claim_deleted(&original, volume) {
+            volume["spec"][RECLAIM_POLICY] = "Retain".into();
+        }
+    });
+}
+
+fn is_claim_deleted(contents: &Contents, volume: &Value) -> bool {
+    let [Some(namespace), Some(name), Some(uid)] =
+        ["namespace", "name", "uid"].map(|field| volume["spec"]["claimRef"][field].as_str())
+    else {
+        return false;
+    };
+    let claim = object(contents, &format!("/core/persistentvolumeclaims/{namespace}/{name}"));
+    claim.uid() != uid || !claim["metadata"]["deletionTimestamp"].is_null()
+}
+
+/// Returns the object at `key`, or null.
+fn object(contents: &Contents, key: &str) -> Value {
+    contents.values.get(key).and_then(|value| serde_json::from_slice(value).ok()).unwrap_or_default()
+}
+
+/// Changes the objects of a core kind.
+fn edit(contents: &mut Contents, prefix: &str, mut change: impl FnMut(&mut Value)) {
+    for (_, value) in contents.values.iter_mut().filter(|(key, _)| key.starts_with(prefix)) {
+        if let Ok(mut object) = serde_json::from_slice::<Value>(value)
+            && let Some(kind) = object["kind"].as_str().and_then(|kind| registry::by_gvk("v1", kind))
+        {
+            change(&mut object);
+            *value = apiserver::encode_for_storage(kind, &object);
+        }
+    }
+}
+
+/// Removes labels and annotations.
+fn remove(object: &mut Value, keys: &[&str]) {
+    for map in ["labels", "annotations"] {
+        if let Some(Value::Object(entries)) = object["metadata"].get_mut(map) {
+            entries.retain(|key, _| !keys.contains(&key.as_str()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn state(objects: &[(&str, Value)]) -> Contents {
+        let entry = |(prefix, object): &(&str, Value)| {
+            (format!("{prefix}{}", object.name()), object.to_string().into())
+        };
+        Contents::new(1, objects.iter().map(entry))
+    }
+
+    #[test]
+    fn membership_leases_and_volume_restores_do_not_go_back() {
+        let node = |name| json!({"kind": "Node", "metadata": {"name": name}, "spec": {"taints": [{"key": OUT_OF_SERVICE}]}});
+        let other = json!({"metadata": {"name": "old"}});
+        for (is_current, taints) in [(true, 1), (false, 0)] {
+            let mut snapshot = state(&[
+                (NODES, node("removed")),
+                (NODE_LEASES, other.clone()),
+                (VOLUME_RESTORES, other.clone()),
+            ]);
+            roll_back(&mut snapshot, &Latest { contents: state(&[(NODES, node("new"))]), is_current }, 9);
+            assert_eq!(snapshot.values.keys().collect::<Vec<_>>(), ["/core/nodes/new"]);
+            let node = object(&snapshot, "/core/nodes/new");
+            assert_eq!(node.annotation(UNCONFIRMED), Some("9"));
+            assert_eq!(node["spec"]["taints"].as_array().unwrap().len(), taints);
+        }
+    }
+
+    #[test]
+    fn volume_is_retained_if_its_claim_was_being_deleted_or_it_has_been_retained_since() {
+        let volume = |policy| {
+            let spec =
+                json!({RECLAIM_POLICY: policy, "claimRef": {"namespace": "n", "name": "c", "uid": "1"}});
+            (VOLUMES, json!({"kind": "PersistentVolume", "metadata": {"name": "v"}, "spec": spec}))
+        };
+        for (claim, newer, expected) in [
+            (json!({"name": "c", "uid": "1"}), "Delete", "Delete"),
+            (json!({"name": "c", "uid": "1"}), "Retain", "Retain"),
+            (json!({"name": "other"}), "Delete", "Retain"),
+            (
+                json!({"name": "c", "uid": "1", "deletionTimestamp": "2026-01-01T00:00:00Z"}),
+                "Delete",
+                "Retain",
+            ),
+        ] {
+            let mut snapshot =
+                state(&[volume("Delete"), ("/core/persistentvolumeclaims/n/", json!({"metadata": claim}))]);
+            roll_back(&mut snapshot, &Latest { contents: state(&[volume(newer)]), is_current: true }, 9);
+            assert_eq!(
+                object(&snapshot, "/core/persistentvolumes/v")["spec"][RECLAIM_POLICY],
+                expected,
+                "{claim}"
+            );
+        }
+    }
+}

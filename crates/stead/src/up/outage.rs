@@ -1,0 +1,67 @@
+//! The recovery of one of several servers from a lost quorum, a new address, or a reset on another server.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use apiserver::pki::Pki;
+use cli::console::{warn, warn_user};
+use cluster::advertise;
+use cluster::listener::ConnectionRouter;
+use cluster::settings::EffectiveSettings;
+use cluster::state::recovery::{self, Standing};
+use cluster::state::{Outage, SharedStore};
+use datadir::Instance;
+use tokio::sync::watch;
+
+use super::{Components, ExitAction, Up, detach, servers};
+
+/// The time that `--detach` waits for the other servers to start.
+const DETACH_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// Runs a server for as long as no other server has a newer state.
+pub(super) async fn run_server(
+    up: &Up,
+    effective: &EffectiveSettings,
+    instance: &Instance,
+    components: &Components,
+) -> Result<ExitAction> {
+    let address = advertise::advertise_address(effective.settings.listen)?;
+    let standing =
+        recovery::rejoin_if_superseded(instance, address, |message| warn_user(up.in_background, message));
+    if Box::pin(standing).await? == Standing::Removed {
+        return Ok(ExitAction::Removed { at_start: true });
+    }
+    tokio::select! {
+        outcome = Box::pin(servers::run(up, effective, instance, components)) => outcome,
+        superseded = recovery::wait_until_superseded(instance, address) => superseded.map(|()| ExitAction::Restart),
+    }
+}
+
+/// Starts reporting the loss of quorum to clients, in the log, and to the `--detach` parent.
+pub(super) fn report(
+    up: &Up,
+    components: &Components,
+    store: &Arc<SharedStore>,
+    router: &ConnectionRouter,
+    pki: &Arc<Pki>,
+) {
+    let (store, outage) = (Arc::clone(store), router.explain_outages(Arc::clone(pki)));
+    if up.in_background {
+        components.clients.spawn_until_stop(notify_parent(outage.subscribe()));
+    }
+    components.clients.spawn_until_stop(async move { store.monitor_quorum(&outage).await });
+}
+
+async fn notify_parent(mut outages: watch::Receiver<Option<Outage>>) {
+    let Ok(Some(outage)) = outages.wait_for(Option::is_some).await.map(|outage| outage.clone()) else {
+        return;
+    };
+    if !outage.has_new_address {
+        warn(&outage.message);
+        if tokio::time::timeout(DETACH_TIMEOUT, outages.wait_for(Option::is_none)).await.is_ok() {
+            return;
+        }
+    }
+    cli::outln!("{}{}", detach::NOT_READY_PREFIX, outage.message);
+}
