@@ -9,6 +9,7 @@ mod poll;
 mod power;
 mod processes;
 mod qcow2;
+pub(crate) mod runbook;
 mod stead;
 mod streaming_command;
 mod test_namespace;

@@ -46,6 +46,7 @@ mod quotas;
 mod reboot;
 mod recovery;
 mod resize;
+mod runbook;
 mod scheduling;
 mod seccomp;
 mod servers;
