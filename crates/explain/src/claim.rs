@@ -88,6 +88,10 @@ impl Explainer<'_> {
                 "the PVC spec and StorageClass parameters are immutable: delete and recreate the \
                      incorrect one",
             ),
+            reasons::VOLUME_MISMATCH => cause.fix(
+                "recreate the PVC with the PV's storageClassName (\"\" for none), volumeMode and access modes, \
+                 and at most its size",
+            ),
             reasons::CLAIM_IN_USE => self.claim_in_use(claim, waiting),
             reasons::EXPANDING => {
                 let failed = ["VolumeResizeFailed", "FileSystemResizeFailed"];

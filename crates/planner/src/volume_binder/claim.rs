@@ -5,7 +5,9 @@ use k8s_openapi::api::core::v1::{
 };
 use serde_json::{Value, json};
 
-use super::matching::{best_volume, class_name, is_reserved_for, named_volume, reserved_volume, volume_name};
+use super::matching::{
+    Mismatch, best_volume, class_name, is_reserved_for, mismatch, named_volume, reserved_volume, volume_name,
+};
 use super::source::{self, SourceError};
 use super::{BIND_COMPLETED, BOUND_BY_CONTROLLER, parameters, provisioner, reasons};
 use crate::cause::WaitCause;
@@ -50,9 +52,8 @@ impl BindFailure {
 fn do_plan_unbound(world: &World, claim: &PersistentVolumeClaim, plan: &mut Plan) {
     if let Some(pv_name) = volume_name(claim) {
         return match named_volume(world, claim) {
-            Some(volume) if is_reserved_for(volume, claim) || is_unclaimed(volume) => {
-                bind(volume, claim, plan);
-            }
+            Some(volume) if is_reserved_for(volume, claim) => bind(volume, claim, plan),
+            Some(volume) if is_unclaimed(volume) => bind_if_suitable(volume, claim, plan),
             Some(_) => {
                 let message = format!("volume \"{pv_name}\" already bound to a different claim.");
                 report_unbound(
@@ -85,6 +86,20 @@ fn do_plan_unbound(world: &World, claim: &PersistentVolumeClaim, plan: &mut Plan
         Some(volume) => bind(volume, claim, plan),
         None => report_unbound(claim, unbound_reason(world, claim, delayed), plan),
     }
+}
+
+/// Binds an unclaimed PV that the PVC names, if it satisfies the PVC (`checkVolumeSatisfyClaim`).
+fn bind_if_suitable(volume: &PersistentVolume, claim: &PersistentVolumeClaim, plan: &mut Plan) {
+    let cause = match mismatch(volume, claim, None) {
+        _ if is_terminating(&volume.metadata) => "the volume is marked for deletion",
+        Some(Mismatch::TooSmall) => "requested PV is too small",
+        Some(Mismatch::Class) => "storageClassName does not match",
+        Some(Mismatch::VolumeMode) => "incompatible volumeMode",
+        Some(Mismatch::AccessModes) => "incompatible accessMode",
+        Some(Mismatch::Selector | Mismatch::Node) | None => return bind(volume, claim, plan),
+    };
+    let message = format!("Cannot bind to requested volume {:?}: {cause}", name(&volume.metadata));
+    report_unbound(claim, BindFailure::warning(reasons::VOLUME_MISMATCH, "VolumeMismatch", message), plan);
 }
 
 fn is_unclaimed(volume: &PersistentVolume) -> bool {

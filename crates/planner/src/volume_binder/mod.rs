@@ -50,6 +50,8 @@ pub mod reasons {
     pub const VOLUME_MISSING: &str = "VolumeMissing";
     /// The PV named by the PVC is bound to another PVC.
     pub const VOLUME_TAKEN: &str = "VolumeTaken";
+    /// The PV named by the PVC does not satisfy it.
+    pub const VOLUME_MISMATCH: &str = "VolumeMismatch";
     /// The PVC requests more than the current capacity of its volume.
     pub const EXPANDING: &str = "Growing";
     /// The PVC has lost its PV.

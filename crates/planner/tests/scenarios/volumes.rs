@@ -64,6 +64,30 @@ fn a_claim_takes_the_smallest_volume_that_fits() {
 }
 
 #[test]
+fn a_named_volume_must_satisfy_the_claim() {
+    let cases = [
+        ("resources", json!({"requests": {"storage": "2Gi"}}), "requested PV is too small"),
+        ("storageClassName", json!("other"), "storageClassName does not match"),
+        ("volumeMode", json!("Block"), "incompatible volumeMode"),
+        ("accessModes", json!(["ReadWriteMany"]), "incompatible accessMode"),
+        ("selector", json!({"matchLabels": {"is": "ignored"}}), ""),
+    ];
+    for (field, value, cause) in cases {
+        let mut sim = Sim::new();
+        sim.create_object(volume("named", "manual", "1Gi"));
+        let mut pvc = claim("data", Some("manual"), "1Gi");
+        pvc["spec"]["volumeName"] = "named".into();
+        pvc["spec"][field] = value;
+        sim.create_object(pvc);
+        sim.settle();
+        let expected = if cause.is_empty() { ["Bound", "Bound"] } else { ["Pending", "Available"] };
+        let phases = [phase(&sim, "PersistentVolumeClaim", "data"), phase(&sim, "PersistentVolume", "named")];
+        assert_eq!(phases, expected, "{field}");
+        assert!(conditions(&sim, "data").contains(cause), "{field}");
+    }
+}
+
+#[test]
 fn pre_bound_pv_binds_only_to_its_pvc() {
     let mut sim = Sim::new();
     let mut reserved = volume("reserved", "manual", "10Gi");
