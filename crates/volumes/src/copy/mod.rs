@@ -172,6 +172,13 @@ impl Volumes {
         self.open_copy(spec)
     }
 
+    /// Makes the directory `to` an exact copy of `from`, which does not change.
+    pub(crate) fn mirror(from: &Path, to: &Path) -> Result<(), VolumeError> {
+        let target = File::open(to).map_err(VolumeError::io("open", to))?;
+        TreeCopy::new(from, to, FileCopier::new(true, 0, &|| true))?.round(false)?;
+        syncfs(&target).map_err(VolumeError::io("sync", to))
+    }
+
     fn open_copy(&self, spec: &VolumeSpec) -> Result<PathBuf, VolumeError> {
         // A snapshot's record is immutable.
         if spec.snapshot.is_some() { self.data_path(&spec.name) } else { self.provision(spec) }

@@ -1,0 +1,226 @@
+//! Replaces a volume's data with that of a *staged* volume, for restores, rollbacks and their undo.
+//!
+//! The two directories are exchanged with one rename, so the volume has either all of its old data or all of the new.
+//! The old data then moves to the trash under the staged name. Every step can be repeated after a crash.
+
+use std::fs;
+use std::path::Path;
+use std::time::SystemTime;
+
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use serde::{Deserialize, Serialize};
+
+use crate::files::{ensure_dir, entries, sync};
+use crate::persistent::DATA;
+use crate::{NoWriters, VolumeError, VolumeSpec, Volumes, record};
+
+/// The node service that executes a [`ReplaceRequest`].
+pub const REPLACE_SERVICE: &str = "replace-volume";
+/// The file in a volume's directory that identifies the operation that supplied its data.
+const MARKER: &str = "restored-by";
+
+/// One step in replacing a volume's data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplaceRequest {
+    /// The name of the PV.
+    pub volume: String,
+    /// The staged volume.
+    pub staged: VolumeSpec,
+    /// The step.
+    pub step: ReplaceStep,
+}
+
+/// An operation on a staged volume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReplaceStep {
+    /// Create it empty.
+    StageEmpty,
+    /// Create it from this snapshot.
+    StageSnapshot(String),
+    /// Take it out of the trash.
+    StageTrashed,
+    /// Exchange its data with the PV's, and move it to the trash.
+    Commit {
+        /// A unique ID, which makes a repeated request harmless.
+        operation: String,
+        /// Whether the replaced data is kept even if there are no files.
+        keep_empty: bool,
+    },
+    /// Move it to the trash.
+    Trash,
+    /// Remove it permanently, also from the trash.
+    Purge,
+}
+
+impl Volumes {
+    /// Executes a step. `external` is the directory of a PV that stead did not provision. No process may use the PV
+    /// during a commit.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the source of the data is missing, the disk is full, or on an I/O error.
+    pub fn replace(&self, request: &ReplaceRequest, external: Option<&Path>) -> Result<(), VolumeError> {
+        let ReplaceRequest { volume, staged, step } = request;
+        match step {
+            ReplaceStep::StageEmpty => self.provision(staged).map(drop),
+            ReplaceStep::StageSnapshot(snapshot) => self.copy(staged, snapshot, &NoWriters).map(drop),
+            ReplaceStep::StageTrashed if self.volume_dir(&staged.name)?.exists() => Ok(()),
+            ReplaceStep::StageTrashed => self.undelete(&staged.name),
+            ReplaceStep::Trash => self.delete(&staged.name, SystemTime::now()).map(drop),
+            ReplaceStep::Purge => self.purge(&staged.name),
+            ReplaceStep::Commit { operation, keep_empty } => {
+                match external {
+                    Some(path) => self.exchange_contents(path, staged, operation)?,
+                    None => self.exchange(volume, staged, operation)?,
+                }
+                if !keep_empty && external.is_none() && self.has_no_files(&staged.name) {
+                    return self.purge(&staged.name);
+                }
+                self.delete(&staged.name, SystemTime::now()).map(drop)
+            }
+        }
+    }
+
+    fn exchange(&self, volume: &str, staged: &VolumeSpec, operation: &str) -> Result<(), VolumeError> {
+        let (live_dir, staged_dir) = (self.volume_dir(volume)?, self.volume_dir(&staged.name)?);
+        if !is_marked(&live_dir, operation) {
+            // The PVC may have been expanded since the staged volume was created.
+            if self.describe(&staged.name)?.capacity_bytes < staged.capacity_bytes {
+                self.grow(&staged.name, staged.capacity_bytes)?;
+                self.grow_file_system(&staged.name)?;
+            }
+            mark(&staged_dir, operation)?;
+            self.close_image(&staged.name, &staged_dir)?;
+            self.close_image(volume, &live_dir)?;
+            // The volume's directory may have been lost.
+            let flags = if live_dir.exists() { RenameFlags::EXCHANGE } else { RenameFlags::NOREPLACE };
+            renameat_with(CWD, &staged_dir, CWD, &live_dir, flags)
+                .map_err(VolumeError::io("replace", &live_dir))?;
+        }
+        sync(&self.dir)?;
+        for (dir, name) in [(&live_dir, volume), (&staged_dir, &staged.name)] {
+            if let Some(spec) = record::read(dir) {
+                record::write(dir, &VolumeSpec { name: name.to_owned(), ..spec })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Exchanges by copying, because `path` may be a mount point or on another disk. The old data is saved first.
+    fn exchange_contents(
+        &self,
+        path: &Path,
+        staged: &VolumeSpec,
+        operation: &str,
+    ) -> Result<(), VolumeError> {
+        let dir = self.volume_dir(&staged.name)?;
+        if self.trash()?.iter().any(|entry| entry.name == staged.name && is_marked(&entry.dir, operation)) {
+            return Ok(());
+        }
+        let path = path.canonicalize().map_err(VolumeError::io("resolve", path))?;
+        let (data, incoming, saving) = (dir.join(DATA), dir.join("incoming"), dir.join("saving"));
+        if !is_marked(&dir, operation) {
+            if !incoming.exists() {
+                rename(&data, &incoming, &dir)?;
+            }
+            if !data.exists() {
+                ensure_dir(&saving, 0o700)?;
+                Self::mirror(&path, &saving)?;
+                rename(&saving, &data, &dir)?;
+            }
+            Self::mirror(&incoming, &path)?;
+            mark(&dir, operation)?;
+        }
+        if incoming.exists() {
+            fs::remove_dir_all(&incoming).map_err(VolumeError::io("remove", &incoming))?;
+        }
+        sync(&dir)
+    }
+
+    fn has_no_files(&self, name: &str) -> bool {
+        let names = self.path(name).and_then(|path| entries(&path));
+        names.is_ok_and(|names| names.iter().all(|name| name == "lost+found"))
+    }
+
+    fn purge(&self, name: &str) -> Result<(), VolumeError> {
+        self.delete(name, SystemTime::now())?;
+        self.trash()?
+            .iter()
+            .filter(|entry| entry.name == name)
+            .try_for_each(|entry| self.remove_trashed(entry))
+    }
+}
+
+fn is_marked(dir: &Path, operation: &str) -> bool {
+    fs::read(dir.join(MARKER)).is_ok_and(|marker| marker == operation.as_bytes())
+}
+
+fn mark(dir: &Path, operation: &str) -> Result<(), VolumeError> {
+    let path = dir.join(MARKER);
+    atomic_file::write(&path, operation.as_bytes(), 0o644).map_err(VolumeError::io("write", &path))
+}
+
+fn rename(from: &Path, to: &Path, parent: &Path) -> Result<(), VolumeError> {
+    fs::rename(from, to).map_err(VolumeError::io("rename", from))?;
+    sync(parent)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::persistent::tests::{open, spec};
+
+    fn request(step: ReplaceStep) -> ReplaceRequest {
+        ReplaceRequest { volume: "live".into(), staged: spec("staged"), step }
+    }
+
+    fn commit(operation: &str) -> ReplaceRequest {
+        request(ReplaceStep::Commit { operation: operation.into(), keep_empty: false })
+    }
+
+    #[test]
+    fn repeated_commits_exchange_once_and_can_be_undone() {
+        for is_external in [false, true] {
+            let (_dir, volumes) = open();
+            let live = volumes.provision(&spec("live")).unwrap();
+            let external = is_external.then_some(live.as_path());
+            fs::write(live.join("old"), "").unwrap();
+            fs::write(volumes.provision(&spec("staged")).unwrap().join("new"), "").unwrap();
+            for (operation, expected) in [("restore", "new"), ("undo", "old")] {
+                for _ in 0..2 {
+                    volumes.replace(&request(ReplaceStep::StageTrashed), external).unwrap();
+                    volumes.replace(&commit(operation), external).unwrap();
+                    volumes.replace(&commit(operation), external).unwrap();
+                    assert_eq!(entries(&live).unwrap(), [expected], "{operation}, external: {is_external}");
+                }
+            }
+            assert_eq!(volumes.describe("live").unwrap(), spec("live"));
+        }
+    }
+
+    #[test]
+    fn an_interrupted_copy_does_not_overwrite_the_saved_data() {
+        let (_dir, volumes) = open();
+        let live = volumes.provision(&spec("live")).unwrap();
+        let saved = volumes.provision(&spec("staged")).unwrap();
+        let incoming = saved.with_file_name("incoming");
+        fs::create_dir(&incoming).unwrap();
+        for (dir, text) in [(&saved, "old"), (&incoming, "new"), (&live, "n")] {
+            fs::write(dir.join("row"), text).unwrap();
+        }
+        volumes.replace(&commit("restore"), Some(&live)).unwrap();
+        assert_eq!(fs::read(live.join("row")).unwrap(), b"new");
+        assert_eq!(fs::read(volumes.trash().unwrap()[0].dir.join("data/row")).unwrap(), b"old");
+    }
+
+    #[test]
+    fn a_commit_without_staged_data_changes_nothing() {
+        let (_dir, volumes) = open();
+        let live = volumes.provision(&spec("live")).unwrap();
+        fs::write(live.join("old"), "").unwrap();
+        for external in [None, Some(live.as_path())] {
+            assert!(volumes.replace(&commit("restore"), external).is_err());
+            assert_eq!(entries(&live).unwrap(), ["old"]);
+        }
+    }
+}
