@@ -304,6 +304,18 @@ fn is_qualified(value: &str) -> bool {
         && bytes.iter().copied().all(is_key_byte)
 }
 
+/// Parses an entry of a Restore's `spec.only`, such as `sts/db`, into a kind and a name.
+pub fn parse_selection(entry: &str) -> Option<(&'static str, &str)> {
+    let (kind, name) = entry.split_once('/').filter(|(_, name)| !name.is_empty())?;
+    let kind = match kind.to_lowercase().trim_end_matches(".apps") {
+        "sts" | "statefulset" | "statefulsets" => "StatefulSet",
+        "deploy" | "deployment" | "deployments" => "Deployment",
+        "pvc" | "persistentvolumeclaim" | "persistentvolumeclaims" => "PersistentVolumeClaim",
+        _ => return None,
+    };
+    Some((kind, name))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -119,9 +119,7 @@ impl Nodes {
 impl NodeServices for Nodes {
     fn open<'a>(&'a self, node: &'a str, service: &'a str) -> BoxFuture<'a, io::Result<ServiceStream>> {
         Box::pin(async move {
-            let streams = self
-                .node(node)
-                .map_err(|status| io::Error::new(io::ErrorKind::NotConnected, status.message))?;
+            let streams = NodeServices::streams(self, node)?;
             streams.open_service(service).await.map_err(|error| match error.kind() {
                 kind @ io::ErrorKind::Unsupported => io::Error::new(
                     kind,
@@ -130,6 +128,10 @@ impl NodeServices for Nodes {
                 _ => error,
             })
         })
+    }
+
+    fn streams(&self, node: &str) -> io::Result<Arc<dyn NodeStreams>> {
+        self.node(node).map_err(|status| io::Error::new(io::ErrorKind::NotConnected, status.message))
     }
 
     fn is_local(&self, node: &str) -> bool {

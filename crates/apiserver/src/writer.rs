@@ -150,6 +150,7 @@ impl Writer {
             self.admission
                 .restrict_node_write(user, target, Operation::Create, &object, &Value::Null)
                 .await?;
+            self.authorizer.authorize_rehearsal(user, target, &object, &Value::Null).await?;
             if kind.strategy.receives_secret_data(&object) {
                 self.authorizer.authorize_get(user, target).await?;
             }
@@ -277,6 +278,7 @@ impl Writer {
         rest::before_update(kind, scope, new, old)?;
         if let Some(user) = author.user() {
             self.authorizer.authorize_snapshot_commands(user, target, new, old).await?;
+            self.authorizer.authorize_rehearsal(user, target, new, old).await?;
         }
         if scope.affects_spec() {
             kind.strategy.set_defaults(new);

@@ -25,7 +25,7 @@ mod witnesses;
 pub use clients::Clients;
 pub use execute::{ExecuteError, Executor};
 pub use informers::Informers;
-pub use paths::{Part, collection_path, object_path};
+pub use paths::{Part, collection_in, collection_path, object_path};
 pub use recorder::Recorder;
 pub use referenced::PodReference;
 pub use request::send_json;

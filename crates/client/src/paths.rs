@@ -26,7 +26,7 @@ pub fn collection_path(api_version: &str, kind: &str, namespace: &str) -> Option
 }
 
 /// Like [`collection_path`], but also resolves the world's CRDs.
-pub(crate) fn collection_in(world: &World, api_version: &str, kind: &str, namespace: &str) -> Option<String> {
+pub fn collection_in(world: &World, api_version: &str, kind: &str, namespace: &str) -> Option<String> {
     collection_path(api_version, kind, namespace).or_else(|| {
         let (group, _) = api_version.split_once('/')?;
         let mut definitions = world.definitions.iter();

@@ -7,6 +7,7 @@ use planner::objects::{annotation, controller_of, has_finalizer, is_terminating,
 use planner::phases::claim_phase;
 use planner::plan::Waiting;
 use planner::pods::{claim_names, claimed_volumes};
+use planner::restore::held_by;
 use planner::scheduler::SELECTED_NODE;
 use planner::snapshot::CLAIM_CLONED;
 use planner::stateful_set::parent_and_ordinal;
@@ -33,7 +34,15 @@ impl Explainer<'_> {
         if let Some(waiting) = &waiting
             && self.depends_on_hidden_kinds(waiting)
         {
-            return self.claim_from_events(claim, ns, claim_name);
+            return match held_by(claim) {
+                Some(holder) => self.held_claim(claim, &holder),
+                None => self.claim_from_events(claim, ns, claim_name),
+            };
+        }
+        let is_only_held =
+            waiting.as_ref().is_none_or(|waiting| waiting.reason == reasons::WAIT_FOR_FIRST_CONSUMER);
+        if let Some(holder) = held_by(claim).filter(|_| is_only_held) {
+            return self.held_claim(claim, &holder);
         }
         let Some(waiting) = waiting else {
             if let Some(blocked) = external_finalizers("pvc", &claim.metadata) {

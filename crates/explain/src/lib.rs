@@ -32,6 +32,7 @@ mod pod;
 mod probe;
 mod references;
 mod remedy;
+mod restore;
 mod rules;
 mod service;
 mod state_restore;

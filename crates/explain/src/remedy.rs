@@ -70,6 +70,10 @@ pub enum Remedy {
     ReleaseClaim,
     /// Restores a volume from the trash.
     UndeleteVolume,
+    /// Deletes a failed Restore.
+    DeleteRestore,
+    /// Lets pods use a PVC whose restore did not finish.
+    UseUnrestoredClaim,
     /// Makes a Released volume available.
     ReuseVolume,
     /// Deletes an unpopulated PVC that holds a terminating snapshot.

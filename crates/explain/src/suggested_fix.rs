@@ -40,6 +40,11 @@ pub(super) fn render(world: &World, waiting: &Waiting) -> Option<Fix> {
         SuggestedFix::CreateBackup { repository, all_namespaces } => {
             crate::backup::create_backup(repository, (!all_namespaces).then_some(namespace.as_str()))
         }
+        SuggestedFix::RepeatRestore => Fix::run(
+            Remedy::DeleteRestore,
+            "fix the cause and restore again; to dismiss this failure",
+            format!("stead delete restores.stead.dev {name}{flag}"),
+        ),
         SuggestedFix::DeleteConflictingClaim => Fix::run(
             Remedy::DeleteConflictingClaim,
             "rename the pod or its volume, or delete that PVC",

@@ -22,6 +22,7 @@ pub(super) fn sentence(waiting: &Waiting) -> Sentence {
         WaitCause::Backup(wait) => crate::backup::sentence(wait),
         WaitCause::Deletion(wait) => deletion(wait, waiting),
         WaitCause::Storage(wait) => storage(wait, waiting),
+        WaitCause::Restore(wait) => crate::restore::sentence(wait, blocker),
         WaitCause::Scheduling(wait) => scheduling(wait, blocker),
         WaitCause::OldPodRunning => Clause(format!("new pods are created once {blocker} has terminated")),
         WaitCause::NewPodsUnavailable { available, total } => {

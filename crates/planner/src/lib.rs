@@ -71,6 +71,7 @@ pub mod relocation;
 pub mod replica_set;
 pub mod replication_controller;
 pub mod resource_quota;
+pub mod restore;
 pub mod scheduler;
 pub mod servers;
 pub mod service_cidrs;
@@ -159,6 +160,8 @@ pub static PLANNERS: &[&dyn Planner] = &[
     &fencing::Fencing,
     &rebuild::Rebuild,
     &snapshot::SnapshotController,
+    &restore::RestorePlanner,
+    &restore::RehearsalPlanner,
     &cron_job::CronJobPlanner,
     &job::JobPlanner,
     &ttl_after_finished::TtlAfterFinished,

@@ -26,6 +26,8 @@ pub enum SuggestedFix {
         /// Whether to back up the whole cluster.
         all_namespaces: bool,
     },
+    /// Repeat the failed Restore, and delete it.
+    RepeatRestore,
     /// Delete the blocking PVC, which occupies an ephemeral volume's name.
     DeleteConflictingClaim,
     /// Repair or unregister an unreachable aggregated API server.

@@ -39,6 +39,7 @@ use crate::horizontal_pod_autoscaler::AutoscalerStates;
 use crate::plan::ObjectRef;
 pub use crate::pods::CachedPodFields;
 use crate::resource_quota::QuotaTrackers;
+use crate::restore::Restore;
 pub use crate::scheduler::Placements;
 use crate::snapshot::types::{VolumeSnapshot, VolumeSnapshotClass, VolumeSnapshotContent};
 use crate::webhooks::Webhooks;
@@ -499,6 +500,7 @@ world! {
     backup_repositories: BackupRepository;
     backup_schedules: BackupSchedule;
     backups: Backup;
+    restores: Restore;
     backup_maintenances: BackupMaintenance;
 }
 

@@ -116,6 +116,7 @@ pub static KINDS: &[&Kind] = &[
     &stead::backup_repository::KIND,
     &stead::backup_schedule::KIND,
     &stead::backup::KIND,
+    &stead::restore::KIND,
     &stead::backup_maintenance::KIND,
 ];
 

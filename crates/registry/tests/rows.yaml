@@ -370,6 +370,11 @@
     metadata: {creationTimestamp: "2026-01-01T11:00:00Z"}
     status: {phase: Partial, repository: offsite, id: 4f2a9c1d, size: 20971520}
   then: {Name: nightly, Status: Partial, Repository: offsite, ID: 4f2a9c1d, Size: 20Mi, Age: 60m}
+- plural: restores
+  given:
+    metadata: {creationTimestamp: "2026-01-01T11:00:00Z"}
+    status: {phase: Completed, backup: 4f2a9c1d, durationSeconds: 12}
+  then: {Name: lastnight, Status: Completed, Contents: sts/db, Target: lastnight, Backup: 4f2a9c1d, Duration: 12s, Age: 60m}
 - plural: backupmaintenances
   given: {metadata: {creationTimestamp: "2026-01-01T11:00:00Z"}}
   then: {Name: nightly, Operation: verify, Repository: offsite, Status: Pending, Age: 60m}

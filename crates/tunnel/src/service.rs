@@ -2,6 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use serde::Serialize;
@@ -9,7 +10,7 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
 use crate::chunks::write_and_flush;
-use crate::node_streams::Duplex;
+use crate::node_streams::{Duplex, NodeStreams};
 
 /// The largest message that [`receive`] accepts, in bytes.
 const MAX_MESSAGE: u32 = 1 << 20;
@@ -22,6 +23,13 @@ pub trait NodeServices: Send + Sync + 'static {
     /// Opens a stream. Fails with `NotConnected` if the node is down, and with `Unsupported` if its release lacks the
     /// service.
     fn open<'a>(&'a self, node: &'a str, service: &'a str) -> BoxFuture<'a, io::Result<ServiceStream>>;
+
+    /// Returns the node's handler for logs and exec.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `NotConnected` if the node is down.
+    fn streams(&self, node: &str) -> io::Result<Arc<dyn NodeStreams>>;
 
     /// Returns whether the node is reached within this process.
     fn is_local(&self, node: &str) -> bool;

@@ -112,6 +112,40 @@ impl Authorizer {
         Err(forbidden(user, &exec, &detail))
     }
 
+    /// Requires the permissions of a manual rehearsal for a write that sets a BackupSchedule's rehearsal.
+    ///
+    /// # Errors
+    /// 403.
+    pub(crate) async fn authorize_rehearsal(
+        &self,
+        user: &UserInfo,
+        target: &Target,
+        new: &Value,
+        old: &Value,
+    ) -> Result<(), Status> {
+        if (target.kind.group, target.kind.plural) != (registry::STEAD_GROUP, "backupschedules") {
+            return Ok(());
+        }
+        let rehearsal = &new["spec"]["rehearsal"];
+        if rehearsal.is_null() || *rehearsal == old["spec"]["rehearsal"] {
+            return Ok(());
+        }
+        let namespace = rehearsal["namespace"].as_str().unwrap_or(&target.namespace);
+        for subresource in ["exec", ""] {
+            let create = Attributes {
+                verb: "create",
+                resource: "pods",
+                subresource,
+                namespace,
+                ..Attributes::default()
+            };
+            if !self.decide(user, &create).await?.allowed {
+                return Err(forbidden(user, &create, "spec.rehearsal needs that permission"));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the authorization decision for a request.
     ///
     /// # Errors

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::gaps::Gap;
 use super::retention::Retention;
 use super::{Phase, Progress, resource};
+use crate::restore::ScheduledRehearsal;
 
 /// One backup of a namespace or the cluster. Deleting the object cancels a running backup, but deletes no data.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -98,6 +99,8 @@ pub struct BackupScheduleSpec {
     pub retention: Retention,
     /// Whether to read back a rotating share of the data after backups. The default is true.
     pub verify: Option<bool>,
+    /// The restore to rehearse after each complete backup.
+    pub rehearsal: Option<ScheduledRehearsal>,
 }
 
 /// The observed state of a schedule.

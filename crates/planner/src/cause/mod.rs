@@ -30,6 +30,8 @@ pub enum WaitCause {
     Deletion(DeletionWait),
     /// A wait of a PVC, PV or snapshot.
     Storage(StorageWait),
+    /// A wait of a Restore.
+    Restore(crate::restore::RestoreWait),
     /// A wait that concerns a pod's placement on a node.
     Scheduling(SchedulingWait),
     /// An intentional wait that only a change to the workload ends.

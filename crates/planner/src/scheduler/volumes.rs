@@ -13,6 +13,7 @@ use crate::objects::{annotation, guarded_patch, is_terminating, name, namespace,
 use crate::phases::claim_phase;
 use crate::plan::Plan;
 use crate::pods::{claim_names, claimed_volumes, is_terminal, node_name};
+use crate::restore::held_by;
 use crate::volume_binder::matching::{best_volume, class_name, is_bound, named_volume, volume_name};
 use crate::volume_binder::protection::consumers;
 use crate::world::World;
@@ -58,6 +59,8 @@ pub(super) enum ClaimProblem {
     NotOwned(String, String),
     /// The PVC is being deleted.
     Terminating(String),
+    /// A restore holds the PVC.
+    Restoring(String),
     /// The PVC's volume no longer exists.
     Lost(String),
     /// The PVC uses immediate binding and is not bound yet.
@@ -74,6 +77,7 @@ impl ClaimProblem {
             ),
             Self::NotOwned(_, message) => message.clone(),
             Self::Terminating(claim) => format!("persistentvolumeclaim \"{claim}\" is being deleted"),
+            Self::Restoring(claim) => format!("persistentvolumeclaim \"{claim}\" is being restored"),
             Self::Lost(claim) => {
                 format!("persistentvolumeclaim \"{claim}\" bound to non-existent persistentvolume")
             }
@@ -88,6 +92,7 @@ impl ClaimProblem {
             | Self::NotCreated(claim)
             | Self::NotOwned(claim, _)
             | Self::Terminating(claim)
+            | Self::Restoring(claim)
             | Self::Lost(claim)
             | Self::Unbound(claim) => claim,
         }
@@ -107,6 +112,9 @@ pub(super) fn pod_claims<'w>(world: &'w World, pod: &Pod) -> Result<PodClaims<'w
         };
         if is_terminating(&claim.metadata) {
             return Err(ClaimProblem::Terminating(claim_name));
+        }
+        if held_by(claim).is_some() {
+            return Err(ClaimProblem::Restoring(claim_name));
         }
         if is_ephemeral && !is_owned_by(pod, claim) {
             let message = ephemeral_volume::not_owner_message(pod, &claim_name);

@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use super::{BIND_COMPLETED, source};
 use crate::objects::{annotation, is_terminating, name, namespace, selector};
 use crate::phases::{claim_phase, volume_phase};
+use crate::restore::held_by;
 use crate::scheduler::selects;
 use crate::world::World;
 
@@ -74,8 +75,8 @@ pub(crate) fn best_volume<'w>(
     node: Option<&Node>,
 ) -> Option<&'w PersistentVolume> {
     reserved_volume(world, claim).or_else(|| {
-        if source::data_source(claim).is_some() {
-            // A PVC with a data source must not bind to an empty PV or one with unrelated data.
+        if source::data_source(claim).is_some() || held_by(claim).is_some() {
+            // A PVC that will be populated must not bind to an empty PV or one with unrelated data.
             return None;
         }
         let volumes = world.volumes.iter().map(|volume| &**volume);

@@ -5,6 +5,7 @@ mod case;
 mod diagnoses;
 mod nodes;
 mod references;
+mod restores;
 mod storage;
 mod workloads;
 
@@ -49,6 +50,7 @@ cases! {
         storage::missing_class => [CreateStorageClass],
         storage::full_wal => [AllowExpansion, ExpandClaim],
         storage::terminating_claim => [ReleaseClaim, UndeleteVolume],
+        restores::failed_restore => [DeleteRestore, UseUnrestoredClaim],
         storage::released_volume => [ReuseVolume],
         storage::terminating_snapshot => [CancelRestore],
         storage::ephemeral_name => [DeleteConflictingClaim],

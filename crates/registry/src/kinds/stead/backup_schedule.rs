@@ -34,6 +34,7 @@ fn validate(errors: &mut Errors, path: &Path, schedule: &Value) {
         errors.add(FieldError::too_long(&Path::new("metadata").child("name"), MAX_NAME_LEN));
     }
     super::backup::validate(errors, path, schedule);
+    super::restore::check_rehearsal(errors, &path.child("rehearsal"), schedule);
     super::check_schedule(errors, path, spec);
     super::check_retention(errors, &path.child("retention"), &spec["retention"]);
 }

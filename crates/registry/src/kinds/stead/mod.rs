@@ -4,6 +4,7 @@ pub(super) mod backup;
 pub(super) mod backup_maintenance;
 pub(super) mod backup_repository;
 pub(super) mod backup_schedule;
+pub(super) mod restore;
 
 use apimachinery::field::{FieldError, Path};
 use apimachinery::schedule::{self, Schedule};

@@ -1,0 +1,52 @@
+//! Explains restores and the PVCs that they hold.
+
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use planner::Key;
+use planner::cause::Sentence::{self, Predicate};
+use planner::objects::{name, namespace};
+use planner::restore::{HOLD, RestorePhase, RestoreWait};
+
+use super::{Cause, Explainer, Fix, Remedy, namespace_flag};
+
+pub(super) fn sentence(wait: &RestoreWait, blocker: &str) -> Sentence {
+    Predicate(match wait {
+        RestoreWait::Running { phase, progress } if progress.is_empty() => format!("is {}", phase.activity()),
+        RestoreWait::Running { phase, progress } => format!("is {}: {progress}", phase.activity()),
+        RestoreWait::Retrying { phase, error } => {
+            format!("is {}; the last attempt failed: {error}", phase.activity())
+        }
+        RestoreWait::ClaimUnbound => format!("is waiting for pvc/{blocker} to get a volume"),
+        RestoreWait::PodTerminating => format!("is waiting for pod/{blocker} to terminate"),
+        RestoreWait::SetNotReady => {
+            format!("is waiting for its copy of statefulset/{blocker} to become Ready")
+        }
+        RestoreWait::Failed { error } => format!("has failed: {error}"),
+    })
+}
+
+impl Explainer<'_> {
+    /// Explains a PVC that no pod may use until it is restored.
+    pub(super) fn held_claim(&mut self, claim: &PersistentVolumeClaim, holder: &Key) -> Cause {
+        let (ns, claim_name) = (namespace(&claim.metadata), name(&claim.metadata));
+        let phase =
+            self.world.restores.get(&holder.namespace, &holder.name).map(|restore| restore.status.phase);
+        let held = Cause::new(format!("pvc/{claim_name} cannot be used until it is completely restored"));
+        if phase.is_none() && (holder.namespace != ns || self.world.is_hidden("Restore")) {
+            let command = format!("stead get restores.stead.dev{}", namespace_flag(&holder.namespace));
+            let text = format!("restore it again unless restore/{} is still running", holder.name);
+            return held.fix(Fix::run(Remedy::Inspect, text, command));
+        }
+        let held = held.because([match phase {
+            Some(_) => self.explain_object("Restore", &holder.namespace, &holder.name),
+            None => Cause::new(format!("restore/{} was deleted before it completed", holder.name)),
+        }]);
+        if phase.is_some_and(|phase| phase < RestorePhase::Completed) {
+            return held;
+        }
+        held.fix(Fix::run(
+            Remedy::UseUnrestoredClaim,
+            "restore it again, or let pods use it although it may be empty or outdated",
+            format!("stead annotate pvc {claim_name}{} {HOLD}-", namespace_flag(ns)),
+        ))
+    }
+}
