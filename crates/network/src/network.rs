@@ -158,6 +158,7 @@ impl Network {
             Socket::netfilter()?,
             Table::for_policies(&bridge.name),
             Quarantine::open(&bridge)?,
+            config.host_ports.clone(),
         );
         let host_netns = namespace_id("/proc/thread-self/ns/net")
             .map_err(|error| NetworkError::Namespace { pid: std::process::id(), error })?;

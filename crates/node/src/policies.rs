@@ -182,6 +182,7 @@ fn pod_rules(rules: &compiled::PodRules, cache: &mut CompileCache) -> PodRules {
     PodRules {
         ingress: rules.ingress.as_ref().map(|direction_rules| cache.get(Direction::Ingress, direction_rules)),
         egress: rules.egress.as_ref().map(|direction_rules| cache.get(Direction::Egress, direction_rules)),
+        is_isolated_from_host: rules.is_isolated_from_host,
         groups: rules.groups.clone(),
         ports: ports.collect(),
         remote_ip: rules.remote_ip,

@@ -11,6 +11,7 @@
 //!     set pods-3f…          the addresses of the pods that gates let through
 //!     set port-http         the ports of that name
 //!     chain forward         new connections, by their source; forward-ingress: by their destination
+//!     chain input           rejects connections to the host from the pods in the set no-host
 //! }
 //! ```
 //!
@@ -18,7 +19,7 @@
 //! to another chain in one transaction with all dependencies. Adding or removing a pod therefore changes only a few
 //! elements, and pods with the same policies share a chain. The table exists only while a policy refers to a pod.
 //!
-//! **Only forwarded traffic is filtered**, so traffic between a pod and its host is exempt. At the forward hook, a
+//! **Policies filter only forwarded traffic**, not traffic between a pod and its host. At the forward hook, a
 //! Service address has already been translated to a pod, and the source is still the client pod. Filtering between two
 //! pods on the bridge requires br_netfilter (`host::has_br_netfilter`).
 
@@ -49,6 +50,8 @@ pub struct PodRules {
     pub ingress: Option<Arc<DirectionRules>>,
     /// The egress rules; `None` allows all.
     pub egress: Option<Arc<DirectionRules>>,
+    /// Whether connections to the pod's own host are rejected, except for DNS and the API.
+    pub is_isolated_from_host: bool,
     /// The peer groups that contain the pod and that some rule refers to.
     pub groups: BTreeSet<Arc<str>>,
     /// The pod's ports that some rule refers to by name.

@@ -8,9 +8,11 @@ use crate::netlink::Message;
 use crate::netlink::nft::{BaseChain, DataSpec, ElementData, Hook, Table, Verdict, truncate_comment};
 use crate::netlink::nft_expr::{CT_STATE_ESTABLISHED_OR_RELATED, CmpOp, Expressions, Ipv4Field};
 use crate::netlink::type_of;
-use crate::services::{ADDRESS, ADDRESS_AND_PORT, ADDRESS_PAIR, Elements, Frontend, set};
+use crate::services::{ADDRESS, ADDRESS_AND_PORT, ADDRESS_PAIR, Elements, Frontend, Protocol, set};
 
 const HAIRPIN_SET: &str = "itself";
+const NO_HOST_SET: &str = "no-host";
+const INPUT: &str = "input";
 const EGRESS: &str = "egress";
 const INGRESS: &str = "ingress";
 /// Each direction has its own base chain, so that a connection accepted as egress is still checked as ingress.
@@ -151,16 +153,23 @@ pub(super) fn ports_name(name: &str) -> String {
 }
 
 /// The sets and maps that the table always contains.
-pub(super) const BASE_SETS: [&str; 3] = [HAIRPIN_SET, EGRESS, INGRESS];
+pub(super) const BASE_SETS: [&str; 4] = [HAIRPIN_SET, EGRESS, INGRESS, NO_HOST_SET];
 
 /// Returns the messages that create the table with its fixed sets, chains and rules.
-pub(super) fn base(table: &Table) -> Vec<Message> {
+pub(super) fn base(table: &Table, host_ports: &[(Protocol, u16)]) -> Vec<Message> {
     let verdict_map = |name| set(name, ADDRESS, Some(DataSpec::Verdict));
     let mut messages = vec![
         table.add(),
         table.add_set(&set(HAIRPIN_SET, ADDRESS_PAIR, None), 1),
         table.add_set(&verdict_map(EGRESS), 2),
         table.add_set(&verdict_map(INGRESS), 3),
+        table.add_set(&set(NO_HOST_SET, ADDRESS, None), 4),
+        table.add_base_chain(BaseChain {
+            name: INPUT,
+            kind: "filter",
+            hook: Hook::Input,
+            priority: PRIORITY_FILTER,
+        }),
     ];
     messages.extend(BASE_CHAINS.map(|(_, name)| {
         table.add_base_chain(BaseChain {
@@ -170,12 +179,12 @@ pub(super) fn base(table: &Table) -> Vec<Message> {
             priority: PRIORITY_FILTER,
         })
     }));
-    messages.extend(base_rules(table));
+    messages.extend(base_rules(table, host_ports));
     messages
 }
 
 /// Returns the base chain rules, which dispatch new connections to the pod's chain.
-pub(super) fn base_rules(table: &Table) -> Vec<Message> {
+pub(super) fn base_rules(table: &Table, host_ports: &[(Protocol, u16)]) -> Vec<Message> {
     let rules = |(direction, chain): (Direction, &str)| {
         [
             table.append_rule(chain, "answers", |rule| {
@@ -190,11 +199,27 @@ pub(super) fn base_rules(table: &Table) -> Vec<Message> {
             }),
         ]
     };
-    BASE_CHAINS.into_iter().flat_map(rules).collect()
+    BASE_CHAINS.into_iter().flat_map(rules).chain(input_rules(table, host_ports)).collect()
+}
+
+/// Returns the rules that limit the pods in [`NO_HOST_SET`] to `host_ports`.
+fn input_rules(table: &Table, host_ports: &[(Protocol, u16)]) -> Vec<Message> {
+    let mut rules = vec![table.append_rule(INPUT, "replies", |rule| {
+        rule.ct_state(CmpOp::Equal, CT_STATE_ESTABLISHED_OR_RELATED).verdict(Verdict::Accept)
+    })];
+    rules.extend(host_ports.iter().map(|(protocol, port)| {
+        table.append_rule(INPUT, "DNS and the API", |rule| {
+            rule.protocol(*protocol as u8).destination_port(*port).verdict(Verdict::Accept)
+        })
+    }));
+    rules.push(table.append_rule(INPUT, "isolated pods", |rule| {
+        rule.load_ipv4(Ipv4Field::Source, 0).in_set(NO_HOST_SET).prohibit()
+    }));
+    rules
 }
 
 /// The first set ID after those of the fixed sets.
-pub(super) const FIRST_DYNAMIC_SET_ID: u32 = 4;
+pub(super) const FIRST_DYNAMIC_SET_ID: u32 = 5;
 
 impl PodRules {
     fn direction_rules(&self) -> impl Iterator<Item = (Direction, &Arc<DirectionRules>)> {
@@ -225,6 +250,9 @@ impl PodRules {
             let jump = ElementData::Jump(dispatch_chain_name(direction, direction_rules));
             elements.insert((direction.name().into(), address.clone()), Some(jump));
             elements.insert((HAIRPIN_SET.into(), [&address[..], &address].concat()), None);
+        }
+        if self.is_isolated_from_host {
+            elements.insert((NO_HOST_SET.into(), address.clone()), None);
         }
         for group in &self.groups {
             elements.insert((group_name(group).into(), address.clone()), None);

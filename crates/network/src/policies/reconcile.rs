@@ -12,12 +12,14 @@ use crate::error::NetworkError;
 use crate::host;
 use crate::netlink::nft::{Element, Table, commit};
 use crate::netlink::{Message, NetlinkError, Socket};
-use crate::services::Elements;
+use crate::services::{Elements, Protocol};
 
 /// The rules of all pods.
 pub(crate) struct Policies {
     pub(crate) socket: Socket,
     table: Table,
+    /// The host ports that every pod may connect to.
+    host_ports: Vec<(Protocol, u16)>,
     /// The pods that have rules or that rules refer to, by UID.
     pods: HashMap<String, Pod>,
     /// The reference-counted chains and sets needed by pods that have an address.
@@ -55,10 +57,25 @@ enum KernelState {
 }
 
 impl Policies {
-    pub(crate) fn new(socket: Socket, table: Table, quarantine: Quarantine) -> Policies {
+    pub(crate) fn new(
+        socket: Socket,
+        table: Table,
+        quarantine: Quarantine,
+        host_ports: Vec<(Protocol, u16)>,
+    ) -> Policies {
         let (pods, parts) = (HashMap::new(), BTreeMap::new());
         let (unfilled, errors) = Default::default();
-        Policies { socket, table, pods, parts, unfilled, kernel: KernelState::Inherited, quarantine, errors }
+        Policies {
+            socket,
+            table,
+            host_ports,
+            pods,
+            parts,
+            unfilled,
+            kernel: KernelState::Inherited,
+            quarantine,
+            errors,
+        }
     }
 
     /// Updates the rules of the given pods; `None` means that the Pod was deleted. `ip_of` returns a pod's address.
@@ -214,7 +231,7 @@ impl Policies {
         if self.parts.is_empty() {
             return messages;
         }
-        messages.extend(base(&self.table));
+        messages.extend(base(&self.table, &self.host_ports));
         let mut delta = Delta {
             created: self.parts.values().map(|(part, _)| part.clone()).collect(),
             ..Delta::default()
@@ -244,7 +261,7 @@ impl Policies {
                 actual.insert((set.clone().into(), element.key), element.data);
             }
         }
-        let mut rules = base_rules(&self.table).len();
+        let mut rules = base_rules(&self.table, &self.host_ports).len();
         for (name, (part, _)) in self.parts.iter().filter(|(name, _)| !self.unfilled.contains_key(*name)) {
             let Part::Policy(_, policy) = part else {
                 rules += part.fill(&self.table).len();
@@ -400,6 +417,7 @@ mod tests {
                 Socket::netfilter().unwrap(),
                 table.clone(),
                 Quarantine::open(&bridge).unwrap(),
+                Vec::new(),
             );
             let ip = |uid: &str| Some(Ipv4Addr::from_bits(0x0a2a_0100 + uid.parse::<u32>().unwrap()));
             let all = (0..PODS).map(|pod| (pod.to_string(), Some(rules(pod)))).collect();

@@ -158,9 +158,13 @@ impl Enforcer {
                 PodRules::default()
             };
         }
+        let egress = self.direction_rules(key, pod, Direction::Egress);
+        let mut egress_policies = egress.iter().flat_map(|rules| &rules.policies);
+        let is_isolated_from_host = egress_policies.any(|policy| self.policies[&**policy].is_exclusive);
         PodRules {
+            is_isolated_from_host,
             ingress: self.direction_rules(key, pod, Direction::Ingress),
-            egress: self.direction_rules(key, pod, Direction::Egress),
+            egress,
             ..membership
         }
     }
@@ -185,7 +189,9 @@ impl Enforcer {
         let matching = candidates
             .take_while(|(policy, _)| policy.namespace == key.namespace)
             .filter(|(_, policy)| policy.rules(direction).is_some() && policy.selects(pod));
-        let names: Vec<Key> = matching.map(|(policy, _)| policy.clone()).collect();
+        let (exclusive, additive): (Vec<_>, Vec<_>) = matching.partition(|(_, policy)| policy.is_exclusive);
+        let effective = if exclusive.is_empty() { additive } else { exclusive };
+        let names: Vec<Key> = effective.into_iter().map(|(policy, _)| policy.clone()).collect();
         if names.is_empty() {
             return None;
         }

@@ -42,6 +42,8 @@ pub struct PodRules {
     pub ingress: Option<Arc<DirectionRules>>,
     /// The egress rules, or `None` if all egress is allowed.
     pub egress: Option<Arc<DirectionRules>>,
+    /// Whether connections to the pod's own node are rejected, except for DNS and the API.
+    pub is_isolated_from_host: bool,
     /// The peer groups that the pod belongs to.
     pub groups: BTreeSet<Arc<str>>,
     /// The pod's named ports that policies refer to: name, protocol and number.

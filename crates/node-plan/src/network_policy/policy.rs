@@ -9,8 +9,9 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::{IPBlock, NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use planner::objects::{namespace, selector};
+use planner::objects::{annotation, namespace, selector};
 use planner::pods::spec;
+use planner::restore::EXCLUSIVE_POLICY;
 use planner::world::{Key, World};
 
 use super::{Direction, Peer, Port, Rule};
@@ -19,6 +20,8 @@ use super::{Direction, Peer, Port, Rule};
 #[derive(Clone, Debug)]
 pub struct Policy {
     pods: Selector,
+    /// Whether the policy overrides all others and also applies to the node.
+    pub(super) is_exclusive: bool,
     /// The ingress rules, or `None` if the policy does not apply to ingress.
     pub(super) ingress: Option<Vec<Rule>>,
     pub(super) egress: Option<Vec<Rule>>,
@@ -67,6 +70,7 @@ impl Policy {
         };
         Self {
             pods: selector(&spec.pod_selector.unwrap_or_default()),
+            is_exclusive: annotation(&policy.metadata, EXCLUSIVE_POLICY) == Some("true"),
             ingress: has_type("Ingress", true).then_some(ingress),
             egress: has_type("Egress", !egress.is_empty()).then_some(egress),
             groups,
