@@ -15,6 +15,7 @@ pub mod layout;
 mod metrics;
 mod operations;
 mod repositories;
+mod restore;
 
 pub use context::Context;
 pub use failure::Failure;

@@ -32,6 +32,7 @@ fn operation(
         Object::Backup(backup) if !backup.status.phase.is_finished() => {
             crate::backups::run(cx, backup, cancel).boxed()
         }
+        Object::Restore(restore) if restore.has_work() => crate::restore::run(cx, restore, cancel).boxed(),
         Object::BackupRepository(repository) if crate::repositories::needs_check(&repository) => {
             crate::repositories::check(cx, repository, cancel).boxed()
         }

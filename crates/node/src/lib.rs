@@ -44,6 +44,7 @@ mod pull_secrets;
 mod records;
 mod references;
 mod registration;
+mod replace;
 mod required_images;
 mod resolver;
 mod resources;

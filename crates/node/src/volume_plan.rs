@@ -171,6 +171,9 @@ fn pvc_source(world: &World, pod: &Pod, name: &str, read_only: bool, in_use: boo
     if claim.metadata.deletion_timestamp.is_some() && !in_use {
         return Err(format!("persistentvolumeclaim \"{name}\" is being deleted"));
     }
+    if planner::restore::held_by(claim).is_some() && !in_use {
+        return Err(format!("persistentvolumeclaim \"{name}\" is being restored"));
+    }
     let phase = claim_phase(claim).unwrap_or("Pending");
     let volume = claim.spec.as_ref().and_then(|s| s.volume_name.as_deref()).unwrap_or_default();
     if phase != "Bound" || volume.is_empty() {
@@ -237,7 +240,7 @@ fn unsupported_source(volume: &PersistentVolume) -> Option<String> {
 }
 
 /// Returns the path of a statically provisioned `local` or `hostPath` volume.
-fn static_volume_path(volume: &PersistentVolume) -> Option<PathBuf> {
+pub(crate) fn static_volume_path(volume: &PersistentVolume) -> Option<PathBuf> {
     if is_provisioned_by_stead(volume) {
         return None;
     }

@@ -1,0 +1,94 @@
+//! Acts with the permissions of the user who created a Restore.
+
+use anyhow::{Result, bail};
+use http::{Method, Request};
+use k8s_openapi::api::authentication::v1::UserInfo;
+use planner::backup::{SYSTEM_NAMESPACE, USER};
+use planner::objects::namespace;
+use planner::restore::Restore;
+use serde_json::{Value, json};
+
+use super::{Fatal, Job};
+use crate::Context;
+
+/// The creator of a Restore.
+pub(super) struct Requester {
+    client: kube::Client,
+    user: UserInfo,
+}
+
+impl Requester {
+    pub(super) fn new(cx: &Context, restore: &Restore) -> Self {
+        Self { client: cx.client.clone(), user: restore.spec.requester.clone().unwrap_or_default() }
+    }
+
+    fn name(&self) -> &str {
+        self.user.username.as_deref().filter(|name| !name.is_empty()).unwrap_or("system:anonymous")
+    }
+
+    /// Sends a request as the user, so that RBAC, escalation checks and admission apply.
+    async fn send(&self, method: Method, path: &str, body: &Value) -> kube::Result<Value> {
+        let mut request = Request::builder().method(method).uri(path);
+        request = request.header("content-type", "application/json").header("impersonate-user", self.name());
+        for group in self.user.groups.iter().flatten() {
+            request = request.header("impersonate-group", group);
+        }
+        self.client
+            .request(request.body(body.to_string().into_bytes()).map_err(kube::Error::HttpError)?)
+            .await
+    }
+
+    /// Returns whether the user has a permission. `resource` has the form `PLURAL[.GROUP][/SUBRESOURCE]`.
+    async fn may(&self, verb: &str, resource: &str, namespace: &str) -> Result<bool> {
+        let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
+        let (resource, group) = resource.split_once('.').unwrap_or((resource, ""));
+        let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": {
+            "user": self.name(), "groups": self.user.groups, "resourceAttributes": {
+                "verb": verb, "group": group, "resource": resource, "subresource": subresource, "namespace": namespace}}});
+        let path = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
+        Ok(client::send_json(&self.client, Method::POST, path, &review).await?["status"]["allowed"] == true)
+    }
+
+    /// Fails unless the user has a permission.
+    pub(super) async fn require(&self, verb: &str, resource: &str, namespace: &str) -> Result<()> {
+        if self.may(verb, resource, namespace).await? {
+            return Ok(());
+        }
+        bail!(Fatal(format!(
+            "user {:?} cannot {verb} {resource} in namespace {namespace}, which this restore requires",
+            self.name()
+        )))
+    }
+}
+
+impl Job {
+    /// Checks that the user could read the source's volumes and overwrite the target's by other means.
+    pub(super) async fn authorize(&self) -> Result<()> {
+        let source = self.restore.source_namespace();
+        self.requester.require("create", "pods", source).await?;
+        if self.restore.spec.rehearsal.is_some() {
+            return self.requester.require("create", "pods/exec", source).await;
+        }
+        for (verb, resource) in [("create", "pods"), ("delete", "pods"), ("update", "persistentvolumeclaims")]
+        {
+            self.requester.require(verb, resource, &self.namespace).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the user may restore every namespace. A schedule has only the rights of its namespace.
+    pub(super) async fn is_admin(&self) -> Result<bool> {
+        if self.requester.name() == USER {
+            return Ok(namespace(&self.restore.metadata) == SYSTEM_NAMESPACE);
+        }
+        self.requester.may("create", "restores.stead.dev", SYSTEM_NAMESPACE).await
+    }
+
+    /// Writes to the target namespace. A rehearsal's namespace belongs to the controller.
+    pub(super) async fn send(&self, method: Method, path: &str, body: &Value) -> kube::Result<Value> {
+        match self.restore.spec.rehearsal {
+            Some(_) => client::send_json(&self.cx.client, method, path, body).await,
+            None => self.requester.send(method, path, body).await,
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Removes the leftovers of a finished or deleted restore.
+
+use anyhow::Result;
+use planner::Action;
+use planner::objects::{has_finalizer, label, uid};
+use planner::restore::{FINALIZER, REHEARSAL_LABEL};
+use planner::world::object_ref;
+use serde_json::json;
+use volumes::ReplaceStep;
+
+use super::Job;
+use super::staging::Target;
+
+impl Job {
+    pub(super) async fn set_finalizer(&self, is_set: bool) -> Result<()> {
+        let restore = self.current();
+        let mut finalizers = restore.metadata.finalizers.clone().unwrap_or_default();
+        finalizers.retain(|finalizer| finalizer != FINALIZER);
+        finalizers.extend(is_set.then(|| FINALIZER.to_owned()));
+        let patch = json!({"metadata": {"finalizers": finalizers, "resourceVersion": restore.metadata.resource_version}});
+        self.write(&[Action::Patch { target: object_ref(&*restore), patch }]).await
+    }
+
+    pub(super) async fn clean_up(&self) -> Result<()> {
+        let restore = self.current();
+        if !has_finalizer(&restore.metadata, FINALIZER) {
+            return Ok(());
+        }
+        self.release_claims().await?;
+        let mut targets = Vec::new();
+        for volume in &restore.status.volumes {
+            let Ok(target) = self.target(volume) else { continue };
+            if !restore.status.replaced && !volume.staged_as.is_empty() {
+                // In an undo or an interrupted exchange, the staged volume may be the only copy of its data.
+                let is_unique = restore.spec.undo.is_some() || (volume.incomplete && !volume.created);
+                self.discard(&target, if is_unique { ReplaceStep::Trash } else { ReplaceStep::Purge }).await;
+            }
+            targets.push(target);
+        }
+        if restore.spec.rehearsal.is_some() {
+            self.delete_rehearsal(targets).await?;
+        }
+        self.set_finalizer(false).await
+    }
+
+    /// A node that is down must not block the deletion. `stead volume ls` shows what remains on it.
+    async fn discard(&self, target: &Target, step: ReplaceStep) {
+        if let Err(error) = self.request(target, step).await.unwrap_or_else(|error| Err(error.to_string())) {
+            tracing::warn!("cannot remove volume {}: {error}", target.staged.name);
+        }
+    }
+
+    /// Deletes a rehearsal's namespace and volumes, regardless of their reclaim policy and bypassing the trash.
+    async fn delete_rehearsal(&self, targets: Vec<Target>) -> Result<()> {
+        let mut actions = Vec::new();
+        {
+            let world = self.cx.informers.world();
+            let namespace = world.namespaces.get("", &self.namespace);
+            let own = Some(uid(&self.restore.metadata));
+            let Some(namespace) = namespace.filter(|found| label(&found.metadata, REHEARSAL_LABEL) == own)
+            else {
+                return Ok(());
+            };
+            for claim in world.claims.in_namespace(&self.namespace) {
+                let name = planner::volume_binder::provisioner::volume_name_for(claim);
+                let patch = json!({"spec": {"persistentVolumeReclaimPolicy": "Delete"}});
+                actions.extend(
+                    world
+                        .volumes
+                        .get("", &name)
+                        .map(|volume| Action::Patch { target: object_ref(&**volume), patch }),
+                );
+            }
+            if namespace.metadata.deletion_timestamp.is_none() {
+                actions.push(Action::Delete {
+                    target: object_ref(&**namespace),
+                    resource_version: None,
+                    grace_period: None,
+                });
+            }
+        }
+        self.write(&actions).await?;
+        self.cx.wait_for(|world| world.namespaces.get("", &self.namespace).is_none().then_some(())).await;
+        for mut target in targets {
+            self.cx.wait_for(|world| world.volumes.get("", &target.volume).is_none().then_some(())).await;
+            target.staged.name.clone_from(&target.volume);
+            self.discard(&target, ReplaceStep::Purge).await;
+        }
+        Ok(())
+    }
+}

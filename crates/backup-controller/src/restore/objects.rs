@@ -1,0 +1,236 @@
+//! Creates and reverts the objects of a restore.
+
+use anyhow::{Context as _, Result};
+use apimachinery::meta::ObjectExt;
+use http::Method;
+use k8s_openapi::ByteString;
+use planner::objects::{name, namespace, uid};
+use planner::restore::{HOLD, REHEARSAL_LABEL, Restore, placement, replace_waiting_pods};
+use planner::scheduler::SELECTED_NODE;
+use planner::world::to_value;
+use serde_json::{Value, json};
+
+use super::adapt::{self, CLAIM, UNDO_TYPE, api_version, id, kind};
+use super::source::{Data, Source};
+use super::{Fatal, Job, is_fatal, resolve, selection};
+
+fn has_code(error: &kube::Error, code: u16) -> bool {
+    matches!(error, kube::Error::Api(status) if status.code == code)
+}
+
+/// Returns the Secret for the previous contents of entry `index` of `status.reverted`, without data.
+fn undo_secret(restore: &Restore, index: usize) -> Value {
+    let meta = &restore.metadata;
+    let owner = json!({"apiVersion": planner::backup::API_VERSION, "kind": "Restore", "name": name(meta), "uid": uid(meta)});
+    json!({"apiVersion": "v1", "kind": "Secret", "type": UNDO_TYPE, "immutable": true, "metadata": {
+        "name": format!("undo-{}-{index}", restore.short_uid()), "namespace": namespace(meta), "ownerReferences": [owner]}})
+}
+
+impl Job {
+    fn collection(&self, object: &Value) -> Result<String> {
+        let path = client::collection_in(
+            &self.cx.informers.world(),
+            api_version(object),
+            kind(object),
+            object.namespace(),
+        );
+        Ok(path.ok_or_else(|| {
+            Fatal(format!("the kind of {} is not installed: apply its CRD first", id(object)))
+        })?)
+    }
+
+    /// Returns the object's resource, such as `statefulsets.apps`.
+    pub(super) fn resource(&self, object: &Value) -> Result<String> {
+        let collection = self.collection(object)?;
+        let plural = collection.rsplit('/').next().unwrap_or_default();
+        Ok(api_version(object)
+            .split_once('/')
+            .map_or(plural.to_owned(), |(group, _)| format!("{plural}.{group}")))
+    }
+
+    fn path(&self, object: &Value) -> Result<String> {
+        let name = percent_encoding::utf8_percent_encode(object.name(), percent_encoding::NON_ALPHANUMERIC);
+        Ok(format!("{}/{name}", self.collection(object)?))
+    }
+
+    /// Returns the existing object with the same kind, namespace and name.
+    pub(super) async fn get(&self, object: &Value) -> Result<Option<Value>> {
+        match client::send_json(&self.cx.client, Method::GET, &self.path(object)?, &Value::Null).await {
+            Err(error) if has_code(&error, 404) => Ok(None),
+            response => Ok(Some(response?)),
+        }
+    }
+
+    /// Creates the object unless it exists.
+    async fn create(&self, object: &Value) -> Result<()> {
+        if self.get(object).await?.is_some() {
+            return Ok(());
+        }
+        match self.send(Method::POST, &self.collection(object)?, object).await {
+            Err(error) if has_code(&error, 409) => Ok(()),
+            response => response.map(drop).with_context(|| format!("cannot create {}", id(object))),
+        }
+    }
+
+    /// Creates the target namespace and isolates it if it receives a copy.
+    pub(super) async fn prepare_namespace(&self, source: &Source) -> Result<()> {
+        for object in self.namespace_objects(source) {
+            self.create(&object).await?;
+        }
+        Ok(())
+    }
+
+    fn namespace_objects(&self, source: &Source) -> Vec<Value> {
+        let (world, restore) = (self.cx.informers.world(), &self.restore);
+        let current =
+            world.namespaces.get("", restore.source_namespace()).map(|current| to_value(&**current));
+        let mut labels =
+            current.as_ref().unwrap_or(&source.namespace).meta_map("labels").cloned().unwrap_or_default();
+        labels.remove("kubernetes.io/metadata.name");
+        let mut contents = Vec::new();
+        if restore.spec.rehearsal.is_some() {
+            // The controller creates the objects, so the original's admission rules must apply.
+            labels.insert(REHEARSAL_LABEL.to_owned(), uid(&restore.metadata).into());
+        } else if restore.is_copy() {
+            labels.retain(|key, _| key.starts_with("pod-security.kubernetes.io/"));
+        }
+        if restore.is_copy() && !restore.spec.no_isolation && !resolve::is_in_use(&world, &self.namespace) {
+            contents.push(adapt::isolation_policy(&world, &self.namespace));
+        }
+        let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.namespace, "labels": labels}});
+        [vec![namespace], contents].concat()
+    }
+
+    pub(super) async fn create_claim(&self, source: &Source, claim_name: &str) -> Result<()> {
+        let claim = source.objects.iter().find(|object| kind(object) == CLAIM && object.name() == claim_name);
+        let (Some(claim), Some(Data::Backup { node, .. })) = (claim, source.data.get(claim_name)) else {
+            return Err(Fatal(format!("pvc/{claim_name} is not in the backup")).into());
+        };
+        let mut claim = claim.clone();
+        {
+            let (world, workloads) = (self.cx.informers.world(), selection::world_of(&source.objects));
+            let typed = workloads.claims.get(&self.namespace, claim_name).context("cannot decode the PVC")?;
+            let workloads = if workloads.stateful_sets.is_empty() { &*world } else { &workloads };
+            let node = placement::select_node(&world, typed, node.as_deref(), workloads).map_err(Fatal)?;
+            claim["metadata"]["annotations"][SELECTED_NODE] = node.into();
+            claim["metadata"]["annotations"][HOLD] = self.restore.hold_value().into();
+            if !resolve::is_provisioned(&world, claim["spec"]["storageClassName"].as_str()) {
+                claim["spec"]["storageClassName"] = Value::Null;
+            }
+        }
+        self.create(&claim).await?;
+        self.cx.wait_for(|world| world.claims.get(&self.namespace, claim_name).map(drop)).await;
+        Ok(())
+    }
+
+    /// Saves the objects that will be reverted, for an undo.
+    pub(super) async fn save_reverted_objects(&self, source: &Source) -> Result<()> {
+        let restore = self.current();
+        for object in &source.objects {
+            let Some(index) = restore.status.reverted.iter().position(|name| *name == id(object)) else {
+                continue;
+            };
+            let Some(mut live) = self.get(object).await? else { continue };
+            live["metadata"] = json!({"name": object.name()});
+            let mut secret = undo_secret(&restore, index);
+            secret["data"] = json!({"object": ByteString(live.to_string().into_bytes())});
+            self.create(&secret).await.with_context(|| {
+                format!("cannot save {} for an undo (--keep-objects skips it)", id(object))
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Reads the objects that [`Job::save_reverted_objects`] saved for another restore.
+    pub(super) async fn load_reverted_objects(&self, undone: &Restore) -> Result<Vec<Value>> {
+        let mut objects = Vec::new();
+        for (index, expected) in
+            undone.status.reverted.iter().enumerate().filter(|_| !self.restore.spec.keep_objects)
+        {
+            let mut secret = self.get(&undo_secret(undone, index)).await?.unwrap_or_default();
+            let bytes =
+                serde_json::from_value::<ByteString>(secret["data"]["object"].take()).unwrap_or_default();
+            let saved = serde_json::from_slice::<Value>(&bytes.0).ok().filter(|saved| id(saved) == *expected);
+            let mut saved = saved
+                .ok_or_else(|| Fatal(format!("the saved {expected} was deleted: add --keep-objects")))?;
+            saved["metadata"] = json!({"name": saved.name(), "namespace": self.namespace});
+            // An undo only reverts objects.
+            if self.get(&saved).await?.is_some() {
+                objects.push(saved);
+            }
+        }
+        Ok(objects)
+    }
+
+    /// Creates the missing objects and reverts the planned ones. One rejected object does not stop the others.
+    pub(super) async fn restore_objects(&self, source: &Source) -> Result<()> {
+        let (restore, mut result) = (self.current(), Ok(()));
+        for object in &source.objects {
+            if kind(object) == CLAIM && source.data.contains_key(object.name()) {
+                continue;
+            }
+            let written = if restore.status.reverted.contains(&id(object)) {
+                self.revert(object).await
+            } else {
+                self.create_missing(object).await
+            };
+            match written {
+                Err(error) if !is_fatal(&error) => return Err(error),
+                written => result = result.and(written),
+            }
+        }
+        if restore.spec.rehearsal.is_some() && result.is_ok() {
+            // The next phase waits for the StatefulSets in the cache.
+            let count = source.objects.iter().filter(|object| kind(object) == "StatefulSet").count();
+            let cached = self.cx.wait_for(|world| {
+                (world.stateful_sets.in_namespace(&self.namespace).count() >= count).then_some(())
+            });
+            self.with_deadline("the StatefulSets", cached).await?;
+        }
+        if !restore.status.reverted.is_empty() {
+            let actions = replace_waiting_pods(&self.cx.informers.world(), &restore);
+            self.write(&actions).await?;
+        }
+        result.context("the volumes are restored, but not all objects")
+    }
+
+    async fn create_missing(&self, object: &Value) -> Result<()> {
+        if self.restore.spec.rehearsal.is_none() || !matches!(kind(object), "Role" | "RoleBinding") {
+            return self.create(object).await;
+        }
+        // A rehearsal grants only current permissions, and only to its own pods.
+        let mut original = object.clone();
+        original["metadata"]["namespace"] = self.restore.source_namespace().into();
+        let Some(current) = self.get(&original).await? else { return Ok(()) };
+        let mut copy = adapt::adapt(&current, &self.namespace, &[].into());
+        if let Some(subjects) = copy.get_mut("subjects").and_then(Value::as_array_mut) {
+            subjects.retain(|subject| {
+                subject["kind"] == "ServiceAccount"
+                    && subject["namespace"].as_str().is_none_or(|ns| ns == self.namespace)
+            });
+        }
+        self.create(&copy).await
+    }
+
+    async fn revert(&self, object: &Value) -> Result<()> {
+        let Some(mut live) = self.get(object).await? else { return self.create(object).await };
+        if let Some(reverted) = adapt::revert(&live, object) {
+            let response = self.send(Method::PUT, &self.path(object)?, &reverted).await;
+            live = response.with_context(|| format!("cannot revert {}", id(object)))?;
+        }
+        // Until its controller has seen the change, it may create pods from the newer template.
+        let generation = live["metadata"]["generation"].as_i64();
+        let observed = self.cx.wait_for(|world| {
+            let set = world
+                .stateful_sets
+                .get(&self.namespace, live.name())
+                .filter(|set| uid(&set.metadata) == live.uid());
+            set.is_none_or(|set| {
+                set.status.as_ref().and_then(|status| status.observed_generation) >= generation
+            })
+            .then_some(())
+        });
+        observed.await;
+        Ok(())
+    }
+}

@@ -1,0 +1,111 @@
+//! Selects the objects and PVCs of a restore from those of one namespace in a backup. Performs no I/O.
+
+use std::collections::BTreeSet;
+
+use apimachinery::meta::ObjectExt;
+use planner::restore::{is_ephemeral_claim, parse_selection};
+use planner::{World, group};
+use serde_json::Value;
+
+use super::adapt::{self, CLAIM, id, kind};
+
+/// Kinds that controllers derive from other objects, or that describe past operations.
+const DERIVED_KINDS: &[&str] =
+    &["ControllerRevision", "Endpoints", "EndpointSlice", "Event", "Job", "Lease", "VolumeSnapshot"];
+/// The kinds that others depend on, in creation order. Workloads come last.
+const CREATION_ORDER: &[&str] = &[
+    "ResourceQuota",
+    "LimitRange",
+    "NetworkPolicy",
+    "ServiceAccount",
+    "Secret",
+    "ConfigMap",
+    "Role",
+    "RoleBinding",
+    "Service",
+    CLAIM,
+];
+
+/// Returns a world with the workloads and PVCs among `objects`.
+pub(super) fn world_of<'o>(objects: impl IntoIterator<Item = &'o Value>) -> World {
+    let mut world = World::default();
+    for object in objects {
+        let known =
+            World::KINDS.iter().find(|known| object["apiVersion"] == known.0 && kind(object) == known.1);
+        if let Some(known) =
+            known.filter(|known| known.1 == CLAIM || adapt::pod_spec_pointer(known.1).is_some())
+        {
+            // An object that this release cannot decode is in no group.
+            world.apply(*known, object.clone()).ok();
+        }
+    }
+    world
+}
+
+/// Returns the selected objects in creation order, or the entry of `only` that matches none.
+pub(super) fn select(objects: &[Value], only: &[String]) -> Result<Vec<Value>, String> {
+    let world = world_of(objects);
+    let find = |wanted: &str, name: &str| {
+        objects.iter().find(|o| adapt::is_built_in(o) && kind(o) == wanted && o.name() == name)
+    };
+    let mut roots = Vec::new();
+    for entry in only {
+        let root = parse_selection(entry).and_then(|(kind, name)| find(kind, name)).ok_or(entry)?;
+        roots.push(root);
+        let group = group::of_stateful_set(&world, root.namespace(), root.name());
+        if let Some(group) = group.filter(|_| kind(root) == "StatefulSet") {
+            roots.extend(group.stateful_sets.iter().filter_map(|set| find("StatefulSet", set)));
+            roots.extend(group.claims.iter().filter_map(|claim| find(CLAIM, claim)));
+            let deployments = objects.iter().filter(|object| kind(object) == "Deployment");
+            roots.extend(
+                deployments.filter(|object| mounted_claims(object).any(|claim| group.claims.contains(claim))),
+            );
+        }
+    }
+    let mut wanted: BTreeSet<String> = roots.iter().map(|root| id(root)).collect();
+    for workload in roots.iter().filter(|root| kind(root) != CLAIM) {
+        wanted.extend(mover::dependencies::dependencies(workload, objects).into_iter().map(id));
+        wanted.extend(mounted_claims(workload).filter_map(|claim| find(CLAIM, claim)).map(id));
+        wanted.extend(objects.iter().filter(|object| is_role_service(object, workload)).map(id));
+    }
+    let is_selected = |object: &&Value| {
+        let claim = world.claims.get(object.namespace(), object.name()).filter(|_| kind(object) == CLAIM);
+        !claim.is_some_and(|claim| is_ephemeral_claim(claim))
+            && if only.is_empty() { is_restorable(object) } else { wanted.contains(&id(object)) }
+    };
+    let mut selected: Vec<Value> = objects.iter().filter(is_selected).cloned().collect();
+    selected.sort_by_key(|object| {
+        CREATION_ORDER.iter().position(|first| *first == kind(object)).unwrap_or(usize::MAX)
+    });
+    Ok(selected)
+}
+
+fn mounted_claims(workload: &Value) -> impl Iterator<Item = &str> {
+    let volumes = workload["spec"]["template"]["spec"]["volumes"].as_array().into_iter().flatten();
+    volumes.filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str())
+}
+
+/// Returns whether a Service selects some of the workload's pods by a label that they get later, such as a role.
+fn is_role_service(service: &Value, workload: &Value) -> bool {
+    let labels = workload["spec"]["selector"]["matchLabels"].as_object().filter(|labels| !labels.is_empty());
+    kind(service) == "Service"
+        && labels.is_some_and(|labels| {
+            labels.iter().all(|(key, value)| service["spec"]["selector"][key] == *value)
+        })
+}
+
+/// Returns whether the restore of a whole namespace includes the object.
+fn is_restorable(object: &Value) -> bool {
+    let is_derived = match kind(object) {
+        _ if !adapt::is_built_in(object) => false,
+        "Pod" => matches!(object["status"]["phase"].as_str(), Some("Succeeded" | "Failed")),
+        "ConfigMap" => object.name() == "kube-root-ca.crt",
+        "Secret" => {
+            object["type"] == "kubernetes.io/service-account-token" || object["type"] == adapt::UNDO_TYPE
+        }
+        kind => DERIVED_KINDS.contains(&kind) || object["apiVersion"] == planner::backup::API_VERSION,
+    };
+    // An operator cannot recreate generated passwords or data.
+    let is_recreated = !object.controller_uid().is_empty() && !matches!(kind(object), "Secret" | CLAIM);
+    !is_derived && !is_recreated && !object.is_terminating()
+}

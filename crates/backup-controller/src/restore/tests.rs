@@ -1,0 +1,89 @@
+use serde_json::{Value, json};
+
+use super::adapt::{CLAIM, adapt, host_access, id, revert};
+use super::selection::select;
+
+fn object(kind: &str, name: &str, spec: &Value) -> Value {
+    let version = match kind {
+        "StatefulSet" => "apps/v1",
+        "Job" => "batch/v1",
+        _ => "v1",
+    };
+    json!({"apiVersion": version, "kind": kind, "metadata": {"name": name, "namespace": "ns", "uid": name}, "spec": spec})
+}
+
+fn set(name: &str, group: &str) -> Value {
+    let template = json!({"metadata": {"labels": {"app": name, planner::group::LABEL: group}},
+        "spec": {"containers": [{"name": "main", "envFrom": [{"secretRef": {"name": name}}]}]}});
+    object(
+        "StatefulSet",
+        name,
+        &json!({"replicas": 1, "selector": {"matchLabels": {"app": name}}, "template": template,
+        "volumeClaimTemplates": [{"metadata": {"name": "data"}}]}),
+    )
+}
+
+#[test]
+fn a_set_is_selected_with_its_group_and_references() {
+    let mut objects = vec![set("db", "a"), set("dcs", "a"), set("web", "b")];
+    let others = [
+        (CLAIM, "data-db-0"),
+        (CLAIM, "data-dcs-0"),
+        (CLAIM, "data-web-0"),
+        ("Secret", "db"),
+        ("Job", "migrate"),
+    ];
+    objects.extend(others.map(|(kind, name)| object(kind, name, &json!({}))));
+    objects.push(object("Service", "primary", &json!({"selector": {"app": "db", "role": "primary"}})));
+    let selected = |only: &[&str]| {
+        let only: Vec<String> = only.iter().map(|entry| (*entry).to_owned()).collect();
+        select(&objects, &only).map(|all| {
+            all.iter().map(id).collect::<Vec<_>>().join(" ").replace("persistentvolumeclaim", "pvc")
+        })
+    };
+    assert_eq!(
+        selected(&["sts/db"]).unwrap(),
+        "secret/db service/primary pvc/data-db-0 pvc/data-dcs-0 statefulset/db statefulset/dcs"
+    );
+    assert_eq!(selected(&["pvc/data-db-0"]).unwrap(), "pvc/data-db-0");
+    assert_eq!(selected(&["sts/db", "sts/typo"]).unwrap_err(), "sts/typo");
+    assert!(selected(&[]).is_ok_and(|all| all.contains("statefulset/web") && !all.contains("job/")));
+}
+
+#[test]
+fn only_a_copy_loses_its_external_addresses() {
+    let spec = json!({"type": "LoadBalancer", "externalIPs": ["192.0.2.1"], "ports": [{"port": 1, "nodePort": 30001}]});
+    let service = object("Service", "db", &spec);
+    assert_eq!(adapt(&service, "ns", &[].into())["spec"], spec);
+    assert_eq!(
+        adapt(&service, "copy", &[].into())["spec"],
+        json!({"type": "NodePort", "ports": [{"port": 1}]})
+    );
+    let pod = object("Pod", "p", &json!({"containers": [{"ports": [{"containerPort": 1, "hostPort": 1}]}]}));
+    assert_eq!(
+        adapt(&pod, "copy", &[].into())["spec"],
+        json!({"containers": [{"ports": [{"containerPort": 1}]}]})
+    );
+}
+
+#[test]
+fn host_network_and_writable_host_paths_defeat_isolation() {
+    let mounting = |read_only: bool| {
+        json!({"volumes": [{"name": "v", "hostPath": {"path": "/archive"}}],
+        "containers": [{"volumeMounts": [{"name": "v", "readOnly": read_only}]}]})
+    };
+    for (spec, is_unsafe) in
+        [(json!({"hostNetwork": true}), true), (mounting(false), true), (mounting(true), false)]
+    {
+        assert_eq!(host_access(&object("Pod", "p", &spec)).is_some(), is_unsafe, "{spec}");
+    }
+}
+
+#[test]
+fn replicas_are_not_reverted_if_that_would_delete_claims() {
+    let (saved, mut live) = (set("db", "a"), set("db", "a"));
+    live["spec"]["replicas"] = 3.into();
+    assert_eq!(revert(&live, &saved).as_ref(), Some(&saved));
+    live["spec"]["persistentVolumeClaimRetentionPolicy"]["whenScaled"] = "Delete".into();
+    assert_eq!(revert(&live, &saved), None);
+}

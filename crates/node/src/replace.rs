@@ -1,0 +1,63 @@
+//! The service that stages and exchanges a volume's data for a restore.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+use planner::restore::held_by;
+use planner::volume_binder::volume_of;
+use tunnel::service::{ServiceStream, receive, send};
+use volumes::{ReplaceRequest, ReplaceStep};
+
+use crate::host::{Host, lock};
+use crate::volume_plan::static_volume_path;
+use crate::{Node, claims};
+
+/// A lock for each volume with a running step. A new leader may repeat a step before it has ended.
+static LOCKS: Mutex<BTreeMap<String, Arc<Mutex<()>>>> = Mutex::new(BTreeMap::new());
+
+impl Node {
+    /// Executes one [`ReplaceRequest`] and responds with a `Result<(), String>`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the stream is closed.
+    pub async fn serve_replace(self, mut stream: ServiceStream) -> io::Result<()> {
+        let request = receive(&mut stream).await?;
+        let result = execute(&self.host, request).await;
+        send(&mut stream, &result).await
+    }
+}
+
+async fn execute(host: &Host, request: ReplaceRequest) -> Result<(), String> {
+    let external = match request.step {
+        ReplaceStep::Commit { .. } => check_unused(host, &request).await?,
+        _ => None,
+    };
+    let volume_lock = {
+        let mut locks = lock(&LOCKS);
+        locks.retain(|_, volume_lock| Arc::strong_count(volume_lock) > 1);
+        Arc::clone(locks.entry(request.volume.clone()).or_default())
+    };
+    let volumes = Arc::clone(&host.volumes);
+    let task = tokio::task::spawn_blocking(move || {
+        let _guard = lock(&volume_lock);
+        volumes.replace(&request, external.as_deref()).map_err(|error| error.to_string())
+    });
+    task.await.map_err(|error| error.to_string())?
+}
+
+/// Checks that no pod uses the volume or can start on it. Returns its path if stead did not provision it.
+async fn check_unused(host: &Host, request: &ReplaceRequest) -> Result<Option<PathBuf>, String> {
+    let (namespace, claim) = (&request.staged.namespace, &request.staged.claim);
+    let path = {
+        let world = host.informers.world();
+        let held = world.claims.get(namespace, claim).filter(|claim| held_by(claim).is_some());
+        let volume = held.and_then(|claim| volume_of(&world, claim));
+        let volume = volume.filter(|volume| volume.metadata.name.as_ref() == Some(&request.volume));
+        static_volume_path(volume.ok_or("the node has not observed the restore yet")?)
+    };
+    let users = claims::users(&*host.runtime, namespace, claim).await.map_err(|error| error.to_string())?;
+    if users.is_empty() { Ok(path) } else { Err("a pod's processes still use the volume".to_owned()) }
+}
