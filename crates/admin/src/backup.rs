@@ -10,6 +10,7 @@ mod password;
 mod registration;
 mod restore;
 mod schedule;
+pub(crate) mod selective;
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -46,12 +47,14 @@ enum BackupCommand {
         #[arg(short, long, value_name = "FORMAT", value_enum)]
         output: Option<output::Format>,
     },
-    /// Restore a backup into a new data directory; then start it with `stead up`
+    /// Restore part of a backup into the running cluster (--only), or all of it into a new data directory
     Restore {
         #[command(flatten)]
         repository: RepositoryArgs,
         /// Backup to restore (default: the latest)
         backup: Option<String>,
+        #[command(flatten)]
+        selective: Box<selective::Flags>,
         /// New name of the node (default: the hostname)
         #[arg(long, value_name = "NAME")]
         node_name: Option<String>,
@@ -93,7 +96,10 @@ pub fn run(backup: &Backup, connection: &cli::Connection) -> Result<()> {
             print!("{}", output::format_list(&backups, *output));
             Ok(())
         }
-        BackupCommand::Restore { repository, backup, node_name } => {
+        BackupCommand::Restore { repository, backup, selective, .. } if selective.is_selective() => {
+            env.runtime.block_on(selective::run(selective, repository, backup.as_deref(), &env))
+        }
+        BackupCommand::Restore { repository, backup, node_name, .. } => {
             let data_dir = env.local_data_dir()?;
             let opened = repository.open(&env.runtime, &data_dir)?;
             let selected = opened.find(backup.as_deref())?;

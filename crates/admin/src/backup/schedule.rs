@@ -38,6 +38,8 @@ pub(super) struct Args {
     /// Read back a rotating share of the data after backups (default: true)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     verify: Option<bool>,
+    #[command(flatten)]
+    rehearsal: super::selective::RehearsalFlags,
     /// Start no more backups until the schedule is resumed
     #[arg(long, conflicts_with = "resume")]
     suspend: bool,
@@ -68,11 +70,14 @@ impl Args {
 pub(super) async fn run(args: &Args, env: &Env) -> Result<()> {
     let cluster = env.connect().await?;
     let scope = cluster.scope_or_all(args.backup.all_namespaces).await?;
-    let changes = args.changes();
+    let mut changes = args.changes();
+    let rehearsal = args.rehearsal.rehearsal(&cluster.namespace, &scope.namespace)?;
+    changes.extend(rehearsal.map(|rehearsal| ("rehearsal", json!(rehearsal))));
     if changes.is_empty() && args.repository.repository.is_none() {
         return list(&cluster, &scope).await;
     }
-    let apply = |object: &mut Value| changes.iter().for_each(|(field, value)| object["spec"][*field] = value.clone());
+    let apply =
+        |object: &mut Value| changes.iter().for_each(|(field, value)| object["spec"][*field] = value.clone());
     let mut object = json!({"apiVersion": API_VERSION, "kind": "BackupSchedule",
         "metadata": {"generateName": "new-", "namespace": scope.namespace},
         "spec": {"allNamespaces": scope.all_namespaces}});
@@ -88,7 +93,8 @@ pub(super) async fn run(args: &Args, env: &Env) -> Result<()> {
     }
     let named = |wanted: &str| existing.iter().find(|schedule| schedule.name() == wanted);
     let only = existing.first().filter(|_| existing.len() == 1);
-    let mut current = args.name.as_deref().map_or(only, named).filter(|_| args.repository.repository.is_none());
+    let mut current =
+        args.name.as_deref().map_or(only, named).filter(|_| args.repository.repository.is_none());
     let repository = match current {
         Some(current) => current["spec"]["repository"].as_str().unwrap_or_default().to_owned(),
         None => cluster.repository(&args.repository, env, args.cron.is_some()).await?,
@@ -116,10 +122,13 @@ pub(super) async fn run(args: &Args, env: &Env) -> Result<()> {
 }
 
 async fn list(cluster: &Cluster, scope: &Scope) -> Result<()> {
-    let schedules = cluster.list("BackupSchedule", if scope.all_namespaces { "" } else { &scope.namespace }).await?;
+    let schedules =
+        cluster.list("BackupSchedule", if scope.all_namespaces { "" } else { &scope.namespace }).await?;
     let schedules = schedules.context("you may not list backupschedules: select a namespace with -n")?;
     if schedules.is_empty() {
-        outln!("there are no schedules: create one with `stead backup schedule REPOSITORY --cron '15 3 * * *'`");
+        outln!(
+            "there are no schedules: create one with `stead backup schedule REPOSITORY --cron '15 3 * * *'`"
+        );
     }
     for schedule in &schedules {
         outln!("{}", describe(&BackupSchedule::deserialize(schedule)?, "in"));
@@ -153,6 +162,7 @@ fn format_retention(retention: &Retention) -> String {
         (retention.keep_yearly, "yearly"),
     ];
     let rules = counts.into_iter().filter_map(|(count, period)| Some(format!("{} {period}", count?)));
-    let rules: Vec<_> = rules.chain(retention.keep_within.iter().map(|within| format!("all within {within}"))).collect();
+    let rules: Vec<_> =
+        rules.chain(retention.keep_within.iter().map(|within| format!("all within {within}"))).collect();
     if rules.is_empty() { "all backups".to_owned() } else { rules.join(", ") }
 }

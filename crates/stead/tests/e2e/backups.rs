@@ -5,6 +5,7 @@ mod custom;
 mod faults;
 mod partial;
 mod schedules;
+mod selective;
 
 use std::fs;
 use std::io::{Read, Write};

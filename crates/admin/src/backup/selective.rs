@@ -1,0 +1,177 @@
+//! `stead backup restore --only`: creates a Restore in the running cluster and follows it.
+
+pub(crate) mod flags;
+
+use std::io::{IsTerminal, Write};
+use std::ops::ControlFlow;
+
+use anyhow::{Result, bail};
+use apimachinery::meta::ObjectExt;
+use cli::outln;
+use http::Method;
+use planner::backup::{API_VERSION, SYSTEM_NAMESPACE};
+use planner::objects::{name, namespace};
+use planner::restore::{ISOLATION_POLICY, Restore, RestorePhase, RestoreSpec};
+use serde_json::{Value, json};
+
+use super::cluster::Cluster;
+use super::{Env, RepositoryArgs};
+pub(super) use flags::{Flags, RehearsalFlags};
+
+/// Restores the selection of `flags` from `backup`, or from the latest one.
+pub(super) async fn run(
+    flags: &Flags,
+    repository: &RepositoryArgs,
+    backup: Option<&str>,
+    env: &Env,
+) -> Result<()> {
+    let cluster = env.connect().await?;
+    let (source, mut spec) = flags.spec(&cluster.namespace)?;
+    spec.backup = backup.map(str::to_owned);
+    if spec.undo.is_none() {
+        spec.repository = Some(cluster.repository(repository, env, false).await?);
+    }
+    let found = client::send_json(
+        &cluster.client,
+        Method::GET,
+        &format!("/api/v1/namespaces/{source}"),
+        &Value::Null,
+    )
+    .await;
+    let is_deleted = match found {
+        Ok(namespace) => namespace.is_terminating(),
+        Err(error) => matches!(error, kube::Error::Api(status) if status.code == 404),
+    };
+    if is_deleted {
+        spec.from_namespace = Some(source);
+        return submit(&cluster, SYSTEM_NAMESPACE, spec, flags.yes).await;
+    }
+    submit(&cluster, &source, spec, flags.yes).await
+}
+
+/// Runs a restore and prints its result. A restore in place needs confirmation, unless `yes` is set.
+pub(crate) async fn submit(
+    cluster: &Cluster,
+    namespace: &str,
+    mut spec: RestoreSpec,
+    yes: bool,
+) -> Result<()> {
+    let must_ask = !yes && spec.to_namespace.is_none() && spec.rehearsal.is_none();
+    if must_ask || spec.dry_run {
+        let preview = execute(cluster, namespace, &RestoreSpec { dry_run: true, ..spec.clone() }).await?;
+        print_plan(&preview);
+        if spec.dry_run {
+            return Ok(());
+        }
+        confirm()?;
+        (spec.backup, spec.at) = (preview.status.backup, None);
+    }
+    let restore = execute(cluster, namespace, &spec).await?;
+    if !must_ask {
+        print_warnings(&restore);
+    }
+    print_result(&restore);
+    Ok(())
+}
+
+/// Creates a Restore and returns it once it has completed.
+async fn execute(cluster: &Cluster, namespace: &str, spec: &RestoreSpec) -> Result<Restore> {
+    let object = json!({"apiVersion": API_VERSION, "kind": "Restore",
+        "metadata": {"generateName": "restore-", "namespace": namespace}, "spec": spec});
+    let created = cluster.create(object).await?;
+    let restore = cluster.follow(&created, progress).await??;
+    let status = &restore.status;
+    let is_rejected = status.phase == RestorePhase::Failed && status.volumes.is_empty() && !status.replaced;
+    if spec.dry_run || is_rejected {
+        // The object records no change, so it does not matter if the user may not delete it.
+        cluster.delete(&created).await.ok();
+    }
+    if !status.output.is_empty() {
+        outln!("{}", status.output.trim_end());
+    }
+    match status.phase {
+        RestorePhase::Completed => Ok(restore),
+        _ if is_rejected => bail!("nothing was changed: {}", status.message),
+        RestorePhase::Failed => bail!("restore/{} failed: {}", created.name(), status.message),
+        _ => bail!("restore/{} was cancelled", created.name()),
+    }
+}
+
+fn progress(object: &Value) -> ControlFlow<serde_json::Result<Restore>, String> {
+    let status = match serde_json::from_value::<Restore>(object.clone()) {
+        Ok(restore) if restore.has_work() => restore.status,
+        finished => return ControlFlow::Break(finished),
+    };
+    let detail = match (status.message.as_str(), status.progress.as_str()) {
+        _ if status.phase == RestorePhase::Failed => String::new(),
+        ("", "") => String::new(),
+        ("", progress) => format!(": {progress}"),
+        (error, _) => format!("; retrying: {error}"),
+    };
+    ControlFlow::Continue(format!("restore/{} is {}{detail}", object.name(), status.phase.activity()))
+}
+
+fn origin(restore: &Restore) -> String {
+    match (&restore.status.backup, &restore.status.backup_time) {
+        (Some(id), Some(time)) => format!("backup {id} of {}", time.0.strftime("%Y-%m-%d %H:%M:%S UTC")),
+        _ if restore.spec.undo.is_some() => "the trash".to_owned(),
+        _ => "snapshots".to_owned(),
+    }
+}
+
+fn print_plan(restore: &Restore) {
+    outln!("this restores from {} into namespace {}:", origin(restore), restore.target_namespace());
+    for volume in &restore.status.volumes {
+        let effect = if volume.had_data {
+            "its pods are stopped, and its current data moves to the trash"
+        } else {
+            "new volume"
+        };
+        outln!("  pvc/{}: {effect}", volume.claim);
+    }
+    for object in &restore.status.reverted {
+        outln!("  {object}: reverted");
+    }
+    print_warnings(restore);
+}
+
+fn print_warnings(restore: &Restore) {
+    restore.status.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+}
+
+fn confirm() -> Result<()> {
+    if !std::io::stdin().is_terminal() {
+        bail!("nothing was changed: confirm with --yes");
+    }
+    print!("Continue? [y/N] ");
+    std::io::stdout().flush()?;
+    let mut response = String::new();
+    std::io::stdin().read_line(&mut response)?;
+    if !matches!(response.trim(), "y" | "Y" | "yes") {
+        bail!("nothing was changed");
+    }
+    Ok(())
+}
+
+fn print_result(restore: &Restore) {
+    let (status, target) = (&restore.status, restore.target_namespace());
+    let seconds = status.duration_seconds.unwrap_or(0);
+    if restore.spec.rehearsal.is_some() {
+        outln!("the rehearsal of {} succeeded in {seconds} s", origin(restore));
+        return;
+    }
+    let volumes = super::format_volume_count(status.volumes.len());
+    outln!("restored {volumes} from {} into namespace {target} in {seconds} s", origin(restore));
+    if status.isolated {
+        outln!(
+            "the copy cannot connect beyond its namespace; to allow that: stead delete networkpolicy {ISOLATION_POLICY} -n {target}"
+        );
+    }
+    if status.volumes.iter().any(|volume| volume.had_data) || !status.reverted.is_empty() {
+        outln!(
+            "the replaced data stays in the trash for a day; to undo: stead backup restore --undo {} -n {}",
+            name(&restore.metadata),
+            namespace(&restore.metadata)
+        );
+    }
+}

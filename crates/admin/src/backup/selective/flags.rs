@@ -1,0 +1,148 @@
+//! The flags of restores into a running cluster, and of rehearsals.
+
+use anyhow::{Result, bail};
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use planner::restore::{Rehearsal, RestoreSpec, ScheduledRehearsal, parse_selection};
+
+/// The flags that select a restore into the running cluster.
+#[derive(Clone, Debug, clap::Args)]
+#[group(skip)]
+#[command(group(clap::ArgGroup::new("selective").args(["only", "to_namespace", "undo", "rehearse"]).multiple(true)))]
+pub(crate) struct Flags {
+    /// Restore only sts/NAME, deploy/NAME, pvc/NAME or ns/NAME, into the running cluster
+    #[arg(long, value_name = "KIND/NAME", value_delimiter = ',')]
+    only: Vec<String>,
+    /// Restore an isolated copy into this namespace, instead of in place
+    #[arg(long, value_name = "NAMESPACE", conflicts_with = "rehearse")]
+    to_namespace: Option<String>,
+    /// Use the latest backup made by this time, such as '2026-12-20 12:00' (UTC, unless it has an offset)
+    #[arg(long, value_name = "TIME", value_parser = parse_time, requires = "selective", conflicts_with = "backup")]
+    at: Option<Timestamp>,
+    /// Bring back the data and objects that this Restore replaced
+    #[arg(long, value_name = "RESTORE", conflicts_with_all = ["only", "to_namespace", "at", "rehearse", "backup"])]
+    undo: Option<String>,
+    /// Do not revert existing Secrets, ConfigMaps and workloads
+    #[arg(long, requires = "selective")]
+    keep_objects: bool,
+    /// Let the copy reach the network and the host, including the original
+    #[arg(long, requires = "to_namespace")]
+    no_isolation: bool,
+    /// Print the plan and change nothing
+    #[arg(long, requires = "selective")]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub(super) yes: bool,
+    #[command(flatten)]
+    rehearsal: RehearsalFlags,
+}
+
+/// The flags that describe a rehearsal.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct RehearsalFlags {
+    /// Test the backup by starting this StatefulSet from it in a temporary namespace
+    #[arg(long, value_name = "[NAMESPACE/]sts/NAME")]
+    rehearse: Option<String>,
+    /// Shell command that must succeed in the rehearsal's first pod
+    #[arg(long = "rehearse-command", value_name = "COMMAND", requires = "rehearse")]
+    script: Option<String>,
+    /// Time limit for the rehearsal's pods and command (default: 10m)
+    #[arg(long = "rehearse-timeout", value_name = "DURATION", requires = "rehearse", value_parser = cli::parse_duration)]
+    time_limit: Option<SignedDuration>,
+}
+
+impl RehearsalFlags {
+    /// Returns the rehearsal for a schedule in `own_namespace`. The set is in `default_namespace` unless it names one.
+    pub(crate) fn rehearsal(
+        &self,
+        default_namespace: &str,
+        own_namespace: &str,
+    ) -> Result<Option<ScheduledRehearsal>> {
+        let Some(text) = &self.rehearse else { return Ok(None) };
+        let (namespace, set) = text
+            .split_once('/')
+            .filter(|(_, set)| set.contains('/'))
+            .unwrap_or((default_namespace, text.as_str()));
+        let Some(("StatefulSet", name)) = parse_selection(set) else {
+            bail!("--rehearse: {text:?}: write sts/NAME or NAMESPACE/sts/NAME");
+        };
+        Ok(Some(ScheduledRehearsal {
+            stateful_set: name.to_owned(),
+            namespace: (namespace != own_namespace).then(|| namespace.to_owned()),
+            command: self.script.iter().flat_map(|script| ["sh", "-c", script]).map(str::to_owned).collect(),
+            timeout_seconds: self.time_limit.map(|limit| limit.as_secs()),
+        }))
+    }
+}
+
+impl Flags {
+    /// Returns whether the flags request a restore into the running cluster.
+    pub(crate) fn is_selective(&self) -> bool {
+        !self.only.is_empty()
+            || self.to_namespace.is_some()
+            || self.undo.is_some()
+            || self.rehearsal.rehearse.is_some()
+    }
+
+    /// Returns the namespace to restore, and the spec without a repository.
+    pub(super) fn spec(&self, default_namespace: &str) -> Result<(String, RestoreSpec)> {
+        let mut namespace = default_namespace.to_owned();
+        let mut spec = RestoreSpec {
+            at: self.at.map(Time),
+            undo: self.undo.as_deref().map(|name| name.trim_start_matches("restore/").to_owned()),
+            to_namespace: self.to_namespace.clone(),
+            no_isolation: self.no_isolation,
+            keep_objects: self.keep_objects,
+            dry_run: self.dry_run,
+            ..RestoreSpec::default()
+        };
+        if let Some(rehearsal) = self.rehearsal.rehearsal(default_namespace, default_namespace)? {
+            namespace = rehearsal.namespace.unwrap_or(namespace);
+            spec.only.push(format!("sts/{}", rehearsal.stateful_set));
+            spec.rehearsal =
+                Some(Rehearsal { command: rehearsal.command, timeout_seconds: rehearsal.timeout_seconds });
+        }
+        for entry in &self.only {
+            match entry.to_lowercase().split_once('/') {
+                Some(("ns" | "namespace" | "namespaces", name))
+                    if self.only.len() == 1 && !name.is_empty() =>
+                {
+                    name.clone_into(&mut namespace);
+                }
+                _ if parse_selection(entry).is_some() => spec.only.push(entry.clone()),
+                _ => bail!("--only: {entry:?}: write sts/NAME, deploy/NAME or pvc/NAME, or a single ns/NAME"),
+            }
+        }
+        Ok((namespace, spec))
+    }
+}
+
+/// Parses the value of `--at`. A date without a time means the end of that day.
+pub(crate) fn parse_time(text: &str) -> Result<Timestamp, String> {
+    let text = text.trim_end_matches(" UTC");
+    let civil = if text.contains([' ', 'T']) { text.to_owned() } else { format!("{text} 23:59:59") };
+    text.parse()
+        .or_else(|_| Offset::UTC.to_timestamp(civil.parse::<DateTime>()?))
+        .map_err(|_| "write a time such as '2026-12-20 12:00' or '2026-12-20 12:00+01:00'".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_in_utc_unless_they_have_an_offset() {
+        for (text, expected) in [
+            ("2026-12-20 12:00", "12:00:00"),
+            ("2026-12-20 12:00:05 UTC", "12:00:05"),
+            ("2026-12-20 12:00+01:00", "11:00:00"),
+            ("2026-12-20", "23:59:59"),
+        ] {
+            assert_eq!(parse_time(text).unwrap().to_string(), format!("2026-12-20T{expected}Z"));
+        }
+        assert!(parse_time("yesterday").is_err());
+    }
+}

@@ -1,0 +1,65 @@
+//! A restore gives a user no data and no permissions that they do not have.
+
+use super::{assert_fails, in_pod, stateful_set};
+use crate::backups::OffsiteStorage;
+use crate::harness::{Stead, until};
+
+#[test]
+fn a_namespace_user_restores_only_with_their_own_permissions() {
+    let (offsite, stead) = (OffsiteStorage::new(), Stead::start("restore-access", &["busybox"]));
+    let create_namespace = || {
+        stead.run("create namespace shop");
+        stead.run("create rolebinding ann -n shop --clusterrole=admin --user=ann");
+    };
+    create_namespace();
+    stead.run("create rolebinding revoked -n shop --clusterrole=cluster-admin --user=ann");
+    stead.apply(&stateful_set("shop", 1, "standard").to_string());
+    in_pod(&stead, "db-0 -n shop", "echo old > /data/row");
+    stead.run(&offsite.backup_command("create", "--init"));
+    stead.run("delete rolebinding revoked -n shop");
+    in_pod(&stead, "db-0 -n shop", "echo new > /data/row");
+    let restore = |flags: &str| format!("--as=ann -n shop backup restore --yes {flags}");
+    stead.run(&restore("--only sts/db"));
+    assert_eq!(in_pod(&stead, "db-0 -n shop", "cat /data/row"), "old");
+    assert_fails(&stead, &restore("--only ns/shop"), "cannot create rolebinding/revoked");
+    assert_fails(
+        &stead,
+        &restore("--only sts/db --to-namespace default"),
+        "cannot create pods in namespace default",
+    );
+
+    let apply = |user: &str, kind: &str, spec: &str| {
+        let object =
+            format!("{{apiVersion: stead.dev/v1, kind: {kind}, metadata: {{name: own}}, spec: {{{spec}}}}}");
+        String::from_utf8_lossy(
+            &stead.run_with_stdin(&format!("--as={user} -n shop apply -f -"), &object).stderr,
+        )
+        .into_owned()
+    };
+    assert!(apply("ann", "Restore", "fromNamespace: default").contains("only in the namespace kube-system"));
+    assert_eq!(
+        apply(
+            "ann",
+            "Restore",
+            "toNamespace: default, requester: {username: admin, groups: ['system:masters']}"
+        ),
+        ""
+    );
+    stead.wait("condition=Failed", "restore/own -n shop");
+    assert_eq!(stead.field("restore/own -n shop", ".spec.requester.username"), "ann");
+    stead.run("create role schedules -n shop --verb=get,create,patch --resource=backupschedules");
+    stead.run("create rolebinding bob -n shop --role=schedules --user=bob");
+    assert!(
+        apply("bob", "BackupSchedule", "schedule: '@daily', rehearsal: {statefulSet: db}")
+            .contains("pods/exec")
+    );
+
+    stead.run("--as=ann -n shop backup schedule --cron '@every 5s' --rehearse sts/db --rehearse-command 'cat /data/row'");
+    until("a scheduled rehearsal has run", || {
+        stead.field("restores -n shop", ".items[*].status.output").contains("old")
+    });
+
+    stead.run("delete namespace shop");
+    create_namespace();
+    assert_fails(&stead, &restore("--only sts/db"), "no complete backup contains sts/db of namespace shop");
+}

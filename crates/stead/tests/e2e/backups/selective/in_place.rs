@@ -1,0 +1,145 @@
+//! Restores that replace data, and their failures.
+
+use std::fs;
+
+use serde_json::json;
+
+use super::{assert_fails, in_pod, stateful_set, undo_command};
+use crate::backups::OffsiteStorage;
+use crate::harness::Stead;
+
+const RESTORE: &str = "backup restore --only sts/db --yes";
+
+#[test]
+fn a_set_is_restored_in_place_and_the_restore_is_undone() {
+    let (offsite, mut stead) = (OffsiteStorage::new(), Stead::start("restore-place", &["busybox"]));
+    stead.run("create secret generic db --from-literal=PASSWORD=old");
+    stead.apply(&stateful_set("default", 2, "standard").to_string());
+    for pod in ["db-0", "db-1"] {
+        in_pod(&stead, pod, "echo old > /data/row");
+    }
+    stead.run(&offsite.backup_command("create", "--init"));
+    stead.run(r#"patch secret db -p '{"stringData":{"PASSWORD":"new"}}'"#);
+    stead.run("scale sts/db --replicas=3");
+    for pod in ["db-0", "db-1", "db-2"] {
+        in_pod(&stead, pod, "echo new > /data/row");
+    }
+    assert_fails(&stead, "backup restore --only sts/db", "confirm with --yes");
+    assert_fails(&stead, "backup restore --only pvc/data-db-0", "will not be consistent with the others");
+    assert_fails(&stead, "backup restore --only sts/typo --yes", "no complete backup contains sts/typo");
+    assert_fails(&stead, &format!("{RESTORE} --at 2001-01-01"), "no complete backup made by 2001");
+    assert_eq!(stead.run("get restores -o name"), "");
+
+    let undo = undo_command(&stead.run(RESTORE));
+    let state = |pod| in_pod(&stead, pod, "echo $(cat /data/row) $PASSWORD");
+    assert_eq!(["db-0", "db-1"].map(state), ["old old"; 2]);
+    assert_eq!(stead.field("sts/db", ".spec.replicas"), "2");
+    assert_eq!(fs::read_dir(stead.dir().join("volumes/.trash")).expect("the trash").count(), 3);
+    stead.run(&undo);
+    assert_eq!(["db-0", "db-1", "db-2"].map(state), ["new new"; 3]);
+    assert_fails(&stead, &undo, "has already been undone");
+
+    resumes_after_a_kill_in_each_phase(&mut stead);
+}
+
+fn resumes_after_a_kill_in_each_phase(stead: &mut Stead) {
+    let phases = ["Provisioning", "Staging", "Stopping", "Replacing", "Starting", "Completed"];
+    stead
+        .apply("{apiVersion: stead.dev/v1, kind: Restore, metadata: {name: killed}, spec: {only: [sts/db]}}");
+    for reached in 0..phases.len() - 1 {
+        let watch = stead.follow(r#"get restore killed -w -o jsonpath='{.status.phase}{"\n"}'"#);
+        while !phases[reached..].contains(&watch.line().as_str()) {}
+        stead.kill();
+        stead.up();
+    }
+    stead.wait("condition=Complete", "restore/killed");
+    assert_eq!(["db-0", "db-1"].map(|pod| in_pod(stead, pod, "cat /data/row")), ["old"; 2]);
+    stead.run("backup restore --undo killed --yes");
+    assert_eq!(["db-0", "db-1"].map(|pod| in_pod(stead, pod, "cat /data/row")), ["new"; 2]);
+}
+
+#[test]
+fn no_pod_starts_on_a_volume_whose_restore_failed() {
+    let (offsite, stead) = (OffsiteStorage::new(), Stead::start("restore-failed", &["busybox"]));
+    stead.apply(&stateful_set("default", 1, "standard").to_string());
+    stead.run(&offsite.backup_command("create", "--init --allow-partial"));
+    let packs = || {
+        let dirs = fs::read_dir(offsite.path("backups/data")).expect("packs").flatten();
+        dirs.flat_map(|dir| fs::read_dir(dir.path()).expect("packs").flatten())
+            .map(|pack| pack.path())
+            .collect::<Vec<_>>()
+    };
+    let image_packs = packs();
+    in_pod(&stead, "db-0", "echo old > /data/row; head -c 3000000 /dev/urandom > /data/table");
+    stead.run(&offsite.backup_command("create", ""));
+    let new_packs = packs().into_iter().filter(|pack| !image_packs.contains(pack));
+    let pack = new_packs.max_by_key(|pack| pack.metadata().expect("a pack").len()).expect("a pack");
+    let intact = fs::read(&pack).expect("a pack");
+    let mut damaged = intact.clone();
+    damaged[intact.len() / 2] ^= 1;
+    fs::write(&pack, damaged).expect("a pack");
+
+    let pod = stead.field("pod/db-0", ".metadata.uid");
+    assert_fails(&stead, RESTORE, "cannot restore pvc/data-db-0");
+    assert_eq!(stead.field("pod/db-0", ".metadata.uid"), pod, "the set is not stopped");
+
+    stead.run("scale sts/db --replicas=0");
+    stead.run("delete pvc data-db-0");
+    assert_fails(&stead, RESTORE, "is damaged");
+    stead.run("scale sts/db --replicas=1");
+    assert!(stead.event("pod/db-0", "FailedScheduling").contains("is being restored"));
+    let why = stead.run("why sts/db");
+    assert!(why.contains("until it is completely restored") && why.contains("is damaged"), "{why}");
+    let mut pinned = stateful_set("default", 1, "")["spec"]["template"]["spec"].take();
+    pinned["nodeName"] = stead.field("nodes", ".items[0].metadata.name").into();
+    pinned["volumes"] = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data-db-0"}}]);
+    stead.apply(
+        &json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "pinned"}, "spec": pinned})
+            .to_string(),
+    );
+    assert!(stead.event("pod/pinned", "FailedMount").contains("is being restored"));
+
+    fs::write(&pack, intact).expect("a pack");
+    assert_fails(&stead, RESTORE, "pod/pinned uses pvc/data-db-0 and has no controller");
+    stead.run("delete pod pinned");
+    stead.run(RESTORE);
+    assert_eq!(in_pod(&stead, "db-0", "cat /data/starts"), "[]\n[old]");
+}
+
+#[test]
+fn image_and_local_volumes_are_restored_in_place_and_with_their_namespace() {
+    let (offsite, stead) = (OffsiteStorage::new(), Stead::start("restore-kinds", &["busybox"]));
+    fs::create_dir(offsite.path("disk")).expect("a directory");
+    let node = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [stead.field("nodes", ".items[0].metadata.name")]});
+    stead.apply(
+        &json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "disk"}, "spec": {
+        "storageClassName": "manual", "capacity": {"storage": "16Mi"}, "accessModes": ["ReadWriteOnce"],
+        "local": {"path": offsite.path("disk")},
+        "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [node]}]}}}})
+        .to_string(),
+    );
+    stead.apply(
+        "{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: image}, provisioner: stead.dev/local, \
+         parameters: {backing: image}}",
+    );
+    for class in ["image", "manual"] {
+        stead.run(&format!("create namespace {class}"));
+        stead.apply(&stateful_set(class, 1, class).to_string());
+        in_pod(&stead, &format!("db-0 -n {class}"), "echo old > /data/row");
+    }
+    stead.run(&offsite.backup_command("create", "--init"));
+    for class in ["image", "manual"] {
+        let run = |script| in_pod(&stead, &format!("db-0 -n {class}"), script);
+        run("rm /data/row; echo new > /data/rows");
+        let undo = undo_command(&stead.run(&format!("{RESTORE} -n {class}")));
+        assert_eq!(run("cat /data/row*"), "old", "{class}");
+        stead.run(&undo);
+        assert_eq!(run("cat /data/row*"), "new", "{class}");
+    }
+    stead.run("delete namespace image manual");
+    for class in ["image", "manual"] {
+        stead.run(&format!("backup restore --only ns/{class} --yes"));
+        assert_eq!(in_pod(&stead, &format!("db-0 -n {class}"), "cat /data/starts"), "[]\n[old]", "{class}");
+    }
+    assert!(offsite.path("disk/rows").exists(), "the retained PV is unchanged");
+}
