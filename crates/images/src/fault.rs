@@ -35,15 +35,15 @@ impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotFound => f.write_str("has no such image"),
-            Self::Unauthorized => f.write_str("asks for credentials, or has no such image"),
-            Self::Denied => f.write_str("refuses these credentials, or has no such image"),
+            Self::Unauthorized => f.write_str("requires credentials, or has no such image"),
+            Self::Denied => f.write_str("rejected the credentials, or has no such image"),
             Self::Busy(cause) => write!(f, "is busy: {cause}"),
             Self::Unreachable(cause) => write!(f, "cannot be reached: {cause}"),
             Self::Proxy(cause) => write!(f, "was not reached through {cause}"),
             Self::Certificate(fault) => write!(f, "{fault}"),
             Self::Refused(cause) => write!(f, "refused: {cause}"),
-            Self::Bad(cause) => write!(f, "sent what cannot be used: {cause}"),
-            Self::Store(cause) => write!(f, "sent it, but it cannot be stored: {cause}"),
+            Self::Bad(cause) => write!(f, "sent an unusable image: {cause}"),
+            Self::Store(cause) => write!(f, "sent the image, but it cannot be stored: {cause}"),
         }
     }
 }
@@ -98,10 +98,10 @@ fn advice(attempts: &[Attempt]) -> &'static str {
         }
         Some(Fault::NotFound) => "; check the name and the tag",
         Some(Fault::Certificate(_)) => {
-            "; put the certificate of its authority into certs.d/HOST/ca.crt of stead's data directory"
+            "; put its CA certificate into certs.d/HOST/ca.crt of stead's data directory"
         }
         Some(Fault::Unreachable(_)) => {
-            "; check the network, name a mirror with --registry-mirror, or bring the image in with \
+            "; check the network, set a mirror with --registry-mirror, or import the image with \
              \"stead image import\""
         }
         Some(Fault::Proxy(_)) => "; check the proxy, or add the registry to NO_PROXY",

@@ -64,7 +64,7 @@ pub enum ImportError {
     },
     /// The archive contains no image.
     #[error(
-        "{path} holds files, but no image: write it with docker save (docker export leaves out what makes an image)"
+        "{path} contains files, but no image: write it with docker save (docker export omits the image metadata)"
     )]
     NoImage {
         /// The archive.

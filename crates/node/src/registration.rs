@@ -61,7 +61,7 @@ fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
-        cidr_override => cidr_override,
+        other => other,
     }
 }
 

@@ -37,7 +37,7 @@ pub fn violations(world: &World, key: &Key, plan: &Plan, now: Timestamp) -> Vec<
         return if plan.actions.is_empty() {
             Vec::new()
         } else {
-            vec!["acts for a set that is not there".into()]
+            vec!["acts on a set that does not exist".into()]
         };
     };
     let mut checker = Checker { world, set, now, violations: Vec::new() };
@@ -172,7 +172,7 @@ impl<'w> Checker<'w> {
             let allowed = BTreeSet::from(["uid", "resourceVersion", "ownerReferences"].map(str::to_owned));
             let only_owners = touched(patch) == Some(BTreeSet::from(["metadata".to_owned()]))
                 && touched(&patch["metadata"]).is_some_and(|fields| fields.is_subset(&allowed));
-            self.report_if(!only_owners, || format!("changes more of claim {} than its owners", target.name));
+            self.report_if(!only_owners, || format!("changes more of PVC {} than its owners", target.name));
             self.check_pvc_owners(&target.name, &patch["metadata"]["ownerReferences"]);
         }
     }
@@ -185,7 +185,7 @@ impl<'w> Checker<'w> {
             amount(requests.and_then(|r| r.get("storage")).map(|storage| storage.0.as_str()))
         };
         let existing = self.world.claims.get(self.namespace(), name).and_then(|claim| size(claim));
-        self.report_if(existing >= amount(storage), || format!("lets claim {name} shrink"));
+        self.report_if(existing >= amount(storage), || format!("shrinks PVC {name}"));
         let claim_ordinal = parent_and_ordinal(name).map_or(-1, |(_, ordinal)| ordinal);
         let templates = self.set.spec.iter().flat_map(|spec| spec.volume_claim_templates.iter().flatten());
         for template in templates {
@@ -202,7 +202,7 @@ impl<'w> Checker<'w> {
                 higher.filter(|c| c.metadata.deletion_timestamp.is_none() && size(c) < size(template));
             let unexpanded: Vec<String> =
                 unexpanded.filter_map(|claim| claim.metadata.name.clone()).collect();
-            self.report_if(!unexpanded.is_empty(), || format!("lets {name} grow before {unexpanded:?}"));
+            self.report_if(!unexpanded.is_empty(), || format!("expands {name} before {unexpanded:?}"));
         }
     }
 
@@ -219,7 +219,7 @@ impl<'w> Checker<'w> {
             let delete_with_pod = delete_when_scaled && self.rank(ordinal).is_none();
             let is_violated = (is_set && !delete_with_set) || (is_pod && !delete_with_pod);
             self.report_if(is_violated, || {
-                format!("lets claim {claim} go with {} against its policy", owner["name"])
+                format!("gives PVC {claim} the owner {}, against the retention policy", owner["name"])
             });
         }
     }
@@ -237,27 +237,29 @@ impl<'w> Checker<'w> {
         let created: Vec<&str> = creations(plan, "Pod").collect();
         let terminating = self.set.metadata.deletion_timestamp.is_some();
         self.report_if(terminating && !created.is_empty(), || {
-            "makes pods for a set that is being deleted".into()
+            "creates pods for a set that is being deleted".into()
         });
-        self.report_if(self.is_ordered() && created.len() > 1, || format!("makes {created:?} at a time"));
+        self.report_if(self.is_ordered() && created.len() > 1, || format!("creates {created:?} at a time"));
         let mut seen = BTreeSet::new();
         let new_claims: BTreeSet<&str> = creations(plan, "PersistentVolumeClaim").collect();
         for name in created {
             let existing = self.world.pods.get(self.namespace(), name).is_some();
-            self.report_if(existing || !seen.insert(name), || format!("makes a second {name}"));
+            self.report_if(existing || !seen.insert(name), || format!("creates a second {name}"));
             let ordinal = parent_and_ordinal(name).map_or(-1, |(_, ordinal)| ordinal);
-            self.report_if(self.rank(ordinal).is_none(), || format!("makes {name}, which nobody wants"));
+            self.report_if(self.rank(ordinal).is_none(), || {
+                format!("creates {name}, which is outside the desired ordinals")
+            });
             for claim in claim_names(self.set, ordinal) {
                 let existing = self.world.claims.get(self.namespace(), &claim);
                 let usable = existing.map_or(new_claims.contains(claim.as_str()), |claim| {
                     claim.metadata.deletion_timestamp.is_none()
                 });
                 let usable = usable && !self.is_owned_by_pod(&claim, name);
-                self.report_if(!usable, || format!("makes {name} without its claim {claim}"));
+                self.report_if(!usable, || format!("creates {name} without its PVC {claim}"));
             }
             let skipped = self.first_unavailable().filter(|before| *before < ordinal);
             let is_violated = self.is_ordered() && skipped.is_some();
-            self.report_if(is_violated, || format!("makes {name} before {skipped:?} is available"));
+            self.report_if(is_violated, || format!("creates {name} before {skipped:?} is available"));
         }
         self.check_partition_revisions(plan);
     }
@@ -277,7 +279,7 @@ impl<'w> Checker<'w> {
                 && self.partition().is_some_and(|partition| rank.is_some_and(|rank| rank < partition));
             let revision = &pod["metadata"]["labels"][REVISION_LABEL];
             let is_violated = is_known && is_below_partition && revision != revision_label(current);
-            self.report_if(is_violated, || format!("makes {name} of {revision} below the partition"));
+            self.report_if(is_violated, || format!("creates {name} of {revision} below the partition"));
         }
     }
 
@@ -286,11 +288,11 @@ impl<'w> Checker<'w> {
         let mut replaced = Vec::new();
         for target in deletions(plan, "Pod") {
             let Some(pod) = self.world.pods.get(self.namespace(), &target.name) else {
-                self.violations.push(format!("deletes {}, which is not there", target.name));
+                self.violations.push(format!("deletes {}, which does not exist", target.name));
                 continue;
             };
             let same = Some(&target.uid) == pod.metadata.uid.as_ref() && self.owns(pod);
-            self.report_if(!same, || format!("deletes {}, which is not the set's", target.name));
+            self.report_if(!same, || format!("deletes {}, which the set does not own", target.name));
             let ordinal = ordinal_of(self.set, pod);
             if let Some(ordinal) = ordinal.filter(|ordinal| self.rank(*ordinal).is_some()) {
                 let claim = claim_names(self.set, ordinal).find(|c| self.is_owned_by_pod(c, &target.name));
@@ -340,7 +342,7 @@ impl<'w> Checker<'w> {
             self.replica_count() - desired.filter(|(_, pod)| self.available(pod)).count() as i64;
         let allowed = self.max_unavailable();
         self.report_if(disrupted > 0 && disrupted + unavailable > allowed, || {
-            format!("replaces {deleted:?} with {unavailable} unavailable already; {allowed} may be")
+            format!("replaces {deleted:?} with {unavailable} unavailable already; the limit is {allowed}")
         });
         for ordinal in deleted {
             let Some(pod) = self.pod(*ordinal) else { continue };
@@ -355,7 +357,9 @@ impl<'w> Checker<'w> {
             let outdated = pod_revision(pod) != revision_label(&update);
             self.report_if(!outdated, || format!("replaces {ordinal}, which is of revision {update}"));
             let stuck = is_serving(pod) || stuck_reason(pod, self.now).is_some();
-            self.report_if(self.is_ordered() && !stuck, || format!("replaces {ordinal}, which only starts"));
+            self.report_if(self.is_ordered() && !stuck, || {
+                format!("replaces {ordinal}, which is still starting")
+            });
             let skipped = self.owned().filter(|(higher, pod)| {
                 higher > ordinal
                     && self.rank(*higher).is_some()
@@ -425,7 +429,7 @@ impl<'w> Checker<'w> {
             Action::Delete { target, .. } => target.kind != "ControllerRevision",
             _ => false,
         });
-        self.report_if(acts.is_some(), || format!("does {acts:?} though nothing is left to do"));
+        self.report_if(acts.is_some(), || format!("does {acts:?} although the set has converged"));
     }
 }
 

@@ -18,13 +18,13 @@ pub(crate) fn check(repository: &Repository) -> Vec<Finding> {
 
     let without_reason = external.iter().filter(|name| !repository.reasons.contains(**name));
     let without_reason = without_reason
-        .map(|name| Finding::new(REASONS, 0, format!("no line under Dependencies says why {name} is used")));
+        .map(|name| Finding::new(REASONS, 0, format!("{name} is missing from the Dependencies table")));
     let reason_only = repository.reasons.iter().filter(unused);
-    let reason_only = reason_only
-        .map(|name| Finding::new(REASONS, 0, format!("says why {name} is used, but no crate uses it")));
+    let reason_only =
+        reason_only.map(|name| Finding::new(REASONS, 0, format!("lists {name}, but no crate uses it")));
     let version_only = repository.workspace_dependencies.iter().filter(unused);
-    let version_only = version_only
-        .map(|name| Finding::new(TABLE, 0, format!("has a version of {name}, but no crate uses it")));
+    let version_only =
+        version_only.map(|name| Finding::new(TABLE, 0, format!("declares {name}, but no crate uses it")));
     without_reason.chain(reason_only).chain(version_only).collect()
 }
 
@@ -44,9 +44,9 @@ mod tests {
         assert_eq!(
             formatted(&check(&repository)),
             [
-                "CONTRIBUTING.md: no line under Dependencies says why insta is used",
-                "CONTRIBUTING.md: says why rand is used, but no crate uses it",
-                "Cargo.toml: has a version of tar, but no crate uses it",
+                "CONTRIBUTING.md: insta is missing from the Dependencies table",
+                "CONTRIBUTING.md: lists rand, but no crate uses it",
+                "Cargo.toml: declares tar, but no crate uses it",
             ]
         );
     }

@@ -17,7 +17,7 @@ pub(crate) fn check(files: &[File]) -> Vec<Finding> {
         }
         let problem = match cells[..] {
             [what, cause, _] if what.is_empty() || cause.is_empty() => {
-                Some("say what differs, and why it does".to_owned())
+                Some("state the difference and its reason".to_owned())
             }
             [.., test] => missing(test, files),
             [] => None,
@@ -58,7 +58,7 @@ mod tests {
         assert_eq!(
             formatted(&check(&files)),
             [
-                "docs/COMPATIBILITY.md:6: say what differs, and why it does",
+                "docs/COMPATIBILITY.md:6: state the difference and its reason",
                 "docs/COMPATIBILITY.md:7: there is no test lost in t.rs",
                 "docs/COMPATIBILITY.md:8: there is no file gone.rs",
                 "docs/COMPATIBILITY.md:9: name the test as `file` `function`, not \"by hand\"",

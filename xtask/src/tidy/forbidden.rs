@@ -4,10 +4,10 @@ use super::Finding;
 use super::source::Source;
 
 const UNFINISHED: &[(&[&str], &str)] = &[
-    (&["todo", "!"], "todo! is not done: do it, or leave out what needs it"),
-    (&["unimplemented", "!"], "unimplemented! is not done: do it, or leave out what needs it"),
-    (&["dbg", "!"], "dbg! is for looking, not for keeping"),
-    (&["#", "[", "ignore"], "an ignored test tests nothing: mend it or remove it"),
+    (&["todo", "!"], "todo! is not allowed: implement the code or remove it"),
+    (&["unimplemented", "!"], "unimplemented! is not allowed: implement the code or remove it"),
+    (&["dbg", "!"], "dbg! is not allowed: remove it"),
+    (&["#", "[", "ignore"], "tests must not be ignored: fix it or remove it"),
 ];
 
 const SLEEPS: &[&[&str]] = &[&["thread", ":", ":", "sleep"], &["time", ":", ":", "sleep"]];
@@ -44,10 +44,10 @@ mod tests {
         assert_eq!(
             formatted(&check(&parse("src/a.rs", text))),
             [
-                "src/a.rs:2: todo! is not done: do it, or leave out what needs it",
-                "src/a.rs:6: unimplemented! is not done: do it, or leave out what needs it",
-                "src/a.rs:3: dbg! is for looking, not for keeping",
-                "src/a.rs:5: an ignored test tests nothing: mend it or remove it",
+                "src/a.rs:2: todo! is not allowed: implement the code or remove it",
+                "src/a.rs:6: unimplemented! is not allowed: implement the code or remove it",
+                "src/a.rs:3: dbg! is not allowed: remove it",
+                "src/a.rs:5: tests must not be ignored: fix it or remove it",
             ]
         );
     }

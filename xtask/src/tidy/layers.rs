@@ -11,7 +11,7 @@ pub(crate) fn check(repository: &Repository) -> Vec<Finding> {
     let mut findings = Vec::new();
     for member in &repository.crates {
         let Some(layer) = repository.layers.get(&member.name) else {
-            findings.push(Finding::new(MAP, 0, format!("the map has no line for crate {}", member.name)));
+            findings.push(Finding::new(MAP, 0, format!("the code map has no row for crate {}", member.name)));
             continue;
         };
         for dependency in &member.dependencies {
@@ -31,7 +31,7 @@ pub(crate) fn check(repository: &Repository) -> Vec<Finding> {
             if is_violation {
                 let message = match dependency.is_workspace_member() {
                     true => format!("depends on {}, which is not in a lower layer", dependency.name),
-                    false => format!("is pure and does not depend on {}", dependency.name),
+                    false => format!("is pure and must not depend on {}", dependency.name),
                 };
                 findings.push(Finding::new(&member.name, 0, message));
             }
@@ -40,7 +40,7 @@ pub(crate) fn check(repository: &Repository) -> Vec<Finding> {
     for name in
         repository.layers.keys().filter(|name| !repository.crates.iter().any(|member| member.name == **name))
     {
-        findings.push(Finding::new(MAP, 0, format!("the map has a line for {name}, which is no crate")));
+        findings.push(Finding::new(MAP, 0, format!("the code map lists {name}, which is not a crate")));
     }
     findings
 }
@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn pure_crates_do_not_depend_on_runtimes_save_in_tests() {
         let repository = Repository::with_crates(&[("a", "L3", &["their tokio", "dev their tempfile"])]);
-        assert_eq!(formatted(&check(&repository)), ["a: is pure and does not depend on tokio"]);
+        assert_eq!(formatted(&check(&repository)), ["a: is pure and must not depend on tokio"]);
     }
 
     #[test]
@@ -88,8 +88,8 @@ mod tests {
         assert_eq!(
             formatted(&check(&repository)),
             [
-                "ARCHITECTURE.md: the map has no line for crate a",
-                "ARCHITECTURE.md: the map has a line for b, which is no crate",
+                "ARCHITECTURE.md: the code map has no row for crate a",
+                "ARCHITECTURE.md: the code map lists b, which is not a crate",
             ]
         );
     }

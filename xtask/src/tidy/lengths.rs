@@ -45,13 +45,11 @@ fn check_with(
 fn length_violation(name: &str, lines: usize, limit: usize, allowed: Option<usize>) -> Option<String> {
     match allowed {
         None if lines > limit => {
-            Some(format!("{name} has {lines} lines of code, more than {limit}: split it by idea"))
+            Some(format!("{name} has {lines} lines of code, more than {limit}: split it by topic"))
         }
-        Some(_) if lines <= limit => {
-            Some(format!("{name} has {lines} lines of code: it needs no exception any more"))
-        }
+        Some(_) if lines <= limit => Some(format!("{name} has {lines} lines of code: remove its exception")),
         Some(allowed) if lines != allowed => Some(format!(
-            "{name} has {lines} lines of code, its exception says {allowed}: it may only shrink, and so does the exception"
+            "{name} has {lines} lines of code, but its exception is {allowed}: shorten the code or lower the exception"
         )),
         _ => None,
     }
@@ -125,7 +123,7 @@ mod tests {
         assert_eq!(formatted(&check(&[long(70)])), [""; 0]);
         assert_eq!(
             formatted(&check(&[long(71)])),
-            ["a.rs:1: long has 71 lines of code, more than 70: split it by idea"]
+            ["a.rs:1: long has 71 lines of code, more than 70: split it by topic"]
         );
     }
 
@@ -141,7 +139,7 @@ mod tests {
         let one_more = parse("a.rs", &format!("{text}const C: u8 = 1;\n"));
         assert_eq!(
             formatted(&check(&[one_more])),
-            ["a.rs: the file has 501 lines of code, more than 500: split it by idea"]
+            ["a.rs: the file has 501 lines of code, more than 500: split it by topic"]
         );
     }
 
@@ -151,11 +149,11 @@ mod tests {
         assert_eq!(with(80, 80), [""; 0]);
         for lines in [79, 81] {
             let expected = format!(
-                "a.rs:1: long has {lines} lines of code, its exception says 80: it may only shrink, and so does the exception"
+                "a.rs:1: long has {lines} lines of code, but its exception is 80: shorten the code or lower the exception"
             );
             assert_eq!(with(lines, 80), [expected]);
         }
-        assert_eq!(with(70, 80), ["a.rs:1: long has 70 lines of code: it needs no exception any more"]);
+        assert_eq!(with(70, 80), ["a.rs:1: long has 70 lines of code: remove its exception"]);
     }
 
     #[test]

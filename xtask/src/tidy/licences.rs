@@ -60,8 +60,8 @@ impl Allowed {
 pub(crate) fn check(repository: &Repository) -> Vec<Finding> {
     let refused = repository.packages.iter().filter(|package| !repository.allowed.allows(package));
     let finding = |package: &Package| {
-        let licence = package.license.as_deref().unwrap_or("no licence that cargo knows of");
-        let message = format!("{} {} has {licence}, which is not on the list", package.name, package.version);
+        let licence = package.license.as_deref().unwrap_or("an unknown licence");
+        let message = format!("{} {} has {licence}, which is not allowed", package.name, package.version);
         Finding::new(LIST, 0, message)
     };
     refused.map(finding).collect()
@@ -195,8 +195,8 @@ x = \"Nor-this\"
         assert_eq!(
             formatted(&check(&repository)),
             [
-                "deny.toml: b 1.0.0 has GPL-3.0, which is not on the list",
-                "deny.toml: c 1.0.0 has no licence that cargo knows of, which is not on the list",
+                "deny.toml: b 1.0.0 has GPL-3.0, which is not allowed",
+                "deny.toml: c 1.0.0 has an unknown licence, which is not allowed",
             ]
         );
     }

@@ -32,7 +32,7 @@ impl Source {
     /// A finding when it is not Rust.
     pub(crate) fn parse(path: &str, text: &str) -> Result<Self, Finding> {
         let stream = TokenStream::from_str(text).map_err(|error| {
-            Finding::new(path, error.span().start().line, format!("this is not Rust: {error}"))
+            Finding::new(path, error.span().start().line, format!("cannot parse the file: {error}"))
         })?;
         let mut source = Self { path: path.to_owned(), tokens: Vec::new() };
         let lines: Vec<&str> = text.lines().collect();
@@ -172,6 +172,6 @@ mod tests {
     #[test]
     fn invalid_rust_is_a_finding() {
         let finding = Source::parse("a.rs", "fn a() {\n}}\n").unwrap_err();
-        assert!(finding.to_string().starts_with("a.rs:2: this is not Rust"), "{finding}");
+        assert!(finding.to_string().starts_with("a.rs:2: cannot parse the file"), "{finding}");
     }
 }

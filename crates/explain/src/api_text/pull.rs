@@ -27,6 +27,8 @@ pub(crate) enum PullFailure {
 const ERROR_PATTERNS: &[(&str, PullFailure)] = &[
     ("through proxy ", PullFailure::Proxy),
     ("not enough disk space", PullFailure::DiskFull),
+    ("requires credentials", PullFailure::Unauthorized),
+    ("rejected the credentials", PullFailure::Unauthorized),
     ("asks for credentials", PullFailure::Unauthorized),
     ("refuses these credentials", PullFailure::Unauthorized),
     ("unauthorized", PullFailure::Unauthorized),

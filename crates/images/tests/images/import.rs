@@ -106,7 +106,7 @@ fn non_image_input_is_rejected() {
     assert_eq!(refusal("root:x:0:0:root:/root:/bin/bash\n".repeat(100).as_bytes()), not);
     let files = refusal(&Tar::new().file("etc/passwd", "").bytes());
     assert!(
-        files.starts_with(&format!("{shown} holds files, but no image: write it with docker save")),
+        files.starts_with(&format!("{shown} contains files, but no image: write it with docker save")),
         "{files}"
     );
     assert!(refusal(b"").starts_with(&format!("{shown} is empty: ")));

@@ -53,13 +53,13 @@ async fn credentials_are_sent_on_any_challenge() {
         );
         assert_eq!(
             pull_error(&registry, Auth::Anonymous).await,
-            "HOST asks for credentials, or has no such image; check the name, or give credentials (imagePullSecrets, \
+            "HOST requires credentials, or has no such image; check the name, or give credentials (imagePullSecrets, \
              --creds)"
         );
         let wrong = Auth::Basic { username: "stead".into(), password: "open".into() };
         assert_eq!(
             pull_error(&registry, wrong).await,
-            "HOST refuses these credentials, or has no such image; check the name and the credentials \
+            "HOST rejected the credentials, or has no such image; check the name and the credentials \
              (imagePullSecrets, --creds)"
         );
     }
@@ -132,7 +132,7 @@ async fn a_registry_token_is_used_as_it_is() {
     .await;
     pull(&registry, Auth::Token { token: "ready".into() }).await.unwrap();
     let message = pull_error(&registry, Auth::Token { token: "old".into() }).await;
-    assert!(message.starts_with("HOST refuses these credentials"), "{message}");
+    assert!(message.starts_with("HOST rejected the credentials"), "{message}");
     assert_eq!(registry.requests("GET /token").len(), 0);
 }
 
@@ -241,7 +241,7 @@ async fn a_mirror_has_credentials_of_its_own() {
     };
     pull("stead:sesame@", Auth::Anonymous).await.unwrap();
     let error = pull("", valid_auth()).await.unwrap_err().to_string();
-    assert!(error.contains(&format!("mirror {} asks for credentials", mirror.host)), "{error}");
+    assert!(error.contains(&format!("mirror {} requires credentials", mirror.host)), "{error}");
 }
 
 #[tokio::test]

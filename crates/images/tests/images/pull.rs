@@ -208,7 +208,7 @@ async fn basic_auth_registry_requires_password() {
     assert_eq!(
         error.to_string(),
         format!(
-            "cannot pull {name}: {} asks for credentials, or has no such image; check the name, or give credentials \
+            "cannot pull {name}: {} requires credentials, or has no such image; check the name, or give credentials \
              (imagePullSecrets, --creds)",
             registry.host
         )
@@ -271,7 +271,7 @@ async fn error_names_unreachable_registry() {
         error.to_string(),
         format!(
             "cannot pull {name}: {host} cannot be reached: Connection refused (os error 111); check the network, \
-             name a mirror with --registry-mirror, or bring the image in with \"stead image import\""
+             set a mirror with --registry-mirror, or import the image with \"stead image import\""
         )
     );
 }

@@ -28,7 +28,7 @@ pub fn violations(world: &World, key: &Key, plan: &Plan, now: Timestamp) -> Vec<
     let created: Vec<Pod> = created.collect();
     let set = world.daemon_sets.get(&key.namespace, &key.name);
     let Some((set, spec)) = set.and_then(|set| Some((&**set, set.spec.as_ref()?))) else {
-        return created.iter().map(|_| "makes a pod for a set that is not there".to_owned()).collect();
+        return created.iter().map(|_| "creates a pod for a set that does not exist".to_owned()).collect();
     };
     let hash = current_hash(world, set, plan);
     let mut checker = Checker { world, set, spec, now, hash, violations: Vec::new() };
@@ -169,24 +169,24 @@ impl<'w> Checker<'w> {
     fn check_creations(&mut self, created: &[Pod]) {
         let is_terminating = self.set.metadata.deletion_timestamp.is_some();
         self.report_if(is_terminating && !created.is_empty(), || {
-            "makes pods for a set that is being deleted".to_owned()
+            "creates pods for a set that is being deleted".to_owned()
         });
         for (number, pod) in created.iter().enumerate() {
             let node_name = node_of(pod);
             let node = self.world.nodes.get("", node_name);
             let is_wanted = node.is_some_and(|node| self.should_run_on(node, &["NoSchedule", "NoExecute"]));
             self.report_if(!is_wanted, || {
-                format!("makes a pod for node {node_name:?}, which is to have none")
+                format!("creates a pod for node {node_name:?}, which is not eligible")
             });
             let is_second = created[..number].iter().any(|other| node_of(other) == node_name);
             let node_pods: Vec<&Pod> =
                 self.active_pods().filter(|existing| node_of(existing) == node_name).collect();
             let replaces = self.surges() && node_pods.iter().all(|existing| !self.is_updated(existing));
             self.report_if(is_second || (!node_pods.is_empty() && !replaces), || {
-                format!("makes a second pod for {node_name}")
+                format!("creates a second pod for {node_name}")
             });
             self.report_if(!self.is_updated(pod), || {
-                format!("makes a pod of an older template for {node_name}")
+                format!("creates a pod of an older template for {node_name}")
             });
         }
     }
@@ -223,10 +223,12 @@ impl<'w> Checker<'w> {
         let max_unavailable =
             if max_unavailable == 0 && !self.surges() && !is_on_delete { 1 } else { max_unavailable };
         self.report_if(disrupted > 0 && unavailable > max_unavailable, || {
-            format!("leaves {unavailable} nodes without a pod that is available; {max_unavailable} may be")
+            format!(
+                "leaves {unavailable} nodes without a pod that is available; the limit is {max_unavailable}"
+            )
         });
         for pod in current {
-            self.report_if(true, || format!("deletes {:?}, which is as it is to be", pod.metadata.name));
+            self.report_if(true, || format!("deletes {:?}, which is up to date", pod.metadata.name));
         }
     }
 }

@@ -18,7 +18,7 @@ const INDEX_ANNOTATION: &str = "batch.kubernetes.io/job-completion-index";
 pub fn violations(world: &World, key: &Key, plan: &Plan) -> Vec<String> {
     let new_pods: Vec<&Value> = plan.actions.iter().filter_map(created).collect();
     let Some(job) = world.jobs.get(&key.namespace, &key.name) else {
-        return new_pods.iter().map(|_| "makes a pod for a job that is not there".to_owned()).collect();
+        return new_pods.iter().map(|_| "creates a pod for a job that does not exist".to_owned()).collect();
     };
     let spec = job.spec.clone().unwrap_or_default();
     let status = job.status.clone().unwrap_or_default();
@@ -113,14 +113,14 @@ impl<'w> Checker<'w> {
             .collect();
         let final_conditions = ["Complete", "Failed", "SuccessCriteriaMet", "FailureTarget"];
         let is_job_finished = conditions.iter().any(|entry| final_conditions.contains(entry));
-        self.report_if(is_job_finished, || format!("makes {first} for a job that has come to its end"));
-        self.report_if(self.spec.suspend == Some(true), || format!("makes {first} for a suspended job"));
+        self.report_if(is_job_finished, || format!("creates {first} for a finished job"));
+        self.report_if(self.spec.suspend == Some(true), || format!("creates {first} for a suspended job"));
         let is_terminating = self.job.metadata.deletion_timestamp.is_some();
-        self.report_if(is_terminating, || format!("makes {first} for a job that is being deleted"));
+        self.report_if(is_terminating, || format!("creates {first} for a job that is being deleted"));
         let manager =
             self.spec.managed_by.clone().unwrap_or_else(|| "kubernetes.io/job-controller".to_owned());
         self.report_if(manager != "kubernetes.io/job-controller", || {
-            format!("makes {first} in place of {manager}")
+            format!("creates {first} in place of {manager}")
         });
         let running =
             i32::try_from(self.pods().filter(is_active).count() + new_pods.len()).unwrap_or(i32::MAX);
@@ -142,17 +142,19 @@ impl<'w> Checker<'w> {
         for pod in new_pods {
             let meta = &pod["metadata"];
             let is_new = names.insert(meta["name"].to_string());
-            self.report_if(!is_new, || format!("makes {} twice", meta["name"]));
+            self.report_if(!is_new, || format!("creates {} twice", meta["name"]));
             let finalizers = meta["finalizers"].as_array().into_iter().flatten();
             let is_tracked = finalizers.into_iter().any(|entry| entry == TRACKING_FINALIZER);
-            self.report_if(!is_tracked, || format!("makes {}, which nobody would count", meta["name"]));
+            self.report_if(!is_tracked, || {
+                format!("creates {} without the tracking finalizer", meta["name"])
+            });
             if self.is_indexed() {
                 let index = meta["annotations"][INDEX_ANNOTATION].as_str().unwrap_or_default().to_owned();
                 self.report_if(self.is_index_completed(&index), || {
-                    format!("makes a pod for index {index}, which has succeeded")
+                    format!("creates a pod for index {index}, which has succeeded")
                 });
                 let is_free = used_indexes.insert(index.clone());
-                self.report_if(!is_free, || format!("makes a second pod for index {index}"));
+                self.report_if(!is_free, || format!("creates a second pod for index {index}"));
             }
         }
     }
@@ -185,7 +187,9 @@ impl<'w> Checker<'w> {
                     let is_deleted_next = matches!(plan.actions.get(position + 1), Some(Action::Delete { target: next, .. }) if next == target);
                     let is_allowed =
                         !is_finished(pod) || is_deleted_next || self.is_accounted_for(&status, pod);
-                    self.report_if(!is_allowed, || format!("lets {} go before it is counted", target.name));
+                    self.report_if(!is_allowed, || {
+                        format!("removes the finalizer of {} before it is counted", target.name)
+                    });
                 }
                 _ => {}
             }

@@ -38,7 +38,7 @@ pub fn violations(world: &World, key: &Key, plan: &Plan, _now: Timestamp) -> Vec
                 let claim = claim.filter(|claim| claim.metadata.uid.as_deref() == Some(&target.uid));
                 match claim {
                     Some(claim) => problems.extend(pvc_deletion_violations(world, claim, &retained)),
-                    None => problems.push(format!("deletes {}, which is not there", target.name)),
+                    None => problems.push(format!("deletes {}, which does not exist", target.name)),
                 }
             }
             Action::RecordEvent { .. } => {}
@@ -49,7 +49,7 @@ pub fn violations(world: &World, key: &Key, plan: &Plan, _now: Timestamp) -> Vec
     if let Some(set) = set.filter(|_| deleted) {
         let annotations = set.metadata.annotations.as_ref();
         if annotations.and_then(|all| all.get(WHEN_NODE_LOST)).is_none_or(|existing| existing != REBUILD) {
-            problems.push("rebuilds a set that did not ask for it".to_owned());
+            problems.push("rebuilds a set that has not opted in".to_owned());
         }
         let (ready_count, desired) = ready_and_desired(world, set);
         if ready_count * 2 <= desired {

@@ -25,7 +25,7 @@ pub(crate) fn violations<K: Replicated>(world: &World, key: &Key, plan: &Plan) -
     let mut problems = Vec::new();
     let Some(set) = K::table(world).get(&key.namespace, &key.name) else {
         if !plan.actions.is_empty() {
-            problems.push("acts for what is not there".to_owned());
+            problems.push("acts on an object that does not exist".to_owned());
         }
         return problems;
     };
@@ -49,11 +49,11 @@ pub(crate) fn violations<K: Replicated>(world: &World, key: &Key, plan: &Plan) -
     };
     report_if(
         meta.deletion_timestamp.is_some() && created > 0,
-        format!("makes pods for a {kind} that is being deleted"),
+        format!("creates pods for a {kind} that is being deleted"),
     );
     report_if(
         created > 0 && active.len() + created > desired,
-        format!("makes {created} pods beside {}", active.len()),
+        format!("creates {created} pods in addition to {}", active.len()),
     );
     report_if(removed.len() < deleted.len(), format!("deletes pods that do not count for the {kind}"));
     report_if(

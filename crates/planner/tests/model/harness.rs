@@ -255,7 +255,7 @@ fn record_create(object: &Value, effects: &mut PlanEffects) {
         "PersistentVolumeClaim" => {
             assert!(effects.next.claims.insert(parse_claim_name(name)), "{name} is made twice");
         }
-        kind => panic!("makes {kind} {name}"),
+        kind => panic!("creates {kind} {name}"),
     }
 }
 

@@ -85,7 +85,7 @@ proptest! {
         for waiting in &final_plan.waiting_on {
             let blocker = world.find(&waiting.blocker.kind, &waiting.blocker.namespace, &waiting.blocker.name);
             let blocker = blocker.filter(|blocker| blocker.metadata().uid.as_deref() == Some(&*waiting.blocker.uid));
-            prop_assert!(blocker.is_some(), "{:?} waits for what is not there: {:?}", waiting, case);
+            prop_assert!(blocker.is_some(), "{:?} waits for a missing object: {:?}", waiting, case);
             let wakes = blocker.is_some_and(|blocker| StatefulSetPlanner.keys(&world, &blocker).contains(&key()));
             prop_assert!(wakes, "nobody looks again when {:?} changes: {:?}", waiting.blocker, case);
         }

@@ -46,22 +46,22 @@ fn check_plan_in(world: &World, sim: &Sim, actions: Vec<Action>) -> String {
 #[test]
 fn detects_duplicate_pod() {
     let sim = sim_after("set replicas=2\n ready web-0\n delete web-1");
-    assert_eq!(check_plan(&sim, vec![create("Pod", "web-1")]), "makes a second web-1");
+    assert_eq!(check_plan(&sim, vec![create("Pod", "web-1")]), "creates a second web-1");
     let sim = sim_after("set replicas=2 parallel");
     let sim_without_pods = {
         let mut world = sim.world.clone();
         world.pods = planner::world::Table::default();
         check_plan_in(&world, &sim, vec![create("Pod", "web-1"), create("Pod", "web-1")])
     };
-    assert_eq!(sim_without_pods, "makes a second web-1");
+    assert_eq!(sim_without_pods, "creates a second web-1");
 }
 
 #[test]
 fn detects_skipped_predecessor() {
     let sim = sim_after("set replicas=3\n ready web-0\n unready web-1");
-    assert_eq!(check_plan(&sim, vec![create("Pod", "web-2")]), "makes web-2 before Some(1) is available");
+    assert_eq!(check_plan(&sim, vec![create("Pod", "web-2")]), "creates web-2 before Some(1) is available");
     let sim = sim_after("set replicas=3 min-ready=10\n ready web-0");
-    assert_eq!(check_plan(&sim, vec![create("Pod", "web-1")]), "makes web-1 before Some(0) is available");
+    assert_eq!(check_plan(&sim, vec![create("Pod", "web-1")]), "creates web-1 before Some(0) is available");
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn detects_missing_pvc_and_undesired_ordinal() {
     world.pods = planner::world::Table::default();
     world.claims = planner::world::Table::default();
     let reported = check_plan_in(&world, &sim, vec![create("Pod", "web-0")]);
-    assert_eq!(reported, "makes web-0 without its claim data-web-0");
+    assert_eq!(reported, "creates web-0 without its PVC data-web-0");
     let reported = check_plan_in(
         &world,
         &sim,
@@ -80,7 +80,7 @@ fn detects_missing_pvc_and_undesired_ordinal() {
     assert_eq!(reported, "");
     let sim = sim_after("up replicas=1 parallel");
     let reported = check_plan(&sim, vec![create("Pod", "web-1")]);
-    assert!(reported.starts_with("makes web-1, which nobody wants"), "{reported}");
+    assert!(reported.starts_with("creates web-1, which is outside the desired ordinals"), "{reported}");
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn detects_deletion_violating_order_budget_or_partition() {
     let sim = sim_after("up replicas=3\n image web:2");
     // web-2 is terminating already: the budget is spent.
     let reported = check_plan(&sim, vec![delete(&sim, "Pod", "web-1")]);
-    assert_eq!(reported, "replaces [1] with 1 unavailable already; 1 may be");
+    assert_eq!(reported, "replaces [1] with 1 unavailable already; the limit is 1");
     let sim = sim_after("up replicas=3 partition=3\n image web:2");
     let reported = check_plan(&sim, vec![delete(&sim, "Pod", "web-0")]);
     assert!(reported.contains("replaces 0, which the update strategy keeps"), "{reported}");
@@ -130,7 +130,7 @@ fn detects_out_of_order_expansion() {
         vec![Action::Patch { target, patch }]
     };
     assert_eq!(check_plan(&sim, expand("data-web-2")), "");
-    assert_eq!(check_plan(&sim, expand("data-web-1")), "lets data-web-1 grow before [\"data-web-2\"]");
+    assert_eq!(check_plan(&sim, expand("data-web-1")), "expands data-web-1 before [\"data-web-2\"]");
 }
 
 #[test]
@@ -142,9 +142,9 @@ fn detects_deleted_or_modified_pvc() {
     let patch = |patch: Value| vec![Action::Patch { target: target.clone(), patch }];
     let reported =
         check_plan(&sim, patch(json!({"metadata": {"uid": "x"}, "spec": {"volumeName": "other"}})));
-    assert_eq!(reported, "changes more of claim data-web-0 than its owners");
+    assert_eq!(reported, "changes more of PVC data-web-0 than its owners");
     let sized = |size: &str| json!({"metadata": {"uid": "x"}, "spec": {"resources": {"requests": {"storage": size}}}});
-    assert_eq!(check_plan(&sim, patch(sized("512Mi"))), "lets claim data-web-0 shrink");
+    assert_eq!(check_plan(&sim, patch(sized("512Mi"))), "shrinks PVC data-web-0");
     assert_eq!(check_plan(&sim, patch(json!({"metadata": {"uid": "x", "ownerReferences": []}}))), "");
 }
 
@@ -153,11 +153,11 @@ fn detects_actions_for_terminating_or_converged_set() {
     let sim = sim_after("set replicas=2\n ready web-0\n delete-set foregroundDeletion");
     assert!(
         check_plan(&sim, vec![create("Pod", "web-1")])
-            .starts_with("makes pods for a set that is being deleted")
+            .starts_with("creates pods for a set that is being deleted")
     );
     let sim = sim_after("up replicas=1");
     let reported = check_plan(&sim, vec![create("ControllerRevision", "web-x")]);
-    assert!(reported.contains("though nothing is left to do"), "{reported}");
+    assert!(reported.contains("although the set has converged"), "{reported}");
 }
 
 /// Returns a copy of the simulator's world without pods.
@@ -172,25 +172,31 @@ fn detects_concurrent_creation_and_reserved_ordinal() {
     let sim = sim_after("set replicas=3");
     let reported =
         check_plan_in(&without_pods(&sim), &sim, vec![create("Pod", "web-0"), create("Pod", "web-1")]);
-    assert!(reported.starts_with(r#"makes ["web-0", "web-1"] at a time"#), "{reported}");
+    assert!(reported.starts_with(r#"creates ["web-0", "web-1"] at a time"#), "{reported}");
     let sim = sim_after("set replicas=2 parallel\n reserve 1");
     assert_eq!(
         check_plan(&sim, vec![create("Pod", "web-1")]),
-        "makes a second web-1; makes web-1, which nobody wants"
+        "creates a second web-1; creates web-1, which is outside the desired ordinals"
     );
 }
 
 #[test]
 fn detects_deletion_of_unowned_pod() {
     let sim = sim_after("set replicas=2 parallel\n ready web-0\n foreign web-7");
-    assert_eq!(check_plan(&sim, vec![delete(&sim, "Pod", "web-7")]), "deletes web-7, which is not the set's");
+    assert_eq!(
+        check_plan(&sim, vec![delete(&sim, "Pod", "web-7")]),
+        "deletes web-7, which the set does not own"
+    );
     let deletion = delete(&sim, "Pod", "web-0");
-    assert_eq!(check_plan_in(&without_pods(&sim), &sim, vec![deletion]), "deletes web-0, which is not there");
+    assert_eq!(
+        check_plan_in(&without_pods(&sim), &sim, vec![deletion]),
+        "deletes web-0, which does not exist"
+    );
     let Action::Delete { mut target, .. } = delete(&sim, "Pod", "web-1") else { return };
     target.uid = "its predecessor".into();
     let reported =
         check_plan(&sim, vec![Action::Delete { target, resource_version: None, grace_period: None }]);
-    assert!(reported.starts_with("deletes web-1, which is not the set's"), "{reported}");
+    assert!(reported.starts_with("deletes web-1, which the set does not own"), "{reported}");
     let sim = sim_after("up replicas=1\n delete-set foregroundDeletion");
     let reported = check_plan(&sim, vec![delete(&sim, "Pod", "web-0")]);
     assert!(reported.starts_with("deletes pods of a set that is being deleted"), "{reported}");
@@ -202,7 +208,7 @@ fn detects_unjustified_pod_replacement() {
     let reported = check_plan(&sim, vec![delete(&sim, "Pod", "web-1")]);
     assert!(reported.contains("replaces 1, which is of revision web-"), "{reported}");
     let sim = sim_after("up replicas=2\n unready web-1\n image web:2");
-    assert_eq!(check_plan(&sim, vec![delete(&sim, "Pod", "web-1")]), "replaces 1, which only starts");
+    assert_eq!(check_plan(&sim, vec![delete(&sim, "Pod", "web-1")]), "replaces 1, which is still starting");
     let sim = sim_after("up replicas=2\n pause\n image web:2");
     let reported = check_plan(&sim, vec![delete(&sim, "Pod", "web-1")]);
     assert_eq!(reported, "replaces 1, which the update strategy keeps");
@@ -236,12 +242,15 @@ fn owned_by(sim: &Sim, claim: &str, kind: &str, name: &str) -> Action {
 fn detects_retention_policy_violation() {
     let sim = sim_after("up replicas=2 claims");
     let reported = check_plan(&sim, vec![owned_by(&sim, "data-web-1", "StatefulSet", "web")]);
-    assert_eq!(reported, r#"lets claim data-web-1 go with "web" against its policy"#);
+    assert_eq!(reported, r#"gives PVC data-web-1 the owner "web", against the retention policy"#);
     let reported = check_plan(&sim, vec![owned_by(&sim, "data-web-1", "Pod", "web-1")]);
-    assert_eq!(reported, r#"lets claim data-web-1 go with "web-1" against its policy"#);
+    assert_eq!(reported, r#"gives PVC data-web-1 the owner "web-1", against the retention policy"#);
     let sim = sim_after("up replicas=2 claims when-scaled=Delete");
     let reported = check_plan(&sim, vec![owned_by(&sim, "data-web-1", "Pod", "web-1")]);
-    assert_eq!(reported, r#"lets claim data-web-1 go with "web-1" against its policy"#, "web-1 stays");
+    assert_eq!(
+        reported, r#"gives PVC data-web-1 the owner "web-1", against the retention policy"#,
+        "web-1 stays"
+    );
 }
 
 #[test]
@@ -257,12 +266,12 @@ fn detects_reuse_of_pvc_owned_by_previous_pod() {
     pods.insert((**world.pods.get("default", "web-0").expect("web-0")).clone());
     world.pods = pods;
     let reported = check_plan_in(&world, &sim, vec![create("Pod", "web-1")]);
-    assert_eq!(reported, "makes web-1 without its claim data-web-1");
+    assert_eq!(reported, "creates web-1 without its PVC data-web-1");
 }
 
 #[test]
 fn detects_actions_for_missing_set() {
     let sim = Sim::new();
-    assert_eq!(check_plan(&sim, vec![create("Pod", "web-0")]), "acts for a set that is not there");
+    assert_eq!(check_plan(&sim, vec![create("Pod", "web-0")]), "acts on a set that does not exist");
     assert_eq!(check_plan(&sim, vec![]), "");
 }

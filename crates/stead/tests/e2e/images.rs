@@ -257,7 +257,7 @@ fn pull_failure_is_reported_in_one_sentence() {
     registry.corrupt_layer();
     stead.apply(&pod("spoiled", "spoiled", "IfNotPresent"));
     let event = stead.event("pod/spoiled", "Failed");
-    assert!(event.contains(&format!("mirror {} sent what cannot be used: ", registry.host)), "{event}");
+    assert!(event.contains(&format!("mirror {} sent an unusable image: ", registry.host)), "{event}");
     assert!(event.contains("sha256:"), "it names the digest: {event}");
 }
 
@@ -318,7 +318,7 @@ fn private_image_is_pulled_with_image_pull_secrets() {
     stead.apply(&pod("nobody", &image, "Always"));
     wait_for_waiting_reason(&stead, "nobody", "ErrImagePull");
     let event = stead.event("pod/nobody", "Failed");
-    assert!(event.contains("asks for credentials"), "{event}");
+    assert!(event.contains("requires credentials"), "{event}");
 
     let pod_with_secrets = |name: &str| {
         pod(name, &image, "Always")
@@ -355,7 +355,7 @@ fn private_image_is_pulled_with_image_pull_secrets() {
     };
     let docker = tempfile::tempdir().expect("a folder");
     let (pulled, text) = pull("", docker.path());
-    assert!(!pulled && text.contains("asks for credentials"), "{text}");
+    assert!(!pulled && text.contains("requires credentials"), "{text}");
     assert_eq!(pull(" --creds stead:sesame", docker.path()), (true, String::new()));
     let file = serde_json::json!({"auths": {&registry.host: {"username": "stead", "password": "sesame"}}});
     std::fs::write(docker.path().join("config.json"), file.to_string()).expect("a file");

@@ -163,7 +163,7 @@ impl JobModel {
     fn write(&self, state: &State, action: &Action) -> Option<Write> {
         let pod = |name: &str| {
             let mut existing = state.pods.iter().filter(|pod| self.name(pod.id) == name);
-            existing.next().unwrap_or_else(|| panic!("{name} is not there")).id
+            existing.next().unwrap_or_else(|| panic!("{name} does not exist")).id
         };
         Some(match action {
             Action::Create(object) => Write::Create(self.intern_pod(object)),
@@ -373,10 +373,10 @@ impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Ends(pod, phase) => write!(f, "pod {pod} turns {phase:?}"),
-            Self::Deleted(pod) => write!(f, "somebody deletes pod {pod}"),
+            Self::Deleted(pod) => write!(f, "a user deletes pod {pod}"),
             Self::TimePasses => write!(f, "time passes"),
-            Self::Suspended(true) => write!(f, "somebody suspends the job"),
-            Self::Suspended(false) => write!(f, "somebody lets the job go on"),
+            Self::Suspended(true) => write!(f, "a user suspends the job"),
+            Self::Suspended(false) => write!(f, "a user resumes the job"),
         }
     }
 }

@@ -42,19 +42,19 @@ impl fmt::Display for Event {
         match self {
             Self::PhaseChanged(ordinal, phase) => write!(f, "web-{ordinal} turns {phase:?}"),
             Self::Terminated(ordinal) => write!(f, "web-{ordinal}'s processes are gone"),
-            Self::Deleted(ordinal) => write!(f, "somebody deletes web-{ordinal}"),
-            Self::NameTaken(ordinal) => write!(f, "somebody makes another web-{ordinal}"),
-            Self::NameFreed(ordinal) => write!(f, "somebody takes the other web-{ordinal} away"),
+            Self::Deleted(ordinal) => write!(f, "a user deletes web-{ordinal}"),
+            Self::NameTaken(ordinal) => write!(f, "a user creates another web-{ordinal}"),
+            Self::NameFreed(ordinal) => write!(f, "a user takes the other web-{ordinal} away"),
             Self::Provisioned(ordinal) => write!(f, "data-web-{ordinal} is bound"),
             Self::ClaimDeleted(ordinal) => write!(f, "data-web-{ordinal} is deleted"),
             Self::ClaimRemoved(ordinal) => write!(f, "data-web-{ordinal} is gone"),
-            Self::Scaled(replicas) => write!(f, "somebody scales to {replicas}"),
-            Self::StartOrdinalChanged(start) => write!(f, "somebody lets ordinals start at {start}"),
+            Self::Scaled(replicas) => write!(f, "a user scales to {replicas}"),
+            Self::StartOrdinalChanged(start) => write!(f, "a user sets the start ordinal to {start}"),
             Self::Template(rev) => {
-                write!(f, "somebody changes the template to r{rev}, which is r0 from now on")
+                write!(f, "a user changes the template to r{rev}, which is r0 from now on")
             }
-            Self::Paused(true) => write!(f, "somebody pauses the set"),
-            Self::Paused(false) => write!(f, "somebody lets the set go on"),
+            Self::Paused(true) => write!(f, "a user pauses the set"),
+            Self::Paused(false) => write!(f, "a user resumes the set"),
             Self::NodeLost => write!(f, "the node is lost"),
             Self::NodeRecovered => write!(f, "the node is back"),
         }

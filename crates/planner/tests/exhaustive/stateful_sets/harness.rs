@@ -318,7 +318,7 @@ impl Harness {
                 Write::CreateClaim(ordinal(name), owner(&object["metadata"]["ownerReferences"]))
             }
             "ControllerRevision" => Write::CreateRevision(self.rev_named(name)),
-            kind => panic!("makes {kind} {name}"),
+            kind => panic!("creates {kind} {name}"),
         }
     }
 

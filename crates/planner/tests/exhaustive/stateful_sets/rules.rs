@@ -103,7 +103,7 @@ impl PlanChecker<'_> {
             Claim::Terminating => false,
             Claim::Pending(owner) | Claim::Bound(owner) => owner != Owner::DeletedPod,
         };
-        ensure(usable, || format!("web-{ordinal} is made on a claim that is not there to stay"))
+        ensure(usable, || format!("web-{ordinal} is created with a missing or terminating PVC"))
     }
 
     fn check_deletion(&self, ordinal: usize) -> Result<(), String> {
@@ -203,7 +203,9 @@ impl PlanChecker<'_> {
         let allowed = self.config.max_unavailable();
         let unavailable = self.state.unavailable(self.config);
         ensure(spent == 0 || unavailable + spent <= allowed, || {
-            format!("{spent} available replicas go while {unavailable} are not available; {allowed} may be")
+            format!(
+                "{spent} available replicas go while {unavailable} are not available; the limit is {allowed}"
+            )
         })
     }
 
@@ -213,7 +215,7 @@ impl PlanChecker<'_> {
         let has_actions =
             self.planned.writes.iter().any(|w| !is_status(w) && !matches!(w, Write::DeleteRevision(_)));
         let reached = current_state_matches(self.config, self.state);
-        ensure(!(has_actions && reached), || "something is done though nothing is left to do".into())?;
+        ensure(!(has_actions && reached), || "something is done although the set has converged".into())?;
         let lacks_wait_reason =
             !has_actions && !reached && self.state.observed && self.planned.wait_reasons.is_empty();
         ensure(!lacks_wait_reason, || "it waits, and does not say why".into())?;

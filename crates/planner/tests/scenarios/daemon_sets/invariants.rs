@@ -35,25 +35,25 @@ fn detects_duplicate_pod_and_ineligible_node() {
     let check = |sim: &Sim, actions| check_plan(sim, &DaemonSetPlanner, "agent", actions);
     assert_eq!(
         check(&sim, vec![Action::Create(pod_for_node(&sim, "node-a"))]),
-        "makes a second pod for node-a"
+        "creates a second pod for node-a"
     );
     assert_eq!(
         check(&sim, vec![Action::Create(pod_for_node(&sim, "node-b"))]),
-        "makes a pod for node \"node-b\", which is to have none"
+        "creates a pod for node \"node-b\", which is not eligible"
     );
     let mut tainted = node("node-b", None);
     tainted["spec"] = json!({"taints": [{"key": "busy", "effect": "NoSchedule"}]});
     sim.world.apply(("v1", "Node"), tainted).expect("a node");
     let for_tainted = check(&sim, vec![Action::Create(pod_for_node(&sim, "node-b"))]);
-    assert_eq!(for_tainted, "makes a pod for node \"node-b\", which is to have none");
+    assert_eq!(for_tainted, "creates a pod for node \"node-b\", which is not eligible");
     sim.world.apply(("v1", "Node"), node("node-b", None)).expect("a node");
     assert_eq!(check(&sim, vec![Action::Create(pod_for_node(&sim, "node-b"))]), "");
     let twice =
         vec![Action::Create(pod_for_node(&sim, "node-b")), Action::Create(pod_for_node(&sim, "node-b"))];
-    assert_eq!(check(&sim, twice), "makes a second pod for node-b");
+    assert_eq!(check(&sim, twice), "creates a second pod for node-b");
     let mut old = pod_for_node(&sim, "node-b");
     old["metadata"]["labels"]["controller-revision-hash"] = "another".into();
-    assert_eq!(check(&sim, vec![Action::Create(old)]), "makes a pod of an older template for node-b");
+    assert_eq!(check(&sim, vec![Action::Create(old)]), "creates a pod of an older template for node-b");
 }
 
 #[test]
@@ -67,13 +67,13 @@ fn detects_deletion_of_updated_pod_or_beyond_budget() {
     sim.settle();
     let check = |sim: &Sim, actions| check_plan(sim, &DaemonSetPlanner, "agent", actions);
     let reported = check(&sim, vec![delete(&sim, &pods[0])]);
-    assert!(reported.ends_with("which is as it is to be"), "{reported}");
+    assert!(reported.ends_with("which is up to date"), "{reported}");
     for pod in &pods {
         sim.edit("Pod", pod, |pod| pod["metadata"]["labels"]["controller-revision-hash"] = "another".into());
     }
     assert_eq!(check(&sim, vec![delete(&sim, &pods[0])]), "");
     let both = check(&sim, pods.iter().map(|pod| delete(&sim, pod)).collect());
-    assert_eq!(both, "leaves 2 nodes without a pod that is available; 1 may be");
+    assert_eq!(both, "leaves 2 nodes without a pod that is available; the limit is 1");
 }
 
 #[test]
@@ -89,7 +89,10 @@ fn detects_wrong_replica_count() {
     sim.ready(&pods[0]);
     sim.settle();
     let check = |sim: &Sim, actions| check_plan(sim, &ReplicaSetPlanner, "agent", actions);
-    assert_eq!(check(&sim, vec![Action::Create(pod_for_node(&sim, "node-a"))]), "makes 1 pods beside 2");
+    assert_eq!(
+        check(&sim, vec![Action::Create(pod_for_node(&sim, "node-a"))]),
+        "creates 1 pods in addition to 2"
+    );
     assert_eq!(check(&sim, vec![delete(&sim, &pods[1])]), "leaves 1 of 2 pods");
     sim.world
         .apply(("apps/v1", "ReplicaSet"), {
