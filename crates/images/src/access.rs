@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::digest::Digest;
+use crate::refs::CopyRecord;
 use crate::store::io_error;
 use crate::{Auth, Image, ImageStore, Reference, StoreError};
 
@@ -30,6 +31,7 @@ pub struct PullSecret {
 /// How an image entered the store.
 pub(crate) enum Origin {
     Imported,
+    Copied(CopyRecord),
     /// `None` for a pull that was anonymous or used the node's own credentials.
     Pulled(Option<PullSecret>),
 }

@@ -77,8 +77,8 @@ fn pax_time(text: &str) -> Option<Timespec> {
 }
 
 impl Attributes {
-    /// Reads the attributes of an unpacked directory.
-    pub(crate) fn of_directory(path: &Path) -> io::Result<Self> {
+    /// Reads the attributes of an unpacked entry.
+    pub(crate) fn read(path: &Path) -> io::Result<Self> {
         let meta = std::fs::symlink_metadata(path)?;
         let mut names = vec![0_u8; MAX_XATTR];
         let length = llistxattr(path, &mut names[..])?;
@@ -90,6 +90,21 @@ impl Attributes {
         }
         let mtime = Timespec { tv_sec: meta.mtime(), tv_nsec: meta.mtime_nsec() };
         Ok(Self { uid: meta.uid(), gid: meta.gid(), mode: meta.mode() & 0o7777, mtime, xattrs })
+    }
+
+    /// Sets the header's fields, and returns PAX records for the attributes that do not fit into them.
+    pub(crate) fn write_to(mut self, header: &mut tar::Header) -> Vec<(String, Vec<u8>)> {
+        header.set_uid(self.uid.into());
+        header.set_gid(self.gid.into());
+        header.set_mode(self.mode);
+        let seconds = u64::try_from(self.mtime.tv_sec).unwrap_or_default();
+        header.set_mtime(seconds);
+        let mtime = (self.mtime.tv_nsec != 0).then(|| format!("{seconds}.{:09}", self.mtime.tv_nsec));
+        self.xattrs.sort();
+        let xattrs = self.xattrs.into_iter();
+        let xattrs =
+            xattrs.map(|(name, value)| (format!("SCHILY.xattr.{}", String::from_utf8_lossy(&name)), value));
+        xattrs.chain(mtime.map(|mtime| ("mtime".to_owned(), mtime.into_bytes()))).collect()
     }
 
     /// Compares everything but the modification time.

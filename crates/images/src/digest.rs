@@ -94,6 +94,32 @@ impl<R: Read> Read for HashingReader<R> {
     }
 }
 
+/// A writer that hashes and counts bytes, and discards them.
+#[derive(Default)]
+pub(crate) struct HashingWriter {
+    hash: Sha256,
+    written: u64,
+}
+
+impl HashingWriter {
+    /// Returns the digest and the total size.
+    pub(crate) fn finish(self) -> (Digest, u64) {
+        (Digest::from_hash(self.hash), self.written)
+    }
+}
+
+impl io::Write for HashingWriter {
+    fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
+        self.hash.update(buf);
+        self.written += buf.len() as u64;
+        Ok(buf.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

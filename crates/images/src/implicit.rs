@@ -53,10 +53,8 @@ impl Writer<'_> {
             let (path, all) = (path.join(&name), stacked(all, &name));
             let [top, _, ..] = all.as_slice() else { continue };
             let inherited =
-                Attributes::of_directory(all.iter().find(|directory| !is_marked(directory)).unwrap_or(top))?;
-            if self.children(&path, &all, &visible)?
-                || !inherited.same_access(&Attributes::of_directory(top)?)
-            {
+                Attributes::read(all.iter().find(|directory| !is_marked(directory)).unwrap_or(top))?;
+            if self.children(&path, &all, &visible)? || !inherited.same_access(&Attributes::read(top)?) {
                 self.disk.check(0)?;
                 let location = self.tree.resolve_entry(&path, true)?;
                 if location.stat()?.is_none() {

@@ -39,12 +39,14 @@ mod pull;
 mod reference;
 mod refs;
 mod registry;
+mod repack;
 mod repository;
 mod response;
 mod retry;
 mod rootfs;
 mod store;
 mod tokens;
+mod transfer;
 mod tree;
 mod unpack;
 mod user;
@@ -58,6 +60,7 @@ pub use fault::{Attempt, Fault, PullError};
 pub use import::{ImportError, Source};
 pub use pull::{Progress, PullOptions};
 pub use reference::{Reference, ReferenceError};
+pub use refs::CopyOrigin;
 pub use registry::Mirror;
 pub use store::{ImageStore, Pruned, StoreError};
 pub use unpack::UnpackError;
@@ -74,12 +77,21 @@ pub struct Image {
     pub names: Vec<String>,
     /// Whether the image was imported, in which case no registry is checked for updates.
     pub imported: bool,
+    /// The source of an image that was imported on another node.
+    pub copied_from: Option<CopyOrigin>,
     /// The runtime configuration.
     pub config: ImageConfig,
     /// The unpacked layers, bottom first.
     pub layers: Vec<PathBuf>,
     /// The transfer size of the layers in bytes, as CRI reports it.
     pub size: u64,
+}
+
+impl Image {
+    /// Returns whether the image was copied from a worker, directly or through other nodes.
+    pub fn is_untrusted(&self) -> bool {
+        self.copied_from.as_ref().is_some_and(|origin| origin.untrusted)
+    }
 }
 
 /// The runtime configuration of an image (OCI image specification, `config.md`).

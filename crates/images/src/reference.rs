@@ -61,7 +61,7 @@ impl Reference {
     }
 
     /// Returns the store's key for the reference, which uses the digest if there is one.
-    pub(crate) fn key(&self) -> String {
+    pub fn key(&self) -> String {
         match &self.digest {
             Some(digest) => format!("{}@{digest}", self.without_version()),
             None => self.to_string(),

@@ -21,6 +21,26 @@ pub(crate) struct Target {
     /// Whether the image was imported from an archive instead of pulled.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) imported: bool,
+    /// Set if the image was imported on another node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) copy: Option<CopyRecord>,
+}
+
+/// The record of an image that was copied from another node.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct CopyRecord {
+    pub(crate) origin: CopyOrigin,
+    /// The digests of the repacked layers, which replace the configuration's diff IDs.
+    pub(crate) layers: Vec<Digest>,
+}
+
+/// The source of a copied image.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct CopyOrigin {
+    /// The node that sent the image.
+    pub node: String,
+    /// Whether the content has passed through a worker.
+    pub untrusted: bool,
 }
 
 /// All names.

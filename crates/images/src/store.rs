@@ -20,7 +20,7 @@ use crate::layers::{Layers, Retired};
 use crate::manifest::{Configuration, MAX_DOCUMENT, Manifest, ManifestError};
 use crate::pull::Flights;
 use crate::reference::Reference;
-use crate::refs::{Refs, Stamp, Target};
+use crate::refs::{CopyRecord, Refs, Stamp, Target};
 
 /// An image store error.
 #[derive(Debug, thiserror::Error)]
@@ -119,19 +119,21 @@ impl ImageStore {
     }
 
     /// Resolves an image by tag (`postgres:14`), digest (`repository@sha256:…`) or ID (`sha256:…`). Returns `None` if
-    /// the image is missing or incomplete.
+    /// the image is missing or incomplete. An untrusted copy may not match its digest or ID, and resolves only by tag.
     pub fn resolve(&self, name: &str) -> Option<Image> {
         let cache =
             self.cache().inspect_err(|error| tracing::warn!(%error, "cannot read the images")).ok()?;
         let found = if Digest::try_from(name.to_owned()).is_ok() {
-            cache.images.values().find(|image| image.id == name)
+            cache.images.values().find(|image| image.id == name && !image.is_untrusted())
         } else {
             let reference = Reference::parse(name).ok()?;
             cache.images.get(&reference.key()).or_else(|| {
                 let digest = reference.digest()?;
                 let repository = reference.without_version();
                 cache.images.iter().find_map(|(name, image)| {
-                    let same = image.digest == digest && is_in_repository(name, &repository);
+                    let same = image.digest == digest
+                        && is_in_repository(name, &repository)
+                        && !image.is_untrusted();
                     same.then_some(image)
                 })
             })
@@ -143,7 +145,7 @@ impl ImageStore {
     pub fn list(&self) -> Result<Vec<Image>, StoreError> {
         let cache = self.cache()?;
         let mut seen = HashSet::new();
-        let images = cache.images.values().filter(|image| seen.insert((&image.id, &image.digest)));
+        let images = cache.images.values().filter(|image| seen.insert(&image.names));
         Ok(images.map(|image| Image::clone(image)).collect())
     }
 
@@ -252,16 +254,19 @@ impl ImageStore {
     ) -> Result<Image, StoreError> {
         let _lock = self.lock()?;
         let digest = Digest::compute(manifest);
-        let image = self.image(&digest, manifest, config)?;
+        let copy = if let Origin::Copied(copy) = origin { Some(copy) } else { None };
+        let image = self.image(&digest, manifest, config, copy)?;
         if let Some(missing) = image.layers.iter().find(|layer| !layer.is_dir()) {
             return Err(StoreError::LayerRemoved(missing.display().to_string()));
         }
         let diff_ids = Configuration::diff_ids(config).map_err(|cause| corrupt_error(&self.dir, &cause))?;
-        self.layers.inherit_attributes(&diff_ids).map_err(|cause| io_error(&self.dir, cause))?;
+        self.layers
+            .inherit_attributes(stored_layers(copy, &diff_ids))
+            .map_err(|cause| io_error(&self.dir, cause))?;
         if let Origin::Pulled(secret) = origin {
             names.iter().try_for_each(|name| self.record_pull(name, &image.id, secret.as_ref()))?;
         }
-        let imported = matches!(origin, Origin::Imported);
+        let imported = !matches!(origin, Origin::Pulled(_));
         for bytes in [config, manifest] {
             let path = self.blob_path(&Digest::compute(bytes));
             if !path.exists() {
@@ -270,8 +275,10 @@ impl ImageStore {
         }
         let mut refs = self.read_refs()?;
         for name in names {
-            refs.names
-                .insert(name.key(), Target { manifest: digest.clone(), index: index.cloned(), imported });
+            refs.names.insert(
+                name.key(),
+                Target { manifest: digest.clone(), index: index.cloned(), imported, copy: copy.cloned() },
+            );
         }
         self.write_refs(&refs)?;
         let cache = self.cache()?;
@@ -330,7 +337,7 @@ impl ImageStore {
                 let path = self.blob_path(&target.manifest);
                 let manifest = Manifest::parse(&bytes).map_err(|cause| corrupt_error(&path, &cause))?;
                 let config = self.read_blob(&manifest.config.digest)?;
-                self.image(&target.manifest, &bytes, &config)
+                self.image(&target.manifest, &bytes, &config, target.copy.as_ref())
             };
             match read() {
                 Ok(mut image) => {
@@ -349,7 +356,13 @@ impl ImageStore {
         Ok(images)
     }
 
-    fn image(&self, digest: &Digest, manifest: &[u8], config: &[u8]) -> Result<Image, StoreError> {
+    fn image(
+        &self,
+        digest: &Digest,
+        manifest: &[u8],
+        config: &[u8],
+        copy: Option<&CopyRecord>,
+    ) -> Result<Image, StoreError> {
         let path = self.blob_path(digest);
         let manifest = Manifest::parse(manifest).map_err(|cause| corrupt_error(&path, &cause))?;
         let path = self.blob_path(&manifest.config.digest);
@@ -360,9 +373,10 @@ impl ImageStore {
             digest: digest.to_string(),
             names: Vec::new(),
             imported: false,
+            copied_from: copy.map(|copy| copy.origin.clone()),
             layers: self
                 .layers
-                .stack(&configuration.diff_ids)
+                .stack(stored_layers(copy, &configuration.diff_ids))
                 .iter()
                 .map(|id| self.layers.path(id))
                 .collect(),
@@ -405,7 +419,10 @@ impl ImageStore {
         let path = self.blob_path(&manifest.config.digest);
         let config = self.read_blob(&manifest.config.digest)?;
         let diff_ids = Configuration::diff_ids(&config).map_err(|cause| corrupt_error(&path, &cause))?;
-        Ok(([target.manifest.clone(), manifest.config.digest], self.layers.stack(&diff_ids)))
+        Ok((
+            [target.manifest.clone(), manifest.config.digest],
+            self.layers.stack(stored_layers(target.copy.as_ref(), &diff_ids)),
+        ))
     }
 
     /// Returns the data needed to back up imported images, which cannot be pulled again: a `refs.json` with their
@@ -426,7 +443,7 @@ impl ImageStore {
         Ok((names, paths.into_iter().map(relative).collect()))
     }
 
-    fn read_blob(&self, digest: &Digest) -> Result<Vec<u8>, StoreError> {
+    pub(crate) fn read_blob(&self, digest: &Digest) -> Result<Vec<u8>, StoreError> {
         let path = self.blob_path(digest);
         let read = || {
             let mut bytes = Vec::new();
@@ -442,7 +459,7 @@ impl ImageStore {
         Ok(bytes)
     }
 
-    fn read_refs(&self) -> Result<Refs, StoreError> {
+    pub(crate) fn read_refs(&self) -> Result<Refs, StoreError> {
         let path = self.refs_path();
         Refs::read(&path).map_err(|cause| io_error(&path, cause))
     }
@@ -459,6 +476,11 @@ impl ImageStore {
     fn blob_path(&self, digest: &Digest) -> PathBuf {
         self.dir.join("blobs/sha256").join(digest.hex())
     }
+}
+
+/// Returns the digests under which an image's layers are stored.
+fn stored_layers<'a>(copy: Option<&'a CopyRecord>, diff_ids: &'a [Digest]) -> &'a [Digest] {
+    copy.map_or(diff_ids, |copy| &copy.layers)
 }
 
 /// Returns whether a normalised name belongs to `repository`, ignoring its tag or digest.

@@ -15,5 +15,6 @@ mod push;
 mod registry;
 mod support;
 mod tokens;
+mod transfer;
 mod unpack;
 mod user;

@@ -11,7 +11,7 @@ use tar::EntryType;
 use crate::support::{Tar, TestImage, TestStore};
 
 /// Mounts the image and returns `MODE:UID` of each path, or `-` for a missing one.
-fn stat(image: &Image, paths: &str) -> String {
+pub(crate) fn stat(image: &Image, paths: &str) -> String {
     let root = tempfile::tempdir().unwrap();
     let layers: Vec<_> = image.layers.iter().rev().map(|layer| layer.to_str().unwrap()).collect();
     let options = CString::new(format!("lowerdir={}", layers.join(":"))).unwrap();
@@ -25,7 +25,7 @@ fn stat(image: &Image, paths: &str) -> String {
     stats
 }
 
-fn directories(entries: &[(&str, u32, u64)]) -> Tar {
+pub(crate) fn directories(entries: &[(&str, u32, u64)]) -> Tar {
     entries.iter().fold(Tar::new(), |tar, (path, mode, uid)| {
         tar.entry(path, EntryType::Directory, "", |header| {
             header.set_mode(*mode);
